@@ -12,7 +12,7 @@ from pathlib import PurePosixPath
 
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
-from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Toggle
+from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Percent, Toggle
 from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection
 from netqos.model.rules import Rule
 
@@ -91,6 +91,8 @@ class CustomKind:
     version: str
     plural: str
     parts: tuple[PartPaths, ...]
+    surge: tuple[str, ...] = ()
+    default_surge: int | Percent = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -541,7 +541,7 @@ metadata:
   labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
 rules:
 - apiGroups: ['']
-  resources: [namespaces]
+  resources: [namespaces, limitranges]
   verbs: [get, list, watch]
 - apiGroups: ['']
   resources: [nodes]
@@ -569,6 +569,9 @@ rules:
 - apiGroups: [apps]
   resources: [deployments, replicasets, statefulsets, daemonsets]
   verbs: [get, list, watch, delete]
+- apiGroups: [apps]
+  resources: [controllerrevisions]
+  verbs: [get, list, watch]
 - apiGroups: [batch]
   resources: [jobs, cronjobs]
   verbs: [get, list, watch, delete]
@@ -779,9 +782,12 @@ webhooks:
   rules:
   - apiGroups: ['']
     apiVersions: [v1]
-    operations: [CREATE]
+    operations: [CREATE, UPDATE]
     resources: [pods]
     scope: Namespaced
+  matchConditions:
+  - {name: creation-or-apply, expression: 'request.operation == ''CREATE'' || object.spec.?tolerations != oldObject.spec.?tolerations
+      || object.spec.?affinity != oldObject.spec.?affinity'}
   reinvocationPolicy: IfNeeded
 - name: others.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -799,9 +805,12 @@ webhooks:
   rules:
   - apiGroups: ['']
     apiVersions: [v1]
-    operations: [CREATE]
+    operations: [CREATE, UPDATE]
     resources: [pods]
     scope: Namespaced
+  matchConditions:
+  - {name: creation-or-apply, expression: 'request.operation == ''CREATE'' || object.spec.?tolerations != oldObject.spec.?tolerations
+      || object.spec.?affinity != oldObject.spec.?affinity'}
   reinvocationPolicy: IfNeeded
 - name: kinds.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -860,12 +869,15 @@ webhooks:
     scope: Namespaced
   matchConditions:
   - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
-      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass",
+      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
+      != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
+      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || ["koordinator.sh/qosClass",
       "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
       ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
       "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
-      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.source"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
+      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
+      != oldObject.metadata.?annotations[?key])'}
 - name: others.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -902,12 +914,15 @@ webhooks:
     scope: Namespaced
   matchConditions:
   - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
-      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass",
+      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
+      != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
+      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || ["koordinator.sh/qosClass",
       "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
       ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
       "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
-      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.source"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
+      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
+      != oldObject.metadata.?annotations[?key])'}
 - name: kinds.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -928,12 +943,15 @@ webhooks:
     scope: Cluster
   matchConditions:
   - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
-      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass",
+      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
+      != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
+      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || ["koordinator.sh/qosClass",
       "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
       ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
       "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
-      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.source"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
+      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
+      != oldObject.metadata.?annotations[?key])'}
 - name: bind.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:

@@ -18,7 +18,7 @@ from netqos.cluster.ledgers.writer import PATIENCE_S, LedgerError, LedgerRef
 from netqos.cluster.model.documents import mapping, text
 from netqos.cluster.model.keys import NAME
 from netqos.cluster.placement.domains import domain_ledger
-from netqos.cluster.quota.accounts import project_ledger, quota_ledger
+from netqos.cluster.quota.project_quotas import project_ledger, quota_ledger
 from netqos.cluster.state.context import Context
 from netqos.telemetry.logs import get_logger
 

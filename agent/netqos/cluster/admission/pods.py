@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-from netqos.cluster.admission.mutation import ANY, with_defaults
+from netqos.cluster.admission.mutation import ANY, with_defaults, with_limit_ranges
 from netqos.cluster.admission.review import Verdict, explain
 from netqos.cluster.model.claims import claim_of, resolve
 from netqos.cluster.model.documents import Json, dig, mapping, text
-from netqos.cluster.model.keys import PROTECTED_TAINT
+from netqos.cluster.model.keys import KUBELET_ANNOTATIONS, PROTECTED_TAINT
 from netqos.cluster.model.kinds import ProjectSpec
+from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields
 from netqos.cluster.model.selectors import Taint, Toleration, tolerations_of
 from netqos.engine.pods.level import ANNOTATION, LABEL, SYSTEM_POD
 from netqos.engine.pods.resolve import ResolvedPod
@@ -48,6 +49,9 @@ class Scope:
     settings: Settings
     project: Membership | None
     taints_of: Callable[[str], Iterable[Taint]]
+    defaulted: ResourceFields = NO_FIELDS
+    """The container resources that the namespace's LimitRanges fill in."""
+    is_from_node: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +76,8 @@ def judge_pod(new: Json, old: Json | None, scope: Scope) -> Verdict:
 
 def judge_template(new: Json, old: Json | None, scope: Scope, *, path: str) -> Verdict:
     """Judge the template at `path` as the pod that it will produce."""
+    new = with_limit_ranges(new, scope.defaulted)
+    old = None if old is None else with_limit_ranges(old, scope.defaulted)
     spec = None if scope.project is None else scope.project.spec
     if spec is not None:
         new = with_defaults(new, spec.defaults, scope.namespace, scope.settings)
@@ -95,6 +101,12 @@ def _problems(pod: Json, scope: Scope) -> Iterator[_Problem]:
     for finding in resolved.findings:
         if finding.severity is not Severity.INFO and finding.code != _NEEDS_NODE:
             yield _Problem(explain(finding.message, finding.hint), is_refusal=finding.code in INVALID)
+    annotations = mapping(pod, "metadata", "annotations")
+    for key in () if scope.is_from_node else KUBELET_ANNOTATIONS:
+        if key in annotations:
+            yield _Problem(
+                explain(f"only a kubelet may set the annotation {key}", "remove it"), text(annotations, key)
+            )
     if scope.project is not None and scope.project.spec is not None:
         yield from _level_problems(resolved, scope.project)
         yield from map(_Problem, _toleration_problems(mapping(pod, "spec"), scope, scope.project))

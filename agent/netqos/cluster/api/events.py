@@ -60,12 +60,21 @@ class Events:
     async def run(self) -> None:
         """Send queued Events until cancelled."""
         while True:
-            event = await self._queue.get()
-            try:
-                await self._client.create(EVENTS.path(namespace=event["metadata"]["namespace"]), event)
-            except ApiError as problem:
-                _LOG.warning("event-not-written", reason=event["reason"], error=str(problem))
+            await self._send(await self._queue.get())
             await asyncio.sleep(_GAP_S)
+
+    async def write(self, ref: Ref, reason: str, message: str, *, is_warning: bool = False) -> bool:
+        """Write an Event on which a later step depends, bypassing the queue. Return whether it was stored."""
+        _LOG.info("event", object=str(ref), reason=reason, message=message)
+        return await self._send(self._event(ref, reason, message, is_warning=is_warning))
+
+    async def _send(self, event: Json) -> bool:
+        try:
+            await self._client.create(EVENTS.path(namespace=event["metadata"]["namespace"]), event)
+        except ApiError as problem:
+            _LOG.warning("event-not-written", reason=event["reason"], error=str(problem))
+            return False
+        return True
 
     def _event(self, ref: Ref, reason: str, message: str, *, is_warning: bool) -> Json:
         now = format_time(time.time())

@@ -20,7 +20,7 @@ def controller_rbac(installation: Installation) -> list[Json]:
     # `delete` on workloads serves a quota's `onExpiry: Delete`.
     workload = f"{_READ} delete"
     cluster_rules = [
-        _rule("", ["namespaces"], _READ),
+        _rule("", ["namespaces", "limitranges"], _READ),
         _rule("", ["nodes"], f"{_READ} patch"),
         _rule("", ["nodes/status"], "patch"),
         _rule("", ["pods", "replicationcontrollers"], workload),
@@ -29,6 +29,7 @@ def controller_rbac(installation: Installation) -> list[Json]:
         _rule("", ["configmaps"], _READ, names=["slo-controller-config"]),
         _rule("", ["configmaps"], "get", names=["cluster-autoscaler-status"]),
         _rule("apps", ["deployments", "replicasets", "statefulsets", "daemonsets"], workload),
+        _rule("apps", ["controllerrevisions"], _READ),
         _rule("batch", ["jobs", "cronjobs"], workload),
         _rule("autoscaling", ["horizontalpodautoscalers"], _READ),
         _rule("autoscaling.x-k8s.io", ["capacityquotas"], "get list create patch delete"),

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from netqos.cluster.admission.self_test import SELF_TEST_LABEL
 from netqos.cluster.manifests.installation import ADMISSION, NAMESPACE_NAME, PLURALS, Installation, document
 from netqos.cluster.model.documents import Json
-from netqos.cluster.model.keys import GROUP, HEAVY_LABEL, NAME, POD_ANNOTATIONS, POD_LABELS, PROJECT_LABEL
+from netqos.cluster.model.keys import GROUP, HEAVY_LABEL, NAME, POD_LABELS, PROJECT_LABEL, TEMPLATE_HASH_LABEL
+from netqos.cluster.model.review import JUDGED_ANNOTATIONS
 
 _TIMEOUT_S = 10
 """Leaves time to write a reservation. A webhook that fails open would otherwise admit growth without one."""
@@ -17,13 +18,28 @@ _SHORT_TIMEOUT_S = 3
 _AKS_OPT_OUT = {"admissions.enforcer/disabled": "true"}
 """Keeps AKS from editing each namespaceSelector, after which a server-side apply of the webhooks conflicts."""
 _WRITES = ("CREATE", "UPDATE")
+_CREATION_OR_APPLY = (
+    "request.operation == 'CREATE' || object.spec.?tolerations != oldObject.spec.?tolerations || "
+    "object.spec.?affinity != oldObject.spec.?affinity"
+)
+"""Selects new pods, and updates that replace a list to which the webhook may have added."""
+_ORPHAN_RELABELLED = (
+    "(object.metadata.?labels != oldObject.metadata.?labels && "
+    f"(request.kind.kind == 'ReplicaSet' || oldObject.metadata.?labels[?'{TEMPLATE_HASH_LABEL}'].hasValue()) && "
+    "!oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false)))"
+)
+"""Selects the label changes that can move an object into or out of a Deployment's charge."""
 _SCALABLE = ("deployments", "replicasets", "statefulsets")
 
 
 def webhooks(installation: Installation) -> list[Json]:
     """Build the mutating and the validating configuration."""
     mutating = _by_membership(
-        installation, "mutate", rules=[_rule("", ["pods"], ["CREATE"])], reinvocationPolicy="IfNeeded"
+        installation,
+        "mutate",
+        rules=[_rule("", ["pods"], _WRITES)],
+        matchConditions=[{"name": "creation-or-apply", "expression": _CREATION_OR_APPLY}],
+        reinvocationPolicy="IfNeeded",
     )
     for one in mutating:
         if one["failurePolicy"] == "Ignore":
@@ -109,7 +125,7 @@ def _relevant_change() -> str:
     """Build the CEL expression that skips updates of finalizers, status and foreign annotations, such as a CNI's."""
     keys = {
         "labels": [*POD_LABELS, HEAVY_LABEL],
-        "annotations": [*POD_ANNOTATIONS, "kubernetes.io/config.source"],
+        "annotations": list(JUDGED_ANNOTATIONS),
     }
     return " || ".join(
         [
@@ -118,6 +134,7 @@ def _relevant_change() -> str:
             # Writable through pods/status before Kubernetes 1.32.
             "object.?status.?qosClass != oldObject.?status.?qosClass",
             "object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences",
+            _ORPHAN_RELABELLED,
             *(
                 f"{json.dumps(names)}.exists(key, "
                 f"object.metadata.?{field}[?key] != oldObject.metadata.?{field}[?key])"

@@ -34,6 +34,7 @@ from netqos.model.quantities import parse_total
 from netqos.settings.values import Settings
 
 _MAX_EXPIRES_LENGTH = 64
+_NO_LABELS: Mapping[str, str] = {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +75,10 @@ class Pod:
     constraints: Constraints = Constraints()  # noqa: RUF009 frozen
     created_s: float = 0.0
     expires: str = ""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    """Empty if the pod has an owner, since labels only matter for its adoption."""
+    deletion_s: float = 0.0
+    """The end of a terminating pod's grace period."""
     is_terminating: bool = False
     is_running: bool = False
     is_static: bool = False
@@ -156,6 +161,14 @@ def _owner(api_version: str, kind: str, name: str, uid: str) -> Owner:
     return Owner(api_version=sys.intern(api_version), kind=sys.intern(kind), name=name, uid=uid)
 
 
+def orphan_labels(document: object) -> Mapping[str, str]:
+    """Return the labels of an object that has no controller reference, else none."""
+    labels = mapping(document, "metadata", "labels")
+    if not labels or owner_of(document):
+        return _NO_LABELS
+    return {sys.intern(key): shared_text(labels, key) for key in labels}
+
+
 def expires_of(document: object) -> str:
     """Return the text of an object's expiry annotation, or an empty string."""
     return text(document, "metadata", "annotations", EXPIRES_ANNOTATION)[:_MAX_EXPIRES_LENGTH]
@@ -189,6 +202,8 @@ def parse_pod(document: object, settings: Settings) -> Pod:
         constraints=constraints_of(spec, with_node_name=False),
         created_s=parse_time(metadata.get("creationTimestamp")) or 0.0,
         expires=expires_of(document),
+        labels=orphan_labels(document),
+        deletion_s=parse_time(metadata.get("deletionTimestamp")) or 0.0,
         is_terminating=metadata.get("deletionTimestamp") is not None,
         is_running=text(document, "status", "phase") == "Running",
         is_static=is_static(annotations),

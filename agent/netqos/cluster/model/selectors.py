@@ -132,6 +132,27 @@ class Constraints:
         )
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkloadSelector:
+    """A workload's `spec.selector`, which the API server has validated."""
+
+    labels: tuple[tuple[str, str], ...]
+    expressions: tuple[_Requirement, ...] = ()
+
+    def matches(self, labels: Mapping[str, str]) -> bool:
+        """Return whether the labels meet every requirement."""
+        return all(labels.get(key) == value for key, value in self.labels) and all(
+            one.holds("", labels) for one in self.expressions
+        )
+
+
+def workload_selector_of(selector: object) -> WorkloadSelector | None:
+    """Read a label selector. Return None for an empty one, with which no controller adopts anything."""
+    labels = tuple((key, str(value)) for key, value in mapping(selector, "matchLabels").items())
+    expressions = _term(selector)
+    return WorkloadSelector(labels=labels, expressions=expressions) if labels or expressions else None
+
+
 def taints_of(node_spec: object) -> tuple[Taint, ...]:
     """Read a Node's taints."""
     return tuple(

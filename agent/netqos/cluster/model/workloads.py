@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 
 from netqos.cluster.model import resources
 from netqos.cluster.model.claims import Claim, claim_of
 from netqos.cluster.model.disruption import replaces_evicted_pods
 from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, shared_text, text
-from netqos.cluster.model.records import Owner, expires_of, owner_of
+from netqos.cluster.model.kinds import Defaults
+from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields, unset_fields
+from netqos.cluster.model.records import Owner, expires_of, orphan_labels, owner_of
 from netqos.cluster.model.resources import Ref, Resource
-from netqos.cluster.model.selectors import Constraints, constraints_of
-from netqos.model.inputs import Percent
+from netqos.cluster.model.selectors import Constraints, WorkloadSelector, constraints_of, workload_selector_of
+from netqos.engine.pods.level import KUBERNETES_CLASS_LEVELS
+from netqos.model.inputs import KubernetesQos, Percent
 from netqos.settings.values import PartPaths, Settings
 
 __all__ = [
@@ -20,9 +24,11 @@ __all__ = [
     "Autoscaler",
     "Part",
     "PartPaths",
+    "Revision",
     "Workload",
     "WorkloadKind",
     "parse_autoscaler",
+    "parse_revision",
     "parse_workload",
     "workload_kinds",
 ]
@@ -34,6 +40,9 @@ class WorkloadKind:
 
     resource: Resource
     parts: tuple[PartPaths, ...]
+    surge: tuple[str, ...] = ()
+    """The path of a declared kind's surge."""
+    default_surge: int | Percent = 0
 
     def templates(self, document: object) -> list[tuple[tuple[str, ...], Json]]:
         """Return the path and the content of each template that the object has."""
@@ -49,6 +58,23 @@ class Part:
     claim: Claim
     constraints: Constraints = Constraints()  # noqa: RUF009 frozen
     template_path: tuple[str, ...] = ("spec", "template")
+    unset_fields: ResourceFields = NO_FIELDS
+    """The container resources in which a LimitRange's default would change the level."""
+
+    def pod_claim(self, defaults: Defaults | None, defaulted: ResourceFields) -> Claim:
+        """Return the claim of a pod after the defaults of its namespace's LimitRanges and of its project."""
+        claim = self.claim
+        if self.unset_fields & defaulted:
+            claim = replace(claim, level=KUBERNETES_CLASS_LEVELS[KubernetesQos.BURSTABLE])
+        return claim.with_defaults(defaults)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Revision:
+    """The template in a StatefulSet's ControllerRevision."""
+
+    namespace: str
+    part: Part
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,6 +95,13 @@ class Workload:
     replaces_evicted_pods: bool = False
     parts: tuple[Part, ...] = ()
     max_surge: int | Percent = 0
+    selector: WorkloadSelector | None = None
+    """The objects that its controller adopts; None for a CronJob and a declared kind."""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    """Empty except in a ReplicaSet without an owner, which a Deployment can adopt."""
+    first_ordinal: int = 0
+    old_revision: str = ""
+    """The ControllerRevision from which a StatefulSet recreates the pods that its rollout has not reached."""
 
     @property
     def ref(self) -> Ref:
@@ -77,6 +110,11 @@ class Workload:
         return Ref(
             api_version=api_version, kind=self.kind, namespace=self.namespace, name=self.name, uid=self.uid
         )
+
+    @property
+    def is_declared(self) -> bool:
+        """Whether the kind comes from `controller.customKinds`."""
+        return not self.resource.kind
 
     def surge(self, replicas: int) -> int:
         """Return how many pods a rollout may add to `replicas`. A percentage rounds up, as in Kubernetes."""
@@ -97,6 +135,11 @@ class Autoscaler:
     target_kind: str
     target_name: str
     max_replicas: int
+    scales_from_zero: bool = False
+
+    def most_replicas(self, replicas: int) -> int:
+        """Return the count to which it may scale a target. It leaves one at 0 alone, unless `minReplicas` is 0."""
+        return self.max_replicas if replicas or self.scales_from_zero else 0
 
     @property
     def ref(self) -> Ref:
@@ -123,7 +166,12 @@ BUILT_IN_KINDS = (
 def workload_kinds(settings: Settings) -> tuple[WorkloadKind, ...]:
     """Return the built-in kinds and those declared in the configuration."""
     declared = (
-        WorkloadKind(resource=Resource(one.group, one.version, one.plural, ""), parts=one.parts)
+        WorkloadKind(
+            resource=Resource(one.group, one.version, one.plural, ""),
+            parts=one.parts,
+            surge=one.surge,
+            default_surge=one.default_surge,
+        )
         for one in settings.custom_kinds
     )
     return (*BUILT_IN_KINDS, *declared)
@@ -134,11 +182,12 @@ def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> 
     metadata = mapping(document, "metadata")
     namespace = shared_text(metadata, "namespace")
     parts = tuple(
-        Part(
+        _part(
+            template,
+            namespace,
+            settings,
             replicas=_replicas(document, kind.resource, paths),
-            claim=claim_of(template, namespace, settings),
-            constraints=constraints_of(template.get("spec")),
-            template_path=paths.template,
+            path=paths.template,
         )
         for paths in kind.parts
         if isinstance(template := dig(document, *paths.template), dict)
@@ -157,8 +206,21 @@ def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> 
         is_stopped=_is_stopped(document, kind.resource),
         replaces_evicted_pods=replaces_evicted_pods(document, kind.resource),
         parts=parts,
-        max_surge=_max_surge(document, kind.resource),
+        max_surge=_max_surge(document, kind),
+        selector=_selector(document, kind.resource),
+        labels=orphan_labels(document) if kind.resource == resources.REPLICA_SETS else {},
+        first_ordinal=count(document, "spec", "ordinals", "start") or 0,
+        old_revision=_old_revision(document) if kind.resource == resources.STATEFUL_SETS else "",
     )
+
+
+def parse_revision(document: object, settings: Settings) -> Revision | None:
+    """Parse a ControllerRevision. Return None unless it belongs to a StatefulSet, or can be adopted by one."""
+    owner, template = owner_of(document), mapping(document, "data", "spec", "template")
+    if not template or (owner is not None and owner.kind != resources.STATEFUL_SETS.kind):
+        return None
+    namespace = shared_text(document, "metadata", "namespace")
+    return Revision(namespace=namespace, part=_part(template, namespace, settings, replicas=0, path=()))
 
 
 def parse_autoscaler(document: object) -> Autoscaler:
@@ -173,6 +235,37 @@ def parse_autoscaler(document: object) -> Autoscaler:
         target_kind=shared_text(target, "kind"),
         target_name=text(target, "name"),
         max_replicas=count(document, "spec", "maxReplicas") or 0,
+        scales_from_zero=count(document, "spec", "minReplicas") == 0,
+    )
+
+
+def _part(
+    template: Json, namespace: str, settings: Settings, *, replicas: int, path: tuple[str, ...]
+) -> Part:
+    claim = claim_of(template, namespace, settings)
+    return Part(
+        replicas=replicas,
+        claim=claim,
+        constraints=constraints_of(template.get("spec")),
+        template_path=path,
+        unset_fields=unset_fields(template) if claim.has_class_level else NO_FIELDS,
+    )
+
+
+def _selector(document: object, resource: Resource) -> WorkloadSelector | None:
+    selector = dig(document, "spec", "selector") if resource.kind else None
+    is_plain = resource == resources.REPLICATION_CONTROLLERS
+    return workload_selector_of({"matchLabels": selector} if is_plain else selector)
+
+
+def _old_revision(document: object) -> str:
+    """Follow the StatefulSet controller, which uses `currentRevision` below a partition or without `rollingUpdate`."""
+    strategy = mapping(document, "spec", "updateStrategy")
+    is_used = "rollingUpdate" not in strategy or count(strategy, "rollingUpdate", "partition")
+    return (
+        text(document, "status", "currentRevision")
+        if is_used and text(strategy, "type") == "RollingUpdate"
+        else ""
     )
 
 
@@ -201,16 +294,20 @@ def _is_stopped(document: object, resource: Resource) -> bool:
     )
 
 
-def _max_surge(document: object, resource: Resource) -> int | Percent:
-    """Read maxSurge. The defaults are the API server's, for objects that have not passed through it."""
-    if resource not in (resources.DEPLOYMENTS, resources.DAEMON_SETS):
-        return 0
-    is_deployment = resource == resources.DEPLOYMENTS
+def _max_surge(document: object, kind: WorkloadKind) -> int | Percent:
+    """Read the surge. The built-in defaults are the API server's, for objects that have not passed through it."""
+    if kind.resource not in (resources.DEPLOYMENTS, resources.DAEMON_SETS):
+        return _surge(dig(document, *kind.surge) if kind.surge else None, kind.default_surge)
+    is_deployment = kind.resource == resources.DEPLOYMENTS
     strategy = mapping(document, "spec", "strategy" if is_deployment else "updateStrategy")
     if text(strategy, "type") in {"Recreate", "OnDelete"}:
         return 0
-    digits = text(strategy, "rollingUpdate", "maxSurge").removesuffix("%")
+    return _surge(dig(strategy, "rollingUpdate", "maxSurge"), Percent(25) if is_deployment else 0)
+
+
+def _surge(value: object, default: int | Percent) -> int | Percent:
+    digits = text(value).removesuffix("%")
     if digits.isascii() and digits.isdigit() and len(digits) < 20:
         return Percent(int(digits))
-    number = count(strategy, "rollingUpdate", "maxSurge")
-    return number if number is not None else Percent(25) if is_deployment else 0
+    number = count(value)
+    return default if number is None else number

@@ -20,9 +20,9 @@ from netqos.cluster.model.records import Node, Pod, is_finished, parse_node, par
 from netqos.cluster.model.resources import NODES, PODS
 from netqos.cluster.model.review import Review
 from netqos.cluster.placement.domains import domain_ledger
-from netqos.cluster.placement.room import MBIT, Rooms, capacity_of, counted_mbps
+from netqos.cluster.placement.room import Rooms, capacity_of, counted_bps
+from netqos.cluster.quota.attempts import reservation_key
 from netqos.cluster.quota.ledger_resync import BINDING
-from netqos.cluster.quota.review import reservation_key
 from netqos.cluster.state.context import Context
 from netqos.model.levels import Direction
 
@@ -89,7 +89,7 @@ class DomainGuard:
         pod = parse_pod(document, settings)
         if review.old:
             old = parse_pod(review.old, settings).claim
-        elif pod.is_static:
+        elif pod.is_static and review.is_from_node:
             return []  # The kubelet runs it whether or not its mirror exists.
         else:
             old = Claim()
@@ -109,7 +109,7 @@ class DomainGuard:
     def _growths(self, node: Node, key: str, new: Claim, old: Claim) -> list[Growth]:
         total_bps = self._view.total_bps(node)
         before, after = (
-            Counter({each.pod_word: counted_mbps(claim, each, total_bps) * MBIT for each in Direction})
+            Counter({each.pod_word: counted_bps(claim, each, total_bps) for each in Direction})
             for claim in (old, new)
         )
         growth = after - before

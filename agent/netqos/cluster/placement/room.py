@@ -37,15 +37,22 @@ class _Link:
 
     claimable: int
     claimed: int
+    claimed_bps: int
+    """The same claims without rounding, as a domain and a quota count them."""
     taken: int
     requested: int
     held: int
 
 
-def counted_mbps(claim: Claim, direction: Direction, total_bps: PerDirection[int | None]) -> int:
+def counted_bps(claim: Claim, direction: Direction, total_bps: PerDirection[int | None]) -> int:
     """Return how much of a claim counts on a node. A pod cannot use more than its node's total."""
     bps = claim.limit_bps[direction]
-    return to_mbps(min(bps, total_bps[direction] or bps))
+    return min(bps, total_bps[direction] or bps)
+
+
+def counted_mbps(claim: Claim, direction: Direction, total_bps: PerDirection[int | None]) -> int:
+    """Return `counted_bps` in whole Mbit/s, as pods request it."""
+    return to_mbps(counted_bps(claim, direction, total_bps))
 
 
 def capacity_of(domain: Domain) -> dict[str, int]:
@@ -148,8 +155,8 @@ class Rooms:
             for node in self._view.nodes.values():
                 for domain in self.domain_names(node):
                     links, used = self._links_of(node), self._used[domain]
-                    used["egress"] += links.tx.claimed * MBIT
-                    used["ingress"] += links.rx.claimed * MBIT
+                    used["egress"] += links.tx.claimed_bps
+                    used["ingress"] += links.rx.claimed_bps
                     used["nodes"] += 1
                     if links.tx.held or links.rx.held:
                         self._held[domain].update({each: links[each].held for each in Direction})
@@ -174,7 +181,7 @@ class Rooms:
             # The scheduler keeps a preemptor's room only on its own node.
             free -= self._held[name][direction] - link.held
             if without is not None and left is not None and name in self.domain_names(left):
-                free += counted_mbps(without.claim, direction, self._view.total_bps(left))
+                free += counted_bps(without.claim, direction, self._view.total_bps(left)) // MBIT
             room = min(room, free)
         return room
 
@@ -195,6 +202,7 @@ class Rooms:
                 return _Link(
                     claimable=bps * overcommit // 100 // MBIT if bps else UNKNOWN_MBPS,
                     claimed=claims(pods, direction),
+                    claimed_bps=sum(counted_bps(pod.claim, direction, total_bps) for pod in pods),
                     taken=sum(self.taken_by(pod, direction, total_bps) for pod in pods),
                     requested=sum(pod.requested_mbps[direction] for pod in pods),
                     held=max(0, claims(nominated, direction) - claims(leaving, direction)),

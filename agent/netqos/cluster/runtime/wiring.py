@@ -12,7 +12,7 @@ from netqos.cluster.congestion import loop as congestion
 from netqos.cluster.expander import capacity_quotas, scale_ups
 from netqos.cluster.placement import domains, modes, offers
 from netqos.cluster.policies import writer as policies
-from netqos.cluster.quota import lifetime, resync
+from netqos.cluster.quota import expiry_loop, resync
 from netqos.cluster.runtime.tasks import Task
 from netqos.cluster.state.context import Context
 
@@ -23,7 +23,7 @@ def wire(context: Context, app: web.Application) -> dict[str, Task]:
     return {
         "policies": partial(policies.run, context),
         "quotas": partial(resync.run, context),
-        "lifetimes": partial(lifetime.run, context),
+        "lifetimes": partial(expiry_loop.run, context),
         "placement-events": partial(modes.announce, context),
         "offers": partial(offers.run, context),
         "domains": partial(domains.run, context),

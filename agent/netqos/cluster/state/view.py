@@ -5,7 +5,7 @@ The view does no I/O; `watches` fills it. It changes only while the reading task
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import Any
 
 from netqos.cluster.api.store import Store
@@ -13,16 +13,18 @@ from netqos.cluster.model import resources
 from netqos.cluster.model.claims import NOTHING
 from netqos.cluster.model.keys import DEFAULT_PROJECT
 from netqos.cluster.model.kinds import Domain, Policy, Project, Quota, winning_policy
+from netqos.cluster.model.limit_ranges import NO_FIELDS, LimitRange, ResourceFields
+from netqos.cluster.model.owners import may_own, top_of
 from netqos.cluster.model.placement import Mode, Placement
 from netqos.cluster.model.records import Namespace, Node, NodeLoad, Pod
 from netqos.cluster.model.resources import Resource
-from netqos.cluster.model.workloads import Autoscaler, Workload, workload_kinds
+from netqos.cluster.model.workloads import Autoscaler, Revision, Workload, workload_kinds
+from netqos.cluster.state.workload_index import WorkloadIndex
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
 
-_MAX_OWNER_DEPTH = 8
 _UNDECIDED = Placement(mode=Mode.STRICT, reason="no mode has been chosen yet")
 
 
@@ -35,6 +37,8 @@ class View:
         self.nodes: Store[Node] = Store()
         self.namespaces: Store[Namespace] = Store()
         self.autoscalers: Store[Autoscaler] = Store()
+        self.limit_ranges: Store[LimitRange] = Store()
+        self.revisions: Store[Revision] = Store()
         self.loads: Store[NodeLoad] = Store()
         self.policies: Store[Policy] = Store()
         self.domains: Store[Domain] = Store()
@@ -54,11 +58,12 @@ class View:
         self.autoscalers_by_target = self.autoscalers.index(
             lambda one: (one.namespace, one.target_kind, one.target_name)
         )
-        self._workloads_by_uid: dict[str, Workload] = {}
+        self.autoscalers_by_uid = self.autoscalers.index(lambda one: one.uid)
+        self.labelled_orphans = self.pods.index(lambda pod: pod.namespace if pod.labels else None)
+        self.workload_index = WorkloadIndex(self.workloads.values(), self.pods, self.pods_by_owner)
+        self._limit_ranges_by_namespace = self.limit_ranges.index(lambda one: one.namespace)
         self._policy_totals: dict[str, PerDirection[int | None]] = {}
         self.policies.subscribe(lambda _old, _new: self._policy_totals.clear())
-        for store in self.workloads.values():
-            store.subscribe(self._index_workload)
 
     def stores(self) -> dict[Resource, Store[Any]]:
         """Return every store by its resource."""
@@ -67,6 +72,8 @@ class View:
             resources.NODES: self.nodes,
             resources.NAMESPACES: self.namespaces,
             resources.HPAS: self.autoscalers,
+            resources.LIMIT_RANGES: self.limit_ranges,
+            resources.REVISIONS: self.revisions,
             resources.LEASES: self.loads,
             resources.POLICIES: self.policies,
             resources.DOMAINS: self.domains,
@@ -95,21 +102,16 @@ class View:
 
     def workload(self, uid: str) -> Workload | None:
         """Return the workload with this UID, of any kind."""
-        return self._workloads_by_uid.get(uid)
-
-    def all_workloads(self) -> Iterator[Workload]:
-        """Iterate over the workloads of all kinds."""
-        return iter(self._workloads_by_uid.values())
+        return self.workload_index.by_uid.get(uid)
 
     def top_owner(self, record: Pod | Workload) -> Workload | None:
         """Return the outermost known workload that owns a record, or None if its own owner is unknown."""
-        top = None
-        for _ in range(_MAX_OWNER_DEPTH):  # owner references can form a cycle
-            owner = self.workload(record.owner.uid) if record.owner else None
-            if owner is None or owner.namespace != record.namespace:
-                break
-            top = record = owner
-        return top
+        top = top_of(record, self._parent_of)
+        return top if isinstance(top, Workload) and top is not record else None
+
+    def defaulted_fields(self, namespace: str) -> ResourceFields:
+        """Return the container resources that a namespace's LimitRanges fill in."""
+        return NO_FIELDS.union(*(one.defaulted for one in self._limit_ranges_by_namespace.get(namespace)))
 
     def project_name(self, namespace: str) -> str | None:
         """Return the project in a namespace's label, which may not exist; else `default` if that exists."""
@@ -158,8 +160,6 @@ class View:
             self._policy_totals[policy.name] = parsed.total
         return self._policy_totals[policy.name]
 
-    def _index_workload(self, old: Workload | None, new: Workload | None) -> None:
-        if old is not None:
-            self._workloads_by_uid.pop(old.uid, None)
-        if new is not None:
-            self._workloads_by_uid[new.uid] = new
+    def _parent_of(self, child: Pod | Workload) -> Workload | None:
+        parent = self.workload(child.owner.uid) if child.owner else None
+        return parent if parent is not None and may_own(parent, child) else None

@@ -9,8 +9,9 @@ from netqos.cluster.api.informer import Informer
 from netqos.cluster.model import kinds, records, resources
 from netqos.cluster.model.documents import Json, text
 from netqos.cluster.model.keys import LOAD_ANNOTATION
+from netqos.cluster.model.limit_ranges import parse_limit_range
 from netqos.cluster.model.resources import Resource
-from netqos.cluster.model.workloads import parse_autoscaler, parse_workload
+from netqos.cluster.model.workloads import parse_autoscaler, parse_revision, parse_workload
 from netqos.cluster.state.context import Context
 from netqos.telemetry.logs import get_logger
 
@@ -46,6 +47,8 @@ def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
         resources.NODES: records.parse_node,
         resources.NAMESPACES: records.parse_namespace,
         resources.HPAS: parse_autoscaler,
+        resources.LIMIT_RANGES: parse_limit_range,
+        resources.REVISIONS: partial(parse_revision, settings=settings),
         resources.POLICIES: kinds.parse_policy,
         resources.DOMAINS: kinds.parse_domain,
         resources.PROJECTS: kinds.parse_project,

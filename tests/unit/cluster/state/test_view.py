@@ -5,7 +5,7 @@ from __future__ import annotations
 from netqos.cluster.api.store import Store
 from netqos.cluster.model.kinds import parse_policy, parse_project
 from netqos.cluster.model.records import Namespace, Node, NodeLoad, Owner, Pod
-from netqos.cluster.model.resources import DEPLOYMENTS
+from netqos.cluster.model.resources import DEPLOYMENTS, REPLICA_SETS, Resource
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.state.view import View
 from netqos.koordinator.load import DirectionLoad, Load
@@ -51,9 +51,14 @@ def test_the_top_owner_is_in_the_same_namespace_and_a_cycle_ends():
         return Owner(api_version="apps/v1", kind="Deployment", name=uid, uid=uid)
 
     view = View(Settings())
-    for uid, above in (("top", None), ("middle", owner("top")), ("loop", owner("loop"))):
+    declared = Resource("example.org", "v1", "loops", "")
+    for resource, uid, above in (
+        (DEPLOYMENTS, "top", None),
+        (REPLICA_SETS, "middle", "top"),
+        (declared, "loop", "loop"),
+    ):
         workload = Workload(
-            resource=DEPLOYMENTS, kind="Deployment", uid=uid, namespace="a", name=uid, owner=above
+            resource=resource, kind="", uid=uid, namespace="a", name=uid, owner=above and owner(above)
         )
         view.workloads[DEPLOYMENTS].put(f"a/{uid}", workload)
     pods = [
