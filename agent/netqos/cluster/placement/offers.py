@@ -173,12 +173,13 @@ class Offers:
         if name in self._writing or version_number(node.version) < self._written.get(name, 0):
             return False
         self._writing.add(name)
+        is_done = True  # a skipped node waits for its next change
         try:
             with skipping(self._context, node.ref, "offers"):
-                return await self._write(node)
-            return True
+                is_done = await self._write(node)
         finally:
             self._writing.discard(name)
+        return is_done
 
     async def _write(self, node: Node) -> bool:
         offer, may_start = self.desired(node), self._may_start(node)
