@@ -22,6 +22,7 @@ async def until(check):
 async def following(kubeconfig, resource, namespace):
     async with Client(kubeconfig) as client:
         informer = Informer(client, resource, lambda one: one["data"]["value"], namespace=namespace)
+        informer.on_skip = lambda *_: None  # Rendering the traceback would hold the event loop at each list.
         task = asyncio.create_task(informer.run())
         try:
             yield informer.store
@@ -51,8 +52,8 @@ async def test_changes_made_during_a_fault_arrive_and_nothing_is_lost_meanwhile(
         for number, fault in enumerate(faults):
             await until(lambda number=number: store.is_fresh and list(store.values()) == [str(number)])
             proxy.answer(fault)
-            proxy.reset()
-            await until(lambda: not store.is_fresh)
+            # The store is fresh before its watch opens, and half of a watch's body never comes. So reset repeatedly.
+            await until(lambda: not store.is_fresh or proxy.reset())
             plane.api.delete(f"{path}/item-{number}")
             plane.api.create(
                 path, {"metadata": {"name": f"item-{number + 1}"}, "data": {"value": str(number + 1)}}

@@ -113,9 +113,10 @@ async def test_only_an_oversized_review_is_too_large():
             {"namespace": "broken", "object": pod("web")},
             "NetworkProject broken is invalid: spec.grants.levels",
         ),
+        ({"namespace": "\ud800", "object": pod("web")}, "cannot be read"),
         ({"namespace": "empty", "object": pod("web")}, "empty label"),
     ],
-    ids=str,
+    ids=ascii,
 )
 async def test_a_refusal_says_why(fields, explanation):
     async with serving() as client:
