@@ -47,7 +47,7 @@ class Resource:
         """Return the path of the collection, of one object, or of its subresource."""
         scope = ("namespaces", namespace) if namespace and self.is_namespaced else ()
         steps = (*scope, self.plural, name, subresource)
-        return "/".join((self.root, *(quote(step, safe="") for step in steps if step)))
+        return "/".join((self.root, *(quote(step, safe="", errors="replace") for step in steps if step)))
 
     def ref(self, name: str, *, namespace: str = "", uid: str = "") -> Ref:
         """Return a reference to one object of this resource."""
