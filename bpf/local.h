@@ -63,7 +63,7 @@ static __always_inline int shape_local(struct __sk_buff *skb, struct packet *pac
 
 	find_side(&from, sender, TX);
 	find_side(&to, packet->slot, RX);
-	if (!from.slot && !to.slot)
+	if (!from.horizon && !to.horizon) /* not the pointers: clang would OR them, which the verifier refuses */
 		return PASS;
 	packet->now = bpf_ktime_get_ns();
 	egress_wait = side_wait(packet, &from);

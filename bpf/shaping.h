@@ -35,6 +35,13 @@ struct packet {
 	__s64 horizon;
 };
 
+/* Return a level's number as an array index. Older verifiers forget a bound that the compiler checks on a copy. */
+static __always_inline __u64 level_index(__u64 level)
+{
+	asm volatile("if %0 <= %1 goto +1; %0 = %1" : "+r"(level) : "i"(LEVELS - 1));
+	return level;
+}
+
 /* Return a slot's settings. A rule's slot stands for its pod in the other direction, and a deleted slot is unknown. */
 static __always_inline struct slot *resolve(__u32 *number, enum direction direction)
 {
@@ -135,13 +142,13 @@ static __always_inline bool take_share(const struct packet *packet, struct queue
 static __always_inline __s64 enter_level(const struct packet *packet, const struct policy *policy, struct point *point,
 					 __u32 number, struct queue *queue, struct queue *sharer)
 {
-	struct level *level = &point->levels[number];
+	struct level *level = &point->levels[level_index(number)];
 	__s64 now = packet->now, wait, time;
 	__u64 cost;
 
 	if (now >= ONCE(point->due))
 		lend(point, policy, now);
-	cost = ONCE(point->cost[number]);
+	cost = ONCE(point->cost[level_index(number)]);
 	time = time_of(packet->bytes + packet->added_bytes, cost);
 	wait = max(ONCE(level->clock) - now, 0);
 	if (wait) {
@@ -255,8 +262,6 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	if (!policy || !totals || !slot || !queue || !counters)
 		return PASS;
 	level = ONCE(slot->level);
-	if (level >= LEVELS)
-		return PASS;
 	if (direction == RX) {
 		totals->host_bytes -= packet->bytes;
 		report_host_bytes(totals, point_index);
@@ -279,7 +284,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	}
 	count(counters, packet->bytes, segments, wait);
 	if (!packet->skips_level)
-		count(&totals->levels[level], packet->bytes + packet->added_bytes, segments, wait);
+		count(&totals->levels[level_index(level)], packet->bytes + packet->added_bytes, segments, wait);
 	return wait == DROP ? TC_ACT_SHOT : PASS;
 }
 
