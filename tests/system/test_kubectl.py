@@ -3,10 +3,13 @@
 import json
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 
+from netqos.cli.kubectl import process
 from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.kubeconfig import Context
 from netqos.cli.kubectl.main import main
 from netqos.model.levels import Level
 from netqos.rig.daemon import document, running, workload
@@ -16,25 +19,26 @@ pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.timeout(180)]
 
 
 def test_commands_read_and_change_a_real_agent(monkeypatch, capsys):
-    real_run = subprocess.run
+    real_run = partial(subprocess.run, capture_output=True, text=True)
     with (
         Rig(pods=("web",)) as rig,
         running(rig, document(rig, {}, workloads=[workload(rig, "web", Level.L0)])) as daemon,
     ):
         ctl = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket)]
-        [web] = json.loads(real_run([*ctl, "--json", "pods"], capture_output=True, check=True).stdout)["pods"]
+        [web] = json.loads(real_run([*ctl, "--json", "pods"], check=True).stdout)["pods"]
         metadata = {"name": "web", "namespace": "shop", "uid": web["uid"]}
         pod = {"metadata": metadata, "spec": {"nodeName": "n1"}, "status": {"phase": "Running"}}
 
-        def run(command, **options):
-            done = real_run([*ctl, *command[command.index("netqosctl") + 1 :]], **options)
+        def run(command, **_):
+            done = real_run([*ctl, *command[command.index("netqosctl") + 1 :]], check=False)
             if done.returncode:
                 done.stderr += f"command terminated with exit code {done.returncode}\n"
             return done
 
         def netqos(*arguments):
             with monkeypatch.context() as patch:
-                patch.setattr(subprocess, "run", run)
+                patch.setattr(process, "run", run)
+                patch.setattr(Kubectl, "context", lambda _: Context())
                 patch.setattr(Kubectl, "get", lambda _, path: pod)
                 patch.setattr(
                     Kubectl, "items", lambda _, kind, *a, **k: [pod] if kind.plural == "pods" else []
@@ -54,6 +58,8 @@ def test_commands_read_and_change_a_real_agent(monkeypatch, capsys):
         out = netqos("top")[1]
         assert "web L0" in out
         assert " 10M " in out
+        code, out = netqos("limit", "web", "--egress=1000")
+        assert (code, "egress 1 kbit/s" in out, "did you mean 1000M?" in out) == (0, True, True), out
         code, out = netqos("limit", "web", "--egress=x")
         assert (code, "override of web:" in out) == (5, True), out
         assert netqos("limit", "web", "--delete", "--reason=done") == (0, "shop/web: override ended")

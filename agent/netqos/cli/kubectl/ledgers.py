@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import argparse
 from collections.abc import Mapping
 from functools import partial
 
 from netqos.cli.client import Json, NotFound
 from netqos.cli.kubectl.access import name_of
+from netqos.cli.kubectl.command import Command, name_of_kind
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.screen import Column, Screen, Span
@@ -91,7 +93,7 @@ def _usage(ledger: Json, limits: Mapping[str, int | None], error: str) -> Json:
     return {"state": state, "error": error, "resources": resources}
 
 
-def _show(screen: Screen, answer: Json, *, session: Session, key: str, heads: tuple[str, ...]) -> None:
+def _show(_: Screen, answer: Json, *, session: Session, key: str, heads: tuple[str, ...]) -> None:
     if not answer[key]:
         namespace = (
             session.arguments.namespace if key == "quotas" and not session.arguments.all_namespaces else ""
@@ -110,7 +112,7 @@ def _show(screen: Screen, answer: Json, *, session: Session, key: str, heads: tu
         for row in answer[key]
         for one in row["resources"] or [{}]
     ]
-    screen.table(columns, rows)
+    session.table(columns, rows)
     for row in answer[key]:
         if row["error"]:
             session.note(f"{row['name']} is invalid: {row['error']}")
@@ -119,3 +121,26 @@ def _show(screen: Screen, answer: Json, *, session: Session, key: str, heads: tu
 def _amount(resource: Json, key: str) -> str:
     value = resource.get(key)
     return str(value) if value is not None and resource["resource"] == "nodes" else short(value)
+
+
+def _add_names(parser: argparse.ArgumentParser, *, kind: str) -> None:
+    name = name_of_kind(kind, f"{kind}s", f"network{kind}", f"network{kind}s")
+    parser.add_argument("names", nargs="*", metavar="NAME", type=name, help="only these")
+
+
+QUOTA = Command(
+    name="quota",
+    aliases=("quotas",),
+    about="show the quotas and their usage",
+    example="-n shop",
+    run=quota,
+    add_arguments=partial(_add_names, kind="quota"),
+)
+DOMAIN = Command(
+    name="domains",
+    aliases=("domain",),
+    about="show the network domains and their usage",
+    example="-o yaml",
+    run=domains,
+    add_arguments=partial(_add_names, kind="domain"),
+)

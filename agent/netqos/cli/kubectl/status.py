@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import argparse
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netqos.cli.client import Json, Problem
+from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.kubectl.access import Forbidden, Kubectl, name_of
+from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import span
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cluster.model.documents import parse_time, text
-from netqos.cluster.model.resources import LEASES
+from netqos.cluster.model.resources import LEASES, NODES
 from netqos.koordinator.load import LOAD_KEY, SEVERITIES, decode_load
 from netqos.model.levels import Direction, Level
 
@@ -29,6 +31,12 @@ def run(session: Session) -> int:
     kubectl = session.kubectl
     leases, agents = _read(kubectl)
     nodes = set(session.arguments.nodes) or {*leases, *agents}
+    if selector := session.arguments.selector:
+        nodes = set(map(name_of, kubectl.items(NODES, labelSelector=selector)))
+        if not nodes:
+            raise NotFound(
+                f"no node matches {selector}", hint="kubectl get nodes --show-labels lists the labels"
+            )
     if not nodes:
         raise kubectl.no_agent("on any node")
     rows = {node: row for node in nodes if (row := from_lease(leases.get(node, {}), time.time()))}
@@ -43,7 +51,7 @@ def run(session: Session) -> int:
     for node, result in kubectl.on_each(nodes - set(rows), ask).items():
         rows[node] = {"source": None, "error": result.message} if isinstance(result, Problem) else result
     listed = [{"node": node, **rows[node]} for node in sorted(rows)]
-    session.emit({"nodes": listed}, partial(_show, is_wide=session.is_wide))
+    session.emit({"nodes": listed}, partial(_show, session=session))
     return session.report_unreachable({row["node"]: row["error"] for row in listed if "error" in row})
 
 
@@ -99,17 +107,16 @@ def from_agent(status: Json) -> Json:
     return {**row, "findings": {severity: counts[severity] for severity in SEVERITIES}}
 
 
-def _show(screen: Screen, answer: Json, *, is_wide: bool) -> None:
+def _show(_: Screen, answer: Json, *, session: Session) -> None:
+    is_wide = session.is_wide
     columns = [Column(head="node", flexible=True)]
     for head in ("egress", "ingress"):
         columns += [Column(head=each, right=True) for each in (head, "L0", "L1", "L2")]
     columns += [Column(head="notes"), *([Column(head="source"), Column(head="age")] if is_wide else [])]
-    screen.table(columns, [_cells(row, is_wide=is_wide)[: len(columns)] for row in answer["nodes"]])
-    windows = sorted({row["mean_over_s"] for row in answer["nodes"] if row["source"]})
-    if windows:
-        means = " or ".join(span(each) for each in windows)
-        legend = f"capacity, then {means} means by level, in bit/s; * contention; E errors, W warnings"
-        screen.prose(Span(legend, "dim"))
+    means = " or ".join(map(span, sorted({row["mean_over_s"] for row in answer["nodes"] if row["source"]})))
+    legend = f"capacity, then {means} means by level, in bit/s; * contention; E errors, W warnings"
+    rows = [_cells(row, is_wide=is_wide)[: len(columns)] for row in answer["nodes"]]
+    session.table(columns, rows, legend if means else "")
 
 
 def _cells(row: Json, *, is_wide: bool) -> list[Span | str]:
@@ -132,3 +139,22 @@ def _compact(bps: float | None) -> str:
         return short(bps)
     rounded = float(f"{bps:.3g}")
     return short(rounded) if len(short(rounded)) <= 4 else short(float(f"{bps:.2g}"))
+
+
+def _add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("nodes", nargs="*", metavar="NODE", type=node_name, help="only these nodes")
+    parser.add_argument("-l", "--selector", default="", help="only nodes with these labels")
+
+
+def _check(arguments: argparse.Namespace) -> str:
+    return "give names or -l, but not both" if arguments.nodes and arguments.selector else ""
+
+
+COMMAND = Command(
+    name="status",
+    about="show each node's capacity, load and findings",
+    example="-o wide",
+    run=run,
+    add_arguments=_add_arguments,
+    check=_check,
+)

@@ -1,0 +1,121 @@
+"""kubectl netqos explain: the sources of a pod's level and limits, for one pod or for a workload's pods."""
+
+from __future__ import annotations
+
+import argparse
+
+from netqos.cli.client import Json, NotFound, Problem
+from netqos.cli.commands import explain as explain_command
+from netqos.cli.commands.base import expect_schema
+from netqos.cli.kubectl import pending
+from netqos.cli.kubectl.access import name_of
+from netqos.cli.kubectl.command import Command
+from netqos.cli.kubectl.pods import ACROSS_NAMESPACES, ask_about, check_pod, find_pod, pod_reference
+from netqos.cli.kubectl.session import Session
+from netqos.cli.output.screen import Screen
+from netqos.cluster.model.documents import dig, mapping, text
+from netqos.cluster.model.resources import (
+    DAEMON_SETS,
+    DEPLOYMENTS,
+    JOBS,
+    PODS,
+    REPLICA_SETS,
+    STATEFUL_SETS,
+    Resource,
+)
+from netqos.cluster.model.selectors import workload_selector_of
+
+_SHORT_NAMES = {
+    DEPLOYMENTS: "deploy",
+    STATEFUL_SETS: "sts",
+    DAEMON_SETS: "ds",
+    REPLICA_SETS: "rs",
+    JOBS: "job",
+}
+_WORKLOADS = {
+    spelling + group: resource
+    for resource, short in _SHORT_NAMES.items()
+    for spelling in (short, resource.plural, resource.kind.lower())
+    for group in ("", f".{resource.group}")
+}
+
+
+def _add_arguments(parser: argparse.ArgumentParser) -> None:
+    about = "NAME, pod/NAME or NAMESPACE/NAME; with -n, also a workload such as deploy/NAME"
+    parser.add_argument("pod", metavar="POD", type=pod_reference, help=about)
+
+
+def _workload_kind(arguments: argparse.Namespace) -> Resource | None:
+    """Return the kind that the argument names. Without `-n`, the word before the slash is a namespace."""
+    return _WORKLOADS.get(arguments.pod.rpartition("/")[0]) if arguments.namespace else None
+
+
+def _check(arguments: argparse.Namespace) -> str:
+    if _workload_kind(arguments):
+        return ACROSS_NAMESPACES if arguments.all_namespaces else ""
+    return check_pod(arguments)
+
+
+def run(session: Session) -> int:
+    """Explain the level and limits of each pod, or why it has no node."""
+    kind = _workload_kind(session.arguments)
+    if kind is None:
+        session.emit(_explain(session, find_pod(session)), _show)
+        return 0
+    pods = _pods_of(session, kind)
+    results = session.kubectl.on_each(pods, lambda name: _explain(session, pods[name]))
+    errors = {name: one.message for name, one in results.items() if isinstance(one, Problem)}
+    answers = [one for one in results.values() if not isinstance(one, Problem)]
+    session.emit({"pods": answers, "unreachable": errors}, _show_each)
+    return session.report_unreachable(errors)
+
+
+def _pods_of(session: Session, kind: Resource) -> dict[str, Json]:
+    """Return the pods that a workload selects and that have not ended, by name."""
+    namespace, name = session.arguments.namespace, session.arguments.pod.rpartition("/")[2]
+    try:
+        workload = session.kubectl.get(kind.path(name, namespace))
+    except NotFound:
+        raise NotFound(
+            f"there is no {kind.kind} {name} in namespace {namespace}", hint="-n selects another"
+        ) from None
+    selector = workload_selector_of(dig(workload, "spec", "selector"))
+    labels = ",".join(f"{key}={value}" for key, value in selector.labels) if selector else ""
+    live = "status.phase!=Succeeded,status.phase!=Failed"
+    pods = {
+        name_of(pod): pod
+        for pod in session.kubectl.items(PODS, namespace, labelSelector=labels, fieldSelector=live)
+        if selector and selector.matches(mapping(pod, "metadata", "labels"))
+    }
+    if not pods:
+        hint = f"kubectl describe {session.arguments.pod} -n {namespace} says why"
+        raise NotFound(f"{kind.kind} {namespace}/{name} has no pods", hint=hint)
+    return pods
+
+
+def _explain(session: Session, pod: Json) -> Json:
+    if text(pod, "spec", "nodeName"):
+        return ask_about(session, pod, ("explain",))
+    return pending.explain(session.kubectl, pod)
+
+
+def _show(screen: Screen, answer: Json) -> None:
+    with expect_schema():
+        (explain_command.show if "pod" in answer else pending.show)(screen, answer)
+
+
+def _show_each(screen: Screen, answer: Json) -> None:
+    for index, one in enumerate(answer["pods"]):
+        if index:
+            screen.line()
+        _show(screen, one)
+
+
+COMMAND = Command(
+    name="explain",
+    about="explain a pod's limits, or why it is Pending",
+    example="web-0 -n shop",
+    run=run,
+    add_arguments=_add_arguments,
+    check=_check,
+)
