@@ -95,10 +95,12 @@ class Ownership:
     def observe(self, found: Inventory, *, devices: Collection[int], owners: Collection[str]) -> None:
         """Learn from an inventory and remove foreign redirects from it. Keep only `devices` and `owners`."""
         marked = {ifindex for ifindex, spec in found.redirects().items() if spec.owns_hook}
+        hooked = (key.ifindex for key in found.attached if key.ifindex in found.hooks)
+        marked |= {ifindex for ifindex in hooked if found.hooks[ifindex].is_managed}
         self.own_hooks = self.own_hooks.intersection(devices) | marked
         found.disown_unmarked_redirects(self.own_hooks)
         self.redirected = self.redirected.intersection(devices).union(found.redirects())
-        limiters = (key for key in (*self.limited, *found.specs) if isinstance(key, LimiterKey))
+        limiters = (key for key in (*self.limited, *found.attached) if isinstance(key, LimiterKey))
         self.limited = frozenset(key for key in limiters if key.ifindex in devices)
         kept = {name: minor for name, minor in self.minors.items() if classids.owner_in(name) in owners}
         self.minors = {**kept, **classids.names_of(found.specs)}
@@ -167,9 +169,7 @@ class TcBackend:
         self._ownership.observe(found, devices=devices.keys(), owners=self._scope.uids)
         saved = self._saved_roots.update({ifindex: link.name for ifindex, link in found.links.items()})
         # Before the first plan, existing limiters show that the ports are needed to keep them.
-        kernel.ports.is_wanted = self._scope.needs_ports or any(
-            key in found.specs for key in self._ownership.limited
-        )
+        kernel.ports.has_limiters = any(isinstance(key, LimiterKey) for key in found.attached)
         self._observed = TcObserved(
             ours=cast("Mapping[Hashable, object]", found.specs),
             roots=found.roots,
@@ -200,8 +200,8 @@ class TcBackend:
         current = observed if isinstance(observed, TcObserved) else TcObserved(findings=observed.findings)
         planned = make_plan(desired, current, self._options, self._features)
         self._scope, self._leaf_counters = PlanScope.of(desired, planned.layout), None
-        if self._kernel is not None and self._scope.needs_ports:
-            self._kernel.ports.is_wanted = True
+        if self._kernel is not None:
+            self._kernel.ports.wanted = self._scope.bridged
         return Plan(
             backend=self.name,
             operations=planned.operations,

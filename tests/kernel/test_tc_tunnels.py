@@ -110,18 +110,18 @@ async def test_wireguards_outer_packets_count_in_the_class_of_the_inner_ones():
 @pytest.mark.parametrize("direction", Direction)
 async def test_limits_and_levels_hold_through_wireguard(direction):
     with shaped_node("web", "limited", "batch", network=IPV4) as node:
-        rig, levels = node.rig, states.direction(10 * M)
+        rig, levels = node.rig, states.direction(5 * M)
         add_wireguard(rig)
         route_pods(rig)
         pods = [
             states.pod(name, level, addresses=rig.addresses(name), tx_bps=bps, rx_bps=bps, cgroup=None)
             for name, level, bps in (
                 ("web", Level.L0, None),
-                ("limited", Level.L1, 2 * M),
+                ("limited", Level.L1, M),
                 ("batch", Level.L2, None),
             )
         ]
-        uplink = states.uplink(index=node.ifindex, tx_bps=10 * M, rx_bps=10 * M)
+        uplink = states.uplink(index=node.ifindex, tx_bps=5 * M, rx_bps=5 * M)
         desired = states.node(pods, uplinks=(uplink,), tx=levels, rx=levels)
         await node.backend.probe()
         await node.apply_state(replace(desired, tunnels=(tunnel_of(rig, "wireguard"),)))
@@ -129,8 +129,10 @@ async def test_limits_and_levels_hold_through_wireguard(direction):
         sources = {name: arriving(remote, name, direction, framing=UDP) for name in rig.pods}
         with Traffic(remote) as traffic, Meter(rig.wire, sources) as meter:
             for name in rig.pods:
-                traffic.udp(name, replace(FLOOD, rate_bps=8 * M), towards_pod=direction is RX).start()
+                traffic.udp(name, replace(FLOOD, rate_bps=4 * M), towards_pod=direction is RX).start()
             # As with VXLAN, the outer headers count on egress.
             inner_bps = M * (UDP.frame / (UDP.frame + WIREGUARD_BYTES) if direction is TX else 1)
-            expected = shares({"web": 6 * inner_bps, "batch": 2 * inner_bps})
-            assert_rates(meter, {**expected, "limited": about(2 * inner_bps)}, settle_s=0.8, windows=2)
+            expected = shares({"web": 3 * inner_bps, "batch": inner_bps})
+            assert_rates(
+                meter, {**expected, "limited": about(inner_bps)}, settle_s=0.8, windows=1, window_s=1.5
+            )

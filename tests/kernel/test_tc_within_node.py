@@ -1,5 +1,6 @@
 """`limits.withinNode` with the tc backend: what is limited, and the life of the limiters."""
 
+import asyncio
 import contextlib
 import selectors
 import socket
@@ -180,6 +181,18 @@ async def test_limiters_follow_the_limits_survive_a_restart_and_leave_nothing(ha
         await node.apply_state(limited(node))
         await node.apply_state(NOTHING)
         assert snapshot(node) == before
+
+
+@pytest.mark.kernel("bridge")
+async def test_the_port_of_a_silent_pod_on_a_bridge_is_found():
+    with shaped_node("web", "peer", network=NETWORKS["bridge"]) as node:
+        batch(node.rig.node, ["neigh flush all"])
+        assert "within-node-not-limited" in codes(await node.apply_state(limited(node)))
+        async with asyncio.timeout(20):
+            while "within-node-not-limited" in codes(await node.apply_state(node.desired)):  # noqa: ASYNC110 - ARP
+                await asyncio.sleep(0.01)
+        shown = [node.tc("qdisc", "show", "dev", pod.link) for pod in node.rig.pods.values()]
+        assert ["tbf 4e54:" in one for one in shown] == [True, False]
 
 
 async def test_damaged_limiters_are_repaired_and_go_with_their_pod():

@@ -50,12 +50,15 @@ class Clsact:
         found = map(tc.decode_filter, await self._dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook])))
         return sorted((one for one in found if one.handle), key=lambda one: one.chain)
 
-    async def attach(self, ifindex: int, hook: str, name: str, *, fd: int, program_id: int) -> None:
+    async def attach(
+        self, ifindex: int, hook: str, name: str, *, fd: int, program_id: int = 0, owns_qdisc: bool = False
+    ) -> None:
         """Make a program run as early as possible, without a moment in which none of that name runs.
 
-        `name` starts with `netqos_`.
+        `name` starts with `netqos_`. A filter that already runs `program_id` is kept. `owns_qdisc` says that netqos
+        added the qdisc, although the filter that recorded this has been deleted.
         """
-        added_qdisc = await self.ensure_qdisc(ifindex, hook)
+        added_qdisc = await self.ensure_qdisc(ifindex, hook) or owns_qdisc
         filters = [one for one in await self.filters(ifindex, hook) if one.chain == 0]
         own = [one for one in filters if program_name(one) == name]
         # Filters of one preference must have the same kind and protocol. Among them, the newest runs first.

@@ -15,8 +15,9 @@ from typing import Final
 from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.ifstatsmsg import ifstatsmsg
+from pyroute2.netlink.rtnl.ndmsg import NTF_USE, ndmsg
 
-from netqos.linux.netlink import Request, attribute, attributes, nested, text
+from netqos.linux.netlink import CREATE, Request, attribute, attributes, nested, text
 from netqos.linux.topology import Device
 
 IFF_UP: Final = 0x1
@@ -109,6 +110,14 @@ def dump_links_of(kind: str) -> Request:
     message = ifinfmsg()
     message.update(attrs=[_SKIP_STATS, ("IFLA_LINKINFO", nested(IFLA_INFO_KIND=kind))])
     return Request.of(rtnl.RTM_GETLINK, 0, message)
+
+
+def resolve_neighbour(device: int, address: str) -> Request:
+    """Start ARP or NDP resolution of an address on a device."""
+    message = ndmsg()
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    message.update(family=family, ifindex=device, flags=NTF_USE, attrs=[("NDA_DST", address)])
+    return Request.of(rtnl.RTM_NEWNEIGH, CREATE, message)
 
 
 @lru_cache(maxsize=64)

@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from pyroute2.netlink import NLM_F_CREATE, nlmsg, rtnl
+from pyroute2.netlink import nlmsg, rtnl
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
 from pyroute2.netlink.rtnl.fibmsg import fibmsg
 from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
-from pyroute2.netlink.rtnl.ndmsg import NTF_USE, ndmsg
+from pyroute2.netlink.rtnl.ndmsg import ndmsg
 from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
 from netqos.errors import NetqosError, Unsupported
@@ -98,15 +98,7 @@ class NetworkReader:
             rtnl.RTM_GETROUTE, rtmsg, ("RTA_DST", str(parsed)), family=family, dst_len=parsed.max_prefixlen
         )
         if device := routes.decode_on_link_device((await self._route.get(lookup)).body):
-            entry = _request(
-                rtnl.RTM_NEWNEIGH,
-                ndmsg,
-                ("NDA_DST", str(parsed)),
-                family=family,
-                ifindex=device,
-                flags=NTF_USE,
-            )
-            await self._route.write([replace(entry, flags=NLM_F_CREATE)])
+            await self._route.write([links.resolve_neighbour(device, str(parsed))])
 
     async def default_routes(self) -> list[DefaultRoute]:
         """Return the /0 and /1 routes of all tables in the kernel's order, with nexthop objects resolved."""

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ndmsg import ndmsg
 
-from netqos.linux import netlink
+from netqos.linux import links, netlink
 from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed, attributes, build
 from netqos.linux.topology import Device
 from netqos_tc.kernel import uapi
@@ -34,12 +34,16 @@ class Neighbour(NamedTuple):
 
 
 class BridgePorts:
-    """The last known bridge port of each address. Set `is_wanted` to read them even if every port can be redirected."""
+    """The last known bridge port of each address.
+
+    Ports are read even if all can be redirected while `has_limiters` is set, or `wanted` maps an address to its bridge.
+    """
 
     def __init__(self, route: NetlinkSocket) -> None:
         """The caller closes the socket."""
         self._route = route
-        self.is_wanted = False
+        self.has_limiters = False
+        self.wanted: Mapping[str, int] = {}
         self._read_at_s = 0.0
         self._known: Mapping[str, int] = {}
 
@@ -48,7 +52,9 @@ class BridgePorts:
     ) -> Mapping[str, int]:
         """Return the port of each address, or nothing if the ports are not needed."""
         self._read_at_s = now_s
-        is_wanted = self.is_wanted and any(device.master for device in devices.values())
+        is_wanted = self.wanted or (
+            self.has_limiters and any(one.kind == "bridge" for one in devices.values())
+        )
         if not is_wanted and not has_blocked_port(devices, hooks):
             self._known = {}
             return self._known
@@ -57,6 +63,9 @@ class BridgePorts:
             address: port for address, port in self._known.items() if port in devices and devices[port].master
         }
         self._known = kept | current
+        # The node has no neighbour entry for a workload that talks only to others on its bridge.
+        unknown = ((bridge, address) for address, bridge in self.wanted.items() if address not in self._known)
+        await self._route.write([links.resolve_neighbour(bridge, address) for bridge, address in unknown])
         return self._known
 
     async def has_changed(

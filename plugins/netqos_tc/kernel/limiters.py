@@ -118,7 +118,7 @@ class LimiterWriter:
             raise
         spec = RedirectSpec(
             target=handles.limiter_device(ifindex, Direction.TX),
-            owns_hook=owns_hook,
+            owns_hook=owns_hook or limiter.owns_hook,
             uses_bpf_classifier=limiter.uses_bpf_classifier,
         )
         is_stale = any(map(redirect.is_ingress_redirect, await self._clsact.filters(ifindex, "ingress")))

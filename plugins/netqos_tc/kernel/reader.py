@@ -18,7 +18,17 @@ from netqos_tc.kernel import htb, leaf_qdiscs, limiters, redirect
 from netqos_tc.kernel.htb import HtbClass
 from netqos_tc.kernel.nft_reader import TableReader
 from netqos_tc.model import handles
-from netqos_tc.model.keys import ClassKey, FilterKey, Key, LinkKey, ProgramKey, QueueKey, RedirectKey, RootKey
+from netqos_tc.model.keys import (
+    ClassKey,
+    FilterKey,
+    Key,
+    LimiterKey,
+    LinkKey,
+    ProgramKey,
+    QueueKey,
+    RedirectKey,
+    RootKey,
+)
 from netqos_tc.model.specs import FilterSpec, LeafQueueSpec, LinkSpec, ProgramSpec, RedirectSpec, Spec
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import findings
@@ -44,7 +54,7 @@ class Inventory:
 
     `specs` are the managed objects and `roots` the foreign root qdiscs. `links` are the devices with a managed tree,
     and `direct_packets` counts what their roots sent unshaped. `foreign_ifb` describes a foreign device that has the
-    IFB's name or index.
+    IFB's name or index. `attached` lists the keys of the limiters and programs among `specs`.
     """
 
     specs: dict[Key, Spec] = field(default_factory=dict)
@@ -53,6 +63,7 @@ class Inventory:
     direct_packets: dict[int, int] = field(default_factory=dict)
     hooks: dict[int, Hook] = field(default_factory=dict)
     foreign_ifb: str | None = None
+    attached: tuple[LimiterKey | ProgramKey, ...] = ()
 
     def redirects(self) -> dict[int, RedirectSpec]:
         """Return the redirects by device."""
@@ -238,7 +249,9 @@ class Reader:
         targets = {
             ifindex: one.limiter_target for ifindex, one in hooked.items() if one.limiter_target is not None
         }
-        found.specs.update(limiters.read(qdiscs, ifbs, targets).items())
+        limited = limiters.read(qdiscs, ifbs, targets)
+        found.specs.update(limited.items())
+        found.attached = (*limited, *(key for one in hooked.values() for key, _spec in one.programs))
 
     async def _add_tree(self, found: Inventory, root: Qdisc, qdiscs: Iterable[Qdisc]) -> None:
         ifindex = root.device

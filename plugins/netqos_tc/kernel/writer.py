@@ -50,6 +50,7 @@ from netqos_tc.model.specs import (
     LeafQueueSpec,
     LimiterSpec,
     LinkSpec,
+    ProgramSpec,
     RedirectSpec,
     RootSpec,
     Spec,
@@ -157,12 +158,13 @@ class Writer:
                 await writer.write(key, before if isinstance(before, LimiterSpec) else None, after)
             else:
                 await writer.delete(key)
-        elif isinstance(key, ProgramKey) and after is None:
-            await Clsact(tools.route).detach(key.ifindex, "egress", key.name)
         elif isinstance(key, ProgramKey):
-            await Clsact(tools.route).attach(
-                key.ifindex, "egress", key.name, fd=tools.program(key.name), program_id=0
-            )
+            clsact = Clsact(tools.route)
+            if isinstance(after, ProgramSpec):
+                fd = tools.program(key.name)
+                await clsact.attach(key.ifindex, "egress", key.name, fd=fd, owns_qdisc=after.owns_hook)
+            else:
+                await clsact.detach(key.ifindex, "egress", key.name)
         self._outcome.add(job, None)
 
     async def _lost_its_device(self, edit: Edit) -> bool:

@@ -88,7 +88,8 @@ class LimiterSpec:
     """A root tbf. `rate` is in bytes per second, `buffer` in scheduler ticks and `limit` in bytes; all 0 without one.
 
     For egress, the tbf is on an IFB. `is_connected` then means that the IFB is up and that packets are redirected to
-    it, and `uses_bpf_classifier` that the redirect stops when the IFB is deleted.
+    it, and `uses_bpf_classifier` that the redirect stops when the IFB is deleted. `owns_hook` is as in
+    `ProgramSpec`.
     """
 
     rate: int = 0
@@ -96,13 +97,18 @@ class LimiterSpec:
     limit: int = 0
     is_connected: bool = True
     uses_bpf_classifier: bool = field(default=False, compare=False)
+    owns_hook: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProgramSpec:
-    """An attached program. `is_first` means that no foreign filter runs before it."""
+    """An attached program. `is_first` means that no foreign filter runs before it.
+
+    `owns_hook` means that netqos is known to have created the clsact qdisc, even if no filter records that any more.
+    """
 
     is_first: bool = True
+    owns_hook: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from netqos.backend import secondary_interfaces, unshaped_routes
 from netqos.engine.control.state import scale_bands
-from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
+from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -125,8 +125,8 @@ class KernelFeatures:
 class Layout:
     """The desired kernel objects, and findings about what cannot be enforced.
 
-    `pods_by_device` names the workloads reached through each device; it and `trees` are keyed by ifindex. `limited`
-    gives the workload of each limiter. If `is_complete` is false, too little is known to delete anything.
+    `pods_by_device` names the workloads reached through each device; it and `trees` are keyed by ifindex. If
+    `is_complete` is false, too little is known to delete anything.
     """
 
     specs: Mapping[Key, Spec]
@@ -134,7 +134,7 @@ class Layout:
     placed: Placement = field(default_factory=lambda: Placement(pods={}, elements={}))
     pods_by_device: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     trees: Mapping[int, Tree] = field(default_factory=dict)
-    limited: Mapping[LimiterKey, DesiredPod] = field(default_factory=dict)
+    limiters: within_node.Limiters = field(default_factory=within_node.Limiters)
     is_complete: bool = True
 
     @property
@@ -240,7 +240,7 @@ def build_layout(
         placed=placed,
         pods_by_device={key.ifindex: (pod.name,) for key, pod in limiters.pods.items()}
         | dict(ingress_layout.pods_by_device),
-        limited=limiters.pods,
+        limiters=limiters,
         trees={
             **({handles.IFB_INDEX: ingress_layout.tree} if ingress_layout.tree is not None else {}),
             **trees,
@@ -326,7 +326,7 @@ class PlanScope:
 
     `devices` holds those whose root qdiscs are watched: the uplinks, the tunnels, the IFB and the limiters' devices.
     `pod_devices` holds the devices through which workloads are reached. `uids` and `names` are keyed by owner.
-    `needs_ports` means that limiters need the workloads' bridge ports.
+    `bridged` is as in `within_node.Limiters`.
     """
 
     is_shaping: bool = False
@@ -338,14 +338,14 @@ class PlanScope:
     uids: Mapping[str, PodUid] = field(default_factory=dict)
     names: Mapping[str, str] = field(default_factory=dict)
     limiters: Mapping[LimiterKey, PodUid] = field(default_factory=dict)
-    needs_ports: bool = False
+    bridged: Mapping[str, int] = field(default_factory=dict)
 
     @classmethod
     def of(cls, desired: DesiredState, layout: Layout) -> PlanScope:
         """Extract the scope from a desired state and its layout."""
         uplinks = tuple(one.index for one in desired.uplinks if one.index > 0)
         tunnelled = tuple(one.index for one in desired.tunnels)
-        limiter_devices = (handles.limiter_device(key.ifindex, key.direction) for key in layout.limited)
+        limiter_devices = (handles.limiter_device(key.ifindex, key.direction) for key in layout.limiters.pods)
         return cls(
             is_shaping=bool(layout.specs),
             uplinks=uplinks,
@@ -355,8 +355,8 @@ class PlanScope:
             adjustable=layout.adjustable,
             uids={owner_of(pod.uid): pod.uid for pod in desired.pods},
             names={owner_of(pod.uid): pod.name for pod in desired.pods},
-            limiters={key: pod.uid for key, pod in layout.limited.items()},
-            needs_ports=within_node.is_needed(desired),
+            limiters={key: pod.uid for key, pod in layout.limiters.pods.items()},
+            bridged=layout.limiters.bridged,
         )
 
 

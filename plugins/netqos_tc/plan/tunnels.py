@@ -68,7 +68,9 @@ def build(
             )
             findings += _tree_findings(tunnel, desired, observed)
     return Tunnels(
-        programs=dict.fromkeys(programs, ProgramSpec()), shaped=tuple(shaped), findings=tuple(findings)
+        programs={key: ProgramSpec(owns_hook=key.ifindex in observed.own_hooks) for key in programs},
+        shaped=tuple(shaped),
+        findings=tuple(findings),
     )
 
 

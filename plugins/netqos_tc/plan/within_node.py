@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.backend.identity import subject_of
@@ -44,24 +44,22 @@ class LimiterOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limiters:
-    """The desired limiters with their workloads, and a finding for each limit that has none."""
+    """The desired limiters with their workloads, and a finding for each limit that has none.
+
+    `bridged` gives the bridge of each limited workload's address, whose port must be known.
+    """
 
     specs: Mapping[LimiterKey, LimiterSpec] = field(default_factory=dict)
     pods: Mapping[LimiterKey, DesiredPod] = field(default_factory=dict)
+    bridged: Mapping[str, int] = field(default_factory=dict)
     findings: tuple[Finding, ...] = ()
-
-
-def is_needed(desired: DesiredState) -> bool:
-    """Check whether some limit applies within the node."""
-    limits = (pod.limits_bps[direction] for pod in desired.pods for direction in Direction)
-    return desired.limits_within_node and any(limits)
 
 
 def build(
     desired: DesiredState, observed: TcObserved, placed: Placement, options: LimiterOptions
 ) -> Limiters:
     """Compute a limiter for each limit of a workload that has a device to itself."""
-    if not is_needed(desired):
+    if not desired.limits_within_node:
         return Limiters()
     uplinks = frozenset(uplink.index for uplink in desired.uplinks)
     devices = {pod.uid: _devices(pod, uplinks, observed) for pod in placed.pods.values()}
@@ -75,14 +73,25 @@ def build(
             if reason := _obstacle(key, observed, options, is_shared=users[device] > 1):
                 reasons.append(reason)
                 continue
-            specs[key], pods[key] = _spec(limit_bps, observed.devices[device].mtu, options), pod
+            spec = _spec(limit_bps, observed.devices[device].mtu, options)
+            specs[key], pods[key] = replace(spec, owns_hook=device in observed.own_hooks), pod
         findings += (_finding(pod, direction, reason) for reason in reasons[:1])
-    return Limiters(specs=specs, pods=pods, findings=tuple(findings))
+    return Limiters(
+        specs=specs, pods=pods, bridged=dict(_bridged(placed, observed)), findings=tuple(findings)
+    )
 
 
 def _limits(placed: Placement) -> Iterator[tuple[DesiredPod, Direction, int]]:
     for pod in placed.pods.values():
         yield from ((pod, direction, bps) for direction in Direction if (bps := pod.limits_bps[direction]))
+
+
+def _bridged(placed: Placement, observed: TcObserved) -> Iterator[tuple[str, int]]:
+    for pod, _direction, _limit_bps in _limits(placed):
+        for address in pod.addresses:
+            device = _route(address, observed)
+            if device in observed.devices and observed.devices[device].kind == "bridge":
+                yield address, device
 
 
 def _devices(pod: DesiredPod, uplinks: frozenset[int], observed: TcObserved) -> frozenset[int] | None:
@@ -111,7 +120,7 @@ def _why_no_device(pod: DesiredPod, *, is_unknown: bool) -> str:
     if pod.host_network:
         return "it uses the host network"
     if is_unknown:
-        return "its bridge port is not known until it has exchanged a packet with the node"
+        return "its bridge port is not known yet"
     return "the main routing table does not reach it through a veth pair of its own"
 
 

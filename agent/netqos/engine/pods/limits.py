@@ -190,7 +190,7 @@ def _calico_findings(
             facts.subject,
             f"netqos applies {winner.source} ({format_bandwidth(winner.result)}) because no Calico limiter was "
             "found on the pod's interface; Calico's burst and peak rate do not apply, and traffic within the node "
-            "is not limited",
+            "is limited only with limits.withinNode",
         )
 
 
