@@ -28,8 +28,8 @@ ADMISSION = {
 }
 
 
-def is_admitted(api, namespace, objects):
-    pod = {"metadata": {"name": "netqos"}, "spec": objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]}
+def is_admitted(api, namespace, workload):
+    pod = {"metadata": {"name": "netqos"}, "spec": workload["spec"]["template"]["spec"]}
     try:
         api.create(pods_path(namespace), pod, dryRun="All")
     except ApiError as problem:
@@ -44,19 +44,22 @@ def test_the_quota_gets_critical_pods_admitted(start_apiserver, renderer, tmp_pa
     admission = tmp_path / "admission.json"
     admission.write_text(json.dumps(ADMISSION))
     api = start_apiserver(f"--admission-control-config-file={admission}", crd=False).admin
-    for documents in (
-        kustomize(renderer, "plain"),
-        kustomize(renderer, "koordinator"),
-        helm(renderer, "default-class"),
-        helm(renderer, "other-class", {"priorityClassName": "system-cluster-critical"}),
+    agent, controller = ("DaemonSet", "netqos"), ("Deployment", "netqos-controller")
+    for key, documents in (
+        (agent, kustomize(renderer, "plain")),
+        (agent, kustomize(renderer, "koordinator")),
+        (agent, helm(renderer, "default-class")),
+        (agent, helm(renderer, "other-class", {"priorityClassName": "system-cluster-critical"})),
+        (controller, helm(renderer, "controller", {"controller": {"enabled": True}})),
     ):
         objects = by_name(documents)
-        namespace = objects["DaemonSet", "netqos"]["metadata"]["namespace"]
+        workload = objects[key]
+        namespace = workload["metadata"]["namespace"]
         api.create(f"{CORE}/namespaces", {"metadata": {"name": namespace}})
-        assert not is_admitted(api, namespace, objects)
-        api.create(f"{CORE}/namespaces/{namespace}/resourcequotas", objects["ResourceQuota", "netqos"])
+        assert not is_admitted(api, namespace, workload)
+        api.create(f"{CORE}/namespaces/{namespace}/resourcequotas", objects["ResourceQuota", key[1]])
         # The admission plugin caches a namespace's lack of quotas for up to 30 s.
-        wait_until(lambda namespace=namespace, objects=objects: is_admitted(api, namespace, objects), 60)
+        wait_until(lambda namespace=namespace, workload=workload: is_admitted(api, namespace, workload), 60)
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ The cost of a review is linear, but the API server takes objects with 100,000 to
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import accumulate, chain
 
 from netqos.cluster.admission.review import Verdict
 from netqos.cluster.model.documents import Json, mapping, sequence
@@ -24,16 +25,20 @@ _NODE_TERMS = (
 def refuse_oversized(document: Json, kind: WorkloadKind | None) -> Verdict | None:
     """Refuse a pod, or a workload of `kind`, with more than `MAX_ENTRIES` entries that are costly to read."""
     pods = [document] if kind is None else [template for _, template in kind.templates(document)]
-    total = len(sequence(document, "metadata", "ownerReferences"))
-    for size in (size for pod in pods for size in _sizes(mapping(pod, "spec"))):
-        total += size
-        if total > MAX_ENTRIES:
-            refusal = (
-                f"the object has more than {MAX_ENTRIES} containers, resources, tolerations, node selector "
-                "requirements, scheduling gates and owners together (remove some)"
-            )
-            return Verdict(refusals=(refusal,))
-    return None
+    sizes = chain(_own_sizes(document), *(_sizes(mapping(pod, "spec")) for pod in pods))
+    if all(total <= MAX_ENTRIES for total in accumulate(sizes)):
+        return None
+    refusal = (
+        f"the object has more than {MAX_ENTRIES} containers, resources, tolerations, selector requirements, "
+        "scheduling gates and owners together (remove some)"
+    )
+    return Verdict(refusals=(refusal,))
+
+
+def _own_sizes(document: Json) -> Iterator[int]:
+    selector = mapping(document, "spec", "selector")
+    yield len(sequence(document, "metadata", "ownerReferences"))
+    yield from map(len, (selector, mapping(selector, "matchLabels"), sequence(selector, "matchExpressions")))
 
 
 def _sizes(spec: Json) -> Iterator[int]:

@@ -117,6 +117,8 @@ def large_pod(part, n, egress):
 
 
 def large_deployment(part, n, egress):
-    """Grow the part in the template, and also in the workload if that has it."""
+    """Grow the part in the template, and also in the workload if that has it. The selector grows with the labels."""
     body = merged(deployment("web", 2, egress=egress), {"spec": {"template": POD[part](n)}})
+    if part == "labels":
+        body["spec"]["selector"] = {"matchLabels": texts(n), "matchExpressions": each(n, expression)}
     return merged(body, METADATA[part](n)) if part in METADATA else body

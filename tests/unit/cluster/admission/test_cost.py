@@ -73,6 +73,7 @@ async def lines_run(part, n):
     sys.settrace(count)
     try:
         await answer(webhooks.mutate, body_of(pods[0]))
+        await answer(webhooks.mutate, body_of(*pods))
         for new, old in (pods, workloads):
             assert "containers, resources" not in str(await answer(webhooks.validate, body_of(new, old)))
         parse_pod(pods[0], Settings())
