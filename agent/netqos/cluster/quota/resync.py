@@ -14,7 +14,7 @@ from netqos.cluster.api.store import Store, Trigger
 from netqos.cluster.ledgers.ledger import Amounts, Ledger, add_up, excess
 from netqos.cluster.ledgers.writer import LedgerRef
 from netqos.cluster.model.records import Node
-from netqos.cluster.model.resources import DAEMON_SETS, HPAS, PODS, PROJECTS, QUOTAS
+from netqos.cluster.model.resources import DAEMON_SETS, HPAS, NAMESPACES, PODS, PROJECTS, QUOTAS
 from netqos.cluster.quota.charges import ALL, Charge, share
 from netqos.cluster.quota.ledger_resync import PERIOD_S, LedgerResync, set_conditions
 from netqos.cluster.quota.names import settle_name
@@ -27,6 +27,7 @@ from netqos.cluster.quota.project_quotas import (
     quotas_of,
 )
 from netqos.cluster.state.context import Context
+from netqos.cluster.state.skipping import skipping
 
 
 class Census:
@@ -59,9 +60,11 @@ class Census:
         defaults = record.spec.defaults if record and record.spec else None
         for namespace in self._namespaces(project):
             if namespace not in self._usage:
-                tree = OwnerTree(view, namespace, defaults, time.time())
-                self._usage[namespace] = tree.total()
-                self._ends_s[namespace] = tree.next_change_s()
+                self._usage[namespace] = Counter()
+                with skipping(self._context, NAMESPACES.ref(namespace), "quotas"):
+                    tree = OwnerTree(view, namespace, defaults, time.time())
+                    self._usage[namespace] = tree.total()
+                    self._ends_s[namespace] = tree.next_change_s()
         return add_up(self._usage[namespace] for namespace in self._namespaces(project))
 
     def count_all(self) -> None:
