@@ -7,7 +7,9 @@ from unittest import mock
 
 from netqos.cli import ctl
 from netqos.cli.kubectl import main as kubectl
+from netqos.cli.kubectl import process
 from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.kubeconfig import Context
 
 READING = (
     "status",
@@ -36,19 +38,25 @@ def netqosctl(socket, capsys, line):
 
 def kubectl_netqos(socket, capsys, line, *, uid, env):
     """Like `netqosctl`, for the pod shop/web. A stand-in for `kubectl exec` runs the netqosctl that `env` selects."""
-    real_run = subprocess.run
     metadata = {"name": "web", "namespace": "shop", "uid": uid}
     pod = {"metadata": metadata, "spec": {"nodeName": "n1"}, "status": {"phase": "Running"}}
 
-    def kubectl_exec(command, **options):
+    def kubectl_exec(command, **_):
         words = ["--socket", str(socket), *command[command.index("netqosctl") + 1 :]]
-        done = real_run([sys.executable, "-m", "netqos.cli.ctl", *words], env=env, **options)
+        done = subprocess.run(
+            [sys.executable, "-m", "netqos.cli.ctl", *words],
+            env=env,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         if done.returncode:
             done.stderr += f"command terminated with exit code {done.returncode}\n"
         return done
 
     with (
-        mock.patch.object(subprocess, "run", kubectl_exec),
+        mock.patch.object(process, "run", kubectl_exec),
+        mock.patch.object(Kubectl, "context", return_value=Context()),
         mock.patch.object(Kubectl, "get", return_value=pod),
         mock.patch.object(Kubectl, "items", lambda _, kind, *a, **k: [pod] if kind.plural == "pods" else []),
         mock.patch.object(Kubectl, "user", return_value="alice"),

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import json
 import subprocess
+import tempfile
+import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from contextlib import suppress
 from typing import TypeVar
 from urllib.parse import urlencode
 
 from netqos.cli.client import InputRejected, NotFound, Problem, Unreachable
+from netqos.cli.kubectl import process
+from netqos.cli.kubectl.kubeconfig import Context, context_of
 from netqos.cli.older_daemons import decode_response
 from netqos.cluster.model.documents import Json, dig, sequence, text
 from netqos.cluster.model.resources import PODS, Resource
@@ -20,6 +24,9 @@ T = TypeVar("T")
 
 AGENT_LABEL = "app.kubernetes.io/name=netqos"
 PARALLEL = 16
+PAGE_SIZE = 500
+LOCAL_S = 15.0
+"""The least time for a call of kubectl that sends no request."""
 _EXITED = "command terminated with exit code"
 _USAGE_ERROR = 2
 _BY_EXIT_CODE = {each.code: each for each in (Unreachable, NotFound, InputRejected)}
@@ -27,6 +34,10 @@ _BY_EXIT_CODE = {each.code: each for each in (Unreachable, NotFound, InputReject
 
 class Forbidden(Problem):
     """The user lacks a right."""
+
+
+class NoAgent(Unreachable):
+    """No agent runs where one is needed, so nothing was sent."""
 
 
 class UnknownArguments(Problem):
@@ -42,28 +53,40 @@ def name_of(document: Json) -> str:
     return text(document, "metadata", "name")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Kubectl:
-    """Runs kubectl with the connection `flags`. Every call ends after `timeout_s`."""
+    """Runs kubectl with the connection `flags`. Every request ends after `timeout_s`, which may be infinite."""
 
-    flags: tuple[str, ...]
-    agent_namespace: str
-    timeout_s: float
+    def __init__(self, *, flags: tuple[str, ...], agent_namespace: str, timeout_s: float) -> None:
+        """Prepare the connection; the first request reads the kubeconfig."""
+        self.flags = flags
+        self.agent_namespace = agent_namespace
+        self.timeout_s = timeout_s
+        self._context: Context | None = None
+        self._connecting = threading.Lock()
 
-    def run(self, *arguments: str) -> str:
-        """Return kubectl's output, or raise the Problem that matches its error."""
+    def context(self) -> Context:
+        """Return the selected context. The first call signs in, so that parallel requests do not each prompt."""
+        with self._connecting:
+            if self._context is None:
+                view = self._run(("config", "view", "--output=json"), max(self.timeout_s, LOCAL_S))
+                context = self._context = context_of(_decode(view), self.flags)
+                if context.has_credential_plugin:
+                    request = (*context.raw_flags, "get", f"--raw={context.path_prefix}/version")
+                    with suppress(Forbidden, NotFound):
+                        self._run(request, self.timeout_s, may_prompt=True)
+            return self._context
+
+    def run(self, *arguments: str, extra_s: float = 0) -> str:
+        """Return kubectl's output, or raise the Problem that matches its error. `extra_s` extends the timeout."""
+        return self._run(arguments, self.timeout_s + extra_s, may_prompt=self.context().has_credential_plugin)
+
+    def _run(self, arguments: Sequence[str], timeout_s: float, *, may_prompt: bool = False) -> str:
         try:
-            done = subprocess.run(
-                ["kubectl", *self.flags, *arguments],
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                encoding="utf-8",
-                errors="replace",
-                timeout=self.timeout_s,
-                check=False,
+            done = process.run(
+                ["kubectl", *self.flags, *arguments], timeout_s=timeout_s, may_prompt=may_prompt
             )
-        except subprocess.TimeoutExpired:
-            message = f"no response within {self.timeout_s:g}s"
+        except subprocess.TimeoutExpired as expired:
+            message = f"no response within {expired.timeout:g}s"
             raise Unreachable(message, hint="--request-timeout sets the wait") from None
         except OSError as error:
             raise Problem(f"cannot run kubectl: {error.strerror}", hint="put kubectl on PATH") from None
@@ -71,17 +94,34 @@ class Kubectl:
             raise _problem(done.returncode, done.stderr)
         return done.stdout
 
+    def raw(self, verb: str, path: str, *flags: str, extra_s: float = 0) -> str:
+        """Send `get`, `create` or `delete` to an API path, and return the response's body."""
+        context = self.context()
+        return self.run(
+            *context.raw_flags, verb, f"--raw={context.path_prefix}{path}", *flags, extra_s=extra_s
+        )
+
     def get(self, path: str) -> Json:
         """Read one API path."""
-        return _decode(self.run("get", f"--raw={path}"))
+        return _decode(self.raw("get", path))
+
+    def create(self, path: str, document: Json) -> Json:
+        """Create an object in a collection, and return it as stored."""
+        with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".json") as file:
+            json.dump(document, file)
+            file.flush()
+            return _decode(self.raw("create", path, f"--filename={file.name}"))
 
     def items(self, resource: Resource, namespace: str = "", **query: str) -> list[Json]:
-        """List a resource, in all namespaces unless one is given."""
-        return sequence(self.get(f"{resource.path(namespace=namespace)}?{urlencode(query)}"), "items")
-
-    def context_namespace(self) -> str:
-        """Return the namespace of the kubeconfig's context."""
-        return self.run("config", "view", "--minify", "--output=jsonpath={..namespace}").strip() or "default"
+        """List a resource page by page, in all namespaces unless one is given."""
+        found: list[Json] = []
+        query = {**query, "limit": str(PAGE_SIZE)}
+        while True:
+            page = self.get(f"{resource.path(namespace=namespace)}?{urlencode(query)}")
+            found += sequence(page, "items")
+            query["continue"] = text(page, "metadata", "continue")
+            if not query["continue"]:
+                return found
 
     def user(self) -> str:
         """Return the user's name, from a SelfSubjectReview."""
@@ -97,19 +137,23 @@ class Kubectl:
         pods.sort(key=lambda pod: (_phase(pod) == "Running", not dig(pod, "metadata", "deletionTimestamp")))
         return {name: pod for pod in pods if (name := text(pod, "spec", "nodeName"))}
 
-    def no_agent(self, where: str) -> Unreachable:
+    def no_agent(self, where: str) -> NoAgent:
         """Return the error for a missing agent."""
-        return Unreachable(
+        return NoAgent(
             f"no agent runs {where} in namespace {self.agent_namespace}",
             hint="install the agents, or give --agent-namespace if they run in another namespace",
         )
 
+    def in_agent(self, agent: Json, *command: str, extra_s: float = 0) -> str:
+        """Run a program in an agent's pod, and return its output."""
+        if _phase(agent) != "Running":
+            raise NoAgent(f"agent pod {name_of(agent)} is {_phase(agent)}")
+        target = (f"--namespace={self.agent_namespace}", "--container=netqosd", name_of(agent))
+        return self.run("exec", *target, "--", *command, extra_s=extra_s)
+
     def ask(self, agent: Json, *arguments: str) -> Json:
         """Run `netqosctl --json` in an agent's pod. Of a command that streams, return the last line."""
-        if _phase(agent) != "Running":
-            raise Unreachable(f"agent pod {name_of(agent)} is {_phase(agent)}")
-        target = (f"--namespace={self.agent_namespace}", "--container=netqosd", name_of(agent))
-        output = self.run("exec", *target, "--", "netqosctl", "--json", *arguments)
+        output = self.in_agent(agent, "netqosctl", "--json", *arguments)
         return _decode(
             output.strip().rpartition("\n")[2] if arguments[0] == "top" else output, decode_response
         )

@@ -6,15 +6,15 @@ import argparse
 import json
 import textwrap
 from collections import defaultdict
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 import yaml
 
 from netqos.cli.client import Json, Unreachable
 from netqos.cli.kubectl.access import Kubectl
 from netqos.cli.output.format import safe
-from netqos.cli.output.screen import Screen
+from netqos.cli.output.screen import Column, Line, Screen, Span, table_lines
 
 WIDTH = 80
 
@@ -34,7 +34,7 @@ class Session:
 
     def namespace(self) -> str:
         """Return `-n`, else the context's namespace."""
-        return self.arguments.namespace or self.kubectl.context_namespace()
+        return self.arguments.namespace or self.kubectl.context().namespace
 
     def emit(self, answer: Json, show: Callable[[Screen, Json], None]) -> None:
         """Print a result as JSON or YAML, or as text with `show`."""
@@ -46,6 +46,18 @@ class Session:
             self.screen.out.write(yaml.safe_dump(plain, sort_keys=False))
         else:
             show(self.screen, answer)
+
+    def table(self, columns: Sequence[Column], rows: Sequence[Line], legend: str = "") -> None:
+        """Print a table with its legend. With `--no-headers`, print only the rows, with whole names for scripts."""
+        if not rows:
+            return
+        if self.arguments.no_headers:
+            in_line = [replace(column, below=False) for column in columns]
+            self.screen.lines(table_lines(in_line, rows, room=None)[1:])
+            return
+        self.screen.table(columns, rows)
+        if legend:
+            self.screen.prose(Span(legend, "dim"))
 
     def note(self, message: str) -> None:
         """Print a message to stderr."""
