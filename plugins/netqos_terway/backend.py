@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path, PurePath
 
-from netqos.backend import BackendContext, Capabilities, FastPath, FileSignature
+from netqos.backend import BackendContext, Capabilities, FastPath, FileSignature, coverage
 from netqos.backend.fileset import FileChange, FileSet, FileSpec
 from netqos.engine.contents import merge_json_tables
 from netqos.model.desired import DesiredState
@@ -107,6 +107,7 @@ class TerwayBackend(FileSet):
         return (
             *findings.foreign(observed.foreign),
             *findings.not_enforced(desired, rows),
+            *coverage.within_node_ignored(desired, "terway"),
             *self._lowered(desired, rows, observed),
             *(one for one in observed.findings if rows is not None or one.code == koordlet.CODE),
         )
