@@ -30,6 +30,7 @@ from bench.duplex import duplex
 from bench.ebpf.cost import ebpf_packet_cost, ebpf_program
 from bench.ebpf.guarantees import ebpf_guarantee, ebpf_sharing
 from bench.ebpf.limits import ebpf_limits, ebpf_restart
+from bench.escapes import escape_cost
 from bench.figures import Figure, markdown, table
 from bench.guarantee import guarantee, onset, used
 from bench.kubechurn import kube_churn
@@ -92,6 +93,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "uplinks": uplinks,
     "bottleneck": bottleneck,
     "loop-cost": loop_cost,
+    "escape-cost": escape_cost,
     "lateness": lateness,
     "link-storm": link_storm,
     "streams": streams,

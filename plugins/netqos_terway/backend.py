@@ -106,8 +106,10 @@ class TerwayBackend(FileSet):
         rows = desired_rows(desired)
         return (
             *findings.foreign(observed.foreign),
+            *(() if desired.is_idle else (findings.NOT_VERIFIED,)),
             *findings.not_enforced(desired, rows),
-            *coverage.within_node_ignored(desired, "terway"),
+            *findings.ignored_pods(desired),
+            *coverage.within_node_ignored(desired, self.name),
             *self._lowered(desired, rows, observed),
             *(one for one in observed.findings if rows is not None or one.code == koordlet.CODE),
         )

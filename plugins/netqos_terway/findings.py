@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
+from netqos.backend.identity import subject_of
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction, Level, PerLevel
@@ -15,6 +17,7 @@ SUBJECT = "backend terway"
 _MIN_BPS = bits_per_s(SMALLEST_RATE)
 
 _MAX_NAMES = 3
+_MAX_ROUNDING = 0.05
 NO_METER = "terway-meter-unavailable"
 
 FOREIGN = {
@@ -32,6 +35,15 @@ NO_NET_CLS = error(
     SUBJECT,
     "terway-qos cannot work on this node: it finds pods in the net_cls hierarchy of cgroup v1, which is not mounted",
     hint="use the tc backend, or boot the node with cgroup v1 and mount net_cls",
+)
+
+
+NOT_VERIFIED = info(
+    "terway-not-verified",
+    SUBJECT,
+    "the files for terway-qos are written, but their effect is not verified: terway-qos reads them only with "
+    "qosConfigSource=file, and its default is k8s",
+    hint="install terway-qos with qos.qosConfigSource=file, and check that `qos config global get` shows these rates",
 )
 
 
@@ -57,6 +69,8 @@ def not_enforced(desired: DesiredState, rows: Rows | None) -> Iterator[Finding]:
         yield from (_impossible(direction, rows[direction]) for direction in rejected)
         for direction in () if rejected else Direction:
             yield from _raised(direction, policy_rows(desired)[direction], rows[direction])
+            yield from _ignored_l0(direction, policy_rows(desired)[direction], rows[direction])
+            yield from _truncated(direction, rows[direction])
     if desired.enabled and len(desired.uplinks) > 1:
         names = ", ".join(uplink.name for uplink in desired.uplinks)
         yield info(
@@ -71,6 +85,21 @@ def not_enforced(desired: DesiredState, rows: Rows | None) -> Iterator[Finding]:
     yield from _pods("terway-rules-not-enforced", [pod for pod in pods if _has_rules(pod)], "have rules")
     slow = [pod for pod in pods if _is_slow(pod)]
     yield from _pods("terway-limit-too-small", slow, f"have limits under {format_bandwidth(_MIN_BPS)}bit/s")
+
+
+def ignored_pods(desired: DesiredState) -> Iterator[Finding]:
+    """Report each workload whose entry in pod.json terway-qos skips, wholly or in part."""
+    hint = "use the tc backend to enforce this"
+    for pod in desired.pods:
+        # podChanged in its pkg/config/syncer.go looks up each entry's cgroup among the pods of the API server.
+        if pod.cgroup and "kubepods" not in pod.cgroup and (desired.enabled or pod.is_limited):
+            message = (
+                f"not enforced: terway-qos shapes only Kubernetes pods, and {pod.cgroup} is no pod's cgroup"
+            )
+            yield warning("not-enforced", subject_of(pod), message, hint=hint)
+        elif pod.host_network and (pod.limits_bps.tx or pod.limits_bps.rx):
+            message = "terway-qos ignores the limits of a pod on the host network"
+            yield warning("not-enforced-limit", subject_of(pod), message, hint=hint)
 
 
 def lowered(desired: Rows, written: Rows) -> Iterator[Finding]:
@@ -109,9 +138,58 @@ def _raised(direction: Direction, policy: Row, row: Row) -> Iterator[Finding]:
         yield warning(
             "terway-guarantee-adjusted", subject, f"{cause}; guarantees written: {changes}", hint=hint
         )
-    if changes := _changes(policy.levels.map(lambda one: one.high), row.levels.map(lambda one: one.high)):
+    ceilings = replace(row.levels, l0=policy.levels.l0).map(lambda one: one.high)  # L0's is ignored anyway
+    if changes := _changes(policy.levels.map(lambda one: one.high), ceilings):
         hint = "use the tc backend for rates this small"
         yield warning("terway-ceiling-too-small", subject, f"{cause}; ceilings written: {changes}", hint=hint)
+
+
+def _ignored_l0(direction: Direction, policy: Row, row: Row) -> Iterator[Finding]:
+    """Report what terway-qos makes of L0, whose own values it never passes to the kernel.
+
+    It takes the total as L0's ceiling, and what L1 and L2 leave as its guarantee (WriteGlobalConfig in its
+    pkg/bpf/maps.go).
+    """
+    if row.is_unlimited:
+        return
+    subject, rest = f"{SUBJECT} {direction.value}", row.total - row.levels.l1.low - row.levels.l2.low
+    if policy.levels.l0.high < row.total:
+        yield warning(
+            "terway-l0-ignored",
+            subject,
+            f"terway-qos ignores L0's ceiling of {_text(policy.levels.l0.high)}: L0 may use the whole total of "
+            f"{_text(row.total)}, and is guaranteed {_text(rest)}",
+            hint="remove L0's ceiling, or use the tc backend",
+        )
+    if rest < SMALLEST_RATE:
+        yield warning(
+            "terway-l0-ignored",
+            subject,
+            f"terway-qos ignores L0's guarantee and takes the {_text(rest)} that L1 and L2 leave, which it treats as "
+            "unlimited: in overload, L0 may exceed the total",
+            hint=f"use the tc backend for a total under {_text(3 * SMALLEST_RATE)}",
+        )
+
+
+def _truncated(direction: Direction, row: Row) -> Iterator[Finding]:
+    """Report the values that lose much when terway-qos rounds them down (adjust_rate in its bpf/qos_tc.c)."""
+    values = {"total": row.total}
+    for level in (Level.L1, Level.L2):
+        values[f"{level.name}'s guarantee"] = row.levels[level].low
+        if row.levels[level].high < row.total:
+            values[f"{level.name}'s ceiling"] = row.levels[level].high
+    changes = [
+        f"{name} {_text(value - value % SMALLEST_RATE)} instead of {_text(value)}"
+        for name, value in values.items()
+        if value % SMALLEST_RATE > _MAX_ROUNDING * value
+    ]
+    if changes:
+        yield warning(
+            "terway-rate-rounded",
+            f"{SUBJECT} {direction.value}",
+            f"terway-qos rounds rates down to multiples of {_text(SMALLEST_RATE)}: {', '.join(changes)}",
+            hint="choose such multiples, or use the tc backend",
+        )
 
 
 def _changes(old: PerLevel[int], new: PerLevel[int]) -> str:

@@ -7,9 +7,13 @@ from typing import Any
 
 import pytest
 
+from netqos.model.levels import Direction
+from netqos.rig.meter import Meter, udp_framing
+from netqos.rig.traffic import Datagrams, Traffic, arriving
 from tests.apiserver.kube import Kube
 from tests.kernel.foreign import limit_as_cni
 from tests.kube.kubenode import EGRESS, Node
+from tests.rates import about, assert_rates
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft", "tbf", "ifb", "u32")
@@ -47,4 +51,19 @@ def test_kubernetes_annotation_is_left_to_the_cni_and_koordinators_still_applies
     kube.annotate_pod("web", {EGRESS: "5M"})
     wait_until(lambda: "ceil 5Mbit" in node.classes())
     assert "tbf 1: root" in node.rig.node.run(["tc", "qdisc", "show", "dev", link]).stdout
+    node.daemon.stop()
+
+
+@pytest.mark.serial
+def test_an_annotation_that_is_lowered_below_the_cnis_limiter_is_enforced(node, kube):
+    limit_as_cni(node.rig, "web", tx="80mbit")
+    kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={K8S_EGRESS: "80M"})
+    node.daemon.start()
+    wait_until(lambda: "web" in node.pods() and last_choice(node, kube, "egress")["verdict"] == "shadowed")
+    kube.annotate_pod("web", {K8S_EGRESS: "1M"})
+    wait_until(lambda: "ceil 1Mbit" in node.classes())
+    sources = {"web": arriving(node.rig, "web", Direction.TX, framing=udp_framing(500))}
+    with Traffic(node.rig) as traffic, Meter(node.rig.wire, sources) as meter:
+        traffic.udp("web", Datagrams(rate_bps=4_000_000, payload=500, segments=1)).start()
+        assert_rates(meter, {"web": about(1_000_000)})
     node.daemon.stop()

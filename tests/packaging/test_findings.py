@@ -31,7 +31,7 @@ JOINED = {
 """The beginnings of codes that end in another word, with these words."""
 
 NO_CODES = {
-    *("backing-off", "configuration-reader", "kube-events", "netqos-tc-probe", "not-ready", "not-settling"),
+    *("backing-off", "configuration-reader", "kube-events", "netqos-tc-probe", "not-ready"),
     *(
         "invalid-override",
         "kube-inputs",

@@ -14,8 +14,9 @@ import pytest
 
 from netqos.model.levels import Level
 from netqos.rig import daemon as daemons
-from netqos.rig.daemon import Daemon
+from netqos.rig.daemon import Daemon, netqosctl
 from netqos.rig.node import Rig
+from netqos.rig.processes import run_tool
 from tests.unit.netqos_terway import reader
 from tests.waiting import eventually
 
@@ -92,7 +93,8 @@ def test_terway_qos_accepts_the_files(rig: Rig, daemon: Daemon) -> None:
     status = daemon.client.get("/v1/status")
     assert status["backends"]["terway"]["state"] == "ok"
     codes = {finding["code"] for finding in status["backends"]["terway"]["findings"]}
-    assert {"terway-ceiling-lowered", "terway-pod-without-cgroup"} <= codes
+    assert {"terway-ceiling-lowered", "terway-pod-without-cgroup", "terway-not-verified"} <= codes
+    assert "by terway (not verified)" in run_tool(netqosctl(daemon, ["status"])).stdout
 
 
 def test_ceilings_move_to_the_level_that_uses_them(rig: Rig, daemon: Daemon) -> None:

@@ -57,6 +57,11 @@ class PodView:
         """`namespace/name` of a pod; the bare name of a workload."""
         return f"{self.namespace}/{self.name}" if self.namespace else self.name
 
+    @property
+    def subject(self) -> str:
+        """The subject of findings: `pod namespace/name` or `workload name`."""
+        return f"{'pod' if self.namespace else 'workload'} {self.full_name}"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LevelClaim:

@@ -12,10 +12,12 @@ from netqos.backend import LeafCounters, Rewriting
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision
 from netqos.errors import Rejected
 from netqos.host.clock import Clock
-from netqos.model.composed import PodView
+from netqos.koordinator.pod_findings import limit_findings
+from netqos.model.composed import Composition, PodView
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Override, SourceState
+from netqos.model.levels import Direction
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
 from netqos.runtime.loop.streams import Feeds
@@ -27,6 +29,7 @@ from netqos.status.override_changes import Action, Author, OverrideChange
 from netqos.status.view import AgentView, LoopView, OverrideRequest, PathView, Round, StreamItem
 from netqos.telemetry.override_trail import OverrideTrail
 
+Escapes = Mapping[tuple[PodUid, Direction], Finding]
 SaveOverrides = Callable[[tuple[Override, ...]], None]
 
 
@@ -47,6 +50,7 @@ class RunningAgent:
         save_overrides: SaveOverrides,
         are_overrides_persisted: Callable[[], bool] = lambda: True,
         paths: Callable[[], Mapping[Unit, PathView]] = dict,
+        escapes: Callable[[], Escapes] = dict,
     ) -> None:
         """`save_overrides` persists the overrides. The other callables are evaluated for each view."""
         self._reconciler = reconciler
@@ -61,12 +65,13 @@ class RunningAgent:
         self._save_overrides = save_overrides
         self._are_overrides_persisted = are_overrides_persisted
         self._paths = paths
+        self._escapes = escapes
         self._started_s = time.monotonic()
 
     def view(self) -> AgentView:
         """Return a snapshot of the daemon's state."""
         reconciler = self._reconciler
-        runners = self._reconciler.all_runners()
+        runners, escapes = reconciler.all_runners(), self._escapes()
         return AgentView(
             version=netqos.__version__,
             node=reconciler.inputs.node.value.name,
@@ -75,7 +80,7 @@ class RunningAgent:
             ready=reconciler.is_ready,
             waited_for=self._waited_for(),
             passes=reconciler.passes,
-            composition=reconciler.composition,
+            composition=_with_escapes(reconciler.composition, escapes),
             sources=self._sources(),
             backends={name: runner.view() for name, runner in runners.items()},
             loop=self._loop_view(),
@@ -85,6 +90,7 @@ class RunningAgent:
             paths=self._paths(),
             rates=self._rates,
             override_changes=tuple(self._trail.changes),
+            escapes=escapes,
         )
 
     def history(self) -> tuple[ExplainedDecision, ...]:
@@ -192,6 +198,20 @@ class RunningAgent:
                 (view.last_tick_s for view in views if view.last_tick_s is not None), default=None
             ),
         )
+
+
+def _with_escapes(composition: Composition | None, escapes: Escapes) -> Composition | None:
+    """Add each escape to its pod's findings."""
+    if composition is None or not escapes:
+        return composition
+    by_pod: dict[PodUid, list[Finding]] = {}
+    for (uid, _direction), finding in escapes.items():
+        by_pod.setdefault(uid, []).append(finding)
+    pods = (
+        replace(pod, findings=limit_findings((*by_pod[pod.uid], *pod.findings))) if pod.uid in by_pod else pod
+        for pod in composition.pods
+    )
+    return replace(composition, pods=tuple(pods))
 
 
 def _view_with_written(loop: FastLoop) -> LoopView:

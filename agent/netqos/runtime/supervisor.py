@@ -11,6 +11,7 @@ import gc
 import signal
 import sys
 from collections.abc import AsyncIterator
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,10 +20,12 @@ from netqos.errors import NetqosError, Rejected
 from netqos.host.clock import Clock, SystemClock
 from netqos.host.lock import InstanceLock
 from netqos.host.scheduling import disable_realtime, enable_realtime
+from netqos.linux.reader import NetworkReader
 from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
 from netqos.model.levels import Direction
 from netqos.runtime.checkpoint import CheckpointWriter, open_source, with_searched_folders
+from netqos.runtime.escapes import EscapeMonitor
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.kubernetes import make_kube_sources
 from netqos.runtime.loop.priority import RealtimePriority
@@ -112,6 +115,7 @@ class Supervisor:
         )
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
+        self._escapes = EscapeMonitor(clock)
         self._kube = make_kube_sources(self._parts, self._host, settings)
         self._checkpoints = CheckpointWriter(
             self._parts, self._kube, config=source.path, documents=first.value.documents
@@ -130,6 +134,7 @@ class Supervisor:
             save_overrides=self._parts.checkpoints.overrides.save,
             are_overrides_persisted=self._parts.checkpoints.overrides.is_kept,
             paths=self._parts.capacity.views,
+            escapes=lambda: self._escapes.findings,
         )
 
     async def run(self) -> None:
@@ -161,10 +166,9 @@ class Supervisor:
         tasks.create_task(self._follow_configuration(), name="configuration")
         tasks.create_task(self._checkpoints.run(), name="memory")
         tasks.create_task(self._guarantees.run(self._agent), name="guarantees")
-        capacity, reconciler = parts.capacity, parts.reconciler
-        tasks.create_task(
-            capacity.run(lambda: reconciler.unlimited_composition, self._agent.all_counters), name="path"
-        )
+        reconciler, counters = parts.reconciler, self._agent.all_counters
+        tasks.create_task(self._estimate_capacity(), name="path")
+        tasks.create_task(self._escapes.run(lambda: reconciler.composition, counters), name="escapes")
         tasks.create_task(
             serve_status(self._listener, self._agent, clock, recorder=parts.recorder), name="status"
         )
@@ -219,6 +223,13 @@ class Supervisor:
         self._notifier.stopping()
         raise _Stop
 
+    async def _estimate_capacity(self) -> None:
+        reconciler, capacity = self._parts.reconciler, self._parts.capacity
+        with closing(NetworkReader()) as links:
+            await capacity.run(
+                lambda: reconciler.unlimited_composition, self._agent.all_counters, links.traffic
+            )
+
     async def _follow_configuration(self) -> None:
         async for snapshot in self._snapshots:
             await self._checkpoints.accept(snapshot.value.documents)
@@ -270,6 +281,7 @@ class Supervisor:
                 for finding in runner.findings()
             ),
             *(finding for pod in pods for finding in pod.findings),
+            *self._escapes.findings.values(),
         )
 
     async def _feed_watchdog(self, interval_s: float) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from netqos.engine.capacity.full_uplink import FullUplink
 from netqos.engine.capacity.signals import LOSS_EXTREME, LOSS_HEAVY
 from netqos.engine.capacity.state import Shortfall
 from netqos.engine.node.hints import TotalSetting
@@ -30,19 +31,36 @@ def path_findings(unit: Unit, view: PathView, place: TotalSetting) -> Iterator[F
         yield _shortfall_finding(unit, view, view.shortfall, place)
 
 
+def full_uplink_finding(full: FullUplink, total_bps: int) -> Finding:
+    """Report an ingress total that is lowered from `total_bps` because one uplink is full."""
+    return info(
+        "uplink-full",
+        full.name,
+        f"the uplink's ingress is full, so the rx total is {format_bandwidth(rounded(full.total_bps))} instead of "
+        f"{format_bandwidth(total_bps)}: its capacity and the other uplinks' present traffic; all guarantees are "
+        "scaled down in proportion",
+        hint="spread the incoming traffic over the uplinks; the total is restored when it falls",
+    )
+
+
 def _shortfall_finding(unit: Unit, view: PathView, shortfall: Shortfall, place: TotalSetting) -> Finding:
     percent = 100 * shortfall.plateau_bps / view.total_bps
     side = "downstream" if unit.direction is Direction.TX else "upstream"
     is_flooded = shortfall.loss_share >= LOSS_EXTREME
     problem = "is not the bottleneck" if is_flooded else "is not reached"
     throughput = "is" if is_flooded else "plateaus at"
+    evidence = (
+        f"the TCP receivers of {shortfall.workloads} workloads report loss ({shortfall.loss_share:.2%} of packets) "
+        "that no local qdisc caused"
+        if shortfall.workloads
+        else "a level stays below its guarantee while the levels compete for that rate"
+    )
     return warning(
         "total-not-reached",
         unit.device,
         f"the {unit.direction.value} total of {format_bandwidth(view.total_bps)} {problem}: throughput "
         f"{throughput} {format_bandwidth(rounded(shortfall.plateau_bps))} ({percent:.0f}%) with no backlog on this "
-        f"node, and the TCP receivers of {shortfall.workloads} workloads report loss ({shortfall.loss_share:.2%} of "
-        f"packets) that no local qdisc caused; the bottleneck is {side}, so guarantees do not hold",
+        f"node, and {evidence}; the bottleneck is {side}, so guarantees do not hold",
         hint=_shortfall_hint(view, shortfall, place),
     )
 

@@ -146,6 +146,7 @@ class AgentView:
     `now_s` is the snapshot's monotonic time. `composition` is None until the desired state is first computed.
     `waited_for` maps each source that blocks readiness to its problem. `passes` counts reconciles.
     `are_overrides_persisted` is false while overrides cannot be persisted. `rates` is live, not a snapshot.
+    `escapes` has the warning for each pod and direction in which traffic exceeds the limit; the pod lists it too.
     """
 
     version: str
@@ -165,6 +166,7 @@ class AgentView:
     paths: Mapping[Unit, PathView] = field(default_factory=dict)
     rates: RateLog = field(default_factory=RateLog, compare=False)
     override_changes: tuple[OverrideChange, ...] = ()
+    escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
 
 
 def round_down_bps(bps: int) -> int:

@@ -135,6 +135,8 @@ def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[
                     "netqos_pod_limit_bits_per_second", (*labels, direction_label, limit.source), limit.bps
                 )
                 yield Sample("netqos_pod_limit_enforced", (*labels, direction_label), bool(by))
+                if (pod.uid, direction) in view.escapes:
+                    yield Sample("netqos_pod_limit_escaped", (*labels, direction_label), 1)
             pod_counters = [one for one in counters.get(pod.uid, ()) if one.direction is direction]
             if pod_counters:
                 yield from _counters((*labels, direction_label), pod_counters)

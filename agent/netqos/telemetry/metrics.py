@@ -122,6 +122,12 @@ METRICS: tuple[Metric, ...] = (
         "source",
     ),
     _gauge("pod_limit_enforced", "1 while a backend enforces a pod's limit.", *POD_LABELS, "direction"),
+    _gauge(
+        "pod_limit_escaped",
+        "1 while a pod's traffic escapes its limit; otherwise there is no series.",
+        *POD_LABELS,
+        "direction",
+    ),
     _counter("pod_sent_bytes", "Bytes sent through a pod's class.", *POD_LABELS, "direction"),
     _counter("pod_sent_packets", "Packets sent through a pod's class.", *POD_LABELS, "direction"),
     _counter("pod_dropped_packets", "Packets dropped by a pod's leaf qdisc.", *POD_LABELS, "direction"),

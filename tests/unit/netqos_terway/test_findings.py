@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from netqos.model.desired import DesiredState
 from netqos.model.health import Severity
 from netqos.model.levels import PerDirection
@@ -59,12 +61,17 @@ def test_unenforceable_pods_and_rates_are_reported() -> None:
     assert messages.keys() == named.keys()
     assert all(f" {names} have" in messages[code] for code, names in named.items())
     small = states.direction(20 * M, (14 * M, 5 * M, 1 * M), (20 * M, 7 * M, 20 * M))
-    assert codes(states.node((), tx=small)) == ["terway-guarantee-adjusted", "terway-ceiling-too-small"]
+    assert codes(states.node((), tx=small)) == [
+        "terway-guarantee-adjusted",
+        "terway-ceiling-too-small",
+        "terway-l0-ignored",  # L0 is left 4M, which is unlimited
+        "terway-rate-rounded",
+    ]
 
 
 def test_a_raised_guarantee_is_reported_with_both_values() -> None:
     state = states.node((), tx=states.direction(100 * M, (69 * M, 30 * M, 1 * M)))
-    (finding,) = findings.not_enforced(state, desired_rows(state))
+    finding, _rounded = findings.not_enforced(state, desired_rows(state))
     assert (finding.code, finding.subject) == ("terway-guarantee-adjusted", "backend terway tx")
     assert "L0 62Mbit/s instead of 69Mbit/s, L2 8Mbit/s instead of 1Mbit/s" in finding.message
 
@@ -94,3 +101,25 @@ def test_foreign_files() -> None:
 def test_host_findings_have_hints() -> None:
     assert findings.NO_NET_CLS.hint
     assert findings.no_meter("no library").hint
+
+
+def test_a_ceiling_of_l0_is_reported_as_ignored():
+    capped = states.direction(96 * M, (32 * M, 32 * M, 32 * M), (50 * M, 96 * M, 96 * M))
+    state = states.node((), tx=capped)
+    (finding,) = findings.not_enforced(state, desired_rows(state))
+    assert (finding.code, finding.subject) == ("terway-l0-ignored", "backend terway tx")
+    assert "50Mbit/s" in finding.message
+
+
+def test_rates_that_lose_much_by_rounding_are_reported():
+    state = states.node((), tx=states.direction(100 * M, (38 * M, 30 * M, 32 * M)))
+    (finding,) = findings.not_enforced(state, desired_rows(state))
+    assert finding.code == "terway-rate-rounded"
+    assert finding.message.endswith(": L1's guarantee 24Mbit/s instead of 30Mbit/s")
+
+
+def test_entries_that_terway_qos_skips_are_reported_per_pod():
+    limited = states.pod("dev/host", tx_bps=80 * M)
+    pods = (replace(limited, host_network=True), states.pod("dev/web", tx_bps=80 * M), states.pod("backup"))
+    found = {one.subject: one.code for one in findings.ignored_pods(states.node(pods))}
+    assert found == {"pod dev/host": "not-enforced-limit", "pod backup": "not-enforced"}

@@ -21,9 +21,9 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
 from netqos.errors import Retryable
-from netqos.model.health import Finding
+from netqos.model.health import Finding, warning
 from netqos.model.ids import workload_uid
-from netqos.model.levels import Level, PerLevel
+from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Written
 from netqos.server.metrics import serve_metrics
 from netqos.status.view import AgentView, Moment
@@ -185,7 +185,8 @@ def test_pods_beyond_the_cap_are_omitted_and_counted() -> None:
 
 
 def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
-    samples = list(measure(view(), COUNTERS, Moment.now(CLOCK)))
+    escapes = {(pod.uid, one): warning("limit-escaped", pod.subject, "") for pod in PODS for one in Direction}
+    samples = list(measure(view(escapes=escapes), COUNTERS, Moment.now(CLOCK)))
     table = {metric.name: metric for metric in METRICS}
     recorded = [family.name for family in Recorder().registry.collect()]
     assert sorted([*{one.name for one in samples}, *recorded]) == sorted(table)

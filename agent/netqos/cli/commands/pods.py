@@ -69,6 +69,8 @@ def _notes(pod: Json) -> list[str]:
         notes.append("override")
     if pod["host_network"]:
         notes.append("host network")
+    if any(one["code"] == "limit-escaped" for one in pod["findings"]):
+        notes.append("escapes its limit")
     if pod["findings"]:
         notes.append(count(len(pod["findings"]), "finding"))
     return notes

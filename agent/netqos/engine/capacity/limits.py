@@ -119,7 +119,7 @@ def _is_allowed(configured_state: DesiredState, unit: Unit, limit: AppliedTotal,
     policy = path_policy(configured_state, unit, settings)
     if policy is None or limit == AppliedTotal(policy.total_bps):
         return False
-    return policy.floor_bps <= limit.total_bps <= policy.total_bps
+    return (policy.floor_bps if limit.is_estimate else 0) <= limit.total_bps <= policy.total_bps
 
 
 def _limit_uplink(uplink: DesiredUplink, configured_state: DesiredState, limits: Limits) -> DesiredUplink:

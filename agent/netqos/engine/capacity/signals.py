@@ -48,7 +48,7 @@ Either the variance ratio (`trading`) is low, or over `LONG_WINDOWS` the highest
 """
 
 STRICT_VARIANCE_RATIO = 0.25
-"""The stricter threshold for `trading` when it is computed from a dozen windows instead of hundreds of ticks."""
+"""The stricter threshold for `trading`: as the only evidence, or if it is computed from windows instead of ticks."""
 
 MIN_LOSS_REPORTS = 10.0
 """The number of loss reports needed for a conclusion.
@@ -169,6 +169,7 @@ class PathSignals:
     - `trading`: the variance of the total rate divided by the sum of the levels' variances. It is about 1 for
       independent levels, and lower when they compete for one bottleneck.
     - `peak`: the highest total rate divided by the median.
+    - `median_trading`: the median of the single windows' `trading`, which one stall of the machine does not spoil.
     """
 
     count: int
@@ -183,6 +184,7 @@ class PathSignals:
     packets: PerLevel[int]
     trading: float
     peak: float
+    median_trading: float = 1.0
 
     def binds(self, applied_bps: int) -> bool:
         """Return whether the unit's own queue is the bottleneck."""
@@ -205,6 +207,15 @@ class PathSignals:
             self.count >= LONG_WINDOWS and self.peak <= MAX_PEAK_RATIO
         )
         return is_held and bool(self.robbed(promised))
+
+    def is_held_without_loss(self, promised: PerLevel[int]) -> bool:
+        """Return whether a level has a deficit behind a bottleneck that slows its senders without dropping packets.
+
+        A level that merely sends little looks the same, except that the others do not yield to it. With no losses as
+        evidence, the levels' rates must therefore clearly vary at each other's expense.
+        """
+        is_competing = self.count >= LONG_WINDOWS and self.median_trading <= STRICT_VARIANCE_RATIO
+        return is_competing and not self.is_losing and self.is_starving(promised)
 
     def has_eased(self, before: PathSignals) -> bool:
         """Return whether earlier losses have stopped. Each level is compared with itself, as some never had any."""
@@ -286,6 +297,7 @@ def summarize(windows: Sequence[Window]) -> PathSignals:
         packets=PerLevel(*packets),
         peak=sums[-1] / max(1, median),
         trading=_variance_ratio(windows),
+        median_trading=sorted(_variance_ratio([window]) for window in windows)[len(windows) // 2],
     )
 
 

@@ -101,10 +101,14 @@ class LimitChange:
 
 @dataclass(frozen=True, slots=True)
 class AppliedTotal:
-    """The total applied in place of the configured one, and the levels whose guarantees must not be borrowed."""
+    """The total applied in place of the configured one, and the levels whose guarantees must not be borrowed.
+
+    `is_estimate` is false if the total follows from the uplinks' configured capacities, and so needs no floor.
+    """
 
     total_bps: int
     reserved: frozenset[Level] = frozenset()
+    is_estimate: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -206,9 +210,11 @@ def _detect_shortfall(signs: PathSignals, applied: int, policy: PathPolicy) -> S
     Far below the total, guarantees are scaled to the observed rate instead of the applied total.
     """
     guarantees = policy.promised(applied if signs.sum_bps >= MIN_PLATEAU * applied else signs.sum_bps)
-    is_much_less = signs.sum_bps < REPORT_BELOW * policy.total_bps
-    is_held = signs.stands_still(applied, policy) and signs.is_held_beyond(guarantees)
+    is_low_plateau = signs.sum_bps < REPORT_BELOW * policy.total_bps and signs.stands_still(applied, policy)
+    if is_low_plateau and signs.is_held_without_loss(guarantees):
+        return Shortfall(plateau_bps=signs.sum_bps, loss_share=0.0, workloads=0)
+    is_held = is_low_plateau and signs.is_held_beyond(guarantees)
     is_flooded = signs.loss_share >= LOSS_EXTREME and signs.robbed(guarantees) and not signs.binds(applied)
-    if signs.losing_workloads < MIN_LOSING_WORKLOADS or not ((is_much_less and is_held) or is_flooded):
+    if signs.losing_workloads < MIN_LOSING_WORKLOADS or not (is_held or is_flooded):
         return None
     return Shortfall(plateau_bps=signs.sum_bps, loss_share=signs.loss_share, workloads=signs.losing_workloads)

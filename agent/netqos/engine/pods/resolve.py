@@ -123,7 +123,11 @@ def _limits(
             override=override,
             total_bps=context.total_bps[direction],
             last_good=None if last is None else last[direction],
-            left=Delegation(limiters[direction], is_switched_off=not context.settings.kubernetes.annotations),
+            left=Delegation(
+                limiters[direction],
+                is_switched_off=not context.settings.kubernetes.annotations,
+                rate_bps=context.held.rates_bps.get(limiters[direction]),
+            ),
         )
 
     return PerDirection(tx=limit(Direction.TX), rx=limit(Direction.RX))

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from netqos.host.network.coexistence import POD_KINDS, AttachedFilter, Device, ScanResult
+from netqos.host.network.coexistence import AttachedFilter, Device, ScanResult
+from netqos.host.network.pod_devices import POD_KINDS
 from netqos.linux.tc import Flowtable
 from netqos.model.health import Finding, Severity, info, warning
 

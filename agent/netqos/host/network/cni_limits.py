@@ -11,7 +11,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterator
 
-from netqos.host.network.coexistence import POD_KINDS, Device, ScanResult
+from netqos.host.network.coexistence import Device, ScanResult
+from netqos.host.network.pod_devices import POD_KINDS
 from netqos.linux.tc import Qdisc
 from netqos.model.health import Finding, info, warning
 from netqos.model.inputs import CniLimiter, CniLimiters
@@ -27,12 +28,15 @@ _LONGEST_DEVICE_NAME = 15
 def detect_cni_limits(seen: ScanResult, uplinks: Collection[int]) -> CniLimiters:
     """Describe the CNI's limiter for each address and direction. `uplinks` are ifindexes."""
     found: dict[str, PerDirection[CniLimiter]] = {}
+    rates_bps: dict[CniLimiter, int] = {}
     for device in _pod_devices(seen, uplinks):
-        held = PerDirection(tx=_egress_limiter(device, seen), rx=_ingress_limiter(device))
-        if held.tx or held.rx:
+        tx, rx = _egress_limiter(device, seen), _ingress_limiter(device)
+        rates_bps |= tx | rx
+        if tx or rx:
+            held = PerDirection(tx=next(iter(tx), ""), rx=next(iter(rx), ""))
             found |= dict.fromkeys(seen.behind.get(device.index, ()), held)
     manager = next(_cilium_managers(seen, frozenset(uplinks)), "")
-    return CniLimiters(by_address=found, of_all=PerDirection(tx=manager, rx=""))
+    return CniLimiters(by_address=found, of_all=PerDirection(tx=manager, rx=""), rates_bps=rates_bps)
 
 
 def findings(seen: ScanResult, held: CniLimiters, uplinks: Collection[int]) -> tuple[Finding, ...]:
@@ -47,18 +51,20 @@ def _pod_devices(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Device]
     )
 
 
-def _ingress_limiter(device: Device) -> CniLimiter:
-    return _describe(device.limiter, device.name) if device.limiter is not None else ""
+def _ingress_limiter(device: Device) -> dict[CniLimiter, int]:
+    """Map the ingress limiter, if there is one, to its rate."""
+    limiter = device.limiter
+    return {} if limiter is None else {_describe(limiter, device.name): limiter.rate_bps}
 
 
-def _egress_limiter(device: Device, seen: ScanResult) -> CniLimiter:
-    """Describe the egress limiter. A pod's egress arrives at the ingress hook of its host device."""
+def _egress_limiter(device: Device, seen: ScanResult) -> dict[CniLimiter, int]:
+    """Map the egress limiter, if any, to its rate. A pod's egress arrives at the ingress hook of its host device."""
     for hooked in device.hooked:
         target = seen.devices.get(hooked.filter.target)
         limiter = target.limiter if target is not None and target.kind == "ifb" else None
         if hooked.hook == "ingress" and target is not None and limiter is not None:
-            return f"{_describe(limiter, target.name)}, fed by {device.name}"
-    return ""
+            return {f"{_describe(limiter, target.name)}, fed by {device.name}": limiter.rate_bps}
+    return {}
 
 
 def _describe(limiter: Qdisc, name: str) -> CniLimiter:
@@ -86,8 +92,8 @@ def _plugin_findings(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Fin
         yield info(
             "limited-by-cni",
             "pods",
-            f"a CNI limits {_abbreviate(names)}; netqos does not enforce the kubernetes.io and Calico bandwidth "
-            "annotations of these pods",
+            f"a CNI limits {_abbreviate(names)}; netqos enforces the kubernetes.io and Calico bandwidth "
+            "annotations of these pods only where they are lower than the CNI's rate",
             hint="to let netqos enforce them, remove the bandwidth plugin from the CNI chain "
             "or set kubernetes.doubleLimits",
         )

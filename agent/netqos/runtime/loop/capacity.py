@@ -1,7 +1,8 @@
 """Run the capacity estimator (`netqos.engine.capacity.estimator`) on the control loops' decisions.
 
 The loop threads queue their decisions. Twice a second a task combines them into windows, steps the estimator and
-publishes the resulting limits, which the reconciler applies like any other change of a total.
+publishes the resulting limits, which the reconciler applies like any other change of a total. While one of several
+uplinks is full (`netqos.engine.capacity.full_uplink`), its known capacity replaces the estimate for ingress.
 """
 
 from __future__ import annotations
@@ -9,8 +10,10 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 
-from netqos.engine.capacity import estimator
+from netqos.engine.capacity import estimator, full_uplink
+from netqos.engine.capacity.full_uplink import FullUplink, UplinkLoad
 from netqos.engine.capacity.limits import Limits, floor_bps, path_policy
 from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, Tick, Window, make_window
 from netqos.engine.capacity.state import AppliedTotal, LimitChange, PathState
@@ -22,11 +25,13 @@ from netqos.host.network.loss_counter import LossCounter
 from netqos.model.composed import Composition
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
+from netqos.model.levels import Direction
 from netqos.model.traffic import Unit, UnitSample
 from netqos.runtime.loop.losses import Counters, LossTracker
+from netqos.runtime.loop.uplink_loads import ReadTraffic, UplinkMeter
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, until_next_poll_s
-from netqos.status.capacity_findings import path_findings
+from netqos.status.capacity_findings import full_uplink_finding, path_findings
 from netqos.status.view import PathView
 from netqos.telemetry.logs import get_logger
 
@@ -61,13 +66,17 @@ class CapacityMonitor:
         self._composition: Composition | None = None
         self._steps: dict[Unit, tuple[LimitChange, ...]] = {}
         self._losses = LossTracker(counter)
+        self._uplinks = UplinkMeter(clock.monotonic)
+        self._full: dict[Unit, FullUplink] = {}
         self._log = get_logger("netqos.path")
 
     def tick(self, decided: Sequence[DecisionContext]) -> None:
         """Queue a tick's decisions. Called from a loop's thread."""
         self._decided.extend(decided)
 
-    async def run(self, get_composition: Callable[[], Composition | None], counters: Counters) -> None:
+    async def run(
+        self, get_composition: Callable[[], Composition | None], counters: Counters, traffic: ReadTraffic
+    ) -> None:
         """Process a window twice a second while there is traffic.
 
         `get_composition` returns the composition without limits.
@@ -78,19 +87,24 @@ class CapacityMonitor:
             if composed is None or (composed is self._composition and self._discard_idle_ticks()):
                 await asyncio.sleep(until_next_poll_s(started_s))
                 continue
-            await self.process_window(composed, counters)
+            await self.process_window(
+                composed, counters, await self._uplinks.loads(composed.desired, traffic)
+            )
             await asyncio.sleep(max(0.05, started_s + WINDOW_S - self._clock.monotonic()))
 
-    async def process_window(self, composed: Composition, counters: Counters) -> None:
+    async def process_window(
+        self, composed: Composition, counters: Counters, loads: Sequence[UplinkLoad] = ()
+    ) -> None:
         """Process one window for each unit and publish the limits."""
         desired, self._composition = composed.desired, composed
         losses = await self._losses.read(desired, counters)
         now_s, settings = self._clock.monotonic(), self._settings.value
         self._take_ticks()
         self._update_policies(desired, settings)
+        self._full = {unit: one for unit, one in self._full.items() if unit in self._policies and loads}
         for unit, policy in self._policies.items():
             window = make_window(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
-            if window is not None:
+            if window is not None and not self._follow_full_uplink(unit, window, policy, loads):
                 self._step(unit, window, policy)
         self._states = {unit: state for unit, state in self._states.items() if unit in self._policies}
         self._limits.set(self._applied())
@@ -121,15 +135,16 @@ class CapacityMonitor:
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the findings about lowered totals and shortfalls."""
+        full = [full_uplink_finding(one, self._policies[unit].total_bps) for unit, one in self._full.items()]
         if all(item.limit_bps is None and item.shortfall is None for item in self._states.values()):
-            return ()
+            return tuple(full)
         findings = [
             item
             for unit, view in self.views().items()
             if (place := self._total_origin(unit)) is not None
             for item in path_findings(unit, view, place)
         ]
-        return (*findings, *self._losses.findings(needed=bool(findings)))
+        return (*full, *findings, *self._losses.findings(needed=bool(findings)))
 
     def _total_origin(self, unit: Unit) -> TotalSetting | None:
         """Describe where the unit's total is configured; None before the first window."""
@@ -155,7 +170,7 @@ class CapacityMonitor:
 
     def _discard_idle_ticks(self) -> bool:
         """Discard idle decisions unless an estimate is in progress. Return whether the queue is then empty."""
-        if any(state.windows or state.is_in_doubt for state in self._states.values()):
+        if self._full or any(state.windows or state.is_in_doubt for state in self._states.values()):
             return False
         while self._decided and self._is_idle(self._decided[0]):
             self._decided.popleft()
@@ -173,6 +188,21 @@ class CapacityMonitor:
             context = self._decided.popleft()
             if context.state.base is not None and context.policy.lends:
                 self._ticks.setdefault(context.decision.unit, []).append(_tick(context, context.state.base))
+
+    def _follow_full_uplink(
+        self, unit: Unit, window: Window, policy: PathPolicy, loads: Sequence[UplinkLoad]
+    ) -> bool:
+        """Update the total if the unit shapes the ingress of all uplinks. Return whether it is or was lowered."""
+        if not loads or unit.direction is not Direction.RX or any(one.name == unit.device for one in loads):
+            return False
+        state = self._states.get(unit) or PathState()
+        before = self._full.pop(unit, None)
+        full = full_uplink.step(before, loads, window, policy)
+        if full is None:
+            return before is not None
+        self._full[unit] = full
+        self._states[unit] = replace(state, windows=(), trial=None, reserved=frozenset(), shortfall=None)
+        return True
 
     def _step(self, unit: Unit, window: Window, policy: PathPolicy) -> None:
         state = self._states.get(unit) or PathState()
@@ -195,6 +225,8 @@ class CapacityMonitor:
             for unit, policy in self._policies.items()
             if unit in self._states
         }
+        for unit, full in self._full.items():
+            applied[unit] = AppliedTotal(min(full.total_bps, applied[unit].total_bps), is_estimate=False)
         return {
             unit: limit
             for unit, limit in applied.items()

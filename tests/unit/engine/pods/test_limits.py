@@ -296,6 +296,21 @@ def test_each_pod_limited_by_the_cni_has_a_finding() -> None:
     assert BUCKET in view.findings[0].message
 
 
+@pytest.mark.parametrize(
+    ("annotations", "expected_bps"),
+    [
+        ({K8S_TX: "1M"}, M),
+        ({K8S_TX: "9999999"}, None),
+        ({K8S_TX: "20M"}, None),
+        ({K8S_TX: "fast"}, None),
+        ({"qos.projectcalico.org/egressBandwidth": "1M"}, M),
+        ({"qos.projectcalico.org/egressBandwidth": "10M", K8S_TX: "1M"}, None),
+    ],
+)
+def test_an_annotation_below_the_rate_of_the_cnis_limiter_is_enforced(annotations, expected_bps):
+    assert held_limits(annotations, replace(HELD_TX, rates_bps={BUCKET: 10 * M})).tx.bps == expected_bps
+
+
 def test_koordinator_annotations_apply_despite_a_cni_limiter() -> None:
     assert held_limits({K8S_TX: "10M", OWN_TX: "7M"}).tx.bps == 7 * M
 

@@ -1,0 +1,177 @@
+"""Detect pods whose traffic leaves or reaches the node past their limit, whatever the path (docs/bypass.md).
+
+A pod's own device carries all of its traffic, and its classes only the part that is shaped. The rest may be traffic
+within the node, which is not limited. It counts as an escape only while the uplinks carry as much that no pod's class
+has counted. Rates are bits per second.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from netqos.model.health import Finding, warning
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
+from netqos.model.quantities import format_bandwidth, rounded
+
+TOLERANCE = 0.2
+"""How far a pod may be above its limit, as a fraction of it."""
+
+RAISE_AFTER_S = 30.0
+CLEAR_AFTER_S = 12.0
+"""A reported escape outlasts a short pause, so that its alert does not start over."""
+
+_FRAMING = 0.95
+"""A class counts the headers of every segment of a GSO packet, and a virtual uplink only those of the packet."""
+
+
+@dataclass(frozen=True, slots=True)
+class PodDevice:
+    """A limited pod's limit, and the counters of its own device."""
+
+    limit_bps: int
+    sent_bytes: int
+    sent_packets: int
+
+
+@dataclass(frozen=True, slots=True)
+class PodClasses:
+    """The counters of all classes of a pod. `drops` are packets."""
+
+    sent_bytes: int
+    drops: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reading:
+    """The counters of one direction at `at_s`.
+
+    `classes` covers all pods, with or without a limit. It is expensive, and so None while no device is above its limit.
+    """
+
+    at_s: float
+    uplink_bytes: int
+    devices: Mapping[PodUid, PodDevice]
+    classes: Mapping[PodUid, PodClasses] | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Escape:
+    """A pod's rate on its device, the rate that its classes count, and the uplinks' rate that no pod accounts for."""
+
+    limit_bps: int
+    rate_bps: int
+    counted_bps: int
+    unattributed_bps: int
+
+    def finding(self, subject: str, direction: Direction) -> Finding:
+        """Return the warning for the pod `subject`."""
+        rate, counted, unattributed = (
+            format_bandwidth(rounded(bps)) for bps in (self.rate_bps, self.counted_bps, self.unattributed_bps)
+        )
+        return warning(
+            "limit-escaped",
+            subject,
+            f"{direction.pod_word} of {rate} exceeds the limit of {format_bandwidth(self.limit_bps)}: the pod's "
+            f"classes count only {counted}, and the uplinks carry {unattributed} as the host's or unknown traffic",
+            hint="look for a proxy on the node (limits.withinNode covers one, with the tc backend), a tunnel, or a "
+            "redirect by eBPF, tc or a flowtable; heavy traffic within the node beside as much host traffic looks "
+            "the same",
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Run:
+    """Intervals above the limit from `since_s` to `seen_s`, with the rates at the time when it was reported."""
+
+    since_s: float
+    seen_s: float
+    escape: Escape
+
+    @property
+    def is_reported(self) -> bool:
+        return self.seen_s - self.since_s >= RAISE_AFTER_S
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EscapeState:
+    """The state that one reading passes to the next."""
+
+    last: Reading | None = None
+    runs: Mapping[PodUid, _Run] = field(default_factory=dict)
+
+    @property
+    def escapes(self) -> dict[PodUid, Escape]:
+        """The escapes to report."""
+        return {uid: run.escape for uid, run in self.runs.items() if run.is_reported}
+
+
+def suspects(state: EscapeState, reading: Reading) -> list[PodUid]:
+    """Return the pods whose device has carried too much since the last reading, under an unchanged limit."""
+    last = state.last
+    if last is None or reading.at_s <= last.at_s:
+        return []
+    allowed_bytes_per_bps = (1 + TOLERANCE) * (reading.at_s - last.at_s) / 8
+    return [
+        uid
+        for uid, now in reading.devices.items()
+        if (before := last.devices.get(uid)) is not None
+        and before.limit_bps == now.limit_bps
+        and now.sent_bytes - before.sent_bytes > now.limit_bps * allowed_bytes_per_bps
+    ]
+
+
+def step(state: EscapeState, reading: Reading) -> EscapeState:
+    """Process one reading. An interval without evidence ends a run that has not been reported yet."""
+    runs = {
+        uid: run
+        for uid, run in state.runs.items()
+        if run.is_reported
+        and reading.at_s - run.seen_s < CLEAR_AFTER_S
+        and uid in reading.devices
+        and reading.devices[uid].limit_bps == run.escape.limit_bps
+    }
+    if state.last is not None:
+        for uid, escape in _measure(state.last, reading, suspects(state, reading)).items():
+            run = state.runs.get(uid) or _Run(since_s=state.last.at_s, seen_s=reading.at_s, escape=escape)
+            # The reported rates stay until they are clearly outdated: each new text is logged.
+            is_same = run.is_reported and abs(escape.rate_bps / run.escape.rate_bps - 1) < TOLERANCE
+            runs[uid] = _Run(
+                since_s=run.since_s, seen_s=reading.at_s, escape=run.escape if is_same else escape
+            )
+    return EscapeState(last=reading, runs=runs)
+
+
+def _measure(before: Reading, now: Reading, uids: list[PodUid]) -> dict[PodUid, Escape]:
+    """Return those of the pods `uids` that escaped between two readings."""
+    if not uids or before.classes is None or now.classes is None:
+        return {}
+    bps_per_byte = 8 / (now.at_s - before.at_s)
+    counted = {uid: _increase(before.classes.get(uid), one) for uid, one in now.classes.items()}
+    unattributed_bytes = (
+        now.uplink_bytes - before.uplink_bytes - sum(one.sent_bytes for one in counted.values())
+    )
+    found = {}
+    for uid in counted.keys() & uids:
+        old, new = before.devices[uid], now.devices[uid]
+        # The device also carries what the pod's classes then drop, which is most of a flood.
+        delivered = max(0.0, 1 - counted[uid].drops / max(1, new.sent_packets - old.sent_packets))
+        escape = Escape(
+            limit_bps=new.limit_bps,
+            rate_bps=round((new.sent_bytes - old.sent_bytes) * delivered * bps_per_byte),
+            counted_bps=round(counted[uid].sent_bytes * bps_per_byte),
+            unattributed_bps=round(unattributed_bytes * bps_per_byte),
+        )
+        # With several uplinks, the classes themselves may count more than the limit.
+        excess_bps = escape.rate_bps - max(escape.limit_bps, escape.counted_bps)
+        if excess_bps > TOLERANCE * escape.limit_bps and escape.unattributed_bps >= _FRAMING * excess_bps:
+            found[uid] = escape
+    return found
+
+
+def _increase(before: PodClasses | None, now: PodClasses) -> PodClasses:
+    """Return what a pod's classes have counted between two readings. New classes start at zero."""
+    if before is None or now.sent_bytes < before.sent_bytes:
+        return now
+    return PodClasses(now.sent_bytes - before.sent_bytes, max(0, now.drops - before.drops))
