@@ -43,7 +43,9 @@ groups:
             {{ $labels.instance }}.
           runbook_url: docs/alerts.md#netqoslevelsnotenforced
       - alert: NetqosLimitNotEnforced
-        expr: min by (instance, namespace, pod, direction) (netqos_pod_limit_enforced) == 0
+        expr: |
+          min by (instance, namespace, pod, direction) (netqos_pod_limit_enforced) == 0
+            unless on (instance, namespace, pod, direction) netqos_pod_limit_escaped
         for: 10m
         labels:
           severity: warning
@@ -53,6 +55,17 @@ groups:
             The {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} limit of
             {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on {{ $labels.instance }} is not enforced.
           runbook_url: docs/alerts.md#netqoslimitnotenforced
+      - alert: NetqosLimitEscaped
+        expr: max by (instance, namespace, pod, direction) (netqos_pod_limit_escaped) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A pod's traffic bypasses its bandwidth limit.
+          description: >-
+            The {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} of
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on {{ $labels.instance }} stays above its limit.
+          runbook_url: docs/alerts.md#netqoslimitescaped
       - alert: NetqosLongContention
         expr: instance_direction:netqos_contention:avg5m > 0.9
         for: 30m

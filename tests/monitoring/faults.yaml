@@ -27,6 +27,14 @@
   fires: 22m
   labels: {instance: a, namespace: shop, pod: web, direction: tx}
   description: The egress limit of shop/web on a is not enforced.
+- alert: NetqosLimitEscaped
+  series:
+    netqos_pod_limit_escaped{job="netqos", instance="a", uid="1", namespace="shop", pod="web", direction="tx"}: _x10 1x20
+    netqos_pod_limit_escaped{job="netqos", instance="a", uid="2", namespace="shop", pod="brief", direction="tx"}: _x10 1 1 stale
+  silent: 14m
+  fires: 17m
+  labels: {instance: a, namespace: shop, pod: web, direction: tx}
+  description: The egress of shop/web on a stays above its limit.
 - alert: NetqosLongContention
   series:
     netqos_contention{job="netqos", instance="a", direction="tx"}: 0x10 1x40

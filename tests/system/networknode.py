@@ -140,8 +140,8 @@ def running(case: Case) -> Iterator[Node]:
 
 
 def add_line(rig: Rig) -> None:
-    """Limit incoming traffic to a line rate 10% above the capacity."""
-    line_bps = int(1.1 * TOTAL_BPS[Direction.RX]) * len(rig.uplinks)
+    """Limit each uplink's incoming traffic to a line rate 10% above its own capacity."""
+    line_bps = int(1.1 * TOTAL_BPS[Direction.RX])
     for number in range(len(rig.uplinks)):
         limit_line(rig.wire, f"wire{number}", line_bps)
 

@@ -54,7 +54,9 @@ def node(request: pytest.FixtureRequest) -> Iterator[Node]:
         pytest.skip(str(problem))
 
 
-def enforced(names: Collection[str] = tuple(CASES), *, also_on_host: bool = True) -> pytest.MarkDecorator:
+def enforced(
+    names: Collection[str] = tuple(CASES), *, also_on_host: bool = True, without: str = ""
+) -> pytest.MarkDecorator:
     """Parametrize over these networks and every direction in which their levels are enforced."""
     pairs = [
         pytest.param(name, direction, marks=needs(name), id=f"{name}-{direction.value}")
@@ -63,6 +65,7 @@ def enforced(names: Collection[str] = tuple(CASES), *, also_on_host: bool = True
         for direction in DIRECTIONS
         if case.is_enforced(direction) and (also_on_host or not case.on_host)
     ]
+    pairs = [one for one in pairs if one.id != without]
     return pytest.mark.parametrize(("node", "direction"), pairs, indirect=["node"], scope="module")
 
 
@@ -149,13 +152,10 @@ def test_node_local_traffic_is_neither_counted_nor_shaped(node: Node, direction:
 
 @pytest.mark.serial
 @pytest.mark.guarantee
-@enforced(SHAPING_PATHS)
+@enforced(SHAPING_PATHS, without="second-uplink-rx")  # test_upstream_lines.py fills one NIC of two
 def test_three_greedy_levels_get_their_guarantees(node: Node, direction: Direction) -> None:
-    # Egress has one tree per uplink; ingress has one tree for all uplinks.
-    uplinks = len(node.rig.uplinks) if direction is Direction.RX else 1
     guarantees_bps = {
-        f"{MAJORS[direction]}:{LEVEL_MINORS[level]}": uplinks * bps
-        for level, bps in GUARANTEES_BPS[direction].items()
+        f"{MAJORS[direction]}:{LEVEL_MINORS[level]}": bps for level, bps in GUARANTEES_BPS[direction].items()
     }
     expected = shares(guarantees_bps, burst_bytes=GSO_BYTES if direction is Direction.RX else 0)
     with Traffic(node.rig) as traffic:

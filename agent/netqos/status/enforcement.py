@@ -26,7 +26,7 @@ _NO_GUARANTEES = "not-enforced-guarantees"
 _HIDDEN_LEVELS = "tunnel-hides-levels"
 """The code by which a backend reports that pods' egress through a tunnel counts as L0."""
 
-_NODE_WIDE_CODES = frozenset({"class-set-by-others", _HIDDEN_LEVELS})
+_NODE_WIDE_CODES = frozenset({"class-set-by-others", "terway-not-verified", _HIDDEN_LEVELS})
 """Codes of node-wide findings that can affect any pod's packets."""
 
 
@@ -82,6 +82,8 @@ class Enforcement:
         """Check whether a pod's limit is enforced. The verdict is empty if the pod has no limit."""
         if not pod.limits[direction].bps:
             return Verdict()
+        if (escape := self.view.escapes.get((pod.uid, direction))) is not None:
+            return Verdict(obstacle=escape.message)
         capable = [
             backend.name
             for backend in self._shapers(direction)

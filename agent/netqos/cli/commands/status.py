@@ -46,9 +46,16 @@ def show(screen: Screen, status: Json) -> None:
         screen.prose(*line, hang=10)
     findings = (one for backend in status["backends"].values() for one in backend["findings"])
     ceiling_only = {one["subject"] for one in findings if one["code"] == "not-enforced-guarantees"}
+    unverified = {
+        name
+        for name, backend in status["backends"].items()
+        if any(one["code"].endswith("-not-verified") for one in backend["findings"])
+    }
     for direction_key, direction in status["directions"].items():
         screen.line()
-        show_direction(screen, direction_key, direction, has_ceilings=direction_key in ceiling_only)
+        by = [f"{name} (not verified)" if name in unverified else name for name in direction["enforced_by"]]
+        shown = direction | {"enforced_by": by}
+        show_direction(screen, direction_key, shown, has_ceilings=direction_key in ceiling_only)
         for path in status["paths"]:
             if path["direction"] == direction_key:
                 show_path(screen, path)

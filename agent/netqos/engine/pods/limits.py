@@ -11,7 +11,7 @@ first.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from netqos.engine.pods.precedence import RankedInput, absent, choose
 from netqos.koordinator.annotations import CALICO_BANDWIDTHS, LimitCandidate, display_value
@@ -36,6 +36,9 @@ _ANNOTATIONS: Mapping[Direction, tuple[str, ...]] = {
 
 _CALICO = {direction: f"annotation {CALICO_BANDWIDTHS[direction]}" for direction in Direction}
 
+_RATE_TOLERANCE = 1.01
+"""A CNI rounds the annotation's rate, so a limiter this close to it enforces it."""
+
 LastLimit = tuple[int, str] | None
 LimitInput = RankedInput[int] | Choice
 
@@ -54,11 +57,13 @@ class Delegation:
     """Which annotations netqos does not enforce.
 
     `limiter` describes the CNI's limiter that enforces the kubernetes.io annotation and Calico's; empty without one.
-    `is_switched_off`: the configuration leaves the kubernetes.io annotation to other software.
+    `rate_bps` is its rate, if known. `is_switched_off`: the configuration leaves the kubernetes.io annotation to
+    other software.
     """
 
     limiter: str = ""
     is_switched_off: bool = False
+    rate_bps: int | None = None
 
     @property
     def to_cni(self) -> str:
@@ -89,6 +94,8 @@ def choose_limit(
     `total_bps` is the base for percentages, None if unknown. `left` identifies the annotations that other software
     enforces.
     """
+    if _is_below_limiter(candidates, direction, last_good, left):
+        left = replace(left, limiter="")
     workload_lines = _workload(facts, direction) if not facts.namespace else ()
     delegated_value = _delegated_value(facts, direction) if left.why else ""
     if not candidates and not workload_lines and override is None and not delegated_value:
@@ -118,6 +125,22 @@ def choose_limit(
             *_above_total(facts, applied, direction, total_bps),
         ),
     )
+
+
+def _is_below_limiter(
+    candidates: tuple[LimitCandidate, ...], direction: Direction, last_good: LastLimit, left: Delegation
+) -> bool:
+    """Return whether the annotation that the CNI would enforce asks for less than its limiter allows.
+
+    The bandwidth plugin reads the annotation only when the pod starts, so it misses every later edit.
+    """
+    if left.rate_bps is None:
+        return False
+    sources = (_CALICO[direction], _ANNOTATIONS[direction][-1])
+    winner, _ = choose(
+        [_candidate_input(one, None, last_good) for one in candidates if one.source in sources]
+    )
+    return winner is not None and 0 < (winner.result or 0) * _RATE_TOLERANCE < left.rate_bps
 
 
 def _override(override: Override | None, direction: Direction) -> LimitInput:
@@ -188,9 +211,9 @@ def _calico_findings(
         yield info(
             "calico-limit-adopted",
             facts.subject,
-            f"netqos applies {winner.source} ({format_bandwidth(winner.result)}) because no Calico limiter was "
-            "found on the pod's interface; Calico's burst and peak rate do not apply, and traffic within the node "
-            "is limited only with limits.withinNode",
+            f"netqos applies {winner.source} ({format_bandwidth(winner.result)}) because no Calico limiter with "
+            "that rate was found on the pod's interface; Calico's burst and peak rate do not apply, and traffic "
+            "within the node is limited only with limits.withinNode",
         )
 
 

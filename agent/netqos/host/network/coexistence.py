@@ -10,11 +10,11 @@ filters are listed in one of `SCANS_PER_CYCLE` scans, so a program added later i
 from __future__ import annotations
 
 import contextlib
-import socket
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.host.blocking import run_blocking
+from netqos.host.network.pod_devices import POD_KINDS, addresses_by_device
 from netqos.linux import bpf, tc
 from netqos.linux.bpf import Program
 from netqos.linux.links import Link
@@ -29,9 +29,6 @@ SCANS_PER_CYCLE = 6
 
 RESOLVE_WAIT_S = 1.0
 """The delay before the next scan after starting ARP or NDP resolution."""
-
-POD_KINDS = frozenset({"veth", "netkit"})
-"""The link kinds that connect pods to the host."""
 
 MANAGED_MAJORS = frozenset({0x4E51, 0x4E52, 0x4E54})
 """The qdisc majors of the HTB trees and limiters that netqos manages."""
@@ -171,7 +168,7 @@ class CoexistenceScanner:
             devices=devices,
             flowtables=tuple(await self._reader.flowtables()),
             programs={program_id: bpf.program(program_id) for program_id in program_ids},
-            behind=await self._addresses_by_device() if _has_limiter(devices.values()) else {},
+            behind=await addresses_by_device(self._reader) if _has_limiter(devices.values()) else {},
         )
 
     async def _refresh(self, link: Link, qdiscs: list[Qdisc], *, is_uplink: bool) -> _CachedDevice:
@@ -213,17 +210,6 @@ class CoexistenceScanner:
             for hook in hooks
             for found in await self._reader.filters(device, hook)
         ]
-
-    async def _addresses_by_device(self) -> dict[int, frozenset[str]]:
-        """Map devices to addresses through host routes or, on a bridge, through the neighbour table and the FDB."""
-        found: dict[int, set[str]] = {}
-        for address, device in (await self._reader.host_routes()).items():
-            found.setdefault(device, set()).add(address)
-        ports = {entry.mac: entry.device for entry in await self._reader.neighbours(socket.AF_BRIDGE)}
-        for family in (socket.AF_INET, socket.AF_INET6):
-            for entry in await self._reader.neighbours(family):
-                found.setdefault(ports.get(entry.mac, entry.device), set()).add(entry.address)
-        return {device: frozenset(addresses) for device, addresses in found.items()}
 
 
 def _has_limiter(devices: Iterable[Device]) -> bool:
