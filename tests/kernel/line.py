@@ -2,6 +2,8 @@
 
 from netqos.rig.stalls import STALL_S
 
+MAX_PACKET_BYTES = 20_000
+
 
 def limit_line(wire, device, rate_bps):
     """Limit the traffic that `device` sends.
@@ -10,5 +12,6 @@ def limit_line(wire, device, rate_bps):
     node's total. So the burst outlasts every delay that does not count as a stall. The peak rate only serves to split
     large GSO packets, as a line does; whole ones would delay other pods' ACKs on the node.
     """
-    shape = f"rate {rate_bps} burst {round(rate_bps / 8 * STALL_S)} latency 50ms peakrate 10gbit mtu 20k"
+    shape = f"rate {rate_bps} burst {round(rate_bps / 8 * STALL_S)} latency 50ms"
+    shape += f" peakrate 10gbit mtu {MAX_PACKET_BYTES}"
     wire.run(f"tc qdisc add dev {device} root tbf {shape}".split())

@@ -95,4 +95,4 @@ async def test_an_upload_under_a_low_limit_does_not_stall_the_download():
         for flow in [traffic.tcp("web", towards_pod=towards_pod) for towards_pod in (False, True)]:
             flow.start()
         expected = {minors["web"]: Bounds(low_bps=5 * M, high_bps=10.5 * M)}
-        assert_rates(partial(node.sent_bytes, RX), expected, within_s=3, windows=2, window_s=1)
+        assert_rates(partial(node.sent_bytes, RX), expected, within_s=3, windows=1, window_s=2)

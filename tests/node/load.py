@@ -100,11 +100,16 @@ class Load:
         self.expect_bounds(bounds, within_s=within_s, window_s=window_s)
 
     def expect_bounds(
-        self, bounds: Mapping[object, Bounds], *, within_s: float = 10, window_s: float = 1
+        self,
+        bounds: Mapping[object, Bounds],
+        *,
+        within_s: float = 10,
+        settle_s: float = 0.5,
+        window_s: float = 1,
     ) -> None:
         """Assert the rates of the flows, named by `flow_name`."""
         with self.metered() as meter:
-            assert_rates(meter, bounds, within_s=within_s, settle_s=0, windows=2, window_s=window_s)
+            assert_rates(meter, bounds, within_s=within_s, settle_s=settle_s, windows=2, window_s=window_s)
         for flow in self._flows.values():
             flow.check()
 

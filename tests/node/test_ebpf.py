@@ -13,6 +13,7 @@ from tests.kube.manifests import helm, is_for_cleanup, kustomize
 from tests.node.cluster import NAMESPACE
 from tests.node.load import Load
 from tests.node.test_deployment import BPF, NET_ADMIN, managed_objects, status_of
+from tests.rates import about
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("bpf"), pytest.mark.timeout(600)]
@@ -57,7 +58,9 @@ def expect_limits(cluster, pods):
     for direction in Direction:
         with Load(pods) as load:
             load.start(["limited"], [direction])
-            load.expect({("limited", direction): 12_000_000}, window_s=3)
+            # Without fq the backend polices, and TCP gains or loses up to the policer's burst of half a second.
+            limit = about(12_000_000, burst_bytes=12_000_000 / 8 / 2)
+            load.expect_bounds({f"limited {direction.value}": limit}, within_s=0, settle_s=2, window_s=2)
 
 
 @pytest.fixture

@@ -18,7 +18,8 @@ from netqos.rig.checks.exchange import Exchange, run_exchanges, transfer
 from netqos.rig.meter import tcp_framing
 from netqos.rig.probes import between, outward
 from netqos.rig.traffic import Datagrams, Flow, Traffic
-from tests.rates import GSO_BYTES, assert_rates, shares
+from tests.kernel.line import MAX_PACKET_BYTES
+from tests.rates import assert_rates, shares
 from tests.system.networknode import (
     BULK_BYTES,
     CASES,
@@ -157,7 +158,7 @@ def test_three_greedy_levels_get_their_guarantees(node: Node, direction: Directi
     guarantees_bps = {
         f"{MAJORS[direction]}:{LEVEL_MINORS[level]}": bps for level, bps in GUARANTEES_BPS[direction].items()
     }
-    expected = shares(guarantees_bps, burst_bytes=GSO_BYTES if direction is Direction.RX else 0)
+    expected = shares(guarantees_bps, burst_bytes=MAX_PACKET_BYTES if direction is Direction.RX else 0)
     with Traffic(node.rig) as traffic:
         for flow in [greedy(node, traffic, pod, direction) for pod in PODS]:
             flow.start()
