@@ -12,6 +12,7 @@ import json
 import socket
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 
 from bench import crowd
 from bench.figures import Figure, at_most
@@ -24,6 +25,7 @@ from netqos.runtime.escapes import INTERVAL_S, LOOKUP_INTERVAL_S, EscapeMonitor
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.wiring import Hooks, make_components
 from netqos.settings.loader import parse_documents
+from netqos.telemetry.logs import Logs
 
 _PODS = 500
 _CHECKS = 10
@@ -62,9 +64,9 @@ def _add_devices(rig: Rig) -> None:
     pod, lines = rig.pod(crowd.NAME), []
     for number, address in enumerate(crowd.addresses(_PODS)):
         lines += [
-            f"link add pod{number} up type veth peer name end{number} netns {pod.path}",
-            f"route add {address} dev pod{number}",
-            f"neigh add {address} lladdr 02:00:00:00:00:01 dev pod{number}",
+            f"link add many{number} up type veth peer name end{number} netns {pod.path}",
+            f"route add {address} dev many{number}",
+            f"neigh add {address} lladdr 02:00:00:00:00:01 dev many{number}",
         ]
     batch(rig.node, lines)
     batch(pod, [f"link set end{number} up" for number in range(_PODS)])
@@ -72,6 +74,7 @@ def _add_devices(rig: Rig) -> None:
 
 async def _measure(config: str) -> tuple[float, float, float, float]:
     settings, clock = parse_documents([("netqos.yaml", config)]), SystemClock()
+    Logs(replace(settings.log, level="warning")).install()
     parts = make_components(settings, clock, Hooks())
     await HostFacts(parts.node, settings, clock).read(parts.inputs)
     await parts.reconciler.run_pass()

@@ -87,7 +87,7 @@ def escapes(daemon, pod):
 
 
 def test_the_proxied_pod_is_reported_and_the_flooding_one_is_not():
-    with proxied_node("tc") as tc, proxied_node("ebpf") as ebpf:  # together, because each takes 45 s
+    with proxied_node("tc") as tc, proxied_node("ebpf") as ebpf:  # together, because each takes 40 s
         for daemon in (tc, ebpf):
             wait_until(lambda daemon=daemon: escapes(daemon, "proxied"), timeout_s=150)
             (finding,) = escapes(daemon, "proxied")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
@@ -26,8 +27,7 @@ _FRAMING = 0.95
 """A class counts the headers of every segment of a GSO packet, and a virtual uplink only those of the packet."""
 
 
-@dataclass(frozen=True, slots=True)
-class PodDevice:
+class PodDevice(NamedTuple):
     """A limited pod's limit, and the counters of its own device."""
 
     limit_bps: int
@@ -35,8 +35,7 @@ class PodDevice:
     sent_packets: int
 
 
-@dataclass(frozen=True, slots=True)
-class PodClasses:
+class PodClasses(NamedTuple):
     """The counters of all classes of a pod. `drops` are packets."""
 
     sent_bytes: int

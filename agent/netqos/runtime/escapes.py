@@ -27,9 +27,12 @@ from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 
-INTERVAL_S = 6.0
+INTERVAL_S = 10.0
+"""Reading the classes of 500 pods takes 25 ms, so a shorter interval would cost over half a percent of a core."""
 
-LOOKUP_INTERVAL_S = 30.0
+_START_S = 1.0
+
+LOOKUP_INTERVAL_S = 60.0
 """The shortest time between two lookups of the pods' devices. A pod without one would cause a lookup each time."""
 
 Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
@@ -58,18 +61,19 @@ class EscapeMonitor:
     ) -> None:
         """Check until cancelled."""
         with contextlib.closing(self):
+            await asyncio.sleep(_START_S)
             while True:
-                await asyncio.sleep(INTERVAL_S)
                 if (composition := get_composition()) is not None:
                     with contextlib.suppress(*READ_ERRORS):  # the next interval is then longer
                         await self.check(composition, counters)
+                await asyncio.sleep(INTERVAL_S)
 
     async def check(self, composition: Composition, counters: Callable[[], Awaitable[Counters]]) -> None:
         """Take one reading of each direction, and update the findings."""
         readings = await self.read(composition.desired)
-        if any(escapes.suspects(self._states[direction], one) for direction, one in readings.items()):
+        if suspected := [key for key, one in readings.items() if escapes.suspects(self._states[key], one)]:
             leaves = await counters()
-            readings = {key: replace(one, classes=classes_of(leaves, key)) for key, one in readings.items()}
+            readings |= {key: replace(readings[key], classes=classes_of(leaves, key)) for key in suspected}
         self._states = {key: escapes.step(self._states[key], one) for key, one in readings.items()}
         found = {direction: state.escapes for direction, state in self._states.items() if state.runs}
         self.findings = {
@@ -121,8 +125,10 @@ class EscapeMonitor:
 
 def classes_of(counters: Counters, direction: Direction) -> dict[PodUid, PodClasses]:
     """Sum each pod's counters in one direction. A pod without any is left out: nothing could be compared."""
-    found = {}
-    for uid, all_leaves in counters.items():
-        if leaves := [one for one in all_leaves if one.direction is direction]:
-            found[uid] = PodClasses(sum(one.sent_bytes for one in leaves), sum(one.drops for one in leaves))
+    found: dict[PodUid, PodClasses] = {}
+    for uid, leaves in counters.items():
+        for one in leaves:
+            if one.direction is direction:
+                sent_bytes, drops = found.get(uid, (0, 0))
+                found[uid] = PodClasses(sent_bytes + one.sent_bytes, drops + one.drops)
     return found
