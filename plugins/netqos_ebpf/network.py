@@ -14,11 +14,11 @@ from pyroute2.netlink import rtnl
 from netqos.linux import bpf, monitor
 from netqos.linux.links import IFF_LOOPBACK, Link
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
+from netqos.linux.peer_addresses import PeerAddresses
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.routes import TABLE_MAIN
 from netqos.linux.topology import Device
 from netqos_ebpf import fq
-from netqos_ebpf.peer_addresses import PeerAddresses
 from netqos_ebpf.plan.objects import PAIR_KINDS, Network
 
 _GROUPS: Final = (rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_TC, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV6_ROUTE)
