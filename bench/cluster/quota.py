@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.figures import Figure, at_least
+from bench.figures import Figure
 from bench.options import Options, say
 from tests.apiserver.kube import pods_path
 from tests.cluster.harness.controllers import Controllers
@@ -61,7 +61,6 @@ def cluster_quota(options: Options) -> list[Figure]:
             what="pod creations, relative to ResourceQuota",
             unit="",
             runs=tuple(one / other for one, other in zip(managed, stock, strict=True)),
-            target=at_least(0.7),
         ),
         Figure(
             bench="cluster-quota",

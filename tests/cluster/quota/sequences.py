@@ -117,8 +117,8 @@ class Sequence:
         """Take a random step. Most may be refused; those that cannot raise a charge must not be."""
         operation = self._random.choice(
             [self._create] * 3
-            + [self._scale, self._edit] * 2
-            + [self._undo, self._restart, self._drain, self._orphan, self._adopt, self._restore, self._retry]
+            + [self._scale, self._edit, self._drain, self._drain] * 2
+            + [self._undo, self._restart, self._orphan, self._adopt, self._restore, self._retry]
             + [self._delete, self._run_job, self._suspend, self._take_pod]
         )
         self.log.append(operation.__name__)
@@ -150,15 +150,19 @@ class Sequence:
             self._patch(one, {"spec": {"template": restarted}}, must_pass=True)
 
     def _drain(self):
-        for one in self._pick("Pod", is_top=False):
-            self._remove(one)
+        for one in self.objects("Pod"):
+            if owner_uid(one) and self._random.random() < 0.8:
+                self._remove(one)
 
     def _orphan(self):
         self.rest()
         for one in self._pick("Deployment", "StatefulSet", "CronJob"):
-            self._backups.append(backup(one))
             self._remove(one, propagationPolicy="Orphan")
-        self.rest()
+            self.rest()
+            if one["kind"] == "StatefulSet":  # without a surge, it adds nothing to its pods
+                self.api.create(STATEFUL_SETS.path(namespace=self.namespace), backup(one))
+            else:
+                self._backups.append(backup(one))
 
     def _adopt(self):
         if self._backups:

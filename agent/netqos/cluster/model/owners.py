@@ -12,16 +12,23 @@ from netqos.cluster.model.workloads import Workload
 Record = Pod | Workload
 
 _CHILD_KINDS = {DEPLOYMENTS: REPLICA_SETS, CRON_JOBS: JOBS}
-"""The built-in kinds that create workloads. All others create pods."""
+"""The built-in kinds that create workloads."""
 
 _MAX_DEPTH = 5
 
 
 def may_own(parent: Workload, child: Record) -> bool:
     """Tell whether the controller of `parent` creates such children. Any other owner reference is ignored."""
-    created = _CHILD_KINDS.get(parent.resource)
-    is_kind = created is None if isinstance(child, Pod) else created == child.resource
-    return parent.namespace == child.namespace and (is_kind or parent.is_declared)
+    if parent.namespace != child.namespace:
+        return False
+    if isinstance(child, Pod):
+        return creates_pods(parent)
+    return parent.is_declared or _CHILD_KINDS.get(parent.resource) == child.resource
+
+
+def creates_pods(workload: Workload) -> bool:
+    """Tell whether a workload can be the direct owner of pods."""
+    return workload.resource not in _CHILD_KINDS
 
 
 def will_adopt(parent: Workload, orphan: Record) -> bool:

@@ -51,7 +51,12 @@ class Review:
     @property
     def changes_nothing(self) -> bool:
         """Whether this is an update of nothing that netqos reads, such as the removal of a finalizer."""
-        return self.operation == UPDATE and _relevant(self.new) == _relevant(self.old)
+        if self.operation != UPDATE or _relevant(self.new) != _relevant(self.old):
+            return False
+        # Without a status subresource, a tenant can take back the condition that ended a declared kind's charge.
+        return bool(self.subresource) or dig(self.new, "status", "conditions") == dig(
+            self.old, "status", "conditions"
+        )
 
 
 def _relevant(document: Json) -> tuple[object, ...]:

@@ -120,7 +120,8 @@ def _affected_tops(uid: str, before: OwnerTree, after: OwnerTree) -> tuple[list[
                 continue
             found[top.uid] = top
             # An owned pod follows its owner.
-            movable = {each.uid for each in tree.below(top) if isinstance(each, Workload) or not each.owner}
+            movable = {each.uid for each in tree.workloads_under(top)}
+            movable |= {pod.uid for pod in tree.pods_under(top) if pod.owner is None}
             waiting += movable - seen
             seen |= movable
     return list(tops[0].values()), list(tops[1].values())

@@ -9,16 +9,19 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
+from typing import TypeVar
 
 from netqos.cluster.ledgers.ledger import add_up
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import Defaults
-from netqos.cluster.model.owners import Record, may_own, ordinal_of, top_of, will_adopt
+from netqos.cluster.model.owners import Record, creates_pods, may_own, ordinal_of, top_of, will_adopt
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS
 from netqos.cluster.model.workloads import Autoscaler, Part, Workload
 from netqos.cluster.quota.charges import Charge, Pods, charge_of, total, worst_case
 from netqos.cluster.state.view import View
+
+R = TypeVar("R", Pod, Workload)
 
 _NODE_CONDITION_TAINTS = "node.kubernetes.io/"
 
@@ -43,6 +46,7 @@ class OwnerTree:
         self._now_s = now_s
         self._written = {record.uid: record for record in written}
         self._autoscalers = autoscalers or {}
+        self._pods_by_parent: dict[str, list[Pod]] = {}
 
     def find(self, uid: str) -> Record | None:
         """Return the pod or workload with this UID."""
@@ -62,14 +66,21 @@ class OwnerTree:
     def tops(self) -> Iterator[Record]:
         """Yield the top owners, which include the bare pods."""
         yield from (each for each in self._workloads() if self.top_of(each) is each)
-        pods = self._with_written(self._view.pods_by_namespace.get(self._namespace))
-        yield from (each for each in pods if isinstance(each, Pod) and self.parent_of(each) is None)
+        pods = self._with_written(self._view.pods_by_namespace.get(self._namespace), Pod)
+        owned = {pod.uid for workload in self._workloads() for pod in self._pods_of(workload)}
+        yield from (pod for pod in pods if pod.uid not in owned)
 
-    def below(self, record: Record) -> Iterator[Record]:
-        """Yield an object and all its descendants."""
-        yield record
-        for child in self._children(record) if isinstance(record, Workload) else ():
-            yield from self.below(child)
+    def workloads_under(self, top: Record) -> list[Workload]:
+        """Return a workload and all workloads below it."""
+        if isinstance(top, Pod):
+            return []
+        return [top, *(each for child in self._workloads_of(top) for each in self.workloads_under(child))]
+
+    def pods_under(self, top: Record) -> list[Pod]:
+        """Return the pods for which an object is charged."""
+        if isinstance(top, Pod):
+            return [top]
+        return [pod for workload in self.workloads_under(top) for pod in self._pods_of(workload)]
 
     def total(self) -> Charge:
         """Return the charge of the whole namespace."""
@@ -79,12 +90,11 @@ class OwnerTree:
 
     def charge(self, top: Record) -> Charge:
         """Return a top owner's charge. Its terminating pods are free up to its planned charge."""
-        pods = [each for each in self.below(top) if isinstance(each, Pod) and self._counts(each)]
-        planned = self.planned(top)
-        if not any(pod.is_terminating for pod in pods):
+        pods, planned = self.pods_under(top), self.planned(top)
+        terminating = total(self._pods(pod for pod in pods if pod.is_terminating and self._counts(pod)))
+        if not terminating:
             return planned
         running = total(self._pods(pod for pod in pods if not pod.is_terminating))
-        terminating = total(self._pods(pod for pod in pods if pod.is_terminating))
         return planned | (running + (terminating - planned))
 
     def planned(self, top: Record) -> Charge:
@@ -109,7 +119,7 @@ class OwnerTree:
             return 0
         wanted = sum(self._replicas(workload, part) for part in workload.parts)
         wanted += workload.surge(wanted) if workload.resource == DAEMON_SETS else 0
-        live = sum(isinstance(each, Pod) and not each.is_terminating for each in self.below(workload))
+        live = sum(not pod.is_terminating for pod in self.pods_under(workload))
         return max(0, wanted - live)
 
     def claim_of(self, part: Part) -> Claim:
@@ -122,9 +132,8 @@ class OwnerTree:
         return min((end_s for end_s in ends if end_s > self._now_s), default=math.inf)
 
     def _worst_case(self, workload: Workload, *, has_surge: bool) -> Pods:
-        children = self._children(workload)
-        workloads = [each for each in children if isinstance(each, Workload)]
-        pods = [each for each in children if isinstance(each, Pod) and not each.is_terminating]
+        workloads = self._workloads_of(workload)
+        pods = [pod for pod in self._pods_of(workload) if not pod.is_terminating]
         planned = self._plan(workload, self._old_templates(workload, workloads), has_surge=has_surge)
         surplus: list[Pod] = []
         if workload.resource == STATEFUL_SETS:
@@ -163,7 +172,7 @@ class OwnerTree:
         return [revision.part] if revision else []
 
     def _is_active(self, replica_set: Workload) -> bool:
-        pods = (each for each in self._children(replica_set) if isinstance(each, Pod) and each.owner)
+        pods = (pod for pod in self._pods_of(replica_set) if pod.owner)
         return any(part.replicas for part in replica_set.parts) or any(map(self._counts, pods))
 
     def _replicas(self, workload: Workload, part: Part) -> int:
@@ -187,37 +196,52 @@ class OwnerTree:
         return not pod.is_terminating or pod.deletion_s > self._now_s
 
     def _pods(self, pods: Iterable[Pod]) -> Pods:
-        claims = Counter(pod.claim for pod in pods)
-        return [(charge_of(claim, self._defaults), count) for claim, count in claims.items()]
-
-    def _children(self, parent: Workload) -> list[Record]:
-        view = self._view
-        watched: list[Record] = [
-            *view.pods_by_owner.get(parent.uid),
-            *view.workload_index.by_owner.get(parent.uid),
+        # Replicas share one Claim, and comparing identities is several times faster than hashing it.
+        claims = [pod.claim for pod in pods]
+        distinct = dict(zip(map(id, claims), claims, strict=True))
+        return [
+            (charge_of(distinct[key], self._defaults), count)
+            for key, count in Counter(map(id, claims)).items()
         ]
-        owned = [
-            each
-            for each in self._with_written(watched)
-            if each.owner and each.owner.uid == parent.uid and may_own(parent, each)
-        ]
-        children = [*owned, *self._adopted.get(parent.uid, ())]
-        # A workload in or below a cycle of owner references is a top owner.
-        return [each for each in children if isinstance(each, Pod) or self.top_of(each) is not each]
 
-    def _with_written(self, watched: Iterable[Record]) -> list[Record]:
-        return [*(each for each in watched if each.uid not in self._written), *self._written.values()]
+    def _pods_of(self, parent: Workload) -> list[Pod]:
+        if parent.uid not in self._pods_by_parent:
+            pods = (
+                self._with_written(self._view.pods_by_owner.get(parent.uid), Pod)
+                if creates_pods(parent)
+                else []
+            )
+            self._pods_by_parent[parent.uid] = [
+                *(
+                    pod
+                    for pod in pods
+                    if pod.owner and pod.owner.uid == parent.uid and pod.namespace == parent.namespace
+                ),
+                *(each for each in self._adopted.get(parent.uid, ()) if isinstance(each, Pod)),
+            ]
+        return self._pods_by_parent[parent.uid]
+
+    def _workloads_of(self, parent: Workload) -> list[Workload]:
+        watched = self._with_written(self._view.workload_index.by_owner.get(parent.uid), Workload)
+        owned = [each for each in watched if each.owner and each.owner.uid == parent.uid]
+        adopted = [each for each in self._adopted.get(parent.uid, ()) if isinstance(each, Workload)]
+        # One whose reference is ignored, or that is in or below a cycle of references, is a top owner.
+        return [each for each in (*owned, *adopted) if self.top_of(each) is not each]
+
+    def _with_written(self, watched: Iterable[R], kind: type[R]) -> list[R]:
+        written = [each for each in self._written.values() if isinstance(each, kind)]
+        return [each for each in watched if each.uid not in self._written] + written
 
     def _workloads(self) -> list[Workload]:
-        records = self._with_written(self._view.workload_index.by_namespace.get(self._namespace))
-        return [each for each in records if isinstance(each, Workload)]
+        return self._with_written(self._view.workload_index.by_namespace.get(self._namespace), Workload)
 
     @cached_property
     def _adopted(self) -> dict[str, list[Record]]:
         """The objects without an owner, by the UID of the workload that will adopt them."""
-        watched = self._view.workload_index.by_namespace.get(self._namespace)
+        pods = self._with_written(self._view.labelled_orphans.get(self._namespace), Pod)
+        records: list[Record] = [*pods, *self._workloads()]
         adopted = defaultdict(list)
-        for record in self._with_written([*self._view.labelled_orphans.get(self._namespace), *watched]):
+        for record in records:
             if record.owner is None and (parent := self.parent_of(record)):
                 adopted[parent.uid].append(record)
         return adopted

@@ -108,7 +108,7 @@ class Simulation:
         if path in self.objects:
             raise _error(409, f"{path} already exists")
         if self.fails_later(document):
-            raise _error(403, "refused by a ResourceQuota")
+            raise _error(403, "exceeded quota of the stock ResourceQuota")
         return self.store(path, document)
 
     def patch(self, path, patch, *, user="tenant"):

@@ -18,6 +18,13 @@ MOST = 1000
 STEPS = 40
 
 
+def take_room(cluster, name, mbps):
+    """Let the neighbour take what the ledger shows as free."""
+    if mbps > 0:
+        with contextlib.suppress(ApiError):
+            cluster.create(PODS.path(namespace="other"), workload("Pod", name, 1, mbps))
+
+
 @pytest.mark.parametrize("seed", range(repeats(8)))
 def test_pods_stay_within_the_quota_are_charged_once_and_never_stall(simulate, seed):
     cluster, chance = simulate(MOST), random.Random(seed)
@@ -27,7 +34,7 @@ def test_pods_stay_within_the_quota_are_charged_once_and_never_stall(simulate, s
         running, everything = shop.claimed()
         others = other.claimed()[0]
         assert running + others <= min(ceiling, cluster.charged()), shop.log
-        assert everything + others <= 2 * MOST, shop.log
+        assert everything <= 2 * (cluster.charged() - others), shop.log
 
     def rest():
         """What was admitted runs, at exactly its charge, although the neighbour has taken all free room."""
@@ -50,15 +57,14 @@ def test_pods_stay_within_the_quota_are_charged_once_and_never_stall(simulate, s
             hard = chance.choice([300, 600, MOST, MOST])
             cluster.edit(QUOTAS.path("uplink"), {"spec": {"hard": {"egress": f"{hard}M"}}})
         ceiling = max(hard, min(ceiling, cluster.charged()))
+        fits = cluster.charged() <= hard
         shop.act()
+        if fits and shop.log[-1].startswith("_restore"):
+            assert "403" not in shop.log[-1], shop.log
         cluster.fails_later = lambda one: one["kind"] == "Pod" and chance.random() < 0.2
         for turn in range(chance.randint(0, 3)):
             step(cluster, lambda paths: chance.sample(paths, (len(paths) * 2 + 2) // 3))
-            if (room := int(hard - cluster.charged())) > 0:
-                with contextlib.suppress(ApiError):
-                    cluster.create(
-                        PODS.path(namespace="other"), workload("Pod", f"p{number}-{turn}", 1, room)
-                    )
+            take_room(cluster, f"p{number}-{turn}", int(hard - cluster.charged()))
             check_bounds()
         if chance.random() < 0.2:
             rest()

@@ -9,7 +9,9 @@ import pytest
 
 from netqos.cluster.ledgers.ledger import MAX_RESERVATIONS, Ledger, Reservation
 from netqos.cluster.model.resources import JOBS, NAMESPACES, PODS, PROJECTS, QUOTAS, REPLICA_SETS
+from netqos.cluster.model.workloads import BUILT_IN_KINDS
 from netqos.cluster.placement.room import Rooms
+from netqos.settings.values import CustomKind, Settings
 from tests.cluster.quota.sequences import backup, owned_by, workload
 from tests.cluster.quota.support import EGRESS, attempt, refusal
 from tests.unit.cluster.quota.simulation import MANAGER, merged
@@ -92,6 +94,17 @@ def test_an_owner_reference_hides_no_planned_pods(simulate):
     cluster.delete(path("CronJob", "cover"), propagationPolicy="Orphan")
     settle(cluster)
     assert (limits(cluster), cluster.charged()) == ([200], 200)
+
+
+def test_a_finished_kind_without_a_status_subresource_is_judged_when_it_resumes(simulate):
+    kind = CustomKind(group="example.org", version="v1", plural="runs", parts=BUILT_IN_KINDS[0].parts)
+    cluster, runs = (
+        simulate(100, settings=Settings(custom_kinds=(kind,))),
+        "/apis/example.org/v1/namespaces/shop/runs",
+    )
+    finished = {"kind": "Run", "status": {"conditions": [{"type": "Succeeded", "status": "True"}]}}
+    cluster.create(runs, {**workload("ReplicaSet", "big", 9, 100), **finished})
+    assert "asked 900M" in refusal(cluster.patch, f"{runs}/big", {"status": None})
 
 
 def test_a_deployments_replica_set_cannot_be_scaled_past_its_charge(simulate):

@@ -1,0 +1,35 @@
+"""A released replica and one of the working tree share the ledgers, whichever of them leads."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from tests.cluster.harness.objects import deployment, deployments_path
+from tests.cluster.quota.support import at_once, becomes, creations, tenant
+from tests.cluster.runtime.observing import metric
+from tests.compat.release import LATEST
+
+
+@pytest.mark.timeout(300)
+def test_an_old_and_a_new_replica_admit_exactly_the_quota(own_controllers, objects, tmp_path, monkeypatch):
+    released = LATEST.unpack(tmp_path)
+    controllers = own_controllers.start("--lease-duration=5s")
+    old, new = controllers.replicas
+    for leader, restarted in ((new, old), (old, new)):
+        restarted.stop()
+        becomes(lambda leader=leader: metric(leader, "leader"), 1)
+        with monkeypatch.context() as patch:
+            if restarted is old:
+                patch.setenv("PYTHONPATH", released["PYTHONPATH"])
+            controllers.revive()
+        assert ["placement_mode" in one.get("/metrics")[1] for one in (old, new)] == [False, True]
+
+        team = tenant(objects, {"egress": "1300M"})
+        objects.api.create(deployments_path(team.namespace), deployment("web", 2, egress="100M"))
+        assert Counter(at_once(creations(objects.api, team.namespace, 30))) == {"admitted": 10, "full": 20}
+        team.wait_charged("1300M")
+        objects.api.delete_collection(team.pods)
+        team.wait_charged("300M")
+    assert ["review-refused" in one.log() for one in (old, new)] == [True, True]
