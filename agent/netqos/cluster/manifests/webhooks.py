@@ -135,6 +135,8 @@ def _relevant_change() -> str:
             "object.?status.?qosClass != oldObject.?status.?qosClass",
             "object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences",
             _ORPHAN_RELABELLED,
+            # Only a declared kind without a status subresource can change its conditions in this way.
+            "(request.?subResource.orValue('') == '' && object.?status.?conditions != oldObject.?status.?conditions)",
             *(
                 f"{json.dumps(names)}.exists(key, "
                 f"object.metadata.?{field}[?key] != oldObject.metadata.?{field}[?key])"

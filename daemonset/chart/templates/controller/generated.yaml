@@ -1025,13 +1025,13 @@ webhooks:
   - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
-      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || ["koordinator.sh/qosClass",
-      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
-      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
-      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
-      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
-      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
-      != oldObject.metadata.?annotations[?key])'}
+      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
+      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
+      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
+      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
+      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
+      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
+      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: others.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -1078,13 +1078,13 @@ webhooks:
   - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
-      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || ["koordinator.sh/qosClass",
-      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
-      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
-      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
-      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
-      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
-      != oldObject.metadata.?annotations[?key])'}
+      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
+      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
+      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
+      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
+      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
+      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
+      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: kinds.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -1107,13 +1107,13 @@ webhooks:
   - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
-      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || ["koordinator.sh/qosClass",
-      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
-      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
-      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
-      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
-      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
-      != oldObject.metadata.?annotations[?key])'}
+      && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
+      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
+      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
+      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
+      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
+      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
+      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: bind.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
