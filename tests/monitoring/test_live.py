@@ -113,12 +113,12 @@ def test_rates_and_pod_labels_are_those_of_the_demo(demo):
 
 
 def test_alerts_stay_silent(demo):
-    """The demo is shorter than any `for`, so pending alerts count too. It does fill the link on purpose."""
+    """The demo is shorter than any `for`, so pending alerts count too. It does fill the link and a limit on purpose."""
     active = {
         (one["metric"]["alertname"], one["metric"]["alertstate"])
         for one in demo.prometheus.over("ALERTS", *demo.span)
     }
-    assert active <= {("NetqosLongContention", "pending")}
+    assert active <= {("NetqosLongContention", "pending"), ("NetqosPodThrottled", "pending")}
     rules = [one for group in demo.prometheus.get("rules")["groups"] for one in group["rules"]]
     assert {one["health"] for one in rules} == {"ok"}
 

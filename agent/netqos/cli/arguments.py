@@ -117,7 +117,11 @@ COMMANDS = (
                 metavar="N",
                 default=10,
                 type=values.whole_number,
-                help="show the N busiest pods",
+                help="show the first N pods",
+            ),
+            Argument(name="--throttled", help="show only pods that their limit held back in the last minute"),
+            Argument(
+                name="--sort-by", choices=values.POD_ORDERS, default="rate", help="the order of the pods"
             ),
         ),
     ),

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import operator
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 
 from netqos.host.clock import Clock
 from netqos.host.state import StateFolder
@@ -88,6 +88,7 @@ def encode_pod(pod: KubePod) -> dict[str, object]:
         "labels": dict(facts.labels),
         "annotations": {**facts.annotations, **mirror},
         **({"deletionTimestamp": pod.created} if pod.is_terminating else {}),
+        **({"ownerReferences": [{**asdict(facts.owner), "controller": True}]} if facts.owner else {}),
     }
     return {"metadata": metadata, "spec": _spec(pod), "status": _status(pod)}
 

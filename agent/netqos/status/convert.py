@@ -223,7 +223,11 @@ def _rule(number: int, rule: Rule, direction: Direction, not_enforced: str) -> s
 def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) -> schema.LimitWire:
     limit, verdict = pod_view.limits[direction], enforcement.limit(pod_view, direction)
     return schema.LimitWire(
-        bps=limit.bps, source=limit.source, enforced_by=list(verdict.by), not_enforced=verdict.obstacle
+        throttled_share=enforcement.view.throttling.share((pod_view.uid, direction)),
+        bps=limit.bps,
+        source=limit.source,
+        enforced_by=list(verdict.by),
+        not_enforced=verdict.obstacle,
     )
 
 

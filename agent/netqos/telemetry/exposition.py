@@ -18,7 +18,14 @@ from netqos.telemetry.metrics import METRICS, Metric, Recorder
 _PROCESS = prometheus_client.ProcessCollector(registry=None)
 _EOF = b"# EOF\n"
 
-_CACHED = frozenset({"netqos_pod_info", "netqos_pod_limit_bits_per_second", "netqos_pod_limit_enforced"})
+_CACHED = frozenset(
+    {
+        "netqos_pod_info",
+        "netqos_pod_owner_info",
+        "netqos_pod_limit_bits_per_second",
+        "netqos_pod_limit_enforced",
+    }
+)
 """The large families that traffic does not change. They are encoded again only if a label or a value differs."""
 
 

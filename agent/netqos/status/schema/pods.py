@@ -12,12 +12,17 @@ from netqos.status.schema.loop import LevelNowWire
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitWire:
-    """A pod's limit in one direction (null if it has none), its source, and the backends that enforce it."""
+    """A pod's limit in one direction (null if it has none), its source, and the backends that enforce it.
+
+    `throttled_share` is the share of the last minute in which the limit held the pod back; null without a limit or
+    without counters.
+    """
 
     bps: int | None
     source: str
     enforced_by: list[str]
     not_enforced: str
+    throttled_share: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,0 +1,65 @@
+"""kubectl netqos limits: the temporary overrides on all nodes."""
+
+from __future__ import annotations
+
+import argparse
+from functools import partial
+
+from netqos.cli.client import Json, Problem
+from netqos.cli.commands.base import expect_schema
+from netqos.cli.commands.limits import COLUMNS, override_row
+from netqos.cli.kubectl.command import Command, node_name
+from netqos.cli.kubectl.session import Session
+from netqos.cli.output.screen import Column, Screen
+from netqos.cluster.model.documents import format_time
+
+_WIDE = (Column(head="node"), Column(head="ends"))
+
+
+def _add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--node", type=node_name, help="only overrides on this node")
+
+
+def run(session: Session) -> int:
+    """List the overrides of the whole cluster, or with `-n` those of one namespace's pods."""
+    arguments, kubectl = session.arguments, session.kubectl
+    agents = kubectl.agents(arguments.node or "")
+    if not agents:
+        raise kubectl.no_agent(f"on node {arguments.node}" if arguments.node else "anywhere")
+    prefix = f"{arguments.namespace}/" if arguments.namespace and not arguments.all_namespaces else ""
+
+    def ask(node: str) -> list[Json]:
+        with expect_schema():
+            listed = kubectl.ask(agents[node], "limits")["overrides"]
+            return [one for one in listed if (one["pod"] or "").startswith(prefix)]
+
+    results = kubectl.on_each(agents, ask)
+    errors = {node: result.message for node, result in results.items() if isinstance(result, Problem)}
+    found = [
+        (node, one) for node, result in results.items() if not isinstance(result, Problem) for one in result
+    ]
+    found.sort(key=lambda pair: pair[1]["pod"] or "")
+    answer = {"overrides": [{"node": node, **one} for node, one in found], "unreachable": errors}
+    with expect_schema():
+        session.emit(answer, partial(_show, session=session, found=found))
+    return session.report_unreachable(errors)
+
+
+def _show(_: Screen, answer: Json, *, session: Session, found: list[tuple[str, Json]]) -> None:
+    if not found and not answer["unreachable"]:
+        session.note("there are no overrides")
+    more = _WIDE if session.is_wide else ()
+    rows = []
+    for node, one in found:
+        *cells, set_by = override_row(one)
+        rows.append([*cells, *(node, format_time(one["expires_unix_s"]))[: len(more)], set_by])
+    session.table([*COLUMNS[:-1], *more, COLUMNS[-1]], rows)
+
+
+COMMAND = Command(
+    name="limits",
+    about="list the temporary overrides of the whole cluster",
+    example="-o wide",
+    run=run,
+    add_arguments=_add_arguments,
+)

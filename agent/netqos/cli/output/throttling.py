@@ -1,0 +1,40 @@
+"""The throttled share and the order of pods, for `netqosctl top` and `kubectl netqos top`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from netqos.cli.client import Json
+from netqos.cli.output.screen import Span
+
+
+class Figures(NamedTuple):
+    """The values by which a pod is sorted. Rates are bits per second; None is unknown."""
+
+    name: str
+    egress: float | None
+    ingress: float | None
+    throttled: float
+    dropped: int | None
+
+    def sort_key(self, by: str) -> tuple[float, float, str]:
+        """Put the highest value first, and the busier of two equal pods. `name` sorts alphabetically."""
+        rate_bps = (self.egress or 0) + (self.ingress or 0)
+        if by == "name":
+            return 0, 0, self.name
+        return -(rate_bps if by == "rate" else getattr(self, by) or 0), -rate_bps, self.name
+
+
+def measures_throttling(pods: Iterable[Json]) -> bool:
+    """Tell whether the daemon that sent these pods is new enough to measure throttling."""
+    return all("throttled_share" in pod["limits"]["egress"] for pod in pods)
+
+
+def throttled_cell(egress: float | None, ingress: float | None) -> Span:
+    """Format the larger of a pod's throttled shares with its direction: `85% out`."""
+    if egress is None and ingress is None:
+        return Span("-", "dim")
+    share, word = max((egress or 0, "out"), (ingress or 0, "in"))
+    return Span(f"{math.ceil(round(100 * share, 1))}% {word}", "warn") if share else Span("0%")

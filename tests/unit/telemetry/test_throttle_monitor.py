@@ -1,0 +1,88 @@
+"""Which seconds count as throttled, and how often the counters are read."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from netqos.backend import LeafCounters
+from netqos.model.composed import AppliedLimit
+from netqos.model.levels import Direction, PerDirection
+from netqos.telemetry.throttle_monitor import ThrottleMonitor
+from tests.unit.status.sample import PODS
+
+NO_LIMIT = AppliedLimit(bps=None, source="none")
+LIMITED = replace(PODS[0], limits=PerDirection(tx=AppliedLimit(bps=8000, source="override"), rx=NO_LIMIT))
+UNLIMITED = replace(LIMITED, limits=PerDirection(tx=NO_LIMIT, rx=NO_LIMIT))
+KEY = LIMITED.uid, Direction.TX
+
+
+class Node:
+    """One pod with a limit of 1000 bytes a second."""
+
+    def __init__(self, leaves=1):
+        self.now_s, self.reads, self.leaves = 0.0, 0, leaves
+        self.leaf = LeafCounters(
+            direction=Direction.TX, sent_bytes=0, sent_packets=0, drops=0, backlog_bytes=0
+        )
+        self.monitor = ThrottleMonitor(SimpleNamespace(monotonic=lambda: self.now_s))
+
+    async def counters(self):
+        self.reads += 1
+        return {LIMITED.uid: (self.leaf,) * self.leaves}
+
+    async def run(self, seconds, pods=(LIMITED,), **growth):
+        for _ in range(seconds):
+            self.now_s += 1
+            self.leaf = replace(
+                self.leaf, **{key: getattr(self.leaf, key) + by for key, by in growth.items()}
+            )
+            await self.monitor.check(pods, self.counters)
+        return self.monitor.state
+
+
+@pytest.mark.parametrize(
+    ("growth", "seconds"),
+    [
+        ({"sent_bytes": 900, "drops": 1}, 10),
+        ({"sent_bytes": 900, "delays": 1}, 10),
+        ({"sent_bytes": 900, "backlog_bytes": 1}, 10),
+        ({"sent_bytes": 899, "drops": 1}, 0),
+        ({"sent_bytes": 1000}, 0),
+        ({"sent_bytes": -1000, "drops": 1}, 0),
+    ],
+)
+async def test_a_second_counts_at_the_limit_with_held_packets(growth, seconds):
+    state = await Node().run(11, **growth)
+    assert (state.pods[KEY].total_s, state.share(KEY)) == (seconds, seconds / 10)
+
+
+async def test_the_classes_of_a_pod_add_up():
+    assert (await Node(leaves=2).run(3, sent_bytes=450, drops=1)).pods[KEY].total_s == 2
+
+
+async def test_the_share_is_that_of_the_last_minute():
+    node = Node()
+    await node.run(101, sent_bytes=1000, drops=1)
+    assert (await node.run(45)).share(KEY) == 0.25
+    state = await node.run(15)
+    assert (state.pods[KEY].total_s, state.share(KEY)) == (100, 0)
+
+
+async def test_the_total_outlasts_the_limit_but_not_the_pod():
+    node = Node()
+    await node.run(4, sent_bytes=1000, drops=1)
+    state = await node.run(5, pods=(UNLIMITED,), sent_bytes=1000, drops=1)
+    assert (state.pods[KEY].total_s, state.share(KEY), node.reads) == (3, None, 4)
+    assert not (await node.run(1, pods=())).pods
+
+
+async def test_a_large_node_is_read_every_second_only_after_packets_were_held():
+    node = Node()
+    await node.run(2, sent_bytes=100)
+    assert [node.monitor.interval_s(pods) for pods in (10, 500)] == [1, 10]
+    await node.run(1, delays=1)
+    await node.run(60)
+    assert node.monitor.interval_s(500) == 1
+    await node.run(1)
+    assert node.monitor.interval_s(500) == 10
