@@ -61,6 +61,8 @@ monitoring:
   # The address of your copy of docs/alerts.md. Each alert's runbook_url is a section of it.
   runbookUrl: docs/alerts.md
   disabledAlerts: []
+  # Also alert on pods that their own limit holds back (NetqosPodThrottled).
+  throttlingAlert: false
 
 # CAP_BPF, for the ingress classifier that lets packets pass if the IFB device is deleted. Set it to false for kernels
 # before 5.8 and container runtimes that reject the capability as unknown.

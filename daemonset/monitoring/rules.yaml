@@ -66,6 +66,17 @@ groups:
             The {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} of
             {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on {{ $labels.instance }} stays above its limit.
           runbook_url: docs/alerts.md#netqoslimitescaped
+      - alert: NetqosPodThrottled
+        expr: max by (instance, namespace, pod, direction) (rate(netqos_pod_throttled_seconds_total[5m])) > 0.25
+        for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: A pod's bandwidth limit holds it back.
+          description: >-
+            The {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} of
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on {{ $labels.instance }} is throttled over 25% of the time.
+          runbook_url: docs/alerts.md#netqospodthrottled
       - alert: NetqosLongContention
         expr: instance_direction:netqos_contention:avg5m > 0.9
         for: 30m

@@ -34,6 +34,7 @@ def by_pod(
                         sent_packets=one.packets,
                         drops=one.drops,
                         backlog_bytes=0,
+                        delays=one.delayed,
                         where=f"slot {number} {direction.pod_word}",
                         rule=rule,
                         way=partial(_packet_path, pod_slot, direction, layout, observed)

@@ -145,6 +145,7 @@ def _read_leaf(
         sent_packets=stats.sent_packets,
         drops=stats.drops,
         backlog_bytes=stats.backlog_bytes,
+        delays=stats.overlimits,
         where=f"class {handles.text(classid)} on {device}",
         rule=leaf.rule,
         way=partial(paths.describe, found, device, leaf.owner, leaf.rule),

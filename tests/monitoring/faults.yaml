@@ -35,6 +35,14 @@
   fires: 17m
   labels: {instance: a, namespace: shop, pod: web, direction: tx}
   description: The egress of shop/web on a stays above its limit.
+- alert: NetqosPodThrottled
+  series:
+    netqos_pod_throttled_seconds_total{job="netqos", instance="a", uid="1", namespace="shop", pod="web", direction="tx"}: 0x10 60+60x30
+    netqos_pod_throttled_seconds_total{job="netqos", instance="a", uid="2", namespace="shop", pod="bursty", direction="tx"}: 0+12x40
+  silent: 25m
+  fires: 29m
+  labels: {instance: a, namespace: shop, pod: web, direction: tx}
+  description: The egress of shop/web on a is throttled over 25% of the time.
 - alert: NetqosLongContention
   series:
     netqos_contention{job="netqos", instance="a", direction="tx"}: 0x10 1x40

@@ -12,7 +12,7 @@ from tests.kube.manifests import RenderFailed, by_name, helm
 from tests.monitoring.files import ALERTS, DASHBOARD, FAULTS, MONITORS, RULES, RULES_FILE
 from tests.packaging.test_pages import headings
 
-EVERYTHING = {"podMonitor": True, "rules": True, "dashboard": True}
+EVERYTHING = {"podMonitor": True, "rules": True, "dashboard": True, "throttlingAlert": True}
 
 
 def run_promtool(promtool, folder, series, **checks):
@@ -84,10 +84,13 @@ def test_chart_wraps_the_plain_files(renderer):
 def test_chart_sets_the_runbook_address_and_omits_disabled_alerts(renderer):
     page = "https://wiki.example.com/netqos?page=alerts&lang=en"
     monitoring = EVERYTHING | {"runbookUrl": page, "disabledAlerts": ["NetqosLongContention"]}
+    del monitoring["throttlingAlert"]
     objects = by_name(helm(renderer, "qos", {"monitoring": monitoring}))
     rules = [one for group in objects["PrometheusRule", "netqos"]["spec"]["groups"] for one in group["rules"]]
     assert {one["alert"]: one["annotations"]["runbook_url"] for one in rules if "alert" in one} == {
-        name: f"{page}#{name.lower()}" for name in ALERTS if name != "NetqosLongContention"
+        name: f"{page}#{name.lower()}"
+        for name in ALERTS
+        if name not in {"NetqosLongContention", "NetqosPodThrottled"}
     }
     assert ("PodMonitor", "netqos-controller") not in objects
 

@@ -55,6 +55,11 @@ def test_commands_read_and_change_a_real_agent(monkeypatch, capsys):
         assert (code, "egress 10 Mbit/s" in out) == (0, True), out
         out = netqos("explain", "web")[1]
         assert all(part in out for part in ("egress limit 10 Mbit/s", "-alice", "a $test")), out
+        out = netqos("limits")[1]
+        assert "no overrides" in out, "a workload of the configuration file is in no namespace"
+        out = netqos("limits", "-A")[1]
+        assert all(part in out for part in ("web - 10 Mbit/s", "-alice", "a $test")), out
+        assert "no throttled pods" in netqos("top", "--throttled", "--sort-by=dropped")[1]
         out = netqos("top")[1]
         assert "web L0" in out
         assert " 10M " in out

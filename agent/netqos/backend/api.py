@@ -67,6 +67,7 @@ class LeafCounters:
         where: The kernel object that counts, such as `class 4e51:1001 on eth0`.
         rule: The index of the pod's rule; None for the traffic that matches no rule.
         way: Computes the packet path on demand; None if the backend does not know it.
+        delays: Grows whenever packets have to wait; 0 if the backend does not count that.
     """
 
     direction: Direction
@@ -77,6 +78,7 @@ class LeafCounters:
     where: str = ""
     rule: int | None = None
     way: Callable[[], PacketWay] | None = field(default=None, compare=False)
+    delays: int = 0
 
 
 class FastPath(Protocol):

@@ -24,7 +24,7 @@ from netqos.kube.qos_class import qos_of_name, qos_of_spec
 from netqos.model import ids
 from netqos.model.health import Finding, info
 from netqos.model.ids import PodUid
-from netqos.model.inputs import KubernetesQos, PodFacts
+from netqos.model.inputs import KubernetesQos, PodFacts, PodOwner
 from netqos.model.levels import Direction
 from netqos.model.texts import MAX_ANNOTATION_LENGTH, format_value
 from netqos.parsing.json import load_json
@@ -126,6 +126,7 @@ def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
         annotations=_select(annotations, ANNOTATIONS, [one.key for one in missed if one.kind == ANNOTATION]),
         kubernetes_qos=_qos(spec, status),
         system_critical=is_static(annotations) or spec.get("priorityClassName") in CRITICAL_CLASSES,
+        owner=parse_owner(metadata),
         findings=(
             *_secondary_network_findings(annotations.get(NETWORK_STATUS), subject),
             *(one.finding(subject) for one in missed),
@@ -140,6 +141,23 @@ def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
             _static_uid(annotations, is_started=phase == "Running" or bool(facts.addresses)) or uid
         ),
     )
+
+
+def parse_owner(metadata: Mapping[str, object]) -> PodOwner | None:
+    """Return a pod's controller, or None for a bare pod and for a mirror pod, which its Node owns.
+
+    A Deployment names each ReplicaSet after itself and the pods' `pod-template-hash`, so no request is needed.
+    """
+    references = metadata.get("ownerReferences")
+    listed = references if isinstance(references, list) else []
+    found = next((one for one in listed if isinstance(one, dict) and one.get("controller") is True), {})
+    kind, name = (_text(found.get(key), _MAX_NAME_LENGTH) for key in ("kind", "name"))
+    if not kind or not name or kind == "Node":
+        return None
+    prefix, _, suffix = name.rpartition("-")
+    if kind == "ReplicaSet" and prefix and suffix == _map(metadata, "labels").get("pod-template-hash"):
+        return PodOwner("Deployment", prefix)
+    return PodOwner(sys.intern(kind), name)
 
 
 def is_static(annotations: Mapping[str, object]) -> bool:

@@ -55,7 +55,7 @@ _TCA_ACT_KIND, _TCA_ACT_OPTIONS, _TCA_ACT_STATS, _TCA_ACT_COOKIE, _TCA_MIRRED_PA
 _MIRRED: Final = struct.Struct("=I16xiI")
 _TCA_STATS_BASIC, _TCA_STATS_QUEUE = 1, 3
 _STATS_BASIC: Final = struct.Struct("=QI")  # bytes, packets
-_STATS_QUEUE: Final = struct.Struct("=III")  # qlen, backlog, drops
+_STATS_QUEUE: Final = struct.Struct("=IIIII")  # qlen, backlog, drops, requeues, overlimits
 
 _NFGENMSG: Final = struct.Struct("=BBH")
 _NFT_FAMILIES: Final = {1: "inet", 2: "ip", 5: "netdev", 7: "bridge", 10: "ip6"}
@@ -71,6 +71,7 @@ class Counters(NamedTuple):
     drops: int = 0
     backlog_bytes: int = 0
     backlog_packets: int = 0
+    overlimits: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -237,8 +238,10 @@ def decode_counters(stats: bytes) -> Counters:
     """Decode the value of TCA_STATS2 or TCA_ACT_STATS."""
     basic, queue = attribute(stats, _TCA_STATS_BASIC), attribute(stats, _TCA_STATS_QUEUE)
     sent_bytes, sent_packets = _STATS_BASIC.unpack_from(basic) if basic else (0, 0)
-    queued, backlog, drops = _STATS_QUEUE.unpack_from(queue) if queue else (0, 0, 0)
-    return Counters(sent_bytes, sent_packets, drops, backlog_bytes=backlog, backlog_packets=queued)
+    queued, backlog, drops, _requeues, overlimits = _STATS_QUEUE.unpack_from(queue) if queue else (0,) * 5
+    return Counters(
+        sent_bytes, sent_packets, drops, backlog_bytes=backlog, backlog_packets=queued, overlimits=overlimits
+    )
 
 
 def decode_sent_bytes(stats: bytes) -> int:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import IfName, PodUid
-from netqos.model.inputs import Amount, NodePolicy
+from netqos.model.inputs import Amount, NodePolicy, PodOwner
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.rules import Rule
 
@@ -51,6 +51,7 @@ class PodView:
     cgroup: str | None
     host_network: bool
     findings: tuple[Finding, ...]
+    owner: PodOwner | None = None
 
     @property
     def full_name(self) -> str:

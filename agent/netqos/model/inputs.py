@@ -103,6 +103,14 @@ class KubernetesQos(enum.Enum):
     BEST_EFFORT = "BestEffort"
 
 
+@dataclass(frozen=True, slots=True)
+class PodOwner:
+    """The Kubernetes object that controls a pod. A Deployment stands for its ReplicaSets."""
+
+    kind: str
+    name: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PodFacts:
     """A pod, or a workload of the configuration file, as reported by its source.
@@ -125,6 +133,7 @@ class PodFacts:
     annotations: Mapping[str, str] = field(default_factory=dict)
     kubernetes_qos: KubernetesQos | None = None
     system_critical: bool = False
+    owner: PodOwner | None = None
     direct_level: Level | None = None
     direct_limits: PerDirection[int | None] = NO_LIMITS
     direct_rules: PerDirection[tuple[Rule, ...]] = field(default=PerDirection(tx=(), rx=()))

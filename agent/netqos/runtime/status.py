@@ -10,6 +10,7 @@ from dataclasses import replace
 import netqos
 from netqos.backend import LeafCounters, Rewriting
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision
+from netqos.engine.throttling import Throttling
 from netqos.errors import Rejected
 from netqos.host.clock import Clock
 from netqos.koordinator.pod_findings import limit_findings
@@ -51,6 +52,7 @@ class RunningAgent:
         are_overrides_persisted: Callable[[], bool] = lambda: True,
         paths: Callable[[], Mapping[Unit, PathView]] = dict,
         escapes: Callable[[], Escapes] = dict,
+        throttling: Callable[[], Throttling] = Throttling,
     ) -> None:
         """`save_overrides` persists the overrides. The other callables are evaluated for each view."""
         self._reconciler = reconciler
@@ -66,6 +68,7 @@ class RunningAgent:
         self._are_overrides_persisted = are_overrides_persisted
         self._paths = paths
         self._escapes = escapes
+        self._throttling = throttling
         self._started_s = time.monotonic()
 
     def view(self) -> AgentView:
@@ -91,6 +94,7 @@ class RunningAgent:
             rates=self._rates,
             override_changes=tuple(self._trail.changes),
             escapes=escapes,
+            throttling=self._throttling(),
         )
 
     def history(self) -> tuple[ExplainedDecision, ...]:

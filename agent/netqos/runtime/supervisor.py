@@ -45,6 +45,7 @@ from netqos.telemetry.guarantees import GuaranteeMonitor
 from netqos.telemetry.logs import Logs, get_logger
 from netqos.telemetry.override_trail import OverrideTrail
 from netqos.telemetry.systemd import Notifier
+from netqos.telemetry.throttle_monitor import ThrottleMonitor
 from netqos.telemetry.transitions import Transitions
 
 SWITCH_INTERVAL_S = 0.0002
@@ -116,6 +117,7 @@ class Supervisor:
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
         self._escapes = EscapeMonitor(clock)
+        self._throttling = ThrottleMonitor(clock)
         self._kube = make_kube_sources(self._parts, self._host, settings)
         self._checkpoints = CheckpointWriter(
             self._parts, self._kube, config=source.path, documents=first.value.documents
@@ -135,6 +137,7 @@ class Supervisor:
             are_overrides_persisted=self._parts.checkpoints.overrides.is_kept,
             paths=self._parts.capacity.views,
             escapes=lambda: self._escapes.findings,
+            throttling=lambda: self._throttling.state,
         )
 
     async def run(self) -> None:
@@ -169,6 +172,7 @@ class Supervisor:
         reconciler, counters = parts.reconciler, self._agent.all_counters
         tasks.create_task(self._estimate_capacity(), name="path")
         tasks.create_task(self._escapes.run(lambda: reconciler.composition, counters), name="escapes")
+        tasks.create_task(self._throttling.run(lambda: reconciler.composition, counters), name="throttling")
         tasks.create_task(
             serve_status(self._listener, self._agent, clock, recorder=parts.recorder), name="status"
         )

@@ -13,6 +13,7 @@ from netqos.backend import Capabilities, LeafCounters
 from netqos.engine.capacity.state import LimitChange, Shortfall
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, explain_as_applied
 from netqos.engine.control.rounds import Taken
+from netqos.engine.throttling import Throttling
 from netqos.host.clock import Clock
 from netqos.model.composed import Composition, PodView
 from netqos.model.health import Finding
@@ -167,6 +168,7 @@ class AgentView:
     rates: RateLog = field(default_factory=RateLog, compare=False)
     override_changes: tuple[OverrideChange, ...] = ()
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
+    throttling: Throttling = field(default_factory=Throttling)
 
 
 def round_down_bps(bps: int) -> int:

@@ -127,6 +127,9 @@ def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[
     for pod in pods:
         labels = (pod.uid, pod.namespace, pod.name)
         yield Sample("netqos_pod_info", (*labels, pod.level.name, pod.level_source), 1)
+        if pod.namespace:
+            owner = (pod.owner.kind, pod.owner.name) if pod.owner else ("Pod", pod.name)
+            yield Sample("netqos_pod_owner_info", (*labels, *owner), 1)
         for direction in Direction:
             limit, direction_label = pod.limits[direction], direction.value
             if limit.bps:
@@ -137,6 +140,8 @@ def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[
                 yield Sample("netqos_pod_limit_enforced", (*labels, direction_label), bool(by))
                 if (pod.uid, direction) in view.escapes:
                     yield Sample("netqos_pod_limit_escaped", (*labels, direction_label), 1)
+            if throttled := view.throttling.pods.get((pod.uid, direction)):
+                yield Sample("netqos_pod_throttled_seconds", (*labels, direction_label), throttled.total_s)
             pod_counters = [one for one in counters.get(pod.uid, ()) if one.direction is direction]
             if pod_counters:
                 yield from _counters((*labels, direction_label), pod_counters)

@@ -115,6 +115,13 @@ METRICS: tuple[Metric, ...] = (
         "level_source",
     ),
     _gauge(
+        "pod_owner_info",
+        "Always 1; the labels name the workload that controls a pod, or the pod itself.",
+        *POD_LABELS,
+        "owner_kind",
+        "owner_name",
+    ),
+    _gauge(
         "pod_limit_bits_per_second",
         "Limit of a pod, labelled with its source.",
         *POD_LABELS,
@@ -125,6 +132,12 @@ METRICS: tuple[Metric, ...] = (
     _gauge(
         "pod_limit_escaped",
         "1 while a pod's traffic escapes its limit; otherwise there is no series.",
+        *POD_LABELS,
+        "direction",
+    ),
+    _counter(
+        "pod_throttled_seconds",
+        "Time in which a pod moved at least 90% of its limit and had packets delayed or dropped.",
         *POD_LABELS,
         "direction",
     ),

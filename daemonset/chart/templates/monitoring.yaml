@@ -17,6 +17,7 @@
 {{- if $monitoring.rules }}
 {{- $rules := .Files.Get "monitoring/rules.yaml" | fromYaml }}
 {{- $disabled := $monitoring.disabledAlerts | default list }}
+{{- if not $monitoring.throttlingAlert }}{{ $disabled = append $disabled "NetqosPodThrottled" }}{{ end }}
 {{- $known := list }}
 {{- range $group := $rules.groups }}
 {{- $kept := list }}

@@ -163,6 +163,7 @@ async def test_an_unshaped_direction_is_reported_as_not_enforced() -> None:
         "source": "annotation kubernetes.io/ingress-bandwidth",
         "enforced_by": [],
         "not_enforced": "tc does not shape ingress; terway is unavailable: backend terway: this node has no net_cls",
+        "throttled_share": None,
     }
 
 
@@ -187,12 +188,14 @@ async def test_pods_are_sorted_and_name_the_source_of_each_limit() -> None:
             "source": "annotation koordinator.sh/egress-bandwidth",
             "enforced_by": ["tc"],
             "not_enforced": "",
+            "throttled_share": None,
         },
         "ingress": {
             "bps": 20 * M,
             "source": "annotation kubernetes.io/ingress-bandwidth",
             "enforced_by": ["tc"],
             "not_enforced": "",
+            "throttled_share": None,
         },
     }
     assert pods[1]["limits"]["egress"] == {
@@ -200,6 +203,7 @@ async def test_pods_are_sorted_and_name_the_source_of_each_limit() -> None:
         "source": "default",
         "enforced_by": [],
         "not_enforced": "",
+        "throttled_share": None,
     }
     assert pods[2]["limits"]["ingress"]["not_enforced"] == "the pod has no IP address or cgroup yet"
     assert (pods[2]["overridden"], pods[2]["findings"][0]["code"]) == (True, "invalid-limit")

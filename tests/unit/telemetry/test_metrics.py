@@ -20,6 +20,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
+from netqos.engine.throttling import Throttled, Throttling
 from netqos.errors import Retryable
 from netqos.model.health import Finding, warning
 from netqos.model.ids import workload_uid
@@ -186,7 +187,8 @@ def test_pods_beyond_the_cap_are_omitted_and_counted() -> None:
 
 def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
     escapes = {(pod.uid, one): warning("limit-escaped", pod.subject, "") for pod in PODS for one in Direction}
-    samples = list(measure(view(escapes=escapes), COUNTERS, Moment.now(CLOCK)))
+    throttling = Throttling(pods=dict.fromkeys(escapes, Throttled(0)))
+    samples = list(measure(view(escapes=escapes, throttling=throttling), COUNTERS, Moment.now(CLOCK)))
     table = {metric.name: metric for metric in METRICS}
     recorded = [family.name for family in Recorder().registry.collect()]
     assert sorted([*{one.name for one in samples}, *recorded]) == sorted(table)

@@ -92,7 +92,7 @@ def limits(call: Call) -> int:
         if call.wants_json:
             call.screen.json("limits", answer)
         elif overrides:
-            call.screen.table(COLUMNS, [_row(one) for one in overrides])
+            call.screen.table(COLUMNS, [override_row(one) for one in overrides])
         else:
             call.screen.note("there are no overrides")
     return DONE
@@ -125,7 +125,8 @@ def _delete_one(call: Call, uid: str) -> Json:
     return _send_with_author(call, route, lambda query: call.client.delete(target, **query))
 
 
-def _row(one: Json) -> list[Span | str]:
+def override_row(one: Json) -> list[Span | str]:
+    """Return the cells of an override for `COLUMNS`."""
     return [
         one["pod"] or f"{one['uid']} (gone)",
         one["level"] or "-",

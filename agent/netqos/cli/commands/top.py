@@ -18,13 +18,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from io import StringIO
 
-from netqos.cli.client import Json, LineStream, Problem, StatusClient, Unreachable
+from netqos.cli.client import UPGRADE_HINT, Json, LineStream, Problem, StatusClient, Unreachable
 from netqos.cli.commands.base import DONE, Call, expect_schema
 from netqos.cli.older_daemons import decode_response
 from netqos.cli.output.fit import Part, clipped, fitted
 from netqos.cli.output.screen import MAX_WIDTH, Screen, prose_lines
 from netqos.cli.output.terminal import Terminal
-from netqos.cli.output.top import Reading, frame, pod_rates
+from netqos.cli.output.throttling import measures_throttling
+from netqos.cli.output.top import Reading, frame, select_pods
 
 MAX_DECISIONS = 50
 FIRST_FRAME_S = 0.5
@@ -196,17 +197,40 @@ def _note(ticks: Ticks) -> str:
 def _show(
     call: Call, before: Reading | None, now: Reading, decisions: list[Json], *, terminal: Terminal | None
 ) -> None:
-    parts = partial(frame, before=before, now=now, max_pods=call.arguments.pods)
+    selection = {"sort_by": call.arguments.sort_by, "only_throttled": call.arguments.throttled}
+    if call.arguments.throttled and not measures_throttling(now.pods):
+        raise Problem("the daemon is too old to measure throttling", hint=UPGRADE_HINT)
+    parts = partial(frame, before=before, now=now, max_pods=call.arguments.pods, **selection)
     if call.wants_json:
-        rates = {pod["uid"]: pod_rates(before, pod, now.at_s) for pod in now.pods}
+        rated = select_pods(before, now, **selection)
+        rates = {pod["uid"]: one for pod, one in rated}
+        throttling = {pod["uid"]: _throttling(pod) for pod, _ in rated}
         call.screen.json_line(
-            "top", {"status": now.status, "levels": now.rates_bps, "pods": rates, "decisions": decisions}
+            "top",
+            {
+                "status": now.status,
+                "levels": now.rates_bps,
+                "pods": rates,
+                "throttling": throttling,
+                "decisions": decisions,
+            },
         )
     elif terminal:
         _draw(call.screen, terminal, parts)
     else:
         call.screen.lines([*fitted(list(parts(call.screen)), sys.maxsize), []])
     call.screen.out.flush()
+
+
+def _throttling(pod: Json) -> Json:
+    """Return a pod's throttled share and dropped packets by direction."""
+    return {
+        key: {
+            "share": pod["limits"][word]["throttled_share"],
+            "drops": sum(one["drops"] for one in pod["counters"] or () if one["direction"] == key),
+        }
+        for word, key in (("egress", "tx"), ("ingress", "rx"))
+    }
 
 
 def _draw(screen: Screen, terminal: Terminal, parts: Callable[[Screen], Iterable[Part]]) -> None:

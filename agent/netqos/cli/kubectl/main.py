@@ -12,7 +12,7 @@ from netqos import __version__
 from netqos.cli import values
 from netqos.cli.client import Problem
 from netqos.cli.interrupts import INTERRUPTED
-from netqos.cli.kubectl import explain, ledgers, limit, status, top, version
+from netqos.cli.kubectl import explain, ledgers, limit, limits, status, top, version
 from netqos.cli.kubectl.access import Kubectl
 from netqos.cli.kubectl.command import Command, object_name
 from netqos.cli.kubectl.session import WIDTH, Session
@@ -23,6 +23,7 @@ COMMANDS = (
     top.COMMAND,
     explain.COMMAND,
     limit.COMMAND,
+    limits.COMMAND,
     ledgers.QUOTA,
     ledgers.DOMAIN,
     version.COMMAND,

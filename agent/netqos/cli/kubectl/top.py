@@ -11,18 +11,25 @@ from netqos.cli.kubectl.command import Command, node_name, pod_name
 from netqos.cli.kubectl.pods import ACROSS_NAMESPACES, read_pod
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
-from netqos.cli.output.screen import Column, Screen
-from netqos.cli.output.top import POD_RATES
-from netqos.cluster.model.documents import text
+from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.output.throttling import Figures, measures_throttling, throttled_cell
+from netqos.cli.output.top import POD_RATES, THROTTLING
+from netqos.cli.values import POD_ORDERS
+from netqos.cluster.model.documents import dig, text
 from netqos.cluster.model.resources import PODS
 
 _KINDS = {"po", "pod", "pods"}
+_LEGEND = "rates are 1s means, in bits per second; ! not enforced; throttled: share of the last minute"
 
 
 def _add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("words", nargs="*", metavar="pods [NAME]", type=pod_name, help="as in kubectl top")
     parser.add_argument("--node", type=node_name, help="only pods on this node")
     parser.add_argument("-l", "--selector", default="", help="only pods with these labels")
+    parser.add_argument(
+        "--throttled", action="store_true", help="only pods that their limit held back in the last minute"
+    )
+    parser.add_argument("--sort-by", choices=POD_ORDERS, default="rate", help="the order (default: rate)")
 
 
 def _check(arguments: argparse.Namespace) -> str:
@@ -42,7 +49,7 @@ def _named_pod(arguments: argparse.Namespace) -> str:
 
 
 def run(session: Session) -> int:
-    """List the pods of a namespace, or of all, with the busiest first."""
+    """List the pods of a namespace, or of all, by default with the busiest first."""
     arguments, kubectl = session.arguments, session.kubectl
     namespace = "" if arguments.all_namespaces else session.namespace()
     fields = "status.phase=Running" + (f",spec.nodeName={arguments.node}" if arguments.node else "")
@@ -59,27 +66,42 @@ def run(session: Session) -> int:
         known = kubectl.ask(agents[node], "pods")
         rates = kubectl.ask(agents[node], "top", "--count=2")
         with expect_schema():
-            return [
-                _row(pods[one["uid"]], one, rates["pods"].get(one["uid"]) or {})
-                for one in known["pods"]
-                if one["uid"] in pods
-            ]
+            if arguments.throttled and not measures_throttling(known["pods"]):
+                raise Problem("the agent is too old to measure throttling")
+            return [_row(pods[one["uid"]], one, rates) for one in known["pods"] if one["uid"] in pods]
 
     results = kubectl.on_each({text(pod, "spec", "nodeName") for pod in listed} - {""}, measure)
     errors = {node: result.message for node, result in results.items() if isinstance(result, Problem)}
     rows = [row for result in results.values() if not isinstance(result, Problem) for row in result]
-    rows.sort(key=lambda row: -(row["egress"]["rate_bps"] or 0) - (row["ingress"]["rate_bps"] or 0))
+    rows = [row for row in rows if not arguments.throttled or _figures(row).throttled]
+    rows.sort(key=lambda row: _figures(row).sort_key(arguments.sort_by))
     session.emit({"pods": rows, "unreachable": errors}, partial(_show, session=session))
     return session.report_unreachable(errors)
 
 
-def _row(pod: Json, known: Json, rates: Json) -> Json:
+def _figures(row: Json) -> Figures:
+    both = row["egress"], row["ingress"]
+    drops = [one["dropped_packets"] for one in both if one["dropped_packets"] is not None]
+    return Figures(
+        name=f"{row['namespace']}/{row['name']}",
+        egress=row["egress"]["rate_bps"],
+        ingress=row["ingress"]["rate_bps"],
+        throttled=max(one["throttled_share"] or 0 for one in both),
+        dropped=sum(drops) if drops else None,
+    )
+
+
+def _row(pod: Json, known: Json, frame: Json) -> Json:
+    """Combine the API server's pod with the agent's, and with a frame of `netqosctl top`."""
+    rates = frame["pods"].get(known["uid"]) or {}
     row = {key: text(pod, "metadata", key) for key in ("namespace", "name")}
     return {**row, "node": text(pod, "spec", "nodeName"), "level": known["level"]} | {
         word: {
             "rate_bps": rates.get(key),
             "limit_bps": known["limits"][word]["bps"],
             "limit_enforced": bool(known["limits"][word]["enforced_by"]),
+            "throttled_share": known["limits"][word]["throttled_share"],
+            "dropped_packets": dig(frame, "throttling", known["uid"], key, "drops"),
         }
         for word, key in (("egress", "tx"), ("ingress", "rx"))
     }
@@ -90,24 +112,29 @@ def _show(_: Screen, answer: Json, *, session: Session) -> None:
         if not answer["unreachable"]:
             where = f" on node {session.arguments.node}" if session.arguments.node else ""
             hint = "" if session.arguments.all_namespaces else "; -A lists all namespaces"
-            session.note(f"no running pods match{where}{hint}")
+            state = "throttled" if session.arguments.throttled else "running"
+            session.note(f"no {state} pods match{where}{hint}")
         return
-    columns = [*POD_RATES, Column(head="node")] if session.is_wide else POD_RATES
+    columns = [*POD_RATES, *([Column(head="node")] if session.is_wide else []), *THROTTLING]
     rows = []
     for pod in answer["pods"]:
         prefix = f"{pod['namespace']}/" if session.arguments.all_namespaces else ""
-        cells = [prefix + pod["name"], pod["level"]]
+        cells: list[Span | str] = [prefix + pod["name"], pod["level"]]
         for one in (pod["egress"], pod["ingress"]):
             limit = short(one["limit_bps"]) + ("" if one["limit_enforced"] else " !")
             cells += [short(one["rate_bps"]), limit if one["limit_bps"] else "-"]
-        rows.append([*cells, pod["node"]][: len(columns)])
-    session.table(columns, rows, "rates are 1s means, in bits per second; ! not enforced")
+        cells += [pod["node"]] if session.is_wide else []
+        dropped = _figures(pod).dropped
+        cells.append(throttled_cell(pod["egress"]["throttled_share"], pod["ingress"]["throttled_share"]))
+        cells.append("-" if dropped is None else str(dropped))
+        rows.append(cells)
+    session.table(columns, rows, _LEGEND)
 
 
 COMMAND = Command(
     name="top",
     about="list pods by their current rates, once",
-    example="-A",
+    example="-A --throttled",
     run=run,
     add_arguments=_add_arguments,
     check=_check,

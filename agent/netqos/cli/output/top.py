@@ -11,6 +11,10 @@ from netqos.cli.output.fit import Part, line_width
 from netqos.cli.output.format import rate, size
 from netqos.cli.output.screen import Column, Line, Screen, Span, can_show, prose_lines, table_lines
 from netqos.cli.output.summary import DIRECTION_NAMES, bottleneck_summary, full_name, headline, room
+from netqos.cli.output.throttling import Figures, throttled_cell
+
+Rated = tuple[Json, dict[str, float | None]]
+"""A pod, and its rates by direction."""
 
 BAR = 24
 MAX_DECISIONS = 3
@@ -19,7 +23,7 @@ BUSIEST = 3
 LEVEL, WARNING, HEADING, HEADLINE, REASON, BUSY_POD, BLANK, NEWEST, POD, OLDER = range(10)
 """Ranks of parts, the most important first."""
 
-LEVELS_SPARE, PODS_SPARE = (2, 3, 4), (7, 6, 5, 3, 1, 4)
+LEVELS_SPARE, PODS_SPARE = (2, 3, 4), (8, 7, 6, 5, 3, 1, 4)
 """Column indexes, in the order in which a narrow terminal drops them."""
 
 LEVELS = (
@@ -37,7 +41,8 @@ POD_RATES = (
     Column(head="ingress", right=True),
     Column(head="limit", right=True),
 )
-PODS = (*POD_RATES, Column(head="dropped", right=True), Column(head="backlog", right=True))
+THROTTLING = (Column(head="throttled", right=True), Column(head="dropped", right=True))
+PODS = (*POD_RATES, *THROTTLING, Column(head="backlog", right=True))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +60,15 @@ class Reading:
     note: str = ""
 
 
-def frame(screen: Screen, before: Reading | None, now: Reading, *, max_pods: int) -> Iterator[Part]:
+def frame(
+    screen: Screen,
+    before: Reading | None,
+    now: Reading,
+    *,
+    max_pods: int,
+    sort_by: str = "rate",
+    only_throttled: bool = False,
+) -> Iterator[Part]:
     """Lay out one frame for the screen's width."""
     yield Part(HEADLINE, "headline", prose_lines(headline(now.status), room=screen.columns, hang=2))
     for direction_key in now.status["directions"]:
@@ -63,7 +76,10 @@ def frame(screen: Screen, before: Reading | None, now: Reading, *, max_pods: int
         yield from _direction(screen, now, direction_key)
     yield from _decisions(screen, now)
     yield Part(BLANK, "", [[]])
-    yield from _pods(screen, before, now, max_pods)
+    rated = select_pods(before, now, sort_by=sort_by, only_throttled=only_throttled)
+    if only_throttled and not rated:
+        yield Part(BUSY_POD, "pods", [[Span("no pod is throttled", "dim")]])
+    yield from _pods(screen, rated, max_pods)
 
 
 def _direction(screen: Screen, now: Reading, direction_key: str) -> Iterator[Part]:
@@ -155,9 +171,20 @@ def bar(rate_bps: float, guarantee_bps: float, total_bps: float, *, shows_blocks
     return "".join(cells)
 
 
-def _pods(screen: Screen, before: Reading | None, now: Reading, limit: int) -> Iterator[Part]:
+def select_pods(before: Reading | None, now: Reading, *, sort_by: str, only_throttled: bool) -> list[Rated]:
+    """Return the pods to show with their rates, in order."""
     rated = [(pod, pod_rates(before, pod, now.at_s)) for pod in now.pods]
-    rated.sort(key=lambda one: (-(one[1]["tx"] or 0) - (one[1]["rx"] or 0), full_name(one[0])))
+    rated.sort(key=lambda one: _figures(*one).sort_key(sort_by))
+    return [one for one in rated if not only_throttled or _figures(*one).throttled]
+
+
+def _figures(pod: Json, rates: dict[str, float | None]) -> Figures:
+    throttled = max(one["throttled_share"] or 0 for one in pod["limits"].values())
+    drops = sum(one["drops"] for one in pod["counters"] or ())
+    return Figures(full_name(pod), rates["tx"], rates["rx"], throttled, drops)
+
+
+def _pods(screen: Screen, rated: list[Rated], limit: int) -> Iterator[Part]:
     if not rated:
         return
     lines, is_incomplete = _table(
@@ -207,6 +234,7 @@ def _pod(pod: Json, rates: dict[str, float | None]) -> list[Span | str]:
         limit_cell(pod["limits"]["egress"]),
         short(rates["rx"]),
         limit_cell(pod["limits"]["ingress"]),
+        throttled_cell(*(pod["limits"][word]["throttled_share"] for word in ("egress", "ingress"))),
         Span(str(drops), "warn" if drops else ""),
         size(backlog),
     ]

@@ -130,5 +130,6 @@ def _view(pod: ResolvedPod, claimed: AssignedAddresses) -> PodView:
         addresses=claimed.addresses,
         cgroup=facts.cgroup,
         host_network=facts.host_network,
+        owner=facts.owner,
         findings=limit_findings((*pod.findings, *claimed.findings)),
     )
