@@ -19,6 +19,7 @@ from netqos.cluster.model.workloads import (
     parse_autoscaler,
     parse_workload,
 )
+from netqos.cluster.quota.charges import charge_of
 from netqos.cluster.quota.lifetime import check_expiry, check_expiry_move
 from netqos.cluster.quota.project_quotas import ProjectQuotas
 from netqos.cluster.state.context import Context
@@ -82,7 +83,11 @@ async def _of_pod(context: Context, review: Review, quotas: ProjectQuotas) -> Wr
     old = parse_pod(review.old, context.settings) if review.old else None
     refuse(quotas.check_claim(new.claim, old.claim if old else None))
     write = await _checked(context, review, quotas, Write(old=old, new=new))
-    return None if old is not None and is_finished(review.new) else write
+    if old is None:
+        return write
+    is_moved = (new.owner, new.labels) != (old.owner, old.labels)
+    is_raised = charge_of(new.claim, quotas.defaults) - charge_of(old.claim, quotas.defaults)
+    return write if (is_moved or is_raised) and not is_finished(review.new) else None
 
 
 async def _of_workload(
