@@ -2,21 +2,37 @@
 
 import json
 import os
+import signal
 import socket
+import subprocess
+import sys
+import tarfile
 import time
 
 import pytest
 import yaml
 
 from bench.kubectl import lease
+from netqos.cli.kubectl import access, process
 from netqos.cli.kubectl.main import main
 from netqos.cluster.manifests.crds import crds
 from netqos.cluster.model.keys import API_VERSION, MBPS
-from netqos.cluster.model.resources import DOMAINS, LEASES, PROJECTS, QUOTAS
+from netqos.cluster.model.resources import (
+    CONFIG_MAPS,
+    DEPLOYMENTS,
+    DOMAINS,
+    LEASES,
+    PODS,
+    PROJECTS,
+    QUOTAS,
+    SECRETS,
+)
 from tests.apiserver.fixtures import needed
 from tests.apiserver.kube import Kube
 from tests.apiserver.server import ApiServer
+from tests.cluster.harness.objects import deployment
 from tests.conda.programs import program
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -173,14 +189,6 @@ def test_pending_pod_names_the_missing_capacity_and_the_full_domain(netqos, kube
     assert (code, "in namespace shop" in err) == (4, True)
 
 
-@pytest.mark.parametrize(
-    "words", ["limit a", "limit a --level=l9", "explain ../a", "explain a -A", "top -o x"]
-)
-def test_bad_arguments_are_usage_errors(words):
-    with pytest.raises(SystemExit, match="2"):
-        main(words.split())
-
-
 def test_an_error_of_kubectl_has_one_prefix(netqos):
     code, _, err = netqos("status", "--context=typo")
     assert (code, err.count("error:"), "typo" in err) == (1, 1, True)
@@ -196,3 +204,169 @@ def test_top_without_pods_names_the_node_and_suggests_only_a_missing_flag(netqos
 def test_delete_takes_no_value(netqos, flag):
     with pytest.raises(SystemExit, match="2"):
         netqos("limit", "web", "--delete", flag)
+
+
+def test_a_server_address_with_a_path_works_and_lists_are_paged(netqos, kube, apiserver, monkeypatch):
+    for node in "abc":
+        publish(kube, node)
+    monkeypatch.setattr(access, "PAGE_SIZE", 2)
+    command = [
+        "kubectl",
+        f"--kubeconfig={apiserver.access.kubeconfig}",
+        "proxy",
+        "--port=0",
+        "--api-prefix=/k8s/c-1/",
+    ]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as proxy:
+        try:
+            server = f"--server=http://{proxy.stdout.readline().split()[-1]}/k8s/c-1"
+            code, out, _ = netqos("status", server, "--no-headers", "--request-timeout=0")
+        finally:
+            proxy.kill()
+    assert (code, [row.split()[0] for row in rows(out)]) == (0, ["a", "b", "c"])
+
+
+@pytest.mark.usefixtures("netqos")
+def test_the_prompt_of_a_credential_plugin_is_shown(apiserver, tmp_path):
+    """The plugin waits for its sign-in, which the test completes once it has seen the prompt."""
+    version, signed_in = "client.authentication.k8s.io/v1", tmp_path / "signed-in"
+    credential = {
+        "apiVersion": version,
+        "kind": "ExecCredential",
+        "status": {"token": apiserver.access.token},
+    }
+    script = '[ -e "$0" ] || echo "enter the code ABCD" >&2; until [ -e "$0" ]; do sleep 0.1; done; echo "$1"'
+    arguments = ["-c", script, str(signed_in), json.dumps(credential)]
+    kubeconfig = yaml.safe_load(apiserver.access.kubeconfig.read_text())
+    plugin = {"apiVersion": version, "command": "sh", "args": arguments, "interactiveMode": "Never"}
+    kubeconfig["users"][0]["user"] = {"exec": plugin}
+    (tmp_path / "config").write_text(json.dumps(kubeconfig))
+    command = [
+        sys.executable,
+        "-m",
+        "netqos.cli.kubectl.main",
+        "domains",
+        f"--kubeconfig={tmp_path / 'config'}",
+    ]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
+        prompt = run.stderr.readline()
+        signed_in.touch()
+        run.communicate()
+    assert (prompt, run.returncode) == ("enter the code ABCD\n", 0)
+
+
+def test_explain_takes_a_workload_only_with_a_namespace(netqos, kube):
+    kube.api.create(DEPLOYMENTS.path(namespace=kube.namespace), deployment("web", 2))
+    for name, app in (("web-1", "web"), ("web-2", "web"), ("other", "other")):
+        kube.create_pod(name, phase=None, labels={"app": app}, spec={"nodeName": ""})
+    answer = json.loads(netqos("explain", "deploy/web", "-n", kube.namespace, "-o", "json")[1])
+    assert [one["pending"].partition("/")[2] for one in answer["pods"]] == ["web-1", "web-2"]
+    assert "no pod web in namespace deploy" in netqos("explain", "deploy/web")[2]
+    code, _, err = netqos(
+        "limit", f"{kube.namespace}/{kube.create_pod('bound')['metadata']['name']}", "--egress=1M"
+    )
+    assert (code, "the override is not set" in err, "may or may not" in err) == (3, True, False)
+
+
+def test_status_selects_nodes_and_waits_for_the_controller(netqos, kube):
+    kube.create_node("rack-a1", labels={"rack": "a"})
+    publish(kube, "rack-a1")
+    publish(kube, "other")
+    for words in (("-l", "rack=a"), ("node/rack-a1", "--wait")):
+        assert [row.split()[0] for row in rows(netqos("status", *words, "--no-headers")[1])] == ["rack-a1"]
+    kube.api.create(DEPLOYMENTS.path(namespace=kube.namespace), deployment("netqos-controller", 2))
+    code, out, _ = netqos("status", "--wait", "--timeout=0.1s")
+    assert (code, "controller unhealthy: 0 of 2 replicas ready, no leader" in " ".join(rows(out))) == (
+        1,
+        True,
+    )
+
+
+def test_a_bundle_has_no_secret_and_lists_what_is_missing(netqos, kube, tmp_path):
+    data = {"netqos.yaml": "backendOptions: {mine: {password: hunter-22}}"}
+    kube.api.create(
+        CONFIG_MAPS.path(namespace=kube.namespace), {"metadata": {"name": "netqos", **AGENT}, "data": data}
+    )
+    secret = {"metadata": {"name": "tls", **AGENT}, "stringData": {"key": "hunter-33"}}
+    kube.api.create(SECRETS.path(namespace=kube.namespace), secret)
+    container = {
+        **NETQOSD["containers"][0],
+        "env": [{"name": "A", "value": "hunter-44"}],
+        "args": ["hunter-22"],
+    }
+    kube.create_pod("agent", phase=None, spec={"containers": [container]}, **AGENT)
+    file = tmp_path / "bundle.tar.gz"
+    code, out, _ = netqos("bundle", f"--file={file}", "-o", "json")
+    assert (code, f"nodes/{kube.node}" in json.loads(out)["missing"]) == (0, True)
+    with tarfile.open(file) as archive:
+        files = {one.name.partition("/")[2]: archive.extractfile(one).read().decode() for one in archive}
+    assert {"status.json", "resources/pods.json", "configuration/netqos/netqos.yaml"} <= set(files)
+    assert [name for name, text in files.items() if "hunter" in text or "secrets" in name] == []
+    assert (file.stat().st_mode & 0o777, netqos("bundle", f"--file={file}", "-o", "json")[0]) == (0o600, 5)
+
+
+@pytest.fixture
+def two_agents(kube):
+    """Two ready agents, in a namespace that from then on admits only restricted pods."""
+    for node in ("n1", "n2"):
+        kube.create_pod(f"agent-{node}", node=node, spec=NETQOSD, **AGENT)
+        ready = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+        kube.api.patch(PODS.path(f"agent-{node}", kube.namespace, "status"), ready)
+    restricted = {"pod-security.kubernetes.io/enforce": "restricted"}
+    kube.api.patch(f"/api/v1/namespaces/{kube.namespace}", {"metadata": {"labels": restricted}})
+    path = PODS.path(namespace=kube.namespace)
+    return lambda: [
+        pod
+        for pod in kube.api.get(path, labelSelector="app.kubernetes.io/name=netqos-check")["items"]
+        if "deletionTimestamp" not in pod["metadata"]
+    ]
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.usefixtures("netqos")
+def test_check_removes_its_pods_when_interrupted(kube, apiserver, two_agents, number):
+    flags = [f"--kubeconfig={apiserver.access.kubeconfig}", f"--agent-namespace={kube.namespace}"]
+    command = [
+        "env",
+        "--default-signal=INT",
+        sys.executable,
+        "-m",
+        "netqos.cli.kubectl.main",
+        "check",
+        *flags,
+    ]
+    with subprocess.Popen(command) as check:
+        eventually(lambda: len(two_agents()) == 2, 60)
+        nodes = sorted(pod["spec"]["nodeName"] for pod in two_agents())
+        check.send_signal(number)
+    assert (nodes, check.returncode, two_agents()) == (["n1", "n2"], 130, [])
+
+
+def test_check_takes_each_node_in_turn_against_a_pod_on_the_other(netqos, kube, two_agents, monkeypatch):
+    """There are no kubelets, so a stand-in starts the pods and answers exec. On n2, the first limit never changes."""
+    real_run, addresses = process.run, {"n1": "192.0.2.1", "n2": "192.0.2.2"}
+
+    def run(command, **options):
+        if "exec" not in command:
+            done = real_run(command, **options)
+            for pod in two_agents() if "create" in command else ():
+                status = {"phase": "Running", "podIP": addresses[pod["spec"]["nodeName"]]}
+                kube.api.patch(
+                    PODS.path(pod["metadata"]["name"], kube.namespace, "status"), {"status": status}
+                )
+            return done
+        if "netqosctl" in command:
+            return subprocess.CompletedProcess(command, 1, "", "no kubelet")
+        pod = kube.api.get(PODS.path(command[command.index("--") - 1], kube.namespace))
+        node, limit = (
+            pod["spec"]["nodeName"],
+            pod["metadata"]["annotations"].get("koordinator.sh/egress-bandwidth"),
+        )
+        assert command[-2] in set(addresses.values()) - {addresses[node]}
+        bps = 1_000_000 * (40 if limit is None else 10 if node == "n2" else int(limit[:-1]))
+        return subprocess.CompletedProcess(command, 0, f"{bps} {bps}", "")
+
+    monkeypatch.setattr(process, "run", run)
+    code, out, _ = netqos("check", "--all-nodes")
+    assert {"n1 live change egress 5M 5M holds", "n2 live change egress 5M 10M exceeded"} <= set(rows(out))
+    assert (code, rows(out)[-1], two_agents()) == (1, "failed on 1 of 2 nodes", [])

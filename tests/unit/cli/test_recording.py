@@ -97,6 +97,12 @@ def test_a_recording_has_every_round_and_mode_0600(path: Path, ctl: Callable[...
     }
 
 
+def test_a_recording_to_stdout_has_its_summary_on_stderr(path: Path, ctl: Callable[..., Run]) -> None:
+    code, out, err = ctl("--socket", str(path), "record", "-", "--for", "0.5")
+    assert (code, out.splitlines()[1:]) == (0, written(COURSE)[1:])
+    assert (f"{len(COURSE)} rounds" in err, Path("-").exists()) == (True, False)
+
+
 def test_an_existing_file_is_replaced_only_with_force(path: Path, ctl: Callable[..., Run]) -> None:
     Path("loop").write_text("precious\n", encoding="ascii")
     Path("loop").chmod(0o644)

@@ -12,16 +12,18 @@ import secrets
 import stat
 import time
 from collections.abc import Iterable
-from contextlib import closing
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, closing, nullcontext
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import TracebackType
+from typing import TextIO
 
 from netqos.cli.client import InputRejected, LineStream, Problem, StatusClient, Unreachable
 from netqos.cli.commands.base import DONE, Call, expect_schema
 from netqos.cli.output.format import count, size, span
 
 MODE = 0o600
+STDOUT = "-"
 TARGET = "/v1/record"
 RECONNECT_S = 0.5
 GAP_LINE = b'{"gap":"the daemon was not there","rounds":null}\n'
@@ -98,6 +100,24 @@ class RecordFile:
             return False
 
 
+class RecordStream:
+    """Standard output in place of a file."""
+
+    path = Path(STDOUT)
+
+    def __init__(self, out: TextIO) -> None:
+        """Write to `out`, which stays open."""
+        self._out = out
+        self.size = 0
+
+    def write(self, lines: Iterable[bytes]) -> None:
+        """Write complete lines at once, so that the reader has them even if this process is killed."""
+        data = b"".join(lines)
+        self._out.buffer.write(data)
+        self._out.buffer.flush()
+        self.size += len(data)
+
+
 def _create(path: Path) -> int:
     return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, MODE)
 
@@ -169,22 +189,28 @@ class _ReconnectingStream:
 def run(call: Call) -> int:
     """Record, then print a summary."""
     started_s = time.monotonic()
-    recording = Recording()
-    with (
-        closing(
-            _ReconnectingStream(call.client)
-        ) as lines,  # connect first, so that no file is created without a daemon
-        RecordFile(Path(call.arguments.file), replaces=call.arguments.force) as file,
-    ):
+    recording, name = Recording(), call.arguments.file
+    # Connect first, so that no file is created without a daemon.
+    with closing(_ReconnectingStream(call.client)) as lines, _open(call) as file:
         try:
             _record(call, file, recording, lines)
         except KeyboardInterrupt:
             recording.ended = "interrupt"
+    if name == STDOUT:
+        call = replace(call, screen=call.screen.through(call.screen.stderr))
     _print_summary(call, file, recording, time.monotonic() - started_s)
     return DONE
 
 
-def _record(call: Call, file: RecordFile, recording: Recording, source: _ReconnectingStream) -> None:
+def _open(call: Call) -> AbstractContextManager[RecordFile | RecordStream]:
+    if call.arguments.file == STDOUT:
+        return nullcontext(RecordStream(call.screen.out))
+    return RecordFile(Path(call.arguments.file), replaces=call.arguments.force)
+
+
+def _record(
+    call: Call, file: RecordFile | RecordStream, recording: Recording, source: _ReconnectingStream
+) -> None:
     until_s = time.monotonic() + call.arguments.duration
     while time.monotonic() < until_s and recording.ended == "time":
         lines = _accept_lines(source.read(until_s), recording, call.arguments.most - file.size)
@@ -213,7 +239,7 @@ def _has_same_schema(header: bytes, recording: Recording) -> bool:
     return bool(recording.forms == forms)
 
 
-def _print_summary(call: Call, file: RecordFile, recording: Recording, took_s: float) -> None:
+def _print_summary(call: Call, file: RecordFile | RecordStream, recording: Recording, took_s: float) -> None:
     if call.wants_json:
         answer = {"file": str(file.path), "bytes": file.size, "seconds": round(took_s, 3)}
         details = {"rounds": recording.rounds, "gaps": recording.gaps, "ended": recording.ended}

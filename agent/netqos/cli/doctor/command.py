@@ -46,7 +46,7 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("cgroups", lambda: host.cgroups(where, Path(settings.paths.cgroup))),
         ("uplinks", lambda: found),
         ("backends", lambda: daemon.backends(settings, links)),
-        ("qdiscs", lambda: network.qdiscs(where)),
+        ("qdiscs", network.qdiscs),
         ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
         ("rp_filter", lambda: network.rp_filter(where)),
         ("other agents", lambda: network.others(where, sees_redirects=sees_redirects)),

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
-import json
+import struct
 import time
+from contextlib import closing
 
-from netqos.cli.client import Json
 from netqos.cli.doctor.check import Check, Host, fail, from_findings, ok, unknown, warn
 from netqos.cli.output.format import rate
+from netqos.host.blocking import run_blocking
 from netqos.host.network import bypass, cni_limits
-from netqos.host.network.coexistence import CoexistenceScanner
+from netqos.host.network.coexistence import MANAGED_MAJORS, CoexistenceScanner
 from netqos.host.network.links import LinkReport, LinkTracker
+from netqos.linux.netlink import attributes
+from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.model.inputs import UplinkFacts
 from netqos.settings.values import Settings
 
 TERWAY = "/var/lib/terway/qos"
 CILIUM = ("/sys/fs/bpf/tc/globals", "/sys/fs/bpf/cilium")
+
+_TCA_HTB_INIT = 2
+_HTB_GLOB = struct.Struct("=16xI")
+"""`direct_pkts` in struct tc_htb_glob."""
 
 
 def uplinks(settings: Settings) -> tuple[list[Check], LinkReport]:
@@ -56,25 +63,25 @@ def _check_uplink(one: UplinkFacts, settings: Settings) -> Check:
     return ok("uplinks", f"{one.name} is up, {rate(one.speed_bps)}, MTU {one.mtu}")
 
 
-def qdiscs(host: Host) -> list[Check]:
+def qdiscs() -> list[Check]:
     """Check for packets that bypassed HTB's classes through its direct queue."""
-    text = host.run("tc", "-j", "-s", "qdisc", "show")
     try:
-        found: list[Json] = json.loads(text) if text else []
-    except ValueError:
-        found = []
-    if not found:
-        return [unknown("qdiscs", "cannot list the qdiscs with tc", "install iproute2")]
-    return [_direct_packets(found)]
+        with closing(NetworkReader()) as reader:
+            links = run_blocking(reader.links())
+            found = run_blocking(reader.qdiscs(skip_leaves_of=MANAGED_MAJORS))
+    except READ_ERRORS as problem:
+        return [unknown("qdiscs", f"cannot query the kernel: {problem}")]
+    passed = {
+        str(links[one.device].name): _HTB_GLOB.unpack_from(attributes(one.options)[_TCA_HTB_INIT])[0]
+        for one in found
+        if one.kind == "htb" and one.handle >> 16 in MANAGED_MAJORS and one.device in links
+    }
+    return [_direct_packets(passed)]
 
 
-def _direct_packets(found: list[Json]) -> Check:
-    managed = [
-        one for one in found if one.get("kind") == "htb" and str(one.get("handle", "")).startswith("4e5")
-    ]
-    if not managed:
+def _direct_packets(passed: dict[str, int]) -> Check:
+    if not passed:
         return ok("direct packets", "no netqos HTB qdisc is installed")
-    passed = {str(one["dev"]): int(one.get("options", {}).get("direct_packets_stat", 0)) for one in managed}
     nonzero = {device: packets for device, packets in passed.items() if packets}
     if not nonzero:
         return ok("direct packets", "no packets passed unshaped")

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 
 from netqos.cli.client import Json, NotFound
-from netqos.cli.kubectl.access import name_of
+from netqos.cli.kubectl.access import Kubectl, name_of
 from netqos.cli.kubectl.command import Command, name_of_kind
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
@@ -22,7 +23,20 @@ _AMOUNTS = ("used", "limit", "free")
 
 def quota(session: Session) -> int:
     """List all quotas, or with `-n` those of that namespace's project."""
-    quotas, projects = _named(session, QUOTAS), _list(session, PROJECTS)
+    hub = session
+    if context := session.arguments.hub_context:
+        home = session.kubectl
+        kubeconfig = [flag for flag in home.flags if flag.startswith("--kubeconfig=")]
+        flags = (*kubeconfig, f"--context={context}")
+        hub = replace(
+            session,
+            kubectl=Kubectl(flags=flags, agent_namespace=home.agent_namespace, timeout_s=home.timeout_s),
+        )
+    quotas, projects = _named(hub, QUOTAS), _list(hub, PROJECTS)
+    if session.arguments.workloads:
+        from netqos.cli.kubectl import charged  # noqa: PLC0415 - would slow the start of every command
+
+        return charged.run(session, quotas, projects)
     namespace = "" if session.arguments.all_namespaces else session.arguments.namespace
     if namespace:
         labels = mapping(session.kubectl.get(NAMESPACES.path(namespace)), "metadata", "labels")
@@ -128,13 +142,19 @@ def _add_names(parser: argparse.ArgumentParser, *, kind: str) -> None:
     parser.add_argument("names", nargs="*", metavar="NAME", type=name, help="only these")
 
 
+def _add_quota_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_names(parser, kind="quota")
+    parser.add_argument("--workloads", action="store_true", help="list who is charged how much")
+    parser.add_argument("--hub-context", metavar="NAME", help="the context that has the projects and quotas")
+
+
 QUOTA = Command(
     name="quota",
     aliases=("quotas",),
     about="show the quotas and their usage",
     example="-n shop",
     run=quota,
-    add_arguments=partial(_add_names, kind="quota"),
+    add_arguments=_add_quota_arguments,
 )
 DOMAIN = Command(
     name="domains",

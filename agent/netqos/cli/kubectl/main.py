@@ -12,7 +12,7 @@ from netqos import __version__
 from netqos.cli import values
 from netqos.cli.client import Problem
 from netqos.cli.interrupts import INTERRUPTED
-from netqos.cli.kubectl import explain, ledgers, limit, limits, status, top, version
+from netqos.cli.kubectl import bundle, check, explain, ledgers, limit, limits, receiver, status, top, version
 from netqos.cli.kubectl.access import Kubectl
 from netqos.cli.kubectl.command import Command, object_name
 from netqos.cli.kubectl.session import WIDTH, Session
@@ -20,12 +20,15 @@ from netqos.cli.output.screen import Screen, handle_broken_pipe
 
 COMMANDS = (
     status.COMMAND,
+    check.COMMAND,
     top.COMMAND,
     explain.COMMAND,
     limit.COMMAND,
     limits.COMMAND,
     ledgers.QUOTA,
     ledgers.DOMAIN,
+    bundle.COMMAND,
+    receiver.COMMAND,
     version.COMMAND,
 )
 
@@ -71,6 +74,8 @@ def _parse(argv: Sequence[str]) -> tuple[Command, argparse.Namespace]:
     )
     _add_common(parser, tuple(dict.fromkeys(one for command in COMMANDS for one in command.formats)))
     parser.add_argument("--version", action="version", version=f"kubectl-netqos {__version__}")
+    # Without this, argparse takes `version --client` for an ambiguous abbreviation.
+    parser.add_argument("--client", action="store_true", help=argparse.SUPPRESS)
     subparsers = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     by_name = {name: command for command in COMMANDS for name in (command.name, *command.aliases)}
     for command in COMMANDS:

@@ -5,14 +5,18 @@ from __future__ import annotations
 import argparse
 import time
 from collections import Counter
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netqos.cli.client import Json, NotFound, Problem
-from netqos.cli.commands.base import expect_schema
-from netqos.cli.kubectl.access import Forbidden, Kubectl, name_of
+from netqos.cli import values
+from netqos.cli.client import Json, NotFound, Problem, Unreachable
+from netqos.cli.commands.base import FAILED, expect_schema
+from netqos.cli.kubectl import health
+from netqos.cli.kubectl.access import PARALLEL, Forbidden, Kubectl, name_of
 from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.session import Session
+from netqos.cli.kubectl.version import versions_of
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import span
 from netqos.cli.output.screen import Column, Screen, Span
@@ -23,15 +27,64 @@ from netqos.model.levels import Direction, Level
 
 DIRECTIONS = {"egress": "tx", "ingress": "rx"}
 CURRENT_PERIODS = 2
+MAX_DETAILS = PARALLEL
+"""The most nodes with a current Lease that are asked for their findings' text, unless the user wants all."""
+WAIT_S = 300.0
+POLL_S = 3.0
 _NO_AGENT = "no current load Lease, and no agent pod is visible"
 
 
 def run(session: Session) -> int:
-    """Show every node, or those named."""
-    kubectl = session.kubectl
-    leases, agents = _read(kubectl)
-    nodes = set(session.arguments.nodes) or {*leases, *agents}
-    if selector := session.arguments.selector:
+    """Show every node, or those chosen. With `--wait`, first wait until all is healthy."""
+    arguments = session.arguments
+    read = partial(collect, session.kubectl, arguments.nodes, arguments.selector, asks_all=arguments.ask_all)
+    answer = _wait(session, read) if arguments.wait else read()
+    session.emit(answer, partial(_show, session=session))
+    code = session.report_unreachable(
+        {row["node"]: row["error"] for row in answer["nodes"] if "error" in row}
+    )
+    if arguments.wait and not answer["healthy"]:
+        session.note(f"error: not healthy after {span(arguments.timeout or WAIT_S)}")
+        return code or FAILED
+    return code
+
+
+def _wait(session: Session, read: Callable[[], Json]) -> Json:
+    """Return the first healthy status, or the last one at the timeout. Say what is awaited whenever that changes."""
+    end_s, said = time.monotonic() + (session.arguments.timeout or WAIT_S), ""
+    while True:
+        try:
+            answer = read()
+        except Problem as problem:
+            is_passing = isinstance(problem, Unreachable | NotFound) or bool(
+                said
+            )  # else a wrong context, say
+            if isinstance(problem, Forbidden) or not is_passing or time.monotonic() >= end_s:
+                raise
+            awaited = problem.message
+        else:
+            if answer["healthy"] or time.monotonic() >= end_s:
+                return answer
+            awaited = "; ".join(answer["problems"])
+        if awaited != said:
+            session.note(f"waiting: {awaited}")
+        said = awaited
+        time.sleep(max(0, min(POLL_S, end_s - time.monotonic())))
+
+
+def collect(
+    kubectl: Kubectl, names: Sequence[str] = (), selector: str = "", *, asks_all: bool = False
+) -> Json:
+    """Read the status of the named or selected nodes, or of all."""
+    with ThreadPoolExecutor(2) as pool:
+        kubectl.context()
+        controller, rollout = (
+            pool.submit(health.read_controller, kubectl),
+            pool.submit(health.read_rollout, kubectl),
+        )
+        leases, agents = _read(kubectl)
+    nodes = set(names) or {*leases, *agents}
+    if selector:
         nodes = set(map(name_of, kubectl.items(NODES, labelSelector=selector)))
         if not nodes:
             raise NotFound(
@@ -40,19 +93,59 @@ def run(session: Session) -> int:
     if not nodes:
         raise kubectl.no_agent("on any node")
     rows = {node: row for node in nodes if (row := from_lease(leases.get(node, {}), time.time()))}
+    wanted = _in_need_of_details(rows, is_named=bool(names))
+    postponed = [] if asks_all or names else wanted[MAX_DETAILS:]
+    missing = {"not asked; name them, or give --ask-all": sorted(postponed)} if postponed else {}
+    details: dict[str, Json] = {}
+    asked = (nodes - set(rows)) | (set(wanted) - set(postponed))
+    for node, result in kubectl.on_each(asked, partial(_ask, kubectl, agents)).items():
+        if not isinstance(result, Problem):
+            details[node] = result
+            rows.setdefault(node, result["row"])
+        elif node in rows:
+            missing.setdefault(_without_names(result, agents.get(node)), []).append(node)
+        else:
+            rows[node] = {"source": None, "error": result.message}
+    answer: Json = {
+        "nodes": [{"node": node, **rows[node]} for node in sorted(rows)],
+        "findings": health.by_code({node: one["findings"] for node, one in details.items()}),
+        "details_missing": missing,
+        "qos_off": [node for node, one in details.items() if not one["enabled"]],
+        "versions": versions_of(agents[node] for node in nodes if node in agents),
+        "controller": controller.result(),
+    }
+    problems = list(health.problems(answer, agents, details, rollout.result()))
+    return {**answer, "healthy": not problems, "problems": problems}
 
-    def ask(node: str) -> Json:
-        if node not in agents:
-            raise Problem(_NO_AGENT)
-        answer = kubectl.ask(agents[node], "status")
-        with expect_schema():
-            return from_agent(answer)
 
-    for node, result in kubectl.on_each(nodes - set(rows), ask).items():
-        rows[node] = {"source": None, "error": result.message} if isinstance(result, Problem) else result
-    listed = [{"node": node, **rows[node]} for node in sorted(rows)]
-    session.emit({"nodes": listed}, partial(_show, session=session))
-    return session.report_unreachable({row["node"]: row["error"] for row in listed if "error" in row})
+def _without_names(problem: Problem, agent: Json | None) -> str:
+    """Word an error so that nodes with the same cause share it."""
+    return problem.message.replace(name_of(agent), "AGENT") if agent else "no agent pod is visible"
+
+
+def _in_need_of_details(rows: dict[str, Json], *, is_named: bool) -> list[str]:
+    """Return the nodes whose Lease counts errors or warnings, or has no rates as with QoS off, the worst first."""
+
+    def weight(node: str) -> tuple[int, int, bool]:
+        row = rows[node]
+        is_unmeasured = all(bps is None for word in DIRECTIONS for bps in row[word]["rates_bps"].values())
+        return row["findings"]["error"], row["findings"]["warning"], is_unmeasured
+
+    return sorted((node for node in sorted(rows) if is_named or any(weight(node))), key=weight, reverse=True)
+
+
+def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
+    if node not in agents:
+        raise Problem(_NO_AGENT)
+    status, pods = kubectl.ask(agents[node], "status"), kubectl.ask(agents[node], "pods")
+    with expect_schema():
+        findings = [*health.findings_of(status), *(one for pod in pods["pods"] for one in pod["findings"])]
+        return {
+            "row": from_agent(status),
+            "ready": status["ready"],
+            "enabled": status["enabled"],
+            "findings": findings,
+        }
 
 
 def _read(kubectl: Kubectl) -> tuple[dict[str, Json], dict[str, Json]]:
@@ -99,15 +192,11 @@ def from_agent(status: Json) -> Json:
             },
             "contention": bool(one["contention"]),
         }
-    findings = [
-        *status["findings"],
-        *(one for each in status["backends"].values() for one in each["findings"]),
-    ]
-    counts = Counter(one["severity"] for one in findings)
+    counts = Counter(one["severity"] for one in health.findings_of(status))
     return {**row, "findings": {severity: counts[severity] for severity in SEVERITIES}}
 
 
-def _show(_: Screen, answer: Json, *, session: Session) -> None:
+def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     is_wide = session.is_wide
     columns = [Column(head="node", flexible=True)]
     for head in ("egress", "ingress"):
@@ -117,6 +206,8 @@ def _show(_: Screen, answer: Json, *, session: Session) -> None:
     legend = f"capacity, then {means} means by level, in bit/s; * contention; E errors, W warnings"
     rows = [_cells(row, is_wide=is_wide)[: len(columns)] for row in answer["nodes"]]
     session.table(columns, rows, legend if means else "")
+    if not session.arguments.no_headers:
+        health.show(screen, answer)
 
 
 def _cells(row: Json, *, is_wide: bool) -> list[Span | str]:
@@ -144,9 +235,18 @@ def _compact(bps: float | None) -> str:
 def _add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("nodes", nargs="*", metavar="NODE", type=node_name, help="only these nodes")
     parser.add_argument("-l", "--selector", default="", help="only nodes with these labels")
+    parser.add_argument(
+        "--wait", action="store_true", help="wait until the agents and the controller are healthy"
+    )
+    parser.add_argument("--timeout", metavar="TIME", type=values.time_span, help="of --wait (default: 5m)")
+    parser.add_argument(
+        "--ask-all", action="store_true", help=f"ask more than {MAX_DETAILS} agents for their findings"
+    )
 
 
 def _check(arguments: argparse.Namespace) -> str:
+    if arguments.timeout and not arguments.wait:
+        return "--timeout has an effect only with --wait; --request-timeout limits each request"
     return "give names or -l, but not both" if arguments.nodes and arguments.selector else ""
 
 

@@ -22,7 +22,7 @@ def versions_of(pods: Iterable[Json]) -> dict[str, int]:
     """Count pods by their image's tag, or by its digest if it has no tag."""
     found: Counter[str] = Counter()
     for pod in pods:
-        image, _, digest = text(sequence(pod, "spec", "containers")[0], "image").partition("@")
+        image, _, digest = text(next(iter(sequence(pod, "spec", "containers")), {}), "image").partition("@")
         found[image.rpartition("/")[2].partition(":")[2] or digest[:19] or "latest"] += 1
     return dict(sorted(found.items()))
 

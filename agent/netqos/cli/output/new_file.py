@@ -7,13 +7,13 @@ import tempfile
 from pathlib import Path
 
 
-def write_new(path: Path, text: str, *, mode: int, replaces: bool) -> None:
+def write_new(path: Path, text: str | bytes, *, mode: int, replaces: bool) -> None:
     """Write `text` to `path`, never through a symlink. Raises FileExistsError unless `replaces` is set."""
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".netqos-")
     temporary = Path(name)
     try:
-        with os.fdopen(descriptor, "w", encoding="utf-8", errors="backslashreplace") as file:
-            file.write(text)
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(text if isinstance(text, bytes) else text.encode(errors="backslashreplace"))
             file.flush()
             os.fchmod(descriptor, mode)
             os.fsync(descriptor)

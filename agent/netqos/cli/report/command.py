@@ -23,11 +23,7 @@ def run(call: Call) -> int:
     """Write the report."""
     arguments, path = call.arguments, Path(call.arguments.file)
     if missing := [name for name in EXTRA if find_spec(name) is None]:
-        raise Problem(
-            f"report needs {' and '.join(missing)}",
-            hint=f"add the extra `report` with `{sys.executable} -m pip install 'netqos[report]'`, "
-            "or run `netqosctl record` here and report elsewhere",
-        )
+        raise Problem(f"report needs {' and '.join(missing)}", hint=_missing_extra_hint())
     if arguments.file != STDOUT:
         _require_free(path, replaces=arguments.force)
     report = _collect(call)
@@ -51,6 +47,13 @@ def run(call: Call) -> int:
     else:
         call.screen.prose(f"{path}: {size(path.stat().st_size)}, {report.source}", hang=2)
     return DONE
+
+
+def _missing_extra_hint() -> str:
+    elsewhere = "run `netqosctl record` here and report elsewhere"
+    if find_spec("pip") is None:  # as in the image
+        return f"in Kubernetes, use `kubectl netqos bundle`; else add the extra `report`, or {elsewhere}"
+    return f"add the extra `report` with `{sys.executable} -m pip install 'netqos[report]'`, or {elsewhere}"
 
 
 def _require_free(path: Path, *, replaces: bool) -> None:

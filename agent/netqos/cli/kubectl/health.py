@@ -1,0 +1,149 @@
+"""The cluster's health for `kubectl netqos status`: findings by code, the controller, and what `--wait` waits for."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping, Sequence
+
+from netqos.cli.client import Json, NotFound, Problem
+from netqos.cli.kubectl.access import Forbidden, Kubectl, is_ready
+from netqos.cli.kubectl.version import describe, versions_of
+from netqos.cli.output.findings import SEVERITY_STYLE
+from netqos.cli.output.format import count, cut_middle
+from netqos.cli.output.screen import Screen, Span
+from netqos.cluster.model.documents import count as number
+from netqos.cluster.model.documents import dig, mapping, parse_time, text
+from netqos.cluster.model.keys import NAME
+from netqos.cluster.model.resources import DAEMON_SETS, DEPLOYMENTS, LEASES
+from netqos.koordinator.load import SEVERITIES
+
+MAX_NAMED = 3
+MAX_NAME_COLUMNS = 63
+CLOCK_SKEW_S = 30
+OK, NOT_INSTALLED, UNKNOWN, UNHEALTHY = "ok", "not installed", "unknown", "unhealthy"
+
+
+def findings_of(status: Json) -> list[Json]:
+    """Return the findings of a node and its backends."""
+    return [*status["findings"], *(one for each in status["backends"].values() for one in each["findings"])]
+
+
+def by_code(findings: Mapping[str, Sequence[Json]]) -> list[Json]:
+    """Group the nodes' findings, the most severe and widespread first. Each group has its first node's text."""
+    groups: dict[tuple[str, str], Json] = {}
+    for node in sorted(findings):
+        for one in findings[node]:
+            sample = {key: one[key] for key in ("code", "severity", "subject", "message", "hint")}
+            nodes = groups.setdefault((one["code"], one["severity"]), {**sample, "nodes": []})["nodes"]
+            if node not in nodes[-1:]:
+                nodes.append(node)
+    return sorted(
+        groups.values(), key=lambda one: (SEVERITIES.index(one["severity"]), -len(one["nodes"]), one["code"])
+    )
+
+
+def read_controller(kubectl: Kubectl) -> Json:
+    """Describe the controller from its Deployment and its Lease. Outside the cluster it has only the Lease."""
+    try:
+        deployment, lease = (
+            _find(kubectl, kind.path(NAME, kubectl.agent_namespace)) for kind in (DEPLOYMENTS, LEASES)
+        )
+    except Forbidden:
+        return {"state": UNKNOWN, "detail": "you may not read its Deployment and Lease"}
+    except Problem as problem:
+        return {"state": UNKNOWN, "detail": problem.message}
+    renewed_s = parse_time(dig(lease, "spec", "renewTime")) or 0
+    is_current = time.time() < renewed_s + (number(lease, "spec", "leaseDurationSeconds") or 0) + CLOCK_SKEW_S
+    leader = text(lease, "spec", "holderIdentity") if is_current else ""
+    if not deployment:
+        return (
+            {"state": OK, "detail": f"leader {leader}"} if leader else {"state": NOT_INSTALLED, "detail": ""}
+        )
+    desired = number(deployment, "spec", "replicas") or 0
+    ready, updated = (number(deployment, "status", key) or 0 for key in ("readyReplicas", "updatedReplicas"))
+    parts = [f"{ready} of {count(desired, 'replica')} ready", f"leader {leader}" if leader else "no leader"]
+    is_rolled_out = updated == desired == (number(deployment, "status", "replicas") or 0) and _is_observed(
+        deployment
+    )
+    parts += [] if is_rolled_out else ["rolling out"]
+    parts += [f"version {one}" for one in versions_of([dig(deployment, "spec", "template")])]
+    return {
+        "state": OK if leader and is_rolled_out and ready >= desired else UNHEALTHY,
+        "detail": ", ".join(parts),
+    }
+
+
+def read_rollout(kubectl: Kubectl) -> str:
+    """Describe an unfinished rollout of the agents' DaemonSet. It is empty if there is none, or none can be read."""
+    try:
+        daemon_set = kubectl.get(DAEMON_SETS.path("netqos", kubectl.agent_namespace))
+    except Problem:
+        return ""
+    desired, updated = (
+        number(daemon_set, "status", key) or 0 for key in ("desiredNumberScheduled", "updatedNumberScheduled")
+    )
+    is_done = updated >= desired and _is_observed(daemon_set)
+    return "" if is_done else f"the agents are rolling out: {updated} of {desired} are up to date"
+
+
+def problems(
+    answer: Json, agents: Mapping[str, Json], asked: Mapping[str, Json], rollout: str
+) -> Iterator[str]:
+    """Yield each reason why the cluster is not healthy. Warnings, and QoS that is switched off, are none."""
+    with_errors = {node for one in answer["findings"] if one["severity"] == "error" for node in one["nodes"]}
+    reasons: dict[str, list[str]] = {"no reply from": [], "the agent is not ready on": [], "errors on": []}
+    for row in answer["nodes"]:
+        node = row["node"]
+        if not row["source"]:
+            reasons["no reply from"].append(node)
+        elif (node in agents and not is_ready(agents[node])) or (node in asked and not asked[node]["ready"]):
+            reasons["the agent is not ready on"].append(node)
+        elif node in with_errors or (node not in asked and row["findings"]["error"]):
+            reasons["errors on"].append(node)
+    yield from (f"{reason} {_nodes(nodes)}" for reason, nodes in reasons.items() if nodes)
+    if rollout:
+        yield rollout
+    if answer["controller"]["state"] == UNHEALTHY:
+        yield "the controller is unhealthy"
+
+
+def show(screen: Screen, answer: Json) -> None:
+    """Print the summary and the findings."""
+    controller = answer["controller"]
+    lines = {
+        "agents": describe(answer["versions"]) if answer["versions"] else "",
+        "QoS off": _nodes(answer["qos_off"]) if answer["qos_off"] else "",
+        "controller": ": ".join(filter(None, (controller["state"], controller["detail"]))),
+        "health": "; ".join(answer["problems"]) or "ok",
+    }
+    screen.line()
+    for label, line in lines.items():
+        if line:
+            screen.prose(Span(f"{label:<12}", "head"), line, hang=12)
+    for one in answer["findings"]:
+        screen.line()
+        severity = Span(one["severity"], SEVERITY_STYLE[one["severity"]])
+        screen.prose(severity, " ", Span(one["code"], "head"), f" on {_nodes(one['nodes'])}", hang=4)
+        screen.prose(f"  {one['subject']}: {one['message']}", hang=4)
+        if one["hint"]:
+            screen.prose("  ", Span(f"-> {one['hint']}", "dim"), hang=5)
+    for reason, nodes in answer["details_missing"].items():
+        screen.line()
+        screen.prose(Span(f"no details from {_nodes(nodes)}: {reason}", "warn"), hang=2)
+
+
+def _nodes(names: Sequence[str]) -> str:
+    more = ", ..." if len(names) > MAX_NAMED else ""
+    named = ", ".join(cut_middle(name, MAX_NAME_COLUMNS, "...") for name in names[:MAX_NAMED])
+    return f"{count(len(names), 'node')} ({named}{more})"
+
+
+def _is_observed(workload: Json) -> bool:
+    return mapping(workload, "status").get("observedGeneration") == dig(workload, "metadata", "generation")
+
+
+def _find(kubectl: Kubectl, path: str) -> Json:
+    try:
+        return kubectl.get(path)
+    except NotFound:
+        return {}

@@ -1,0 +1,168 @@
+"""The short-lived pods of `kubectl netqos check`, which run probe.py from the agent's image."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from importlib.resources import files
+from typing import Any
+
+from netqos.cli.client import Json, NotFound, Problem
+from netqos.cli.kubectl import probe
+from netqos.cli.kubectl.access import Forbidden, name_of
+from netqos.cli.kubectl.session import Session
+from netqos.cluster.model.documents import dig, mapping, sequence, text
+from netqos.cluster.model.resources import PODS
+
+NAME = "netqos-check"
+LIFETIME_S = 600
+"""Ends the pods of a command that was killed."""
+START_S = 120.0
+
+_RUN_PROBE = ("python3", "-I", "-c", "import os; exec(os.environ['NETQOS_PROBE'])")
+_ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_NEVER_STARTS = {"ErrImageNeverPull", "ImagePullBackOff", "InvalidImageName", "CreateContainerConfigError"}
+_NOBODY = 65534
+
+
+def manifest(name: str, agent: Json) -> Json:
+    """Build a pod for an agent's node that passes the `restricted` Pod Security level."""
+    netqosd = next(one for one in sequence(agent, "spec", "containers") if one["name"] == "netqosd")
+    source = files(__package__).joinpath("probe.py").read_text("utf-8")
+    security = {
+        "runAsNonRoot": True,
+        "allowPrivilegeEscalation": False,
+        "readOnlyRootFilesystem": True,
+        "capabilities": {"drop": ["ALL"]},
+        "seccompProfile": {"type": "RuntimeDefault"},
+    }
+    if "openshift.io/scc" not in mapping(agent, "metadata", "annotations"):  # OpenShift assigns the user
+        security["runAsUser"] = _NOBODY
+    container = {
+        "name": "probe",
+        "image": netqosd["image"],
+        "imagePullPolicy": "IfNotPresent",
+        "command": [*_RUN_PROBE, "serve", str(LIFETIME_S)],
+        "env": [{"name": "NETQOS_PROBE", "value": source}],
+        "resources": {
+            "requests": {"cpu": "10m", "memory": "32Mi"},
+            "limits": {"cpu": "1", "memory": "128Mi"},
+        },
+        "securityContext": security,
+    }
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {
+            "name": name,
+            # A mesh's proxy would buffer the flow, and could stand outside the pod.
+            "labels": {"app.kubernetes.io/name": NAME, "sidecar.istio.io/inject": "false"},
+            "annotations": {"linkerd.io/inject": "disabled"},
+        },
+        "spec": {
+            "nodeName": text(agent, "spec", "nodeName"),
+            "tolerations": [{"operator": "Exists", "effect": "NoExecute"}],
+            "restartPolicy": "Never",
+            "activeDeadlineSeconds": LIFETIME_S,
+            "terminationGracePeriodSeconds": 1,
+            "automountServiceAccountToken": False,
+            "enableServiceLinks": False,
+            "imagePullSecrets": sequence(agent, "spec", "imagePullSecrets"),
+            "containers": [container],
+        },
+    }
+
+
+class ProbePods:
+    """The pods of one node's check. Use `probe_pods`, which removes them."""
+
+    def __init__(self, session: Session) -> None:
+        """Use `-n`, else the agents' namespace, which has the pull secrets and is exempt from quotas."""
+        self._session, self._kubectl = session, session.kubectl
+        self._namespace = session.arguments.namespace or session.kubectl.agent_namespace
+        self._names: list[str] = []
+
+    def create(self, agent: Json) -> str:
+        """Create a pod beside an agent, and return its name."""
+        name = f"{NAME}-{secrets.token_hex(4)}"
+        self._names.append(name)  # first, because an interrupted request may still succeed
+        try:
+            self._kubectl.create(PODS.path(namespace=self._namespace), manifest(name, agent))
+        except Forbidden:
+            self._names.remove(name)
+            raise
+        return name
+
+    def wait_running(self, name: str) -> Json:
+        """Return the pod once it runs and has an address."""
+        end_s = time.monotonic() + START_S
+        while True:
+            pod = self._kubectl.get(PODS.path(name, self._namespace))
+            status = mapping(pod, "status")
+            if status.get("phase") == "Running" and status.get("podIP"):
+                return pod
+            states = (dig(one, "state") for one in sequence(status, "containerStatuses"))
+            why = next((one for state in states for one in mapping(state).values()), status)
+            has_ended = status.get("phase") in {"Failed", "Succeeded"}
+            if has_ended or why.get("reason") in _NEVER_STARTS or time.monotonic() > end_s:
+                details = ": ".join(filter(None, (text(why, "reason"), text(why, "message"))))
+                node = text(pod, "spec", "nodeName")
+                raise Problem(
+                    f"pod {name} did not start on node {node}: {details or status.get('phase')}",
+                    hint=f"kubectl get events -n {self._namespace} says more",
+                )
+            time.sleep(0.5)
+
+    def annotate(self, pod: Json, annotations: dict[str, str]) -> None:
+        """Set annotations of a running pod."""
+        patch = json.dumps({"metadata": {"annotations": annotations}})
+        self._kubectl.run("patch", "pod", name_of(pod), f"--namespace={self._namespace}", f"--patch={patch}")
+
+    def measure(self, pod: Json, receiver: tuple[str, int]) -> dict[str, int]:
+        """Return a pod's rates to and from a receiver, in bits per second."""
+        target = (f"--namespace={self._namespace}", "--container=probe", name_of(pod))
+        command = (*_RUN_PROBE, "measure", *map(str, receiver))
+        extra_s = 2 * (probe.WARM_UP_S + probe.MEASURE_S + probe.TIMEOUT_S)
+        egress, ingress = self._kubectl.run("exec", *target, "--", *command, extra_s=extra_s).split()
+        return {"egress": int(egress), "ingress": int(ingress)}
+
+    def remove(self) -> None:
+        """Delete the pods, and name any that remain."""
+        for name in self._names:
+            try:
+                with suppress(NotFound):
+                    self._kubectl.raw("delete", PODS.path(name, self._namespace))
+            except Problem as problem:
+                self._session.note(f"pod {name} is not removed: {problem.message}")
+                self._session.note(f"  run kubectl delete pod -n {self._namespace} {name}")
+
+
+@contextmanager
+def probe_pods(session: Session) -> Iterator[ProbePods]:
+    """Provide pods, and remove them at the end, also after Ctrl-C, SIGTERM or a hangup."""
+    pods = ProbePods(session)
+    try:
+        with _handling_signals(signal.default_int_handler):
+            yield pods
+    finally:
+        with _handling_signals(signal.SIG_IGN):
+            pods.remove()
+
+
+@contextmanager
+def _handling_signals(handler: Any) -> Iterator[None]:
+    """Handle the signals that end a command, except those that the caller ignores, as under nohup."""
+    before = {
+        one: signal.getsignal(one) for one in _ENDING_SIGNALS if signal.getsignal(one) != signal.SIG_IGN
+    }
+    for number in before:
+        signal.signal(number, handler)
+    try:
+        yield
+    finally:
+        for number, earlier in before.items():
+            signal.signal(number, earlier)

@@ -1,0 +1,51 @@
+"""The verdicts of kubectl netqos check, and the bounds on its traffic."""
+
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from netqos.cli.kubectl import probe
+from netqos.cli.kubectl.check import judge
+from netqos.cli.kubectl.probe_pods import manifest
+
+
+@pytest.mark.parametrize(
+    ("rate", "unlimited", "verdict"),
+    [
+        (96, 400, "holds"),
+        (400, 400, "exceeded"),
+        (0, 400, "too low"),
+        (96, 100, "inconclusive"),
+        (140, 140, "exceeded"),
+    ],
+)
+def test_a_limit_holds_only_if_the_pod_could_have_exceeded_it(rate, unlimited, verdict):
+    assert judge(rate_bps=rate, limit_bps=100, unlimited_bps=unlimited) == verdict
+
+
+def test_the_kubelet_finds_no_variable_to_expand_in_the_probe():
+    agent = {"spec": {"containers": [{"name": "netqosd", "image": "netqos"}]}}
+    [variable] = manifest("a", agent)["spec"]["containers"][0]["env"]
+    assert ("$" in variable["value"], "netqos." in variable["value"]) == (False, False)
+
+
+def test_the_sender_stays_under_50_mbit_and_ends_by_itself(monkeypatch):
+    monkeypatch.setattr(probe, "WARM_UP_S", 0)
+    monkeypatch.setattr(probe, "MEASURE_S", -1)  # the sender then ends after one second
+    ours, theirs = socket.socketpair()
+    with ours, theirs, ours.makefile("rb") as stream, ThreadPoolExecutor(1) as pool:
+        received = pool.submit(stream.read)
+        probe._send(theirs)
+        theirs.close()
+        assert 0 < 8 * len(received.result()) < 45_000_000
+
+
+def test_nothing_is_sent_to_another_kind_of_server(monkeypatch):
+    ours, theirs = socket.socketpair()
+    monkeypatch.setattr(socket, "create_connection", lambda *_: theirs)
+    with ours:
+        ours.sendall(b"220 ready\n")
+        with pytest.raises(ConnectionError, match="not a receiver"):
+            probe.measure("", 0, "egress")
+        assert ours.recv(1) == b""

@@ -1,0 +1,78 @@
+"""kubectl netqos status: which agents it asks, and how it sums up their answers."""
+
+import time
+
+import pytest
+
+from bench.kubectl import lease
+from netqos.cli.client import NotFound, Unreachable
+from netqos.cli.kubectl import status
+from netqos.cli.kubectl.access import Kubectl, name_of
+from netqos.cli.kubectl.kubeconfig import Context
+from netqos.cli.kubectl.main import main
+
+
+def finding(code, severity="warning"):
+    return {
+        "code": code,
+        "severity": severity,
+        "subject": "eth0",
+        "message": f"about {code}",
+        "hint": "fix it",
+    }
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    """Provide the nodes by name, each with its agent's answers. Every Lease counts one warning."""
+    nodes = {}
+
+    def agents(_):
+        ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+        spec = {"containers": [{"image": "registry.example:5000/netqos:0.2.0"}]}
+        return {node: {"metadata": {"name": node}, "spec": spec, "status": ready} for node in nodes}
+
+    def get(_, path):
+        raise NotFound(path)
+
+    def ask(_, agent, command):
+        given = nodes[name_of(agent)]
+        if given is None:
+            raise Unreachable("timeout")
+        direction = {"total_bps": 1, "levels": {}, "contention": False}
+        base = {"ready": True, "enabled": True, "findings": [], "backends": {}, "pods": []}
+        return {**base, "directions": {"tx": direction, "rx": direction}, **given, "command": command}
+
+    monkeypatch.setattr(Kubectl, "context", lambda _: Context())
+    monkeypatch.setattr(Kubectl, "items", lambda *_, **__: [lease(node, time.time()) for node in nodes])
+    for function in (agents, get, ask):
+        monkeypatch.setattr(Kubectl, function.__name__, function)
+    return nodes
+
+
+def test_findings_are_listed_by_code_with_their_nodes(cluster, capsys):
+    cluster["a"] = {"findings": [finding("slow"), finding("slow")], "enabled": False}
+    cluster["b"] = {"findings": [finding("slow")], "pods": [{"findings": [finding("invalid", "error")]}]}
+    cluster["c"] = None
+    assert main(["status"]) == 0
+    assert " ".join(capsys.readouterr().out.split()).partition("W warnings ")[2] == (
+        "agents 0.2.0 (3 pods) QoS off 1 node (a) controller not installed health errors on 1 node (b) "
+        "error invalid on 1 node (b) eth0: about invalid -> fix it "
+        "warning slow on 2 nodes (a, b) eth0: about slow -> fix it "
+        "no details from 1 node (c): timeout"
+    )
+
+
+@pytest.mark.parametrize(("asks_all", "asked"), [(False, status.MAX_DETAILS), (True, 40)])
+def test_a_large_cluster_is_asked_in_part_and_says_so(cluster, asks_all, asked):
+    cluster.update({f"n{number}": {"findings": [finding("slow")]} for number in range(40)})
+    answer = status.collect(Kubectl(flags=(), agent_namespace="", timeout_s=60), asks_all=asks_all)
+    assert len(answer["findings"][0]["nodes"]) == asked
+    assert sum(map(len, answer["details_missing"].values())) == 40 - asked
+
+
+def test_wait_outlasts_a_missing_agent_and_an_error_but_not_a_warning(cluster, monkeypatch, capsys):
+    steps = [{"findings": [finding("slow")]}, {"findings": [finding("broken", "error")]}, {"ready": False}]
+    monkeypatch.setattr(time, "sleep", lambda _: cluster.update(a=steps.pop()))
+    assert (main(["status", "--wait"]), steps) == (0, [])
+    assert capsys.readouterr().err.count("waiting: ") == 3
