@@ -148,7 +148,13 @@ COMMANDS = (
         runs="commands.record:run",
         help="record the control loop's inputs and decisions to a file",
         arguments=(
-            Argument(name="file", metavar="FILE", type=values.path, help="the file to create", is_file=True),
+            Argument(
+                name="file",
+                metavar="FILE",
+                type=values.path,
+                help="the file to create; - for stdout",
+                is_file=True,
+            ),
             Argument(
                 name="--for",
                 dest="duration",

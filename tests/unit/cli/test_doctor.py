@@ -156,28 +156,9 @@ def test_an_uplink(facts: UplinkFacts, settings: Settings, verdict: str, part: s
     assert (found.verdict.value, part in found.text) == (verdict, True)
 
 
-def qdisc(kind: str, device: str, handle: str = "0:", **options: object) -> dict[str, object]:
-    return {"kind": kind, "dev": device, "handle": handle, "options": options}
-
-
-@pytest.mark.parametrize(
-    ("found", "wanted"),
-    [
-        ([qdisc("noqueue", "lo")], ["ok"]),
-        ([qdisc("htb", "up0", "4e51:", direct_packets_stat=0)], ["ok"]),
-        ([qdisc("htb", "up0", "4e51:", direct_packets_stat=3)], ["warn"]),
-        ([qdisc("htb", "up0", "1:", direct_packets_stat=3)], ["ok"]),
-    ],
-)
-def test_qdiscs(monkeypatch: pytest.MonkeyPatch, found: list[dict[str, object]], wanted: list[str]) -> None:
-    monkeypatch.setattr(Host, "run", lambda *_words: json.dumps(found))
-    assert verdicts(network.qdiscs(Host())) == wanted
-
-
-@pytest.mark.parametrize("text", [None, "", "no json", "[]"])
-def test_unreadable_qdiscs_are_unknown(monkeypatch: pytest.MonkeyPatch, text: str | None) -> None:
-    monkeypatch.setattr(Host, "run", lambda *_words: text)
-    assert verdicts(network.qdiscs(Host())) == ["unknown"]
+@pytest.mark.parametrize(("passed", "verdict"), [({}, "ok"), ({"up0": 0}, "ok"), ({"up0": 3}, "warn")])
+def test_direct_packets(passed: dict[str, int], verdict: str) -> None:
+    assert verdicts([network._direct_packets(passed)]) == [verdict]
 
 
 @pytest.mark.parametrize(

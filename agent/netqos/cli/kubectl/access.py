@@ -53,6 +53,12 @@ def name_of(document: Json) -> str:
     return text(document, "metadata", "name")
 
 
+def is_ready(pod: Json) -> bool:
+    """Tell whether a pod is ready and not terminating."""
+    conditions = {one["type"]: one["status"] for one in sequence(pod, "status", "conditions")}
+    return conditions.get("Ready") == "True" and not dig(pod, "metadata", "deletionTimestamp")
+
+
 class Kubectl:
     """Runs kubectl with the connection `flags`. Every request ends after `timeout_s`, which may be infinite."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
+from netqos.cluster.admission.reductions import reduction_warnings
 from netqos.cluster.admission.review import Verdict, explain
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.model.documents import Json, mapping, quantity, sequence, text
@@ -43,7 +44,8 @@ def judge_own_kind(review: Review, context: Context) -> Verdict:
     """Judge the creation or update of one of `OWN_KINDS`."""
     verdict = _judge_spec(review, context.view)
     if not is_off_hub(review, context):
-        return verdict
+        reductions = () if verdict.refusals else reduction_warnings(review, context)
+        return Verdict(refusals=verdict.refusals, warnings=(*reductions, *verdict.warnings))
     ignored = (
         "this cluster reads its projects and quotas from the hub in --hub-kubeconfig, so this object has no "
         "effect unless this API server is that hub (apply it on the hub)"

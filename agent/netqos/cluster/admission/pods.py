@@ -145,7 +145,7 @@ def _levels_used(pod: ResolvedPod) -> Iterator[tuple[Level, str, str, object]]:
 
 def _toleration_problems(spec: Json, scope: Scope, project: Membership) -> Iterator[str]:
     for toleration in tolerations_of(spec):
-        grant = _needed_grant(toleration)
+        grant = needed_grant(toleration)
         if grant is not None:
             key = PROTECTED_TAINT if toleration.key else "every taint"
             yield from _refuse_toleration(f"a toleration of {key} needs the grant", grant, project)
@@ -153,7 +153,7 @@ def _toleration_problems(spec: Json, scope: Scope, project: Membership) -> Itera
         yield from refuse_node(node, scope.taints_of(node), project)
 
 
-def _needed_grant(toleration: Toleration) -> str | None:
+def needed_grant(toleration: Toleration) -> str | None:
     """Return the grant that a toleration needs, or None if it opens no protected node."""
     if toleration.key == PROTECTED_TAINT:
         return toleration.value if toleration.value and toleration.operator in {"", "Equal"} else ANY
@@ -189,5 +189,5 @@ def _access(pod: Json, scope: Scope) -> tuple[object, ...]:
     levels = [
         (level, rule) for level, _, _, rule in _levels_used(resolve(pod, scope.namespace, scope.settings))
     ]
-    grants = {_needed_grant(one) for one in tolerations_of(mapping(pod, "spec"))} - {None}
+    grants = {needed_grant(one) for one in tolerations_of(mapping(pod, "spec"))} - {None}
     return levels, grants, dig(pod, "spec", "nodeName")
