@@ -11,7 +11,7 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span
 from netqos.cluster.model.documents import dig, mapping, quantity, sequence, text
-from netqos.cluster.model.keys import MBPS
+from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
 from netqos.cluster.model.kinds import parse_domain
 from netqos.cluster.model.records import Node, parse_node
 from netqos.cluster.model.resources import DOMAINS, NODES, PODS
@@ -19,6 +19,7 @@ from netqos.cluster.model.selectors import constraints_of
 from netqos.model.levels import Direction
 
 MBIT = 1_000_000
+_MAX_NAMED = 3
 
 
 def explain(kubectl: Kubectl, pod: Json) -> Json:
@@ -49,11 +50,13 @@ def _requests(pod: Json) -> Counter[str]:
 
 def _capacity(kubectl: Kubectl, pod: Json) -> Json:
     constraints, wanted = constraints_of(mapping(pod, "spec")), _requests(pod)
-    nodes = [
-        node
-        for node in map(parse_node, kubectl.items(NODES))
-        if constraints.admits(node.name, node.labels, node.taints)
-    ]
+    nodes, starting = [], []
+    for node in map(parse_node, kubectl.items(NODES)):
+        other_taints = [one for one in node.taints if one.key != STARTUP_TAINT]
+        if constraints.admits(node.name, node.labels, node.taints):
+            nodes.append(node)
+        elif constraints.admits(node.name, node.labels, other_taints):
+            starting.append(node.name)
     taken: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for other in kubectl.items(PODS, fieldSelector="status.phase!=Succeeded,status.phase!=Failed"):
         taken[text(other, "spec", "nodeName")].update(_requests(other))
@@ -79,6 +82,7 @@ def _capacity(kubectl: Kubectl, pod: Json) -> Json:
     return {
         "eligible_nodes": len(nodes),
         "fitting_nodes": fitting,
+        "starting_nodes": starting,
         "missing": missing,
         "full_domains": [] if fitting else [domain for domain, _ in domains],
     }
@@ -125,8 +129,9 @@ def show(screen: Screen, answer: Json) -> None:
 
 
 def _verdict(answer: Json) -> list[str]:
+    starting = [_describe_starting(answer["starting_nodes"])] if answer["starting_nodes"] else []
     if not answer["eligible_nodes"]:
-        return ["no node matches the pod's node selector, affinity and tolerations"]
+        return starting or ["no node matches the pod's node selector, affinity and tolerations"]
     eligible = count(answer["eligible_nodes"], "eligible node")
     return [
         f"enough bandwidth is free on {answer['fitting_nodes']} of {eligible}",
@@ -139,4 +144,13 @@ def _verdict(answer: Json) -> list[str]:
             f"domain {one['domain']} has only {short(one['free_bps'])} of {one['resource']} free"
             for one in answer["full_domains"]
         ),
+        *starting,
     ]
+
+
+def _describe_starting(names: list[str]) -> str:
+    more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
+    return (
+        f"netqos's startup taint is still on {', '.join(names[:_MAX_NAMED])}{more}; the controller removes it "
+        "once the node's agent has reported, or after five minutes"
+    )

@@ -51,6 +51,13 @@ def test_an_invalid_flag_is_named(flag, capsys):
     assert flag.partition("=")[0] in capsys.readouterr().err.splitlines()[-1]
 
 
+@pytest.mark.parametrize("value", ["0", "none"])
+def test_an_invalid_spread_from_names_off(value, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        parse_flags([f"--spread-from={value}"])
+    assert capsys.readouterr().err.endswith("write off\n")
+
+
 def test_an_invalid_configuration_is_reported_with_its_line(tmp_path, capsys):
     (tmp_path / "netqos.yaml").write_text("classes: {LS: l9}\n")
     assert main([f"--config={tmp_path / 'netqos.yaml'}"]) == 2
