@@ -98,7 +98,7 @@ openshift: false
 controller:
   enabled: false
   replicas: 2
-  # With warn, refusals become warnings, nothing is evicted or deleted, and no request waits for the controller.
+  # With warn, refusals become warnings, nothing is evicted or deleted, and requests pass while the controller is down.
   mode: enforce
   # Whether to write NodeSLOs: on, off, or auto, which writes none beside Koordinator.
   nodeslos: auto

@@ -16,7 +16,7 @@ from bench.kubectl import lease
 from netqos.cli.kubectl import access, process
 from netqos.cli.kubectl.main import main
 from netqos.cluster.manifests.crds import crds
-from netqos.cluster.model.keys import API_VERSION, MBPS
+from netqos.cluster.model.keys import API_VERSION, MBPS, STARTUP_TAINT
 from netqos.cluster.model.resources import (
     CONFIG_MAPS,
     DEPLOYMENTS,
@@ -168,6 +168,18 @@ def test_pending_pod_names_only_a_domain_that_blocks_it(netqos, kube, *, case, o
     kube.create_pod("big", phase=None, spec={**unbound, "containers": asking("500")})
     answer = json.loads(netqos("explain", "big", "-n", kube.namespace, "-o", "json")[1])
     assert (answer["fitting_nodes"], [one["domain"] for one in answer["full_domains"]]) == (fitting, domains)
+
+
+def test_pending_pod_names_the_new_node_that_it_waits_for(netqos, kube):
+    startup, other = ({"key": key, "effect": "NoSchedule"} for key in (STARTUP_TAINT, "dedicated"))
+    for name, taints in (("starting", [startup]), ("dedicated", [startup, other])):
+        kube.create_node(name, labels={"pool": "new"})
+        kube.api.patch(f"/api/v1/nodes/{name}", {"spec": {"taints": taints}})
+    unbound = {"nodeName": "", "nodeSelector": {"pool": "new"}}
+    kube.create_pod("big", phase=None, spec={**unbound, "containers": asking("500")})
+    out = netqos("explain", "big", "-n", kube.namespace)[1]
+    assert "startup taint is still on starting;" in out
+    assert "no node matches" not in out
 
 
 def test_pending_pod_names_the_missing_capacity_and_the_full_domain(netqos, kube):

@@ -19,6 +19,8 @@ from netqos.cluster.model.kinds import parse_domain, parse_quota
 from netqos.cluster.model.resources import DOMAINS, NAMESPACES, PROJECTS, QUOTAS, Resource
 
 _AMOUNTS = ("used", "limit", "free")
+_NORMALLY_TRUE = ("Ready", "CapacityEnforced")
+"""The state gives the reason of these conditions when they are false, and the type of all others when true."""
 
 
 def quota(session: Session) -> int:
@@ -99,9 +101,9 @@ def _usage(ledger: Json, limits: Mapping[str, int | None], error: str) -> Json:
         free = None if used is None or limit is None else max(0, limit - used)
         resources.append({"resource": name, "used": used, "limit": limit, "free": free})
     conditions = [
-        text(one, "reason") if one["type"] == "Ready" else one["type"]
+        text(one, "reason") if one["type"] in _NORMALLY_TRUE else one["type"]
         for one in sequence(ledger, "status", "conditions")
-        if one["status"] == ("False" if one["type"] == "Ready" else "True")
+        if one["status"] == ("False" if one["type"] in _NORMALLY_TRUE else "True")
     ]
     state = "Invalid" if error else ",".join(conditions) or ("ok" if total else "not counted")
     return {"state": state, "error": error, "resources": resources}

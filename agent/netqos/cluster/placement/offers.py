@@ -33,6 +33,11 @@ from netqos.model.levels import Direction, PerDirection
 REPORT_WAIT_S = 300.0
 """How long a new node without a total takes no claims, where agents publish totals."""
 
+_AWAITING_REPORT = (
+    "the node takes no pod that requests bandwidth until its agent reports a total, "
+    f"or until the node is {REPORT_WAIT_S / 60:g} minutes old"
+)
+
 _PERIOD_S = 300.0
 _RETRY_S = 2.0
 _GAP_S = 1.0
@@ -70,12 +75,21 @@ class Offers:
         while True:
             is_done = all(store.is_synced for store in self._stores)
             if is_done:
-                nodes = self._view.nodes.values()
-                reported = [node for node in nodes if not self.awaits_report(node)]
-                self._warnings.report(reported)
-                is_done = len(reported) == len(nodes)  # no change announces the end of a node's wait
+                is_done = not self.report_nodes()  # no change announces the end of a node's wait
                 is_done &= await self._publish(self.due(time.monotonic())) and not self._outdated_s
             await self._changed.wait(max_s=_PERIOD_S if is_done else _RETRY_S, min_s=_GAP_S)
+
+    def report_nodes(self) -> bool:
+        """Write the nodes' Events. Return whether a node awaits its agent's report."""
+        settled, is_awaiting = [], False
+        for node in self._view.nodes.values():
+            if self.awaits_report(node):
+                self._context.events.emit(node.ref, "AwaitingReport", _AWAITING_REPORT)
+                is_awaiting = True
+            else:
+                settled.append(node)
+        self._warnings.report(settled)
+        return is_awaiting
 
     async def rescue(self) -> None:
         """Repair an offer that is below its node's requests at once, as after a kubelet has zeroed it."""

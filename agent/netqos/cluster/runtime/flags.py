@@ -92,7 +92,7 @@ def build_parser() -> argparse.ArgumentParser:
     add(
         "--spread-from",
         "BANDWIDTH",
-        lambda value: 0 if value == "off" else _bandwidth(value),
+        _spread_from,
         "spread pods that claim this much, or off (100M)",
         dest="spread_from_bps",
     )
@@ -166,8 +166,11 @@ def _webhook_url(value: str) -> str:
     return value.rstrip("/")
 
 
-def _bandwidth(value: str) -> int:
-    return parse_bandwidth(strip_bit_unit(value))
+def _spread_from(value: str) -> int:
+    try:
+        return 0 if value == "off" else parse_bandwidth(strip_bit_unit(value))
+    except Rejected as problem:
+        raise Rejected(f"{problem.message}; to spread no pods, write off") from None
 
 
 def _words(value: str) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.cli.kubectl.ledgers import describe_domain
 from netqos.cluster.admission.webhooks import Webhooks
 from netqos.cluster.ledgers.ledger import Ledger
 from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
@@ -167,6 +168,23 @@ def test_a_domain_says_whether_its_capacity_holds(mode, flags, expected, monkeyp
 
 
 @pytest.mark.parametrize(
+    ("mode", "flags", "state"),
+    [
+        (Mode.STRICT, [], "ok"),
+        (Mode.STRICT, ["--mode=warn"], "WarnMode"),
+        (Mode.OFF, [], "PlacementOff"),
+        (Mode.AUTOSCALED, [], "NeedsExpander"),
+    ],
+)
+def test_kubectl_shows_only_the_conditions_that_need_attention(mode, flags, state):
+    context, ledger = context_in(mode, *flags), Ledger({})
+    put_domain(context.view, "rack", 100)
+    set_capacity_conditions(context, Rooms(context.view), context.view.domains.get("rack"), ledger)
+    status = {"total": {"egress": "0"}, "conditions": ledger.conditions}
+    assert describe_domain({"metadata": {"name": "rack"}, "spec": {}, "status": status})["state"] == state
+
+
+@pytest.mark.parametrize(
     ("case", "offer"),
     [
         ({}, 0),
@@ -195,3 +213,12 @@ def test_a_new_node_takes_no_claims_and_keeps_its_taint_until_its_agent_reports(
         load = Load(period_s=60, directions=PerDirection(tx=report, rx=report))
         view.loads.put("a", NodeLoad(name="a", renewed_s=0, load=load))
     assert (offers.desired(node).tx, offers.due(0)) == (offer, [node] if offer else [])
+
+
+@pytest.mark.parametrize(("age_s", "reason"), [(200, "AwaitingReport"), (301, "CapacityUnknown")])
+def test_a_new_node_says_why_it_takes_no_claims(age_s, reason, monkeypatch):
+    context = context_in(Mode.STRICT, publish_load=True)
+    view, events = context.view, record_events(context, monkeypatch)
+    with_fields(view, put_node(view, "a", None), created_s=time.time() - age_s)
+    assert Offers(context, ExitStack()).report_nodes() == (reason == "AwaitingReport")
+    assert [one for one, _ in events] == [reason]
