@@ -80,7 +80,7 @@ def encode_pod(pod: KubePod) -> dict[str, object]:
     facts = pod.facts
     is_mirror = pod.cgroup_uid != facts.uid
     mirror = {MIRROR: pod.cgroup_uid, HASH: pod.cgroup_uid} if is_mirror else {}
-    metadata = {
+    metadata: dict[str, object] = {
         "uid": facts.uid,
         "namespace": facts.namespace,
         "name": facts.name,

@@ -1,0 +1,1 @@
+"""kubectl netqos recommend: limits from the use that Prometheus has recorded."""

@@ -1,0 +1,158 @@
+"""The arguments and the output of kubectl netqos recommend."""
+
+from __future__ import annotations
+
+import argparse
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from netqos.cli import values
+from netqos.cli.client import Json, NotFound
+from netqos.cli.kubectl.access import Forbidden, name_of
+from netqos.cli.kubectl.charged import read_installation, read_view
+from netqos.cli.kubectl.command import Command
+from netqos.cli.kubectl.recommend import patches
+from netqos.cli.kubectl.recommend.prometheus import Prometheus, address
+from netqos.cli.kubectl.recommend.usage import read_usage
+from netqos.cli.kubectl.recommend.workloads import Advice, advise, freed
+from netqos.cli.kubectl.session import Session
+from netqos.cli.output.decisions import short
+from netqos.cli.output.screen import Column, Line, Screen, Span
+from netqos.cluster.model.kinds import parse_project, parse_quota
+from netqos.cluster.model.resources import PROJECTS, QUOTAS
+from netqos.cluster.state.view import View
+from netqos.model.levels import Direction
+from netqos.model.quantities import rounded
+
+_MIN_WINDOW_S, _MAX_WINDOW_S = 600, 31 * 86_400
+_COLUMNS = (
+    Column(head="workload", flexible=True),
+    Column(head="direction"),
+    *(Column(head=head, right=True) for head in ("p95", "peak", "limit", "suggested")),
+    Column(head="advice"),
+)
+_LEGEND = (
+    "bits per second of one pod, as 5-minute means; * throttled: its use hides its demand, "
+    "so it is never lowered; no data: too little for a suggestion"
+)
+
+
+def _add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--prometheus",
+        metavar="ADDRESS",
+        type=address,
+        help="a URL, or NAMESPACE/SERVICE[:PORT] (default: the Service prometheus-operated or prometheus-server)",
+    )
+    parser.add_argument("--window", metavar="TIME", type=_window, default="7d", help="default: 7d")
+
+
+def _window(text: str) -> int:
+    seconds = values.seconds(text)
+    if not _MIN_WINDOW_S <= seconds <= _MAX_WINDOW_S:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a duration from 10m to 31d, such as 12h or 7d")
+    return round(seconds)
+
+
+def run(session: Session) -> int:
+    """Suggest limits for the workloads of a namespace, or of all. Nothing is changed."""
+    arguments, kubectl = session.arguments, session.kubectl
+    namespace = "" if arguments.all_namespaces else session.namespace()
+    prometheus = Prometheus(kubectl, arguments.prometheus)
+    with ThreadPoolExecutor(1) as pool:
+        reading = pool.submit(read_usage, prometheus, namespace, arguments.window)
+        settings, exempt = read_installation(session)
+        view = read_view(kubectl, settings, namespace)
+        _add_quotas(session, view)
+        usage = reading.result()
+    if not usage:
+        raise NotFound(
+            f"Prometheus has no netqos_pod_owner_info for {f'namespace {namespace}' if namespace else 'any pod'}",
+            hint="check that it scrapes agents of version 0.2.0 or later with honor_labels: true"
+            + ("; -A covers all namespaces" if namespace else ""),
+        )
+    advice = list(advise(view, usage, arguments.window, time.time()))
+    if arguments.output == "patch":
+        lines = list(patches.script(kubectl, advice, namespace, settings))
+        session.screen.out.writelines(f"{line}\n" for line in lines or ["# no limit needs to change"])
+        return 0
+    answer = {
+        "window_s": arguments.window,
+        "workloads": [_describe(one) for one in advice],
+        "quotas": freed(view, advice, exempt, time.time()),
+    }
+    session.emit(answer, partial(_show, session=session))
+    return 0
+
+
+def _add_quotas(session: Session, view: View) -> None:
+    try:
+        projects, quotas = session.kubectl.items(PROJECTS), session.kubectl.items(QUOTAS)
+    except NotFound:  # the controller is optional
+        return
+    except Forbidden:
+        session.note(
+            "you may not list projects and quotas, so defaults and the effect on quotas are left out"
+        )
+        return
+    for project in projects:
+        view.projects.put(name_of(project), parse_project(project))
+    for quota in quotas:
+        view.quotas.put(name_of(quota), parse_quota(quota))
+
+
+def _describe(advice: Advice) -> Json:
+    return advice.owner._asdict() | {
+        direction.pod_word: {
+            "p95_bps": use.p95_bps,
+            "peak_bps": use.peak_bps,
+            "limit_bps": advice.limits_bps[direction],
+            "suggested_bps": advice.suggestions[direction].bps,
+            "advice": advice.suggestions[direction].verdict,
+            "throttled": use.throttled_s > 0,
+            "throttled_s": round(use.throttled_s),
+            "observed_s": use.observed_s,
+        }
+        for direction, use in advice.uses.items()
+    }
+
+
+def _show(screen: Screen, answer: Json, *, session: Session) -> None:
+    if not answer["workloads"]:
+        session.note("none of the measured workloads still exists")
+    rows = [_row(one, direction.pod_word, session) for one in answer["workloads"] for direction in Direction]
+    session.table(_COLUMNS, rows, _LEGEND)
+    for quota in () if session.arguments.no_headers else answer["quotas"]:
+        effects = [
+            f"frees {short(bps)} of {key}" if bps > 0 else f"needs {short(-bps)} more {key}"
+            for key, bps in quota["freed_bps"].items()
+            if bps
+        ]
+        holder = "" if quota["project"] == "(shared)" else f" in project {quota['project']}"
+        screen.prose(
+            Span(f"quota {quota['name']}{holder}", "head"), f": {', '.join(effects) or 'no change'}", hang=2
+        )
+
+
+def _row(workload: Json, word: str, session: Session) -> Line:
+    one = workload[word]
+    prefix = f"{workload['namespace']}/" if session.arguments.all_namespaces else ""
+    advice = "no data" if one["advice"] == "too little data" else one["advice"]
+    return [
+        f"{prefix}{workload['kind'].lower()}/{workload['name']}",
+        word,
+        *(short(one[key] and rounded(one[key])) for key in ("p95_bps", "peak_bps")),
+        *(short(one[key]) for key in ("limit_bps", "suggested_bps")),
+        Span(f"{advice} *", "warn") if one["throttled"] else advice,
+    ]
+
+
+COMMAND = Command(
+    name="recommend",
+    about="suggest limits from the use that Prometheus has recorded",
+    example="-n shop --prometheus monitoring/prometheus-operated:9090",
+    run=run,
+    add_arguments=_add_arguments,
+    formats=("json", "yaml", "wide", "patch"),
+)

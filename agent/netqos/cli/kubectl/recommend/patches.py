@@ -1,0 +1,82 @@
+"""Write the kubectl commands that apply the suggestions, as a shell script."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterable, Iterator
+from functools import cache
+
+from netqos.cli.client import Json
+from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.recommend.workloads import Advice
+from netqos.cli.output.format import safe
+from netqos.cluster.model.claims import claim_of
+from netqos.cluster.model.documents import mapping, text
+from netqos.cluster.model.records import Pod
+from netqos.cluster.model.resources import JOBS, PODS, Resource
+from netqos.koordinator.annotations import CNI_ANNOTATIONS
+from netqos.model.levels import Direction
+from netqos.model.quantities import format_bandwidth
+from netqos.settings.values import Settings
+
+_KEPT_FLAGS = ("--kubeconfig=", "--context=", "--cluster=", "--server=")
+"""The flags that choose the cluster. Credentials are never printed."""
+
+
+def script(kubectl: Kubectl, advice: Iterable[Advice], namespace: str, settings: Settings) -> Iterator[str]:
+    """Yield a command for each workload that should change, or a comment if no command can change it."""
+    flags = [one for one in kubectl.flags if one.startswith(_KEPT_FLAGS)]
+
+    @cache
+    def documents(resource: Resource) -> dict[str, Json]:
+        return {text(one, "metadata", "uid"): one for one in kubectl.items(resource, namespace)}
+
+    for one in (each for each in advice if each.changes):
+        record = one.records[0]
+        paths: list[tuple[str, ...]]
+        if isinstance(record, Pod):
+            resource, paths = PODS, [()] if record.owner is None else []
+        else:
+            resource, paths = record.resource, [part.template_path for part in record.parts]
+        if len(paths) != 1 or resource == JOBS:  # the template of a Job cannot be changed
+            yield _comment(one, "set that where its pods are defined")
+            continue
+        template = mapping(documents(resource).get(record.uid), *paths[0])
+        annotations = _annotations(template, one, settings)
+        if annotations is None:
+            yield _comment(one, "edit the JSON annotation that sets its limit")
+            continue
+        patch: Json = {"metadata": {"annotations": annotations}}
+        for key in reversed(paths[0]):
+            patch = {key: patch}
+        target = f"{resource.plural}.{resource.group}".rstrip(".") + f"/{record.name}"
+        words = ["kubectl", *flags, "-n", record.namespace, "patch", target, "--type=merge"]
+        yield shlex.join([*words, "-p", json.dumps(patch, separators=(",", ":"))])
+
+
+def _annotations(template: Json, advice: Advice, settings: Settings) -> dict[str, str] | None:
+    """Return the annotations to set, or None if one of higher precedence would hide them.
+
+    A CNI's annotation that the template already has changes too, because the CNI may enforce it.
+    """
+    metadata = mapping(template, "metadata")
+    existing = mapping(metadata, "annotations")
+    changed: dict[str, str] = {}
+    for direction, bps in advice.changes.items():
+        keys = [key for key in _quantity_keys(direction) if key in existing] or _quantity_keys(direction)[:1]
+        changed |= dict.fromkeys(keys, format_bandwidth(bps))
+    patched = {**template, "metadata": {**metadata, "annotations": {**existing, **changed}}}
+    limits_bps = claim_of(patched, advice.owner.namespace, settings).limit_bps
+    return changed if all(limits_bps[key] == bps for key, bps in advice.changes.items()) else None
+
+
+def _quantity_keys(direction: Direction) -> list[str]:
+    word = direction.pod_word
+    return [f"koordinator.sh/{word}-bandwidth", *sorted(key for key in CNI_ANNOTATIONS if f"/{word}" in key)]
+
+
+def _comment(advice: Advice, instruction: str) -> str:
+    namespace, kind, name = advice.owner
+    limits = ", ".join(f"{key.pod_word} {format_bandwidth(bps)}" for key, bps in advice.changes.items())
+    return safe(f"# {kind} {namespace}/{name}: {limits}; {instruction}")

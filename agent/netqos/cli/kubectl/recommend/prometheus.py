@@ -1,0 +1,119 @@
+"""Query Prometheus at a URL, or at a Service through the API server's proxy."""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import json
+import math
+import re
+import urllib.request
+from collections.abc import Callable
+from functools import partial
+from http.client import HTTPException
+from urllib.error import HTTPError
+from urllib.parse import unquote, urlencode
+
+from netqos.cli.client import Json, NotFound, Problem, Unreachable
+from netqos.cli.kubectl.access import Forbidden, Kubectl, name_of
+from netqos.cluster.model.documents import dig, sequence, text
+from netqos.cluster.model.resources import Resource
+
+QUERY_S = 120.0
+"""The time that a query gets beyond --request-timeout, which is Prometheus's own default timeout."""
+
+_SERVICES = Resource("", "v1", "services", "Service")
+_USUAL_NAMES = ("prometheus-operated", "prometheus-server")
+"""The Services of the Prometheus Operator and of the community's chart."""
+
+_SERVICE = re.compile(r"([a-z0-9][-a-z0-9]*)/([a-z0-9][-a-z0-9]*)(?::([-a-z0-9]+))?")
+_HINT = "give --prometheus URL or --prometheus NAMESPACE/SERVICE[:PORT]"
+
+
+def address(value: str) -> str:
+    """Accept an http or https URL, or NAMESPACE/SERVICE[:PORT]. The error omits the value: it may hold a password."""
+    if _SERVICE.fullmatch(value) or re.fullmatch(r"https?://[^\s/?#]+(/[^\s?#]*)?", value):
+        return value
+    raise argparse.ArgumentTypeError(
+        "give a URL such as http://localhost:9090, or a Service such as monitoring/prometheus-operated:9090"
+    )
+
+
+class Prometheus:
+    """Evaluates instant queries."""
+
+    def __init__(self, kubectl: Kubectl, given: str | None) -> None:
+        """Use the `address` that was given, or else find the cluster's only Prometheus."""
+        self._get: Callable[[str], str]
+        if given and "://" in given:
+            self._get = partial(_get_url, given.rstrip("/"), timeout_s=kubectl.timeout_s + QUERY_S)
+        else:
+            proxy = _proxy_path(kubectl, given or _find_service(kubectl))
+            self._get = lambda path: kubectl.raw("get", proxy + path, extra_s=QUERY_S)
+
+    def query(self, expression: str) -> list[tuple[Json, float]]:
+        """Return the labels and the value of each series. An incomplete result is an error."""
+        body = self._get(f"/api/v1/query?{urlencode({'query': expression})}")
+        try:
+            answer = json.loads(body)
+            series = [(dict(one["metric"]), float(one["value"][1])) for one in answer["data"]["result"]]
+        except (ValueError, LookupError, TypeError):
+            raise Problem(f"expected a query result from Prometheus, got {body[:60]!r}", hint=_HINT) from None
+        if warnings := sequence(answer, "warnings"):
+            raise Problem(
+                f"Prometheus may have left out data: {warnings[0]}", hint="correct that and try again"
+            )
+        return [one for one in series if math.isfinite(one[1])]
+
+
+def _get_url(base: str, path: str, *, timeout_s: float) -> str:
+    """Send a GET. A user and password in the URL become basic authentication, and appear in no message."""
+    scheme, _, rest = base.partition("://")
+    authority, slash, prefix = rest.partition("/")
+    credentials, _, host = authority.rpartition("@")
+    url = f"{scheme}://{host}{slash}{prefix}"
+    try:
+        request = urllib.request.Request(url + path)  # noqa: S310 `address` allows only http and https
+        if credentials:
+            token = base64.b64encode(unquote(credentials).encode()).decode()
+            request.add_unredirected_header("Authorization", f"Basic {token}")
+        timeout = timeout_s if math.isfinite(timeout_s) else None
+        with urllib.request.urlopen(request, timeout=timeout) as reply:  # noqa: S310 as above
+            return str(reply.read().decode(errors="replace"))
+    except HTTPError as error:
+        with error:
+            detail = error.read(300).decode(errors="replace").strip()
+        hint = "check the URL; if a query was too large, give -n or a shorter --window"
+        raise Problem(f"Prometheus at {url} responded with {error.code}: {detail}", hint=hint) from None
+    except (OSError, HTTPException, ValueError) as error:
+        reason = getattr(error, "reason", error)
+        raise Unreachable(f"cannot reach Prometheus at {url}: {reason}", hint=_HINT) from None
+
+
+def _find_service(kubectl: Kubectl) -> str:
+    try:
+        found = [
+            f"{text(one, 'metadata', 'namespace')}/{name_of(one)}"
+            for name in _USUAL_NAMES
+            for one in kubectl.items(_SERVICES, fieldSelector=f"metadata.name={name}")
+        ]
+    except Forbidden:
+        raise Forbidden("you may not list Services to find Prometheus", hint=_HINT) from None
+    if not found:
+        raise NotFound(f"no Service is named {' or '.join(_USUAL_NAMES)}", hint=_HINT)
+    if len(found) > 1:
+        raise Problem(f"several Services could be Prometheus: {', '.join(found)}", hint=_HINT)
+    return found[0]
+
+
+def _proxy_path(kubectl: Kubectl, service: str) -> str:
+    """Return the proxy's path for a Service, by default for its first port."""
+    namespace, _, rest = service.partition("/")
+    name, _, port = rest.partition(":")
+    path = _SERVICES.path(name, namespace)
+    if not port:
+        ports = sequence(kubectl.get(path), "spec", "ports")
+        if not ports:
+            raise Problem(f"Service {service} has no port", hint=_HINT)
+        port = str(dig(ports[0], "port"))
+    return f"{path}:{port}/proxy"

@@ -1,0 +1,146 @@
+"""Match the measured use with the cluster's workloads, and compute the effect on their quotas. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from netqos.cli.client import Json
+from netqos.cli.kubectl.recommend.suggestion import Suggestion, suggest
+from netqos.cli.kubectl.recommend.usage import Owner, Use, combined
+from netqos.cluster.model.claims import Claim
+from netqos.cluster.model.kinds import ProjectSpec
+from netqos.cluster.model.owners import Record
+from netqos.cluster.model.records import Pod
+from netqos.cluster.quota.charges import ALL, Charge, share
+from netqos.cluster.quota.owner_tree import OwnerTree
+from netqos.cluster.state.view import View
+from netqos.model.levels import Direction, PerDirection
+
+Usage = Mapping[Owner, Mapping[Direction, Use]]
+
+_SCHEDULED_JOB = re.compile(r"(.+)-[0-9]{8,}")
+"""A CronJob names each Job after itself and the scheduled minute since 1970."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Advice:
+    """The result for one workload. `records` is the workload, or its pods if netqos does not know its kind."""
+
+    owner: Owner
+    records: list[Record]
+    uses: Mapping[Direction, Use]
+    limits_bps: Mapping[Direction, int | None]
+    suggestions: Mapping[Direction, Suggestion]
+
+    @property
+    def changes(self) -> dict[Direction, int]:
+        """The suggested limits that differ from today's."""
+        return {key: one.bps for key, one in self.suggestions.items() if one.bps and one.verdict != "keep"}
+
+
+def advise(view: View, usage: Usage, window_s: float, now_s: float) -> Iterator[Advice]:
+    """Yield the advice for each workload that exists and has had a pod within the window."""
+    by_namespace = defaultdict(list)
+    for owner in usage:
+        by_namespace[owner.namespace].append(owner)
+    for namespace, measured in sorted(by_namespace.items()):
+        tree = _tree(view, namespace, now_s)
+        records, tops = _index(tree)
+        sources = defaultdict(list)
+        for owner in measured:
+            if top := tops.get(owner) or tops.get(_cron_job(owner)):
+                sources[top].append(usage[owner])
+        for top in sorted(sources):
+            uses = {one: combined(source[one] for source in sources[top]) for one in Direction}
+            claims = [claim for record in records[top] for claim in _claims(tree, record)]
+            limits = {
+                one: max([uses[one].limit_bps, *(claim.limit_bps[one] for claim in claims)]) or None
+                for one in Direction
+            }
+            suggestions = {one: suggest(uses[one], limits[one], window_s) for one in Direction}
+            yield Advice(
+                owner=top, records=records[top], uses=uses, limits_bps=limits, suggestions=suggestions
+            )
+
+
+def freed(view: View, advice: Collection[Advice], exempt: Collection[str], now_s: float) -> list[Json]:
+    """Return the bandwidth that the changes free in each quota and project. Growth is negative."""
+    totals: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    for one in advice:
+        namespace = one.owner.namespace
+        project = _project(view, namespace)
+        if project is None or namespace in exempt:
+            continue
+        tree = _tree(view, namespace, now_s)
+        before: Charge = Counter()
+        after: Charge = Counter()
+        for record in one.records:
+            before += tree.own_charge(record)
+            after += tree.own_charge(_changed(record, one.changes))
+        for name in {*project.grants.quotas, *project.grants.groups}:
+            if (quota := view.quotas.get(name)) and quota.spec:
+                group = ALL if name in project.grants.quotas else name
+                holder = "(shared)" if quota.spec.scope == "Shared" else view.project_name(namespace) or ""
+                old, new = share(before, group), share(after, group)
+                totals[name, holder].update({key: old[key] - new[key] for key in quota.spec.hard})
+    return [
+        {"name": name, "project": holder, "freed_bps": dict(sorted(amounts.items()))}
+        for (name, holder), amounts in sorted(totals.items())
+    ]
+
+
+def _project(view: View, namespace: str) -> ProjectSpec | None:
+    project = view.project_of(namespace)
+    return project.spec if project else None
+
+
+def _tree(view: View, namespace: str, now_s: float) -> OwnerTree:
+    project = _project(view, namespace)
+    return OwnerTree(view, namespace, project.defaults if project else None, now_s)
+
+
+def _index(tree: OwnerTree) -> tuple[dict[Owner, list[Record]], dict[Owner, Owner]]:
+    """Return the records of each top owner, and the top owner of every name that a metric can carry."""
+    records, tops = defaultdict(list), {}
+    for record in tree.tops():
+        top = _name(record)
+        records[top].append(record)
+        tops[top] = top
+        tops |= {_name(one): top for one in tree.workloads_under(record)}
+    return records, tops
+
+
+def _name(record: Record) -> Owner:
+    if not isinstance(record, Pod):
+        return Owner(record.namespace, record.kind, record.name)
+    if record.owner is None or record.owner.kind == "Node":
+        return Owner(record.namespace, "Pod", record.name)
+    return Owner(record.namespace, record.owner.kind, record.owner.name)
+
+
+def _cron_job(owner: Owner) -> Owner:
+    """Return the CronJob that would have created a Job that no longer exists."""
+    scheduled = _SCHEDULED_JOB.fullmatch(owner.name) if owner.kind == "Job" else None
+    return Owner(owner.namespace, "CronJob", scheduled[1]) if scheduled else owner
+
+
+def _claims(tree: OwnerTree, record: Record) -> list[Claim]:
+    return [record.claim] if isinstance(record, Pod) else [tree.claim_of(part) for part in record.parts]
+
+
+def _changed(record: Record, limits_bps: Mapping[Direction, int]) -> Record:
+    """Return the record as it would be with these limits."""
+
+    def limited(claim: Claim) -> Claim:
+        tx, rx = (limits_bps.get(one, claim.limit_bps[one]) for one in Direction)
+        sets_tx, sets_rx = (one in limits_bps or claim.sets_limit[one] for one in Direction)
+        return replace(
+            claim, limit_bps=PerDirection(tx=tx, rx=rx), sets_limit=PerDirection(tx=sets_tx, rx=sets_rx)
+        )
+
+    if isinstance(record, Pod):
+        return replace(record, claim=limited(record.claim))
+    return replace(record, parts=tuple(replace(part, claim=limited(part.claim)) for part in record.parts))

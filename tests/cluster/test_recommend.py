@@ -1,0 +1,202 @@
+"""kubectl netqos recommend, with a real Prometheus that holds a week of samples and a real control plane."""
+
+import json
+import os
+import subprocess
+import urllib.request
+
+import pytest
+
+from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.main import main
+from netqos.cli.kubectl.recommend.prometheus import Prometheus
+from netqos.cli.kubectl.recommend.usage import read_usage
+from netqos.cluster.model.resources import CRON_JOBS, QUOTAS
+from tests import debian
+from tests.apiserver.fixtures import needed
+from tests.apiserver.kube import pods_path
+from tests.cluster.harness.objects import deployment, deployments_path, pod, template
+from tests.conda.programs import program
+from tests.monitoring.backfill import DAY_S, backfilled
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.timeout(240)
+
+M = 1_000_000
+HOSTILE = 'x"} or vector(1) #\n$(touch owned)\\'
+
+
+def steady(bps):
+    return lambda _age_s: bps
+
+
+def nightly_peak(age_s):
+    return 20 * M if age_s % DAY_S < 1800 else 4 * M
+
+
+@pytest.fixture(scope="module")
+def history(tmp_path_factory):
+    prometheus = needed("Prometheus", lambda: debian.program("prometheus"))
+    with backfilled(prometheus, tmp_path_factory.mktemp("prometheus"), scrape_s=60) as started:
+        yield started
+
+
+@pytest.fixture
+def recommend(plane, history, *, capsys, monkeypatch, tmp_path):
+    monkeypatch.setenv("PATH", f"{program('kubectl').parent}{os.pathsep}{os.environ['PATH']}")
+    monkeypatch.setenv("KUBECACHEDIR", str(tmp_path))
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+
+    def run(*arguments, prometheus=history.url):
+        flags = [f"--kubeconfig={plane.kubeconfig}", "--request-timeout=90s"]
+        code = main(
+            ["recommend", *flags, *([f"--prometheus={prometheus}"] if prometheus else []), *arguments]
+        )
+        out, err = capsys.readouterr()
+        return code, out, " ".join(err.split())
+
+    return run
+
+
+def create_shop(objects, history):
+    """Create workloads under the quota `measured`, and their past. Return the namespace."""
+    objects.quota("measured", {"egress": "2G"})
+    objects.project("measured", quotas=["measured"], defaults={"egress": "50M"})
+    shop, api = objects.namespace("measured"), objects.api
+    for body in (
+        deployment("web", 4, egress="100M"),  # charged for 5 pods
+        deployment("capped", 1, egress="10M"),  # this and the following for 2
+        deployment("once-capped", 1, egress="100M"),
+        deployment("new", 1, egress="100M"),
+        deployment("json", 1, annotations={"koordinator.sh/networkQOS": '{"egressLimit": "100M"}'}),
+    ):
+        api.create(deployments_path(shop), body)
+    job = {"spec": {"template": template(restartPolicy="Never")}}
+    cron = {"metadata": {"name": "report"}, "spec": {"schedule": "0 0 1 1 *", "jobTemplate": job}}
+    api.create(CRON_JOBS.path(namespace=shop), cron)
+    api.create(pods_path(shop), pod("bare", annotations={"kubernetes.io/egress-bandwidth": "30M"}))
+    custom = pod("custom", egress="30M")
+    owner = {
+        "apiVersion": "example.org/v1",
+        "kind": "Custom",
+        "name": HOSTILE,
+        "uid": "1",
+        "controller": True,
+    }
+    custom["metadata"]["ownerReferences"] = [owner]
+    api.create(pods_path(shop), custom)
+
+    def ran(name, kind, owner, egress, *, ingress=None, **more):
+        history.pod(shop, name, (kind, owner), egress=egress, ingress=ingress, **more)
+
+    ran("web-old", "Deployment", "web", nightly_peak, ingress=steady(2 * M), days=(7, 0.25))
+    ran("web-brief", "Deployment", "web", steady(15 * M), days=(0.3, 0.25))
+    ran("web-new", "Deployment", "web", steady(M), days=(0.25, None), limit=("override", 900 * M))
+    ran("capped-1", "Deployment", "capped", steady(10 * M), throttled=steady(1))
+    ran("once-1", "Deployment", "once-capped", steady(M), throttled=lambda age_s: 9000 < age_s <= 9060)
+    ran("new-1", "Deployment", "new", steady(M), days=(0.5, None))
+    ran("json-1", "Deployment", "json", steady(2 * M))
+    ran("gone-1", "Deployment", "gone", steady(M), days=(7, 3))
+    for day in (2, 4, 6):
+        ran(f"report-{day}", "Job", f"report-2990000{day}", steady(day * M), days=(day, day - 0.5))
+    ran("bare", "Pod", "bare", steady(4 * M))
+    ran("custom", "Custom", HOSTILE, steady(4 * M))
+    return shop
+
+
+def test_a_week_of_use_gives_limits_and_commands_that_apply_them(
+    recommend, objects, *, controllers, history, tmp_path
+):
+    shop = create_shop(objects, history)
+    code, out, err = recommend("-n", shop, "-o", "json")
+    assert (code, err) == (0, "")
+    answer = json.loads(out)
+    workloads = {one["name"]: one for one in answer["workloads"]}
+    keys = ("limit_bps", "suggested_bps", "advice", "throttled")
+    assert {name: tuple(one["egress"][key] for key in keys) for name, one in workloads.items()} == {
+        "web": (100 * M, 24 * M, "lower", False),
+        "capped": (10 * M, 15 * M, "raise", True),
+        "once-capped": (100 * M, 100 * M, "keep", True),
+        "new": (100 * M, None, "too little data", False),
+        "json": (100 * M, 3 * M, "lower", False),
+        "report": (50 * M, 9 * M, "lower", False),
+        "bare": (30 * M, 6 * M, "lower", False),
+        HOSTILE: (30 * M, 6 * M, "lower", False),
+    }
+    web = workloads["web"]
+    assert (web["egress"]["p95_bps"], web["egress"]["peak_bps"]) == (4 * M, 20 * M)
+    assert (web["ingress"]["suggested_bps"], web["ingress"]["advice"]) == (3 * M, "set")
+    assert workloads["capped"]["ingress"]["advice"] == "too little data"
+    freed_mbps = 5 * 76 - 2 * 5 + 2 * 97 + 41 + 24 + 24
+    assert answer["quotas"] == [
+        {"name": "measured", "project": "(shared)", "freed_bps": {"egress": freed_mbps * M}}
+    ]
+
+    out = recommend("-n", shop)[1]
+    rows = [" ".join(line.split()) for line in out.splitlines()]
+    assert "deployment/capped egress 10M 10M 10M 15M raise *" in rows
+    assert f"quota measured: frees {freed_mbps}M of egress" in rows
+    assert max(map(len, out.splitlines())) <= 80
+
+    def used():
+        return objects.api.get(QUOTAS.path("measured")).get("status", {}).get("total", {}).get("egress")
+
+    script = recommend("-n", shop, "-o", "patch")[1]
+    wait_until(lambda: used() == "1230M", 60)
+    assert [line.split()[0] for line in script.splitlines()].count("#") == 2
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, capture_output=True)
+    assert not (tmp_path / "owned").exists()
+    wait_until(lambda: used() == f"{1230 - (freed_mbps - 2 * 97 - 24)}M", 60)  # all but the two comments
+    assert (
+        objects.api.get(f"{pods_path(shop)}/bare")["metadata"]["annotations"][
+            "kubernetes.io/egress-bandwidth"
+        ]
+        == "6M"
+    )
+    assert "kubectl" not in recommend("-n", shop, "-o", "patch")[1]
+
+
+def test_the_service_is_found_and_asked_through_the_proxy(recommend, objects, history, monkeypatch):
+    """An API server does not proxy to loopback, so the test forwards that one path itself."""
+    namespace, real = objects.namespace(), Kubectl.raw
+    history.pod(namespace, "bare", ("Pod", "bare"), egress=steady(2 * M), days=(0.1, None))
+    objects.api.create(pods_path(namespace), pod("bare"))
+    assert recommend(prometheus=None)[0] == 4
+    services = f"/api/v1/namespaces/{namespace}/services"
+    spec = {"clusterIP": "None", "ports": [{"port": 9090}]}
+    objects.create(services, {"metadata": {"name": "prometheus-operated"}, "spec": spec})
+    objects.create(f"/api/v1/namespaces/{namespace}/endpoints", {"metadata": {"name": "prometheus-operated"}})
+    assert "no endpoints available" in recommend(prometheus=f"{namespace}/prometheus-operated:9090")[2]
+
+    def raw(kubectl, verb, path, *flags, **more):
+        rest = path.removeprefix(f"{services}/prometheus-operated:9090/proxy")
+        if rest == path:
+            return real(kubectl, verb, path, *flags, **more)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(history.url + rest) as reply:
+            return reply.read().decode()
+
+    monkeypatch.setattr(Kubectl, "raw", raw)
+    out = recommend("-n", namespace, "--window=2h", "--no-headers", prometheus=None)[1]
+    assert out.split()[:7] == ["pod/bare", "egress", "2M", "2M", "-", "3M", "set"]
+
+
+def test_a_namespace_stays_text_in_promql(history, monkeypatch):
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    history.pod(HOSTILE, "odd", ("Pod", "odd"), egress=steady(M), days=(0.1, None))
+    prometheus = Prometheus(Kubectl(flags=(), agent_namespace="", timeout_s=60), history.url)
+    assert list(read_usage(prometheus, HOSTILE, 3600)) == [(HOSTILE, "Pod", "odd")]
+
+
+def test_missing_metrics_and_a_wrong_url_are_explained_without_the_password(recommend, history):
+    code, _, err = recommend("-n", "default")
+    assert (code, "netqos_pod_owner_info" in err) == (4, True)
+    code, _, err = recommend(prometheus=history.url.replace("//", "//me:secret@") + "/wrong")
+    assert (code, "404" in err, "secret" in err) == (1, True, False)
+
+
+@pytest.mark.parametrize(
+    "flag", ["--window=7", "--window=99d", "--prometheus=localhost:9090", "--prometheus=a/b/c"]
+)
+def test_bad_arguments_are_usage_errors(flag):
+    with pytest.raises(SystemExit, match="2"):
+        main(["recommend", flag])

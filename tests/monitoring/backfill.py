@@ -1,0 +1,125 @@
+"""A real Prometheus on loopback, filled with the agents' past samples through its remote write API."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import re
+import signal
+import struct
+import time
+from functools import cache
+from itertools import accumulate
+
+from netqos.telemetry.metrics import METRICS
+from tests.apiserver.launch import end, start_program
+from tests.waiting import wait_until
+
+DAY_S = 86_400
+_LABELS = {one.name + ("_total" if one.kind == "counter" else ""): set(one.labels) for one in METRICS}
+
+
+def never(_age_s):
+    return 0
+
+
+@contextlib.contextmanager
+def backfilled(program, folder, *, scrape_s):
+    """Start an empty Prometheus, and yield its `History`."""
+    (folder / "prometheus.yaml").write_text("{}")
+    log = folder / "prometheus.log"
+    flags = [
+        f"--config.file={folder / 'prometheus.yaml'}",
+        f"--storage.tsdb.path={folder / 'tsdb'}",
+        "--web.listen-address=127.0.0.1:0",
+        "--web.enable-remote-write-receiver",
+        # Prometheus rejects a sample that is half a block older than its newest.
+        "--storage.tsdb.min-block-duration=30d",
+        "--storage.tsdb.max-block-duration=30d",
+    ]
+    process = start_program([str(program), *flags], log)
+    try:
+        wait_until(lambda: "ready to receive" in log.read_text() and "Listening on" in log.read_text(), 90)
+        yield History(int(re.search(r'"Listening on" address=127.0.0.1:(\d+)', log.read_text())[1]), scrape_s)
+    finally:
+        end([process], signal.SIGKILL)
+
+
+class History:
+    """Writes the series of pods. Samples go on for an hour from now, so that running pods do not turn stale."""
+
+    def __init__(self, port, scrape_s):
+        self.url = f"http://127.0.0.1:{port}"
+        self._port, self._scrape_s, self._now_s = port, scrape_s, int(time.time())
+
+    def pod(
+        self, namespace, name, owner, *, egress, ingress=never, throttled=never, days=(7, None), limit=None
+    ):
+        """Add a pod of `owner` (kind, name) that ran between two ages in `days`; None means that it still runs.
+
+        `egress` and `ingress` give bits per second, and `throttled` the share in egress, by the age in seconds. A
+        direction that is None has no counters. `limit` is the egress limit's (source, bits per second).
+        """
+        last_s = -3600 if days[1] is None else round(days[1] * DAY_S)
+        span = self._now_s, range(round(days[0] * DAY_S), last_s, -self._scrape_s)
+        pod = {"uid": f"{namespace}-{name}", "namespace": namespace, "pod": name}
+        owned = {**pod, "owner_kind": owner[0], "owner_name": owner[1]}
+        series = [_series("netqos_pod_owner_info", owned, _gauge(span, 1))]
+        for direction, rate, share in (("tx", egress, throttled), ("rx", ingress, never)):
+            labels = {**pod, "direction": direction}
+            if rate is not None:
+                series.append(_series("netqos_pod_sent_bytes_total", labels, _counter(span, rate, 1 / 8)))
+                series.append(_series("netqos_pod_throttled_seconds_total", labels, _counter(span, share, 1)))
+        if limit:
+            labels = {**pod, "direction": "tx", "source": limit[0]}
+            series.append(_series("netqos_pod_limit_bits_per_second", labels, _gauge(span, limit[1])))
+        self._write(b"".join(series))
+
+    def _write(self, request):
+        """Send a WriteRequest as a Snappy block of one literal."""
+        body = _varint(len(request)) + struct.pack("<BI", 63 << 2, len(request) - 1) + request
+        with contextlib.closing(
+            http.client.HTTPConnection("127.0.0.1", self._port, timeout=60)
+        ) as connection:
+            connection.request("POST", "/api/v1/write", body, {"Content-Encoding": "snappy"})
+            response = connection.getresponse()
+            assert response.status == 204, response.read()
+
+
+def _series(name, labels, samples):
+    assert set(labels) == _LABELS[name], "the agent exports other labels"
+    pairs = sorted({"__name__": name, "job": "netqos", "instance": "worker-1", **labels}.items())
+    encoded = (_field(1, _field(1, key.encode()) + _field(2, value.encode())) for key, value in pairs)
+    return _field(1, b"".join(encoded) + samples)
+
+
+@cache
+def _counter(span, per_second, scale):
+    ages = span[1]
+    return _samples(span, accumulate(per_second(age_s) * scale * -ages.step for age_s in ages))
+
+
+@cache
+def _gauge(span, value):
+    return _samples(span, [value] * len(span[1]))
+
+
+def _samples(span, values):
+    now_s, ages = span
+    return b"".join(
+        _field(2, struct.pack("<BdB", 0x09, value, 0x10) + _varint(1000 * (now_s - age_s)))
+        for age_s, value in zip(ages, values, strict=True)
+    )
+
+
+def _field(number, content):
+    """Encode a length-delimited field of Protocol Buffers."""
+    return bytes([number << 3 | 2]) + _varint(len(content)) + content
+
+
+def _varint(number):
+    encoded = bytearray()
+    while number > 0x7F:
+        encoded.append(number & 0x7F | 0x80)
+        number >>= 7
+    return bytes([*encoded, number])

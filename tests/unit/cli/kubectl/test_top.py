@@ -1,0 +1,67 @@
+"""kubectl netqos top with a sample agent, in which one pod is throttled."""
+
+import contextlib
+import io
+import json
+
+import pytest
+
+from netqos.cli import ctl, interrupts
+from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.main import main
+from netqos.engine.throttling import PodReading, Throttled, Throttling
+from netqos.model.levels import Direction
+from netqos.status.schema import base
+from tests.unit.cli.daemon import running
+from tests.unit.status.sample import CRUNCH, PODS, SampleAgent, view
+
+KEY = CRUNCH, Direction.RX
+THROTTLING = Throttling(
+    at_s=100, readings={KEY: PodReading(1, 0, 0, False)}, pods={KEY: Throttled(0, 15, ((80, 95),))}
+)
+
+
+@pytest.fixture
+def top(monkeypatch, capsys):
+    listed = [
+        {
+            "metadata": {"uid": one.uid, "namespace": one.namespace, "name": one.name},
+            "spec": {"nodeName": "a"},
+        }
+        for one in PODS
+    ]
+    with running(SampleAgent(view(throttling=THROTTLING))) as socket:
+
+        def in_agent(_kubectl, _agent, _program, *words):
+            faster = ["--interval=0.05"] if "top" in words else []
+            with contextlib.redirect_stdout(io.StringIO()) as out:
+                assert ctl.main(["--socket", str(socket), *words, *faster]) == 0
+            return out.getvalue()
+
+        monkeypatch.setattr(Kubectl, "items", lambda *_, **__: listed)
+        monkeypatch.setattr(Kubectl, "in_agent", in_agent)
+        monkeypatch.setattr(interrupts, "exit_on_interrupt", lambda _: None)  # netqosctl runs in a thread
+        yield lambda *flags: (main(["top", "-A", *flags]), *capsys.readouterr())
+
+
+def test_throttled_lists_only_that_pod_with_its_share(top):
+    (row,) = top("--throttled", "--no-headers")[1].splitlines()
+    assert (row.split()[0], row.split()[-3:]) == ("batch/crunch", ["25%", "in", "0"])
+
+
+def test_sort_by_dropped(top):
+    first = json.loads(top("--sort-by=dropped", "-o", "json")[1])["pods"][0]
+    assert (first["name"], first["egress"]["dropped_packets"] + first["ingress"]["dropped_packets"]) == (
+        "web",
+        15,
+    )
+
+
+def test_an_older_agent_is_not_taken_for_one_without_throttled_pods(top, monkeypatch):
+    def older(model):
+        return {key: getattr(model, key) for key in model.__slots__ if key != "throttled_share"}
+
+    monkeypatch.setattr(base._ENCODER, "default", older)
+    assert top()[0] == 0
+    code, _, err = top("--throttled")
+    assert (code, "too old" in err) == (3, True)
