@@ -61,6 +61,7 @@ from bench.shaping import local, shaping_cost
 from bench.streams import streams
 from bench.together import together
 from bench.uplinks import uplinks
+from bench.usage import kubectl_recommend, throttle_cost
 from bench.wake import wake_up
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected
@@ -113,6 +114,8 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "kube-quiet": kube_quiet,
     "kube-churn": kube_churn,
     "kubectl-status": kubectl_status,
+    "kubectl-recommend": kubectl_recommend,
+    "throttle-cost": throttle_cost,
     "cluster-reviews": cluster_reviews,
     "cluster-expander": cluster_expander,
     "cluster-quota": cluster_quota,

@@ -27,6 +27,9 @@ class ResponseObject(dict[str, Any]):
             raise KeyError(key)
         return _empty_value(model, key)
 
+    def __or__(self, other: Any) -> ResponseObject:
+        return ResponseObject({**self, **other})
+
 
 def decode_response(text: str | bytes) -> Any:
     """Decode JSON from netqosd or from `netqosctl --json`, of any release."""

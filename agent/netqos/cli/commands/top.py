@@ -197,12 +197,19 @@ def _note(ticks: Ticks) -> str:
 def _show(
     call: Call, before: Reading | None, now: Reading, decisions: list[Json], *, terminal: Terminal | None
 ) -> None:
-    selection = {"sort_by": call.arguments.sort_by, "only_throttled": call.arguments.throttled}
-    if call.arguments.throttled and not measures_throttling(now.pods):
+    sort_by, only_throttled = call.arguments.sort_by, call.arguments.throttled
+    if only_throttled and not measures_throttling(now.pods):
         raise Problem("the daemon is too old to measure throttling", hint=UPGRADE_HINT)
-    parts = partial(frame, before=before, now=now, max_pods=call.arguments.pods, **selection)
+    parts = partial(
+        frame,
+        before=before,
+        now=now,
+        max_pods=call.arguments.pods,
+        sort_by=sort_by,
+        only_throttled=only_throttled,
+    )
     if call.wants_json:
-        rated = select_pods(before, now, **selection)
+        rated = select_pods(before, now, sort_by=sort_by, only_throttled=only_throttled)
         rates = {pod["uid"]: one for pod, one in rated}
         throttling = {pod["uid"]: _throttling(pod) for pod, _ in rated}
         call.screen.json_line(

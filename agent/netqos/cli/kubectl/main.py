@@ -15,6 +15,7 @@ from netqos.cli.interrupts import INTERRUPTED
 from netqos.cli.kubectl import bundle, check, explain, ledgers, limit, limits, receiver, status, top, version
 from netqos.cli.kubectl.access import Kubectl
 from netqos.cli.kubectl.command import Command, object_name
+from netqos.cli.kubectl.recommend import command as recommend
 from netqos.cli.kubectl.session import WIDTH, Session
 from netqos.cli.output.screen import Screen, handle_broken_pipe
 
@@ -25,6 +26,7 @@ COMMANDS = (
     explain.COMMAND,
     limit.COMMAND,
     limits.COMMAND,
+    recommend.COMMAND,
     ledgers.QUOTA,
     ledgers.DOMAIN,
     bundle.COMMAND,
