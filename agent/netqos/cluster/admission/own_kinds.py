@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 
 from netqos.cluster.admission.reductions import reduction_warnings
 from netqos.cluster.admission.review import Verdict, explain
 from netqos.cluster.api.client import ApiError
-from netqos.cluster.model.documents import Json, mapping, quantity, sequence, text
+from netqos.cluster.model.documents import Json, mapping, sequence, text
 from netqos.cluster.model.keys import PROJECT_LABEL
 from netqos.cluster.model.kinds import (
     HARD_KEYS,
@@ -28,7 +29,7 @@ from netqos.cluster.state.view import View
 from netqos.engine.node.nodeslo_validation import slo_spec_issues, slo_spec_warnings
 from netqos.errors import Rejected
 from netqos.model.levels import Level
-from netqos.model.quantities import LIMITS, RANGE, parse_limit
+from netqos.model.quantities import parse_bandwidth, parse_limit
 from netqos.parsing.issues import path_text
 from netqos.parsing.plain_numbers import plain_number_warning
 
@@ -54,14 +55,17 @@ def judge_own_kind(review: Review, context: Context) -> Verdict:
 
 
 def refuse_misspelt_quantities(document: Json) -> Verdict:
-    """Refuse a text that is no quantity, with a suggestion. The CRD's schema refuses it too, but cannot show it."""
+    """Refuse an invalid bandwidth, with a suggestion. The CRD's schema refuses it too, but cannot show it."""
     refusals = []
     for path, value in _bandwidths(document):
-        if isinstance(value, str) and not quantity(value):
-            try:
-                parse_limit(value)
-            except Rejected as problem:
-                refusals.append(f"{path}: {problem.message.replace(LIMITS, RANGE)}")
+        if value is None or (_is_zero(value) and not path.startswith("spec.defaults")):
+            continue
+        try:
+            parse_bandwidth(value)
+        except Rejected as problem:
+            lacks_unit = re.fullmatch("[1-9][0-9]{0,2}", str(value))
+            hint = f"did you mean {value}M?" if lacks_unit else "omit the key for no limit"
+            refusals.append(explain(f"{path}: {problem.message}", hint))
     return Verdict(refusals=refusals)
 
 
@@ -138,6 +142,13 @@ def _bandwidths(document: Json) -> Iterator[tuple[str, object]]:
     for field in ("defaults", "capacity", "hard"):
         amounts = mapping(document, "spec", field)
         yield from ((f"spec.{field}.{key}", amounts[key]) for key in HARD_KEYS if key in amounts)
+
+
+def _is_zero(value: object) -> bool:
+    try:
+        return parse_limit(value) == 0
+    except Rejected:
+        return False
 
 
 def _unit_warnings(document: Json) -> Iterator[str]:

@@ -82,6 +82,25 @@ def measure(context: Context, write: Write, quotas: ProjectQuotas, pending: Pend
     )
 
 
+def gains_charge(context: Context, write: Write, quotas: ProjectQuotas) -> bool:
+    """Tell whether a write gives a charge to an existing top owner that has none, such as one scaled to 0."""
+    if write.old is None:
+        return False
+    before, after = (
+        OwnerTree(
+            context.view,
+            record.namespace,
+            quotas.defaults,
+            time.time(),
+            written=[record],
+            autoscalers=None if autoscalers is None else {record.uid: autoscalers},
+        )
+        for record, autoscalers in ((write.old, write.old_autoscalers), (write.new, write.new_autoscalers))
+    )
+    is_top = after.top_of(write.new) is write.new
+    return is_top and not before.planned(write.old) and bool(after.planned(write.new))
+
+
 def measure_defaults(context: Context, old: Defaults, quotas: ProjectQuotas) -> Change:
     """Charge a project for new defaults, which change the claim of every template that relies on them."""
     base: Charge = Counter()

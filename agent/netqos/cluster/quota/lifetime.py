@@ -87,6 +87,18 @@ def check_expiry_move(new: Record, old: Record, quotas: ProjectQuotas, now_s: fl
     )
 
 
+def check_start(record: Record, quotas: ProjectQuotas, now_s: float) -> str | None:
+    """Refuse to start a top owner that is past its expiry, and was spared only because it had no charge."""
+    expiry = first_deletion(expiries(record, quotas))
+    if expiry is None or expiry.at_s > now_s:
+        return None
+    return (
+        f'the lifetime under NetworkQuota "{expiry.quota}" ended at {format_time(expiry.at_s)}, so the '
+        f"{record.ref.kind} would be deleted once it has a charge; first set the annotation {EXPIRES_ANNOTATION} "
+        "to a later time"
+    )
+
+
 def _groups(record: Record, quotas: ProjectQuotas) -> set[str]:
     claims = [record.claim] if isinstance(record, Pod) else [part.claim for part in record.parts]
     return {group_of(claim, quotas.defaults) for claim in claims}

@@ -16,8 +16,9 @@ from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import PROJECTS, QUOTAS
 from netqos.cluster.model.review import Review
 from netqos.cluster.quota.attempts import OUTDATED, Attempt, reservation_key
-from netqos.cluster.quota.changes import Change, measure, measure_defaults
+from netqos.cluster.quota.changes import Change, gains_charge, measure, measure_defaults
 from netqos.cluster.quota.charges import Charge, share
+from netqos.cluster.quota.lifetime import check_start
 from netqos.cluster.quota.names import take_name
 from netqos.cluster.quota.pending import PendingPods
 from netqos.cluster.quota.project_quotas import BoundQuota, ProjectQuotas, count_ledger, quotas_of
@@ -76,6 +77,8 @@ class QuotaGate:
         remeasure = functools.partial(measure, context, write, quotas, self._pending)
         if write.is_by_controller:
             return await self._judge_for_controller(attempt, write, remeasure, deadline_s)
+        if (expired := check_start(write.new, quotas, time.time())) and gains_charge(context, write, quotas):
+            return expired
         return await self._judge_for_tenant(attempt, remeasure, deadline_s)
 
     async def _judge_for_controller(

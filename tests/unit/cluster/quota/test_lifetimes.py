@@ -59,6 +59,32 @@ def test_an_expired_workload_can_still_be_edited_and_extended(simulate):
     cluster.patch(WEB, expiring(cluster.now_s + HOUR))
 
 
+@pytest.mark.parametrize(
+    ("kind", "idle", "start"),
+    [
+        ("Deployment", {"replicas": 0}, {"replicas": 1}),
+        ("CronJob", {"suspend": True}, {"suspend": False}),
+    ],
+)
+def test_starting_an_idle_workload_after_its_expiry_needs_an_extension(simulate, kind, idle, start):
+    cluster = simulate(1000, maxLifetime="1h", onExpiry="Delete")
+    create(cluster, kind, "web", 1, 100, patch={"spec": idle})
+    web = path(kind, "web")
+    cluster.patch(web, {"spec": start})
+    cluster.patch(web, {"spec": idle})
+    cluster.now_s += 2 * HOUR
+    assert f"set the annotation {EXPIRES_ANNOTATION}" in refusal(cluster.patch, web, {"spec": start})
+    cluster.patch(web, {"spec": start, **expiring(cluster.now_s + HOUR)})
+
+
+def test_an_idle_workload_starts_after_an_expiry_that_is_only_reported(simulate):
+    cluster = simulate(1000, maxLifetime="1h", onExpiry="Report")
+    create(cluster, "Deployment", "web", 0, 100)
+    cluster.now_s += 2 * HOUR
+    cluster.patch(WEB, {"spec": {"replicas": 1}})
+    assert cluster.charged() > 0
+
+
 def test_the_warning_comes_a_tenth_of_the_lifetime_before_the_expiry(simulate):
     cluster = simulate(1000, maxLifetime="1h", onExpiry="Delete")
     create(cluster, "Deployment", "web", 1, 100)
