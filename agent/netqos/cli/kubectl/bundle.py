@@ -142,12 +142,12 @@ def run(session: Session) -> int:
             bundle.files[f"nodes/{node}/report.html"] = (
                 result()
             )  # here, because matplotlib is not thread-safe
-    index = {"client": __version__, "nodes": nodes, "missing": dict(sorted(bundle.missing.items()))}
+    index: Json = {"client": __version__, "nodes": nodes, "missing": dict(sorted(bundle.missing.items()))}
     bundle.add("index.json", lambda: index)
     _write(path, bundle.files)
     for name, why in index["missing"].items():
         session.note(f"left out {name}: {why}")
-    answer = {"file": str(path), "bytes": path.stat().st_size, **index}
+    answer: Json = {"file": str(path), "bytes": path.stat().st_size, **index}
     line = f"{path}: {size(answer['bytes'])}, {count(len(bundle.files), 'file')}; read it before you share it"
     session.emit(answer, lambda screen, _: screen.prose(line, hang=2))
     return 0

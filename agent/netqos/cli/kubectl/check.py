@@ -98,19 +98,9 @@ def _check_node(session: Session, result: Json, agent: Json, peer: Json | None) 
         for step, limit_bps in LIMITS_BPS.items():
             pods.annotate(pod, {f"koordinator.sh/{word}-bandwidth": short(limit_bps) for word in _DIRECTIONS})
             notes = _wait_applied(session, agent, pod, limit_bps)
-            for _ in range(2):  # one stall of a busy node is not a verdict
-                rows = [
-                    _measurement(
-                        step,
-                        word,
-                        limit_bps,
-                        bps,
-                        verdict=judge(rate_bps=bps, limit_bps=limit_bps, unlimited_bps=unlimited[word]),
-                    )
-                    for word, bps in pods.measure(pod, receiver).items()
-                ]
-                if not any(one["verdict"] in {EXCEEDED, TOO_LOW} for one in rows):
-                    break
+            rows = _measure_limited(pods, pod, receiver, step=step, unlimited=unlimited)
+            if any(one["verdict"] in {EXCEEDED, TOO_LOW} for one in rows):  # one stall is not a verdict
+                rows = _measure_limited(pods, pod, receiver, step=step, unlimited=unlimited)
             result["measurements"] += rows
             result["notes"] = list(dict.fromkeys([*result["notes"], *notes]))
 
@@ -132,6 +122,16 @@ def _measure_unlimited(pods: ProbePods, pod: Json, receiver: tuple[str, int]) ->
             problem.hint or f"check that no NetworkPolicy or firewall blocks TCP port {receiver[1]}"
         )
         raise
+
+
+def _measure_limited(
+    pods: ProbePods, pod: Json, receiver: tuple[str, int], *, step: str, unlimited: dict[str, int]
+) -> list[Json]:
+    rows, limit_bps = [], LIMITS_BPS[step]
+    for word, bps in pods.measure(pod, receiver).items():
+        verdict = judge(rate_bps=bps, limit_bps=limit_bps, unlimited_bps=unlimited[word])
+        rows.append(_measurement(step, word, limit_bps, bps, verdict=verdict))
+    return rows
 
 
 def _measurement(step: str, direction: str, limit_bps: int | None, rate_bps: int, *, verdict: str) -> Json:

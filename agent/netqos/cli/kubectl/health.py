@@ -12,7 +12,7 @@ from netqos.cli.output.findings import SEVERITY_STYLE
 from netqos.cli.output.format import count, cut_middle
 from netqos.cli.output.screen import Screen, Span
 from netqos.cluster.model.documents import count as number
-from netqos.cluster.model.documents import dig, mapping, parse_time, text
+from netqos.cluster.model.documents import dig, parse_time, text
 from netqos.cluster.model.keys import NAME
 from netqos.cluster.model.resources import DAEMON_SETS, DEPLOYMENTS, LEASES
 from netqos.koordinator.load import SEVERITIES
@@ -139,7 +139,7 @@ def _nodes(names: Sequence[str]) -> str:
 
 
 def _is_observed(workload: Json) -> bool:
-    return mapping(workload, "status").get("observedGeneration") == dig(workload, "metadata", "generation")
+    return number(workload, "status", "observedGeneration") == number(workload, "metadata", "generation")
 
 
 def _find(kubectl: Kubectl, path: str) -> Json:
