@@ -61,7 +61,9 @@ class Load:
         listener = self._pods.wire.popen(["iperf3", "--server", "--port", str(port)])
         self._listeners.append(listener)
         self._server_ports[name, TX] = port
-        return ["iperf3", "--client", self._pods.wire.address, "--port", str(port), "--time", "3600"]
+        # The default may be BBR, which keeps no queue and leaves a part of its share to others. Any pod may use reno.
+        client = ["iperf3", "--client", self._pods.wire.address, "--port", str(port)]
+        return [*client, "--congestion", "reno", "--time", "3600"]
 
     def stop(self, *names: str) -> None:
         """Stop all flows of these pods."""

@@ -21,6 +21,8 @@ GONE_S = 90.0
 IDLE = ("sh", "-c", "trap 'exit 0' TERM; sleep 1000000000 & wait")
 GUARANTEED = {name: {"cpu": "10m", "memory": "16Mi"} for name in ("requests", "limits")}
 BURSTABLE = {"requests": {"cpu": "10m"}}
+SENDING = {"requests": {"cpu": "500m"}}
+"""For a pod that runs its own sender: with less CPU weight it could starve, unseen by the stall witness."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,6 +6,7 @@ import pytest
 
 from tests.node.contention import CLASS
 from tests.node.load import TX, Load
+from tests.node.pods import SENDING
 from tests.node.policies import PROPOSAL, M
 from tests.node.realnode import wait_until
 from tests.node.scene import Scene
@@ -23,7 +24,9 @@ def test_level_and_limit_apply_to_egress(scene: Scene) -> None:
     with Load(scene.pods) as load:
         load.start(["online"], [TX])
         command = load.receive_command("proxy", 5301)
-        proxy = scene.pods.start("proxy", hostNetwork=True, annotations={CLASS: "l2"}, command=command)
+        proxy = scene.pods.start(
+            "proxy", hostNetwork=True, annotations={CLASS: "l2"}, resources=SENDING, command=command
+        )
         assert proxy.address == scene.node.node.address
 
         def is_enforced() -> bool:

@@ -11,7 +11,7 @@ from netqos.model.levels import Level
 from tests.node.agent import Agent
 from tests.node.contention import CLASS, SENDERS, Contention
 from tests.node.load import RX, TX
-from tests.node.pods import BURSTABLE, GUARANTEED
+from tests.node.pods import BURSTABLE, GUARANTEED, SENDING
 from tests.node.policies import PROPOSAL, PROPOSED, UPSTREAM, UPSTREAMED, M
 from tests.node.realnode import RealNode, wait_until
 from tests.node.scene import Scene
@@ -101,7 +101,12 @@ def test_deleted_pod_frees_its_bandwidth(contention: Contention) -> None:
     pods, agent = contention.scene.pods, contention.agent
     with contention.load() as load:
         load.start(["batch"], [TX])
-        pods.start("sender", annotations={CLASS: "l0"}, command=load.receive_command("sender", 5301))
+        pods.start(
+            "sender",
+            annotations={CLASS: "l0"},
+            resources=SENDING,
+            command=load.receive_command("sender", 5301),
+        )
         load.expect({("batch", TX): 12 * M, ("sender", TX): 48 * M})
         pods.delete("sender")
         load.expect({("batch", TX): 60 * M, ("sender", TX): 0})
