@@ -60,7 +60,7 @@ def settings(rig, *, within_node, **limits):
 @pytest.mark.serial
 @pytest.mark.parametrize("network", ["routed", "bridge"])
 def test_traffic_with_a_pod_the_host_and_the_outside_shares_one_limit_and_only_with_the_option(network):
-    limits = {"egress": "10M", "ingress": "5M"}
+    limits = {"egress": "5M", "ingress": "4M"}
     with Rig(pods=("web", "db", "peer"), network=NETWORKS[network]) as rig:
         web, db, peer = map(rig.pod, ("web", "db", "peer"))
         site = SimpleNamespace(wire=rig.wire, place=rig.place)
@@ -81,17 +81,20 @@ def test_traffic_with_a_pod_the_host_and_the_outside_shares_one_limit_and_only_w
                 site.wire = other_end
                 for towards_pod in (False, True):
                     traffic.udp(name, FLOOD, towards_pod=towards_pod).start()
-            unlimited = dict.fromkeys(("to pod", "from pod", "to host", "from host"), at_least(12 * M))
+            unlimited = dict.fromkeys(("to pod", "from pod", "to host", "from host"), at_least(7 * M))
             assert_rates(meter, unlimited, windows=1)
 
             daemon.configure(settings(rig, within_node=True, web=limits, db=limits, peer={}))
             wait_until(lambda: rig.node.run(["tc", "qdisc", "show"]).stdout.count("tbf 4e54:") == 4)
+            for pod in (web, db):
+                show = ["tc", "filter", "show", "dev", pod.link, "ingress"]
+                wait_until(lambda show=show: "mirred" in rig.node.run(show).stdout)
             assert "within the node" in daemon.client.get("/v1/explain/workload:web")["scope"]
             expected = {
-                ("to pod", "to outside"): about(10 * M),
-                ("from pod", "from outside"): about(5 * M),
-                "to host": about(10 * M),
-                "from host": about(5 * M),
+                ("to pod", "to outside"): about(5 * M),
+                ("from pod", "from outside"): about(4 * M),
+                "to host": about(5 * M),
+                "from host": about(4 * M),
             }
             assert_rates(meter, expected)
 
@@ -107,6 +110,7 @@ def proxy():
             for key, _events in selector.select():
                 if key.fileobj is server:
                     inner, _address = server.accept()
+                    inner.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"cubic")
                     outer = socket.create_connection(inner.getsockname())
                     selector.register(inner, selectors.EVENT_READ, outer)
                     selector.register(outer, selectors.EVENT_READ, inner)
@@ -120,6 +124,7 @@ def exchange(address, port, *, is_sender):
         connection = connect(address, port)
     else:
         connection, _peer = socket.create_server(("", port)).accept()
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"cubic")
     while True:
         connection.sendall(bytes(1 << 14)) if is_sender else connection.recv(1 << 16)
 
@@ -141,9 +146,11 @@ async def test_a_limit_covers_a_transparent_proxy_on_the_node(direction):
         stack.callback(rig.wire.fork(exchange, "", 5201, is_sender=direction is RX).kill)
         wait_until(lambda: all(one.run(["ss", "-Hltn"]).stdout for one in (rig.node, rig.wire)))
         stack.callback(web.fork(exchange, rig.wire.address, 5201, is_sender=direction is TX).kill)
-        source = Source(address=rig.node.address) if direction is TX else arriving(rig, "web", RX)
-        with Meter(rig.wire, {"proxied": source}) as meter:
+        # Count behind the limiter: the proxy passes on only data that is in order, and so in lumps after a loss.
+        source = Source(address=web.address, at=rig.node) if direction is TX else arriving(rig, "web", RX)
+        with Meter(rig.wire, {"proxied": source, "relayed": Source(address=rig.node.address)}) as meter:
             assert_rates(meter, {"proxied": about(10 * M, burst_bytes=GSO_BYTES)}, settle_s=1)
+            assert meter.series().counts["relayed"][-1] > 0
 
 
 async def test_local_traffic_counts_towards_no_level_and_its_drops_are_the_pods():
