@@ -146,6 +146,10 @@ controller:
   #    parts:
   #      - replicas: spec.mpiReplicaSpecs.Worker.replicas
   #        template: spec.mpiReplicaSpecs.Worker.template
+  #  - resource: rollouts.v1alpha1.argoproj.io
+  #    parts: [{replicas: spec.replicas, template: spec.template}]
+  #    surge: spec.strategy.canary.maxSurge   # the field that gives the extra pods of a rollout
+  #    defaultSurge: 25%                  # where that field is absent
 
 paths:
   net: /var/run/koordinator/net          # the folder of the files node and pods

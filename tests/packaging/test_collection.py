@@ -42,7 +42,7 @@ def test_every_test_file_is_collected(markers):
 
 
 def test_a_folder_name_does_not_take_unit_tests_out_of_the_default_run(markers):
-    mirrored = ("tests/unit/netqos_tc/kernel/test_tc.py", "tests/unit/cluster/model/", "tests/unit/bench/")
+    mirrored = ("tests/unit/netqos_tc/kernel/", "tests/unit/cluster/model/", "tests/unit/bench/")
     for start in mirrored:
         found = [names for name, names in markers.items() if name.startswith(start)]
         assert found, start
