@@ -79,20 +79,22 @@ def not_enforced(desired: DesiredState, rows: Rows | None) -> Iterator[Finding]:
             f"terway-qos has one total for {names} together; the ceilings do not follow the traffic",
         )
     pods = [pod for pod in desired.pods if desired.enabled or pod.is_limited]
-    yield from _pods(
-        "terway-pod-without-cgroup", [pod for pod in pods if not pod.cgroup], "have no cgroup yet"
-    )
-    yield from _pods("terway-rules-not-enforced", [pod for pod in pods if _has_rules(pod)], "have rules")
-    slow = [pod for pod in pods if _is_slow(pod)]
-    yield from _pods("terway-limit-too-small", slow, f"have limits under {format_bandwidth(_MIN_BPS)}bit/s")
+    yield from _pods("terway-pod-without-cgroup", [pod for pod in pods if not pod.cgroup], "no cgroup yet")
+    yield from _pods("terway-rules-not-enforced", [pod for pod in pods if _has_rules(pod)], "rules")
+    slow = [pod for pod in pods if _slow_directions(pod)]
+    yield from _pods("terway-limit-too-small", slow, f"limits under {format_bandwidth(_MIN_BPS)}bit/s")
 
 
 def ignored_pods(desired: DesiredState) -> Iterator[Finding]:
     """Report each workload whose entry in pod.json terway-qos skips, wholly or in part."""
     hint = "use the tc backend to enforce this"
     for pod in desired.pods:
+        if not (desired.enabled or pod.is_limited):
+            continue
         # podChanged in its pkg/config/syncer.go looks up each entry's cgroup among the pods of the API server.
-        if pod.cgroup and "kubepods" not in pod.cgroup and (desired.enabled or pod.is_limited):
+        if not pod.cgroup:
+            yield info("pending", subject_of(pod), "terway-qos finds a pod by its cgroup, and none is known")
+        elif "kubepods" not in pod.cgroup:
             message = (
                 f"not enforced: terway-qos shapes only Kubernetes pods, and {pod.cgroup} is no pod's cgroup"
             )
@@ -100,6 +102,15 @@ def ignored_pods(desired: DesiredState) -> Iterator[Finding]:
         elif pod.host_network and (pod.limits_bps.tx or pod.limits_bps.rx):
             message = "terway-qos ignores the limits of a pod on the host network"
             yield warning("not-enforced-limit", subject_of(pod), message, hint=hint)
+        else:
+            for direction in _slow_directions(pod):
+                code = (
+                    "not-enforced-limit-egress" if direction is Direction.TX else "not-enforced-limit-ingress"
+                )
+                message = (
+                    f"terway-qos may not enforce an {direction.pod_word} limit under {_text(SMALLEST_RATE)}"
+                )
+                yield info(code, subject_of(pod), message, hint=hint)
 
 
 def lowered(desired: Rows, written: Rows) -> Iterator[Finding]:
@@ -204,10 +215,11 @@ def _pods(code: str, pods: Sequence[DesiredPod], problem: str) -> Iterator[Findi
     if pods:
         names = ", ".join(pod.name for pod in pods[:_MAX_NAMES])
         more = f" and {len(pods) - _MAX_NAMES} more" if len(pods) > _MAX_NAMES else ""
+        verb = "have" if len(pods) > 1 else "has"
         yield warning(
             code,
             SUBJECT,
-            f"not enforced by terway-qos: {names}{more} {problem}",
+            f"not enforced by terway-qos: {names}{more} {verb} {problem}",
             hint="use the tc backend to enforce this",
         )
 
@@ -216,8 +228,8 @@ def _has_rules(pod: DesiredPod) -> bool:
     return bool(pod.rules.tx or pod.rules.rx)
 
 
-def _is_slow(pod: DesiredPod) -> bool:
-    return any(limit is not None and limit < _MIN_BPS for limit in (pod.limits_bps.tx, pod.limits_bps.rx))
+def _slow_directions(pod: DesiredPod) -> list[Direction]:
+    return [one for one in Direction if (limit := pod.limits_bps[one]) is not None and limit < _MIN_BPS]
 
 
 def _ceilings(row: Row) -> str:

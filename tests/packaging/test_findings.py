@@ -37,6 +37,7 @@ NO_CODES = {
         "kube-inputs",
         "kube-load",
         "netqos-system",
+        "pod-template-hash",
         "system-cluster-critical",
         "system-critical",
         "system-node-critical",

@@ -95,6 +95,8 @@ def test_terway_qos_accepts_the_files(rig: Rig, daemon: Daemon) -> None:
     codes = {finding["code"] for finding in status["backends"]["terway"]["findings"]}
     assert {"terway-ceiling-lowered", "terway-pod-without-cgroup", "terway-not-verified"} <= codes
     assert "by terway (not verified)" in run_tool(netqosctl(daemon, ["status"])).stdout
+    explained = daemon.client.get("/v1/explain?pod=batch")
+    assert {one["enforced"] for one in explained["enforcement"]} == {False}, "the workload has no cgroup"
 
 
 def test_ceilings_move_to_the_level_that_uses_them(rig: Rig, daemon: Daemon) -> None:
@@ -106,7 +108,11 @@ def test_ceilings_move_to_the_level_that_uses_them(rig: Rig, daemon: Daemon) -> 
     assert status["backends"]["terway"]["state"] == "ok"
 
 
-def test_views_show_the_written_ceilings_and_the_reason(daemon: Daemon) -> None:
+def test_views_show_the_written_ceilings_and_the_reason(rig: Rig, daemon: Daemon) -> None:
+    (rig.folder / "cgroup" / "net_cls" / "kubepods" / "batch").mkdir(parents=True)
+    batch = {"name": "batch", "match": {"cgroup": "/kubepods/batch"}, "level": "l2"}
+    daemon.configure({**document(rig), "workloads": [batch]})
+    assert eventually(lambda: daemon.client.get("/v1/explain?pod=batch")["now"])
     assert eventually(lambda: daemon.client.get("/v1/status")["loop"]["units"])
     levels = daemon.client.get("/v1/status")["directions"]["tx"]["levels"]
     assert [one["current_ceiling_bps"] for one in levels.values()] == [200 * M, 140 * M, 60 * M]

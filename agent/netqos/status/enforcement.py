@@ -26,7 +26,15 @@ _NO_GUARANTEES = "not-enforced-guarantees"
 _HIDDEN_LEVELS = "tunnel-hides-levels"
 """The code by which a backend reports that pods' egress through a tunnel counts as L0."""
 
-_NODE_WIDE_CODES = frozenset({"class-set-by-others", "terway-not-verified", _HIDDEN_LEVELS})
+_NODE_WIDE_CODES = frozenset(
+    {
+        "class-set-by-others",
+        "terway-not-verified",
+        "within-node-ignored",
+        "within-node-pods-only",
+        _HIDDEN_LEVELS,
+    }
+)
 """Codes of node-wide findings that can affect any pod's packets."""
 
 

@@ -54,12 +54,12 @@ def test_unenforceable_pods_and_rates_are_reported() -> None:
     found = findings.not_enforced(states.node((ruled, *slow, pending)), None)
     messages = {one.code: one.message for one in found}
     named = {
-        "terway-pod-without-cgroup": "dev/pending",
-        "terway-rules-not-enforced": "dev/ruled",
-        "terway-limit-too-small": "and 2 more",
+        "terway-pod-without-cgroup": "dev/pending has",
+        "terway-rules-not-enforced": "dev/ruled has",
+        "terway-limit-too-small": "and 2 more have",
     }
     assert messages.keys() == named.keys()
-    assert all(f" {names} have" in messages[code] for code, names in named.items())
+    assert all(f" {names} " in messages[code] for code, names in named.items())
     small = states.direction(20 * M, (14 * M, 5 * M, 1 * M), (20 * M, 7 * M, 20 * M))
     assert codes(states.node((), tx=small)) == [
         "terway-guarantee-adjusted",
@@ -123,3 +123,16 @@ def test_entries_that_terway_qos_skips_are_reported_per_pod():
     pods = (replace(limited, host_network=True), states.pod("dev/web", tx_bps=80 * M), states.pod("backup"))
     found = {one.subject: one.code for one in findings.ignored_pods(states.node(pods))}
     assert found == {"pod dev/host": "not-enforced-limit", "pod backup": "not-enforced"}
+
+
+def test_a_missing_cgroup_and_a_small_limit_are_reported_on_the_pod():
+    pods = (
+        states.pod("dev/new", cgroup=None, tx_bps=80 * M),
+        states.pod("dev/upload", tx_bps=4 * M, rx_bps=8 * M),
+        states.pod("dev/download", rx_bps=4 * M),
+    )
+    assert {(one.subject, one.code) for one in findings.ignored_pods(states.node(pods))} == {
+        ("pod dev/new", "pending"),
+        ("pod dev/upload", "not-enforced-limit-egress"),
+        ("pod dev/download", "not-enforced-limit-ingress"),
+    }

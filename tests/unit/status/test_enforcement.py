@@ -214,3 +214,9 @@ def test_a_tunnel_that_hides_levels_denies_only_the_egress_level_of_lower_levels
         enforcement.level(WEB, TX) == enforcement.level(CRUNCH, RX) == enforcement.limit(CRUNCH, TX) == BY_TC
     )
     assert finding in enforcement.findings(CRUNCH)
+
+
+@pytest.mark.parametrize("code", ["within-node-pods-only", "within-node-ignored"])
+def test_a_pod_shows_the_findings_that_narrow_limits_within_the_node(code: str) -> None:
+    finding = info(code, "backend tc", "traffic with the host is not limited")
+    assert finding in Enforcement(with_tc(finding)).findings(CRUNCH)
