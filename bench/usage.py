@@ -55,20 +55,20 @@ def throttle_cost(options: Options) -> list[Figure]:
             bench="throttle-cost",
             what=what,
             unit="% of a core",
-            runs=tuple(100 * whole_s / interval_s for whole_s, _ in runs),
+            runs=tuple(100 * run[index] / interval_s for run in runs),
             target=target,
-            baseline=tuple(100 * counters_s / interval_s for _, counters_s in runs),
+            baseline=tuple(100 * run[2] / interval_s for run in runs),
             baseline_name="reading the class counters as often",
         )
-        for what, interval_s, target in (
-            ("idle", quiet_s, at_most(0.3)),
-            ("read every second", INTERVAL_S, at_most(3)),
+        for what, index, interval_s, target in (
+            ("idle", 0, quiet_s, at_most(0.3)),
+            ("read and evaluated every second", 1, INTERVAL_S, at_most(3)),
         )
     ]
 
 
-async def _read(config: str) -> tuple[float, float]:
-    """Return the CPU seconds of a whole reading, and of the backend's part of it."""
+async def _read(config: str) -> list[float]:
+    """Return the CPU seconds of an unchanged reading, of one that is evaluated, and of the backend's part."""
     settings, clock = parse_documents([("netqos.yaml", config)]), SystemClock()
     Logs(replace(settings.log, level="warning")).install()
     parts = make_components(settings, clock, Hooks())
@@ -78,15 +78,22 @@ async def _read(config: str) -> tuple[float, float]:
     monitor = ThrottleMonitor(clock)
     await monitor.check(pods, runner.counters)
     assert len({uid for uid, _ in monitor.state.readings}) == _NODE_PODS
-    used_s = [0.0, 0.0]
+    used_s = [0.0, 0.0, 0.0]
+    # A list never equals the tuple before it, so the monitor evaluates the second reading.
+    works = (
+        lambda: monitor.check(pods, runner.counters),
+        lambda: monitor.check(list(pods), runner.counters),
+        runner.counters,
+    )
     for _ in range(_READINGS):
-        for index, work in enumerate((lambda: monitor.check(pods, runner.counters), runner.counters)):
+        await monitor.check(pods, runner.counters)
+        for index, work in enumerate(works):
             await asyncio.sleep(0.2)
             started_s = time.thread_time()
             await work()
             used_s[index] += time.thread_time() - started_s
     await parts.reconciler.close()
-    return used_s[0] / _READINGS, used_s[1] / _READINGS
+    return [one / _READINGS for one in used_s]
 
 
 def _daily(age_s: float) -> float:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 
 from netqos.backend import LeafCounters
 from netqos.engine import throttling
@@ -20,7 +21,8 @@ INTERVAL_S = 1.0
 QUIET_PODS_PER_S = 50
 """A quiet node waits one second for this many pods, which keeps its cost the same at any size."""
 
-ReadCounters = Callable[[], Awaitable[Mapping[PodUid, tuple[LeafCounters, ...]]]]
+Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
+ReadCounters = Callable[[], Awaitable[Counters]]
 
 
 class ThrottleMonitor:
@@ -30,6 +32,7 @@ class ThrottleMonitor:
         """Start without a reading."""
         self.state = Throttling()
         self._clock = clock
+        self._last: tuple[Sequence[PodView], Counters] = ((), {})
 
     async def run(self, get_composition: Callable[[], Composition | None], counters: ReadCounters) -> None:
         """Read until cancelled."""
@@ -50,6 +53,10 @@ class ThrottleMonitor:
         limited = [pod for pod in pods if pod.limits.tx.bps or pod.limits.rx.bps]
         leaves = await counters() if limited else {}
         at_s = self._clock.monotonic()
+        last, self._last = self._last, (pods, leaves)
+        if last == self._last:  # an idle node
+            self.state = replace(self.state, at_s=at_s)
+            return
         readings: dict[Key, PodReading] = {}
         for pod in limited:
             for leaf in leaves.get(pod.uid, ()):
