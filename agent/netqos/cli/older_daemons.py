@@ -27,7 +27,7 @@ class ResponseObject(dict[str, Any]):
             raise KeyError(key)
         return _empty_value(model, key)
 
-    def __or__(self, other: Any) -> ResponseObject:
+    def __or__(self, other: Any) -> Any:
         return ResponseObject({**self, **other})
 
 
