@@ -32,7 +32,12 @@ def lease(node: str, renewed_s: float) -> dict[str, object]:
         DirectionLoad(total_bps=10**10, rates_bps=rates, is_contended=each, pods=pods)
         for each in (True, False)
     )
-    load = Load(period_s=300, directions=PerDirection(tx=tx, rx=rx), findings={"warning": 1})
+    load = Load(
+        period_s=300,
+        directions=PerDirection(tx=tx, rx=rx),
+        findings={"warning": 1},
+        codes={"warning": ("slow",)},
+    )
     return {
         "metadata": {
             "name": node,

@@ -68,7 +68,6 @@ def check_passes_until_shaping_is_bypassed(node, kube, netqos):
 
     def verdicts(code):
         [result] = json.loads(netqos("check", f"--receiver={address}", "-o", "json", code=code))["nodes"]
-        print(result)
         return {(one["step"], one["direction"]): one["verdict"] for one in result["measurements"]}
 
     listen = [sys.executable, "-m", "netqos.cli.kubectl.main", "receiver", f"--listen={address}"]
@@ -86,7 +85,6 @@ def check_passes_until_shaping_is_bypassed(node, kube, netqos):
 
 def the_bypass_is_in_the_status_and_the_bundle(node, netqos, file):
     out = netqos("status", "--wait", "--timeout=1s", code=1)
-    print(out)
     assert f"error class-set-by-others on 1 node ({node.name})" in out
     assert json.loads(netqos("bundle", f"--file={file}", "-o", "json"))["missing"] == {}
     with tarfile.open(file) as archive:

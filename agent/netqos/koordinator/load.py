@@ -17,6 +17,7 @@ LOAD_KEY = "netqos.koordinator.sh/load"
 """The Lease's annotation that holds the report, and the label that marks such Leases."""
 
 MAX_PODS = 5
+MAX_CODES = 20
 IDLE_FACTOR = 5
 """A node under half of its totals reports this much less often."""
 SEVERITIES = ("error", "warning", "info")
@@ -47,13 +48,15 @@ class DirectionLoad:
 class Load:
     """A node's report. Its rates cover the last `window_s`, and the next one is due within `period_s`.
 
-    `findings` counts the node's and its pods' findings by severity.
+    `findings` counts the node's and its pods' findings by severity, and `codes` names the first `MAX_CODES` of each
+    severity. The report of an older agent has no codes.
     """
 
     period_s: int
     window_s: int = 60
     directions: PerDirection[DirectionLoad]
     findings: Mapping[str, int] = field(default_factory=dict)
+    codes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 def encode_load(load: Load) -> str:
@@ -63,6 +66,7 @@ def encode_load(load: Load) -> str:
         "window": load.window_s,
         **{direction.pod_word: _encode_direction(load.directions[direction]) for direction in Direction},
         "findings": {severity: load.findings.get(severity, 0) for severity in SEVERITIES},
+        **({"codes": {key: one[:MAX_CODES] for key, one in load.codes.items()}} if load.codes else {}),
     }
     return json.dumps(document, separators=(",", ":"))
 
@@ -73,7 +77,7 @@ def decode_load(text: str) -> Load | None:
         return None
     try:
         document = json.loads(text)
-        findings = document.get("findings", {})
+        findings, codes = document.get("findings", {}), document.get("codes", {})
         return Load(
             period_s=_number(document["period"], low=1, high=3600),
             window_s=_number(document.get("window", 60), low=1, high=3600),
@@ -81,6 +85,7 @@ def decode_load(text: str) -> Load | None:
                 tx=_decode_direction(document["egress"]), rx=_decode_direction(document["ingress"])
             ),
             findings={severity: _number(findings.get(severity, 0)) for severity in SEVERITIES},
+            codes={key: tuple(map(str, codes[key][:MAX_CODES])) for key in SEVERITIES if key in codes},
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         return None

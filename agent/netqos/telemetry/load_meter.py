@@ -68,6 +68,12 @@ class LoadMeter:
             window_s=window_s,
             directions=directions,
             findings=Counter(one.severity.name.lower() for one in findings),
+            codes={
+                severity.name.lower(): tuple(
+                    sorted({one.code for one in findings if one.severity is severity})
+                )
+                for severity in {one.severity for one in findings}
+            },
         )
 
     def _busiest_pods(self, composition: Composition, direction: Direction) -> tuple[PodLoad, ...]:

@@ -78,6 +78,7 @@ def test_the_five_busiest_pods_and_the_findings_are_reported():
         (str(n), n * 8000) for n in (6, 5, 4, 3, 2)
     ]
     assert load.findings == {"warning": 1, "info": 1}
+    assert decode_load(encode_load(load)).codes == {"warning": (finding.code,), "info": ("b",)}
 
 
 def report(period_s, total_bps=100 * M):

@@ -29,14 +29,16 @@ def findings_of(status: Json) -> list[Json]:
 
 
 def by_code(findings: Mapping[str, Sequence[Json]]) -> list[Json]:
-    """Group the nodes' findings, the most severe and widespread first. Each group has its first node's text."""
+    """Group the nodes' findings, the most severe and widespread first. Each group has the first text that is known."""
     groups: dict[tuple[str, str], Json] = {}
     for node in sorted(findings):
         for one in findings[node]:
             sample = {key: one[key] for key in ("code", "severity", "subject", "message", "hint")}
-            nodes = groups.setdefault((one["code"], one["severity"]), {**sample, "nodes": []})["nodes"]
-            if node not in nodes[-1:]:
-                nodes.append(node)
+            group = groups.setdefault((one["code"], one["severity"]), {**sample, "nodes": []})
+            if not group["message"]:
+                group.update(sample)
+            if node not in group["nodes"][-1:]:
+                group["nodes"].append(node)
     return sorted(
         groups.values(), key=lambda one: (SEVERITIES.index(one["severity"]), -len(one["nodes"]), one["code"])
     )
@@ -124,7 +126,8 @@ def show(screen: Screen, answer: Json) -> None:
         screen.line()
         severity = Span(one["severity"], SEVERITY_STYLE[one["severity"]])
         screen.prose(severity, " ", Span(one["code"], "head"), f" on {_nodes(one['nodes'])}", hang=4)
-        screen.prose(f"  {one['subject']}: {one['message']}", hang=4)
+        if one["message"]:
+            screen.prose(f"  {one['subject']}: {one['message']}", hang=4)
         if one["hint"]:
             screen.prose("  ", Span(f"-> {one['hint']}", "dim"), hang=5)
     for reason, nodes in answer["details_missing"].items():

@@ -93,7 +93,7 @@ def collect(
     if not nodes:
         raise kubectl.no_agent("on any node")
     rows = {node: row for node in nodes if (row := from_lease(leases.get(node, {}), time.time()))}
-    wanted = _in_need_of_details(rows, is_named=bool(names))
+    wanted = _in_need_of_details(rows, asks_all=asks_all or bool(names))
     postponed = [] if asks_all or names else wanted[MAX_DETAILS:]
     missing = {"not asked; name them, or give --ask-all": sorted(postponed)} if postponed else {}
     details: dict[str, Json] = {}
@@ -108,7 +108,12 @@ def collect(
             rows[node] = {"source": None, "error": result.message}
     answer: Json = {
         "nodes": [{"node": node, **rows[node]} for node in sorted(rows)],
-        "findings": health.by_code({node: one["findings"] for node, one in details.items()}),
+        "findings": health.by_code(
+            {
+                node: details[node]["findings"] if node in details else _findings_in_lease(row)
+                for node, row in rows.items()
+            }
+        ),
         "details_missing": missing,
         "qos_off": [node for node, one in details.items() if not one["enabled"]],
         "versions": versions_of(agents[node] for node in nodes if node in agents),
@@ -123,15 +128,32 @@ def _without_names(problem: Problem, agent: Json | None) -> str:
     return problem.message.replace(name_of(agent), "AGENT") if agent else "no agent pod is visible"
 
 
-def _in_need_of_details(rows: dict[str, Json], *, is_named: bool) -> list[str]:
-    """Return the nodes whose Lease counts errors or warnings, or has no rates as with QoS off, the worst first."""
+def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
+    """Choose among the nodes with a current Lease those whose agent is asked, the worst first.
 
-    def weight(node: str) -> tuple[int, int, bool]:
+    A Lease has no text, so one node is asked for each code. An error may have ended since the Lease was written, and a
+    Lease without rates can mean that QoS is off. An older agent's Lease has no codes.
+    """
+    chosen, seen = [], set[tuple[str, str]]()
+    for node in sorted(
+        rows, key=lambda node: (-rows[node]["findings"]["error"], -rows[node]["findings"]["warning"], node)
+    ):
         row = rows[node]
+        codes = {(one["severity"], one["code"]) for one in _findings_in_lease(row)}
         is_unmeasured = all(bps is None for word in DIRECTIONS for bps in row[word]["rates_bps"].values())
-        return row["findings"]["error"], row["findings"]["warning"], is_unmeasured
+        lacks_codes = row["findings"]["warning"] and not codes
+        if asks_all or codes - seen or row["findings"]["error"] or is_unmeasured or lacks_codes:
+            chosen.append(node)
+            seen |= codes
+    return chosen
 
-    return sorted((node for node in sorted(rows) if is_named or any(weight(node))), key=weight, reverse=True)
+
+def _findings_in_lease(row: Json) -> list[Json]:
+    return [
+        {"code": code, "severity": severity, "subject": "", "message": "", "hint": ""}
+        for severity, codes in row.get("codes", {}).items()
+        for code in codes
+    ]
 
 
 def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
@@ -176,7 +198,7 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
             },
             "contention": one.is_contended,
         }
-    return {**row, "findings": dict(load.findings)}
+    return {**row, "findings": dict(load.findings), "codes": dict(load.codes)}
 
 
 def from_agent(status: Json) -> Json:
@@ -240,7 +262,7 @@ def _add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--timeout", metavar="TIME", type=values.time_span, help="of --wait (default: 5m)")
     parser.add_argument(
-        "--ask-all", action="store_true", help=f"ask more than {MAX_DETAILS} agents for their findings"
+        "--ask-all", action="store_true", help="ask every agent, also those with a current Lease"
     )
 
 

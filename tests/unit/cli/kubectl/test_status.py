@@ -1,6 +1,7 @@
 """kubectl netqos status: which agents it asks, and how it sums up their answers."""
 
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -24,7 +25,7 @@ def finding(code, severity="warning"):
 
 @pytest.fixture
 def cluster(monkeypatch):
-    """Provide the nodes by name, each with its agent's answers. Every Lease counts one warning."""
+    """Provide the nodes by name, each with its agent's answers. Every Lease has the warning `slow`."""
     nodes = {}
 
     def agents(_):
@@ -54,21 +55,29 @@ def test_findings_are_listed_by_code_with_their_nodes(cluster, capsys):
     cluster["a"] = {"findings": [finding("slow"), finding("slow")], "enabled": False}
     cluster["b"] = {"findings": [finding("slow")], "pods": [{"findings": [finding("invalid", "error")]}]}
     cluster["c"] = None
-    assert main(["status"]) == 0
+    assert main(["status", "--ask-all"]) == 0
     assert " ".join(capsys.readouterr().out.split()).partition("W warnings ")[2] == (
         "agents 0.2.0 (3 pods) QoS off 1 node (a) controller not installed health errors on 1 node (b) "
         "error invalid on 1 node (b) eth0: about invalid -> fix it "
-        "warning slow on 2 nodes (a, b) eth0: about slow -> fix it "
+        "warning slow on 3 nodes (a, b, c) eth0: about slow -> fix it "
         "no details from 1 node (c): timeout"
     )
 
 
-@pytest.mark.parametrize(("asks_all", "asked"), [(False, status.MAX_DETAILS), (True, 40)])
-def test_a_large_cluster_is_asked_in_part_and_says_so(cluster, asks_all, asked):
+def test_a_large_cluster_is_counted_from_its_leases_and_one_agent_gives_the_text(cluster):
+    cluster.update({f"n{number}": None for number in range(40)}, n0={"findings": [finding("slow")]})
+    answer = status.collect(Kubectl(flags=(), agent_namespace="", timeout_s=60))
+    [slow] = answer["findings"]
+    assert (len(slow["nodes"]), slow["message"], answer["details_missing"]) == (40, "about slow", {})
+
+
+def test_older_agents_are_asked_in_part_and_the_rest_is_named(cluster, monkeypatch):
     cluster.update({f"n{number}": {"findings": [finding("slow")]} for number in range(40)})
-    answer = status.collect(Kubectl(flags=(), agent_namespace="", timeout_s=60), asks_all=asks_all)
-    assert len(answer["findings"][0]["nodes"]) == asked
-    assert sum(map(len, answer["details_missing"].values())) == 40 - asked
+    decode = status.decode_load
+    monkeypatch.setattr(status, "decode_load", lambda text: replace(decode(text), codes={}))
+    answer = status.collect(Kubectl(flags=(), agent_namespace="", timeout_s=60))
+    [left_out] = answer["details_missing"].values()
+    assert (len(answer["findings"][0]["nodes"]), len(left_out)) == (16, 24)
 
 
 def test_wait_outlasts_a_missing_agent_and_an_error_but_not_a_warning(cluster, monkeypatch, capsys):
