@@ -54,7 +54,7 @@ def name_of(document: Json) -> str:
 
 
 def is_ready(pod: Json) -> bool:
-    """Tell whether a pod is ready and not terminating."""
+    """Return whether a pod is ready and not terminating."""
     conditions = {one["type"]: one["status"] for one in sequence(pod, "status", "conditions")}
     return conditions.get("Ready") == "True" and not dig(pod, "metadata", "deletionTimestamp")
 

@@ -15,7 +15,7 @@ SIGN_IN_S = 300.0
 def run(command: Sequence[str], *, timeout_s: float, may_prompt: bool) -> subprocess.CompletedProcess[str]:
     """Run a command to its end, or kill it and raise `subprocess.TimeoutExpired`.
 
-    A credential plugin shares kubectl's stdin and stderr. With `may_prompt`, stdin is ours, and text after which
+    A credential plugin shares kubectl's stdin and stderr. With `may_prompt`, stdin is inherited, and text after which
     kubectl keeps running is a prompt: it is shown at once, and left out of the returned stderr.
     """
     started_s, shown, waiting = time.monotonic(), 0, b""

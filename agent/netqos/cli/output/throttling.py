@@ -28,7 +28,7 @@ class Figures(NamedTuple):
 
 
 def measures_throttling(pods: Iterable[Json]) -> bool:
-    """Tell whether the daemon that sent these pods is new enough to measure throttling."""
+    """Return whether the daemon that sent these pods is new enough to measure throttling."""
     return all("throttled_share" in pod["limits"]["egress"] for pod in pods)
 
 

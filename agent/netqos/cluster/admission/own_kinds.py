@@ -70,7 +70,7 @@ def refuse_misspelt_quantities(document: Json) -> Verdict:
 
 
 def is_off_hub(review: Review, context: Context) -> bool:
-    """Tell whether a review is about a project or quota that the controller's hub does not hold."""
+    """Return whether a review is about a project or quota that the controller's hub does not hold."""
     if context.hub is context.home or not (review.is_for(PROJECTS) or review.is_for(QUOTAS)):
         return False
     known = (context.view.projects if review.is_for(PROJECTS) else context.view.quotas).get(review.name)

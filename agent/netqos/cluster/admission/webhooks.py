@@ -221,7 +221,7 @@ def _judge_contents(review: Review, kind: WorkloadKind | None, scope: Scope) -> 
 
 
 def _adds_pods(review: Review, kind: WorkloadKind | None, scope: Scope) -> bool:
-    """Tell whether a write raises the most pods that a workload can have."""
+    """Return whether a write raises the most pods that a workload can have."""
 
     def most(document: Json) -> list[int]:
         if kind is None or review.subresource == "scale":

@@ -136,7 +136,7 @@ def candidates(situation: Situation, area: Area, direction: Direction) -> Iterat
 
 
 def _exceeds_alone(situation: Situation, area: Area, direction: Direction, level: Level) -> bool:
-    """Tell whether an area would be above `high` even without the traffic of the levels below `level`."""
+    """Return whether an area would be above `high` even without the traffic of the levels below `level`."""
     levels = tuple(one for one in area.watermark.levels if one.value <= level.value)
     upper = replace(area, watermark=area.watermark.model_copy(update={"levels": levels}))
     load = utilisation_in(situation.view, upper, direction, situation.now_s)

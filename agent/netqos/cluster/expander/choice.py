@@ -119,7 +119,7 @@ def _fill(option: Option, domains: Sequence[DomainState]) -> tuple[int, PerDirec
 
 
 def _has_unclaimed_pod(option: Option, domains: Sequence[DomainState]) -> bool:
-    """Tell whether a pod needs no bandwidth of the domains. It must get a node, even if others then stay empty."""
+    """Return whether a pod needs no bandwidth of the domains. It must get a node, even if others then stay empty."""
     bounded = [each for each in Direction if any(one.room_bps[each] < math.inf for one in domains)]
     return any(not any(claim[each] for each in bounded) for claim in option.claims_bps)
 

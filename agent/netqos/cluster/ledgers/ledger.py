@@ -184,7 +184,7 @@ class Ledger:
         return self._status | changed if changed else None
 
     def _is_busy(self, project: str) -> bool:
-        """Tell whether a project has as many reservations as are still free, so that it cannot take them all."""
+        """Return whether a project has as many reservations as are still free, so that it cannot take them all."""
         free = MAX_RESERVATIONS - len(self.reserved)
         if not project or free > len(self.reserved):
             return free <= 0

@@ -75,7 +75,7 @@ class Claim:
         return whole | (split & Counter(dict.fromkeys(Level, limit_bps))) if limit_bps else +split
 
     def _may_use_rule_levels(self, direction: Direction) -> bool:
-        """Tell whether a node can apply a rule's `qos-class`, which it does unless it enforces a limit itself."""
+        """Return whether a node can apply a rule's `qos-class`, which it does unless it enforces a limit itself."""
         return not self.limit_bps[direction] or self.is_cni_limit[direction]
 
     def with_defaults(self, defaults: Defaults | None) -> Claim:

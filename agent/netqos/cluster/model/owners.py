@@ -18,7 +18,7 @@ _MAX_DEPTH = 5
 
 
 def may_own(parent: Workload, child: Record) -> bool:
-    """Tell whether the controller of `parent` creates such children. Any other owner reference is ignored."""
+    """Return whether the controller of `parent` creates such children. Any other owner reference is ignored."""
     if parent.namespace != child.namespace:
         return False
     if isinstance(child, Pod):
@@ -27,12 +27,12 @@ def may_own(parent: Workload, child: Record) -> bool:
 
 
 def creates_pods(workload: Workload) -> bool:
-    """Tell whether a workload can be the direct owner of pods."""
+    """Return whether a workload can be the direct owner of pods."""
     return workload.resource not in _CHILD_KINDS
 
 
 def will_adopt(parent: Workload, orphan: Record) -> bool:
-    """Tell whether the stock controller of `parent` adopts an object that has no owner."""
+    """Return whether the stock controller of `parent` adopts an object that has no owner."""
     if parent.selector is None or parent.is_terminating or parent.is_stopped or orphan.is_terminating:
         return False
     if not parent.selector.matches(orphan.labels):

@@ -111,7 +111,7 @@ class Offers:
         return self._rooms.offer(node)
 
     def awaits_report(self, node: Node) -> bool:
-        """Tell whether a node is new, and its agent is still expected to publish the total that it lacks."""
+        """Return whether a node is new, and its agent is still expected to publish the total that it lacks."""
         context = self._context
         return (
             context.settings.kubernetes.publish_load
@@ -139,7 +139,7 @@ class Offers:
         return [node for node in nodes if node.name not in self._outdated_s]
 
     def _can_wait(self, node: Node) -> bool:
-        """Tell whether an offer is too high only for the node's domains, and by too little to attract a waiting pod.
+        """Return whether an offer is too high only for the node's domains, and by too little to attract a waiting pod.
 
         The binding guard protects the domains meanwhile. Nothing but the offer protects the node itself.
         """
@@ -162,7 +162,7 @@ class Offers:
         return offer is None or node.capacity_mbps == node.allocatable_mbps == offer
 
     def _may_start(self, node: Node) -> bool:
-        """Tell whether a node has the startup taint and may lose it."""
+        """Return whether a node has the startup taint and may lose it."""
         return any(taint.key == STARTUP_TAINT for taint in node.taints) and not self.awaits_report(node)
 
     def _is_short(self, node: Node) -> bool:

@@ -82,7 +82,7 @@ class Preemptions:
         return next(filter(None, (self._risk_on(node, pod) for node in self._nodes(pod))), None)
 
     def fits(self, pod: Pod, waiting: Collection[Pod]) -> bool:
-        """Tell whether a node has room for a pod without preemption, even if the waiting pods go there first."""
+        """Return whether a node has room for a pod without preemption, even if the waiting pods go there first."""
         for node in self._nodes(pod):
             free = {each: max(0, min(self._free(node, each))) for each in Direction}
             if _within([pod], free) and has_resources(self._view, pod, node):

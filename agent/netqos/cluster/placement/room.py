@@ -125,17 +125,17 @@ class Rooms:
         return counted_mbps(pod.claim, direction, total_bps)
 
     def is_overfilled(self, node: Node, direction: Direction) -> bool:
-        """Tell whether the claims on a node exceed what may be claimed there."""
+        """Return whether the claims on a node exceed what may be claimed there."""
         link = self._links_of(node)[direction]
         return link.claimed > link.claimable
 
     def is_unknown(self, node: Node) -> bool:
-        """Tell whether a node's total is unknown in a direction."""
+        """Return whether a node's total is unknown in a direction."""
         links = self._links_of(node)
         return UNKNOWN_MBPS in (links.tx.claimable, links.rx.claimable)
 
     def fits(self, pod: Pod, node_name: str) -> bool:
-        """Tell whether a replacement of a pod would find room on another node, once the pod has left its own."""
+        """Return whether a replacement of a pod would find room on another node, once the pod has left its own."""
         node = self._view.nodes.get(node_name)
         return node is not None and all(
             to_mbps(pod.claim.limit_bps[direction]) <= max(0, self.room(node, direction, without=pod))

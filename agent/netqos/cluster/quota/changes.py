@@ -83,7 +83,7 @@ def measure(context: Context, write: Write, quotas: ProjectQuotas, pending: Pend
 
 
 def gains_charge(context: Context, write: Write, quotas: ProjectQuotas) -> bool:
-    """Tell whether a write gives a charge to an existing top owner that has none, such as one scaled to 0."""
+    """Return whether a write gives a charge to an existing top owner that has none, such as one scaled to 0."""
     if write.old is None:
         return False
     before, after = (

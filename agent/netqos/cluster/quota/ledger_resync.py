@@ -100,7 +100,7 @@ class LedgerResync:
         return PERIOD_S if is_settled and not is_young else RETRY_S
 
     def _is_behind(self, observed: Json) -> bool:
-        """Tell whether an earlier leader dropped reservations for objects that this view has not seen.
+        """Return whether an earlier leader dropped reservations for objects that this view has not seen.
 
         The wait is bounded, because versions go back when etcd is restored from a backup.
         """
@@ -110,7 +110,7 @@ class LedgerResync:
         )
 
     def _observe(self, ledger: Ledger, key: str) -> bool:
-        """Tell whether the view has a reservation's outcome. If so, record the version that the next leader needs."""
+        """Return whether the view has a reservation's outcome. If so, record the version that the next leader needs."""
         seen = self._find(key)
         if seen is not None:
             name, version = seen

@@ -84,7 +84,7 @@ class QuotaGate:
     async def _judge_for_controller(
         self, attempt: Attempt, write: Write, remeasure: Callable[[], Change], deadline_s: float
     ) -> str | None:
-        """Pass a write within its owner's charge without a look at any quota, and reserve any other."""
+        """Pass a write within its owner's charge without reading any quota, and reserve any other."""
         is_free = await wait_until(lambda: not remeasure().growth, _VIEW_LAG_S)
         change = Change() if is_free else remeasure()
         if not isinstance(write.new, Pod) or write.old is not None or attempt.review.is_dry_run:

@@ -22,11 +22,11 @@ class Senders:
         pods.subscribe(self._pod_changed)
 
     def is_tenant(self, address: str) -> bool:
-        """Tell whether only tenants' pods have this address. A terminating pod may still list one that was reused."""
+        """Return whether only tenants' pods have this address. A terminating pod may still list one that was reused."""
         return address in self._tenants and address not in self._trusted
 
     def was_tenant(self, address: str) -> bool:
-        """Tell whether `is_tenant` holds, or held for a pod that ended while its reservations could last."""
+        """Return whether `is_tenant` holds, or held for a pod that ended while its reservations could last."""
         has_ended = address in self._ended_s and time.monotonic() - self._ended_s[address] < RESERVATION_S
         return (has_ended or address in self._tenants) and address not in self._trusted
 

@@ -97,7 +97,7 @@ class View:
         return self._unbound_pods.get(value=True)
 
     def has_requester_below(self, priority: int) -> bool:
-        """Tell whether a bound pod of a lower priority requests bandwidth."""
+        """Return whether a bound pod of a lower priority requests bandwidth."""
         return any(other < priority for other in self._requesters.values())
 
     def workload(self, uid: str) -> Workload | None:

@@ -33,19 +33,19 @@ def test_the_kubelet_finds_no_variable_to_expand_in_the_probe():
 def test_the_sender_stays_under_50_mbit_and_ends_by_itself(monkeypatch):
     monkeypatch.setattr(probe, "WARM_UP_S", 0)
     monkeypatch.setattr(probe, "MEASURE_S", -1)  # the sender then ends after one second
-    ours, theirs = socket.socketpair()
-    with ours, theirs, ours.makefile("rb") as stream, ThreadPoolExecutor(1) as pool:
+    client, server = socket.socketpair()
+    with client, server, client.makefile("rb") as stream, ThreadPoolExecutor(1) as pool:
         received = pool.submit(stream.read)
-        probe._send(theirs)
-        theirs.close()
+        probe._send(server)
+        server.close()
         assert 0 < 8 * len(received.result()) < 45_000_000
 
 
 def test_nothing_is_sent_to_another_kind_of_server(monkeypatch):
-    ours, theirs = socket.socketpair()
-    monkeypatch.setattr(socket, "create_connection", lambda *_: theirs)
-    with ours:
-        ours.sendall(b"220 ready\n")
+    client, server = socket.socketpair()
+    monkeypatch.setattr(socket, "create_connection", lambda *_: server)
+    with client:
+        client.sendall(b"220 ready\n")
         with pytest.raises(ConnectionError, match="not a receiver"):
             probe.measure("", 0, "egress")
-        assert ours.recv(1) == b""
+        assert client.recv(1) == b""

@@ -32,7 +32,7 @@ def suggest(use: Use, limit_bps: int | None, window_s: float) -> Suggestion:
         return Suggestion(None, "too little data")
     bps = _round_up(max(ABOVE_P95 * p95_bps, ABOVE_PEAK * peak_bps, MIN_LIMIT_BPS))
     if not limit_bps:
-        # A workload that was throttled and has no limit now would be told to shrink by any limit.
+        # Any limit would shrink a workload that was throttled and has no limit now.
         return Suggestion(None, "keep") if use.throttled_s else Suggestion(bps, "set")
     if abs(bps - limit_bps) <= TOLERANCE * limit_bps or (use.throttled_s and bps < limit_bps):
         return Suggestion(limit_bps, "keep")
