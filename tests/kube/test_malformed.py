@@ -100,6 +100,10 @@ def test_invalid_annotation_is_reported_and_counted_once(node: Node, kube: Kube,
     kube.create_pod("good", ips=["10.88.9.1"], annotations={EGRESS: "11M", INGRESS: "12M"})
     start(node)
     wait_until(lambda: "ceil 11Mbit" in node.classes())
+    # The throttled share is absent until its first measurement, which would otherwise show as a change.
+    wait_until(
+        lambda: None not in [one["throttled_share"] for one in node.pods()["good"]["limits"].values()], 30
+    )
     good, before = node.pods()["good"], node.classes()
     for number, (name, texts) in enumerate(given.items()):
         labels = {key: text for key, text in texts.items() if key == LABEL}

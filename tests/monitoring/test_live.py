@@ -36,6 +36,8 @@ AGENT_PORT = 9469
 TOTAL_BPS = 40_000_000
 VARIABLES = {"$instance": NODE, "$direction": ".+", "$__rate_interval": "10s"}
 EMPTY_IN_THE_DEMO = {"namespace"}  # its pods are workloads, and Prometheus drops an empty label
+# This series exists only during its fault, which the demo does not have.
+SAME_LABELS_AS = {"netqos_pod_limit_escaped": "netqos_pod_limit_enforced"}
 NAMED_BY_USERS = {"instance", "pod", "uid", "source", "quota", "project"}
 
 
@@ -131,5 +133,6 @@ def test_the_faults_use_series_that_the_programs_export(demo):
             for key, value in labels.items()
             if key not in EMPTY_IN_THE_DEMO
         ]
-        selector = f"{series.partition('{')[0]}{{{','.join(matchers)}}}"
+        name = series.partition("{")[0]
+        selector = f"{SAME_LABELS_AS.get(name, name)}{{{','.join(matchers)}}}"
         assert demo.prometheus.over(selector, *demo.span), selector

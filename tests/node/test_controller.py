@@ -128,4 +128,5 @@ def test_the_charts_controller_serves_and_no_kubelet_restart_fails_a_pod(own_clu
         with pytest.raises(ApiError, match="404"):
             api.get(path)
     assert api.get(f"{PROJECTS}/default")["spec"]["grants"] == {"levels": ["l1", "l2"]}
-    assert (states("first", "second"), offer()) == (before, "800")
+    # The pods still request the resource, so the offer stays, without a limit: 10^9 Mbit/s.
+    assert (states("first", "second"), offer()) == (before, "1G")

@@ -39,7 +39,8 @@ def test_quick_start_ends_with_levels_enforced(
             for command in (f"{release} --output {tmp_path / 'dist'}", install):
                 status, output = shell.run(f"{command} --plain-http </dev/null")
                 assert status == 0, output
-        assert sorted(one.suffix for one in (tmp_path / "dist").iterdir()) == [".tar", ".tgz", ".whl"]
+        written = sorted(one.suffix or one.name for one in (tmp_path / "dist").iterdir())
+        assert written == [".json", ".tar", ".tgz", ".whl", "SHA256SUMS"]
         cluster.wait_rolled_out()
         assert re.fullmatch(rf"{host}/netqos:.+@sha256:\w+", cluster.pod()["spec"]["containers"][0]["image"])
         directions = cluster.client.get("/v1/status")["directions"]

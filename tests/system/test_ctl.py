@@ -14,6 +14,7 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document, running, workload
 from netqos.rig.node import Rig
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 
@@ -60,24 +61,32 @@ def traces(rig: Rig, daemon: Daemon) -> tuple[str, list[str], list[Path]]:
     return str(qdiscs), tables, sorted(daemon.paths.net.glob("*"))
 
 
+def is_throttling_measured(pods, name):
+    (pod,) = (one for one in pods if one["name"] == name)
+    return all(limit["throttled_share"] is not None for limit in pod["limits"].values())
+
+
 def test_status_pods_and_explain_report_the_applied_state(rig: Rig, daemon: Daemon) -> None:
     status = ctl(daemon, rig, "status")
     assert (status.returncode, status.stderr) == (0, "")
     assert "egress  total 200 Mbit/s (file) on up0" in status.stdout
     assert "ingress  total 150 Mbit/s (file) on up0" in status.stdout
     assert "not enforced" not in status.stdout
+    assert eventually(lambda: is_throttling_measured(daemon.client.get("/v1/pods")["pods"], "web"), 30)
     pods = {pod["name"]: pod for pod in answer(daemon, rig, "pods")["pods"]}
     assert pods["web"]["limits"]["egress"] == {
         "bps": 80 * M,
         "source": "workload",
         "enforced_by": ["tc"],
         "not_enforced": "",
+        "throttled_share": 0.0,
     }
     assert pods["web"]["limits"]["ingress"] == {
         "bps": 20 * M,
         "source": "workload",
         "enforced_by": ["tc"],
         "not_enforced": "",
+        "throttled_share": 0.0,
     }
     explained = answer(daemon, rig, "explain", "web")
     verdicts = {(one["what"], one["direction"]): one["enforced"] for one in explained["enforcement"]}
@@ -162,8 +171,8 @@ def test_doctor_reports_obstacles(rig: Rig, daemon: Daemon) -> None:
     rig.node.run(["nft", "add rule inet x y meta priority set 1:2"])
     found = ctl(daemon, rig, "doctor", *config)
     assert found.returncode == 1
-    assert "the root qdisc is tbf" in found.stdout
     words = " ".join(found.stdout.split())
+    assert "the root qdisc tbf" in words
     assert "of chain y in table inet x" in words
     assert "postrouting, priority -150" in words
     assert "a CNI limits" not in found.stdout, "the uplink is no pod's"
