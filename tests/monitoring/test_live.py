@@ -126,7 +126,10 @@ def test_alerts_stay_silent(demo):
 
 
 def test_the_faults_use_series_that_the_programs_export(demo):
+    missing = []
     for series in (one for fault in FAULTS for one in fault["series"]):
+        if series.startswith("kube_"):
+            continue  # exported by kube-state-metrics
         labels = dict(re.findall(r'(\w+)="([^"]*)"', series))
         matchers = [
             f'{key}!=""' if key in NAMED_BY_USERS else f"{key}={json.dumps(value)}"
@@ -135,4 +138,6 @@ def test_the_faults_use_series_that_the_programs_export(demo):
         ]
         name = series.partition("{")[0]
         selector = f"{SAME_LABELS_AS.get(name, name)}{{{','.join(matchers)}}}"
-        assert demo.prometheus.over(selector, *demo.span), selector
+        if not demo.prometheus.over(selector, *demo.span):
+            missing.append(selector)
+    assert missing == []
