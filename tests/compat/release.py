@@ -47,7 +47,7 @@ class Release:
         return {"PYTHONPATH": f"{folder}/agent:{folder}/plugins"}
 
 
-RELEASES = (Release("cbf69af"), Release("03da3cfd"))
+RELEASES = (Release("cbf69af"), Release("03da3cfd"), Release("a445c34c"))
 """Oldest first. The controller, `kubectl netqos` and the ebpf backend came with the second."""
 
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
