@@ -37,7 +37,7 @@ spec:
         - name: netqosd
           command: null
           args: null
-          image: netqos:0.2.0
+          image: netqos:0.3.0
           imagePullPolicy: IfNotPresent
           env:
             - name: NODE_NAME
