@@ -34,6 +34,7 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         ready=view.ready,
         waited_for=dict(view.waited_for),
         passes=view.passes,
+        mode=view.mode.value,
         enabled=composition is not None and composition.desired.enabled,
         uptime_s=moment.age_s(view.started_s) or 0.0,
         pods=len(composition.pods) if composition is not None else 0,

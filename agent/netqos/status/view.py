@@ -20,6 +20,7 @@ from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Freshness, Override, SourceState
 from netqos.model.levels import Direction, PerLevel
+from netqos.model.mode import Mode
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Decision, Unit, Written
 from netqos.status.means import RateLog
@@ -169,6 +170,7 @@ class AgentView:
     override_changes: tuple[OverrideChange, ...] = ()
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
     throttling: Throttling = field(default_factory=Throttling)
+    mode: Mode = Mode.ENFORCE
 
 
 def round_down_bps(bps: int) -> int:

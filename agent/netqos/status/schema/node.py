@@ -135,7 +135,7 @@ class StatusWire:
 
     `scope` describes the traffic to which enforcement applies. `paths` holds the capacity estimate of each device
     that the control loop adjusts independently. `waited_for` maps each source that blocks readiness to its problem.
-    `passes` counts reconciles since startup.
+    `passes` counts reconciles since startup. `mode` is `enforce` or `observe`.
     """
 
     version: str
@@ -143,6 +143,7 @@ class StatusWire:
     ready: bool
     waited_for: dict[str, str]
     passes: int
+    mode: str = "enforce"
     enabled: bool
     uptime_s: float
     pods: int
