@@ -16,13 +16,16 @@ static __always_inline __u32 slot_by_device(const struct __sk_buff *skb)
 
 static __always_inline int from_pod(struct __sk_buff *skb)
 {
-	__u32 tag = slot_by_device(skb);
+	__u32 tag = slot_by_device(skb), pod;
 	struct headers headers;
 
 	if (!tag || may_be_ack(skb) || rule_set_of(tag, TX)) {
 		parse(skb, ETH_HLEN, &headers);
-		tag = tag ?: find_slot(&nq_addresses, &headers.source) ?: SLOT_UNKNOWN;
-		tag = egress_tag(skb, &headers, tag);
+		pod = tag ?: find_slot(&nq_addresses, &headers.source) ?: SLOT_UNKNOWN;
+		tag = egress_tag(skb, &headers, pod);
+		/* If the tag is erased, the uplink cannot match a Service's address again: DNAT has replaced it. */
+		if (tag % SLOTS != pod)
+			set_note(skb, NOTE_RULE | (tag % SLOTS) << NOTE_SLOT_SHIFT);
 	}
 	set_tag(skb, tag);
 	return PASS;
@@ -34,6 +37,20 @@ static __always_inline void enter_overlay(struct __sk_buff *skb, const struct he
 	set_tag(skb, tag);
 	if (skb->ingress_ifindex && !find_slot(&nq_addresses, &headers->source))
 		set_note(skb, NOTE_FORWARDED);
+}
+
+/* Return the tag of the rule that from_pod() noted, or SLOT_NONE unless that rule is the pod's own. */
+static __always_inline __u32 noted_rule(const struct __sk_buff *skb, const struct headers *headers, __u32 pod)
+{
+	__u32 slot = (skb->hash >> NOTE_SLOT_SHIFT) % SLOTS;
+	const struct slot *rule;
+
+	if (!has_note(skb, NOTE_RULE | slot << NOTE_SLOT_SHIFT))
+		return SLOT_NONE;
+	rule = element(&nq_slots, index_of(slot, TX));
+	if (!rule || rule->parent != pod)
+		return SLOT_NONE;
+	return slot | (headers->is_ack ? TAG_ACK : 0);
 }
 
 static __always_inline int to_wire(struct __sk_buff *skb)
@@ -60,7 +77,7 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 			slot = slot_of_untagged(skb, uplink, &headers);
 			if (uplink->has_flows && !ONCE(skb->ingress_ifindex))
 				slot = learn_flow(skb, &headers, slot);
-			tag = egress_tag(skb, &headers, slot);
+			tag = noted_rule(skb, &headers, slot) ?: egress_tag(skb, &headers, slot);
 		}
 		if (tunnel == TUNNEL_OVERLAY) {
 			enter_overlay(skb, &headers, tag);

@@ -19,7 +19,10 @@
 enum note {
 	NOTE_SHAPED = 0x04e51400,    /* the tunnel's device has charged the packet */
 	NOTE_FORWARDED = 0x04e51800, /* not the host's, although it may still have its sender's socket */
+	NOTE_RULE = 0x0b700000,      /* with the slot of the rule that matched on the pod's device */
 };
+
+#define NOTE_SLOT_SHIFT 10
 
 static __always_inline void set_note(struct __sk_buff *skb, enum note note)
 {
