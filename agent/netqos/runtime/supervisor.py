@@ -19,6 +19,7 @@ from netqos.engine.control.reasons import DecisionContext
 from netqos.errors import NetqosError, Rejected
 from netqos.host.clock import Clock, SystemClock
 from netqos.host.lock import InstanceLock
+from netqos.host.network.pod_traffic import PodTraffic
 from netqos.host.scheduling import disable_realtime, enable_realtime
 from netqos.linux.reader import NetworkReader
 from netqos.model.health import Finding
@@ -118,6 +119,7 @@ class Supervisor:
         )
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
+        self._traffic = PodTraffic(clock.monotonic, self._parts.state)
         self._escapes = EscapeMonitor(clock)
         self._throttling = ThrottleMonitor(clock)
         self._kube = make_kube_sources(self._parts, self._host, settings)
@@ -331,6 +333,7 @@ class Supervisor:
             self._log.error("restore_failed", problem=str(problem))
         await self._checkpoints.end()
         await reconciler.close()
+        self._traffic.close()
         self._listener.close()
         self._loop.remove_reader(self._lock.fileno())
         self._lock.close()

@@ -1,0 +1,135 @@
+"""Read the counters of the uplinks and of the pods' own devices, once for all who need them.
+
+A reading is one netlink dump, and changes nothing in the kernel. A pod's device also carries its traffic within the
+node, and egress that is dropped later. It does not count what `bpf_redirect_peer` delivers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from pydantic import TypeAdapter
+
+from netqos.host.checkpoints import PersistedValue, Store
+from netqos.linux.links import Link, LinkTraffic
+from netqos.linux.peer_addresses import PeerAddresses
+from netqos.linux.pod_devices import bind, pod_pairs
+from netqos.linux.reader import NetworkReader
+from netqos.model.desired import DesiredState
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
+
+LOOKUP_INTERVAL_S = 60.0
+"""How often the devices are looked up while no pod or link comes or goes."""
+
+LINKS_PER_S = 100
+"""Two lookups are a second apart for this many links, which bounds their cost on a node whose pods keep changing."""
+
+_Saved = dict[str, dict[str, int]]
+"""The name and ifindex of a pod's devices, by its UID and addresses. After a reboot an ifindex alone would mislead."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeviceReading:
+    """The counters of all links at the monotonic time `at_s`. `devices` has the pods that have their own.
+
+    Counters start again from zero when a device is replaced.
+    """
+
+    at_s: float
+    traffic: Mapping[int, LinkTraffic]
+    links: Mapping[int, Link]
+    uplinks: frozenset[int]
+    devices: Mapping[PodUid, tuple[int, ...]]
+
+    def of_pod(self, uid: PodUid, direction: Direction) -> tuple[int, int]:
+        """Return the bytes and packets that a pod in `devices` has sent (TX) or received (RX)."""
+        # The host's end of a pod's link receives what the pod sends.
+        return self._sum(self.devices[uid], is_sent=direction is Direction.RX)
+
+    def of_uplinks(self, direction: Direction) -> tuple[int, int]:
+        """Return the bytes and packets of all uplinks."""
+        return self._sum(self.uplinks, is_sent=direction is Direction.TX)
+
+    def _sum(self, indexes: Iterable[int], *, is_sent: bool) -> tuple[int, int]:
+        total_bytes = total_packets = 0
+        for index in indexes:
+            link_bytes, link_packets = self.traffic[index][is_sent]
+            total_bytes += link_bytes
+            total_packets += link_packets
+        return total_bytes, total_packets
+
+
+class PodTraffic:
+    """Finds the pods' devices and reads their counters. Any task of one event loop may call it."""
+
+    def __init__(self, monotonic: Callable[[], float], store: Store) -> None:
+        """Open the netlink sockets in the current network namespace."""
+        self._monotonic = monotonic
+        self._reader = NetworkReader()
+        self._peers = PeerAddresses(monotonic)
+        self._checkpoint = PersistedValue[_Saved](store, "pod-devices", TypeAdapter(_Saved), {})
+        self._saved = self._checkpoint.load()
+        self._lock = asyncio.Lock()
+        self._last: DeviceReading | None = None
+        self._links: Mapping[int, Link] = {}
+        self._devices: Mapping[PodUid, tuple[int, ...]] = {}
+        self._inputs: object = None
+        self._looked_up_s = self._due_s = -math.inf
+
+    def close(self) -> None:
+        """Close the sockets."""
+        self._reader.close()
+        self._peers.close()
+
+    async def read(self, desired: DesiredState, *, max_age_s: float = 0.0) -> DeviceReading:
+        """Return a new reading, or the last one if it is younger than `max_age_s`. Raises one of `READ_ERRORS`."""
+        async with self._lock:
+            if self._last is None or self._monotonic() - self._last.at_s >= max_age_s:
+                self._last = await self._read(desired)
+            return self._last
+
+    async def _read(self, desired: DesiredState) -> DeviceReading:
+        traffic = await self._reader.traffic()
+        at_s, existing = self._monotonic(), frozenset(traffic)
+        uplinks = existing.intersection(uplink.index for uplink in desired.uplinks)
+        pods = {pod.uid: pod.addresses for pod in desired.pods if pod.addresses}
+        inputs = (pods, existing, uplinks)
+        has_changed = inputs != self._inputs
+        if (has_changed or at_s >= self._due_s) and at_s - self._looked_up_s >= len(existing) / LINKS_PER_S:
+            await self._look_up(pods, uplinks, is_complete=desired.complete)
+            # A new device may get its route or address a moment later.
+            is_unsettled = has_changed and len(self._devices) < len(pods)
+            self._inputs, self._looked_up_s = inputs, at_s
+            self._due_s = at_s + (2.0 if is_unsettled else LOOKUP_INTERVAL_S)
+        devices = {uid: own for uid, own in self._devices.items() if uid in pods and existing.issuperset(own)}
+        return DeviceReading(at_s=at_s, traffic=traffic, links=self._links, uplinks=uplinks, devices=devices)
+
+    async def _look_up(
+        self, pods: Mapping[PodUid, tuple[str, ...]], uplinks: Collection[int], *, is_complete: bool
+    ) -> None:
+        links, routed = await self._reader.links(), await self._reader.host_routes()
+        pairs, existing = pod_pairs(links, uplinks), {link.name: index for index, link in links.items()}
+        keys = {uid: " ".join((uid, *addresses)) for uid, addresses in pods.items()}
+        earlier = {
+            uid: [index for name, index in self._saved[key].items() if existing.get(name) == index]
+            for uid, key in keys.items()
+            if key in self._saved
+        }
+        found = bind(pods, pairs, routed=routed, earlier=earlier, behind={})
+        if len(found) < len(pods):
+            unbound = set(pairs).difference(*found.values())
+            behind = await self._peers.read({index: pairs[index] for index in unbound})
+            found = bind(pods, pairs, routed=routed, earlier=earlier, behind=behind)
+        self._links, self._devices = links, found
+        saved = ({} if is_complete else self._saved) | {
+            keys[uid]: {links[index].name: index for index in own}
+            for uid, own in found.items()
+            if not any(routed.get(address) in own for address in pods[uid])
+        }
+        if saved != self._saved:
+            self._saved = saved
+            await asyncio.to_thread(self._checkpoint.save, saved)
