@@ -1,4 +1,4 @@
-"""Settings for all tests, and the plugins that size, skip and count them."""
+"""Settings for all tests, and the plugins that seed, size, skip, rerun and count them."""
 
 from __future__ import annotations
 
@@ -9,31 +9,18 @@ import sys
 import threading
 from collections.abc import Iterator
 
-import hypothesis
 import pytest
 import structlog
-
-from tests.environment import IN_CI
 
 pytest_plugins = [
     "tests.apiserver.fixtures",
     "tests.node.fixtures",
+    "tests.reruns",
+    "tests.seeding",
     "tests.sizes",
     "tests.skips",
     "tests.tally",
 ]
-
-# No deadline, because a shared machine stalls now and then. CI tries the same examples on every run, so its result
-# depends on the commit alone; elsewhere each run tries new ones. The parent is explicit because hypothesis would
-# otherwise choose one by its own test for CI.
-hypothesis.settings.register_profile(
-    "netqos",
-    hypothesis.settings.get_profile("ci" if IN_CI else "default"),
-    deadline=None,
-    print_blob=True,
-    derandomize=IN_CI,
-)
-hypothesis.settings.load_profile("netqos")
 
 # A background job ignores Ctrl-C, and nohup ignores SIGHUP. The programs under test would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)

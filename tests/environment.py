@@ -8,6 +8,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
 IN_CI = os.environ.get("CI", "") not in {"", "0", "false"}
+EXPLORE_FACTOR = int(os.environ.get("NETQOS_EXPLORE") or 0)
+"""The factor on the number of property examples in `./dev test --explore`; 0 in a run with fixed examples."""
 
 
 class Unavailable(Exception):

@@ -10,6 +10,7 @@ from collections.abc import Generator
 from pathlib import Path
 
 import pytest
+from hypothesis import is_hypothesis_test
 
 from tests.environment import ROOT
 
@@ -30,6 +31,8 @@ _CONTRACTS = ("tests/kernel/test_tc_contract.py", "tests/kernel/ebpf/test_contra
 
 _NAMESPACE_FOLDERS = ("kernel", "system")
 _EXTENDED_FOLDERS = ("cluster", "kube", "monitoring", "node")
+_PROGRAM_FOLDERS = ("compat", "packaging", "release")
+"""Their tests run programs, even those that need no namespace or server."""
 _GROUP_FIXTURES = ("controllers", "bare_apiserver")
 """Fixtures that are costly to start, so that all their tests form one group. Any other group is one file."""
 
@@ -40,7 +43,7 @@ def suite_of(path: Path) -> str:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[None]:
     for item in items:  # before `-m` selects
         suite = suite_of(item.path)
         if suite in _NAMESPACE_FOLDERS:
@@ -51,6 +54,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
             or item.get_closest_marker("kernel") is not None
             or "apiserver_programs" in fixtures
         )
+        if (is_real or suite in _PROGRAM_FOLDERS) and not is_hypothesis_test(item.obj):
+            item.add_marker("real_processes")
         if not is_real:
             continue
         if item.nodeid.startswith((*MAIN_PATHS.values(), *_CONTRACTS)):

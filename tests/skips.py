@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Generator
 from pathlib import Path
 
@@ -54,19 +53,27 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
     is_verified = call.excinfo is not None and str(call.excinfo.value) in _verified_reasons
-    if is_verified:
-        _leave_to_another_kernel(item)
-    elif IN_CI and report.skipped and not hasattr(report, "wasxfail") and not is_stall_skip(report):
+    is_excused = is_verified or hasattr(report, "wasxfail") or is_stall_skip(report)
+    if IN_CI and report.skipped and not is_excused:
         _refuse_skip(report)
     return report
 
 
-def _leave_to_another_kernel(item: pytest.Item) -> None:
-    """Leave a test to Debian's kernel (tests/vm) in `./dev test --extended`, unless it needs a real CPU."""
-    listed = os.environ.get("NETQOS_LACKING")
-    if listed and (item.get_closest_marker("emulable") or not item.get_closest_marker("serial")):
-        with Path(listed).open("a", encoding="utf-8") as file:
-            file.write(item.nodeid.partition("@")[0] + "\n")  # pytest-xdist appends @GROUP
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--list-lacking", type=Path, metavar="FILE", help="list the tests that need another kernel"
+    )
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    if path := session.config.getoption("list_lacking"):
+        lines = sorted(f"{item.nodeid}\n" for item in session.items if _needs_another_kernel(item))
+        path.write_text("".join(lines), encoding="utf-8")
+
+
+def _needs_another_kernel(item: pytest.Item) -> bool:
+    findings = (find(feature) for marker in item.iter_markers("kernel") for feature in marker.args)
+    return any(finding.is_conclusive and not finding.is_present for finding in findings)
 
 
 @pytest.hookimpl(wrapper=True)

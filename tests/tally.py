@@ -1,30 +1,71 @@
-"""Append each pytest run's counts to the file $NETQOS_TALLY, which `./dev test` adds up over its stages."""
+"""Add up the stages of `./dev test`.
+
+Each pytest run appends lines of a name and a count to the file $NETQOS_TALLY. `python -m tests.tally` judges the sums.
+"""
 
 from __future__ import annotations
 
 import os
+import sys
+from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.environment import IN_CI
+from tests.reruns import MAX_FLAKY
 from tests.skips import is_stall_skip
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Write one line: tests passed, failed and skipped, then guarantee tests passed and skipped for a stall."""
     tally = os.environ.get("NETQOS_TALLY")
     if not tally or hasattr(terminalreporter.config, "workerinput"):
         return  # a worker of pytest-xdist, whose counts are the controller's too
 
     def reports(*outcomes: str) -> list[pytest.TestReport]:
-        return [one for outcome in outcomes for one in terminalreporter.stats.get(outcome, ())]
+        return [report for outcome in outcomes for report in terminalreporter.stats.get(outcome, ())]
 
-    counts = (
-        len(reports("passed")),
-        len(reports("failed", "error")),
-        len(reports("skipped", "xfailed")),
-        sum("guarantee" in one.keywords for one in reports("passed")),
-        sum("guarantee" in one.keywords and is_stall_skip(one) for one in reports("skipped")),
-    )
+    counts = {
+        "passed": len(reports("passed")),
+        "failed": len(reports("failed", "error")),
+        "skipped": len(reports("skipped", "xfailed")),
+        "flaky": len(reports("flaky")),
+        "guarantees-measured": sum("guarantee" in report.keywords for report in reports("passed", "flaky")),
+        "guarantees-stalled": sum(
+            "guarantee" in report.keywords and is_stall_skip(report) for report in reports("skipped")
+        ),
+    }
     with Path(tally).open("a", encoding="utf-8") as file:
-        print(*counts, file=file)
+        file.writelines(f"{name} {count}\n" for name, count in counts.items())
+
+
+def _problems(counts: Counter[str]) -> Iterator[str]:
+    if counts["failed-stages"]:
+        yield f"failed stages: {counts['failed-stages']}"
+    if not counts["passed"] and not counts["failed"]:
+        yield "no test ran"
+    if counts["flaky"] > MAX_FLAKY:
+        yield f"more than {MAX_FLAKY} tests were flaky"
+    if IN_CI and counts["guarantees-stalled"] and not counts["guarantees-measured"]:
+        yield "the machine stalled in every test of the guarantees"
+
+
+def main() -> int:
+    """Print the closing lines of a run, and return its exit code."""
+    counts: Counter[str] = Counter()
+    for line in Path(os.environ["NETQOS_TALLY"]).read_text(encoding="utf-8").splitlines():
+        name, count = line.split()
+        counts[name] += int(count)
+    if counts["flaky"]:
+        print(f"dev: FLAKY tests, printed above: {counts['flaky']}")
+    problems = list(_problems(counts))
+    for problem in problems:
+        print(f"dev: {problem}")
+    failed = counts["failed"] or len(problems)
+    print(f"{counts['passed']} passed, {failed} failed, {counts['skipped']} skipped")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

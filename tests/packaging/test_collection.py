@@ -53,11 +53,11 @@ def test_a_folder_name_does_not_take_unit_tests_out_of_the_default_run(markers):
 def test_the_default_run_has_a_real_test_of_each_main_path(markers, path):
     found = [names for name, names in markers.items() if name.startswith(MAIN_PATHS[path])]
     assert found, f"{MAIN_PATHS[path]} does not exist: update tests/sizes.py"
-    assert all({"extended", "node"}.isdisjoint(names) for names in found)
+    assert all({"extended", "node"}.isdisjoint(names) and "real_processes" in names for names in found)
 
 
 def test_the_folders_that_dev_does_not_collect_for_a_stage_have_none_of_its_tests(markers):
     for name, names in markers.items():
         if name.startswith(("tests/unit/", "tests/property/")):
-            assert {"extended", "kernel", "serial"}.isdisjoint(names), name
+            assert {"extended", "kernel", "serial", "real_processes"}.isdisjoint(names), name
         assert "node" not in names or name.startswith("tests/node/"), name

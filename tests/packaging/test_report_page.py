@@ -20,7 +20,7 @@ from tests.unit.engine.control.rounds import UNITS, written
 from tests.unit.engine.control.test_step import LENDING
 from tests.unit.status import sample
 
-pytestmark = [pytest.mark.kernel("tool:chromium"), pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("tool:chromium")]
 
 HOSTILE = (
     "<script>document.title='owned'</script>",

@@ -1,35 +1,36 @@
-"""Property tests try the same examples on every CI run, and new ones elsewhere."""
+"""Every run has the same property examples and order, unless it explores."""
 
-import os
-import subprocess
-import sys
+import re
 
+from tests.packaging.suites import run_suite
+
+SUITE = """
 import pytest
-
-from tests.environment import ROOT
-
-PRINT_EXAMPLES = """
-import tests.conftest
 from hypothesis import given, settings, strategies
 
-@settings(max_examples=20, database=None)
+@pytest.mark.parametrize("number", range(12))
+@settings(max_examples=5)
 @given(strategies.binary(min_size=16))
-def show(example):
-    print(example.hex())
-
-show()
+def test_show(number, example):
+    print("drawn", number, example.hex())
 """
 
 
-def examples(ci):
-    env = {name: value for name, value in os.environ.items() if name != "CI"}
-    if ci is not None:
-        env["CI"] = ci
-    return subprocess.check_output([sys.executable, "-c", PRINT_EXAMPLES], cwd=ROOT, env=env).split()
+def drawn(folder, **variables):
+    """Return the tests' numbers and the examples, in the order in which they ran."""
+    output = run_suite(folder, SUITE, "-s", **variables).stdout
+    return tuple(zip(*re.findall(r"drawn (\d+) (\w+)", output), strict=True))
 
 
-@pytest.mark.parametrize(("ci", "is_repeated"), [("true", True), ("false", False), (None, False)])
-def test_examples_repeat_only_in_ci(ci, is_repeated):
-    first = examples(ci)
-    assert len(first) == 20
-    assert (first == examples(ci)) is is_repeated
+def test_a_run_is_the_same_with_and_without_ci(tmp_path):
+    order, examples = drawn(tmp_path)
+    assert len(examples) == 60
+    assert drawn(tmp_path, CI="true") == (order, examples)
+
+
+def test_exploring_draws_a_new_order_and_more_examples_also_in_ci(tmp_path):
+    order, examples = drawn(tmp_path, NETQOS_EXPLORE="3", CI="true")
+    next_order, next_examples = drawn(tmp_path, NETQOS_EXPLORE="3", CI="true")
+    assert len(examples) == 180
+    assert order != next_order
+    assert set(examples) != set(next_examples)

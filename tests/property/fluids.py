@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -17,6 +16,7 @@ from netqos.model.traffic import Unit
 from netqos.simulation.flows import Demand, Kind
 from netqos.simulation.htb import Member
 from netqos.simulation.link import TickFault, Traffic
+from tests.environment import EXPLORE_FACTOR
 
 M = 1_000_000
 TX = Unit(Direction.TX, IfName("up0"))
@@ -25,15 +25,13 @@ RX = Unit(Direction.RX, IfName("netqos-ifb"))
 
 
 STEP_S = 0.004
-LONGER = float(os.environ.get("NETQOS_EXAMPLES", "1"))
-"""The factor on the number of examples. Above 1, failures are also shrunk, which takes minutes."""
-
-PHASES = (Phase.explicit, Phase.reuse, Phase.generate, *((Phase.shrink,) if LONGER > 1 else ()))
+PHASES = (Phase.explicit, Phase.reuse, Phase.generate, *((Phase.shrink,) if EXPLORE_FACTOR else ()))
+"""Shrinking a failure takes minutes, so only an exploring run does it."""
 
 
 def examples(count: int) -> settings:
     """Return the settings for a test with `count` simulated runs."""
-    return settings(max_examples=round(count * LONGER), phases=PHASES)
+    return settings(max_examples=count, phases=PHASES)
 
 
 def permille(low: int, high: int) -> st.SearchStrategy[int]:

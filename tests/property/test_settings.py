@@ -24,7 +24,7 @@ from netqos.settings.schema import Config
 from netqos.settings.schema_errors import keys_at
 from netqos.settings.values import Settings
 
-CODES = {code.value for code in Code}
+CODES = {code.value for code in Code} | {"bandwidth-without-unit"}
 
 # Real keys and values, so that random trees get past the first check.
 WORDS = st.sampled_from(
@@ -129,10 +129,13 @@ def test_json_round_trips_with_and_without_trailing_commas(tree: Any) -> None:
     ),
     st.dictionaries(st.just("koordinator.sh/qosClass"), TEXTS),
 )
+@example({"koordinator.sh/egress-bandwidth": "1000"}, {})
 def test_parsing_any_annotations_never_raises(annotations: dict[str, str], labels: dict[str, str]) -> None:
     inputs = parse_annotations(annotations, labels, subject="pod a/b")
     limits = (*inputs.limits.tx, *inputs.limits.rx)
-    assert all((one.amount is None) == (one.finding is not None) for one in limits)
+    for limit in limits:
+        is_refused = limit.finding is not None and limit.finding.code != "bandwidth-without-unit"
+        assert (limit.amount is None) == is_refused
     assert all((one.level is None) == (one.finding is not None) for one in inputs.levels)
     assert {finding.code for finding in inputs.findings} <= CODES
     is_rejected = inputs.rules.tx is None or inputs.rules.rx is None
