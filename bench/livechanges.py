@@ -310,7 +310,7 @@ def _threshold_applied_s(rig: Rig, daemon: Daemon) -> float | None:
         wait_until(lambda: not is_contended())
         changed_s = time.monotonic()
         daemon.configure(low.document(rig))
-        return time.monotonic() - changed_s if eventually(is_contended) else None
+        return time.monotonic() - changed_s if eventually(is_contended, 10) else None
 
 
 def _figures(same: tuple[Change, ...]) -> Iterator[Figure]:

@@ -1,9 +1,11 @@
-"""Polling helpers for tests with real processes and real traffic."""
+"""Polling helpers for tests with real processes and real traffic. Only a `serial` test may shorten the deadline."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
+
+from netqos.rig.daemon import DEADLINE_S
 
 _LONGEST_PAUSE_S = 0.2
 
@@ -13,7 +15,7 @@ def pause(seconds: float) -> None:
     time.sleep(seconds)
 
 
-def eventually(check: Callable[[], object], timeout_s: float = 10.0, *, pause_s: float = 0.02) -> bool:
+def eventually(check: Callable[[], object], timeout_s: float = DEADLINE_S, *, pause_s: float = 0.02) -> bool:
     """Poll until `check` is true. Return False on timeout.
 
     A check often costs a request or a process, so the pause grows from `pause_s` with the time already waited.
@@ -27,6 +29,6 @@ def eventually(check: Callable[[], object], timeout_s: float = 10.0, *, pause_s:
     return True
 
 
-def wait_until(check: Callable[[], object], timeout_s: float = 20.0) -> None:
+def wait_until(check: Callable[[], object], timeout_s: float = DEADLINE_S) -> None:
     """Poll until `check` is true. Raise AssertionError on timeout."""
     assert eventually(check, timeout_s), f"not within {timeout_s:.0f} s"

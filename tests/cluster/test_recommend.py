@@ -143,11 +143,11 @@ def test_a_week_of_use_gives_limits_and_commands_that_apply_them(
         return objects.api.get(QUOTAS.path("measured")).get("status", {}).get("total", {}).get("egress")
 
     script = recommend("-n", shop, "-o", "patch")[1]
-    wait_until(lambda: used() == "1230M", 60)
+    wait_until(lambda: used() == "1230M")
     assert [line.split()[0] for line in script.splitlines()].count("#") == 2
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, capture_output=True)
     assert not (tmp_path / "owned").exists()
-    wait_until(lambda: used() == f"{1230 - (freed_mbps - 2 * 97 - 24)}M", 60)  # all but the two comments
+    wait_until(lambda: used() == f"{1230 - (freed_mbps - 2 * 97 - 24)}M")  # all but the two comments
     assert (
         objects.api.get(f"{pods_path(shop)}/bare")["metadata"]["annotations"][
             "kubernetes.io/egress-bandwidth"

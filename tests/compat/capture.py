@@ -47,7 +47,7 @@ def test_capture_a_node(tmp_path, apiserver, make_proxy):
         kubernetes = {"enable": True, "kubeconfig": str(config), **load}
         daemon = release.DaemonWithoutBpf(rig, release.configuration(rig, kubernetes=kubernetes))
         rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", *release.EARLIER_ROOT.split()])
-        daemon.start(env=env, timeout_s=90)
+        daemon.start(env=env)
         daemon.client.wait_until("/v1/status", lambda status: status["ready"])
         daemon.client.put("/v1/overrides/workload:batch", {"level": "l2", "ttl": "1h", "reason": "fixture"})
         wait_until(lambda: daemon.client.get("/v1/overrides")["overrides"])
@@ -92,7 +92,7 @@ def _record(traffic, daemon, env):
 def _copy_lease(kube):
     """Store a load report that lists a busy pod."""
     path = f"{LEASES}/{release.NODE}"
-    assert eventually(lambda: '"rate"' in str(kube.api.get(LEASES)), 15), kube.api.get(LEASES)
+    assert eventually(lambda: '"rate"' in str(kube.api.get(LEASES))), kube.api.get(LEASES)
     lease = kube.api.get(path)
     del lease["metadata"]["managedFields"]
     (FIXTURES / "lease.json").write_text(json.dumps(lease, indent=1) + "\n")

@@ -56,7 +56,7 @@ def test_every_command_works_with_a_released_daemon(released, tmp_path, capsys):
     env = released.unpack(tmp_path / "release")
     with Rig(pods=release.PODS) as rig, Traffic(rig) as traffic:
         daemon = Daemon(rig, release.configuration(rig))
-        daemon.start(env=env, timeout_s=60)
+        daemon.start(env=env)
         socket = daemon.paths.socket
         for pod in ("web", "batch"):
             traffic.tcp(pod).start()

@@ -15,7 +15,7 @@ from tests.apiserver.fixtures import install_crd
 from tests.apiserver.kube import NODESLOS, pods_path
 from tests.cluster.harness.controllers import LEASE, Replica
 from tests.cluster.harness.objects import Objects, condition, pod
-from tests.cluster.harness.plane import DEADLINE_S, DOMAINS, NAMESPACE, POLICIES, PROJECTS, QUOTAS, Plane
+from tests.cluster.harness.plane import DOMAINS, NAMESPACE, POLICIES, PROJECTS, QUOTAS, Plane
 from tests.cluster.quota.support import attempt, becomes, settled, wait_ready
 from tests.compat.release import RELEASES, each_of
 from tests.waiting import wait_until
@@ -50,7 +50,7 @@ def install_release(plane, env, *flags):
     printed = subprocess.run(command, env=env, capture_output=True, text=True, check=True).stdout
     plane.apply(yaml.load_all(printed, yaml.CSafeLoader))
     for path in (POLICIES, PROJECTS, QUOTAS, DOMAINS):
-        wait_until(partial(is_served, plane.api, path), DEADLINE_S)
+        wait_until(partial(is_served, plane.api, path))
 
 
 def create_objects(objects):
@@ -103,7 +103,7 @@ def test_stored_objects_survive_and_their_ledgers_still_bind(released, apiserver
 
         plane.apply(cluster_objects(Installation(webhook_url=replica.url)))
         replica.run({})
-        wait_until(lambda: api.get(LEASE)["spec"].get("holderIdentity"), DEADLINE_S)
+        wait_until(lambda: api.get(LEASE)["spec"].get("holderIdentity"))
         becomes(partial(create, "big", "250M", dryRun="All"), "full")
         assert stored(api) == before
 

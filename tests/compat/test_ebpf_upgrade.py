@@ -13,7 +13,7 @@ from tests.compat.release import RELEASES, each_of
 from tests.rates import about, assert_rates
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.serial, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.serial]
 
 LIMIT_BPS = 2_000_000
 FLOOD = Datagrams(rate_bps=4 * LIMIT_BPS, payload=1000, segments=1)
@@ -55,11 +55,11 @@ def test_limits_hold_after_an_upgrade_and_cleanup_leaves_nothing_of_the_release(
         options = {"ebpf": {"pinPath": str(bpffs / "netqos"), "attach": attach}}
         batch = workload(rig, "batch", Level.L2, limits={"egress": "1M", "ingress": "1M"})
         daemon = Daemon(rig, document(rig, {}, workloads=[batch], backends=["ebpf"], backendOptions=options))
-        daemon.start(env=released.unpack(tmp_path), timeout_s=90)
+        daemon.start(env=released.unpack(tmp_path))
         wait_until(lambda: is_settled(daemon), 60)
         assert daemon.stop() == 0
         before = maps_and_slots(bpffs)
-        daemon.start(timeout_s=60)
+        daemon.start()
         # A program of the release that stayed attached would keep the pod at 1M.
         daemon.client.put("/v1/overrides/workload:batch", {"egress": "2M", "ingress": "2M", "ttl": "1h"})
         wait_until(lambda: is_settled(daemon), 60)

@@ -15,7 +15,6 @@ from tests.system.edgenode import M, datapaths, edge_node, tcp_limit
 pytestmark = [
     pytest.mark.kernel("veth", "tbf", "nft", "tool:iperf3"),
     pytest.mark.serial,
-    pytest.mark.timeout(180),
 ]
 
 DOWNLOAD_BPS, LIMIT_BPS = 8 * M, 2 * M
@@ -32,7 +31,7 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(datapath, tmp_
             workload(rig, "job", Level.L2, limits={"ingress": f"{LIMIT_BPS // M}M"}),
         ]
         daemon.set_workloads(workloads)
-        daemon.start(env=LATEST.unpack(tmp_path), timeout_s=90)  # without cached bytecode
+        daemon.start(env=LATEST.unpack(tmp_path))
         assert ("limit", "ingress") in [(one["what"], one["direction"]) for one in daemon.unenforced("job")]
         with Traffic(rig) as traffic, Session(rig.place("host"), rig.wire):
             flows = {name: traffic.download(name) for name in (*UNLIMITED, "job")}
@@ -44,7 +43,7 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(datapath, tmp_
                 with assert_no_loss(rig.node, rig.wire):
                     assert daemon.stop() == 0
                     daemon.set_workloads(workloads, hostIngress="l1")
-                    daemon.start(timeout_s=60)
+                    daemon.start()
                 expected = dict.fromkeys(UNLIMITED, at_least(DOWNLOAD_BPS / 2))
                 expected["job"] = tcp_limit(daemon.client, LIMIT_BPS)
                 assert_rates(meter, expected, within_s=10, settle_s=0, windows=1, window_s=1)

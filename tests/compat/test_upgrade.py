@@ -160,7 +160,7 @@ def test_a_recording_replays_to_the_same_decisions(released, capsys):
 @each_of(RELEASES)
 def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(released, rig, tmp_path):
     daemon = Daemon(rig, release.configuration(rig))
-    daemon.start(env=released.unpack(tmp_path), timeout_s=45)  # without cached bytecode
+    daemon.start(env=released.unpack(tmp_path))
     daemon.client.put("/v1/overrides/workload:batch", {"egress": "30M", "ingress": "30M", "ttl": "1h"})
     wait_until(lambda: rig.node.run(["tc", "class", "show", "dev", "netqos-ifb"]).stdout.count("ceil 30Mbit"))
     before = kernel_objects(rig)

@@ -24,5 +24,5 @@ def assert_flood(
         for direction in expected:
             traffic.udp(pod, datagrams, towards_pod=direction is Direction.RX).start()
         # Traffic must pass, and use up the limiter's burst.
-        wait_until(lambda: all(max(one, default=0) > 100_000 for one in meter.series().counts.values()), 30)
+        wait_until(lambda: all(max(one, default=0) > 100_000 for one in meter.series().counts.values()))
         assert_rates(meter, {one.value: bounds for one, bounds in expected.items()}, settle_s=0, windows=2)

@@ -100,7 +100,6 @@ def test_auto_tracks_an_ingress_bottleneck() -> None:
         wait_for_lowered_total(daemon, Direction.RX)
 
 
-@pytest.mark.timeout(180)
 @pytest.mark.guarantee
 def test_three_percent_shortfall_is_corrected_without_auto() -> None:
     path = Path(direction=Direction.TX, share=0.97)
@@ -111,7 +110,6 @@ def test_three_percent_shortfall_is_corrected_without_auto() -> None:
 
 
 @pytest.mark.kernel("bbr")
-@pytest.mark.timeout(120)
 @pytest.mark.guarantee
 def test_bbr_senders_get_their_guarantees_behind_a_line_at_the_total() -> None:
     path = Path(direction=Direction.RX, share=1.0)

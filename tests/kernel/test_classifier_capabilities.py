@@ -39,7 +39,7 @@ def test_the_classifier_follows_cap_bpf_over_a_restart() -> None:
         daemon = RestrictedDaemon(rig, document(rig, {"web": Level.L1}))
         for extra, kind, reported in (("", "u32", {"no-program"}), (",+bpf", "bpf", set())):
             daemon.capabilities = f"+net_admin,+dac_read_search{extra}"
-            status = daemon.start(timeout_s=60)
+            status = daemon.start()
             daemon.stop()
 
             assert {one["code"] for one in status["backends"]["tc"]["findings"]} & {

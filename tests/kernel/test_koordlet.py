@@ -52,7 +52,7 @@ def enforcers(daemon: Daemon) -> tuple[list[str], list[str]]:
 @pytest.mark.emulable
 @pytest.mark.parametrize("program", ["iptables-nft", LEGACY])
 def test_classify_rules_raise_an_error_until_they_are_deleted(rig: Rig, daemon: Daemon, program: str) -> None:
-    daemon.start(timeout_s=60)
+    daemon.start()
     assert (conflicts(daemon), enforcers(daemon)) == ([], (["tc"], ["tc"]))
     # koordlet selects the sources with an ipset for each class; the detection does not depend on the match.
     sources = {"1:2": "192.0.2.2", "1:3": "192.0.2.3", "1:4": rig.pod("batch").address}
@@ -74,7 +74,7 @@ def test_classify_rules_raise_an_error_until_they_are_deleted(rig: Rig, daemon: 
 
 def test_koordlets_root_qdisc_raises_the_error_and_stays(rig: Rig, daemon: Daemon) -> None:
     rig.node.run(f"tc qdisc add dev {rig.uplink} root handle 1: htb default 2".split())
-    daemon.start(timeout_s=60)
+    daemon.start()
 
     (found,) = conflicts(daemon)
     assert (found["severity"], found["subject"]) == ("error", rig.uplink)
@@ -83,7 +83,7 @@ def test_koordlets_root_qdisc_raises_the_error_and_stays(rig: Rig, daemon: Daemo
     assert "htb 1: root" in rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
 
     rig.node.run(found["hint"].split("`")[1].split())
-    wait_until(lambda: not conflicts(daemon) and enforcers(daemon) == (["tc"], ["tc"]), timeout_s=30)
+    wait_until(lambda: not conflicts(daemon) and enforcers(daemon) == (["tc"], ["tc"]))
 
 
 async def test_another_htb_is_not_blamed_on_koordlet() -> None:

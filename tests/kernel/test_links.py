@@ -469,6 +469,7 @@ def _open_files():
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
+@pytest.mark.serial
 async def test_ten_thousand_polls_leak_nothing(make_node):
     node = make_node(PAIR + "route add default via 198.18.0.1")
 

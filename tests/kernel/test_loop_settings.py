@@ -16,6 +16,7 @@ pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-soc
 PODS = {"web": Level.L0}
 
 
+@pytest.mark.serial
 def test_a_shorter_interval_does_not_wait_for_the_longer_to_end() -> None:
     slow = {"interval": "10s", "contendedInterval": "10s"}
     with Rig(pods=tuple(PODS)) as rig, running(rig, document(rig, PODS, loop=slow)) as daemon:

@@ -18,6 +18,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, netqosctl, running, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
+from tests.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.kernel("htb", "nft", "u32", "ifb", "clsact", "nft-fib", "nft-socket"),
@@ -56,7 +57,7 @@ def recording(daemon: Daemon, file: Path) -> Iterator[None]:
 
 def wait_for(file: Path, key: str, count: int) -> None:
     """Wait until a recording has this many lines of one kind."""
-    end_s = time.monotonic() + 20
+    end_s = time.monotonic() + DEADLINE_S
     while time.monotonic() < end_s:
         if file.exists() and file.read_text(encoding="ascii").count(f'{{"{key}":') >= count:
             return

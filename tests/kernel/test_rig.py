@@ -16,6 +16,7 @@ from netqos.rig.namespaces import sweep
 from netqos.rig.networks import MASQUERADED
 from netqos.rig.node import Rig
 from netqos.rig.processes import CommandFailed
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("veth")
 
@@ -223,7 +224,7 @@ with Rig(pods=("web",)) as rig:
         pids = [int(word) for word in owner.stdout.readline().split()]
     owner.kill()
     owner.wait(timeout=20)
-    end_s = time.monotonic() + 10
+    end_s = time.monotonic() + DEADLINE_S
     while any(Path(f"/proc/{pid}").exists() for pid in pids) and time.monotonic() < end_s:
         time.sleep(0.01)
     assert not [pid for pid in pids if Path(f"/proc/{pid}").exists()]

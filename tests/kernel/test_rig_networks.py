@@ -6,7 +6,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path as Folder
 
 import pytest
@@ -34,10 +34,13 @@ ADDRESSES_OUT = {
 """The number of paths out of the node for a pod. Networks that are not listed have 2."""
 
 
-@pytest.fixture(params=NETWORKS)
-def rig(request: pytest.FixtureRequest, require_kernel: Callable[..., None]) -> Iterator[Rig]:
+@pytest.fixture(
+    params=[
+        pytest.param(name, marks=pytest.mark.kernel(*network.features)) for name, network in NETWORKS.items()
+    ]
+)
+def rig(request: pytest.FixtureRequest) -> Iterator[Rig]:
     network = NETWORKS[request.param]
-    require_kernel(*network.features)
     with Rig(pods=("web", "batch"), network=network) as rig:
         yield rig
 

@@ -153,6 +153,7 @@ def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
     assert rig.node.run(["nft", "list", "tables"]).stdout.count("inet netqos\n") == 0
 
 
+@pytest.mark.serial
 def test_a_foreign_rule_that_sets_a_managed_class_is_in_status_while_it_exists(
     rig: Rig, daemon: Daemon
 ) -> None:
@@ -183,6 +184,7 @@ def test_there_is_no_warning_about_unconfigured_features(rig: Rig, daemon: Daemo
     assert findings(daemon) == {}
 
 
+@pytest.mark.serial
 def test_a_foreign_verdict_in_the_table_is_removed_every_time(rig: Rig, daemon: Daemon) -> None:
     """Repairs that connectivity depends on skip the backoff; a rule that is merely missing waits."""
 
@@ -210,6 +212,7 @@ def test_a_foreign_verdict_in_the_table_is_removed_every_time(rig: Rig, daemon: 
 
 
 @pytest.mark.kernel("ifb", "clsact")
+@pytest.mark.serial
 def test_the_ifb_is_repaired_every_time(rig: Rig, daemon: Daemon) -> None:
     """Without the BPF classifier, redirects drop every packet until the repair."""
     pod = rig.pod("web")
@@ -245,7 +248,7 @@ def test_the_original_root_survives_restarts_and_a_lost_state_directory(rig: Rig
     digests = rules.read_bytes()
     daemon.paths.state.rename(rig.folder / "lost")  # in one step, because the daemon writes its files again
     assert eventually(kept.exists)
-    assert eventually(rules.exists, 30)
+    assert eventually(rules.exists)
     assert (kept.read_bytes(), rules.read_bytes()) == (content, digests)
     daemon.kill()
     daemon.start()

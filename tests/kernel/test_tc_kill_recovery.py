@@ -98,10 +98,16 @@ async def killed(backend: Backend, desired: DesiredState, after: int) -> bool:
     return False
 
 
+def on_roots(names):
+    roots = [
+        pytest.param(name, marks=pytest.mark.kernel(FEATURES[name])) if name in FEATURES else name
+        for name in names
+    ]
+    return pytest.mark.parametrize("host", roots, indirect=True)
+
+
 @pytest.fixture
-def host(request: pytest.FixtureRequest, require_kernel: Callable[..., None]) -> Iterator[UplinkHost]:
-    if request.param in FEATURES:
-        require_kernel(FEATURES[request.param])
+def host(request: pytest.FixtureRequest) -> Iterator[UplinkHost]:
     made = UplinkHost()
     if request.param == "mq":
         made.namespace.run(["ip", "link", "del", "up0"])
@@ -144,7 +150,7 @@ async def kill_within(host: UplinkHost, desired: DesiredState, after: int) -> bo
         backend.close_sync()
 
 
-@pytest.mark.parametrize("host", [name for name in ROOTS if name not in SHAPES], indirect=True)
+@on_roots([name for name in ROOTS if name not in SHAPES])
 async def test_a_later_daemon_restores_the_options_of_a_root(host: UplinkHost) -> None:
     before = seen(host)
     await apply_state(host, DESIRED)
@@ -153,7 +159,7 @@ async def test_a_later_daemon_restores_the_options_of_a_root(host: UplinkHost) -
     assert (seen(host), host.state.documents) == (before, {})
 
 
-@pytest.mark.parametrize("host", SHAPES, indirect=True)
+@on_roots(SHAPES)
 async def test_a_kill_during_takeover_still_allows_a_full_cleanup(
     host: UplinkHost,
 ) -> None:
@@ -169,7 +175,7 @@ async def test_a_kill_during_takeover_still_allows_a_full_cleanup(
     assert (seen(host), host.state.documents) == (before, {})
 
 
-@pytest.mark.parametrize("host", SHAPES, indirect=True)
+@on_roots(SHAPES)
 async def test_kills_during_takeover_and_cleanup_lose_nothing(
     host: UplinkHost,
 ) -> None:
@@ -186,7 +192,7 @@ async def test_kills_during_takeover_and_cleanup_lose_nothing(
     assert seen(host) == before
 
 
-@pytest.mark.parametrize("host", ["default"], indirect=True)
+@on_roots(["default"])
 async def test_a_kill_while_writing_rules_allows_both_completion_and_cleanup(
     host: UplinkHost,
 ) -> None:

@@ -27,6 +27,7 @@ from netqos.testing.harness import Harness, converge, expect_settled
 from netqos_terway import meter
 from netqos_terway.meter import MeterSpec
 from tests.contract.terwayhost import TerwayHost
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("veth", "nft")
 
@@ -84,7 +85,7 @@ class TestTerwayBackendWithNft(BackendContract):
             path = backend.fast_path()
             assert path is not None
             host.drift()
-            deadline_s = time.monotonic() + 10
+            deadline_s = time.monotonic() + DEADLINE_S
             while await backend.is_untouched():
                 assert time.monotonic() < deadline_s
                 await asyncio.sleep(0.01)
@@ -165,7 +166,7 @@ async def test_traffic_to_and_from_the_node_is_counted_by_level_and_direction(
 
     path = backend.fast_path()
     assert path is not None
-    deadline_s = time.monotonic() + 10
+    deadline_s = time.monotonic() + DEADLINE_S
     while not path.sample():
         assert time.monotonic() < deadline_s
         await asyncio.sleep(0.01)

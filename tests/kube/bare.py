@@ -45,7 +45,7 @@ def remove_crd(api: Api) -> None:
     """Delete the NodeSLO CRD if it exists, and wait until the server has forgotten it."""
     with contextlib.suppress(ApiError):
         api.delete(f"{CRDS}/{NAME}")
-    wait_until(lambda: _is_absent(api, f"{CRDS}/{NAME}") and _is_absent(api, NODESLOS), 60)
+    wait_until(lambda: _is_absent(api, f"{CRDS}/{NAME}") and _is_absent(api, NODESLOS))
 
 
 def _is_absent(api: Api, path: str) -> bool:

@@ -19,7 +19,7 @@ from netqos.runtime.reconciler import Inputs
 from netqos.settings.values import KubernetesSettings, Settings
 from netqos.sources.base import Cell, Wake
 from netqos.sources.checkpoint import KubeCheckpoint
-from tests.waiting import eventually
+from tests.waiting import DEADLINE_S, eventually
 
 
 class Followed:
@@ -110,13 +110,13 @@ class Followed:
         """Return the freshness of each source."""
         return {name: state.freshness.value for name, state in self.states.items()}
 
-    def until(self, check: Callable[[], bool], timeout_s: float = 10.0) -> float:
+    def until(self, check: Callable[[], bool], timeout_s: float = DEADLINE_S) -> float:
         """Wait until `check` is true and return the elapsed seconds. Raise AssertionError on timeout."""
         began_s = time.monotonic()
         assert eventually(check, timeout_s, pause_s=0.002), (self.pods, self.states)
         return time.monotonic() - began_s
 
-    def ready(self, timeout_s: float = 15.0) -> Followed:
+    def ready(self, timeout_s: float = DEADLINE_S) -> Followed:
         """Wait until every source has delivered and is fresh."""
         self.until(lambda: self.complete and set(self.freshness().values()) == {"fresh"}, timeout_s)
         return self

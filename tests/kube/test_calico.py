@@ -33,7 +33,7 @@ def assert_limited(node: Node) -> None:
 
 def test_netqos_enforces_the_limit_that_its_clsact_keeps_calico_from_adding(node: Node, kube: Kube) -> None:
     kube.create_pod("web", ips=[node.rig.pod("web").address])
-    node.daemon.start(timeout_s=60)
+    node.daemon.start()
     show = ["tc", "qdisc", "show", "dev", node.rig.pod("web").link]
     wait_until(lambda: fresh(node) and "clsact" in node.rig.node.run(show).stdout, timeout_s=30)
 
@@ -54,7 +54,7 @@ def test_netqos_enforces_the_limit_that_its_clsact_keeps_calico_from_adding(node
 def test_limits_that_calico_installed_first_are_left_to_it(node: Node, kube: Kube) -> None:
     assert limit_as_calico(node.rig, "web", tx="2mbit", rx="3mbit")
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations=ANNOTATIONS)
-    node.daemon.start(timeout_s=60)
+    node.daemon.start()
     wait_until(lambda: "web" in node.pods(), timeout_s=30)
 
     assert limits(node) == (None, None)

@@ -16,8 +16,7 @@ from tests.apiserver.client import Document
 from tests.apiserver.kube import Kube, pods_path
 from tests.apiserver.server import ApiServer
 from tests.kube.manifests import CHART, by_name, helm, is_hook, kustomize
-
-TIMEOUT_S = 20.0
+from tests.waiting import DEADLINE_S
 
 
 class Installed:
@@ -46,7 +45,7 @@ class Installed:
         }
 
     def start(self, *, timeout_s: float) -> subprocess.Popen[str]:
-        env = {**self.env, "TIMEOUT_SECONDS": str(timeout_s)}
+        env = {**self.env, "DEADLINE_SECONDS": str(timeout_s)}
         command = [sys.executable, str(CHART / "cleanup.py")]
         return subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
@@ -65,7 +64,7 @@ class Installed:
         self.kube.api.patch(f"{self.path}/status", {"status": status})
 
     def wait_for_patch(self, generation: int) -> Document:
-        end_s = time.monotonic() + TIMEOUT_S
+        end_s = time.monotonic() + DEADLINE_S
         while (found := self.daemonset())["metadata"]["generation"] == generation:
             assert time.monotonic() < end_s, "the hook changes nothing"
             time.sleep(0.05)
@@ -81,21 +80,21 @@ def installed(kube: Kube, apiserver: ApiServer, renderer: Path, tmp_path: Path) 
 
 
 def test_waits_until_every_node_is_clean(installed: Installed) -> None:
-    hook = installed.start(timeout_s=TIMEOUT_S)
+    hook = installed.start(timeout_s=DEADLINE_S)
     patched = installed.wait_for_patch(1)["metadata"]["generation"]
     for generation, updated, ready in [(1, 3, 3), (patched, 3, 2), (patched, 2, 3)]:
         installed.report(generation=generation, updated=updated, ready=ready)
         time.sleep(0.2)
         assert hook.poll() is None
     installed.report(generation=patched, updated=3, ready=3)
-    out, err = hook.communicate(timeout=TIMEOUT_S)
+    out, err = hook.communicate(timeout=DEADLINE_S)
     assert (hook.returncode, err) == (0, "")
     assert "3 of 3 nodes are clean" in out
 
 
 def test_cleanup_pods_have_the_daemons_privileges_and_run_no_daemon(installed: Installed) -> None:
     before = installed.daemonset()["spec"]["template"]["spec"]["containers"][0]
-    hook = installed.start(timeout_s=TIMEOUT_S)
+    hook = installed.start(timeout_s=DEADLINE_S)
     spec = installed.wait_for_patch(1)["spec"]
     hook.kill()
     hook.communicate()
@@ -122,7 +121,7 @@ def test_timeout_restores_the_daemonset_and_prints_a_hint(installed: Installed) 
     # The status for the patched generation comes first, because a later report would race the hook's timeout.
     installed.report(generation=2, updated=3, ready=2)
     hook = installed.start(timeout_s=0.2)
-    _, err = hook.communicate(timeout=TIMEOUT_S)
+    _, err = hook.communicate(timeout=DEADLINE_S)
     assert hook.returncode == 1
     assert installed.daemonset()["metadata"]["generation"] == 3, "patched, then restored"
     assert "2 of 3 nodes are clean; nothing was removed" in err
@@ -133,7 +132,7 @@ def test_timeout_restores_the_daemonset_and_prints_a_hint(installed: Installed) 
 
 def test_missing_daemonset_prints_a_hint(installed: Installed) -> None:
     installed.kube.api.delete(installed.path)
-    _, err = installed.start(timeout_s=TIMEOUT_S).communicate(timeout=TIMEOUT_S)
+    _, err = installed.start(timeout_s=DEADLINE_S).communicate(timeout=DEADLINE_S)
     assert (err.count("\n"), "bring it back (helm uninstall --no-hooks, then helm install)" in err) == (
         2,
         True,
@@ -143,39 +142,39 @@ def test_missing_daemonset_prints_a_hint(installed: Installed) -> None:
 
 def test_terminated_hook_restores_the_daemonset(installed: Installed) -> None:
     before = spec_of(installed.daemonset())
-    hook = installed.start(timeout_s=TIMEOUT_S)
+    hook = installed.start(timeout_s=DEADLINE_S)
     installed.wait_for_patch(1)
     hook.terminate()
-    hook.communicate(timeout=TIMEOUT_S)
+    hook.communicate(timeout=DEADLINE_S)
     assert hook.returncode == 1
     assert spec_of(installed.daemonset()) == before
 
 
 def test_next_hook_restores_the_daemonset_after_a_killed_hook(installed: Installed) -> None:
     before = spec_of(installed.daemonset())
-    hook = installed.start(timeout_s=TIMEOUT_S)
+    hook = installed.start(timeout_s=DEADLINE_S)
     patched = installed.wait_for_patch(1)["metadata"]["generation"]
     hook.kill()
-    hook.communicate(timeout=TIMEOUT_S)
+    hook.communicate(timeout=DEADLINE_S)
     assert spec_of(installed.daemonset()) != before
     installed.report(generation=patched, updated=0, ready=0)
-    installed.start(timeout_s=0).communicate(timeout=TIMEOUT_S)
+    installed.start(timeout_s=0).communicate(timeout=DEADLINE_S)
     assert spec_of(installed.daemonset()) == before
 
 
 def test_state_left_by_a_killed_hook_does_not_undo_an_update(installed: Installed) -> None:
     before = installed.daemonset()
-    hook = installed.start(timeout_s=TIMEOUT_S)
+    hook = installed.start(timeout_s=DEADLINE_S)
     installed.wait_for_patch(1)
     hook.kill()
-    hook.communicate(timeout=TIMEOUT_S)
+    hook.communicate(timeout=DEADLINE_S)
     pod = {**before["spec"]["template"]["spec"], "initContainers": None, "terminationGracePeriodSeconds": 20}
     pod["containers"][0]["image"] = "netqos:0.2.0"
     strategy = {"rollingUpdate": {"maxUnavailable": "50%"}}
     spec = {"template": {"spec": pod}, "updateStrategy": strategy}
     updated = installed.kube.api.patch(installed.path, {"spec": spec})
     installed.report(generation=updated["metadata"]["generation"], updated=0, ready=0)
-    installed.start(timeout_s=0).communicate(timeout=TIMEOUT_S)
+    installed.start(timeout_s=0).communicate(timeout=DEADLINE_S)
     assert spec_of(installed.daemonset()) == (updated["spec"], spec_of(before)[1])
     assert updated["spec"]["template"]["spec"]["containers"][0]["image"] == "netqos:0.2.0"
 

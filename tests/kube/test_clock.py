@@ -148,7 +148,7 @@ def check_file_change_is_applied_after_a_jump(node: Node, clock: WallClock) -> N
         fresh_file.write_text(json.dumps(document), encoding="utf-8")
         os.utime(fresh_file, (moment, moment))
         fresh_file.rename(path)
-        wait_until(lambda percent=percent: ceiling() == percent, 5)  # type: ignore[misc] # as above
+        wait_until(lambda percent=percent: ceiling() == percent)  # type: ignore[misc] # as above
 
 
 @pytest.mark.timeout(300)

@@ -14,6 +14,7 @@ from netqos.telemetry.kube_reporter import STATUS_KEY
 from tests.apiserver.client import Api, ApiError, Document
 from tests.apiserver.kube import CORE, NODES, Kube
 from tests.kube.manifests import DAEMONSET, by_name, helm, kustomize, with_component
+from tests.waiting import DEADLINE_S
 
 OWN_NODE = DAEMONSET / "components" / "publish-status" / "own-node.yaml"
 
@@ -112,7 +113,7 @@ def patch(api: Api, node: str, body: Document) -> None:
 
 def eventually_refused(api: Api, node: str, body: Document) -> None:
     """Retry until the patch is rejected, because a new admission policy takes a moment to apply."""
-    end_s, error = time.monotonic() + 20, ""
+    end_s, error = time.monotonic() + DEADLINE_S, ""
     while not error:
         try:
             patch(api, node, body)

@@ -56,13 +56,13 @@ class Cluster:
         return None
 
     def create_slo(self):
-        wait_until(lambda: is_served(self.api), 60)
+        wait_until(lambda: is_served(self.api))
         head = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO"}
         self.api.create(NODESLOS, {**head, "metadata": {"name": "worker"}, "spec": SPEC})
 
     def slo_specs(self):
         # After a change of the CRD, a list returns 429 until the new watch cache is filled.
-        wait_until(lambda: is_served(self.api), 60)
+        wait_until(lambda: is_served(self.api))
         return [one["spec"] for one in self.api.get(NODESLOS)["items"]]
 
     def daemonsets(self):

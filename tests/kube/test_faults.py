@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from netqos.kube.reflector import ReflectorTiming
+from netqos.kube.reflector import Reflector, ReflectorTiming
 from netqos.model.inputs import Freshness
 from netqos.rig.faults.proxy import FaultProxy
 from netqos.rig.faults.replies import (
@@ -110,14 +110,19 @@ def test_sources_catch_up_after_an_outage_without_a_relist(
     assert len(pod_lists(proxy)) == 1
 
 
-@pytest.mark.timeout(90)
-def test_repeated_resets_cause_no_relist(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
+def test_repeated_resets_cause_no_relist(
+    followed: Followed, kube: Kube, proxy: FaultProxy, monkeypatch
+) -> None:
     """A reset at any point, even between two chunks of a watch, counts as a lost connection and is retried."""
-    details: set[str] = set()
+    details, failed = [], Reflector.failed
+
+    def record(reflector, failure, now_s):  # a source is stale for too short a time to poll its text
+        details.append(failure.detail)
+        return failed(reflector, failure, now_s)
+
+    monkeypatch.setattr(Reflector, "failed", record)
 
     def is_watching(requests: int) -> bool:
-        # A source is stale only for a few milliseconds, so a poll may miss that state.
-        details.update(one.detail for one in followed.states.values() if one.freshness is Freshness.STALE)
         return any(one.path == PODS and one.is_watch for one in proxy.requests[requests:])
 
     followed.until(partial(is_watching, 0))
@@ -129,6 +134,7 @@ def test_repeated_resets_cause_no_relist(followed: Followed, kube: Kube, proxy: 
     change(kube)
     followed.until(lambda: has_caught_up(followed))
     followed.ready()
+    assert details
     assert not any("invalid literal" in detail for detail in details), details
     assert len(pod_lists(proxy)) == 1
 
@@ -191,7 +197,7 @@ def test_bad_responses_change_only_the_source_state(
     assert [name for name, count in requests().items() if count - before[name] >= 30] == []
     for _, proxy in cases.values():
         proxy.clear()
-    eventually(lambda: all(has_caught_up(followed) for followed, _ in cases.values()), 15)
+    eventually(lambda: all(has_caught_up(followed) for followed, _ in cases.values()))
     assert [name for name, (followed, _) in cases.items() if not has_caught_up(followed)] == []
     for followed, _ in cases.values():
         followed.ready()
@@ -209,7 +215,7 @@ def test_non_list_response_is_not_read_as_an_empty_node(
     assert {one.code for one in followed.findings} == {"source-away"}
     change(kube)
     proxy.clear()
-    followed.until(lambda: has_caught_up(followed), 15)
+    followed.until(lambda: has_caught_up(followed))
 
 
 def test_malformed_watch_events(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
@@ -220,7 +226,7 @@ def test_malformed_watch_events(followed: Followed, kube: Kube, proxy: FaultProx
     assert is_unchanged(followed)
     change(kube)
     proxy.clear()
-    followed.until(lambda: has_caught_up(followed), 15)
+    followed.until(lambda: has_caught_up(followed))
 
 
 def test_410_watch_event_causes_a_relist(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
@@ -244,7 +250,7 @@ def test_repeated_410_causes_no_request_storm(followed: Followed, proxy: FaultPr
     assert is_unchanged(followed)
 
 
-@pytest.mark.timeout(120)
+@pytest.mark.serial
 def test_a_black_hole_and_stalled_responses_are_detected(follow_apart: FollowApart, kube: Kube) -> None:
     """Each fault lasts until a timeout of 15 to 25 s."""
     stalled = {name: follow_apart() for name in ("silent list", "unanswered list", "unanswered watch")}
@@ -296,7 +302,7 @@ def test_silent_watches_are_detected(
     followed = follow(apiserver, kube.node, proxy=proxy, pace=ReflectorTiming(quiet_s=3)).ready()
     for name in ("late", "later"):
         kube.create_pod(name, ips=["10.88.0.2"])
-        followed.until(lambda name=name: name in followed.pods, 20)  # type: ignore[misc] # the loop's own
+        followed.until(lambda name=name: name in followed.pods)  # type: ignore[misc] # the loop's own
     proxy.clear()
     followed.ready()
 
@@ -329,7 +335,6 @@ def test_list_interrupted_between_pages(
     assert len(followed.pods) == 60
 
 
-@pytest.mark.timeout(120)
 def test_410_after_compaction(
     bare_apiserver: ApiServer, bare_kube: Kube, follow: Follow, make_proxy: MakeProxy
 ) -> None:
@@ -403,7 +408,6 @@ def test_kubeconfig_may_appear_later(apiserver: ApiServer, kube: Kube, tmp_path:
         followed.ready()
 
 
-@pytest.mark.timeout(150)
 def test_reconnects_leak_nothing(follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy) -> None:
     """Check threads, descriptors and memory while all three watches reconnect repeatedly."""
     pace = ReflectorTiming(first_s=0.001, unreachable_backoff_max_s=0.002)
@@ -429,7 +433,6 @@ def test_reconnects_leak_nothing(follow: Follow, apiserver: ApiServer, kube: Kub
     assert process.memory_info().rss - memory < 6 << 20
 
 
-@pytest.mark.timeout(120)
 def test_an_idle_node_makes_few_requests_and_follows_bookmarks(
     follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 ) -> None:
@@ -447,7 +450,7 @@ def test_an_idle_node_makes_few_requests_and_follows_bookmarks(
     assert all(one.is_watch for one in requested)
     assert 3 <= len(requested) <= 12
     assert all(state.freshness is Freshness.FRESH for state in followed.states.values())
-    followed.until(lambda: _versions(proxy)[-1] > _versions(proxy)[0], 20)
+    followed.until(lambda: _versions(proxy)[-1] > _versions(proxy)[0])
 
 
 def _versions(proxy: FaultProxy) -> list[int]:

@@ -34,8 +34,6 @@ from tests.cluster.harness.objects import deployment
 from tests.conda.programs import program
 from tests.waiting import eventually, wait_until
 
-pytestmark = pytest.mark.timeout(180)
-
 AGENT = {"labels": {"app.kubernetes.io/name": "netqos"}}
 NETQOSD = {"containers": [{"name": "netqosd", "image": "none"}]}
 
@@ -44,12 +42,12 @@ NETQOSD = {"containers": [{"name": "netqosd", "image": "none"}]}
 def _controller_crds(apiserver):
     """Install the controller's CRDs on the session's server for this module."""
     names = [apiserver.admin.create(CRDS, crd)["metadata"]["name"] for crd in crds()]
-    wait_until(lambda: all(is_served(apiserver.admin, one.path()) for one in (QUOTAS, PROJECTS, DOMAINS)), 60)
+    wait_until(lambda: all(is_served(apiserver.admin, one.path()) for one in (QUOTAS, PROJECTS, DOMAINS)))
     yield
     for name in names:
         apiserver.admin.delete(f"{CRDS}/{name}")
     wait_until(
-        lambda: not any(one["metadata"]["name"] in names for one in apiserver.admin.get(CRDS)["items"]), 60
+        lambda: not any(one["metadata"]["name"] in names for one in apiserver.admin.get(CRDS)["items"])
     )
 
 
@@ -348,7 +346,7 @@ def test_check_removes_its_pods_when_interrupted(kube, apiserver, two_agents, nu
         *flags,
     ]
     with subprocess.Popen(command) as check:
-        eventually(lambda: len(two_agents()) == 2, 60)
+        eventually(lambda: len(two_agents()) == 2)
         nodes = sorted(pod["spec"]["nodeName"] for pod in two_agents())
         check.send_signal(number)
     assert (nodes, check.returncode, two_agents()) == (["n1", "n2"], 130, [])

@@ -15,8 +15,6 @@ from netqos.rig.processes import run_tool
 from tests.apiserver.launch import write_kubeconfig
 from tests.environment import ROOT
 
-pytestmark = pytest.mark.timeout(120)
-
 PRELUDE = """
 import runpy, sys
 sys.path += sys.argv[3:]  # after its own packages: compiled ones must be built for 3.13

@@ -45,7 +45,7 @@ def test_kubernetes_annotation_is_left_to_the_cni_and_koordinators_still_applies
     assert link in reason
     assert f"tbf 9M on {link}" in last_choice(node, kube, "ingress")["reason"]
     pods_file = node.daemon.paths.net / "pods"
-    wait_until(lambda: pods_file.exists() and json.loads(pods_file.read_text()), timeout_s=30)
+    wait_until(lambda: pods_file.exists() and json.loads(pods_file.read_text()))
     (written,) = json.loads(pods_file.read_text()).values()
     assert "bandwidth_max" not in json.dumps(written)
     kube.annotate_pod("web", {EGRESS: "5M"})

@@ -49,9 +49,9 @@ def create_large_pod(kube: Kube, number: int) -> None:
 def test_a_thousand_pods_of_100_kib(node: Node, kube: Kube) -> None:
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(partial(create_large_pod, kube), range(1000)))
-    node.daemon.start(timeout_s=30)
-    wait_until(lambda: fresh(node), 60)
-    wait_until(lambda: node.classes().count("ceil 10Mbit") == 1000, 60)
+    node.daemon.start()
+    wait_until(lambda: fresh(node))
+    wait_until(lambda: node.classes().count("ceil 10Mbit") == 1000)
     # The daemon needs about 70 MiB without pods. Keeping the padding would add 95 MiB.
     assert peak_mib(node.daemon) < 160
 
@@ -64,8 +64,8 @@ def test_five_hundred_pods_come_and_go(node: Node, kube: Kube) -> None:
     names = [pod["metadata"]["name"] for pod in kube.create_pods(500, annotations={EGRESS: "10M"})]
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(kube.remove_pod, names))
-    wait_until(lambda: list(node.pods()) == ["stays"], 20)
-    wait_until(lambda: "ceil 10Mbit" not in node.classes(), 20)
+    wait_until(lambda: list(node.pods()) == ["stays"])
+    wait_until(lambda: "ceil 10Mbit" not in node.classes())
     assert "ceil 11Mbit" in node.classes()
     assert node.status()["backends"]["tc"]["state"] == "ok"
 

@@ -96,7 +96,7 @@ def openshift(apiserver: ApiServer) -> None:
     apiserver.admin.create(CRDS, crd)
     discovery = f"/apis/{group}/v1"
     paths = (discovery, f"{discovery}/securitycontextconstraints")
-    wait_until(lambda: all(is_served(apiserver.admin, path) for path in paths), 60)
+    wait_until(lambda: all(is_served(apiserver.admin, path) for path in paths))
 
 
 @pytest.mark.parametrize("name", ALL)

@@ -5,7 +5,7 @@ import pytest
 from tests.kube.kubenode import EGRESS, EVENTS, fresh
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("htb", "nft")]
 
 LEVEL, CLASS = "koordinator.sh/net-qos-class", "koordinator.sh/qosClass"
 PODS = {
@@ -30,7 +30,7 @@ def test_each_misspelt_key_gets_one_event_and_unrelated_keys_none(node, kube):
     for number, (name, (metadata, _)) in enumerate(PODS.items(), start=21):
         kube.create_pod(name, ips=[f"10.88.0.{number}"], **metadata)
     node.daemon.start()
-    wait_until(lambda: len(events()) >= len(PODS), 60)
+    wait_until(lambda: len(events()) >= len(PODS))
     first = events()
     assert [(name, reason) for name, reason, _ in first] == [(name, "UnknownKey") for name in sorted(PODS)]
     for name, _, note in first:
@@ -44,8 +44,8 @@ def test_each_misspelt_key_gets_one_event_and_unrelated_keys_none(node, kube):
     node.daemon.stop()
     posts = sum(one.method == "POST" for one in node.proxy.requests)
     node.daemon.start()
-    wait_until(lambda: fresh(node), 60)
-    wait_until(lambda: sum(one.method == "POST" for one in node.proxy.requests) >= posts + len(PODS), 60)
+    wait_until(lambda: fresh(node))
+    wait_until(lambda: sum(one.method == "POST" for one in node.proxy.requests) >= posts + len(PODS))
     kube.annotate_pod("typo", {"koordinator.sh/egress-bandwith": None, EGRESS: "10M"})
-    wait_until(lambda: messages("typo") == [] and "ceil 10Mbit" in node.classes(), 60)
+    wait_until(lambda: messages("typo") == [] and "ceil 10Mbit" in node.classes())
     assert events() == first

@@ -57,18 +57,18 @@ def test_the_binding_lets_a_node_read_its_nodeslo_and_create_events(start_apiser
 
     with Rig(pods=("web",)) as rig, Relay(rig, int(server.access.url.rpartition(":")[2])):
         daemon = Daemon(rig, document)
-        daemon.start(timeout_s=60)
-        assert eventually(lambda: "nodeslos" in forbidden(), 60, pause_s=0.5), daemon.log_end()
+        daemon.start()
+        assert eventually(lambda: "nodeslos" in forbidden(), pause_s=0.5), daemon.log_end()
 
         component = str(DAEMONSET / "components/node-identity")
         admin = f"--kubeconfig={server.access.kubeconfig}"
         run_tool([str(renderer / "kubectl"), admin, "apply", "--kustomize", component])
-        wait_until(lambda: l2_ceiling_bps() == 40_000_000, 90)
+        wait_until(lambda: l2_ceiling_bps() == 40_000_000)
 
         before = forbidden()
         kube.create_pod("bad", ips=["10.88.0.12"], annotations={"koordinator.sh/egress-bandwidth": "12q"})
         events = f"/apis/events.k8s.io/v1/namespaces/{kube.namespace}/events"
-        wait_until(lambda: kube.api.get(events)["items"], 60)
+        wait_until(lambda: kube.api.get(events)["items"])
         assert forbidden() == before
         assert set(before) == {"nodeslos"}
 

@@ -38,7 +38,7 @@ def _stopped(node: Node, kube: Kube) -> Iterator[None]:
     kube.create_pod("db", ips=["10.88.0.99"], annotations={EGRESS: "12M"})
     classes = {"lsClass": {"networkQOS": {"enable": True, "egressLimit": "70M"}}}
     kube.create_slo({"resourceQOSStrategy": classes})
-    node.daemon.start(timeout_s=60)
+    node.daemon.start()
     wait_until(lambda: fresh(node) and "ceil 12Mbit" in node.classes() and ceilings(node) == (70, 80))
     node.daemon.stop()
     yield
@@ -52,7 +52,7 @@ def set_l2_ceiling(node: Node, share: str) -> None:
 
 def restart_without_server(node: Node) -> None:
     node.proxy.refuse()
-    node.daemon.start(timeout_s=60)
+    node.daemon.start()
     wait_until(lambda: "source-away" in node.codes())
 
 
@@ -108,7 +108,7 @@ def test_edits_made_while_the_daemon_was_down_apply_including_removals(node: Nod
 
 def test_a_deleted_pod_is_removed_while_only_the_nodeslo_is_unreachable(node: Node, kube: Kube) -> None:
     node.proxy.answer(status(403), path="/apis/slo.koordinator.sh")
-    node.daemon.start(timeout_s=60)
+    node.daemon.start()
     kube.remove_pod("db")
     wait_until(lambda: "ceil 12Mbit" not in node.classes())
     assert (ceilings(node), set(node.status()["waited_for"])) == ((70, 80), {"nodeslo"})
@@ -141,6 +141,6 @@ def test_without_saved_state_the_levels_wait_and_every_view_says_so(node: Node) 
     assert metric(node, "netqos_level_enforced", direction="tx", level="L2") == 0
 
     node.proxy.restore()
-    wait_until(lambda: ceilings(node) == (70, 20), 60)
+    wait_until(lambda: ceilings(node) == (70, 20))
     wait_until(lambda: node.status()["directions"]["tx"]["enforced_by"] == ["tc"])
     wait_until(lambda: metric(node, "netqos_backend_pending_changes", backend="tc", reason="deferred") == 0)

@@ -21,7 +21,6 @@ def is_admitted(api, namespace, workload):
     return True
 
 
-@pytest.mark.timeout(180)
 def test_the_quota_gets_critical_pods_admitted(bare_kube, renderer):
     api = bare_kube.api
     agent, controller = ("DaemonSet", "netqos"), ("Deployment", "netqos-controller")
@@ -42,7 +41,7 @@ def test_the_quota_gets_critical_pods_admitted(bare_kube, renderer):
         assert not is_admitted(api, namespace, workload)
         api.create(f"{CORE}/namespaces/{namespace}/resourcequotas", quota)
         # The admission plugin caches a namespace's lack of quotas for up to 30 s.
-        wait_until(lambda namespace=namespace, workload=workload: is_admitted(api, namespace, workload), 60)
+        wait_until(lambda namespace=namespace, workload=workload: is_admitted(api, namespace, workload))
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ from tests.apiserver.tokens import claims_of
 from tests.kube.manifests import DAEMONSET, by_name, helm, kustomize, with_component
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.kernel("htb", "nft")]
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 NAMESPACE = "netqos-system"

@@ -40,6 +40,7 @@ def check_restore_is_detected(kube, followed):
 
 
 @pytest.mark.timeout(360)
+@pytest.mark.serial
 def test_a_restart_and_restores_after_a_shutdown_and_after_a_crash(start_apiserver, follow, tmp_path):
     server = start_apiserver()
     kube, kubeconfig = Kube(server.admin, "restarts"), server.access.kubeconfig

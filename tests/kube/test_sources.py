@@ -224,7 +224,7 @@ def test_a_crd_installed_later_without_network_fields_gives_no_policy(
             return True
         return False
 
-    followed.until(written, 20)
+    followed.until(written)
     followed.until(lambda: followed.slo is not None)
     assert followed.slo is not None
     assert (followed.slo.enabled, followed.slo.invalid, followed.findings) == (None, frozenset(), ())

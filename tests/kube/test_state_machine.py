@@ -114,7 +114,7 @@ def make_machine(  # noqa: C901 - each step is one call
             proxy.restore()
             with self.open, start() as fresh:
                 fresh.ready(30)
-                self.followed.until(lambda: known(self.followed) == known(fresh), 30)
+                self.followed.until(lambda: known(self.followed) == known(fresh))
                 self.followed.ready(30)
 
     return Machine
@@ -145,7 +145,7 @@ def test_a_failed_pod_does_not_come_back_in_the_next_run(machine):
     try:
         second.report(name="a", phase="Running")
         second.create(name="b", number=2)
-        second.followed.until(lambda: "b" in second.followed.pods, 30)
+        second.followed.until(lambda: "b" in second.followed.pods)
         second.nothing_is_made_up()
         assert list(second.followed.pods) == ["b"]
     finally:

@@ -71,13 +71,13 @@ def test_starts_and_reconnects_read_no_pods_from_etcd(start_apiserver, make_prox
         other.annotate_pod("pod-0", {"example.org/n": str(SystemClock().monotonic())})
         return len(followed.pods) == 3
 
-    followed.until(is_listed_in_a_busy_cluster, 60)
+    followed.until(is_listed_in_a_busy_cluster)
     for has_expired in (False, True):
         if has_expired:
             proxy.answer(gone(), path=PODS, watch=True, times=1)
         proxy.reset()
         name = kube.create_pod(f"late-{has_expired}".lower())["metadata"]["name"]
-        followed.until(lambda name=name: name in followed.pods, 60)
+        followed.until(lambda name=name: name in followed.pods)
     assert pods_read_from_etcd(server) == before
 
 
@@ -89,7 +89,7 @@ def test_a_stale_list_does_not_remove_a_live_pod(apiserver, kube, *, make_proxy,
     followed = follow(apiserver, kube.node, proxy=proxy, checkpoints=checkpoints_in(tmp_path)).ready(60)
     followed.sources.save()
     kube.create_pod("live", ips=["10.88.0.2"])
-    followed.until(lambda: "live" in followed.pods, 30)
+    followed.until(lambda: "live" in followed.pods)
     if end != "watch expired":
         followed.sources.stop()
         followed.sources.join(10)
@@ -114,7 +114,7 @@ def test_a_stale_list_does_not_remove_a_live_pod(apiserver, kube, *, make_proxy,
         assert "live" in pods or not is_complete
         return is_complete and len(pod_lists()) >= listed + 2 and followed.freshness()["pods"] == "fresh"
 
-    followed.until(has_listed_again, 30)
+    followed.until(has_listed_again)
     assert set(followed.pods) == {"old", "live"}
 
 

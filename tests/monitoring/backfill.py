@@ -55,7 +55,7 @@ class History:
             "--storage.tsdb.max-block-duration=30d",
         ]
         self._processes = [start_program([str(self._program), *flags], log)]
-        wait_until(lambda: "ready to receive" in log.read_text() and "Listening on" in log.read_text(), 90)
+        wait_until(lambda: "ready to receive" in log.read_text() and "Listening on" in log.read_text())
         self.port = int(re.search(r'"Listening on" address=[\d.]+:(\d+)', log.read_text())[1])
         self.url = f"http://{self._host}:{self.port}"
 

@@ -49,7 +49,7 @@ class Prometheus:
         flags = [f"--config.file={config}", f"--storage.tsdb.path={rig.folder / 'tsdb'}"]
         with log.open("wb") as file:
             rig.node.popen([str(program), *flags, f"--web.listen-address=127.0.0.1:{_PORT}"], stderr=file)
-        assert eventually(lambda: self._count_up() == len(ports), 90, pause_s=0.5), log.read_text()
+        assert eventually(lambda: self._count_up() == len(ports), pause_s=0.5), log.read_text()
 
     def get(self, path: str, **parameters: object):
         """Return the data of an API response."""

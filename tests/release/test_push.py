@@ -67,7 +67,6 @@ def pod_specs(renderer, *chart):
 
 
 @pytest.mark.extended
-@pytest.mark.timeout(180)
 @pytest.mark.parametrize("chart", [None, "team/netqos-chart"])
 def test_published_chart_names_the_published_image(renderer, tmp_path, chart):
     with registry(tmp_path) as port:
@@ -91,7 +90,6 @@ def test_published_chart_names_the_published_image(renderer, tmp_path, chart):
 
 
 @pytest.mark.extended
-@pytest.mark.timeout(180)
 def test_without_a_registry_the_chart_names_the_archives_image(renderer, tmp_path):
     dist = tmp_path / "dist"
     done = release(f"--image={write_image(tmp_path / 'image.tar')}", f"--output={dist}")

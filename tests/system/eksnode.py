@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-import time
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
@@ -11,13 +10,11 @@ from netqos.rig.devices import NODE_MAC, WIRE_MAC, End, batch, create_veth, perm
 from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.networks import NODE, OUTSIDE, SECOND_WIRE
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, UdpFlood
-from tests.waiting import eventually
+from tests.rates import about, assert_rates, at_least
 
 M = 1_000_000
 EGRESS_BPS, INGRESS_BPS, FLOOD_BPS = 4 * M, 6 * M, 30 * M
 PORT = 5300
-WAIT_S = 20
-SETTLE_S, WINDOW_S = 0.5, 2.0
 
 
 def config(rig, uplinks):
@@ -61,14 +58,11 @@ def backend_codes(status):
 
 
 def explain_until(daemon, pod, accept):
-    return daemon.client.wait_until(f"/v1/explain/workload:{pod}", accept, timeout_s=WAIT_S)
+    return daemon.client.wait_until(f"/v1/explain/workload:{pod}", accept)
 
 
-def received_bps(sender, receiver, target, seen_source, *, above_bps):
-    """Flood `target` with IPv4 UDP, and measure what arrives from `seen_source`.
-
-    A busy machine pauses the sender, so the window moves on for up to `WAIT_S` until its rate exceeds `above_bps`.
-    """
+def _assert_flood(sender, receiver, target, seen_source, *, bounds):
+    """Flood `target` with IPv4 UDP, and assert the rate that arrives from `seen_source`."""
     with receiver.entered():
         sink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     flood = UdpFlood(sender, (target, PORT), Datagrams(rate_bps=FLOOD_BPS, segments=1))
@@ -77,26 +71,15 @@ def received_bps(sender, receiver, target, seen_source, *, above_bps):
         sink.bind(("", PORT))
         flood.start()
         try:
-            start_s, rate_bps = time.monotonic() + SETTLE_S, 0.0
-
-            def is_reached():
-                nonlocal rate_bps
-                series = meter.series().between(start_s, time.monotonic())
-                rate_bps = (0.0, *series.windows("flood", width_s=WINDOW_S))[-1]
-                return rate_bps > above_bps
-
-            eventually(is_reached, WAIT_S)
+            assert_rates(meter, {"flood": bounds})
         finally:
             flood.stop()
-    return rate_bps
 
 
 def assert_limited(path, limit_bps):
-    """Accept a low rate too: a busy machine delays the sender. `path` holds the arguments of `received_bps`."""
-    rate_bps = received_bps(*path, above_bps=0.5 * limit_bps)
-    assert 0.5 * limit_bps < rate_bps < 1.15 * limit_bps, rate_bps
+    """`path` holds the sender, the receiver, the target address and the source address that the receiver sees."""
+    _assert_flood(*path, bounds=about(limit_bps))
 
 
 def assert_not_limited(path, limit_bps):
-    rate_bps = received_bps(*path, above_bps=1.5 * limit_bps)
-    assert rate_bps > 1.5 * limit_bps, rate_bps
+    _assert_flood(*path, bounds=at_least(1.5 * limit_bps))

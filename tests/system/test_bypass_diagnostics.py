@@ -51,7 +51,6 @@ def test_foreign_priority_rewrite_is_reported_and_explain_shows_path_counters() 
             daemon.client.wait_until(
                 "/v1/explain/workload:web",
                 lambda found: found["paths"][0]["moved"]["sent_packets"] > 10,
-                timeout_s=10,
             )
             assert findings(daemon.client.get("/v1/status")) == []
             rig.node.run(
@@ -60,16 +59,14 @@ def test_foreign_priority_rewrite_is_reported_and_explain_shows_path_counters() 
                 "add chain inet other late { type filter hook postrouting priority 50; }\n"
                 "add rule inet other late meta priority set 0:0\n",
             )
-            status = daemon.client.wait_until(
-                "/v1/status", lambda found: len(findings(found)) == 2, timeout_s=20
-            )
+            status = daemon.client.wait_until("/v1/status", lambda found: len(findings(found)) == 2)
             assert findings(status) == [
                 ("class-set-by-others", "rule 2 of chain late in table inet other"),
                 ("claimed-unclassed", "pod web"),
             ]
             rig.node.call(send_direct_packets, rig.uplink)
             daemon.client.wait_until(
-                "/v1/status", lambda found: ("direct-packets", rig.uplink) in findings(found), timeout_s=10
+                "/v1/status", lambda found: ("direct-packets", rig.uplink) in findings(found)
             )
         finally:
             traffic.stop()

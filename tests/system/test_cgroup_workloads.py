@@ -145,7 +145,7 @@ def test_a_host_service_is_enforced_in_both_directions(rig: Rig, tree: Path) -> 
     with run_daemon(
         rig, [{"name": "web", "match": {"unit": UNIT}, "level": "l2", "limits": limits}]
     ) as daemon:
-        daemon.client.wait_until("/v1/status", lambda found: len(found["loop"]["units"]) == 2, timeout_s=5)
+        daemon.client.wait_until("/v1/status", lambda found: len(found["loop"]["units"]) == 2)
         explained = daemon.client.get("/v1/explain/workload:web")
         enforced_by = {(one["what"], one["direction"]): one["by"] for one in explained["enforcement"]}
         assert enforced_by == {

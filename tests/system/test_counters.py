@@ -46,7 +46,7 @@ def test_counters_survive_a_limit_and_a_rebuilt_tree():
         def after(*request):
             daemon.client.request(*request)
             time.sleep(MAX_AGE_S)
-            assert eventually(lambda: scrape(rig).get("netqos_pod_backlog_bytes") == 0, 20)
+            assert eventually(lambda: scrape(rig).get("netqos_pod_backlog_bytes") == 0)
             return scrape(rig)
 
         overload(rig)

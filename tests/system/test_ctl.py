@@ -72,7 +72,7 @@ def test_status_pods_and_explain_report_the_applied_state(rig: Rig, daemon: Daem
     assert "egress  total 200 Mbit/s (file) on up0" in status.stdout
     assert "ingress  total 150 Mbit/s (file) on up0" in status.stdout
     assert "not enforced" not in status.stdout
-    assert eventually(lambda: is_throttling_measured(daemon.client.get("/v1/pods")["pods"], "web"), 30)
+    assert eventually(lambda: is_throttling_measured(daemon.client.get("/v1/pods")["pods"], "web"))
     pods = {pod["name"]: pod for pod in answer(daemon, rig, "pods")["pods"]}
     assert pods["web"]["limits"]["egress"] == {
         "bps": 80 * M,

@@ -26,7 +26,6 @@ pytestmark = [
     pytest.mark.kernel("veth", "tbf", "nft", "tool:iperf3"),
     pytest.mark.serial,
     pytest.mark.emulable,
-    pytest.mark.timeout(180),
 ]
 
 PODS = {"web": Level.L0, "db": Level.L1, "batch": Level.L2}
@@ -72,7 +71,7 @@ def daemon(request):
         for name in SUBINTERFACE_PODS:  # each test connects them in its own mode
             daemon.rig.add_pod(name, network=NETWORKS["macvlan"], connect=lambda _site: None)
         daemon.set_workloads(list(workloads(daemon.rig)), hostIngress="l1")
-        daemon.start(timeout_s=60)
+        daemon.start()
         yield daemon
 
 
@@ -131,6 +130,19 @@ def test_ingress_limits_of_host_network_workloads_hold(daemon):
             assert_settled_rates(meter, expected)
     for name in HOST_WORKLOADS:
         assert [one for one in daemon.unenforced(name) if one["what"] == "limit"] == []
+
+
+@on("ebpf")
+def test_the_mean_of_a_held_limit_is_exact_with_the_default_tcp_window(daemon):
+    """CUBIC's losses move the data's lead by up to `HELD_BYTES`, which is 2.6 percent of this measurement."""
+    with Traffic(daemon.rig) as traffic:
+        flows = {name: limited_flow(traffic, name) for name in ("tcp4", "tcp6")}
+        with Meter(daemon.rig.node, {name: source for name, (_, source) in flows.items()}) as meter:
+            for flow, _ in flows.values():
+                flow.start()
+            assert_rates(
+                meter, dict.fromkeys(flows, about(HOST_LIMIT_BPS)), settle_s=2, windows=1, window_s=8
+            )
 
 
 @pytest.mark.guarantee

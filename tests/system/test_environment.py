@@ -8,13 +8,14 @@ import pytest
 
 from netqos.rig.daemon import Daemon, DaemonFailed
 from netqos.rig.node import Rig
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 
 
 def listening(rig: Rig) -> set[str]:
     """Wait for a TCP listener on the node, and return the listening addresses as `ss` prints them."""
-    end_s = time.monotonic() + 15
+    end_s = time.monotonic() + DEADLINE_S
     while time.monotonic() < end_s:
         lines = rig.node.run(["ss", "--tcp", "--listening", "--numeric", "--no-header"]).stdout.splitlines()
         if lines:

@@ -71,7 +71,7 @@ def proxied_node(backend):
         batch(rig.node, [f"rule add fwmark {MARK} lookup 100", "route add local default dev lo table 100"])
         workloads = [workload(rig, name, Level.L2, limits=LIMITS) for name in rig.pods]
         daemon = Daemon(rig, document(rig, {}, workloads=workloads, **sections))
-        daemon.start(timeout_s=60)
+        daemon.start()
         with listen(rig.node, PROXY_PORT, transparent=True) as entrance, listen(rig.wire, PORT) as sink:
             rig.node.fork(proxy, entrance)
             rig.wire.fork(discard, sink)

@@ -67,7 +67,7 @@ def overrides(daemon: Daemon) -> list[int]:
 @contextlib.contextmanager
 def started(daemon: Daemon) -> Iterator[None]:
     """Run the daemon and end it with SIGKILL, so that nothing is written at exit."""
-    daemon.start(timeout_s=60)
+    daemon.start()
     try:
         yield
     finally:

@@ -10,7 +10,7 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from tests.waiting import eventually
 
-pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("htb", "nft")]
 
 THROTTLE = "tc class change dev up0 parent 4e51:1 classid 4e51:12 htb rate 1mbit ceil 1mbit"
 

@@ -11,14 +11,13 @@ from tests.system.eksnode import (
     EGRESS_BPS,
     INGRESS_BPS,
     PORT,
-    WAIT_S,
     assert_limited,
     assert_not_limited,
     backend_codes,
     config,
 )
 
-pytestmark = [pytest.mark.kernel("veth", "htb", "nft", "ifb"), pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.kernel("veth", "htb", "nft", "ifb")]
 
 GATEWAY = "169.254.172.1"
 HIDDEN = {"limited": "169.254.172.2", "free": "169.254.172.3"}
@@ -69,6 +68,7 @@ def has_secondary_address(status):
     return "secondary-addresses" in backend_codes(status)
 
 
+@pytest.mark.serial
 def test_the_limits_cover_the_hidden_interface_of_that_pod_alone():
     with Rig(pods=tuple(HIDDEN)) as rig:
         add_nat(rig)
@@ -79,7 +79,7 @@ def test_the_limits_cover_the_hidden_interface_of_that_pod_alone():
         with running(rig, document) as daemon:
             assert not has_secondary_address(daemon.client.get("/v1/status"))
             add_hidden_interface(rig, "limited")
-            daemon.client.wait_until("/v1/status", has_secondary_address, timeout_s=WAIT_S)
+            daemon.client.wait_until("/v1/status", has_secondary_address)
             assert_limited((wire, pod, node.address, wire.address), INGRESS_BPS)
             assert_limited((pod, wire, wire.address, node.address), EGRESS_BPS)
             assert_not_limited((rig.pod("free"), wire, wire.address, node.address), EGRESS_BPS)

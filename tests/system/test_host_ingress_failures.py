@@ -22,7 +22,6 @@ from tests.waiting import eventually
 pytestmark = [
     pytest.mark.kernel("veth", "tbf", "nft", "tool:iperf3"),
     pytest.mark.serial,
-    pytest.mark.timeout(180),
 ]
 
 LIMIT_BPS = 2 * M
@@ -75,7 +74,7 @@ def test_thin_critical_and_unlimited_l0_connections_survive_every_failure(datapa
             workload(rig, "job", Level.L2, limits={"ingress": f"{LIMIT_BPS // M}M"}),
         ]
         daemon.set_workloads(workloads, hostIngress="l1")
-        daemon.start(timeout_s=60)
+        daemon.start()
         limited = {"job": replace(tcp_limit(daemon.client, LIMIT_BPS), low_bps=0)}
         full_table = partial(full_flow_table, rig, backend, sender=rig.place("host"))
         connections = Connections(rig, stack)
@@ -92,7 +91,7 @@ def test_thin_critical_and_unlimited_l0_connections_survive_every_failure(datapa
             rig.node.run(["ip", "link", "del", "netqos-ifb"])
             connections.assert_working(PROTECTED | SHAPED, "without the IFB")
 
-        daemon.start(timeout_s=60)
+        daemon.start()
         with full_table():
             connections.assert_working(PROTECTED | SHAPED, "while the flow table is full")
         assert_rates(connections.meter, limited, within_s=10, settle_s=0, windows=1)

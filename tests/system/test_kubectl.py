@@ -15,7 +15,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import document, running, workload
 from netqos.rig.node import Rig
 
-pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("htb", "nft")]
 
 
 def test_commands_read_and_change_a_real_agent(monkeypatch, capsys):

@@ -224,5 +224,4 @@ def test_toggling_bridge_netfilter_raises_and_clears_the_bypass_finding(node: No
         node.daemon.client.wait_until(
             "/v1/explain/workload:web",
             lambda reported, codes=codes: [one["code"] for one in reported["findings"]] == codes,
-            timeout_s=20,
         )

@@ -46,10 +46,10 @@ def test_a_repair_in_backoff_is_pending(rig: Rig, daemon: Daemon) -> None:
         rig.node.run(change.split())
         return backend(daemon, "tc")["pending"] == {**NONE, "backoff": 1}
 
-    wait_until(is_in_backoff, 60)
+    wait_until(is_in_backoff)
     assert "repair-backoff" in plan_codes(daemon, "tc")
     assert daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == []
-    wait_until(lambda: backend(daemon, "tc")["pending"] == NONE, 60)
+    wait_until(lambda: backend(daemon, "tc")["pending"] == NONE)
 
 
 def test_a_failed_write_is_pending(daemon: Daemon) -> None:
@@ -61,4 +61,4 @@ def test_a_failed_write_is_pending(daemon: Daemon) -> None:
     assert backend(daemon, "files")["pending"] == {**NONE, "failed": 1}
     assert "not-applied" in plan_codes(daemon, "files")
     path.rmdir()
-    wait_until(lambda: backend(daemon, "files")["pending"] == NONE, 60)
+    wait_until(lambda: backend(daemon, "files")["pending"] == NONE)

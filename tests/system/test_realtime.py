@@ -15,6 +15,7 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket")
 
@@ -38,7 +39,7 @@ def document(rig: Rig, *, enable: bool) -> Document:
 
 def wait_for_policy(pid: int, policy: int) -> bool:
     """Wait until all threads of a process have this scheduling policy. Return False on timeout."""
-    end_s = time.monotonic() + 10
+    end_s = time.monotonic() + DEADLINE_S
     while time.monotonic() < end_s:
         tasks = [int(one.name) for one in Path(f"/proc/{pid}/task").iterdir()]
         with contextlib.suppress(ProcessLookupError):  # a thread has exited
@@ -77,7 +78,7 @@ def test_without_cap_sys_nice_the_loop_runs_and_logs_it_once(rig: Rig) -> None:
     daemon = DaemonWithoutSysNice(rig, document(rig, enable=True))
     daemon.start()
     try:
-        daemon.client.wait_until("/v1/status", lambda status: status["loop"]["ticks"] > 20, timeout_s=10)
+        daemon.client.wait_until("/v1/status", lambda status: status["loop"]["ticks"] > 20)
         assert wait_for_policy(daemon.pid, os.SCHED_OTHER)
     finally:
         daemon.stop()

@@ -14,7 +14,7 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("htb", "nft")]
 
 
 def offline_bundle(config):

@@ -12,7 +12,6 @@ from netqos.rig.node import Rig
 from tests.system.eksnode import (
     EGRESS_BPS,
     INGRESS_BPS,
-    WAIT_S,
     add_second_nic,
     assert_limited,
     assert_not_limited,
@@ -23,7 +22,7 @@ from tests.system.eksnode import (
     route_over_second_nic,
 )
 
-pytestmark = [pytest.mark.kernel("veth", "htb", "nft", "ifb"), pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.kernel("veth", "htb", "nft", "ifb")]
 
 INGRESS = {("level", "ingress"), ("limit", "ingress")}
 BOTH = INGRESS | {("level", "egress"), ("limit", "egress")}
@@ -52,6 +51,7 @@ def codes(explained):
 
 
 @pytest.mark.parametrize("uplinks", [None, ["up*"]], ids=["discovered", "pattern"])
+@pytest.mark.serial
 def test_a_nic_that_appears_later_limits_the_pod_in_both_directions(rig, uplinks):
     with running(rig, config(rig, uplinks)) as daemon:
         add_second_nic(rig)
@@ -61,6 +61,7 @@ def test_a_nic_that_appears_later_limits_the_pod_in_both_directions(rig, uplinks
         assert_limited(download(rig), INGRESS_BPS)
 
 
+@pytest.mark.serial
 def test_a_pod_routed_past_the_configured_uplinks_is_not_shown_as_enforced(rig):
     add_second_nic(rig)
     with running(rig, config(rig, ["up0"])) as daemon:
@@ -70,9 +71,7 @@ def test_a_pod_routed_past_the_configured_uplinks_is_not_shown_as_enforced(rig):
             explain_until(daemon, "b", lambda one: enforced(one) == INGRESS)
         )
         assert enforced(daemon.client.get("/v1/explain/workload:a")) == BOTH
-        daemon.client.wait_until(
-            "/v1/status", lambda one: "not-enforced-egress" in backend_codes(one), timeout_s=WAIT_S
-        )
+        daemon.client.wait_until("/v1/status", lambda one: "not-enforced-egress" in backend_codes(one))
         assert_not_limited(upload(rig), EGRESS_BPS)
         assert_limited(download(rig), INGRESS_BPS)
         rig.node.run(["ip", "rule", "del", "pref", "1536"])
@@ -108,6 +107,7 @@ def split_the_second_nics_default_route(rig):
     rig.node.run(["ip", "route", "del", "default", *target])
 
 
+@pytest.mark.serial
 def test_a_pod_routed_by_two_half_routes_is_limited(rig):
     add_second_nic(rig)
     route_over_second_nic(rig, "b")

@@ -137,7 +137,7 @@ def test_a_second_start_writes_nothing(rig: Rig, daemon: Daemon) -> None:
 def test_disabling_writes_no_limits_before_deleting_the_files(rig: Rig, daemon: Daemon) -> None:
     daemon.configure(document(rig, enable=False))
     assert eventually(lambda: set(limits(rig).values()) == {reader.NO_LIMITS})
-    assert eventually(lambda: not file_names(rig), timeout_s=15)
+    assert eventually(lambda: not file_names(rig))
     assert "netqos_meter" not in rig.node.run(["nft", "list", "ruleset"]).stdout
     daemon.configure(document(rig))
     assert eventually(lambda: file_names(rig) == {"global_bps_config", "pod.json"})
@@ -162,7 +162,7 @@ def test_koordlet_deleting_the_files_is_an_error_that_names_its_gate(rig: Rig, d
             one["code"] == "koordlet-terway-conflict" and "TerwayQoS" in one["message"] for one in found
         )
 
-    assert eventually(is_reported, timeout_s=30)
+    assert eventually(is_reported)
 
 
 def test_restore_on_exit_removes_the_files_and_the_table(rig: Rig) -> None:

@@ -37,12 +37,12 @@ def test_only_the_pods_at_their_limit_are_throttled(backend):
     with backend_sections(backend) as sections, Rig(pods=pods) as rig, Traffic(rig) as traffic:
         workloads = [workload(rig, name, Level.L2, limits=LIMITS) for name in pods]
         daemon = Daemon(rig, document(rig, {}, workloads=workloads, metrics={"listen": LISTEN}, **sections))
-        daemon.start(timeout_s=60)
+        daemon.start()
         traffic.udp("content", Datagrams(rate_bps=100_000, segments=1)).start()
         traffic.udp("flood", Datagrams(rate_bps=5_000_000, segments=1)).start()
         traffic.tcp("download", streams=2, towards_pod=True).start()
         expected = {("flood", "tx"), ("download", "rx")}
-        wait_until(lambda: all(throttled_seconds(rig).get(key, 0) >= 3 for key in expected), timeout_s=90)
+        wait_until(lambda: all(throttled_seconds(rig).get(key, 0) >= 3 for key in expected))
         seconds = throttled_seconds(rig)
         assert (len(seconds), {key for key, value in seconds.items() if value}) == (6, expected)
 

@@ -18,10 +18,9 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, netqosctl, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("htb", "nft")
-
-TIMEOUT_S = 20.0
 
 
 class Terminal:
@@ -35,7 +34,7 @@ class Terminal:
 
     def shows(self, words: str, *, after: int = 0) -> int:
         """Wait until `words` appears after the offset `after`, and return the offset of its end."""
-        until_s = time.monotonic() + TIMEOUT_S
+        until_s = time.monotonic() + DEADLINE_S
         while words not in self.text[after:]:
             assert time.monotonic() < until_s, self.text[-2000:]
             time.sleep(0.05)
@@ -87,7 +86,7 @@ def test_top_shows_decisions_across_a_daemon_restart() -> None:
             daemon.start()
             terminal.shows("60 Mbit/s  contention", after=offset)
             process.send_signal(signal.SIGINT)
-            assert process.wait(timeout=TIMEOUT_S) == 0
+            assert process.wait(timeout=DEADLINE_S) == 0
         command = netqosctl(daemon, ["history", "--direction", "egress", "--json"])
         history = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
         traffic.stop()

@@ -15,12 +15,11 @@ from netqos.rig.namespaces import Namespace
 from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
 from netqos.rig.node import Rig
 from netqos.rig.probes import outward
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("htb", "nft", "bridge")
 
 FIRST, SECOND = WIRE.host(OUTSIDE, 4), SECOND_WIRE.host(OUTSIDE, 4)
-TIMEOUT_S = 10.0
-"""Netlink events report a change at once. The timeout allows for a loaded machine."""
 
 
 @pytest.fixture
@@ -68,7 +67,7 @@ def trees(rig: Rig) -> dict[str, str]:
 
 def becomes(check: Callable[[], object], expected: object) -> bool:
     """Wait until `check` returns `expected`. On timeout, the assertion shows the actual value."""
-    end_s = time.monotonic() + TIMEOUT_S
+    end_s = time.monotonic() + DEADLINE_S
     while time.monotonic() < end_s:
         if check() == expected:
             return True
@@ -91,7 +90,7 @@ def test_tree_follows_the_default_route(rig: Rig, start: Callable[..., Daemon]) 
     assert trees(rig) == {"up0": "200Mbit"}
     ip(rig, f"route replace default via {SECOND}")
     seen = []
-    end_s = time.monotonic() + TIMEOUT_S
+    end_s = time.monotonic() + DEADLINE_S
     while trees(rig) != {"up1": "200Mbit"} and time.monotonic() < end_s:
         seen.append(devices(daemon))
     assert trees(rig) == {"up1": "200Mbit"}

@@ -15,7 +15,6 @@ from tests.waiting import wait_until
 pytestmark = [
     pytest.mark.kernel("htb", "nft", "ifb", "tbf", "tool:iperf3"),
     pytest.mark.serial,
-    pytest.mark.timeout(120),
 ]
 
 M = 1_000_000

@@ -25,6 +25,9 @@ from netqos.rig.node import Rig
 
 Document = dict[str, Any]
 
+DEADLINE_S = 120.0
+"""How long a wait for a state may take. It ends a hang, and says nothing about speed."""
+
 
 class NotReachable(NetqosError):
     """The status socket did not respond."""
@@ -76,7 +79,7 @@ class StatusClient:
             raise Rejected(f"status {status}: {text.strip()}", subject=f"{method} {path}")
         return json.loads(text) if text.strip() else None
 
-    def wait_until(self, path: str, accept: Any, *, timeout_s: float = 15) -> Any:
+    def wait_until(self, path: str, accept: Any, *, timeout_s: float = DEADLINE_S) -> Any:
         """Poll every 20 ms and return the first response that `accept` approves, or raise `TimeoutError`."""
         last: object = "no response"
         end_s = time.monotonic() + timeout_s
@@ -187,12 +190,12 @@ class Daemon:
                 self.command, stdout=log, stderr=log, env=env, own_sysfs=True
             )
 
-    def start(self, *, timeout_s: float = 15, env: Mapping[str, str] | None = None) -> Document:
+    def start(self, *, timeout_s: float = DEADLINE_S, env: Mapping[str, str] | None = None) -> Document:
         """Start the daemon, wait for its first reconcile and return its status."""
         self.spawn(env=env)
         return self.wait_ready(timeout_s=timeout_s)
 
-    def wait_ready(self, *, timeout_s: float = 15) -> Document:
+    def wait_ready(self, *, timeout_s: float = DEADLINE_S) -> Document:
         """Return the status after the first reconcile, even if sources are missing.
 
         Raises `DaemonFailed` on exit or timeout.

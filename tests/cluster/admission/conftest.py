@@ -29,5 +29,5 @@ def tenant(objects):
     """A user who may do anything with core, apps and batch resources, but has no verb on a NetworkProject."""
     user = objects.user(rules=EVERYTHING)
     namespace = objects.namespace()
-    wait_until(lambda: not refusal(user.create, pods_path(namespace), pod("probe"), dryRun="All"), 60)
+    wait_until(lambda: not refusal(user.create, pods_path(namespace), pod("probe"), dryRun="All"))
     return user

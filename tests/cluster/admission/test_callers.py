@@ -52,11 +52,11 @@ def test_a_pod_that_calls_the_webhook_keeps_no_reservation_and_learns_no_figures
         return api.get(f"{QUOTAS}/{name}").get("status", {}).get("reserved")
 
     # The caller's address is not in any status yet.
-    wait_until(lambda: made_up(replica, victim, "700M") and reserved(), 30)
+    wait_until(lambda: made_up(replica, victim, "700M") and reserved())
     api.create(pods_path(home), pod("caller"))
     api.patch(f"{pods_path(home, 'caller')}/status", {"status": {"phase": "Running", "podIP": TENANT}})
-    wait_until(lambda: not reserved(), 30)
-    wait_until(lambda: made_up(replica, victim, "2G")[0] == 403, 30)
+    wait_until(lambda: not reserved())
+    wait_until(lambda: made_up(replica, victim, "2G")[0] == 403)
     status, text = made_up(replica, victim, "700M")
     assert (status, "700M" in text, bool(reserved())) == (403, False, False)
     api.create(pods_path(victim), pod("web", egress="700M"))

@@ -25,7 +25,7 @@ BURSTABLE = [{"name": "main", "image": "none", "resources": {"requests": {"cpu":
 
 def everywhere(check):
     """Wait until a check holds several times in a row, so that both replicas have probably seen a change."""
-    wait_until(lambda: all(check() for _ in range(5)), 60)
+    wait_until(lambda: all(check() for _ in range(5)))
 
 
 def test_defaults_fill_only_what_the_pod_leaves_open(controllers, objects, join):

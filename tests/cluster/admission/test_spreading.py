@@ -20,10 +20,10 @@ def test_six_heavy_pods_land_on_six_nodes(controllers, objects, plane):
     namespaces = [objects.namespace(), objects.namespace()]
     for name in nodes:
         wait_until(
-            lambda at=name: EGRESS_MBPS in plane.api.get(f"/api/v1/nodes/{at}")["status"]["allocatable"], 90
+            lambda at=name: EGRESS_MBPS in plane.api.get(f"/api/v1/nodes/{at}")["status"]["allocatable"]
         )
     probe = pod("probe", egress="1500k", ingress="25G")
-    wait_until(lambda: requests_of(objects.api.create(pods_path(namespaces[0]), probe, dryRun="All")), 60)
+    wait_until(lambda: requests_of(objects.api.create(pods_path(namespaces[0]), probe, dryRun="All")))
     created = objects.api.create(pods_path(namespaces[0]), probe, dryRun="All")
     assert requests_of(created) == {EGRESS_MBPS: "2", INGRESS_MBPS: "25k"}
     assert created["status"]["qosClass"] == "BestEffort"
@@ -38,5 +38,5 @@ def test_six_heavy_pods_land_on_six_nodes(controllers, objects, plane):
     def placed():
         return [one["spec"].get("nodeName") for namespace in namespaces for one in objects.pods(namespace)]
 
-    wait_until(lambda: all(placed()), 120)
+    wait_until(lambda: all(placed()))
     assert sorted(placed()) == sorted(nodes)

@@ -113,7 +113,7 @@ def test_deleting_a_project_warns_about_its_namespaces(controllers, objects, pla
     for name in (used, unused):
         objects.project(name)
     warning = f"Warning: namespace {objects.namespace(used)} still belongs to NetworkProject {used}"
-    wait_until(lambda: warning in plane.kubectl("delete", "nproj", used, "--dry-run=server").stderr, 60)
+    wait_until(lambda: warning in plane.kubectl("delete", "nproj", used, "--dry-run=server").stderr)
     assert plane.kubectl("delete", "nproj", unused).stderr == ""
 
 

@@ -11,7 +11,7 @@ from netqos.koordinator.load import DirectionLoad, Load, PodLoad, encode_load
 from netqos.model.levels import Level, PerDirection, PerLevel
 from tests.apiserver.kube import NODES
 from tests.cluster.harness.objects import deployment, deployments_path
-from tests.cluster.harness.plane import DEADLINE_S, NAMESPACE
+from tests.cluster.harness.plane import NAMESPACE
 from tests.waiting import wait_until
 
 M = 10**6
@@ -35,7 +35,7 @@ class Pool:
         annotations = {"koordinator.sh/net-qos-class": level}
         body = deployment(name, 1, annotations=annotations, nodeSelector=self.labels, **more)
         self.api.create(deployments_path(self.namespace), body)
-        wait_until(lambda: self.running(name), DEADLINE_S)
+        wait_until(lambda: self.running(name))
         return self.running(name)[0]
 
     def running(self, app):
@@ -78,4 +78,4 @@ class Pool:
         return [one["message"] for one in found["items"]]
 
     def await_event(self, name, reason, part=""):
-        wait_until(lambda: any(part in one for one in self.events(name, reason)), DEADLINE_S)
+        wait_until(lambda: any(part in one for one in self.events(name, reason)))

@@ -110,7 +110,6 @@ def test_a_refused_write_is_a_finding(objects):
         daemon.client.wait_until(
             "/v1/status",
             lambda status: "load-not-published" in {one["code"] for one in status["findings"]},
-            timeout_s=DEADLINE_S,
         )
 
 
@@ -132,7 +131,7 @@ def test_an_agent_can_write_only_its_own_lease(objects):
             return True
 
         # The API server takes a moment to load the role and the policy.
-        wait_until(lambda: may_write(own) and not may_write(existing), DEADLINE_S)
+        wait_until(lambda: may_write(own) and not may_write(existing))
         assert [may_write(absent), may_write("netqos-controller"), may_write(own, "kube-node-lease")] == [
             False
         ] * 3

@@ -8,7 +8,7 @@ from tests.apiserver.kube import NODES
 from tests.cluster.congestion.pool import WATERMARK, Pool
 from tests.cluster.harness.controllers import LEASE
 from tests.cluster.harness.objects import condition
-from tests.cluster.harness.plane import DEADLINE_S, DOMAINS
+from tests.cluster.harness.plane import DOMAINS
 from tests.cluster.runtime.observing import leaders, metric
 from tests.waiting import pause, wait_until
 
@@ -106,7 +106,7 @@ def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(
     pool.await_event(pool.name, "PodEvicted", batch["metadata"]["name"])
     assert [pool.is_tainted(one) for one in (first, second, far)] == [True, True, False]
     wait_until(lambda: condition(pool.api.get(f"{DOMAINS}/{pool.name}"), "Congested")["status"] == "True")
-    wait_until(lambda: [one["spec"]["nodeName"] for one in pool.running("batch")] == [far], DEADLINE_S)
+    wait_until(lambda: [one["spec"]["nodeName"] for one in pool.running("batch")] == [far])
     pause(
         6
     )  # three times `for`: the report still shows the evicted pod's traffic, and must not cost another pod
@@ -115,7 +115,7 @@ def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(
     # The rack stays congested because of another pod of the same Deployment.
     pool.api.patch(f"{NODES}/{far}", {"spec": {"unschedulable": True}})
     pool.api.patch(f"/apis/apps/v1/namespaces/{pool.namespace}/deployments/batch", {"spec": {"replicas": 2}})
-    wait_until(lambda: len(pool.running("batch")) == 2, DEADLINE_S)
+    wait_until(lambda: len(pool.running("batch")) == 2)
     (sibling,) = (one for one in pool.running("batch") if one["spec"]["nodeName"] != far)
     controllers.kill(*leaders(controllers))
     pool.api.patch(f"{NODES}/{far}", {"spec": {"unschedulable": False}})
@@ -128,7 +128,7 @@ def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(
 
     pool.report(first, 20)
     pool.await_event(pool.name, "CongestionEnded", "65% of 100M")
-    wait_until(lambda: not pool.is_tainted(first) and not pool.is_tainted(second), DEADLINE_S)
+    wait_until(lambda: not pool.is_tainted(first) and not pool.is_tainted(second))
     assert pool.api.get(f"{NODES}/{second}")["spec"]["taints"] == [foreign]
 
 
@@ -136,9 +136,9 @@ def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(
 def test_the_mode_and_the_rate_limit_bound_evictions(own_controllers, objects, scheduling, *, flag, evicted):
     (replica,) = own_controllers.start(flag, replicas=1).replicas
     cases = [congest(objects, "limited") for _ in range(2)]
-    wait_until(lambda: all(pool.is_tainted(hot) for pool, hot, _ in cases), DEADLINE_S)
+    wait_until(lambda: all(pool.is_tainted(hot) for pool, hot, _ in cases))
     if not evicted:
         cases[0][0].await_event(cases[0][2]["metadata"]["name"], "WouldEvict")
-    wait_until(lambda: metric(replica, "evictions_total") == evicted, DEADLINE_S)
+    wait_until(lambda: metric(replica, "evictions_total") == evicted)
     pause(5)
     assert sum(not pool.is_untouched(pod) for pool, _, pod in cases) == evicted

@@ -32,7 +32,7 @@ class Zones:
     def grow(self, zone, *, total):
         node = self.objects.unique(zone)
         self.objects.node(node, bandwidth="10G", labels={"zone": zone})
-        wait_until(lambda: self.status(zone).get("total", {}).get("nodes") == str(total), 60)
+        wait_until(lambda: self.status(zone).get("total", {}).get("nodes") == str(total))
         return node
 
     def status(self, zone):
@@ -57,7 +57,7 @@ def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane
     zones = Zones(objects, own_controllers.start("--expander-listen={expander}"))
     small, large = zones.add(capacity={"egress": "1G"}), zones.add(capacity={"egress": "2G"})
     zones.pending(egress="1500M", nodeName=zones.grow(large, total=2))
-    wait_until(lambda: zones.status(large)["used"]["default"].get("egress") == "1500M", 60)
+    wait_until(lambda: zones.status(large)["used"]["default"].get("egress") == "1500M")
     for numbers in (OLD, NEW):
         assert zones.ask({large: 1, small: 1}, zones.pending(egress="100M"), numbers=numbers) == [small]
         assert zones.ask({large: 1}, zones.pending(egress="600M"), numbers=numbers) == []
@@ -65,7 +65,7 @@ def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane
         assert zones.ask({large: 1}, zones.pending(egress="500M"), numbers=numbers) == []  # reserved
         plane.api.patch(f"{DOMAINS}/{large}/status", {"status": {"scaleUps": None}})
     events = f"/api/v1/events?fieldSelector=involvedObject.name={large},reason=ScaleUpRefused"
-    wait_until(lambda: plane.api.get(events)["items"], 60)
+    wait_until(lambda: plane.api.get(events)["items"])
 
     # A reservation holds across replicas, is made once for a set of pods, and ends when the nodes appear.
     zone, first, second = zones.add(maxNodes=3), zones.pending(), zones.pending()
@@ -76,9 +76,9 @@ def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane
     zones.grow(zone, total=2)
     assert zones.ask({zone: 1}, second) == []
     last = zones.grow(zone, total=3)
-    wait_until(lambda: zones.reserved(zone) == [], 60)
+    wait_until(lambda: zones.reserved(zone) == [])
     plane.api.delete(f"{NODES}/{last}")
-    wait_until(lambda: zones.ask({zone: 1}, second) == [zone], 60)
+    wait_until(lambda: zones.ask({zone: 1}, second) == [zone])
 
     port, ca_pem = zones.replicas[0].expander_port, authority(plane)
     assert best_options(port, ca_pem, b"") == []
@@ -101,7 +101,7 @@ def check_capacity_quotas(zones, objects, plane):
     plane.api.create(CAPACITY_QUOTAS, foreign)
     zone = zones.add(maxNodes=3)
     path = f"{CAPACITY_QUOTAS}/netqos-{zone}"
-    wait_until(lambda: plane.find(path), 60)
+    wait_until(lambda: plane.find(path))
     assert plane.find(path)["spec"] == {
         "selector": {"matchLabels": {"zone": zone}},
         "limits": {"resources": {"nodes": 3}},
@@ -112,7 +112,7 @@ def check_capacity_quotas(zones, objects, plane):
     assert zones.reserved(zone) == [2]
     assert zones.ask({zone: 1}, zones.pending()) == []
     plane.api.patch(f"{DOMAINS}/{zone}", {"spec": {"maxNodes": None}})
-    wait_until(lambda: not plane.find(path), 60)
+    wait_until(lambda: not plane.find(path))
     assert plane.find(f"{CAPACITY_QUOTAS}/own")
 
 
@@ -131,14 +131,14 @@ def test_only_the_controllers_own_capacity_quotas_are_repaired_and_deleted(own_c
 
     taken, zone = zones.add(), zones.add(maxNodes=2)
     path = f"{CAPACITY_QUOTAS}/netqos-{zone}"
-    wait_until(lambda: plane.find(path), 60)
+    wait_until(lambda: plane.find(path))
     own = plane.api.patch(path, VALID)
     marks = {key: own["metadata"][key] for key in ("labels", "ownerReferences")}
     foreign = [create(f"netqos-{taken}"), create("netqos-copy", **marks)]
 
     limit(taken, 2)
     events = f"/api/v1/events?fieldSelector=involvedObject.name={taken},reason=CapacityQuotaFailed"
-    wait_until(lambda: plane.api.get(events)["items"], 60)
+    wait_until(lambda: plane.api.get(events)["items"])
     assert f"netqos-{taken}" in plane.api.get(events)["items"][0]["message"]
     assert zones.ask({taken: 10}, zones.pending()) == []
     assert zones.ask({taken: 1}, zones.pending()) == [taken]
@@ -150,9 +150,9 @@ def test_only_the_controllers_own_capacity_quotas_are_repaired_and_deleted(own_c
     pods = zones.pending()
     assert zones.ask({zone: 10}, pods) == [] or plane.find(path)["spec"] == own["spec"]
     plane.api.delete(f"{DOMAINS}/{taken}")
-    wait_until(lambda: plane.find(path)["spec"] == own["spec"], 60)
+    wait_until(lambda: plane.find(path)["spec"] == own["spec"])
     assert zones.ask({zone: 10}, pods) == [zone]
 
     limit(zone, None)
-    wait_until(lambda: not plane.find(path), 60)
+    wait_until(lambda: not plane.find(path))
     assert [plane.find(f"{CAPACITY_QUOTAS}/{one['metadata']['name']}") for one in foreign] == foreign

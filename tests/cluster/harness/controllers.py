@@ -17,7 +17,7 @@ from tests.apiserver.client import ApiError
 from tests.apiserver.kube import pods_path
 from tests.apiserver.launch import Ports, end, start_program
 from tests.cluster.harness.balancer import Balancer
-from tests.cluster.harness.plane import DEADLINE_S, NAMESPACE, Plane
+from tests.cluster.harness.plane import NAMESPACE, Plane
 from tests.waiting import eventually, wait_until
 
 WEBHOOKS = [
@@ -78,7 +78,7 @@ class Replica:
         return 0, ""
 
     def wait_ready(self) -> None:
-        eventually(lambda: not self.is_running or self.get("/readyz")[0] == 200, DEADLINE_S, pause_s=0.2)
+        eventually(lambda: not self.is_running or self.get("/readyz")[0] == 200, pause_s=0.2)
         status, reason = self.get("/readyz")
         assert status == 200, f"the controller is not ready: {reason}\n{self.log()[-4000:]}"
 
@@ -129,7 +129,7 @@ class Controllers:
         installation = Installation(webhook_url=self.url, custom_resources=tuple(custom_resources))
         self.plane.apply([*controller_rbac(installation), *webhooks(installation)])
         self.revive()
-        wait_until(self._is_reachable, DEADLINE_S)
+        wait_until(self._is_reachable)
         self._is_default = not (flags or custom_resources or direct) and replicas == 2
         return self
 

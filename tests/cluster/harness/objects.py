@@ -10,7 +10,7 @@ from netqos.cluster.model.keys import GROUP, PROJECT_LABEL, VERSION
 from tests.apiserver.client import Api, ApiError, Document
 from tests.apiserver.crds import CRDS, is_served
 from tests.apiserver.kube import BINDINGS, NODES, NODESLOS, RBAC, pods_path
-from tests.cluster.harness.plane import DEADLINE_S, DOMAINS, POLICIES, PROJECTS, QUOTAS, Plane
+from tests.cluster.harness.plane import DOMAINS, POLICIES, PROJECTS, QUOTAS, Plane
 from tests.waiting import wait_until
 
 Texts = Mapping[str, str]
@@ -157,11 +157,11 @@ class Objects:
         }
         crd = f"{CRDS}/{plural}.{group}"
         # An earlier test's CRD of this name outlives its deletion, until the API server has finalized it.
-        wait_until(lambda: not self.plane.find(crd), DEADLINE_S)
+        wait_until(lambda: not self.plane.find(crd))
         self.create(CRDS, {"metadata": {"name": f"{plural}.{group}"}, "spec": spec})
-        wait_until(lambda: condition(self.api.get(crd), "Established").get("status") == "True", DEADLINE_S)
+        wait_until(lambda: condition(self.api.get(crd), "Established").get("status") == "True")
         path = f"/apis/{api_version}/{plural}"
-        wait_until(lambda: is_served(self.api, path) and self.plane.find(f"/apis/{group}"), DEADLINE_S)
+        wait_until(lambda: is_served(self.api, path) and self.plane.find(f"/apis/{group}"))
         return path
 
     def pods(self, namespace: str) -> list[Document]:

@@ -21,12 +21,11 @@ from tests.apiserver.programs import find_programs
 from tests.apiserver.server import ApiServer
 from tests.cluster.harness.kubelet import SimulatedKubelets
 from tests.conda.programs import program
-from tests.waiting import wait_until
+from tests.waiting import DEADLINE_S, wait_until
 
 NAMESPACE = "netqos-system"
 POLICIES, PROJECTS, QUOTAS, DOMAINS = (f"/apis/{GROUP}/{VERSION}/{one}" for one in PLURALS)
 WORKLOAD_CONTROLLERS = ("deployment", "replicaset")
-DEADLINE_S = 120
 
 # Without a node controller, nothing would lift a new Node's not-ready taint.
 _SERVER_FLAGS = ("--disable-admission-plugins=ServiceAccount,TaintNodesByCondition", "--profiling=false")
@@ -77,7 +76,7 @@ class Plane:
         self.apply(one for one in cluster_objects(Installation()) if "Webhook" not in one["kind"])
         install_crd(self.api)
         for path in (POLICIES, PROJECTS, QUOTAS, DOMAINS):
-            wait_until(lambda path=path: is_served(self.api, path), DEADLINE_S)
+            wait_until(lambda path=path: is_served(self.api, path))
 
     def apply(self, documents: Iterable[Document]) -> None:
         for one in documents:

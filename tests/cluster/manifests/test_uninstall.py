@@ -34,7 +34,7 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
     command = [sys.executable, "-m", "netqos.cluster", "uninstall", "--timeout=1s"]
     monkeypatch.setenv("KUBECONFIG", str(plane.account_kubeconfig(UNINSTALL)))
     own_controllers.start("--lease-duration=4s", replicas=1)
-    wait_until(lambda: plane.find(LEASE), 60)
+    wait_until(lambda: plane.find(LEASE))
 
     early = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (early.returncode, "stop every netqos-controller" in early.stderr) == (1, True), early.stderr

@@ -26,7 +26,7 @@ class Observed:
         return (self._plane.find(f"{NODESLOS}/{node}") or {}).get("spec") or {}
 
     def expect_spec(self, node, spec):
-        assert eventually(lambda: self.spec(node) == spec, 60, pause_s=0.1), self.spec(node)
+        assert eventually(lambda: self.spec(node) == spec, pause_s=0.1), self.spec(node)
 
     def expect_status(self, policy, reason, counts):
         """Wait for a reason and the (matched, selected, applied) nodes, and return the condition's message."""
@@ -41,7 +41,7 @@ class Observed:
             )
             return condition(found, "Ready").get("reason"), tuple(numbers)
 
-        assert eventually(lambda: summary() == (reason, counts), 60, pause_s=0.1), read().get("status")
+        assert eventually(lambda: summary() == (reason, counts), pause_s=0.1), read().get("status")
         return condition(read(), "Ready")["message"]
 
 
@@ -142,11 +142,11 @@ def test_a_watermark_without_load_reports_says_so(controllers, objects, observed
     assert is_inactive()
     pool.report(node, 0)
     objects.node(objects.unique("other"))  # spares the wait for the next periodic pass
-    assert eventually(lambda: not is_inactive(), 60)
+    assert eventually(lambda: not is_inactive())
 
     garbled = {"metadata": {"annotations": {LOAD_ANNOTATION: "{nope"}}}
     objects.api.patch(LEASES.path(node, NAMESPACE), garbled)
-    assert eventually(lambda: "load-report-invalid" in controllers.replicas[0].log(), 60)
+    assert eventually(lambda: "load-report-invalid" in controllers.replicas[0].log())
 
 
 def test_a_foreign_nodeslo_gets_no_owner_and_so_outlives_its_node(controllers, objects, observed):

@@ -25,7 +25,7 @@ def repeats(default: int) -> int:
     return int(os.environ.get("NETQOS_REPEAT", default))
 
 
-def becomes(read: Callable[[], object], expected: object, timeout_s: float = DEADLINE_S / 2) -> None:
+def becomes(read: Callable[[], object], expected: object, timeout_s: float = DEADLINE_S) -> None:
     """Wait until `read` returns the expected value, and show the last one if it never does."""
     if not eventually(lambda: read() == expected, timeout_s, pause_s=0.1):
         last = read()

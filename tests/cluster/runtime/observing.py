@@ -11,7 +11,6 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.apiserver.client import ApiError
 from tests.apiserver.kube import pods_path
 from tests.cluster.harness.objects import pod
-from tests.cluster.harness.plane import DEADLINE_S
 from tests.waiting import wait_until
 
 
@@ -50,7 +49,7 @@ def project_namespace(objects, controllers):
     wait_until(
         lambda: all(metric(one, "objects", resource="networkprojects") for one in controllers.replicas)
     )
-    wait_until(lambda: is_admitted(objects.api, namespace), DEADLINE_S)
+    wait_until(lambda: is_admitted(objects.api, namespace))
     return namespace
 
 

@@ -17,7 +17,7 @@ from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.tls.certificates import create_material, decode_material, host_names, renew_leaf
 from tests.apiserver.client import ApiError
 from tests.cluster.harness.controllers import WEBHOOKS, Replica
-from tests.cluster.harness.plane import DEADLINE_S, NAMESPACE
+from tests.cluster.harness.plane import NAMESPACE
 from tests.cluster.runtime.observing import metric, project_namespace, reviews
 from tests.waiting import wait_until
 
@@ -64,7 +64,7 @@ def test_no_request_fails_while_the_leaf_and_the_ca_rotate(own_controllers, obje
             is_new = now and now.leaf != previous.leaf and (now.issuer != previous.issuer) == is_from_new_ca
             return is_new and connect_anew() == {now.leaf}
 
-        wait_until(is_done, DEADLINE_S)
+        wait_until(is_done)
         return stored(plane)
 
     def rotate(what):
@@ -84,10 +84,9 @@ def test_no_request_fails_while_the_leaf_and_the_ca_rotate(own_controllers, obje
         current = await_new_leaf(current, is_from_new_ca=True)
         wait_until(
             lambda: [x509.load_pem_x509_certificates(one) for one in bundles(plane)] == [[current.issuer]],
-            DEADLINE_S,
         )
         count = outcomes["ok"]
-        wait_until(lambda: outcomes["ok"] > count + 5, DEADLINE_S)
+        wait_until(lambda: outcomes["ok"] > count + 5)
     assert set(outcomes) == {"ok"}
     expiry = metric(replicas[1], "certificate_expiry_timestamp_seconds", certificate="leaf")
     assert expiry == current.leaf.not_valid_after_utc.timestamp()
@@ -121,14 +120,12 @@ def test_tls_dir_and_client_ca(own_controllers, plane, tmp_path):
             served(replica, old_ca, pair)
 
     (tmp_path / "own" / "tls.key").write_bytes(second.encode()["tls.key"])
-    wait_until(lambda: "certificate-rejected" in replica.log(), DEADLINE_S)
+    wait_until(lambda: "certificate-rejected" in replica.log())
     assert served(replica, old_ca, known) == first.leaf
 
     write(tmp_path / "own", second)
     trusted.write_bytes(unknown[0].read_bytes())
-    wait_until(
-        lambda: bundles(plane) == {old_ca + new_ca} and "client-ca-loaded" in replica.log(), DEADLINE_S
-    )
+    wait_until(lambda: bundles(plane) == {old_ca + new_ca} and "client-ca-loaded" in replica.log())
     assert served(replica, new_ca, unknown) == second.leaf
     with pytest.raises((ssl.SSLError, ConnectionError)):
         served(replica, new_ca, known)
@@ -147,7 +144,7 @@ def test_a_foreign_secret_is_reported_and_never_written(own_controllers, plane):
     foreign = plane.api.create(collection, {"metadata": metadata, "type": "kubernetes.io/tls", "data": data})
     try:
         replica.start()
-        wait_until(lambda: "--tls-dir" in replica.get("/readyz")[1], DEADLINE_S)
+        wait_until(lambda: "--tls-dir" in replica.get("/readyz")[1])
         assert plane.api.get(SECRET) == foreign
     finally:
         plane.api.delete(SECRET)

@@ -13,7 +13,6 @@ from netqos.cluster.model.keys import MBPS
 from netqos.cluster.runtime.main import main
 from tests.apiserver.kube import NODES
 from tests.cluster.harness.controllers import LEASE, Replica
-from tests.cluster.harness.plane import DEADLINE_S
 from tests.cluster.runtime.observing import is_admitted, leaders, metric, project_namespace
 from tests.waiting import wait_until
 
@@ -21,29 +20,29 @@ from tests.waiting import wait_until
 def await_offer(objects):
     """Add a node, and wait until a leader's loop has acted on it."""
     path = f"{NODES}/{objects.node(objects.unique('node'), bandwidth='1G')['metadata']['name']}"
-    wait_until(lambda: MBPS.tx in objects.api.get(path)["status"]["allocatable"], DEADLINE_S)
+    wait_until(lambda: MBPS.tx in objects.api.get(path)["status"]["allocatable"])
 
 
 def test_the_loops_follow_the_lease_and_every_replica_serves(own_controllers, objects, plane):
     controllers = own_controllers.start("--lease-duration=4s")
     namespace = project_namespace(objects, controllers)
-    wait_until(lambda: leaders(controllers), DEADLINE_S)
+    wait_until(lambda: leaders(controllers))
     (first,) = leaders(controllers)
     (second,) = (one for one in controllers.replicas if one is not first)
 
     first.process.send_signal(signal.SIGSTOP)
     try:
-        wait_until(lambda: metric(second, "leader") == 1, DEADLINE_S)
+        wait_until(lambda: metric(second, "leader") == 1)
     finally:
         first.process.send_signal(signal.SIGCONT)
-    wait_until(lambda: leaders(controllers) == [second], DEADLINE_S)
+    wait_until(lambda: leaders(controllers) == [second])
     patches = metric(first, "api_requests_total", method="PATCH")
     await_offer(objects)
     assert metric(first, "api_requests_total", method="PATCH") == patches
     assert first.get("/readyz") == first.get("/healthz") == (200, "ok\n")
 
     controllers.kill(second)
-    wait_until(lambda: is_admitted(plane.api, namespace), DEADLINE_S)
+    wait_until(lambda: is_admitted(plane.api, namespace))
     await_offer(objects)
     assert leaders(controllers) == [first]
     assert metric(first, "decisions_total", webhook="validate", result="allowed") > 0
@@ -58,18 +57,18 @@ def test_a_leader_that_loses_the_api_server_stops_leading_and_keeps_serving(own_
     (replica,) = own_controllers.start("--lease-duration=3s", replicas=1).replicas
     plane.server.freeze()
     try:
-        wait_until(lambda: metric(replica, "leader") == 0, DEADLINE_S)
+        wait_until(lambda: metric(replica, "leader") == 0)
         assert replica.get("/readyz")[0] == 200
     finally:
         plane.server.thaw()
-    wait_until(lambda: metric(replica, "leader") == 1, DEADLINE_S)
+    wait_until(lambda: metric(replica, "leader") == 1)
 
 
 def test_a_replica_without_permissions_is_alive_and_says_why_it_is_not_ready(plane):
     kubeconfig = plane.account_kubeconfig("powerless", role="netqos-viewer")
     with contextlib.closing(Replica(plane, [f"--kubeconfig={kubeconfig}"], None)) as replica:
         replica.start()
-        wait_until(lambda: "pods: 403" in replica.get("/readyz")[1], DEADLINE_S)
+        wait_until(lambda: "pods: 403" in replica.get("/readyz")[1])
         assert (replica.get("/readyz")[0], replica.get("/healthz")[0]) == (503, 200)
         replica.stop()
         assert replica.process.returncode == 0

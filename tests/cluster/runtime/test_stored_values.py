@@ -34,10 +34,10 @@ def test_the_loops_go_on_beside_extreme_objects(own_controllers, objects):
     api.create(deployments_path(namespace), deployment("many", MOST, strategy=surge, egress="1P"))
 
     (replica,) = own_controllers.start(replicas=1).replicas
-    wait_until(lambda: api.get(f"{QUOTAS}/{name}").get("status", {}).get("used"), 30)
-    wait_until(lambda: api.get(f"{DOMAINS}/{name}").get("status", {}).get("used"), 30)
-    wait_until(lambda: MBPS.tx in api.get(f"{NODES}/{name}")["status"]["allocatable"], 30)
-    wait_until(lambda: '"Expired"' in replica.log(), 30)
+    wait_until(lambda: api.get(f"{QUOTAS}/{name}").get("status", {}).get("used"))
+    wait_until(lambda: api.get(f"{DOMAINS}/{name}").get("status", {}).get("used"))
+    wait_until(lambda: MBPS.tx in api.get(f"{NODES}/{name}")["status"]["allocatable"])
+    wait_until(lambda: '"Expired"' in replica.log())
     keys = {
         "koordinator.sh/networkQOS": json.dumps({f"{one:x}": 1 for one in range(7000)}, separators=(",", ":"))
     }

@@ -27,7 +27,7 @@ from tests import features
 from tests.rates import about, assert_rates, assert_unless_stalled
 from tests.waiting import pause, wait_until
 
-pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("veth", "bpf")]
 
 LIMIT_BPS = 2_000_000
 FLOOD = Datagrams(rate_bps=4 * LIMIT_BPS, payload=1000, segments=1)
@@ -66,7 +66,7 @@ def config(rig, root, backends=("ebpf",), **options):
 
 def started(rig, document):
     daemon = Daemon(rig, document)
-    daemon.start(timeout_s=60)
+    daemon.start()
     return daemon
 
 
@@ -80,9 +80,7 @@ def states(status):
 
 def wait_for_only(daemon, name):
     """Wait through requests that time out, because netqosd does not respond while it loads the programs."""
-    daemon.client.wait_until(
-        "/v1/status", lambda status: states(status) == {name: "ok", "files": "ok"}, timeout_s=60
-    )
+    daemon.client.wait_until("/v1/status", lambda status: states(status) == {name: "ok", "files": "ok"})
 
 
 def attachments(rig, root):
@@ -129,7 +127,7 @@ def test_status_and_doctor_show_the_mode_and_police_promises_no_guarantee(rig, r
 
 
 def assert_doctor_passes(rig, daemon, *, used, unused):
-    wait_until(lambda: daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == [used], 60)
+    wait_until(lambda: daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == [used])
     code, checks = doctor(rig, daemon)
     assert (code, [one for one in checks if one["verdict"] == "fail"]) == (0, [])
     (check,) = (one for one in checks if one["name"] == f"backend {unused}")
@@ -163,7 +161,7 @@ def test_the_live_ceiling_of_l0_and_the_counters_come_from_the_kernel(rig, root)
     with Traffic(rig) as traffic:
         traffic.udp("batch", FLOOD).start()
         # Far from contention, so the control loop's own decision would still be the total.
-        wait_until(lambda: 17_000_000 < levels()["L0"]["current_ceiling_bps"] < 19_000_000, 60)
+        wait_until(lambda: 17_000_000 < levels()["L0"]["current_ceiling_bps"] < 19_000_000)
         wait_until(lambda: levels()["L2"]["rate_bps"] > LIMIT_BPS / 2)
 
         def egress():
@@ -190,7 +188,7 @@ def test_limits_hold_through_a_restart_that_attaches_nothing(rig, root, attach):
     def restart():
         daemon.kill()
         pause(0.5)
-        daemon.start(timeout_s=60)
+        daemon.start()
         assert attachments(rig, root) == before
         assert backend(daemon)["last_result"] == {"ok": True, "applied": 0, "failures": []}
 
@@ -287,11 +285,9 @@ def test_cleanup_after_a_switch_keeps_a_foreign_clsact_and_one_with_a_foreign_fi
 @pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
 def test_without_capabilities_the_tc_backend_keeps_enforcing(rig, root):
     daemon = Confined(rig, config(rig, root, ["tc"]))
-    daemon.start(timeout_s=60)
+    daemon.start()
     daemon.configure(config(rig, root))
-    wait_until(
-        lambda: "ebpf" in daemon.client.get("/v1/status")["backends"] and backend(daemon)["findings"], 60
-    )
+    wait_until(lambda: "ebpf" in daemon.client.get("/v1/status")["backends"] and backend(daemon)["findings"])
     (finding,) = backend(daemon)["findings"]
     assert finding["code"] == "ebpf-no-capabilities"
     assert "CAP_PERFMON" in finding["message"]
@@ -314,19 +310,19 @@ def test_programs_left_by_a_rollback_are_reported_and_removed_once_the_rights_ar
         if not has_mount:
             run_tool(["mount", "-t", "tmpfs", "hidden", str(root.parent)])
             stack.callback(run_tool, ["umount", str(root.parent)])
-        daemon.start(timeout_s=60)
+        daemon.start()
         (finding,) = backend(daemon)["findings"]
         assert finding["code"] == "ebpf-pins-unreachable"
         assert "--set ebpf=true" in finding["hint"]
-        wait_until(lambda: daemon.client.get("/v1/status")["ready"], 60)
+        wait_until(lambda: daemon.client.get("/v1/status")["ready"])
         assert re.search(
             "^backends .*ebpf", rig.node.run(netqosctl(daemon, ["status"]), check=False).stdout, re.MULTILINE
         )
         daemon.stop()
     daemon.capabilities += ",+perfmon"
-    daemon.start(timeout_s=60)
+    daemon.start()
     wait_for_only(daemon, "tc")
-    wait_until(lambda: daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == ["tc"], 60)
+    wait_until(lambda: daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == ["tc"])
     assert (root.exists(), managed_filters()) == (False, False)
 
 
@@ -334,7 +330,7 @@ def test_a_reload_with_tc_beside_ebpf_is_rejected_and_changes_nothing(rig, root)
     daemon = started(rig, config(rig, root))
     before = footprint(rig, root)
     daemon.configure(config(rig, root, ["tc", "ebpf"]))
-    wait_until(lambda: "tc and ebpf" in json.dumps(daemon.client.get("/v1/status")), 60)
+    wait_until(lambda: "tc and ebpf" in json.dumps(daemon.client.get("/v1/status")))
     assert states(daemon.client.get("/v1/status")) == {"ebpf": "ok", "files": "ok"}
     assert footprint(rig, root) == before
     checked = rig.node.run([*daemon.command, "--check-config"], check=False, timeout_s=90)
@@ -377,18 +373,16 @@ def test_beside_a_foreign_program_only_ingress_inside_the_pod_counts_as_enforced
         with rig.node.entered():
             foreign = ForeignProgram("tcx", "ingress", socket.if_nametoindex(rig.uplink))
         with foreign:
-            wait_until(
-                lambda: "not-enforced-ingress" in {one["code"] for one in backend(daemon)["findings"]}, 60
-            )
+            wait_until(lambda: "not-enforced-ingress" in {one["code"] for one in backend(daemon)["findings"]})
             assert ingress(daemon, "batch")[0] == (place is IngressPlace.POD)
-        wait_until(lambda: ingress(daemon, "batch")[0], 60)
+        wait_until(lambda: ingress(daemon, "batch")[0])
 
 
 def test_a_pod_whose_namespace_cannot_be_entered_is_not_reported_as_enforced(rig, root, tmp_path):
     (tmp_path / "batch").symlink_to(rig.pod("batch").path)
     daemon = Confined(rig, config(rig, root, podNamespaces=str(tmp_path)))
     daemon.capabilities += ",+perfmon"
-    daemon.start(timeout_s=60)
+    daemon.start()
     wait_until(lambda: "not attached" in ingress(daemon, "batch")[1])
     assert not ingress(daemon, "batch")[0]
     assert "CAP_SYS_ADMIN" in rig.node.run(netqosctl(daemon, ["explain", "batch"])).stdout

@@ -12,7 +12,7 @@ from netqos.model.levels import Direction
 from netqos.testing.harness import converge, expect_settled
 from tests.kernel.ebpf.host import NODE, Host
 
-pytestmark = [pytest.mark.kernel("veth", "bpf", "fq"), pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("veth", "bpf", "fq")]
 
 
 async def started(host, **options):

@@ -18,7 +18,7 @@ from tests.kernel.ebpf.tunnels import MTU, add_wireguard, process_tunnel, route_
 from tests.rates import GSO_BYTES, about, assert_rates, shares
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.kernel("veth", "bpf", "nft"), pytest.mark.serial, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("veth", "bpf", "nft"), pytest.mark.serial]
 
 TX, RX = Direction
 IPV4 = Network(families=(4,))
@@ -37,7 +37,7 @@ def test_limits_hold_through_a_process_and_status_says_that_levels_do_not():
             backendOptions={"ebpf": {"pinPath": str(bpffs / "netqos")}},
         )
         daemon, remote = Daemon(rig, settings), towards_remote_pod(rig)
-        daemon.start(timeout_s=60)
+        daemon.start()
 
         def codes():
             return {one["code"] for one in daemon.client.get("/v1/status")["backends"]["ebpf"]["findings"]}

@@ -39,9 +39,13 @@ def root():
         yield folder / "netqos"
 
 
-@pytest.fixture(params=["tcx", "clsact"])
-def kind(request, require_kernel):
-    require_kernel(*(["tcx"] if request.param == "tcx" else ["clsact", "cls-bpf"]))
+@pytest.fixture(
+    params=[
+        pytest.param("tcx", marks=pytest.mark.kernel("tcx")),
+        pytest.param("clsact", marks=pytest.mark.kernel("clsact", "cls-bpf")),
+    ]
+)
+def kind(request):
     return request.param
 
 

@@ -47,7 +47,7 @@ def test_limit_survives_kill_and_nothing_is_attached_again(rig, root, kind):
         return attached(rig, datapath), {path: path.stat().st_ino for path in root.rglob("*")}
 
     rig.node.fork(daemon)
-    wait_until((rig.folder / "attached").exists, 50)
+    wait_until((rig.folder / "attached").exists)
     rig.pod("web").run(
         ["bash", "-c", f"for i in {{1..30}}; do printf %999s >/dev/udp/{rig.wire.address}/9; done"]
     )

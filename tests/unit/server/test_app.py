@@ -6,7 +6,6 @@ import asyncio
 import json
 import select
 import socket
-import time
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -188,13 +187,12 @@ async def test_an_unfinished_request_times_out(sent: bytes) -> None:
 async def test_trickling_bytes_does_not_extend_the_deadline() -> None:
     async with serving(limits=SHORT_LIMITS) as path:
         reader, writer = await asyncio.open_unix_connection(path)
-        started = time.monotonic()
-        for byte in b"GET /v1/node HTTP/1.1\r\nX: " + b"y" * 10_000:
+        for byte in b"GET /v1/node HTTP/1.1\r\nX: " + b"y" * 220:
             writer.write(bytes([byte]))
             await asyncio.sleep(0.02)
             if reader.at_eof() or writer.is_closing():
                 break
-        assert time.monotonic() - started < 5
+        assert reader.at_eof() or writer.is_closing()
         writer.close()
 
 
