@@ -29,6 +29,10 @@ node:
   # several uplinks share; give each its own total, and make them add up to the node's.
   #bandwidth: {tx: 10G, rx: 10G}
 
+  # The bandwidth that a burstable cloud machine sustains, or `auto` for the Node's label
+  # karpenter.k8s.aws/instance-network-bandwidth. The total falls to it while the link is stuck there.
+  #baseline: 750M
+
   # Accept a total under 10M. Such a value is usually a unit mistake and can starve the node.
   allowSmallTotal: false
 

@@ -69,6 +69,7 @@ class Followed:
             slo=Cell(None, wake=wake),
             bandwidth_annotation=Cell(None, wake=wake),
             delivered=Cell(Completeness.NONE, wake=wake),
+            baseline_label=Cell(None, wake=wake),
             path_limits=Cell({}, wake=wake),
         )
         self.sources = KubeSources(

@@ -108,6 +108,10 @@ _FORMS = {
         {"anyOf": [text(rf"{_AUTO}\s*"), text(rf"({_AUTO}\s+)?({_QUANTITY})", "number", allOf=[_IN_RANGE])]},
         f"bits per second from {RANGE}, such as 10G; auto; or both, as in auto 10G",
     ),
+    "baseline": (
+        {"anyOf": [text("(?i:auto)"), text(_QUANTITY, "number", allOf=[_IN_RANGE])]},
+        f"bits per second from {RANGE}, such as 750M, or auto",
+    ),
     "parse_limit": (_LIMIT, f"{_BANDWIDTH}, or 0 for no limit"),
     "parse_amount": ({"anyOf": [_LIMIT, _PERCENT]}, f"a percentage from 0% to 100%; {_BANDWIDTH}; or 0"),
     "ceiling_amount": (

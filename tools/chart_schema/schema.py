@@ -45,6 +45,7 @@ _RELATIONS = {
         "else": {
             "properties": {
                 "bandwidth": _LARGE_TOTALS,
+                "baseline": _ref("notSmall"),
                 "uplinks": {"uniqueItems": True, "items": {"properties": {"bandwidth": _LARGE_TOTALS}}},
             }
         },

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from netqos.engine.node.bands import NO_CLAIMS, Bands, resolve_bands
+from netqos.engine.node.baseline import resolve_baseline
 from netqos.engine.node.critical import critical_cgroups
 from netqos.engine.node.hints import ineffective_auto_findings, unknown_total_findings
 from netqos.engine.node.inactive_levels import inactive_levels
@@ -108,14 +109,17 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
     )
     next_last_good = _next_last_good(node_state, slo, finished, last_good, complete=complete)
     mismatches = total_mismatch_findings(node_state.directions, directions, uplinks, node_state.totals)
+    baseline_bps, baseline_findings = resolve_baseline(settings, node, directions)
     return Composition(
         desired=state,
         total_sources=_sources(node_state, directions),
+        baseline_bps=baseline_bps,
         pods=tuple(pod.view for pod in finished),
         findings=(
             *node_state.findings,
             *uplink_findings,
             *mismatches,
+            *baseline_findings,
             *per_uplink_limit_findings(state),
             *ineffective_auto_findings(uplinks, settings),
             *duplicates,

@@ -9,7 +9,7 @@ from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.kube.client import Connection
 from netqos.kube.responses import RequestFailed, read_page
 from netqos.model.health import Finding
-from netqos.model.inputs import NodePolicy
+from netqos.model.inputs import BASELINE_LABEL, NodePolicy
 from netqos.model.texts import MAX_ANNOTATION_LENGTH
 
 NODES = "/api/v1/nodes"
@@ -71,9 +71,10 @@ def _names(connection: Connection, query: Mapping[str, object]) -> set[str]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParsedNode:
-    """The relevant part of a Node: the raw text of its bandwidth annotation, or None, and its UID."""
+    """The relevant part of a Node: the raw text of its bandwidth annotation and labels, or None, and its UID."""
 
     bandwidth: str | None
+    baseline: str | None = None
     uid: str = field(default="", compare=False)
 
 
@@ -93,7 +94,7 @@ def parse_node(document: object) -> tuple[str, ParsedNode | None] | None:
         return None
     text = annotations.get(BANDWIDTH_KEY) if isinstance(annotations, Mapping) else None
     bandwidth = text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None
-    return uid, ParsedNode(bandwidth=bandwidth, uid=uid)
+    return uid, ParsedNode(bandwidth=bandwidth, baseline=_label(metadata, BASELINE_LABEL), uid=uid)
 
 
 def parse_slo(document: object) -> tuple[str, NodeSlo | None] | None:
@@ -105,6 +106,12 @@ def parse_slo(document: object) -> tuple[str, NodeSlo | None] | None:
     subject = f"nodeslo {name[:_MAX_NAME_LENGTH] if isinstance(name, str) else uid[:_MAX_NAME_LENGTH]}"
     policy, findings = parse_node_slo(document, subject=subject)
     return uid, NodeSlo(policy=policy, findings=findings)
+
+
+def _label(metadata: Mapping[str, object], key: str) -> str | None:
+    labels = metadata.get("labels")
+    value = labels.get(key) if isinstance(labels, Mapping) else None
+    return value[:_MAX_NAME_LENGTH] if isinstance(value, str) else None
 
 
 def _metadata(document: object) -> Mapping[str, object]:

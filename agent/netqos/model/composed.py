@@ -91,13 +91,17 @@ class LastGood:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Composition:
-    """The result of `compose`. `findings` concern the node; a pod's findings are in its `PodView`."""
+    """The result of `compose`. `findings` concern the node; a pod's findings are in its `PodView`.
+
+    `baseline_bps` is the bandwidth that the node sustains, if its total is only available in bursts.
+    """
 
     desired: DesiredState
     total_sources: PerDirection[str]
     pods: tuple[PodView, ...]
     findings: tuple[Finding, ...]
     last_good: LastGood
+    baseline_bps: int | None = None
 
 
 EMPTY_LAST_GOOD = LastGood()

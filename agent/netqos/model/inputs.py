@@ -209,6 +209,7 @@ class UplinkFacts:
 
     `present` is False if the link does not exist. `speed_bps` is None if unknown, and `why_no_speed` then describes
     what the driver reports. `egress_program` names a foreign eBPF program on the device's egress, if any.
+    A NIC that `is_paravirtual` can carry more than its speed.
     """
 
     name: IfName
@@ -218,6 +219,7 @@ class UplinkFacts:
     is_up: bool = True
     speed_bps: int | None = None
     why_no_speed: str = ""
+    is_paravirtual: bool = False
     configured: PerDirection[int | None] = NO_LIMITS
     egress_program: str = ""
 
@@ -242,6 +244,10 @@ class Tunnel:
         return self.kind == "wireguard"
 
 
+BASELINE_LABEL = "karpenter.k8s.aws/instance-network-bandwidth"
+"""The Node's label with the sustained bandwidth in Mbit/s. `NodeFacts.baseline_label` is its unparsed value."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeFacts:
     """The observed state of the node. `bandwidth_annotation` is the unparsed value of the Node's annotation.
@@ -252,6 +258,7 @@ class NodeFacts:
     name: str
     uplinks: tuple[UplinkFacts, ...] = ()
     bandwidth_annotation: str | None = None
+    baseline_label: str | None = None
     critical_cgroups: tuple[tuple[CgroupPath, int], ...] = ()
     held: CniLimiters = NO_CNI_LIMITERS
     routing: tuple[RoutedRule, ...] = ()

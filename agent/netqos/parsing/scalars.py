@@ -6,6 +6,7 @@ import ipaddress
 import re
 from collections.abc import Callable
 from fractions import Fraction
+from typing import Literal
 
 from netqos.errors import Rejected
 from netqos.model.inputs import OnExit, Toggle
@@ -115,6 +116,16 @@ def total(value: object) -> tuple[int | None, bool]:
             f"{format_value(value)}; allowed: a quantity, auto, or auto and a quantity", hint="write auto 10G"
         )
     return (parse_bandwidth(rest[0]) if rest else None), True
+
+
+def baseline(value: object) -> int | Literal["auto"]:
+    """Parse `auto`, or a quantity into bits per second."""
+    if isinstance(value, str) and value.lower() == AUTO:
+        return "auto"
+    try:
+        return parse_bandwidth(value)
+    except Rejected as problem:
+        raise Rejected(problem.message, hint="write bits per second, such as 750M, or auto") from None
 
 
 def matching(pattern: re.Pattern[str], allowed: str) -> Callable[[object], str]:

@@ -269,6 +269,7 @@ class KubeSources:
             inputs.slo.set(policy)
         if snapshot.node is not None:
             inputs.bandwidth_annotation.set(snapshot.node.bandwidth)
+            inputs.baseline_label.set(snapshot.node.baseline)
         inputs.delivered.set(snapshot.completeness)
         if snapshot.responded.issuperset(WATCHED):
             self._all_responded.set()

@@ -53,6 +53,7 @@ class Inputs:
     pods: Cell[tuple[PodFacts, ...]]
     slo: Cell[NodePolicy | None]
     bandwidth_annotation: Cell[str | None]
+    baseline_label: Cell[str | None]
     delivered: Cell[Completeness]
     path_limits: Cell[Limits]
 
@@ -276,7 +277,7 @@ class Reconciler:
         """Return the composition of the current inputs, recomputing it only if one has changed."""
         inputs, overrides = self.inputs, self.overrides.active()
         cells = (
-            *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods),
+            *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods, inputs.baseline_label),
             *(inputs.node, inputs.bandwidth_annotation, inputs.delivered, inputs.path_limits),
         )
         values = (overrides, *(cell.value for cell in cells))
@@ -287,7 +288,11 @@ class Reconciler:
             slo=inputs.slo.value,
             pods=(*inputs.workloads.value, *inputs.pods.value),
             overrides=overrides,
-            node=replace(inputs.node.value, bandwidth_annotation=inputs.bandwidth_annotation.value),
+            node=replace(
+                inputs.node.value,
+                bandwidth_annotation=inputs.bandwidth_annotation.value,
+                baseline_label=inputs.baseline_label.value,
+            ),
             last_good=self.last_good,
             complete=inputs.delivered.value is Completeness.ALL,
             memo=self._pod_cache,

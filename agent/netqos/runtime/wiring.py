@@ -85,6 +85,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         slo=Cell(saved.policy if uses_kubernetes else None, wake=wake),
         bandwidth_annotation=Cell(_saved_annotation(saved) if uses_kubernetes else None, wake=wake),
         delivered=Cell(Completeness.NONE if uses_kubernetes else Completeness.ALL, wake=wake),
+        baseline_label=Cell(None, wake=wake),
         path_limits=Cell(from_stored(checkpoints.path_limits.load()), wake=wake),
     )
     capacity = CapacityMonitor(

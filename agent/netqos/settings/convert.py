@@ -38,6 +38,7 @@ def assemble(config: Config) -> Settings:
         uplinks=_uplinks(node),
         bandwidth=_total(node.bandwidth, parsed_policy),
         follows=_auto_directions(node.bandwidth),
+        baseline=node.baseline,
         allow_small_total=node.allow_small_total,
         host_ingress=node.host_ingress,
         policy=parsed_policy,

@@ -6,12 +6,12 @@ absent.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import Field
 from pydantic.functional_validators import BeforeValidator
 
-from netqos.parsing.scalars import AUTO, duration
+from netqos.parsing.scalars import AUTO, baseline, duration
 from netqos.settings.controller import ControllerSection
 from netqos.settings.sections import (
     ClassName,
@@ -64,6 +64,7 @@ def _expand_auto(value: Any) -> Any:
 
 
 Bandwidths = Annotated[BandwidthSection, BeforeValidator(_expand_auto)]
+Baseline = Annotated[int | Literal["auto"], parsed_by(baseline)]
 
 
 class UplinkSection(Section):
@@ -101,6 +102,13 @@ class NodeSection(Section):
             "The node's total. The Node's annotation and the NodeSLO take precedence, and with Kubernetes on, so does "
             "the link speed. `auto` adjusts the total to the measured path capacity; `auto 10G` also gives a start "
             "value for when no other source has one."
+        ),
+    )
+    baseline: Baseline | None = Field(
+        default=None,
+        description=(
+            "The bandwidth that a burstable machine sustains: `750M`, or `auto` for the Node's label "
+            "`karpenter.k8s.aws/instance-network-bandwidth`. The total falls to it while the link is stuck there."
         ),
     )
     allow_small_total: Flag = Field(

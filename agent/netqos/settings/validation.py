@@ -168,6 +168,8 @@ def _check_totals(config: Config) -> Iterator[Issue]:
 
 
 def _totals(node: NodeSection) -> Iterator[tuple[Path, int | None]]:
+    if isinstance(node.baseline, int):
+        yield ("node", "baseline"), node.baseline
     sections: list[tuple[Path, BandwidthSection]] = [(("node", "bandwidth"), node.bandwidth)]
     sections += [
         (("node", "uplinks", index, "bandwidth"), uplink.bandwidth)

@@ -9,6 +9,7 @@ import enum
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
+from typing import Literal
 
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
@@ -162,6 +163,7 @@ class Settings:
     uplinks: tuple[ConfiguredUplink, ...] | None = None
     bandwidth: PerDirection[int | None] = NO_LIMITS
     follows: PerDirection[bool] = NOT_AUTO
+    baseline: int | Literal["auto"] | None = None
     allow_small_total: bool = False
     host_ingress: Level | None = None
     policy: NodePolicy = NodePolicy(source="file")

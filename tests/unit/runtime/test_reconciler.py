@@ -80,6 +80,7 @@ class Host:
             slo=Cell(None, wake=wake),
             bandwidth_annotation=Cell(None, wake=wake),
             delivered=Cell(Completeness.ALL, wake=wake),
+            baseline_label=Cell(None, wake=wake),
             path_limits=Cell({}, wake=wake),
         )
         started = Started(self, inputs)

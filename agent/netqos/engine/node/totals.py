@@ -1,8 +1,8 @@
 """Determine the node's total bandwidth in each direction from the first source that has one.
 
 The order is: the Node's annotation, the NodeSLO, the configuration file, the NIC's speed. With Kubernetes on, the
-NIC's speed comes before the file, because one file then serves many different nodes. The runtime resolves
-`kubernetes.enable: auto` before calling this module.
+NIC's speed comes before the file, because one file then serves many different nodes, unless the file's total is
+above the speed of a paravirtual NIC. The runtime resolves `kubernetes.enable: auto` before calling this module.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.errors import Rejected
-from netqos.model.health import Finding, error, warning
+from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NodeFacts, NodePolicy, Toggle, UplinkFacts
 from netqos.model.levels import Direction, PerDirection
@@ -72,6 +72,8 @@ def resolve_totals(
         )
         chosen.append(total or Candidate(source=UNKNOWN, bps=None))
         findings += problems
+        if total is not None and total.source == NIC:
+            findings += _replaced_total_findings(candidates, total, direction, node)
     tx, rx = chosen
     return Totals(
         bps=PerDirection(tx=tx.bps, rx=rx.bps),
@@ -126,7 +128,7 @@ def speed_mismatch_findings(uplink: UplinkFacts, total_bps: PerDirection[int | N
         observed = (
             f"{direction.value} total {format_bandwidth(total)} on a link of {format_bandwidth(speed_bps)}"
         )
-        if total > speed_bps:
+        if total > speed_bps and not uplink.is_paravirtual:
             yield error(
                 "total-above-nic-speed",
                 uplink.name,
@@ -162,8 +164,39 @@ def _candidates(
         yield from _from_policy(slo, direction, NODESLO)
     configured = (*_configured(settings, node, direction), *_from_policy(settings.policy, direction, FILE))
     nic = tuple(_from_nics(node, direction))
-    follows_kubernetes = settings.kubernetes.enable is Toggle.ON
-    yield from (*nic, *configured) if follows_kubernetes else (*configured, *nic)
+    is_nic_first = settings.kubernetes.enable is Toggle.ON and not (
+        _is_paravirtual(node) and (_file_total_bps(configured) or 0) > _speed_sum_bps(node)
+    )
+    yield from (*nic, *configured) if is_nic_first else (*configured, *nic)
+
+
+def _is_paravirtual(node: NodeFacts) -> bool:
+    return all(uplink.is_paravirtual for uplink in node.uplinks if uplink.speed_bps is not None)
+
+
+def _speed_sum_bps(node: NodeFacts) -> int:
+    return sum(uplink.speed_bps or 0 for uplink in node.uplinks)
+
+
+def _file_total_bps(candidates: tuple[Candidate, ...]) -> int | None:
+    return next((candidate.bps for candidate in candidates if candidate.source == FILE), None)
+
+
+def _replaced_total_findings(
+    candidates: tuple[Candidate, ...], nic: Candidate, direction: Direction, node: NodeFacts
+) -> Iterator[Finding]:
+    """Report a total in the file that the NIC's speed replaces. It is a warning if that speed proves nothing."""
+    stated_bps = _file_total_bps(candidates)
+    if stated_bps is None or nic.bps is None or stated_bps in {nic.bps, _speed_sum_bps(node)}:
+        return
+    stated = format_bandwidth(stated_bps)
+    yield (warning if _is_paravirtual(node) else info)(
+        "total-replaced-by-nic",
+        direction.value,
+        f"the configured total of {stated} is not used: the NIC's speed takes precedence, "
+        f"so the total is {format_bandwidth(nic.bps)}",
+        hint=f"if the node carries {stated}, run `kubectl annotate node {node.name} {BANDWIDTH_KEY}={stated}`",
+    )
 
 
 def _from_policy(policy: NodePolicy, direction: Direction, source: str) -> Iterator[Candidate]:

@@ -104,10 +104,12 @@ def _dissolve_single_pools(uplinks: Sequence[DesiredUplink]) -> dict[IfName, Des
 
 
 def _max_bps(facts: UplinkFacts, own_bps: int | None, pool_bps: int | None) -> int | None:
-    """Return an uplink's own total, or the pool capped at the link's speed."""
+    """Return an uplink's own total, or the pool capped at the speed of a physical link."""
     if pool_bps is None:
         return own_bps
-    return pool_bps if facts.speed_bps is None else min(pool_bps, facts.speed_bps * NIC_PERCENT // 100)
+    if facts.speed_bps is None or (facts.is_paravirtual and pool_bps > facts.speed_bps):
+        return pool_bps
+    return min(pool_bps, facts.speed_bps * NIC_PERCENT // 100)
 
 
 def _problems(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
 from netqos.host.network.stacking import TUNNELS, carriers
@@ -17,12 +17,32 @@ _CNI_NAME = re.compile(
 a node that runs in a container is a veth too.
 """
 
+_PARAVIRTUAL_DRIVERS = frozenset({"vmxnet3", "hv_netvsc", "virtio_net", "vif", "ibmveth"})
+"""The NICs of VMware, Hyper-V, KVM, Xen and PowerVM. Their speed is a number that the hypervisor does not enforce."""
+
 
 def is_external(link: Link) -> bool:
     """Check that a device is neither loopback, dummy, IFB, a tunnel nor a CNI's own device."""
     if link.flags & IFF_LOOPBACK or link.kind in TUNNELS or link.kind in {"dummy", "ifb"}:
         return False
     return not link.kind or _CNI_NAME.fullmatch(link.name) is None
+
+
+def is_paravirtual(link: Link, known: Mapping[int, Link], driver: Callable[[str], str]) -> bool:
+    """Check whether a link is a paravirtual NIC, or a bond or VLAN on only such NICs. `driver` takes a name."""
+    if driver(link.name) in _PARAVIRTUAL_DRIVERS:
+        return True
+    below = [known[index] for index in carriers(link, known) if index in known]
+    nics = [other for other in below if not other.kind and not _is_paired_vf(other, known)]
+    return bool(nics) and all(driver(nic.name) in _PARAVIRTUAL_DRIVERS for nic in nics)
+
+
+def _is_paired_vf(link: Link, known: Mapping[int, Link]) -> bool:
+    """Check for a device whose master is a NIC, as with Azure's VF (`netvsc_vf_join` in the kernel's netvsc_drv.c).
+
+    The host can remove the VF at any time, and only the synthetic device sees all the traffic.
+    """
+    return link.master in known and not known[link.master].kind
 
 
 def is_pattern(name: str) -> bool:
@@ -34,12 +54,11 @@ def expand(pattern: str, links: Sequence[Link]) -> list[Link]:
     """Select the devices that match, are administratively up and lead outside, in name order.
 
     Where one match carries another (`eth0` and its VLAN `eth0.7`), only the carrier is selected.
+    A VF stands for the synthetic device that it is paired with.
     """
     known = {link.index: link for link in links}
-    matches = {
-        link.index: link
-        for link in links
-        if fnmatchcase(link.name, pattern) and link.flags & IFF_UP and is_external(link)
-    }
+    named = (link for link in links if fnmatchcase(link.name, pattern))
+    devices = (known[link.master] if _is_paired_vf(link, known) else link for link in named)
+    matches = {link.index: link for link in devices if link.flags & IFF_UP and is_external(link)}
     selected = (link for link in matches.values() if matches.keys().isdisjoint(carriers(link, known)))
     return sorted(selected, key=lambda link: link.name)

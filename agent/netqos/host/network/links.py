@@ -11,6 +11,7 @@ import socket
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -219,6 +220,7 @@ class LinkTracker:
         return Candidate(
             link=link,
             speed_mbit=self._speeds_mbit.get(link.name),
+            is_paravirtual=device_kinds.is_paravirtual(link, known, partial(_driver, self._sys_root)),
             carriers=carriers(link, known),
             members=tuple(other for other in known.values() if other.master == link.index),
             sysfs=_sysfs_identity(self._sys_root, link.name),
@@ -246,6 +248,14 @@ def _with_related(start: Iterable[Link], links: Mapping[int, Link]) -> dict[int,
         frontier = [link for link in _existing(related, links) if link.index not in known]
         known |= {link.index: link for link in frontier}
     return known
+
+
+def _driver(sys_root: Path, name: str) -> str:
+    """Return the name of a device's driver, or an empty string if /sys shows none."""
+    try:
+        return (sys_root / "class/net" / name / "device/driver").readlink().name
+    except OSError:
+        return ""
 
 
 def _sysfs_identity(sys_root: Path, name: str) -> tuple[int, str] | None:

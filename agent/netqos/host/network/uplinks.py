@@ -40,6 +40,7 @@ class Candidate:
     link: Link
     configured: PerDirection[int | None] = NO_LIMITS
     speed_mbit: int | None = None
+    is_paravirtual: bool = False
     carriers: tuple[int, ...] = ()
     members: tuple[Link, ...] = ()
     serves: tuple[Link, ...] = ()
@@ -173,6 +174,7 @@ def _facts(candidate: Candidate, sibling: Candidate | None) -> UplinkFacts:
         is_up=link.is_up,
         speed_bps=speed_bps,
         why_no_speed=why_no_speed,
+        is_paravirtual=candidate.is_paravirtual,
         configured=candidate.configured,
     )
 

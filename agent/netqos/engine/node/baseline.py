@@ -1,0 +1,79 @@
+"""Determine the bandwidth that a burstable machine sustains, from `node.baseline` and the Node's label."""
+
+from __future__ import annotations
+
+import re
+
+from netqos.engine.node.totals import MIN_TOTAL_BPS
+from netqos.model.desired import DesiredDirection
+from netqos.model.health import Finding, info, warning
+from netqos.model.inputs import BASELINE_LABEL, NodeFacts
+from netqos.model.levels import Direction, PerDirection
+from netqos.model.quantities import format_bandwidth
+from netqos.model.texts import format_value
+from netqos.settings.values import Settings
+
+MAX_BASELINE_PERCENT = 95
+"""A baseline counts only below this share of the total. The estimator trims any total by a smaller difference."""
+
+_MBIT = 1_000_000
+
+
+def can_burst(direction: DesiredDirection, baseline_bps: int) -> bool:
+    """Check whether a direction is shaped by level, with a total that is clearly above the baseline."""
+    total_bps = direction.total_bps or 0
+    return direction.levels is not None and 100 * baseline_bps < MAX_BASELINE_PERCENT * total_bps
+
+
+def resolve_baseline(
+    settings: Settings, node: NodeFacts, directions: PerDirection[DesiredDirection]
+) -> tuple[int | None, tuple[Finding, ...]]:
+    """Return the baseline in bits per second, or None if none applies, and the findings."""
+    if all(directions[direction].levels is None for direction in Direction):
+        return None, ()
+    bps = settings.baseline if isinstance(settings.baseline, int) else _parse_label(node.baseline_label)
+    if bps is None:
+        return None, (() if settings.baseline is None else (_unknown(node),))
+    if not any(can_burst(directions[direction], bps) for direction in Direction):
+        return None, ((_too_high(node, bps),) if isinstance(settings.baseline, int) else ())
+    return (None, (_not_enabled(node, bps),)) if settings.baseline is None else (bps, ())
+
+
+def _parse_label(label: str | None) -> int | None:
+    bps = int(label) * _MBIT if label and re.fullmatch("[0-9]{1,8}", label) else 0
+    return bps if bps >= MIN_TOTAL_BPS else None
+
+
+def _unknown(node: NodeFacts) -> Finding:
+    """Report `auto` without a usable label. A missing label is normal where one file serves several pools."""
+    label = node.baseline_label
+    problem = (
+        "is missing"
+        if label is None
+        else f"is {format_value(label)}; allowed: a whole number of Mbit/s from {MIN_TOTAL_BPS // _MBIT}"
+    )
+    return (info if label is None else warning)(
+        "baseline-not-used",
+        f"node {node.name}",
+        f"node.baseline is auto, but no baseline applies: the Node's label {BASELINE_LABEL} {problem}",
+        hint="set the label, or set node.baseline to a bandwidth such as 750M",
+    )
+
+
+def _too_high(node: NodeFacts, bps: int) -> Finding:
+    return info(
+        "baseline-not-used",
+        f"node {node.name}",
+        f"node.baseline of {format_bandwidth(bps)} has no effect: it is not below {MAX_BASELINE_PERCENT}% of the total",
+        hint="set the total to the burst bandwidth, and node.baseline to the sustained bandwidth",
+    )
+
+
+def _not_enabled(node: NodeFacts, bps: int) -> Finding:
+    return info(
+        "baseline-not-used",
+        f"node {node.name}",
+        f"the label {BASELINE_LABEL} gives a baseline of {format_bandwidth(bps)}, which is below the total: "
+        "guarantees do not hold once the burst ends",
+        hint="set node.baseline: auto",
+    )

@@ -1,0 +1,31 @@
+"""Paravirtual NICs, and the VF that Azure pairs with one."""
+
+import pytest
+
+from netqos.host.network.device_kinds import expand, is_paravirtual
+from netqos.linux.links import IFF_UP, Link
+
+
+def link(index, name, **more):
+    return Link(index=index, name=name, mtu=1500, flags=IFF_UP, **more)
+
+
+@pytest.mark.parametrize(("pattern", "vf"), [("eth*", "eth1"), ("e*", "enP1s1"), ("en*", "enP1s1")])
+def test_a_pattern_takes_the_synthetic_device(pattern, vf):
+    synthetic = link(2, "eth0")
+    assert expand(pattern, [synthetic, link(3, vf, master=2)]) == [synthetic]
+
+
+def test_a_device_is_paravirtual_if_all_its_nics_are():
+    links = [
+        link(2, "eth0"),
+        link(3, "vf", master=2),
+        link(4, "eth0.7", kind="vlan", lower=2),
+        link(5, "bond0", kind="bond"),
+        link(6, "eth1", master=5),
+        link(7, "eth2", master=5),
+    ]
+    drivers = {"eth0": "hv_netvsc", "vf": "mlx5_core", "eth1": "vmxnet3", "eth2": "ixgbe"}
+    known = {device.index: device for device in links}
+    found = [device.name for device in links if is_paravirtual(device, known, drivers.get)]
+    assert found == ["eth0", "eth0.7", "eth1"]
