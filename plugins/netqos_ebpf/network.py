@@ -108,11 +108,13 @@ class NetworkCache:
 def _needing_addresses(network: Network) -> dict[int, int]:
     """Return the peer namespace's id of each device that belongs in `Network.peer_addresses`."""
     routed = {ifindex for _address, ifindex in network.routes.hosts()}
+    bridges = {ifindex for ifindex, device in network.devices.items() if device.kind == "bridge"}
     return {
         ifindex: one.peer_namespace
         for ifindex, one in network.devices.items()
         if one.peer_namespace is not None
-        if (ifindex not in routed and not one.master) or (network.peers and ifindex not in network.peers)
+        if (ifindex not in routed and one.master not in bridges)
+        or (network.peers and ifindex not in network.peers)
     }
 
 

@@ -52,6 +52,7 @@ class NodeSurvey:
             critical_cgroups=critical,
             held=held,
             routing=links.routing,
+            pod_network=links.pod_network,
             tunnels=tuple(
                 replace(tunnel, egress_program=bypass.egress_program(seen, tunnel.index))
                 for tunnel in links.tunnels

@@ -252,7 +252,8 @@ BASELINE_LABEL = "karpenter.k8s.aws/instance-network-bandwidth"
 class NodeFacts:
     """The observed state of the node. `bandwidth_annotation` is the unparsed value of the Node's annotation.
 
-    `critical_cgroups` lists (path, id) for sshd, the kubelet, the container runtime and netqosd.
+    `critical_cgroups` lists (path, id) for sshd, the kubelet, the container runtime and netqosd. `pod_network` names
+    the software that forwards pod traffic past nftables, if there is any.
     """
 
     name: str
@@ -263,6 +264,7 @@ class NodeFacts:
     held: CniLimiters = NO_CNI_LIMITERS
     routing: tuple[RoutedRule, ...] = ()
     tunnels: tuple[Tunnel, ...] = ()
+    pod_network: str = ""
     findings: tuple[Finding, ...] = ()
 
 

@@ -20,9 +20,9 @@ def private_bpffs() -> Iterator[Path]:
 
 @contextlib.contextmanager
 def backend_sections(name: str) -> Iterator[dict[str, object]]:
-    """Provide the configuration that selects a backend for the block; `ebpf` gets a private bpffs."""
-    if name != "ebpf":
+    """Provide the configuration that selects a backend for the block; `ebpf` and `auto` get a private bpffs."""
+    if name not in {"ebpf", "auto"}:
         yield {"backends": [name]}
         return
     with private_bpffs() as folder:
-        yield {"backends": [name], "backendOptions": {name: {"pinPath": str(folder / "netqos")}}}
+        yield {"backends": [name], "backendOptions": {"ebpf": {"pinPath": str(folder / "netqos")}}}

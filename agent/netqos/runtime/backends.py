@@ -7,9 +7,11 @@ recreate a backend without touching the kernel; if that fails, the old instance 
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path, PurePath
 
 from netqos.backend import Backend, BackendContext, Capabilities, StateStore
@@ -22,12 +24,16 @@ from netqos.host.state import StateFolder
 from netqos.linux.nftables import Nftables
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
+from netqos.runtime.backend_choice import TC, Choice, choose
 from netqos.runtime.runner import BackendRunner
-from netqos.settings.values import Settings
+from netqos.settings.values import AUTO_BACKEND, Settings
 from netqos.telemetry.logs import get_logger
 
 USED = "backends-used"
 """The state document that lists the backends which may have objects to clean up."""
+
+REPROBE_S = 60.0
+"""The interval at which `auto` tries a preferred backend again."""
 
 BuildBackends = Callable[[Settings, Iterable[str]], tuple[list[Backend], list[Finding]]]
 Options = Mapping[str, object]
@@ -38,7 +44,11 @@ NAME = "files"
 def build_backends(
     settings: Settings, names: Iterable[str], state: StateFolder | None = None
 ) -> tuple[list[Backend], list[Finding]]:
-    """Create the named backends in order. Each one that fails is left out and reported as a finding."""
+    """Create the named backends in order. Each one that fails is left out and reported as a finding.
+
+    An unresolved `auto` stands for tc, on which it falls back.
+    """
+    names = [TC if name == AUTO_BACKEND else name for name in names]
     log = get_logger("netqos.backends")
 
     def on_failure(name: str, problem: BaseException) -> None:
@@ -70,33 +80,63 @@ class BackendSet:
         """`build` creates backends from settings; `make_runner` wraps one in a runner with its own control loop."""
         self.runners: dict[str, BackendRunner] = {}
         self.findings: tuple[Finding, ...] = ()
+        self.choice = Choice()
+        self._chosen_for: tuple[object, ...] = ()
+        self._chosen_s = 0.0
+        self._candidates: dict[str, BackendRunner] = {}
+        self._selecting = asyncio.Lock()
         self._build = build
         self._make_runner = make_runner
         self._state = state
         self._used = _parse_names(state.load(USED))
         self._options: dict[str, Options] = {}
-        self._built_for: tuple[tuple[str, ...], Mapping[str, Options]] | None = None
 
-    async def ensure(self, settings: Settings, enabled: tuple[str, ...]) -> None:
+    async def select(
+        self, settings: Settings, *, of_slo: tuple[str, ...] | None, pod_network: str, now_s: float
+    ) -> None:
+        """Update `choice` and the runners. A NodeSLO's backends (`of_slo`) override the configured ones."""
+        chosen_for = (of_slo, settings.backends, settings.backend_options, pod_network)
+        async with self._selecting:  # a request for the plan can arrive during a pass
+            is_retry_due = self.choice.is_provisional and now_s - self._chosen_s >= REPROBE_S
+            if chosen_for == self._chosen_for and not is_retry_due:
+                return
+            if of_slo:
+                choice = Choice(names=of_slo, setting="netQOSPolicy")
+            else:
+                choice = await choose(settings.backends, pod_network, partial(self._probe, settings))
+            await self._ensure(settings, choice.names)
+            self.choice, self._chosen_for, self._chosen_s = choice, chosen_for, now_s
+
+    async def _probe(self, settings: Settings, name: str) -> Capabilities:
+        """Probe a backend for `auto`. A new runner is kept for `_ensure`, so that it is not probed twice."""
+        if self._needs_build(name, settings):
+            backends, findings = self._build(settings, [name])
+            if backends:
+                self._candidates[name] = self._make_runner(backends[0])
+            elif name not in self.runners:
+                return Capabilities(available=False, findings=tuple(findings))
+        runner = self._candidates.get(name) or self.runners[name]
+        await runner.probe()
+        return runner.capabilities or Capabilities(available=False, findings=runner.findings())
+
+    async def _ensure(self, settings: Settings, enabled: tuple[str, ...]) -> None:
         """Create, recreate and close runners to match the enabled backends and those that need cleanup."""
-        built_for = (enabled, settings.backend_options)
-        if built_for == self._built_for:
-            return
+        created, self._candidates = self._candidates, {}
         names = tuple(dict.fromkeys((*enabled, *self._used)))
         backends, findings = self._build(
-            settings, [name for name in names if self._needs_build(name, settings)]
+            settings, [name for name in names if name not in created and self._needs_build(name, settings)]
         )
+        created |= {backend.name: self._make_runner(backend) for backend in backends}
         known = dict(self.runners)
-        for backend in backends:
-            if backend.name in known:
-                await known[backend.name].close()
-            known[backend.name] = self._make_runner(backend)
-            self._options[backend.name] = settings.backend_options.get(backend.name, {})
+        for name, runner in created.items():
+            if name in known:
+                await known[name].close()
+            known[name] = runner
+            self._options[name] = settings.backend_options.get(name, {})
         for name in known.keys() - set(names):
             await known[name].close()
         self.runners = {name: known[name] for name in names if name in known}
         self.findings = tuple(findings)
-        self._built_for = built_for
 
     def mark_used(self, name: str) -> None:
         """Record, before a backend's first write, that it may need cleanup later."""
@@ -116,7 +156,7 @@ class BackendSet:
 
     async def close(self) -> None:
         """Close every backend."""
-        for runner in self.runners.values():
+        for runner in (*self.runners.values(), *self._candidates.values()):
             await runner.close()
 
     def _needs_build(self, name: str, settings: Settings) -> bool:

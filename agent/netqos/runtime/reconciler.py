@@ -24,10 +24,11 @@ from netqos.host.network.bypass import REDIRECT_CODES
 from netqos.model.completeness import Completeness, with_completeness
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
-from netqos.model.health import Finding, warning
+from netqos.model.health import Finding, error, warning
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
+from netqos.runtime.backend_choice import EBPF, Choice
 from netqos.runtime.backends import BackendSet
 from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import LoopSettings, Settings
@@ -146,8 +147,7 @@ class Reconciler:
         started_s = self._clock.monotonic()
         waiting, self._waiting = self._waiting, []
         desired, delivered = self._desired_now(), self.inputs.delivered.value
-        enabled = self.enabled_backends()
-        await self.backend_set.ensure(self.inputs.settings.value, enabled)
+        enabled = await self._select_backends()
         results: dict[str, ApplyResult] = {}
         for name, runner in list(self.backend_set.runners.items()):
             target = self._target(name, desired, enabled)
@@ -169,8 +169,7 @@ class Reconciler:
 
     async def preview(self) -> tuple[Plan, ...]:
         """Return each backend's plan without applying it."""
-        desired, enabled = self._desired_now(), self.enabled_backends()
-        await self.backend_set.ensure(self.inputs.settings.value, enabled)
+        desired, enabled = self._desired_now(), await self._select_backends()
         for runner in self.backend_set.runners.values():
             await runner.probe()
         plans = [
@@ -194,9 +193,13 @@ class Reconciler:
         return {**self.backend_set.runners, self.publisher.backend.name: self.publisher}
 
     def enabled_backends(self) -> tuple[str, ...]:
-        """Return the enabled backends in order: the NodeSLO's list if it has one, else the configuration's."""
-        slo = self.inputs.slo.value
-        return slo.backends if slo is not None and slo.backends else self.inputs.settings.value.backends
+        """Return the enabled backends in order, with `auto` resolved."""
+        return self.choice.names
+
+    @property
+    def choice(self) -> Choice:
+        """The backends of the last pass, and the reason for them."""
+        return self.backend_set.choice
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the node-wide findings about the inputs and their composition."""
@@ -204,10 +207,21 @@ class Reconciler:
         return (
             *self._host_findings(),
             *self.backend_set.findings,
+            *self.choice.findings,
             *composed,
             *self._fallback_findings(),
             *self._host_ingress_findings(),
         )
+
+    async def _select_backends(self) -> tuple[str, ...]:
+        slo = self.inputs.slo.value
+        await self.backend_set.select(
+            self.inputs.settings.value,
+            of_slo=slo.backends if slo is not None else None,
+            pod_network=self.inputs.node.value.pod_network,
+            now_s=self._clock.monotonic(),
+        )
+        return self.enabled_backends()
 
     def _target(self, name: str, desired: DesiredState, enabled: tuple[str, ...]) -> DesiredState:
         """Return a backend's desired state. A disabled backend is emptied only once an enabled one is available."""
@@ -257,6 +271,12 @@ class Reconciler:
         enabled = self.enabled_backends()
         if not self._lacks_successor(enabled):
             return ()
+        if all(runner.cannot_run for runner in self.backend_set.runners.values()):
+            tried = ", ".join(enabled if self.choice.setting else (*enabled, EBPF))
+            message = f"no backend can run (tried: {tried}), so netqosd applies no level or limit"
+            return (
+                error("no-backend", "node", message, hint="run `netqosctl doctor` to see what they need"),
+            )
         return tuple(
             warning(
                 "backend-stands-in",

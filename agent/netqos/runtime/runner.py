@@ -88,6 +88,11 @@ class BackendRunner:
         return self._capabilities is not None and self._capabilities.available
 
     @property
+    def cannot_run(self) -> bool:
+        """Whether the backend has been probed without success."""
+        return not self.is_available and (self._capabilities is not None or self._problem is not None)
+
+    @property
     def is_working(self) -> bool:
         """Whether the backend is available and its last pass completed, even if single operations failed."""
         return self.is_available and self._problem is None

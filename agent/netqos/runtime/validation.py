@@ -22,7 +22,7 @@ from netqos.parsing.issues import Code, Issue, path_of, path_text
 from netqos.runtime.backends import make_context
 from netqos.settings.loader import parse_documents
 from netqos.settings.locations import levels_path
-from netqos.settings.values import Settings
+from netqos.settings.values import AUTO_BACKEND, Settings
 from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 
 
@@ -87,7 +87,7 @@ def validate_backends(settings: Settings) -> Iterator[Issue]:
             hint="to disable network QoS, set policy.enable: false",
         )
     for place, name in enumerate(settings.backends):
-        if name not in installed:
+        if name not in (*installed, AUTO_BACKEND):
             yield _not_installed(("backends", place), name, installed)
     for name in settings.backend_options:
         if name not in installed:

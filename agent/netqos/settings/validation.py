@@ -132,11 +132,12 @@ def _check_shapes(root: Node) -> Iterator[Issue]:
 
 
 def _check_backends(config: Config) -> Iterator[Issue]:
-    if {"tc", "ebpf"} <= set(config.backends):
+    shapers = [name for name in ("auto", "tc", "ebpf") if name in config.backends]
+    if len(shapers) > 1:
         yield Issue(
             code=Code.BACKEND,
             path=("backends",),
-            message="tc and ebpf together would shape every packet twice; allowed: one of them",
+            message=f"{' and '.join(shapers)} together would shape every packet twice; allowed: one of them",
             hint="list only the backend to use; when it changes, netqosd removes the other one's objects",
         )
 

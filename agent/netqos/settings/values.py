@@ -19,6 +19,9 @@ from netqos.model.rules import Rule
 
 NOT_AUTO: PerDirection[bool] = PerDirection(tx=False, rx=False)
 
+AUTO_BACKEND = "auto"
+"""The entry of `backends` that stands for tc or ebpf, whichever suits the node."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfiguredUplink:
@@ -173,7 +176,7 @@ class Settings:
     classes: Mapping[str, Level] = field(default_factory=lambda: dict(DEFAULT_CLASSES))
     workloads: tuple[WorkloadSettings, ...] = ()
     limits_within_node: bool = False
-    backends: tuple[str, ...] = ("tc",)
+    backends: tuple[str, ...] = (AUTO_BACKEND,)
     backend_options: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
     loop: LoopSettings = LoopSettings()
     kubernetes: KubernetesSettings = KubernetesSettings()

@@ -22,6 +22,8 @@ from netqos_ebpf.plan.objects import PAIR_KINDS, Layout, Network
 
 SIBLING_KINDS: Final = frozenset({"macvlan", "macvtap", "ipvlan", "ipvtap"})
 _NIC_KINDS: Final = frozenset({"", "vlan", "bond", "team"})
+_GATEWAY_KINDS: Final = PAIR_KINDS | {"openvswitch"}
+"""The kinds of a device such as cilium_host or ovn-k8s-mp0, behind which the CNI forwards by itself."""
 
 
 @dataclass(slots=True)
@@ -66,7 +68,7 @@ def locate(desired: DesiredState, network: Network, layout: Layout) -> Locations
             if routed in uplinks or _leads_to_sibling(device, pod):
                 found.siblings.setdefault(slot, {})[address] = routed
                 continue
-            if pairs and device.kind in PAIR_KINDS and device.peer_namespace is None:  # such as cilium_host
+            if pairs and device.kind in _GATEWAY_KINDS and device.peer_namespace is None:
                 devices: Collection[int] = own.get(slot) or unclaimed
                 is_exclusive = slot in own
             else:

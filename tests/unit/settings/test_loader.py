@@ -160,7 +160,7 @@ workloads:
     level: l0
     limits: {egress: 10M, ingress: 20M}
     rules: {egress: [], ingress: []}
-backends: [tc]
+backends: [auto]
 loop: {interval: 50ms, enter: 95%, enterBacklogged: 90%, leave: 85%, hold: 1s}
 kubernetes: {enable: auto, kubeconfig: null, annotations: true}
 paths: {net: /var/run/koordinator/net, socket: /run/netqos/netqosd.sock, state: /var/lib/netqos, cgroup: /sys/fs/cgroup}

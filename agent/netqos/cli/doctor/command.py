@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 from netqos.cli.commands.base import DONE, FAILED, Call
@@ -35,6 +36,8 @@ def examine(call: Call, where: Host) -> list[Check]:
     checks, settings = daemon.configuration(call.arguments.config)
     checks = [*host.versions(where), *checks]
     found, links = network.uplinks(settings)
+    chosen, names = daemon.backend_choice(settings, links)
+    settings = replace(settings, backends=names)
     uses_ebpf = daemon.EBPF in settings.backends
     sees_redirects = settings.backends == (daemon.EBPF,)
     steps: list[tuple[str, Callable[[], list[Check]]]] = [
@@ -45,14 +48,17 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("kernel options", lambda: host.kernel_options(where, uses_ebpf=uses_ebpf)),
         ("cgroups", lambda: host.cgroups(where, Path(settings.paths.cgroup))),
         ("uplinks", lambda: found),
-        ("backends", lambda: daemon.backends(settings, links)),
+        ("backends", lambda: [*chosen, *daemon.backends(settings, links)]),
         ("qdiscs", network.qdiscs),
         ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
         ("rp_filter", lambda: network.rp_filter(where)),
-        ("other agents", lambda: network.others(where, sees_redirects=sees_redirects)),
+        ("pod network", lambda: network.pod_network(links.pod_network, settings.backends)),
+        ("other agents", lambda: network.others(where)),
     ]
     # The ebpf backend has no control loop and no HTB, and itself reports the pods that could forge an address.
     skipped = {"scheduling", "qdiscs", "rp_filter"} if uses_ebpf else set()
+    if links.pod_network:  # it verifies source addresses itself, and strict rp_filter can cut its pods off
+        skipped.add("rp_filter")
     for name, step in steps:
         checks += [] if name in skipped else _run_check(name, step)
     return checks

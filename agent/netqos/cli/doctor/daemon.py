@@ -16,8 +16,10 @@ from netqos.cli.output.format import count
 from netqos.errors import NetqosError, Rejected
 from netqos.host.network.links import LinkReport
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
+from netqos.model.health import error
 from netqos.model.levels import Direction, PerDirection, PerLevel
-from netqos.runtime.backends import NAME
+from netqos.runtime.backend_choice import choose
+from netqos.runtime.backends import NAME, build_backends
 from netqos.settings.values import Settings
 
 EBPF = "ebpf"
@@ -76,6 +78,25 @@ def daemon(client: StatusClient) -> list[Check]:
             fail("daemon", f"it reports {count(len(errors), 'error')}", "netqosctl status shows them")
         )
     return checks
+
+
+def backend_choice(settings: Settings, links: LinkReport) -> tuple[list[Check], tuple[str, ...]]:
+    """Resolve `auto` as the daemon would with this process's rights. Return the checks and the backends' names."""
+
+    async def probe(name: str) -> Capabilities:
+        created, findings = build_backends(settings, [name])
+        for backend in created:
+            try:
+                return await asyncio.wait_for(backend.probe(), PROBE_TIMEOUT_S)
+            except Exception as problem:  # noqa: BLE001 - isolates the plugin, so that the other checks run
+                findings.append(error("backend-failed", f"backend {name}", str(problem)))
+            finally:
+                await backend.close()
+        return Capabilities(available=False, findings=tuple(findings))
+
+    choice = asyncio.run(choose(settings.backends, links.pod_network, probe))
+    checks = [ok("backends", f"auto chooses {choice.reason}")] if choice.reason else []
+    return [*checks, *from_findings("backends", choice.findings)], choice.names
 
 
 def backends(settings: Settings, links: LinkReport) -> list[Check]:

@@ -18,7 +18,6 @@ from netqos.model.inputs import UplinkFacts
 from netqos.settings.values import Settings
 
 TERWAY = "/var/lib/terway/qos"
-CILIUM = ("/sys/fs/bpf/tc/globals", "/sys/fs/bpf/cilium")
 
 _TCA_HTB_INIT = 2
 _HTB_GLOB = struct.Struct("=16xI")
@@ -128,10 +127,21 @@ def rp_filter(host: Host) -> list[Check]:
     return [warn("rp_filter", text, "sysctl net.ipv4.conf.all.rp_filter=1, where routing is symmetric")]
 
 
-def others(host: Host, *, sees_redirects: bool = False) -> list[Check]:
-    """Look for terway-qos, Cilium and the CNI bandwidth plugin."""
-    checks = [*_terway(host), *([] if sees_redirects else _cilium(host)), *_bandwidth_plugin(host)]
-    return checks or [ok("other agents", "no terway-qos, Cilium or CNI bandwidth plugin found")]
+def pod_network(name: str, backends: tuple[str, ...]) -> list[Check]:
+    """Check that the backend sees the traffic of Cilium or Open vSwitch, if `name` is one of them."""
+    if not name:
+        return []
+    text = f"pods are attached through {name}"
+    if "tc" not in backends:
+        return [ok("pod network", text)]
+    hint = "use the ebpf backend: leave `backends` unset and grant its rights (docs/ebpf.md)"
+    return [warn("pod network", f"{text}, which forwards their packets past the tc backend", hint)]
+
+
+def others(host: Host) -> list[Check]:
+    """Look for terway-qos and the CNI bandwidth plugin."""
+    checks = [*_terway(host), *_bandwidth_plugin(host)]
+    return checks or [ok("other agents", "no terway-qos or CNI bandwidth plugin found")]
 
 
 def _terway(host: Host) -> list[Check]:
@@ -143,27 +153,6 @@ def _terway(host: Host) -> list[Check]:
         text = f"terway-qos has a folder ({TERWAY}); it and the tc backend would shape the same packets"
         return [warn("other agents", text, "use one of them: backends: [terway], or stop terway-qos")]
     return []
-
-
-def _cilium(host: Host) -> list[Check]:
-    maps = [
-        name
-        for folder in CILIUM
-        for name in host.names(folder)
-        if "cilium" in name or folder.endswith("cilium")
-    ]
-    if not maps:
-        return []
-    text = (
-        "Cilium is installed: with eBPF host routing, pod packets bypass nftables and count as unknown (L1)"
-    )
-    return [
-        warn(
-            "other agents",
-            text,
-            "use the ebpf backend, or set bpf.hostLegacyRouting=true in Cilium",
-        )
-    ]
 
 
 def _bandwidth_plugin(host: Host) -> list[Check]:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from netqos.host.network.stacking import TUNNELS, carriers
+from netqos.host.network.stacking import OVS, TUNNELS, carriers
 from netqos.linux.links import IFF_LOOPBACK, IFF_UP, Link
 
 _CNI_NAME = re.compile(
@@ -43,6 +43,18 @@ def _is_paired_vf(link: Link, known: Mapping[int, Link]) -> bool:
     The host can remove the VF at any time, and only the synthetic device sees all the traffic.
     """
     return link.master in known and not known[link.master].kind
+
+
+def pod_network(link: Link) -> str:
+    """Name the software that forwards pod traffic past nftables, if this device shows one.
+
+    Open vSwitch counts only with a pod's veth or a CNI's gateway, because a host may use it for other purposes.
+    """
+    if link.name == "cilium_host":
+        return "Cilium"
+    is_pod_port = link.slave_kind == OVS and link.kind == "veth" and link.peer_namespace is not None
+    is_gateway = link.kind == OVS and not is_external(link)
+    return "Open vSwitch" if is_pod_port or is_gateway else ""
 
 
 def is_pattern(name: str) -> bool:

@@ -21,7 +21,7 @@ from netqos.host.blocking import run_blocking
 from netqos.host.network import device_kinds, tunnels
 from netqos.host.network.device_kinds import is_external
 from netqos.host.network.policy_routing import PolicyRoutes
-from netqos.host.network.stacking import BOND_KINDS, carriers, lower_device, shaping_points
+from netqos.host.network.stacking import BOND_KINDS, OVS, carriers, lower_device, shaping_points, switch_nics
 from netqos.host.network.uplinks import Candidate, Selection, is_nic, select, unshaped_nics
 from netqos.linux.links import Link, decode_link, link_index
 from netqos.linux.monitor import Rule, Subscription, byte_is, byte_is_not, is_type
@@ -60,13 +60,17 @@ _IGNORED_EVENTS: tuple[Rule, ...] = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkReport:
-    """The uplinks in order of preference, the node's addresses, findings, the routing rules and the tunnels."""
+    """The uplinks in order of preference, the node's addresses, findings, the routing rules and the tunnels.
+
+    `pod_network` stays set once it has been seen, so that a restart of the CNI does not switch the backend.
+    """
 
     uplinks: tuple[UplinkFacts, ...] = ()
     addresses: frozenset[str] = frozenset()
     findings: tuple[Finding, ...] = ()
     routing: tuple[RoutedRule, ...] = ()
     tunnels: tuple[Tunnel, ...] = ()
+    pod_network: str = ""
 
 
 @dataclass(slots=True)
@@ -157,10 +161,11 @@ class LinkTracker:
         if self._is_uplink_missing or link_index(body) in self._watched:
             return True
         link = decode_link(body)
-        if tunnels.makes_new_packets(link):
+        is_new_network = not self._report.pod_network and device_kinds.pod_network(link)
+        if is_new_network or tunnels.makes_new_packets(link):
             return True
         is_named = any(fnmatchcase(link.name, uplink.name) for uplink in self._configured or ())
-        is_free_nic = is_nic(link) and not link.master
+        is_free_nic = is_nic(link) and (not link.master or link.slave_kind == OVS)
         return link.master in self._watched or is_free_nic or (is_named and is_external(link))
 
     async def _read_uplinks(self) -> LinkReport:
@@ -186,7 +191,9 @@ class LinkTracker:
             selection, known = self._select_configured(named, links)
             self._is_uplink_missing = not known or not all(uplink.present for uplink in selection.uplinks)
         self._watched = frozenset((*known, *on_routes))
+        networks = (device_kinds.pod_network(link) for link in links.values() if link.index not in known)
         return LinkReport(
+            pod_network=self._report.pod_network or next(filter(None, networks), ""),
             uplinks=selection.uplinks,
             findings=(*selection.findings, *unshaped_nics(links.values(), known)),
             routing=routes.routed_rules({**on_routes, **known}, selection.uplinks),
@@ -245,6 +252,7 @@ def _with_related(start: Iterable[Link], links: Mapping[int, Link]) -> dict[int,
         related += [link.master for link in frontier if link.slave_kind in BOND_KINDS]
         masters = {link.index for link in frontier if link.kind in BOND_KINDS or link.kind == "bridge"}
         related += [link.index for link in links.values() if link.master in masters]
+        related += [nic.index for link in frontier for nic in switch_nics(link, links)]
         frontier = [link for link in _existing(related, links) if link.index not in known]
         known |= {link.index: link for link in frontier}
     return known

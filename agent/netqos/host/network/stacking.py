@@ -9,6 +9,7 @@ closest to the bottleneck:
 | VLAN, macvlan, ipvlan | itself | it carries exactly the route's traffic |
 | several of these on one lower device | the lower device | its capacity must be counted once |
 | bridge with one external port | that port | it also sees bridged traffic, and its speed is real |
+| Open vSwitch bridge | the port with its MAC address, or the only external port | pods bypass the bridge's device |
 | any other bridge | itself | the external port is unknown |
 | tunnel bound to a device | that device | a tunnel has no speed, and encapsulation keeps the packet's priority |
 | other tunnel, with another default route | that route's device | the encapsulated packets leave there |
@@ -25,6 +26,7 @@ from dataclasses import dataclass
 from netqos.linux.links import Link
 from netqos.model import ids
 
+OVS = "openvswitch"
 BOND_KINDS = frozenset({"bond", "team"})
 SUBINTERFACE_KINDS = frozenset({"vlan", "macvlan", "ipvlan", "macvtap", "ipvtap", "macsec"})
 TUNNELS = ids.TUNNELS | {"tun"}
@@ -77,6 +79,9 @@ def carriers(link: Link, known: Mapping[int, Link]) -> tuple[int, ...]:
     for _ in range(_MAX_DEPTH):
         below = [known[index].lower for index in frontier if index in known and lower_device(known[index])]
         below += [other.index for other in known.values() if other.master in frontier]
+        below += [
+            nic.index for index in frontier if index in known for nic in switch_nics(known[index], known)
+        ]
         frontier = [index for index in dict.fromkeys(below) if index not in found and index != link.index]
         if not frontier:
             break
@@ -87,6 +92,17 @@ def carriers(link: Link, known: Mapping[int, Link]) -> tuple[int, ...]:
 def lower_device(link: Link) -> int:
     """Return the ifindex of the lower device that carries a link, or 0."""
     return link.lower if link.kind in STACKED_KINDS else 0
+
+
+def switch_nics(link: Link, known: Mapping[int, Link]) -> list[Link]:
+    """Return the ports that may carry the traffic of an Open vSwitch bridge, and none for any other link.
+
+    The ports of all bridges have the master ovs-system, but a bridge usually takes its NIC's MAC address.
+    """
+    if link.kind != OVS:
+        return []
+    ports = [port for port in known.values() if port.slave_kind == OVS and port.kind not in TUNNELS]
+    return [port for port in ports if port.mac == link.mac] or list(filter(_is_external, ports))
 
 
 def _shaping_device(link: Link, defaults: Iterable[Link], known: Mapping[int, Link]) -> Link:
@@ -109,7 +125,8 @@ def _next_lower(link: Link, defaults: Iterable[Link], known: Mapping[int, Link])
     if link.kind == "bridge":
         external = [other for other in known.values() if other.master == link.index and _is_external(other)]
         return external[0] if len(external) == 1 else None
-    return None
+    nics = switch_nics(link, known)
+    return nics[0] if len(nics) == 1 else None
 
 
 def _is_external(port: Link) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
-from netqos.host.network.stacking import BOND_KINDS, SUBINTERFACE_KINDS, TUNNELS
+from netqos.host.network.stacking import BOND_KINDS, OVS, SUBINTERFACE_KINDS, TUNNELS
 from netqos.linux.links import IFF_LOOPBACK, Link
 from netqos.linux.routes import DefaultRoute
 from netqos.model.health import Finding, error, info, warning
@@ -106,7 +106,8 @@ def unshaped_nics(links: Iterable[Link], shaped: Container[int]) -> tuple[Findin
             hint="to shape its traffic, add it to node.uplinks together with the current uplinks",
         )
         for link in links
-        if is_nic(link) and link.is_up and not link.master and link.index not in shaped
+        if is_nic(link) and link.is_up and link.index not in shaped
+        if not link.master or link.slave_kind == OVS
     )
 
 
@@ -212,7 +213,7 @@ def _kind_finding(candidate: Candidate) -> Finding | None:
             f"the uplink is a member of a {link.slave_kind}; the other members are not shaped with it",
             hint=f"set node.uplinks to the {link.slave_kind} instead",
         )
-    if link.kind == "bridge":
+    if link.kind in {"bridge", OVS}:
         return warning(
             "uplink-is-bridge",
             link.name,

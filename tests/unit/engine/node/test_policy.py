@@ -111,7 +111,7 @@ def test_each_nodeslo_field_overrides_the_same_file_field() -> None:
             level(guarantee=(300 * M, Percent(21)), ceiling=(Percent(80), 700 * M)),
             level(guarantee=Percent(10)),
         ),
-        backends=("tc",),
+        backends=("auto",),
     )
 
 

@@ -1,0 +1,79 @@
+"""Resolve `auto` in `backends` to tc or ebpf, from the pod network and the backends' probes.
+
+Traffic never affects the choice, because a pod could then switch its node's backend.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from typing import Final
+
+from netqos.backend import Capabilities
+from netqos.model.health import Finding, Severity, warning
+from netqos.settings.values import AUTO_BACKEND
+
+TC: Final = "tc"
+EBPF: Final = "ebpf"
+
+Probe = Callable[[str], Awaitable[Capabilities]]
+"""Probes a backend by name, and never raises."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Choice:
+    """The enabled backends in order.
+
+    `setting` is the key that names them (`backends` or `netQOSPolicy`), or empty if `auto` chose. `reason` then says
+    which backend it chose and why. A choice `is_provisional` while a backend that it would prefer cannot run.
+    """
+
+    names: tuple[str, ...] = ()
+    setting: str = ""
+    reason: str = ""
+    findings: tuple[Finding, ...] = ()
+    is_provisional: bool = False
+
+
+async def choose(configured: tuple[str, ...], pod_network: str, probe: Probe) -> Choice:
+    """Resolve the list `backends`. `pod_network` names software that forwards pod traffic past nftables, if any."""
+    if AUTO_BACKEND not in configured:
+        return Choice(names=configured, setting="backends")
+    choice = await _choose_kernel_backend(pod_network, probe)
+    (chosen,) = choice.names
+    return replace(
+        choice,
+        names=tuple(chosen if name == AUTO_BACKEND else name for name in configured),
+        reason=f"{chosen}, because {choice.reason}",
+    )
+
+
+async def _choose_kernel_backend(pod_network: str, probe: Probe) -> Choice:
+    if pod_network:
+        return await _prefer_ebpf(f"pods are attached through {pod_network}", probe)
+    tc = await probe(TC)
+    if not tc.available:
+        choice = await _prefer_ebpf(f"tc cannot run ({_obstacles(tc)})", probe)
+        return replace(choice, is_provisional=True)
+    if tc.degraded:
+        return await _prefer_ebpf(tc.degraded, probe)
+    return Choice(names=(TC,), reason="neither the pod network nor the kernel needs ebpf")
+
+
+async def _prefer_ebpf(reason: str, probe: Probe) -> Choice:
+    """Choose ebpf for `reason`. If it cannot run, choose tc and report what ebpf lacks."""
+    ebpf = await probe(EBPF)
+    if ebpf.available:
+        return Choice(names=(EBPF,), reason=reason)
+    finding = warning(
+        "backend-fallback",
+        f"backend {EBPF}",
+        f"auto would choose it, because {reason}, but it cannot run: {_obstacles(ebpf)}",
+        hint=next((found.hint for found in ebpf.findings if found.hint), "run `netqosctl doctor`"),
+    )
+    return Choice(names=(TC,), reason="ebpf cannot run", findings=(finding,), is_provisional=True)
+
+
+def _obstacles(probed: Capabilities) -> str:
+    errors = [finding.message for finding in probed.findings if finding.severity is Severity.ERROR]
+    return "; ".join(errors) or "its probe failed"
