@@ -11,14 +11,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Generic, Self, TypeVar
 
+from netqos.linux.ebpf import libbpf
+from netqos.linux.ebpf.syscall import Descriptor, Map, attempting
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
-from netqos_ebpf.kernel import layout, libbpf, pins
+from netqos_ebpf.kernel import layout, pins
 from netqos_ebpf.kernel.errors import OtherLayout
 from netqos_ebpf.kernel.hooks import Hooks
 from netqos_ebpf.kernel.layout import U32, U64, check_range
 from netqos_ebpf.kernel.pins import Pins
 from netqos_ebpf.kernel.rules import RuleStore
-from netqos_ebpf.kernel.syscall import Descriptor, Map, attempting
 from netqos_ebpf.kernel.values import (
     CONTROL_SLOT,
     CRITICAL_SLOT,

@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
-from netqos.errors import Rejected, Retryable, Unsupported
+from netqos.errors import Retryable, Unsupported
+from netqos.linux.ebpf.errors import KernelError, MapFull, MissingCapabilities, NoLibbpf, VerifierRefused
 
-
-class NoLibbpf(Unsupported):
-    """libbpf is not installed."""
+__all__ = [
+    "DeviceGone",
+    "ForeignPin",
+    "HookUnavailable",
+    "KernelError",
+    "MapFull",
+    "MissingCapabilities",
+    "NoBpffs",
+    "NoLibbpf",
+    "OtherLayout",
+    "VerifierRefused",
+]
 
 
 class NoBpffs(Unsupported):
@@ -18,35 +27,6 @@ class NoBpffs(Unsupported):
 
 class HookUnavailable(Unsupported):
     """A device's hook cannot take a program."""
-
-
-class MissingCapabilities(Unsupported):
-    """The process may not use bpf(2). `missing` is empty if it has the capabilities and is still refused."""
-
-    def __init__(self, missing: tuple[str, ...]) -> None:
-        if missing:
-            message = f"cannot use BPF programs without {', '.join(missing)}"
-            hint = "grant CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON"
-        else:
-            message = "the kernel denies bpf(2) although the process has the capabilities"
-            hint = (
-                "run outside a user namespace, allow bpf in the seccomp profile, "
-                "and before Linux 5.11 raise RLIMIT_MEMLOCK (Helm: --set memlock=true; systemd: the drop-in ebpf.conf)"
-            )
-        super().__init__(message, hint=hint)
-        self.missing = missing
-
-
-class VerifierRefused(Unsupported):
-    """The kernel rejected the programs. `log` is the end of the verifier's output, and may be empty."""
-
-    def __init__(self, code: int, log: str) -> None:
-        reasons = [line for line in log.splitlines() if line and not line.startswith("processed ")]
-        super().__init__(
-            f"the kernel rejected the BPF programs: {reasons[-1] if reasons else os.strerror(code)}",
-            hint="use Linux 5.10 or later, or the tc backend",
-        )
-        self.log = log
 
 
 class ForeignPin(Unsupported):
@@ -73,25 +53,5 @@ class OtherLayout(Unsupported):
         self.versions = versions
 
 
-class MapFull(Rejected):
-    """A map has no room for another entry."""
-
-    def __init__(self, map_name: str, capacity: int) -> None:
-        super().__init__(
-            f"all {capacity} entries are in use",
-            subject=f"BPF map {map_name}",
-            hint="run fewer pods or rules on this node, or use the tc backend",
-        )
-        self.map_name = map_name
-
-
 class DeviceGone(Retryable):
     """The device or its namespace no longer exists."""
-
-
-class KernelError(Retryable):
-    """A system call failed for another reason."""
-
-    def __init__(self, attempt: str, code: int | None, detail: str = "") -> None:
-        super().__init__(f"cannot {attempt}: {detail or os.strerror(code or 0)}")
-        self.errno = code or 0

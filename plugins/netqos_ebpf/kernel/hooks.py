@@ -17,11 +17,11 @@ from typing import Final, Literal, TypeVar
 
 from netqos.linux import bpf, tc
 from netqos.linux.clsact import Clsact, IngressQdiscInTheWay, program_name
+from netqos.linux.ebpf import tcx
+from netqos.linux.ebpf.syscall import Descriptor, attempting, missing_capabilities
 from netqos.linux.netlink import NetlinkSocket
-from netqos_ebpf.kernel import tcx
 from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable, KernelError, MissingCapabilities
 from netqos_ebpf.kernel.pins import Pins
-from netqos_ebpf.kernel.syscall import Descriptor, attempting, missing_capabilities
 from netqos_ebpf.kernel.values import Attachment, Program
 
 _T = TypeVar("_T")

@@ -10,10 +10,10 @@ import struct
 from typing import Final
 
 from netqos.errors import Rejected
+from netqos.linux.ebpf.syscall import ARRAY, HASH, LPM_TRIE, LRU_HASH, PERCPU_ARRAY, MapShape
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.quantities import MAX_BPS, MIN_BPS
-from netqos_ebpf.kernel.syscall import ARRAY, HASH, LPM_TRIE, LRU_HASH, PERCPU_ARRAY, MapShape
 from netqos_ebpf.kernel.values import (
     DOMAINS,
     FIRST_SLOT,

@@ -20,10 +20,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from netqos_ebpf.kernel import libbpf, tcx
+from netqos.linux.ebpf import libbpf, tcx
+from netqos.linux.ebpf.syscall import Descriptor, MapShape, attempting
 from netqos_ebpf.kernel.errors import ForeignPin, NoBpffs
 from netqos_ebpf.kernel.layout import LAYOUT_VERSION, MAPS
-from netqos_ebpf.kernel.syscall import Descriptor, MapShape, attempting
 from netqos_ebpf.kernel.values import Program
 
 _BPF_FS_MAGIC: Final = 0xCAFE4A11

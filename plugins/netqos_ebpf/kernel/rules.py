@@ -13,10 +13,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from netqos.errors import NetqosError, Rejected
+from netqos.linux.ebpf.syscall import Map
 from netqos.model.levels import Direction
 from netqos.model.rules import IpMatch, Match, PortMatch, Protocol
 from netqos_ebpf.kernel.layout import MATCH_KEY, RULE_SET, U32, U64, check_range, index_of, split_index
-from netqos_ebpf.kernel.syscall import Map
 from netqos_ebpf.kernel.values import FIRST_SLOT, MAX_RULES, SLOTS, SlotRule, rules_digest
 
 _IPV4, _IPV6, _TCP, _UDP = range(4)

@@ -4,11 +4,11 @@ import contextlib
 import socket
 import struct
 
+from netqos.linux.ebpf.syscall import Map
 from netqos.rig.bpffs import private_bpffs
 from netqos.rig.devices import batch, mac
 from netqos.rig.networks import PODS, REMOTE_PODS, Network
 from netqos.rig.node import Rig
-from netqos_ebpf.kernel.syscall import Map
 from tests.kernel.ebpf.shaped import REMOTE
 from tests.kernel.ebpf_path.node import ifindex
 from tests.kernel.ebpf_path.stand_ins import Programs

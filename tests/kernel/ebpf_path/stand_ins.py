@@ -2,7 +2,7 @@
 
 import struct
 
-from netqos_ebpf.kernel import libbpf, syscall
+from netqos.linux.ebpf import libbpf, syscall
 from tests.kernel.ebpf_path.node import ifindex
 
 _LINK_CREATE, _BEFORE = 28, 8

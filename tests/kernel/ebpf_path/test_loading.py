@@ -8,11 +8,12 @@ from dataclasses import replace
 import pytest
 
 from netqos.errors import Rejected
+from netqos.linux.ebpf import libbpf
+from netqos.linux.ebpf.syscall import MapShape
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.rig.processes import run_tool
-from netqos_ebpf.kernel import errors, layout, libbpf, pins
+from netqos_ebpf.kernel import errors, layout, pins
 from netqos_ebpf.kernel.datapath import OBJECT_FILE, Datapath, remove
-from netqos_ebpf.kernel.syscall import MapShape
 from netqos_ebpf.kernel.values import FIRST_SLOT, SLOTS, Mode, Policy, Program, Slot, Tunnel, Uplink
 from tests.environment import ROOT
 from tests.kernel.ebpf_path.node import attach_all, counted, deliver

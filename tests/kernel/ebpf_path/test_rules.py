@@ -6,9 +6,10 @@ import random
 import pytest
 
 from netqos.errors import Rejected
+from netqos.linux.ebpf import syscall
 from netqos.model.levels import Direction
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Protocol
-from netqos_ebpf.kernel import errors, syscall
+from netqos_ebpf.kernel import errors
 from netqos_ebpf.kernel.values import FIRST_SLOT, MAX_RULES, Mode, Policy, SlotRule, rules_digest
 from tests.kernel.ebpf_path.programs import PASS, TCP, UDP, M, frame, run, slot
 

@@ -7,11 +7,11 @@ import time
 
 import pytest
 
+from netqos.linux.ebpf.syscall import Map
 from netqos.model.host_ingress import THIN_BURST_BYTES, THIN_BYTES_PER_S
 from netqos.model.levels import Direction, Level
 from netqos.model.rules import PortMatch, PortRange
 from netqos_ebpf.kernel import layout
-from netqos_ebpf.kernel.syscall import Map
 from netqos_ebpf.kernel.values import (
     CRITICAL_SLOT,
     DOWNLOADS_SLOT,

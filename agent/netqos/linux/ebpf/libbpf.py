@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Final
 
-from netqos_ebpf.kernel.errors import KernelError, MissingCapabilities, NoLibbpf, VerifierRefused
-from netqos_ebpf.kernel.syscall import Descriptor, missing_capabilities
+from netqos.linux.ebpf.errors import KernelError, MissingCapabilities, NoLibbpf, VerifierRefused
+from netqos.linux.ebpf.syscall import Descriptor, missing_capabilities
 
 LIBRARY: Final = "libbpf.so.1"
 
@@ -43,12 +43,14 @@ class _OpenOptions(ctypes.Structure):
     )
 
 
-def load(code: bytes, reused_maps: Mapping[str, Descriptor]) -> dict[str, Descriptor]:
+def load(
+    code: bytes, reused_maps: Mapping[str, Descriptor], *, needs_perfmon: bool = True
+) -> dict[str, Descriptor]:
     """Load an object file. Return its programs and its new maps by name; the caller closes them.
 
     Raises `NoLibbpf`, `MissingCapabilities` or `VerifierRefused`.
     """
-    library = _usable_library()
+    library = _usable_library(needs_perfmon=needs_perfmon)
     log = ctypes.create_string_buffer(_LOG_BYTES)
     options = _OpenOptions(
         sz=ctypes.sizeof(_OpenOptions), kernel_log_buf=ctypes.addressof(log), kernel_log_size=len(log)
@@ -87,9 +89,9 @@ def _load_once(code: bytes) -> None:
         descriptor.close()
 
 
-def _usable_library() -> ctypes.CDLL:
+def _usable_library(*, needs_perfmon: bool = True) -> ctypes.CDLL:
     library = _library(LIBRARY)
-    if missing := missing_capabilities():
+    if missing := tuple(name for name in missing_capabilities() if needs_perfmon or name != "CAP_PERFMON"):
         raise MissingCapabilities(missing)
     return library
 

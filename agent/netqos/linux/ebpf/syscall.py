@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Final
 
 from netqos.linux import bpf
-from netqos_ebpf.kernel.errors import KernelError, MapFull, MissingCapabilities
+from netqos.linux.ebpf.errors import KernelError, MapFull, MissingCapabilities
 
-HASH, ARRAY, PERCPU_ARRAY, LRU_HASH, LPM_TRIE = 1, 2, 6, 9, 11
+HASH, ARRAY, PERCPU_HASH, PERCPU_ARRAY, LRU_HASH, LPM_TRIE = 1, 2, 5, 6, 9, 11
 
 _LOOKUP, _UPDATE, _DELETE, _NEXT_KEY, _PIN, _GET_PINNED, _GET_INFO, _LOOKUP_BATCH = 1, 2, 3, 4, 6, 7, 15, 24
 _CAPABILITIES: Final = {"CAP_NET_ADMIN": 12, "CAP_BPF": 39, "CAP_PERFMON": 38}
@@ -114,7 +114,7 @@ class Map:
         self._name = descriptor.name
         self._shape = MapShape.of(descriptor)
         self.value_bytes = self._shape.value_bytes * (
-            possible_cpus() if self._shape.type == PERCPU_ARRAY else 1
+            possible_cpus() if self._shape.type in {PERCPU_HASH, PERCPU_ARRAY} else 1
         )
 
     def get(self, key: bytes) -> bytes | None:

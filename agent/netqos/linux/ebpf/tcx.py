@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from netqos_ebpf.kernel.syscall import Descriptor, call
+from netqos.linux.ebpf.syscall import Descriptor, call
 
 _QUERY, _LINK_CREATE, _LINK_UPDATE, _LINK_DETACH = 16, 28, 29, 34
 _ATTACH_TYPES: Final = {"ingress": 46, "egress": 47}

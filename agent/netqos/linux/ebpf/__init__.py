@@ -1,0 +1,1 @@
+"""Compiled BPF objects: loading with libbpf, maps, and tcx links."""
