@@ -51,10 +51,11 @@ policy:
   # Default: 40, 30 and 30 percent guaranteed, ceilings of 100 percent. L0 is guaranteed all that L1 and L2 leave, and
   # may not request more. A ceiling that is 0 or omitted is unlimited; 0% is rejected. So are amounts that exceed
   # node.bandwidth and percentages that contradict each other.
+  # A PodPacketRate limits each pod of l1 or l2, in packets per second; 0, the default, is no limit.
   #levels:
   #  l0: {txMin: 40%, txMax: 100%, rxMin: 40%, rxMax: 100%}
-  #  l1: {txMin: 30%, txMax: 100%, rxMin: 30%, rxMax: 100%}
-  #  l2: {txMin: 30%, txMax: 80%, rxMin: 30%, rxMax: 80%}
+  #  l1: {txMin: 30%, txMax: 100%, rxMin: 30%, rxMax: 100%, txPodPacketRate: 0, rxPodPacketRate: 0}
+  #  l2: {txMin: 30%, txMax: 80%, rxMin: 30%, rxMax: 80%, txPodPacketRate: 50k, rxPodPacketRate: 50k}
 
   # Instead of levels: the NodeSLO format of Koordinator's early proposal. Integers are Mbit/s.
   #networkQOSStrategy:
@@ -87,6 +88,7 @@ policy:
   #  - match: ["*"]
   #    levels: [l1, l2]
   #    minimum: false
+  #    burst: false                      # default: true
   #    dscp: [0-39]
   #    ruleClasses: 2                    # rules with a minimum, maximum or level, per pod and direction; default: all
 
@@ -99,7 +101,13 @@ policy:
 #  - name: web
 #    match: {addresses: [10.88.0.10, "fd00:88::10"]}
 #    level: l0
-#    limits: {egress: 10M, ingress: 20M}
+#    limits:
+#      egress: 10M
+#      ingress: 20M
+#      egressBurst: 2M                   # bytes above the limit after a pause; at most 5 s of the limit
+#      ingressBurst: 2M
+#      egressPacketRate: 5k              # packets per second
+#      ingressPacketRate: 5k
 #  - name: backup
 #    match: {unit: backup.service}
 #    level: l2

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from fractions import Fraction
 from inspect import getclosurevars
 
+from netqos.model import quantities
 from netqos.model.quantities import MAX_BPS, MIN_BPS, RANGE, format_bandwidth
 from netqos.model.texts import join_alternatives
 from netqos.parsing import scalars
@@ -45,10 +46,8 @@ _SCALES = {
     **{f"{one}| ?(?i:{one}b).*": Fraction(1000) ** power for power, one in enumerate("kMGTPE", start=1)},
     **{f"{one}i| ?(?i:{one}ib).*": Fraction(1024) ** power for power, one in enumerate("KMGTPE", start=1)},
 }
-_QUANTITY = (
-    r"\+?(\d+\.?\d*|\.\d+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?\d+)?"
-    r"|\d+(\.\d+)? ?((?i:([kmgtp]i?)?bits?(/s|/sec|ps)?)|([kKMGTP]i?)?b(ps|/s))"
-)
+_PLAIN_QUANTITY = r"\+?(\d+\.?\d*|\.\d+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?\d+)?"
+_QUANTITY = _PLAIN_QUANTITY + (r"|\d+(\.\d+)? ?((?i:([kmgtp]i?)?bits?(/s|/sec|ps)?)|([kKMGTP]i?)?b(ps|/s))")
 _AUTO = r"\s*(?i:auto)"
 _BEFORE_NUMBER = rf"({_AUTO}\s+)?\+?"
 _DURATION_SCALES = dict(zip(("d", "h", "m", "s", "ms"), scalars._UNITS_S, strict=True))
@@ -94,6 +93,17 @@ SHARED = {
 IS_TRUE = {"anyOf": [{"const": True}, text(f"(?i:{_ON})")]}
 STARTS_WITH_AUTO = text(rf"{_AUTO}(\s.*)?")
 
+
+def _count(low: int, high: int) -> dict:
+    """Return the schema of 0, or of a quantity without a unit within a range."""
+    in_range = {
+        "minimum": low,
+        "maximum": high,
+        "allOf": within(Fraction(low), Fraction(high), _SCALES, r"\+?"),
+    }
+    return text(f"-?{_PLAIN_QUANTITY}", "number", anyOf=[_ZERO, in_range])
+
+
 _FORMS = {
     "boolean": (text(f"(?i:{_ON}|{_OFF})", "boolean"), "true or false"),
     "count": ({"type": "integer", "minimum": 0}, "a whole number from 0"),
@@ -113,6 +123,11 @@ _FORMS = {
         f"bits per second from {RANGE}, such as 750M, or auto",
     ),
     "parse_limit": (_LIMIT, f"{_BANDWIDTH}, or 0 for no limit"),
+    "parse_packet_rate": (
+        _count(quantities.MIN_PACKET_RATE, quantities.MAX_PACKET_RATE),
+        quantities.PACKET_RATE_FORMS,
+    ),
+    "parse_burst": (_count(quantities.MIN_BURST_BYTES, quantities.MAX_BURST_BYTES), quantities.BURST_FORMS),
     "parse_amount": ({"anyOf": [_LIMIT, _PERCENT]}, f"a percentage from 0% to 100%; {_BANDWIDTH}; or 0"),
     "ceiling_amount": (
         {"anyOf": [_LIMIT, _POSITIVE_PERCENT]},

@@ -86,7 +86,12 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
     directions = scale_to_uplinks(node_state.directions, uplinks, node)
     totals_bps = node_state.totals.bps
     context = PodContext(
-        settings=settings, total_bps=totals_bps, last_good=last_good, overrides=overrides, held=node.held
+        settings=settings,
+        total_bps=totals_bps,
+        last_good=last_good,
+        overrides=overrides,
+        held=node.held,
+        has_levels=node_state.is_on,
     )
     ordered, duplicates = sort_unique_pods(pods)
     memo = memo or PodCache()
@@ -175,10 +180,12 @@ def _next_last_good(
     """Build the new last good values. Those of inactive directions and of pods not listed yet carry over."""
     limits = dict(last.limits) if not complete else {}
     rules = dict(last.rules) if not complete else {}
+    extras = dict(last.extras) if not complete else {}
     for pod in finished:
         uid, accepted_rules = pod.desired.uid, pod.resolved.accepted_rules
         limits.pop(uid, None)
         rules.pop(uid, None)
+        extras[uid] = pod.resolved.accepted_extras
         if pod.accepted is not None:
             limits[uid] = pod.accepted
         if pod.resolved.facts.namespace and accepted_rules != NO_RULES:
@@ -187,6 +194,7 @@ def _next_last_good(
     return LastGood(
         limits=limits,
         rules=rules,
+        extras={uid: values for uid, values in extras.items() if values},
         policy=slo,
         claims={**last.claims, **claims},
         totals=node_state.totals.last_good,

@@ -142,6 +142,8 @@ def _facts(
         host_network=host_network,
         direct_level=workload.level,
         direct_limits=workload.limits,
+        direct_packet_rates=workload.packet_rates,
+        direct_bursts=workload.bursts,
         direct_rules=workload.rules,
         findings=tuple(findings),
     )

@@ -53,6 +53,13 @@ CNI_ANNOTATIONS = frozenset(
 )
 """The annotations that a CNI's own limiter may already enforce."""
 
+PACKET_RATES = PerDirection(
+    tx="netqos.koordinator.sh/egress-packet-rate", rx="netqos.koordinator.sh/ingress-packet-rate"
+)
+BURSTS = PerDirection(tx="netqos.koordinator.sh/egress-burst", rx="netqos.koordinator.sh/ingress-burst")
+EXTRA_ANNOTATIONS = (PACKET_RATES.tx, PACKET_RATES.rx, BURSTS.tx, BURSTS.rx)
+"""The annotations that `netqos.engine.pods.extras` reads."""
+
 NO_RULES = ParsedRules(rules=PerDirection(tx=(), rx=()), limits=PerDirection(tx=None, rx=None))
 
 

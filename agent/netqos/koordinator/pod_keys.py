@@ -12,6 +12,7 @@ from itertools import chain, islice
 from netqos.koordinator.annotations import (
     BANDWIDTHS,
     CALICO_BANDWIDTHS,
+    EXTRA_ANNOTATIONS,
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CLASS,
@@ -27,7 +28,7 @@ LABEL, ANNOTATION = "label", "annotation"
 
 _KINDS = {
     QOS_CLASS: LABEL,
-    **dict.fromkeys((NET_QOS_CLASS, NETWORK_QOS, QOS_CONFIG), ANNOTATION),
+    **dict.fromkeys((NET_QOS_CLASS, NETWORK_QOS, QOS_CONFIG, *EXTRA_ANNOTATIONS), ANNOTATION),
     **{
         BANDWIDTHS.format(domain=domain, word=direction.pod_word): ANNOTATION
         for domain in ("koordinator.sh", "kubernetes.io")

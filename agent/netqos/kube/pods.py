@@ -14,6 +14,7 @@ from netqos.errors import Rejected
 from netqos.koordinator.annotations import (
     BANDWIDTHS,
     CNI_ANNOTATIONS,
+    EXTRA_ANNOTATIONS,
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CLASS,
@@ -39,6 +40,7 @@ ANNOTATIONS = (
     QOS_CONFIG,
     *(BANDWIDTHS.format(domain="koordinator.sh", word=direction.pod_word) for direction in Direction),
     *sorted(CNI_ANNOTATIONS),
+    *EXTRA_ANNOTATIONS,
 )
 CRITICAL_CLASSES = ("system-node-critical", "system-cluster-critical")
 FINISHED = ("Succeeded", "Failed")

@@ -37,6 +37,19 @@ class AppliedLimit:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AppliedExtra:
+    """A pod's packet rate (per second) or burst (bytes) in one direction. `choices` omits absent inputs."""
+
+    value: int | None = None
+    source: str = "none"
+    choices: tuple[Choice, ...] = ()
+
+
+NO_EXTRA = AppliedExtra()
+NO_EXTRAS = PerDirection(tx=NO_EXTRA, rx=NO_EXTRA)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PodView:
     """One pod as status and `explain` show it."""
 
@@ -52,6 +65,8 @@ class PodView:
     host_network: bool
     findings: tuple[Finding, ...]
     owner: PodOwner | None = None
+    packet_rates: PerDirection[AppliedExtra] = NO_EXTRAS
+    bursts: PerDirection[AppliedExtra] = NO_EXTRAS
 
     @property
     def full_name(self) -> str:
@@ -78,11 +93,12 @@ class LastGood:
     """The last accepted values, which replace invalid input. They are persisted across restarts.
 
     `limits` and `totals` hold pairs of bits per second and source. `claims` holds each level's last valid policy, and
-    `speeds` each uplink's speed when its link was last up.
+    `speeds` each uplink's speed when its link was last up. `extras` holds packet rates and bursts by annotation.
     """
 
     limits: Mapping[PodUid, PerDirection[tuple[int, str] | None]] = field(default_factory=dict)
     rules: Mapping[PodUid, PerDirection[tuple[Rule, ...]]] = field(default_factory=dict)
+    extras: Mapping[PodUid, Mapping[str, int]] = field(default_factory=dict)
     policy: NodePolicy | None = None
     claims: Mapping[Direction, PerLevel[LevelClaim | None]] = field(default_factory=dict)
     totals: PerDirection[tuple[int, str] | None] = field(default=PerDirection(tx=None, rx=None))

@@ -63,7 +63,8 @@ class DesiredPod:
     """A pod or workload: its level, limits (None if unlimited), rules, and the keys that classify its packets.
 
     `name` is `namespace/name`. `addresses` never contains a node address, so a host-network pod is matched by cgroup
-    only. See `PodFacts` for `inner_cgroups`.
+    only. See `PodFacts` for `inner_cgroups`. `packet_rates` are in packets per second. `burst_bytes` may pass above the
+    limit after a pause, and are set only where there is a limit.
     """
 
     uid: PodUid
@@ -76,6 +77,8 @@ class DesiredPod:
     cgroup_id: int | None = None
     inner_cgroups: tuple[tuple[CgroupPath, int], ...] = ()
     host_network: bool = False
+    packet_rates: PerDirection[int | None] = NO_LIMITS
+    burst_bytes: PerDirection[int | None] = NO_LIMITS
 
     @property
     def is_limited(self) -> bool:
@@ -85,10 +88,11 @@ class DesiredPod:
         )
 
     def is_held(self, direction: Direction) -> bool:
-        """Check for a limit, rule maximum or DSCP mark in a direction. These apply even with network QoS off."""
+        """Check for a limit, packet rate, rule maximum or DSCP mark. These apply even with network QoS off."""
         rules = self.rules[direction]
         is_marked = any(rule.dscp is not None for rule in rules)
-        return self.limits_bps[direction] is not None or is_marked or self._has_maximum(direction)
+        has_limit = self.limits_bps[direction] is not None or self.packet_rates[direction] is not None
+        return has_limit or is_marked or self._has_maximum(direction)
 
     def _has_maximum(self, direction: Direction) -> bool:
         return any(rule.maximum_bps is not None for rule in self.rules[direction])

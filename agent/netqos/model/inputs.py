@@ -83,7 +83,7 @@ class NodePolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NamespaceRule:
-    """The levels, minimums and DSCP ranges (inclusive) allowed in namespaces that match one of the globs.
+    """The levels, minimums, bursts and DSCP ranges (inclusive) allowed in namespaces that match one of the globs.
 
     `rule_classes` caps a pod's rules with a minimum, a maximum or a level, in each direction; None allows all.
     """
@@ -93,6 +93,7 @@ class NamespaceRule:
     minimum: bool = False
     dscp: tuple[tuple[int, int], ...] = ()
     rule_classes: int | None = None
+    burst: bool = True
 
 
 class KubernetesQos(enum.Enum):
@@ -136,6 +137,8 @@ class PodFacts:
     owner: PodOwner | None = None
     direct_level: Level | None = None
     direct_limits: PerDirection[int | None] = NO_LIMITS
+    direct_packet_rates: PerDirection[int | None] = NO_LIMITS
+    direct_bursts: PerDirection[int | None] = NO_LIMITS
     direct_rules: PerDirection[tuple[Rule, ...]] = field(default=PerDirection(tx=(), rx=()))
     findings: tuple[Finding, ...] = ()
 

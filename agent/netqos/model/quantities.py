@@ -21,6 +21,11 @@ RANGE = "1k to 1P"
 LIMITS = f"{RANGE}, or 0 for none"
 TOTALS = f"{RANGE}, or 0 (as if it were left out)"
 
+MIN_PACKET_RATE, MAX_PACKET_RATE = 10, 100_000_000
+MIN_BURST_BYTES, MAX_BURST_BYTES = 1_000, 1_000_000_000_000
+PACKET_RATE_FORMS = "packets per second from 10 to 100M, such as 3000 or 50k, or 0 for none"
+BURST_FORMS = "bytes from 1k to 1T, such as 500k or 2Mi, or 0 for none"
+
 # The length limit keeps the exact arithmetic below cheap.
 _MAX_LENGTH = 64
 # With at most 64 digits, a larger exponent of either sign is far out of range.
@@ -64,6 +69,16 @@ def parse_limit(value: object) -> int:
 def parse_total(value: object) -> int | None:
     """Parse a total in bits per second. Return None for 0, which is how Go serialises an unset quantity."""
     return _parse(value, allowed=TOTALS) or None
+
+
+def parse_packet_rate(value: object) -> int:
+    """Parse a quantity of packets per second, or 0 for none."""
+    return _parse_count(value, MIN_PACKET_RATE, MAX_PACKET_RATE, allowed=PACKET_RATE_FORMS)
+
+
+def parse_burst(value: object) -> int:
+    """Parse a quantity of bytes, or 0 for none."""
+    return _parse_count(value, MIN_BURST_BYTES, MAX_BURST_BYTES, allowed=BURST_FORMS)
 
 
 def strip_bit_unit(text: str) -> str:
@@ -141,6 +156,22 @@ def _parse(value: object, *, allowed: str) -> int:
     exact = _exact(value, allowed=allowed)
     if exact != 0 and not MIN_BPS <= exact <= MAX_BPS:
         raise _rejected(f"{format_value(value)} is {_range_error(value, exact)}", allowed=allowed)
+    return -(-exact.numerator // exact.denominator)
+
+
+def _parse_count(value: object, low: int, high: int, *, allowed: str) -> int:
+    """Parse a quantity that is no bandwidth, so that an error must not speak of bits."""
+    try:
+        exact = _exact(value, allowed=allowed)
+    except Rejected:
+        raise Rejected(
+            f"{format_value(value)} is not a quantity; allowed: {allowed}",
+            hint="write a number, optionally with a suffix such as k or M, and no unit",
+        ) from None
+    if exact != 0 and not low <= exact <= high:
+        raise Rejected(
+            f"{format_value(value)} is out of range; allowed: {allowed}", hint="choose a value in that range"
+        )
     return -(-exact.numerator // exact.denominator)
 
 

@@ -8,13 +8,19 @@ from netqos.koordinator.nodeslo import node_policy, parse_spec
 from netqos.koordinator.nodeslo_shapes import parse_backend
 from netqos.koordinator.rules import WholePodLimit, parse_rules
 from netqos.model.ids import CgroupPath, IfName
-from netqos.model.inputs import LevelPolicy, NamespaceRule, NodePolicy
-from netqos.model.levels import DEFAULT_CLASSES, Level, PerDirection
+from netqos.model.inputs import NO_LIMITS, LevelPolicy, NamespaceRule, NodePolicy
+from netqos.model.levels import DEFAULT_CLASSES, Level, PerDirection, PerLevel
 from netqos.parsing.issues import Issues
 from netqos.parsing.trees import ParsedPolicy, Tree, ceiling
 from netqos.settings.controller import custom_kinds
 from netqos.settings.schema import BandwidthSection, Config, NodeSection
-from netqos.settings.sections import LevelSection, NamespaceSection, PolicySection, WorkloadSection
+from netqos.settings.sections import (
+    LevelSection,
+    LevelsSection,
+    NamespaceSection,
+    PolicySection,
+    WorkloadSection,
+)
 from netqos.settings.values import (
     ConfiguredUplink,
     KubernetesSettings,
@@ -42,6 +48,7 @@ def assemble(config: Config) -> Settings:
         allow_small_total=node.allow_small_total,
         host_ingress=node.host_ingress,
         policy=parsed_policy,
+        pod_packet_rates=_pod_packet_rates(policy.levels or LevelsSection()),
         system_namespaces=policy.system_namespaces,
         system_pods=policy.system_pods,
         namespaces=None if policy.namespaces is None else tuple(map(_namespace, policy.namespaces)),
@@ -124,6 +131,14 @@ def _level_policy(section: LevelSection) -> LevelPolicy:
     )
 
 
+def _pod_packet_rates(levels: LevelsSection) -> PerLevel[PerDirection[int | None]]:
+    l1, l2 = (
+        PerDirection(tx=section.tx_pod_packet_rate or None, rx=section.rx_pod_packet_rate or None)
+        for section in (levels.l1, levels.l2)
+    )
+    return PerLevel(NO_LIMITS, l1, l2)
+
+
 def _switched(policy: LevelPolicy, enable: bool | None) -> LevelPolicy:  # noqa: FBT001 # the value of a key
     return replace(policy, enabled=True) if enable and policy.enabled is None else policy
 
@@ -168,6 +183,7 @@ def _namespace(section: NamespaceSection) -> NamespaceRule:
         match=section.match,
         levels=frozenset(section.levels),
         minimum=section.minimum,
+        burst=section.burst,
         dscp=section.dscp,
         rule_classes=section.rule_classes,
     )
@@ -188,6 +204,10 @@ def _workload(section: WorkloadSection) -> WorkloadSettings:
             tx=_limit(section.limits.egress, parsed.limits.tx),
             rx=_limit(section.limits.ingress, parsed.limits.rx),
         ),
+        packet_rates=PerDirection(
+            tx=section.limits.egress_packet_rate, rx=section.limits.ingress_packet_rate
+        ),
+        bursts=PerDirection(tx=section.limits.egress_burst, rx=section.limits.ingress_burst),
         rules=PerDirection(tx=parsed.rules.tx or (), rx=parsed.rules.rx or ()),
     )
 

@@ -15,7 +15,7 @@ from pydantic_core import PydanticCustomError
 from netqos.errors import Rejected
 from netqos.model.inputs import Amount, OnExit, Percent, Toggle
 from netqos.model.levels import Level
-from netqos.model.quantities import parse_amount, parse_bandwidth, parse_limit
+from netqos.model.quantities import parse_amount, parse_bandwidth, parse_burst, parse_limit, parse_packet_rate
 from netqos.model.texts import format_value
 from netqos.parsing import scalars
 from netqos.parsing.network import parse_address, parse_level
@@ -84,6 +84,8 @@ Count = Annotated[int, parsed_by(scalars.count)]
 Bandwidth = Annotated[int, parsed_by(parse_bandwidth)]
 Total = Annotated[tuple[int | None, bool], parsed_by(scalars.total)]
 Limit = Annotated[int, parsed_by(parse_limit)]
+PacketRate = Annotated[int, parsed_by(parse_packet_rate)]
+Burst = Annotated[int, parsed_by(parse_burst)]
 Share = Annotated[float, parsed_by(scalars.share)]
 PolicyAmount = Annotated[Amount, parsed_by(parse_amount)]
 PolicyCeiling = Annotated[Amount, parsed_by(ceiling_amount)]
@@ -151,16 +153,27 @@ class LevelSection(Section):
     rx_max: PolicyCeiling | None = Field(default=None, description="Ingress ceiling; 0 is no ceiling.")
 
 
+class LowerLevelSection(LevelSection):
+    """L1 or L2, which can also give each of its pods a packet rate."""
+
+    tx_pod_packet_rate: PacketRate | None = Field(
+        default=None, description="Packets per second that each pod may send; 0 is no limit."
+    )
+    rx_pod_packet_rate: PacketRate | None = Field(
+        default=None, description="Packets per second that each pod may receive; 0 is no limit."
+    )
+
+
 class LevelsSection(Section):
     """The three levels. The defaults are guarantees of 40, 30 and 30 percent and ceilings of 100 percent."""
 
     l0: LevelSection = Field(
         default=LevelSection(), description="The highest level; its guarantee is what L1 and L2 leave."
     )
-    l1: LevelSection = Field(
-        default=LevelSection(), description="The middle level, and the default for unclassified traffic."
+    l1: LowerLevelSection = Field(
+        default=LowerLevelSection(), description="The middle level, and the default for unclassified traffic."
     )
-    l2: LevelSection = Field(default=LevelSection(), description="The lowest level.")
+    l2: LowerLevelSection = Field(default=LowerLevelSection(), description="The lowest level.")
 
 
 class NamespaceSection(Section):
@@ -173,6 +186,7 @@ class NamespaceSection(Section):
         default=tuple(Level), description="The levels that they may choose."
     )
     minimum: Flag = Field(default=False, description="Whether their rules may use `bandwidth_min`.")
+    burst: Flag = Field(default=True, description="Whether their limits may have a burst.")
     dscp: tuple[DscpRange, ...] = Field(
         default=((0, 39),), description="The DSCP that their rules may set: numbers, names and ranges."
     )
@@ -240,6 +254,15 @@ class LimitsSection(Section):
 
     egress: Limit | None = Field(default=None, description="Egress limit in bits/s: `10M`; 0 is no limit.")
     ingress: Limit | None = Field(default=None, description="Ingress limit in bits/s; 0 is no limit.")
+    egress_packet_rate: PacketRate | None = Field(
+        default=None, description="Packets per second that it may send: `3000`; 0 is no limit."
+    )
+    ingress_packet_rate: PacketRate | None = Field(default=None, description="The same for ingress.")
+    egress_burst: Burst | None = Field(
+        default=None,
+        description="Bytes that it may send above its limit after a pause: `2M`; at most 5 s of the limit.",
+    )
+    ingress_burst: Burst | None = Field(default=None, description="The same for ingress.")
 
 
 class RulesSection(Section):
@@ -257,5 +280,7 @@ class WorkloadSection(Section):
     name: WorkloadName = Field(description="Its name, unique among all files; at most 63 characters.")
     match: MatchSection = Field(description="The selector for its packets.")
     level: LevelName | None = Field(default=None, description="Its level. Default: l1.")
-    limits: LimitsSection = Field(default=LimitsSection(), description="Its bandwidth limits.")
+    limits: LimitsSection = Field(
+        default=LimitsSection(), description="Its bandwidth limits, packet rates and bursts."
+    )
     rules: RulesSection = Field(default=RulesSection(), description="Rules for a part of its traffic.")

@@ -14,7 +14,7 @@ from typing import Literal
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
 from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Percent, Toggle
-from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection
+from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection, PerLevel
 from netqos.model.rules import Rule
 
 NOT_AUTO: PerDirection[bool] = PerDirection(tx=False, rx=False)
@@ -49,6 +49,8 @@ class WorkloadSettings:
     match: WorkloadMatch
     level: Level | None = None
     limits: PerDirection[int | None] = NO_LIMITS
+    packet_rates: PerDirection[int | None] = NO_LIMITS
+    bursts: PerDirection[int | None] = NO_LIMITS
     rules: PerDirection[tuple[Rule, ...]] = field(default=PerDirection(tx=(), rx=()))
 
 
@@ -170,6 +172,9 @@ class Settings:
     allow_small_total: bool = False
     host_ingress: Level | None = None
     policy: NodePolicy = NodePolicy(source="file")
+    pod_packet_rates: PerLevel[PerDirection[int | None]] = field(
+        default=PerLevel(NO_LIMITS, NO_LIMITS, NO_LIMITS)
+    )
     system_namespaces: tuple[str, ...] = ("kube-system",)
     system_pods: bool = True
     namespaces: tuple[NamespaceRule, ...] | None = None

@@ -876,8 +876,10 @@ webhooks:
       object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
       "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
+      "netqos.koordinator.sh/ingress-burst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
+      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
+      != oldObject.metadata.?annotations[?key])'}
 - name: others.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -921,8 +923,10 @@ webhooks:
       object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
       "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
+      "netqos.koordinator.sh/ingress-burst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
+      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
+      != oldObject.metadata.?annotations[?key])'}
 - name: kinds.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -950,8 +954,10 @@ webhooks:
       object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
       "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
+      "netqos.koordinator.sh/ingress-burst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror",
+      "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key]
+      != oldObject.metadata.?annotations[?key])'}
 - name: bind.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:

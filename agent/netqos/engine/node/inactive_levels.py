@@ -1,11 +1,11 @@
-"""Report guarantees and ceilings that have no effect because `enable` is missing."""
+"""Report guarantees, ceilings and packet rates that have no effect because `enable` is missing."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from netqos.model.health import Finding, warning
-from netqos.model.inputs import LevelPolicy, NodePolicy, Percent
+from netqos.model.inputs import NO_LIMITS, LevelPolicy, NodePolicy, Percent
 from netqos.model.levels import Direction, Level
 from netqos.settings.values import Settings
 
@@ -24,11 +24,19 @@ def inactive_levels(settings: Settings, slo: NodePolicy | None, merged: NodePoli
         if not (merged.enabled and merged.levels[level].enabled)
         and all(source.levels[level].enabled is None for source in sources)
     ]
+    # Packet rates need network QoS, but not their own class.
+    with_rates = [
+        level for level in Level if not merged.enabled and settings.pod_packet_rates[level] != NO_LIMITS
+    ]
     for source in sources:
-        names = [level.name for level in inactive if _has_amounts(source.levels[level])]
+        is_file = source is settings.policy
+        names = [
+            level.name
+            for level in inactive
+            if _has_amounts(source.levels[level]) or (is_file and level in with_rates)
+        ]
         if not names:
             continue
-        is_file = source is settings.policy
         result = "their defaults apply" if merged.enabled else "network QoS is off"
         place = next((one for (level, _, _), one in settings.places.items() if level in inactive), "policy")
         yield warning(

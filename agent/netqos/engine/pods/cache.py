@@ -72,8 +72,8 @@ class PodCache:
     def _resolve_pod(self, facts: PodFacts, context: PodContext) -> _Entry:
         uid, last = facts.uid, context.last_good
         inputs = (
-            *(context.total_bps, context.overrides.get(uid), context.held_of(facts)),
-            *(last.limits.get(uid), last.rules.get(uid)),
+            *(context.total_bps, context.has_levels, context.overrides.get(uid), context.held_of(facts)),
+            *(last.limits.get(uid), last.rules.get(uid), last.extras.get(uid)),
         )
         cached = self._entries.get(uid)
         is_same = cached is not None and cached.facts is facts and cached.settings is context.settings
@@ -114,6 +114,8 @@ def _desired(pod: ResolvedPod, claimed: AssignedAddresses, rules: Rules) -> Desi
         cgroup_id=facts.cgroup_id,
         inner_cgroups=facts.inner_cgroups,
         host_network=facts.host_network,
+        packet_rates=pod.packet_rates.map(lambda rate: rate.value),
+        burst_bytes=pod.bursts.map(lambda burst: burst.value),
     )
 
 
@@ -131,5 +133,7 @@ def _view(pod: ResolvedPod, claimed: AssignedAddresses) -> PodView:
         cgroup=facts.cgroup,
         host_network=facts.host_network,
         owner=facts.owner,
+        packet_rates=pod.packet_rates,
+        bursts=pod.bursts,
         findings=limit_findings((*pod.findings, *claimed.findings)),
     )

@@ -23,6 +23,7 @@ from netqos.model.quantities import format_bandwidth, resolve
 
 OVERRIDE, WORKLOAD, NO_SOURCE = "override", "workload", "none"
 LAST_GOOD_SUFFIX = " (last good)"
+UNKNOWN_TOTAL = "limit-of-unknown-total"
 
 _ANNOTATIONS: Mapping[Direction, tuple[str, ...]] = {
     direction: (
@@ -253,7 +254,7 @@ def _unknown_total_findings(
     for candidate in candidates:
         if _lacks_total(candidate, total_bps):
             yield warning(
-                "limit-of-unknown-total",
+                UNKNOWN_TOTAL,
                 facts.subject,
                 f"{candidate.source}: {candidate.value} is a percentage of the total, which is unknown",
                 hint="set the node's total (node.bandwidth or the NodeSLO), or write a quantity such as 10M",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from netqos.engine.pods.extras import ExtrasResolver
 from netqos.engine.pods.level import ChosenLevel, choose_level
 from netqos.engine.pods.limits import ChosenLimit, Delegation, choose_limit
 from netqos.engine.pods.namespace_policy import Permissions, allowed_rules, permissions_of
@@ -18,10 +19,18 @@ from netqos.koordinator.annotations import (
     AnnotationInputs,
     parse_annotations,
 )
-from netqos.model.composed import LastGood
+from netqos.model.composed import AppliedExtra, LastGood
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
-from netqos.model.inputs import NO_CNI_LIMITER, NO_CNI_LIMITERS, CniLimiter, CniLimiters, Override, PodFacts
+from netqos.model.inputs import (
+    NO_CNI_LIMITER,
+    NO_CNI_LIMITERS,
+    NO_LIMITS,
+    CniLimiter,
+    CniLimiters,
+    Override,
+    PodFacts,
+)
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.rules import Rule
 from netqos.parsing.issues import Code
@@ -30,6 +39,7 @@ from netqos.settings.values import Settings
 Rules = PerDirection[tuple[Rule, ...]]
 
 NO_RULES: Rules = PerDirection(tx=(), rx=())
+_DIRECTIONS = PerDirection(tx=Direction.TX, rx=Direction.RX)
 _ANNOTATION_KEYS = (
     NET_QOS_CLASS,
     NETWORK_QOS,
@@ -41,13 +51,17 @@ _ANNOTATION_KEYS = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PodContext:
-    """The inputs shared by all pods. `total_bps` is the base for percentages, None where unknown."""
+    """The inputs shared by all pods.
+
+    `total_bps` is the base for percentages, None where unknown. `has_levels` means that network QoS is on.
+    """
 
     settings: Settings
     total_bps: PerDirection[int | None]
     last_good: LastGood
     overrides: Mapping[PodUid, Override]
     held: CniLimiters = NO_CNI_LIMITERS
+    has_levels: bool = False
 
     def held_of(self, facts: PodFacts) -> PerDirection[CniLimiter]:
         """Return the CNI limiters that enforce a pod's limits; none if `kubernetes.doubleLimits` is set."""
@@ -63,6 +77,9 @@ class ResolvedPod:
     limits: PerDirection[ChosenLimit]
     rules: Rules
     accepted_rules: Rules
+    packet_rates: PerDirection[AppliedExtra]
+    bursts: PerDirection[AppliedExtra]
+    accepted_extras: Mapping[str, int]
     findings: tuple[Finding, ...]
 
 
@@ -77,18 +94,28 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     limits = _limits(facts, parsed, context, override)
     accepted = _accepted_rules(facts, parsed, context.last_good.rules.get(facts.uid, NO_RULES))
     rules, rule_findings = _allowed(facts, accepted, access) if accepted != NO_RULES else (NO_RULES, ())
+    extras = ExtrasResolver(facts, context.last_good.extras.get(facts.uid, {}))
+    level_rates = settings.pod_packet_rates[level.level] if context.has_levels else NO_LIMITS
+    packet_rates = _DIRECTIONS.map(
+        lambda direction: extras.packet_rate(direction, level.level, level_rates[direction])
+    )
+    bursts = _DIRECTIONS.map(lambda direction: extras.burst(direction, limits[direction], access))
     return ResolvedPod(
         facts=facts,
         level=level,
         limits=limits,
         rules=rules,
         accepted_rules=accepted,
+        packet_rates=packet_rates,
+        bursts=bursts,
+        accepted_extras=extras.accepted,
         findings=(
             *facts.findings,
             *parsed.findings,
             *level.findings,
             *limits.tx.findings,
             *limits.rx.findings,
+            *extras.findings,
             *rule_findings,
             *_ignored_rule_levels(facts, rules, limits),
         ),
