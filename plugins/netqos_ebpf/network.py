@@ -124,5 +124,6 @@ def _device(link: Link) -> Device:
         kind=link.kind,
         is_loopback=bool(link.flags & IFF_LOOPBACK),
         master=link.master,
+        lower=link.lower,
         peer_namespace=link.peer_namespace if link.kind in PAIR_KINDS else None,
     )

@@ -1,5 +1,6 @@
 """Many bulk TCP flows in one process. Starting iperf3 for each would take most of a test's time in the emulator."""
 
+import collections
 import contextlib
 import itertools
 import select
@@ -13,6 +14,8 @@ _CHUNK = bytes(1 << 16)
 _PAUSE_S = 0.005
 """Waking up for each packet would saturate an emulated CPU. The socket buffers outlast this pause."""
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+_BYTES_RECEIVED = struct.Struct("128xQ")  # in struct tcp_info
+_HEADER_BYTES = 66  # Ethernet, IPv4, and TCP with timestamps
 
 
 class BulkFlows:
@@ -21,7 +24,7 @@ class BulkFlows:
     def __init__(self):
         self._stack = contextlib.ExitStack()
         self._ports = itertools.count(6000)
-        self._senders, self._receivers = [], []
+        self._senders, self._receivers, self._counted = [], [], []
 
     def __enter__(self):
         return self
@@ -31,22 +34,36 @@ class BulkFlows:
 
     def connect(self, source, sink, *, family, streams=1):
         """Open connections from `source` to `sink`, and return their destination port."""
-        kind, address = (socket.AF_INET, sink.address) if family == 4 else (socket.AF_INET6, sink.address6)
-        place = (address, next(self._ports))
-        with sink.entered():
-            listener = socket.create_server(place, family=kind)
+        return self.open(source, sink, sink.address if family == 4 else sink.address6, streams=streams)
+
+    def open(self, client, server, address, *, port=None, streams=1, is_download=False):
+        """Connect to an address that leads to `server`, and return the port. In a download, the server sends."""
+        port, is_ipv6 = port or next(self._ports), ":" in address
+        with server.entered():
+            listener = socket.create_server(("", port), family=socket.AF_INET6 if is_ipv6 else socket.AF_INET)
         with listener:
             for _ in range(streams):
-                with source.entered():
-                    sender = self._stack.enter_context(socket.create_connection(place, timeout=10))
+                with client.entered():
+                    near = self._stack.enter_context(socket.create_connection((address, port), timeout=10))
+                far = self._stack.enter_context(listener.accept()[0])
+                sender, receiver = (far, near) if is_download else (near, far)
                 sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"cubic")
-                receiver = self._stack.enter_context(listener.accept()[0])
                 for end in (sender, receiver):
                     end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
                     end.setblocking(False)
                 self._senders.append(sender)
                 self._receivers.append(receiver)
-        return place[1]
+                self._counted.append((port, sender, receiver, _HEADER_BYTES + 20 * is_ipv6))
+        return port
+
+    def received(self):
+        """Return the bytes that have arrived in order, by port, with the headers of full Ethernet frames."""
+        found = collections.Counter()
+        for port, sender, receiver, header_bytes in self._counted:
+            info = receiver.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_RECEIVED.size)
+            mss = sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)
+            found[port] += _BYTES_RECEIVED.unpack(info)[0] * (1 + header_bytes / mss)
+        return found
 
     def start(self):
         """Send on all connections."""

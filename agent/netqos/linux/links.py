@@ -181,6 +181,7 @@ def decode_devices(bodies: Iterable[bytes], *, filtered: frozenset[int] = frozen
             kind=link.kind,
             is_loopback=bool(link.flags & IFF_LOOPBACK),
             master=link.master,
+            lower=link.lower,
             mtu=link.mtu,
             mac=link.mac,
             peer_namespace=link.peer_namespace if link.kind in {"veth", "netkit"} else None,

@@ -18,6 +18,7 @@ _OUTBOUND_KINDS: Final = TUNNELS | {"", "vlan", "bond", "team"}
 """Kinds of bridge ports that lead out of the node. A physical device has the empty kind."""
 
 _BITS: Final = {4: 32, 6: 128}
+_LINK_LOCAL: Final = 0xFE80 << 112
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,13 +37,14 @@ class Device:
     """A network device. `kind` is empty for physical devices and loopback; `master` is its bridge's ifindex.
 
     `filtered` holds the IP versions for which this bridge passes frames through the IP netfilter hooks.
-    `peer_namespace` is the id of the network namespace of a veth's peer.
+    `peer_namespace` is the id of the network namespace of a veth's peer. `lower` is as in `Link`.
     """
 
     name: str
     kind: str = ""
     is_loopback: bool = False
     master: int = 0
+    lower: int = 0
     filtered: frozenset[int] = frozenset()
     peer_namespace: int | None = None
     mtu: int = field(default=1500, compare=False)
@@ -80,6 +82,17 @@ class Routes:
         for version, kind in ((4, ipaddress.IPv4Address), (6, ipaddress.IPv6Address)):
             routes = dict(self.tables.get(version, ())).get(_BITS[version], {})
             yield from ((str(kind(number)), device) for number, (_metric, device) in routes.items())
+
+    def network_devices(self) -> set[int]:
+        """Return the devices of all routes but host routes and fe80::/64, which a pod's device has too."""
+        return {
+            device
+            for version, tables in self.tables.items()
+            for length, networks in tables
+            if length < _BITS[version]
+            for network, (_metric, device) in networks.items()
+            if network != _LINK_LOCAL
+        }
 
     def _look_up(self, address: str) -> int | None:
         version, number = _parse_address(address)

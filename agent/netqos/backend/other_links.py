@@ -1,0 +1,83 @@
+"""Find the devices whose incoming packets have crossed no uplink, and so must not count towards a total. No I/O.
+
+A device that might be carried by an uplink, such as a tunnel that is bound to no device, is never listed. Its traffic
+then stays shaped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from netqos.linux.topology import Device, Topology
+from netqos.model.desired import DesiredState
+
+_AGGREGATES: Final = frozenset({"bridge", "bond", "team"})
+_NIC_KINDS: Final = frozenset({"", "ipoib", "vlan", "macvlan", "ipvlan"})
+"""Hardware, and subinterfaces whose lower device is in another namespace."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OtherLinks:
+    """Sorted ifindexes. `nics` lead to other machines, and `bridges` only to containers on this node."""
+
+    nics: tuple[int, ...] = ()
+    bridges: tuple[int, ...] = ()
+
+
+def find(desired: DesiredState, topology: Topology) -> OtherLinks:
+    """Select among the devices through which the node routes to a network."""
+    devices, uplinks = topology.devices, frozenset(uplink.index for uplink in desired.uplinks)
+    nics, bridges = [], []
+    for ifindex in sorted(_routed(desired, topology) & devices.keys()):
+        stack = _stack(ifindex, devices)
+        ends = [device for device in stack.values() if device.kind not in _AGGREGATES and not _lower(device)]
+        if not uplinks.isdisjoint(stack) or not all(_is_nic(end) or _is_pair(end) for end in ends):
+            continue
+        if any(map(_is_nic, ends)):
+            nics.append(ifindex)
+        elif devices[ifindex].kind == "bridge":
+            bridges.append(ifindex)
+        # On a node that is itself a container, a NIC is a veth like a pod's.
+        elif ifindex not in _pod_routes(desired, topology):
+            nics.append(ifindex)
+    return OtherLinks(nics=tuple(nics), bridges=tuple(bridges))
+
+
+def _routed(desired: DesiredState, topology: Topology) -> set[int]:
+    by_rule = {way_out.device for routed in desired.routing for way_out in routed.exits}
+    named = (ifindex for ifindex, device in topology.devices.items() if device.name in by_rule)
+    return {*topology.routes.network_devices(), *named}
+
+
+def _stack(top: int, devices: Mapping[int, Device]) -> dict[int, Device]:
+    """Return a device and all those below it."""
+    found: dict[int, Device] = {}
+    pending = {top}
+    while pending:
+        ifindex = pending.pop()
+        found[ifindex] = device = devices.get(ifindex, Device(name="", kind="unknown"))
+        ports = (port for port, other in devices.items() if other.master == ifindex)
+        pending |= {*(ports if device.kind in _AGGREGATES else ()), _lower(device)} - {0} - found.keys()
+    return found
+
+
+def _lower(device: Device) -> int:
+    return 0 if device.kind in {"veth", "netkit"} else device.lower  # these report their peer instead
+
+
+def _is_nic(device: Device) -> bool:
+    return device.kind in _NIC_KINDS and not device.is_loopback
+
+
+def _is_pair(device: Device) -> bool:
+    return device.peer_namespace is not None
+
+
+def _pod_routes(desired: DesiredState, topology: Topology) -> Iterator[int | None]:
+    for address in (address for pod in desired.pods for address in pod.addresses):
+        try:
+            yield topology.routes.device(address)
+        except ValueError:  # reported as bad-address
+            continue
