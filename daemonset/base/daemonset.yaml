@@ -29,6 +29,14 @@ spec:
       terminationGracePeriodSeconds: 15
       nodeSelector:
         kubernetes.io/os: linux
+      # On Fargate and virtual-kubelet nodes the pod would stay Pending.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+                  - {key: type, operator: NotIn, values: [virtual-kubelet]}
       tolerations:
         - operator: Exists
       # Explicit, so that a client-side apply reverts the patch of an interrupted cleanup job.

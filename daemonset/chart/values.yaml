@@ -4,6 +4,8 @@ image:
   repository: netqos
   # Default: the chart's appVersion.
   tag: ""
+  # Pins the image, whatever its tag: sha256:...
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -40,6 +42,8 @@ priorityClassName: system-node-critical
 resourceQuota: true
 nodeSelector:
   kubernetes.io/os: linux
+# Default: all nodes except those of Fargate and virtual-kubelet, where the pods would stay Pending. Yours replaces it.
+affinity: null
 tolerations:
   - operator: Exists
 maxUnavailable: 10%
@@ -97,6 +101,9 @@ cleanup:
 
 # For OpenShift and similar clusters: add SecurityContextConstraints and an SELinux type for host directories.
 openshift: false
+# The agent's SELinux type. Where the runtime enforces SELinux, as RKE2 and k3s do on RHEL, set spc_t, so that the agent
+# may write its host folders. `openshift` implies spc_t.
+seLinuxType: ""
 
 # netqos-controller: node policies, admission, quotas and placement (docs/cluster). It needs Kubernetes 1.30, and reads
 # `config` for the level table and for `controller.customKinds`.

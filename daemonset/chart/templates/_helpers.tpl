@@ -13,6 +13,33 @@ app.kubernetes.io/part-of: netqos
 {{- if kindIs "bool" . }}{{ ternary "on" "off" . }}{{ else }}{{ . }}{{ end -}}
 {{- end -}}
 
+{{- define "netqos.image" -}}
+"{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
+{{- end -}}
+
+{{- /* A map with its values as strings: `--set nodeSelector.gpu=true` gives a boolean, which the API server rejects. */ -}}
+{{- define "netqos.strings" -}}
+{{- $strings := dict -}}
+{{- range $key, $value := . -}}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $strings $key (ternary $value (toJson $value) (kindIs "string" $value)) }}{{ end -}}
+{{- end -}}
+{{- toYaml $strings -}}
+{{- end -}}
+
+{{- /* The default is here and not in values.yaml, so that `helm upgrade --reuse-values` gets it too. */ -}}
+{{- define "netqos.affinity" -}}
+{{- if kindIs "map" .Values.affinity -}}
+{{- toYaml .Values.affinity -}}
+{{- else -}}
+nodeAffinity:
+  requiredDuringSchedulingIgnoredDuringExecution:
+    nodeSelectorTerms:
+      - matchExpressions:
+          - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+          - {key: type, operator: NotIn, values: [virtual-kubelet]}
+{{- end -}}
+{{- end -}}
+
 {{- define "netqos.capabilities" -}}
 [NET_ADMIN{{ if include "netqos.unlessFalse" .Values.bpf }}, BPF{{ end }}
 {{- if include "netqos.ebpf" . }}, PERFMON{{ end }}

@@ -65,14 +65,15 @@ spec:
       serviceAccountName: netqos-cleanup
       restartPolicy: Never
       # Schedule like the daemon, because every node may be tainted.
-      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      nodeSelector: {{- include "netqos.strings" .Values.nodeSelector | nindent 8 }}
+      affinity: {{- include "netqos.affinity" . | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       containers:
         - name: cleanup
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "netqos.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [python3, /hook/cleanup.py]
           env:

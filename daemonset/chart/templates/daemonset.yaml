@@ -19,7 +19,7 @@ spec:
         # Puts the daemon's API server traffic in L0.
         koordinator.sh/qosClass: SYSTEM
         {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
+        {{- include "netqos.strings" . | nindent 8 }}
         {{- end }}
       annotations:
         kubectl.kubernetes.io/default-container: netqosd
@@ -32,7 +32,7 @@ spec:
         openshift.io/required-scc: netqos
         {{- end }}
         {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
+        {{- include "netqos.strings" . | nindent 8 }}
         {{- end }}
     spec:
       serviceAccountName: netqos
@@ -44,7 +44,8 @@ spec:
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
-      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      nodeSelector: {{- include "netqos.strings" .Values.nodeSelector | nindent 8 }}
+      affinity: {{- include "netqos.affinity" . | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
       # Explicit, so that a client-side apply reverts the patch of an interrupted cleanup job.
       initContainers: null
@@ -52,7 +53,7 @@ spec:
         - name: netqosd
           command: null
           args: null
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "netqos.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           env:
             - name: NODE_NAME
@@ -89,9 +90,9 @@ spec:
               add: {{ include "netqos.capabilities" . }}
             seccompProfile:
               type: RuntimeDefault
-            {{- if .Values.openshift }}
+            {{- with .Values.seLinuxType | default (and .Values.openshift "spc_t") }}
             seLinuxOptions:
-              type: spc_t
+              type: {{ quote . }}
             {{- end }}
           startupProbe:
             httpGet:

@@ -67,7 +67,7 @@ spec:
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
-      nodeSelector: {{- toYaml $controller.nodeSelector | nindent 8 }}
+      nodeSelector: {{- include "netqos.strings" $controller.nodeSelector | nindent 8 }}
       tolerations:
         # Only the controller removes this taint, so it must start even if every node has it.
         - key: startup-taint.cluster-autoscaler.kubernetes.io/netqos
@@ -86,7 +86,7 @@ spec:
                     app.kubernetes.io/name: netqos-controller
       containers:
         - name: controller
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "netqos.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [netqos-controller]
           args:

@@ -1,0 +1,49 @@
+"""The chart's values for mixed clusters: where its pods run, from which image, and with which SELinux type."""
+
+import pytest
+
+from tests.kube.manifests import by_name, helm
+
+
+def pod_specs(renderer, values, kinds=("DaemonSet", "Job", "Deployment")):
+    documents = helm(renderer, "netqos-system", {"controller": {"enabled": True}, **values})
+    return [document["spec"]["template"]["spec"] for document in documents if document["kind"] in kinds]
+
+
+def test_the_agents_and_jobs_avoid_nodes_without_a_kernel_of_their_own(renderer):
+    specs = pod_specs(renderer, {}, ("DaemonSet", "Job"))
+    assert len(specs) == 3
+    for spec in specs:
+        [term] = spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"][
+            "nodeSelectorTerms"
+        ]
+        assert {(rule["key"], rule["operator"], *rule["values"]) for rule in term["matchExpressions"]} == {
+            ("eks.amazonaws.com/compute-type", "NotIn", "fargate"),
+            ("type", "NotIn", "virtual-kubelet"),
+        }
+
+
+@pytest.mark.parametrize("affinity", [{}, {"podAffinity": {}}])
+def test_an_affinity_replaces_the_default(renderer, affinity):
+    [spec] = pod_specs(renderer, {"affinity": affinity}, ("DaemonSet",))
+    assert spec["affinity"] == affinity
+
+
+def test_the_selinux_type_needs_no_openshift(renderer):
+    objects = by_name(helm(renderer, "netqos-system", {"seLinuxType": "spc_t"}))
+    [container] = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["containers"]
+    assert container["securityContext"]["seLinuxOptions"] == {"type": "spc_t"}
+    assert ("SecurityContextConstraints", "netqos") not in objects
+
+
+def test_a_digest_pins_every_image(renderer):
+    digest = "sha256:" + "ab" * 32
+    specs = pod_specs(renderer, {"image": {"tag": "1", "digest": digest}})
+    assert {spec["containers"][0]["image"] for spec in specs} == {f"netqos:1@{digest}"}
+
+
+def test_selectors_have_only_strings(renderer):
+    selector = {"nodeSelector": {"gpu": True, "pool": 20260101}}
+    specs = pod_specs(renderer, {**selector, "controller": {"enabled": True, **selector}})
+    expected = {"kubernetes.io/os": "linux", "gpu": "true", "pool": "20260101"}
+    assert [spec["nodeSelector"] for spec in specs] == [expected] * 4
