@@ -29,7 +29,8 @@ def by_pod(
         for direction in Direction if has_ingress else (Direction.TX,):
             if slot.direction in {None, direction}:
                 way = partial(_packet_path, pod_slot, direction, layout, observed) if rule is None else None
-                found.setdefault(pod.uid, []).append(_leaf(counters, number, direction, rule=rule, way=way))
+                leaf = _leaf(counters, number, direction, level=slot.level[direction], rule=rule, way=way)
+                found.setdefault(pod.uid, []).append(leaf)
     return {uid: tuple(leaves) for uid, leaves in found.items()}
 
 
@@ -44,7 +45,11 @@ def downloads(
     way = PacketWay(
         (", ".join(layout.uplinks.values()), shaping, "the host"), ("the host's other TCP connections",)
     )
-    return {DOWNLOADS_UID: (_leaf(counters, DOWNLOADS_SLOT, Direction.RX, rule=None, way=lambda: way),)}
+    return {
+        DOWNLOADS_UID: (
+            _leaf(counters, DOWNLOADS_SLOT, Direction.RX, level=level, rule=None, way=lambda: way),
+        )
+    }
 
 
 def _leaf(
@@ -52,6 +57,7 @@ def _leaf(
     number: int,
     direction: Direction,
     *,
+    level: Level,
     rule: int | None,
     way: Callable[[], PacketWay] | None,
 ) -> LeafCounters:
@@ -64,6 +70,7 @@ def _leaf(
         backlog_bytes=0,
         delays=one.delayed,
         where=f"slot {number} {direction.pod_word}",
+        level=level,
         rule=rule,
         way=way,
     )

@@ -31,6 +31,7 @@ from netqos_tc.plan.ingress import known_ports
 
 WORKLOAD = "workload"
 
+_LEVELS_BY_MINOR = {minor: level for level, minor in handles.LEVELS.items()}
 _ClassKey = tuple[int, int]
 """A device index and a classid."""
 
@@ -145,6 +146,7 @@ def _read_leaf(
         delays=stats.overlimits,
         where=f"class {handles.text(classid)} on {device}",
         rule=leaf.rule,
+        level=_LEVELS_BY_MINOR.get(handles.minor_of(found.spec.parent)),
         way=partial(paths.describe, found, device, leaf.owner, leaf.rule),
     )
     return leaf.uid, (found.ifindex, classid), counters

@@ -225,14 +225,6 @@ def feature_findings(results: ProbeResults) -> list[Finding]:
                 hint="modprobe cls_u32 (CONFIG_NET_CLS_U32)",
             )
         )
-    elif results.u32 is Support.UNKNOWN and results.may_write is Support.YES:
-        found.append(
-            info(
-                "u32-unknown",
-                "backend tc",
-                "support for cls_u32 is unknown until the first filter is created",
-            )
-        )
     return found
 
 

@@ -83,7 +83,10 @@ def rows(out):
     return [" ".join(line.split()) for line in out.splitlines()]
 
 
-def test_status_reads_leases_and_keeps_the_end_of_long_names(netqos, kube):
+def test_status_reads_leases_and_keeps_the_end_of_long_names(netqos, kube, monkeypatch):
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("NO_COLOR", "1")
     publish(kube, "a")
     publish(kube, "long-" * 20 + "end7")
     code, out, _ = netqos("status")
@@ -108,8 +111,8 @@ def test_status_names_stale_and_silent_agents(netqos, kube):
     assert code == 3
     sources = {row["node"]: row["source"] for row in json.loads(out)["nodes"]}
     assert sources == {"fresh": "lease", "stale": None, kube.node: None}
-    assert f"unreachable: {kube.node}:" in err
-    assert "unreachable: stale: no current load Lease" in err
+    assert f"no reply from {kube.node}:" in err
+    assert "no reply from stale: no current load Lease" in err
     assert "no agent" in netqos("status", "mistyped")[1]
 
 
@@ -352,8 +355,13 @@ def test_check_removes_its_pods_when_interrupted(kube, apiserver, two_agents, nu
     assert (nodes, check.returncode, two_agents()) == (["n1", "n2"], 130, [])
 
 
-def test_check_takes_each_node_in_turn_against_a_pod_on_the_other(netqos, kube, two_agents, monkeypatch):
-    """There are no kubelets, so a stand-in starts the pods and answers exec. On n2, the first limit never changes."""
+@pytest.fixture
+def observing(kube, two_agents, monkeypatch):
+    """Provide the set of observing nodes.
+
+    There are no kubelets, so a stand-in starts the pods and answers exec. On n2, the first limit never changes.
+    """
+    observing = set()
     real_run, addresses = process.run, {"n1": "192.0.2.1", "n2": "192.0.2.2"}
 
     def run(command, **options):
@@ -365,9 +373,11 @@ def test_check_takes_each_node_in_turn_against_a_pod_on_the_other(netqos, kube, 
                     PODS.path(pod["metadata"]["name"], kube.namespace, "status"), {"status": status}
                 )
             return done
+        pod = kube.api.get(PODS.path(command[command.index("--") - 1], kube.namespace))
+        if command[-1] == "status" and pod["spec"]["nodeName"] in observing:
+            return subprocess.CompletedProcess(command, 0, '{"mode": "observe"}', "")
         if "netqosctl" in command:
             return subprocess.CompletedProcess(command, 1, "", "no kubelet")
-        pod = kube.api.get(PODS.path(command[command.index("--") - 1], kube.namespace))
         node, limit = (
             pod["spec"]["nodeName"],
             pod["metadata"]["annotations"].get("koordinator.sh/egress-bandwidth"),
@@ -377,6 +387,21 @@ def test_check_takes_each_node_in_turn_against_a_pod_on_the_other(netqos, kube, 
         return subprocess.CompletedProcess(command, 0, f"{bps} {bps}", "")
 
     monkeypatch.setattr(process, "run", run)
+    return observing
+
+
+def test_check_prefers_an_enforcing_node_and_passes_only_with_a_proof(netqos, observing):
+    observing.add("n1")
+    assert "n2 limit egress 10M 10M holds" in rows(netqos("check")[1])
+    observing.add("n2")
+    code, out, _ = netqos("check", "--no-headers")
+    assert (code, rows(out)) == (1, ["n1 - - - - observing", "n2 - - - - observing"])
+    observing.remove("n1")
+    code, out, _ = netqos("check", "--all-nodes")
+    assert (code, "n2 - - - - observing" in rows(out)) == (0, True)
+
+
+def test_check_takes_each_node_in_turn_against_a_pod_on_the_other(netqos, two_agents, observing):
     code, out, _ = netqos("check", "--all-nodes")
     assert {"n1 live change egress 5M 5M holds", "n2 live change egress 5M 10M exceeded"} <= set(rows(out))
     assert (code, rows(out)[-1], two_agents()) == (1, "failed on 1 of 2 nodes", [])

@@ -130,6 +130,8 @@ def check_passes_between_two_nodes(netqos):
     [result] = json.loads(netqos("check", "-o", "json", namespace=""))["nodes"]
     assert result["receiver"] == f"node {SECOND}"
     assert list(verdicts(result).values()) == ["ok"] * 2 + ["holds"] * 4
+    levels = [(row["level"], row["verdict"]) for row in result["levels"]]
+    assert levels == [("L1", "counted")] * 2 + [("L2", "counted")] * 2, result
 
 
 def check_fails_where_shaping_is_bypassed(node, kube, netqos):

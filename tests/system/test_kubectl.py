@@ -46,11 +46,13 @@ def test_commands_read_and_change_a_real_agent(monkeypatch, capsys):
                 patch.setattr(Kubectl, "user", lambda _: "-alice")
                 code = main([*arguments, "-n", "shop", "--request-timeout=60s"])
             out, err = capsys.readouterr()
-            assert max(map(len, (out + err).splitlines())) <= 80
+            assert max(map(len, (out + err).splitlines())) <= 80 or "wide" in arguments
             return code, " ".join((out + err).split())
 
         code, out = netqos("status")
         assert (code, "n1 200M" in out) == (0, True), out
+        out = netqos("status", "-o", "wide")[1]
+        assert all(part in out for part in ("/80M ", "/60M ", "HOST IN")), out
         code, out = netqos("limit", "web", "--egress=10M", "--for=5m", "--reason=a $test")
         assert (code, "egress 10 Mbit/s" in out) == (0, True), out
         out = netqos("explain", "web")[1]

@@ -18,7 +18,7 @@ from typing import Protocol, runtime_checkable
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
-from netqos.model.levels import Direction, PerLevel
+from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.plan import ApplyResult, ObservedState, Plan
 from netqos.model.traffic import Glance, Unit, UnitSample, Written
 
@@ -72,6 +72,7 @@ class LeafCounters:
         rule: The index of the pod's rule; None for the traffic that matches no rule.
         way: Computes the packet path on demand; None if the backend does not know it.
         delays: Grows whenever packets have to wait; 0 if the backend does not count that.
+        level: The level in which the kernel counts this traffic; None if that is unknown.
     """
 
     direction: Direction
@@ -83,6 +84,7 @@ class LeafCounters:
     rule: int | None = None
     way: Callable[[], PacketWay] | None = field(default=None, compare=False)
     delays: int = 0
+    level: Level | None = None
 
 
 class FastPath(Protocol):

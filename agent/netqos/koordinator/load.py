@@ -36,12 +36,17 @@ class PodLoad:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DirectionLoad:
-    """One direction. `total_bps` is None if the capacity is unknown, and `rates_bps` if nothing was measured."""
+    """One direction. `total_bps` is None if the capacity is unknown, and `rates_bps` if nothing was measured.
+
+    `host_bps` is the host's unshaped ingress. An older agent reports neither that nor the guarantees.
+    """
 
     total_bps: int | None = None
     rates_bps: PerLevel[int] | None = None
     is_contended: bool = False
     pods: tuple[PodLoad, ...] = ()
+    guarantees_bps: PerLevel[int] | None = None
+    host_bps: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,10 +97,11 @@ def decode_load(text: str) -> Load | None:
 
 
 def _encode_direction(load: DirectionLoad) -> dict[str, object]:
-    rates = load.rates_bps
+    optional = {"guarantees": _encode_levels(load.guarantees_bps), "host": load.host_bps}
     return {
         "total": load.total_bps,
-        "levels": None if rates is None else {level.name.lower(): rates[level] for level in Level},
+        "levels": _encode_levels(load.rates_bps),
+        **{key: value for key, value in optional.items() if value is not None},
         "contended": load.is_contended,
         "pods": [
             {"uid": pod.uid, "level": pod.level.name.lower(), "rate": pod.rate_bps} for pod in load.pods
@@ -104,16 +110,26 @@ def _encode_direction(load: DirectionLoad) -> dict[str, object]:
 
 
 def _decode_direction(document: Any) -> DirectionLoad:
-    total, levels = document.get("total"), document.get("levels")
+    total, host = document.get("total"), document.get("host")
     return DirectionLoad(
         total_bps=None if total is None else _number(total, low=1),
-        rates_bps=None if levels is None else PerLevel(*(_number(levels[one.name.lower()]) for one in Level)),
+        rates_bps=_decode_levels(document.get("levels")),
+        guarantees_bps=_decode_levels(document.get("guarantees")),
+        host_bps=None if host is None else _number(host),
         is_contended=document.get("contended") is True,
         pods=tuple(
             PodLoad(uid=str(pod["uid"]), level=Level[pod["level"].upper()], rate_bps=_number(pod["rate"]))
             for pod in document.get("pods", [])[:MAX_PODS]
         ),
     )
+
+
+def _encode_levels(amounts: PerLevel[int] | None) -> dict[str, int] | None:
+    return None if amounts is None else {level.name.lower(): amounts[level] for level in Level}
+
+
+def _decode_levels(amounts: Any) -> PerLevel[int] | None:
+    return None if amounts is None else PerLevel(*(_number(amounts[level.name.lower()]) for level in Level))
 
 
 def _number(value: object, *, low: int = 0, high: int = MAX_BPS) -> int:

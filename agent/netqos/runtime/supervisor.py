@@ -199,6 +199,7 @@ class Supervisor:
         def on_tick(decided: tuple[DecisionContext, ...]) -> None:
             for context in decided:
                 self._rates.add(context.decision, context.policy, context.state.room.kept_bps)
+                self._rates.host.add(context.state.room.base)
             self._feeds.stream.publish(decided)
 
         hooks = Hooks(

@@ -240,6 +240,7 @@ def _counters(counter: LeafCounters) -> schema.CounterWire:
         backlog_bytes=counter.backlog_bytes,
         where=counter.where,
         rule=counter.rule,
+        level=None if counter.level is None else level_name(counter.level),
     )
 
 

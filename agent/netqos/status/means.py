@@ -18,6 +18,7 @@ from netqos.engine.control.state import LoopPolicy
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Decision, Unit
+from netqos.status.host_rate import HostRate
 
 BUCKET_S = 0.5
 MIN_WINDOW_S = 0.8
@@ -171,6 +172,7 @@ class RateLog:
 
     def __init__(self, max_buckets: int = MAX_BUCKETS) -> None:
         """Start empty."""
+        self.host = HostRate()
         self._max_buckets = max_buckets
         self._queued: deque[tuple[Decision, LoopPolicy, int]] = deque(maxlen=MAX_QUEUED)
         self._units: dict[Unit, _Buckets] = {}

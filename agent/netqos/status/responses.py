@@ -101,6 +101,7 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
         total_bps=desired.total_bps if desired is not None else None,
         total_source=composition.total_sources[direction] if composition is not None else "unknown",
         room_bps=room_bps(view, direction),
+        host_bps=view.rates.host.mean_bps(view.now_s) if direction is Direction.RX else None,
         contention=any(one.decision.contention for one in latest),
         why=_per_device(latest, _contention_text),
         devices=[one.name for one in composition.desired.uplinks] if composition is not None else [],

@@ -39,11 +39,15 @@ class LoadMeter:
         """Build the report. Its period is the interval while a direction is above half of its total, else longer."""
         start_s = view.now_s - self._interval_s
         series = view.rates.series(start_s)
+        host_bps = view.rates.host.mean_bps(view.now_s, self._interval_s)
 
         def load_of(direction: Direction) -> DirectionLoad:
             units = [means for unit, means in series.items() if unit.direction is direction and means]
             means = [_average(one, start_s) for one in units]
+            bands = composition.desired.directions[direction].levels
             return DirectionLoad(
+                guarantees_bps=None if bands is None else bands.map(lambda band: band.guarantee_bps),
+                host_bps=host_bps if direction is Direction.RX else None,
                 total_bps=composition.desired.directions[direction].total_bps,
                 rates_bps=PerLevel(*(sum(rates[one] for rates, _ in means) for one in Level))
                 if means

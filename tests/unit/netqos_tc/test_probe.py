@@ -105,7 +105,7 @@ ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Support.YES) | {
             RejectingSocket(),
             FakeNft(),
             None,
-            (True, KernelFeatures(has_bpf_classifier=True), {"u32-unknown"}),
+            (True, KernelFeatures(has_bpf_classifier=True), set()),
         ),
         (
             RejectingSocket(fq_codel=errno.EINVAL),
@@ -136,25 +136,25 @@ ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Support.YES) | {
             RejectingSocket(htb=errno.ENOENT),
             FakeNft(),
             None,
-            (False, KernelFeatures(has_bpf_classifier=True), {"no-htb", "u32-unknown"}),
+            (False, KernelFeatures(has_bpf_classifier=True), {"no-htb"}),
         ),
         (
             RejectingSocket(),
             FakeNft(),
             {"htb": Support.NO},
-            (False, KernelFeatures(has_bpf_classifier=True), {"no-htb", "u32-unknown"}),
+            (False, KernelFeatures(has_bpf_classifier=True), {"no-htb"}),
         ),
         (
             RejectingSocket(bfifo=errno.ENOENT),
             FakeNft(),
             None,
-            (False, KernelFeatures(has_bpf_classifier=True), {"no-bfifo", "u32-unknown"}),
+            (False, KernelFeatures(has_bpf_classifier=True), {"no-bfifo"}),
         ),
         (
             RejectingSocket(errno.EEXIST, errno.EEXIST),
             FakeNft(),
             None,
-            (True, KernelFeatures(has_bpf_classifier=True), {"u32-unknown"}),
+            (True, KernelFeatures(has_bpf_classifier=True), set()),
         ),
         (
             RejectingSocket(errno.EPERM, errno.EPERM),

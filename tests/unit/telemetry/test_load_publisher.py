@@ -22,7 +22,9 @@ M = 10**6
 
 
 def measure(meter, rates, *, pods=(), findings=()):
-    totals = PerDirection(tx=SimpleNamespace(total_bps=100 * M), rx=SimpleNamespace(total_bps=None))
+    totals = PerDirection(
+        tx=SimpleNamespace(levels=None, total_bps=100 * M), rx=SimpleNamespace(levels=None, total_bps=None)
+    )
     composition = SimpleNamespace(desired=SimpleNamespace(directions=totals), pods=pods)
     return meter.measure(SimpleNamespace(now_s=120, rates=rates, findings=findings, backends={}), composition)
 

@@ -93,7 +93,9 @@ class Kubectl:
             )
         except subprocess.TimeoutExpired as expired:
             message = f"no response within {expired.timeout:g}s from the cluster"
-            raise Unreachable(message, hint="--request-timeout sets the wait") from None
+            if arguments[0] == "exec":  # the API server has already responded: it listed the pod
+                message = f"kubectl exec took more than {expired.timeout:g}s"
+            raise Unreachable(f"{message}; --request-timeout sets the wait") from None
         except OSError as error:
             raise Problem(f"cannot run kubectl: {error.strerror}", hint="put kubectl on PATH") from None
         if done.returncode:

@@ -48,14 +48,19 @@ class Session:
             show(self.screen, answer)
 
     def table(self, columns: Sequence[Column], rows: Sequence[Line], legend: str = "") -> None:
-        """Print a table with its legend. With `--no-headers`, print only the rows, with whole names for scripts."""
+        """Print a table with its legend. With `--no-headers`, print only the rows. A pipe gets whole names."""
         if not rows:
             return
         if self.arguments.no_headers:
             in_line = [replace(column, below=False) for column in columns]
             self.screen.lines(table_lines(in_line, rows, room=None)[1:])
             return
-        self.screen.table(columns, rows)
+        if self.screen.out.isatty():
+            self.screen.table(columns, rows)
+        else:
+            self.screen.table(
+                [replace(column, flexible=column.flexible and column.wraps) for column in columns], rows
+            )
         if legend:
             self.screen.prose(Span(legend, "dim"))
 
@@ -73,5 +78,5 @@ class Session:
         for node, error in errors.items():
             nodes[error].append(node)
         for error, names in nodes.items():
-            self.note(f"unreachable: {', '.join(names)}: {error}")
+            self.note(f"no reply from {', '.join(names)}: {error}")
         return Unreachable.code if errors else 0

@@ -23,7 +23,7 @@ from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cluster.model.documents import parse_time, text
 from netqos.cluster.model.resources import LEASES, NODES
 from netqos.koordinator.load import LOAD_KEY, SEVERITIES, decode_load
-from netqos.model.levels import Direction, Level
+from netqos.model.levels import Direction, Level, PerLevel
 
 DIRECTIONS = {"egress": "tx", "ingress": "rx"}
 CURRENT_PERIODS = 2
@@ -31,6 +31,7 @@ MAX_DETAILS = PARALLEL
 """The most nodes with a current Lease that are asked for their findings' text, unless the user wants all."""
 WAIT_S = 300.0
 POLL_S = 3.0
+_WIDE_COLUMNS = (Column(head="source"), Column(head="age"), Column(head="host in", right=True))
 _NO_AGENT = "no current load Lease, and no agent pod is visible"
 
 
@@ -193,12 +194,16 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
         one = load.directions[direction]
         row[direction.pod_word] = {
             "total_bps": one.total_bps,
-            "rates_bps": {
-                level.name: None if one.rates_bps is None else one.rates_bps[level] for level in Level
-            },
+            "rates_bps": _by_level(one.rates_bps),
+            "guarantees_bps": _by_level(one.guarantees_bps),
+            "host_bps": one.host_bps,
             "contention": one.is_contended,
         }
     return {**row, "findings": dict(load.findings), "codes": dict(load.codes)}
+
+
+def _by_level(amounts: PerLevel[int] | None) -> dict[str, int | None]:
+    return {level.name: None if amounts is None else amounts[level] for level in Level}
 
 
 def from_agent(status: Json) -> Json:
@@ -212,6 +217,11 @@ def from_agent(status: Json) -> Json:
                 name: None if level["current_ceiling_bps"] is None else level["mean_rate_bps"]
                 for name, level in one["levels"].items()
             },
+            "guarantees_bps": {
+                name: None if level["ceiling_bps"] is None else level["guarantee_bps"]
+                for name, level in one["levels"].items()
+            },
+            "host_bps": one["host_bps"],
             "contention": bool(one["contention"]),
         }
     counts = Counter(one["severity"] for one in health.findings_of(status))
@@ -223,9 +233,11 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     columns = [Column(head="node", flexible=True)]
     for head in ("egress", "ingress"):
         columns += [Column(head=each, right=True) for each in (head, "L0", "L1", "L2")]
-    columns += [Column(head="notes"), *([Column(head="source"), Column(head="age")] if is_wide else [])]
+    columns += [Column(head="notes"), *(_WIDE_COLUMNS if is_wide else ())]
     means = " or ".join(map(span, sorted({row["mean_over_s"] for row in answer["nodes"] if row["source"]})))
     legend = f"capacity, then {means} means by level, in bit/s; * contention; E errors, W warnings"
+    if is_wide:
+        legend += "; a level shows its rate/guarantee; HOST IN is the host's unshaped ingress"
     rows = [_cells(row, is_wide=is_wide)[: len(columns)] for row in answer["nodes"]]
     session.table(columns, rows, legend if means else "")
     if not session.arguments.no_headers:
@@ -235,15 +247,23 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
 def _cells(row: Json, *, is_wide: bool) -> list[Span | str]:
     if not row["source"]:
         note = "no agent" if row["error"] == _NO_AGENT else "no reply"
-        return [row["node"], *["-"] * 8, Span(note, "bad"), "-", "-"]
+        return [row["node"], *["-"] * 8, Span(note, "bad"), *["-"] * len(_WIDE_COLUMNS)]
     number = short if is_wide else _compact
     cells: list[Span | str] = [row["node"]]
     for word in DIRECTIONS:
         total = number(row[word]["total_bps"])
         cells.append(Span(f"{total}*", "warn") if row[word]["contention"] else total)
-        cells += [number(row[word]["rates_bps"].get(level.name)) for level in Level]
+        for level in Level:
+            rate, guarantee = (row[word][key].get(level.name) for key in ("rates_bps", "guarantees_bps"))
+            cells.append(number(rate) + (f"/{short(guarantee)}" if is_wide and guarantee is not None else ""))
     counts = [f"{row['findings'][each]}{each[0].upper()}" for each in SEVERITIES[:2] if row["findings"][each]]
-    return [*cells, Span(" ".join(counts), "warn") if counts else "ok", row["source"], span(row["age_s"])]
+    return [
+        *cells,
+        Span(" ".join(counts), "warn") if counts else "ok",
+        row["source"],
+        span(row["age_s"]),
+        short(row["ingress"]["host_bps"]),
+    ]
 
 
 def _compact(bps: float | None) -> str:

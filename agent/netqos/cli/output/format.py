@@ -44,8 +44,10 @@ def span(seconds: float | None) -> str:
 
 
 def milliseconds(seconds: float) -> str:
-    """Format a short duration: `0.4 ms`."""
-    return f"{seconds * 1000:.3g} ms"
+    """Format a short duration: `0.4 ms`, `1.06 s`."""
+    if seconds >= 0.9995:  # would round to 1000 ms
+        return f"{seconds:.2f} s"
+    return f"{round(seconds * 1000, 4):.3g} ms"
 
 
 def count(number: int, word: str, plural: str = "") -> str:

@@ -38,7 +38,8 @@ class DirectionWire:
     `not_enforced` is empty if the levels are enforced, and otherwise gives the reason. `room_bps` is the part of the
     link capacity `total_bps` that is currently available to the levels; the host's unshaped ingress reduces it.
     `why` describes the contention state, how contention started, and any such reduction, with the rates of the last
-    tick; `summary` describes the load of the last second.
+    tick; `summary` describes the load of the last second. `host_bps` is the host's unshaped ingress in that second;
+    null for egress, and while the control loop does not measure it.
     """
 
     total_bps: int | None
@@ -51,6 +52,7 @@ class DirectionWire:
     enforced_by: list[str]
     not_enforced: str
     summary: str
+    host_bps: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -29,7 +29,8 @@ class LimitWire:
 class CounterWire:
     """A pod's kernel counters in one direction. `where` names the kernel object that counts.
 
-    `rule` is the rule's number if the counter belongs to one rule, and null for the pod's other traffic.
+    `rule` is the rule's number if the counter belongs to one rule, and null for the pod's other traffic. `level`
+    is the level in which the kernel counts the traffic; null if the backend does not report it.
     """
 
     direction: NodeDirection
@@ -39,6 +40,7 @@ class CounterWire:
     backlog_bytes: int
     where: str
     rule: int | None = None
+    level: LevelName | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

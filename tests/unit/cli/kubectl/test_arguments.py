@@ -3,9 +3,9 @@
 import pytest
 
 from netqos import __version__
+from netqos.cli.kubectl.check.receiver import address
 from netqos.cli.kubectl.kubeconfig import Context, context_of
 from netqos.cli.kubectl.main import _parse, main
-from netqos.cli.kubectl.receiver import address
 
 
 @pytest.mark.parametrize(

@@ -5,9 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from netqos.cli.kubectl import probe
-from netqos.cli.kubectl.check import judge
-from netqos.cli.kubectl.probe_pods import manifest
+from netqos.cli.kubectl.check import probe
+from netqos.cli.kubectl.check.probe_pods import manifest
+from netqos.cli.kubectl.check.verdicts import judge
 
 
 @pytest.mark.parametrize(

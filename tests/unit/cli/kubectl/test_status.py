@@ -40,7 +40,7 @@ def cluster(monkeypatch):
         given = nodes[name_of(agent)]
         if given is None:
             raise Unreachable("timeout")
-        direction = {"total_bps": 1, "levels": {}, "contention": False}
+        direction = {"total_bps": 1, "levels": {}, "contention": False, "host_bps": None}
         base = {"ready": True, "enabled": True, "findings": [], "backends": {}, "pods": []}
         return {**base, "directions": {"tx": direction, "rx": direction}, **given, "command": command}
 

@@ -1,0 +1,1 @@
+"""kubectl netqos check and its receiver."""
