@@ -33,6 +33,10 @@ node:
   # karpenter.k8s.aws/instance-network-bandwidth. The total falls to it while the link is stuck there.
   #baseline: 750M
 
+  # `enforce`, or `observe` to change nothing and only show what enforcement would do. The Node's label
+  # netqos.koordinator.sh/mode takes precedence.
+  mode: enforce
+
   # Accept a total under 10M. Such a value is usually a unit mistake and can starve the node.
   allowSmallTotal: false
 

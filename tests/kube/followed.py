@@ -70,6 +70,7 @@ class Followed:
             bandwidth_annotation=Cell(None, wake=wake),
             delivered=Cell(Completeness.NONE, wake=wake),
             baseline_label=Cell(None, wake=wake),
+            mode_label=Cell(None, wake=wake),
             path_limits=Cell({}, wake=wake),
         )
         self.sources = KubeSources(

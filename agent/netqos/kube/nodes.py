@@ -10,6 +10,7 @@ from netqos.kube.client import Connection
 from netqos.kube.responses import RequestFailed, read_page
 from netqos.model.health import Finding
 from netqos.model.inputs import BASELINE_LABEL, NodePolicy
+from netqos.model.mode import MODE_LABEL
 from netqos.model.texts import MAX_ANNOTATION_LENGTH
 
 NODES = "/api/v1/nodes"
@@ -75,6 +76,7 @@ class ParsedNode:
 
     bandwidth: str | None
     baseline: str | None = None
+    mode: str | None = None
     uid: str = field(default="", compare=False)
 
 
@@ -94,7 +96,12 @@ def parse_node(document: object) -> tuple[str, ParsedNode | None] | None:
         return None
     text = annotations.get(BANDWIDTH_KEY) if isinstance(annotations, Mapping) else None
     bandwidth = text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None
-    return uid, ParsedNode(bandwidth=bandwidth, baseline=_label(metadata, BASELINE_LABEL), uid=uid)
+    return uid, ParsedNode(
+        bandwidth=bandwidth,
+        baseline=_label(metadata, BASELINE_LABEL),
+        mode=_label(metadata, MODE_LABEL),
+        uid=uid,
+    )
 
 
 def parse_slo(document: object) -> tuple[str, NodeSlo | None] | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from netqos.model.desired import DesiredState
+from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import IfName, PodUid
 from netqos.model.inputs import Amount, NodePolicy, PodOwner
@@ -121,3 +121,11 @@ class Composition:
 
 
 EMPTY_LAST_GOOD = LastGood()
+
+EMPTY_COMPOSITION = Composition(
+    desired=NOTHING,
+    total_sources=PerDirection(tx="unknown", rx="unknown"),
+    pods=(),
+    findings=(),
+    last_good=EMPTY_LAST_GOOD,
+)

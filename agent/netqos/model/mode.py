@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from dataclasses import dataclass
 
 MODE_LABEL = "netqos.koordinator.sh/mode"
 """The Node's label that overrides `node.mode`."""
@@ -13,3 +14,10 @@ class Mode(enum.Enum):
 
     ENFORCE = "enforce"
     OBSERVE = "observe"
+
+
+@dataclass(frozen=True, slots=True)
+class ModeLabel:
+    """The unparsed label of a Node that has been read. `text` is None if the Node has no such label."""
+
+    text: str | None = None

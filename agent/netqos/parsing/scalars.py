@@ -10,6 +10,7 @@ from typing import Literal
 
 from netqos.errors import Rejected
 from netqos.model.inputs import OnExit, Toggle
+from netqos.model.mode import Mode
 from netqos.model.quantities import parse_bandwidth, parse_percent
 from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.network import parse_dscp
@@ -163,6 +164,11 @@ def toggle(value: object) -> Toggle:
     except Rejected:
         hint = "write true, false or auto"
         raise Rejected(f"{format_value(value)}; allowed: auto, true, false", hint=hint) from None
+
+
+def parse_mode(value: object) -> Mode:
+    """Parse `enforce` or `observe`."""
+    return Mode(one_of("enforce", "observe")(value))
 
 
 def on_exit(value: object) -> OnExit:

@@ -138,6 +138,10 @@ class BackendSet:
         self.runners = {name: known[name] for name in names if name in known}
         self.findings = tuple(findings)
 
+    def is_used(self, name: str) -> bool:
+        """Return whether a backend may need cleanup."""
+        return name in self._used
+
     def mark_used(self, name: str) -> None:
         """Record, before a backend's first write, that it may need cleanup later."""
         if name not in self._used:
@@ -149,7 +153,9 @@ class BackendSet:
         self._state.save(USED, list(self._used))
 
     async def forget(self, name: str) -> None:
-        """Close and drop a backend that has finished its cleanup."""
+        """Close and drop a backend that has finished its cleanup. If it is enabled, `select` creates it again."""
+        if name in self.choice.names:
+            self._chosen_for = ()
         self._used = tuple(one for one in self._used if one != name)
         self.save()
         await self.runners.pop(name).close()

@@ -105,7 +105,7 @@ def _state_folder_candidates(documents: Documents, environ: Mapping[str, str]) -
 class CheckpointWriter:
     """Writes the daemon's checkpoints at start-up, soon after each change, and at shutdown.
 
-    Overrides and the list of used backends are saved by their owners; this class only restores lost copies.
+    Overrides, the mode and the list of used backends are saved by their owners; this class only restores lost copies.
     """
 
     def __init__(
@@ -181,5 +181,6 @@ class CheckpointWriter:
             await asyncio.shield(self._writing)
 
     def _save_configuration(self) -> None:
+        self._parts.reconciler.mode.save()
         self._parts.checkpoints.configuration.save(self._documents)
         save_config_path(self._parts.state, self._config)

@@ -22,6 +22,7 @@ from netqos.kube.responses import read_object
 from netqos.model.composed import Composition
 from netqos.model.health import Finding, error, warning
 from netqos.model.inputs import Freshness, SourceState, Toggle
+from netqos.model.mode import Mode, ModeLabel
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.reconciler import Inputs
 from netqos.runtime.wiring import Components
@@ -200,13 +201,13 @@ class KubeSources:
             *(self.load.findings if self.load is not None else ()),
         )
 
-    def report(self, composition: Composition) -> None:
+    def report(self, composition: Composition, mode: Mode = Mode.ENFORCE) -> None:
         """Schedule Events for rejected annotations and, if enabled, the Node's status annotation. Does not block."""
         self._reporter.set_pods(composition.pods)
         now_s = self._clock.monotonic()
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
             self._publish_at_s = now_s + STATUS_INTERVAL_S
-            self._reporter.annotate(status_text(composition))
+            self._reporter.annotate(status_text(composition, mode))
 
     def send_event(self, event: PodEvent) -> None:
         """Queue an Event. Does not block."""
@@ -270,6 +271,7 @@ class KubeSources:
         if snapshot.node is not None:
             inputs.bandwidth_annotation.set(snapshot.node.bandwidth)
             inputs.baseline_label.set(snapshot.node.baseline)
+            inputs.mode_label.set(ModeLabel(snapshot.node.mode))
         inputs.delivered.set(snapshot.completeness)
         if snapshot.responded.issuperset(WATCHED):
             self._all_responded.set()

@@ -26,11 +26,14 @@ from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, error, warning
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
+from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
 from netqos.runtime.backend_choice import EBPF, Choice
 from netqos.runtime.backends import BackendSet
+from netqos.runtime.mode_switch import ModeSwitch
 from netqos.runtime.runner import BackendRunner
+from netqos.runtime.standby import Standby
 from netqos.settings.values import LoopSettings, Settings
 from netqos.sources.base import Cell, Wake, until_next_poll_s
 from netqos.sources.overrides import OverrideStore
@@ -56,6 +59,7 @@ class Inputs:
     bandwidth_annotation: Cell[str | None]
     baseline_label: Cell[str | None]
     delivered: Cell[Completeness]
+    mode_label: Cell[ModeLabel | None]
     path_limits: Cell[Limits]
 
 
@@ -75,7 +79,7 @@ class Reconciler:
     count: a rollout that lacks RBAC permissions must not look healthy.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one for each collaborator
         self,
         *,
         inputs: Inputs,
@@ -83,6 +87,7 @@ class Reconciler:
         clock: Clock,
         backend_set: BackendSet,
         publisher: BackendRunner,
+        mode: ModeSwitch,
         last_good: LastGood,
         on_pass: Callable[[PassReport], None],
     ) -> None:
@@ -91,6 +96,7 @@ class Reconciler:
         self.overrides = overrides
         self.backend_set = backend_set
         self.publisher = publisher
+        self.mode = mode
         self.last_good = last_good
         self.composition: Composition | None = None
         self.unlimited_composition: Composition | None = None
@@ -100,6 +106,7 @@ class Reconciler:
         self._clock = clock
         self._on_pass = on_pass
         self._pod_cache = PodCache()
+        self._standby = Standby(backend_set)
         self._pacing: dict[str, Pacing] = {}
         self._targets: dict[str, DesiredState] = {}
         self._composed_from: tuple[object, ...] = ()
@@ -114,6 +121,11 @@ class Reconciler:
         The policy is final also without its sources, if its last values were saved or a pass had nothing to defer.
         """
         return self.inputs.delivered.value | self._saved
+
+    @property
+    def enforced_composition(self) -> Composition | None:
+        """The composition while the agent enforces it, and else None."""
+        return self.composition if self.mode.is_enforcing else None
 
     def last_good_to_save(self) -> LastGood | None:
         """Return the last good values, unless the policy is not final: the next start would take it to be."""
@@ -147,17 +159,13 @@ class Reconciler:
         started_s = self._clock.monotonic()
         waiting, self._waiting = self._waiting, []
         desired, delivered = self._desired_now(), self.inputs.delivered.value
+        self.mode.commit()
         enabled = await self._select_backends()
         results: dict[str, ApplyResult] = {}
-        for name, runner in list(self.backend_set.runners.items()):
-            target = self._target(name, desired, enabled)
-            await self._reconcile_if_needed(runner, target, results, forced=bool(waiting))
-            if target is NOTHING and runner.is_cleaned_up:
-                await self.backend_set.forget(name)
-                await self._take_over(desired, enabled, results)
-        await self._reconcile_if_needed(self.publisher, desired, results, forced=bool(waiting))
-        if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
-            self._saved = Completeness.POLICY
+        if self.mode.is_enforcing:
+            await self._enforce(desired, enabled, results, forced=bool(waiting))
+        elif self.mode.is_observing:
+            await self._stand_by(results, forced=bool(waiting))
         self.is_ready = delivered is Completeness.ALL
         self.passes += 1
         self.first_pass.set()
@@ -172,9 +180,12 @@ class Reconciler:
         desired, enabled = self._desired_now(), await self._select_backends()
         for runner in self.backend_set.runners.values():
             await runner.probe()
+        if self.mode.is_observing:
+            desired = NOTHING
         plans = [
             await runner.preview(self._target(name, desired, enabled))
             for name, runner in self.backend_set.runners.items()
+            if not self._standby.is_idle(runner)
         ]
         return (*plans, await self.publisher.preview(desired))
 
@@ -205,6 +216,7 @@ class Reconciler:
         """Return the node-wide findings about the inputs and their composition."""
         composed = self.composition.findings if self.composition is not None else ()
         return (
+            *self.mode.findings(self.inputs.node.value.name),
             *self._host_findings(),
             *self.backend_set.findings,
             *self.choice.findings,
@@ -222,6 +234,36 @@ class Reconciler:
             now_s=self._clock.monotonic(),
         )
         return self.enabled_backends()
+
+    async def _enforce(
+        self,
+        desired: DesiredState,
+        enabled: tuple[str, ...],
+        results: dict[str, ApplyResult],
+        *,
+        forced: bool,
+    ) -> None:
+        self._standby.end()
+        for name, runner in list(self.backend_set.runners.items()):
+            target = self._target(name, desired, enabled)
+            await self._reconcile_if_needed(runner, target, results, forced=forced)
+            if target is NOTHING and runner.is_cleaned_up:
+                await self.backend_set.forget(name)
+                await self._take_over(desired, enabled, results)
+        await self._reconcile_if_needed(self.publisher, desired, results, forced=forced)
+        if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
+            self._saved = Completeness.POLICY
+
+    async def _stand_by(self, results: dict[str, ApplyResult], *, forced: bool) -> None:
+        """Remove all managed objects, whatever the state of the sources and of repair backoff."""
+
+        async def empty(runner: BackendRunner) -> None:
+            is_switch = self._targets.get(runner.backend.name) is not NOTHING
+            await self._reconcile_if_needed(runner, NOTHING, results, forced=forced or is_switch)
+
+        await self._standby.empty(empty)
+        await empty(self.publisher)
+        await self._standby.close_emptied(self._select_backends)
 
     def _target(self, name: str, desired: DesiredState, enabled: tuple[str, ...]) -> DesiredState:
         """Return a backend's desired state. A disabled backend is emptied only once an enabled one is available."""
@@ -269,7 +311,7 @@ class Reconciler:
 
     def _fallback_findings(self) -> tuple[Finding, ...]:
         enabled = self.enabled_backends()
-        if not self._lacks_successor(enabled):
+        if not (self.mode.is_enforcing and self._lacks_successor(enabled)):
             return ()
         if all(runner.cannot_run for runner in self.backend_set.runners.values()):
             tried = ", ".join(enabled if self.choice.setting else (*enabled, EBPF))
@@ -289,8 +331,9 @@ class Reconciler:
         )
 
     def _desired_now(self) -> DesiredState:
-        """Return the desired state for the backends, which says how much of it depends on a missing source."""
+        """Update the mode, and return the state to enforce, which says how much of it depends on a missing source."""
         desired = self._compose().desired
+        self.mode.choose(self.inputs.settings.value.mode, self.inputs.mode_label.value)
         return desired if desired.complete else with_completeness(desired, self.completeness)
 
     def _compose(self) -> Composition:

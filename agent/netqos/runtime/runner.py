@@ -15,7 +15,7 @@ from netqos.backend import Backend, Capabilities, LeafCounters
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
 from netqos.model.desired import NOTHING, DesiredState
-from netqos.model.health import Finding, error
+from netqos.model.health import Finding, Severity, error
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, Failure, Operation, Plan, Verb
 from netqos.runtime import retries
@@ -30,11 +30,16 @@ DEADLINE_S = 20.0
 """Timeout of one probe, drift check or reconcile."""
 
 
+def _at_most_warning(finding: Finding) -> Finding:
+    return replace(finding, severity=Severity.WARNING) if finding.severity is Severity.ERROR else finding
+
+
 class BackendRunner:
     """Keeps one backend at the desired state."""
 
     def __init__(self, backend: Backend, loop: FastLoop, policies: Policies, clock: Clock) -> None:
-        """`loop` is the backend's own control loop."""
+        """`loop` is the backend's own control loop. Set `is_optional` while nothing depends on the backend."""
+        self.is_optional = False
         self.backend = backend
         self.loop = loop
         self._policies = policies
@@ -176,6 +181,8 @@ class BackendRunner:
         """Return the findings from the probe, the last plan, failed writes and deferred changes."""
         plan = self._convergence.pending.plan
         capability = self._capabilities.findings if self._capabilities is not None else ()
+        if self.is_optional:
+            capability = tuple(map(_at_most_warning, capability))
         deferred = retries.deferred_findings(self.backend.name, plan.deferred)
         return (*capability, *plan.findings, *self._unapplied(), *deferred)
 

@@ -23,6 +23,7 @@ from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
 from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.loop.thread import FastLoop
+from netqos.runtime.observer import Observer
 from netqos.runtime.reconciler import Reconciler
 from netqos.sources.overrides import OverrideStore, make_override
 from netqos.status.means import RateLog
@@ -53,6 +54,7 @@ class RunningAgent:
         paths: Callable[[], Mapping[Unit, PathView]] = dict,
         escapes: Callable[[], Escapes] = dict,
         throttling: Callable[[], Throttling] = Throttling,
+        observer: Observer | None = None,
     ) -> None:
         """`save_overrides` persists the overrides. The other callables are evaluated for each view."""
         self._reconciler = reconciler
@@ -69,12 +71,14 @@ class RunningAgent:
         self._paths = paths
         self._escapes = escapes
         self._throttling = throttling
+        self._observer = observer
         self._started_s = time.monotonic()
 
     def view(self) -> AgentView:
         """Return a snapshot of the daemon's state."""
         reconciler = self._reconciler
         runners, escapes = reconciler.all_runners(), self._escapes()
+        observation = self._observer.state if self._observer and reconciler.mode.is_observing else None
         return AgentView(
             version=netqos.__version__,
             node=reconciler.inputs.node.value.name,
@@ -94,7 +98,10 @@ class RunningAgent:
             rates=self._rates,
             override_changes=tuple(self._trail.changes),
             escapes=escapes,
-            throttling=self._throttling(),
+            throttling=observation.throttling if observation else self._throttling(),
+            mode=reconciler.mode.mode,
+            mode_source=reconciler.mode.source,
+            observation=observation,
         )
 
     def history(self) -> tuple[ExplainedDecision, ...]:
@@ -123,7 +130,9 @@ class RunningAgent:
         return (await self.all_counters()).get(pod.uid, ())
 
     async def all_counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """Return every pod's kernel counters from all backends."""
+        """Return every pod's kernel counters from all backends or, while observing, from its device."""
+        if self._observer is not None and self._reconciler.mode.is_observing:
+            return await self._observer.counters()
         found: dict[PodUid, tuple[LeafCounters, ...]] = {}
         for runner in self._reconciler.backend_set.runners.values():
             for uid, leaves in (await runner.counters()).items():

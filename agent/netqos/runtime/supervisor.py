@@ -22,6 +22,8 @@ from netqos.host.lock import InstanceLock
 from netqos.host.network.pod_traffic import PodTraffic
 from netqos.host.scheduling import disable_realtime, enable_realtime
 from netqos.linux.reader import NetworkReader
+from netqos.model.composed import EMPTY_COMPOSITION
+from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
 from netqos.model.levels import Direction
@@ -31,6 +33,7 @@ from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.kubernetes import make_kube_sources
 from netqos.runtime.loop.priority import RealtimePriority
 from netqos.runtime.loop.streams import Feeds
+from netqos.runtime.observer import Observer
 from netqos.runtime.reconciler import PassReport
 from netqos.runtime.status import RunningAgent
 from netqos.runtime.wiring import Components, Hooks, make_components
@@ -110,6 +113,7 @@ class Supervisor:
         self._metrics_finding: Finding | None = None
         self._snapshot = first
         self._is_frozen = False
+        self._activity = ""
         self._feeds = Feeds()
         self._rates = RateLog()
         self._guarantees = GuaranteeMonitor()
@@ -122,6 +126,7 @@ class Supervisor:
         self._traffic = PodTraffic(clock.monotonic, self._parts.state)
         self._escapes = EscapeMonitor(clock)
         self._throttling = ThrottleMonitor(clock)
+        self._observer = Observer(self._traffic, self._rates, self._observed_state)
         self._kube = make_kube_sources(self._parts, self._host, settings)
         self._checkpoints = CheckpointWriter(
             self._parts, self._kube, config=source.path, documents=first.value.documents
@@ -141,6 +146,7 @@ class Supervisor:
             are_overrides_persisted=self._parts.checkpoints.overrides.is_kept,
             paths=self._parts.capacity.views,
             escapes=lambda: self._escapes.findings,
+            observer=self._observer,
             throttling=lambda: self._throttling.state,
         )
 
@@ -175,9 +181,14 @@ class Supervisor:
         tasks.create_task(self._guarantees.run(self._agent), name="guarantees")
         tasks.create_task(self._downloads.run(self._agent), name="downloads")
         reconciler, counters = parts.reconciler, self._agent.all_counters
+        tasks.create_task(self._observer.run(), name="observer")
         tasks.create_task(self._estimate_capacity(), name="path")
-        tasks.create_task(self._escapes.run(lambda: reconciler.composition, counters), name="escapes")
-        tasks.create_task(self._throttling.run(lambda: reconciler.composition, counters), name="throttling")
+        tasks.create_task(
+            self._escapes.run(lambda: reconciler.enforced_composition, counters), name="escapes"
+        )
+        tasks.create_task(
+            self._throttling.run(lambda: reconciler.enforced_composition, counters), name="throttling"
+        )
         tasks.create_task(
             serve_status(self._listener, self._agent, clock, recorder=parts.recorder), name="status"
         )
@@ -213,6 +224,14 @@ class Supervisor:
         parts = make_components(first.value.settings, clock, hooks)
         return parts
 
+    def _observed_state(self) -> DesiredState | None:
+        reconciler = self._parts.reconciler
+        return (
+            reconciler.composition.desired
+            if reconciler.composition and reconciler.mode.is_observing
+            else None
+        )
+
     def _log_scheduling(self, problem: str) -> None:
         """Log whether the control loop got real-time scheduling. Called once, from a loop's thread."""
         event = "loop_among_other_programs" if problem else "loop_before_other_programs"
@@ -237,7 +256,11 @@ class Supervisor:
         reconciler, capacity = self._parts.reconciler, self._parts.capacity
         with closing(NetworkReader()) as links:
             await capacity.run(
-                lambda: reconciler.unlimited_composition, self._agent.all_counters, links.traffic
+                lambda: (
+                    reconciler.unlimited_composition if reconciler.mode.is_enforcing else EMPTY_COMPOSITION
+                ),
+                self._agent.all_counters,
+                links.traffic,
             )
 
     async def _follow_configuration(self) -> None:
@@ -269,9 +292,10 @@ class Supervisor:
             self._transitions.observe_findings(findings, self._parts.clock.monotonic())
         self._transitions.observe_sources(self._sources(), self._parts.clock.monotonic())
         if self._kube is not None and self._parts.reconciler.composition is not None:
-            self._kube.report(self._parts.reconciler.composition)
-        if self._parts.reconciler.passes == 1:
-            self._notifier.ready("enforcing")
+            self._kube.report(self._parts.reconciler.composition, self._parts.reconciler.mode.mode)
+        if self._activity != self._parts.reconciler.mode.activity:
+            self._activity = self._parts.reconciler.mode.activity
+            self._notifier.ready(self._activity)
         if not self._is_frozen and self._parts.reconciler.is_ready:
             # A full collection stops the control loop, and scanning the imported modules alone takes about one tick
             # (50 ms). Exempt the objects created during start-up: most of them live as long as the process.

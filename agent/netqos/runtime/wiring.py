@@ -21,11 +21,13 @@ from netqos.model.completeness import Completeness
 from netqos.model.composed import LastGood
 from netqos.model.desired import DesiredState
 from netqos.model.inputs import NodeFacts, Toggle
+from netqos.model.mode import ModeLabel
 from netqos.model.traffic import Unit
 from netqos.runtime.backends import NAME as FILES
 from netqos.runtime.backends import BackendSet, PublishedFiles, build_backends, make_context
 from netqos.runtime.loop.capacity import CapacityMonitor
 from netqos.runtime.loop.thread import FastLoop
+from netqos.runtime.mode_switch import ModeSwitch, is_from_older_release
 from netqos.runtime.reconciler import Inputs, PassReport, Reconciler, loop_policies
 from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import Settings
@@ -86,6 +88,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         bandwidth_annotation=Cell(_saved_annotation(saved) if uses_kubernetes else None, wake=wake),
         delivered=Cell(Completeness.NONE if uses_kubernetes else Completeness.ALL, wake=wake),
         baseline_label=Cell(None, wake=wake),
+        mode_label=Cell(None if uses_kubernetes else ModeLabel(), wake=wake),
         path_limits=Cell(from_stored(checkpoints.path_limits.load()), wake=wake),
     )
     capacity = CapacityMonitor(
@@ -105,6 +108,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
             build=partial(build_backends, state=state), make_runner=make_runner, state=state
         ),
         publisher=make_runner(PublishedFiles(make_context(settings, FILES), settings.paths.net)),
+        mode=ModeSwitch(state, has_older_state=is_from_older_release(state)),
         last_good=saved,
         on_pass=hooks.on_pass,
     )

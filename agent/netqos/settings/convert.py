@@ -45,6 +45,7 @@ def assemble(config: Config) -> Settings:
         bandwidth=_total(node.bandwidth, parsed_policy),
         follows=_auto_directions(node.bandwidth),
         baseline=node.baseline,
+        mode=node.mode,
         allow_small_total=node.allow_small_total,
         host_ingress=node.host_ingress,
         policy=parsed_policy,

@@ -11,7 +11,8 @@ from typing import Annotated, Any, ClassVar, Literal
 from pydantic import Field
 from pydantic.functional_validators import BeforeValidator
 
-from netqos.parsing.scalars import AUTO, baseline, duration
+from netqos.model.mode import Mode
+from netqos.parsing.scalars import AUTO, baseline, duration, parse_mode
 from netqos.settings.controller import ControllerSection
 from netqos.settings.sections import (
     ClassName,
@@ -109,6 +110,13 @@ class NodeSection(Section):
         description=(
             "The bandwidth that a burstable machine sustains: `750M`, or `auto` for the Node's label "
             "`karpenter.k8s.aws/instance-network-bandwidth`. The total falls to it while the link is stuck there."
+        ),
+    )
+    mode: Annotated[Mode, parsed_by(parse_mode)] = Field(
+        default=_SETTINGS.mode,
+        description=(
+            "`enforce`, or `observe` to change nothing and only show what enforcement would do. The Node's label "
+            "`netqos.koordinator.sh/mode` takes precedence."
         ),
     )
     allow_small_total: Flag = Field(

@@ -15,6 +15,7 @@ from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
 from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Percent, Toggle
 from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection, PerLevel
+from netqos.model.mode import Mode
 from netqos.model.rules import Rule
 
 NOT_AUTO: PerDirection[bool] = PerDirection(tx=False, rx=False)
@@ -169,6 +170,7 @@ class Settings:
     bandwidth: PerDirection[int | None] = NO_LIMITS
     follows: PerDirection[bool] = NOT_AUTO
     baseline: int | Literal["auto"] | None = None
+    mode: Mode = Mode.ENFORCE
     allow_small_total: bool = False
     host_ingress: Level | None = None
     policy: NodePolicy = NodePolicy(source="file")

@@ -206,6 +206,11 @@ class RateLog:
             self.collect()
             self._unenforced = frozenset(directions)
 
+    def add_bytes(self, direction: Direction, level: Level, count: int) -> None:
+        """Count bytes that were measured without the control loop."""
+        with self._lock:
+            self._sent_bytes[direction, level] += count
+
     def sent_bytes(self, direction: Direction, level: Level) -> int:
         """Return the bytes that a level has sent on all shaping points of a direction."""
         with self._lock:

@@ -13,6 +13,7 @@ from netqos.backend import Capabilities, LeafCounters
 from netqos.engine.capacity.state import LimitChange, Shortfall
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, explain_as_applied
 from netqos.engine.control.rounds import Taken
+from netqos.engine.observation import Observation
 from netqos.engine.throttling import Throttling
 from netqos.host.clock import Clock
 from netqos.model.composed import Composition, PodView
@@ -149,6 +150,7 @@ class AgentView:
     `waited_for` maps each source that blocks readiness to its problem. `passes` counts reconciles.
     `are_overrides_persisted` is false while overrides cannot be persisted. `rates` is live, not a snapshot.
     `escapes` has the warning for each pod and direction in which traffic exceeds the limit; the pod lists it too.
+    `observation` is None unless the agent observes.
     """
 
     version: str
@@ -171,6 +173,8 @@ class AgentView:
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
     throttling: Throttling = field(default_factory=Throttling)
     mode: Mode = Mode.ENFORCE
+    mode_source: str = "file"
+    observation: Observation | None = None
 
 
 def round_down_bps(bps: int) -> int:

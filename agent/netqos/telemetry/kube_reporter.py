@@ -19,6 +19,7 @@ from netqos.model.composed import Composition, PodView
 from netqos.model.desired import Band
 from netqos.model.health import Finding, Severity, warning
 from netqos.model.levels import Direction, Level
+from netqos.model.mode import Mode
 from netqos.model.quantities import format_bandwidth
 
 STATUS_KEY = "netqos.koordinator.sh/status"
@@ -235,10 +236,11 @@ def _events_not_sent(path: str, detail: str) -> Finding:
     )
 
 
-def status_text(composition: Composition) -> str:
+def status_text(composition: Composition, mode: Mode = Mode.ENFORCE) -> str:
     """Build the status annotation: deterministic JSON, with bandwidths as quantities in bits per second."""
     document = {
         "enabled": composition.desired.enabled,
+        **({"mode": mode.value} if mode is Mode.OBSERVE else {}),
         **{direction.value: _direction(composition, direction) for direction in Direction},
         "pods": len(composition.pods),
         "rejected": sum(1 for pod in composition.pods if any(_is_problem(one) for one in pod.findings)),

@@ -13,9 +13,11 @@ from netqos.model.health import Finding, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, UplinkFacts
 from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.mode import ModeLabel
 from netqos.model.traffic import Unit
 from netqos.runtime.backends import BackendSet
 from netqos.runtime.loop.thread import FastLoop
+from netqos.runtime.mode_switch import ModeSwitch
 from netqos.runtime.reconciler import Inputs, PassReport, Reconciler, loop_policies
 from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import Settings
@@ -81,6 +83,7 @@ class Host:
             bandwidth_annotation=Cell(None, wake=wake),
             delivered=Cell(Completeness.ALL, wake=wake),
             baseline_label=Cell(None, wake=wake),
+            mode_label=Cell(ModeLabel(), wake=wake),
             path_limits=Cell({}, wake=wake),
         )
         started = Started(self, inputs)
@@ -90,6 +93,7 @@ class Host:
             clock=self.clock,
             backend_set=BackendSet(build=self.build, make_runner=self.runner, state=self.state),
             publisher=self.runner(FakeBackend(self.kernel("files"), name="files")),
+            mode=ModeSwitch(self.state),
             last_good=EMPTY_LAST_GOOD,
             on_pass=started.take,
         )

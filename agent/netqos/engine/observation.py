@@ -1,0 +1,132 @@
+"""Work out from device counters what enforcement would change: who exceeds a limit, and who fills the link.
+
+A pod's device also counts traffic within the node, so the levels' rates are scaled down to what the uplinks carried.
+Uplink traffic that no pod's device explains is the host's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from netqos.engine import throttling
+from netqos.engine.throttling import Key, PodReading, Throttling
+from netqos.model.desired import DesiredState
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+
+FULL_FRACTION = 0.9
+"""The share of its total from which a link is full. Device counters can lack the headers of segmented packets."""
+
+_ZEROS = PerLevel(0, 0, 0)
+
+
+class Moved(NamedTuple):
+    """The bytes of one direction in one interval, by uplink ifindex and by pod. Pods without a device are left out."""
+
+    uplinks: Mapping[int, int]
+    pods: Mapping[PodUid, int]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LinkUse:
+    """One direction: the levels' latest rates, all their bytes, and their bytes while the link was full."""
+
+    rates_bps: PerLevel[int] = _ZEROS
+    sent_bytes: PerLevel[int] = _ZEROS
+    full_s: float = 0.0
+    full_bytes: PerLevel[int] = _ZEROS
+
+
+class Excess(NamedTuple):
+    """The time for which a pod was above its current limit, and its highest rate then."""
+
+    limit_bps: int
+    seconds: float
+    peak_bps: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observation:
+    """The results of `observed_s` seconds. In `throttling`, a pod counts as throttled while it is above its limit."""
+
+    observed_s: float = 0.0
+    links: PerDirection[LinkUse] = field(default=PerDirection(tx=LinkUse(), rx=LinkUse()))
+    excesses: Mapping[Key, Excess] = field(default_factory=dict)
+    throttling: Throttling = field(default_factory=Throttling)
+    measured: frozenset[PodUid] = frozenset()
+
+
+def step(
+    state: Observation, desired: DesiredState, moved: PerDirection[Moved], elapsed_s: float
+) -> Observation:
+    """Add an interval of `elapsed_s` seconds."""
+    observed_s = state.observed_s + elapsed_s
+    readings: dict[Key, PodReading] = {}
+    excesses: dict[Key, Excess] = {}
+    for key, limit_bps, moved_bytes in _limited_pods(desired, moved):
+        rate_bps, excess = round(8 * moved_bytes / elapsed_s), state.excesses.get(key)
+        if excess is None or excess.limit_bps != limit_bps:
+            excess = Excess(limit_bps, 0.0, 0)
+        if rate_bps > limit_bps:
+            excess = Excess(limit_bps, excess.seconds + elapsed_s, max(excess.peak_bps, rate_bps))
+        excesses[key] = excess
+        before = state.throttling.readings.get(key)
+        sent_bytes = moved_bytes + (before.sent_bytes if before else 0)
+        readings[key] = PodReading(limit_bps, sent_bytes, held=0, has_backlog=rate_bps > limit_bps)
+    tx, rx = (
+        _link_use(state.links[each], desired, each, moved[each], elapsed_s=elapsed_s) for each in Direction
+    )
+    measured = frozenset(moved.tx.pods)
+    return Observation(
+        observed_s=observed_s,
+        links=PerDirection(tx=tx, rx=rx),
+        excesses=excesses,
+        throttling=throttling.step(state.throttling, readings, measured, observed_s),
+        measured=measured,
+    )
+
+
+def _limited_pods(desired: DesiredState, moved: PerDirection[Moved]) -> Iterator[tuple[Key, int, int]]:
+    """Yield the key, the limit and the bytes of each measured pod and direction that has a limit."""
+    for direction in Direction:
+        pods = moved[direction].pods
+        for pod in desired.pods:
+            if (limit_bps := pod.limits_bps[direction]) and pod.uid in pods:
+                yield (pod.uid, direction), limit_bps, pods[pod.uid]
+
+
+def _link_use(
+    use: LinkUse, desired: DesiredState, direction: Direction, moved: Moved, *, elapsed_s: float
+) -> LinkUse:
+    level_bytes = _level_bytes(desired, direction, moved)
+    loads = [(moved.uplinks.get(uplink.index, 0), uplink.total_bps[direction]) for uplink in desired.uplinks]
+    loads.append((sum(moved.uplinks.values()), desired.directions[direction].total_bps))
+    is_full = any(
+        total_bps and 8 * count >= FULL_FRACTION * total_bps * elapsed_s for count, total_bps in loads
+    )
+    return LinkUse(
+        rates_bps=level_bytes.map(lambda count: round(8 * count / elapsed_s)),
+        sent_bytes=_add(use.sent_bytes, level_bytes),
+        full_s=use.full_s + elapsed_s if is_full else use.full_s,
+        full_bytes=_add(use.full_bytes, level_bytes) if is_full else use.full_bytes,
+    )
+
+
+def _level_bytes(desired: DesiredState, direction: Direction, moved: Moved) -> PerLevel[int]:
+    """Divide the uplinks' bytes among the levels."""
+    link_bytes, by_level = sum(moved.uplinks.values()), dict.fromkeys(Level, 0)
+    for pod in desired.pods:
+        # No pod sent more through the link than the link carried, however busy it is within the node.
+        by_level[pod.level] += min(link_bytes, moved.pods.get(pod.uid, 0))
+    pod_bytes = sum(by_level.values())
+    if pod_bytes > link_bytes:
+        return PerLevel(*(count * link_bytes // pod_bytes for count in by_level.values()))
+    host_level = desired.host_ingress if direction is Direction.RX else None
+    by_level[host_level or Level.L0] += link_bytes - pod_bytes
+    return PerLevel(*by_level.values())
+
+
+def _add(first: PerLevel[int], second: PerLevel[int]) -> PerLevel[int]:
+    return PerLevel(*(first[level] + second[level] for level in Level))

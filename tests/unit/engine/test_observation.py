@@ -1,0 +1,67 @@
+from dataclasses import replace
+
+import pytest
+
+from netqos.engine.observation import Excess, Moved, Observation, step
+from netqos.model.desired import NOTHING, DesiredDirection, DesiredPod, DesiredUplink
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+
+M = 10**6
+BATCH = ("batch", Direction.TX)
+
+
+def both(value):
+    return PerDirection(tx=value, rx=value)
+
+
+def node(*, limit_bps=10 * M, total_bps=100 * M, uplinks=1):
+    pods = (("web", Level.L1, None), ("batch", Level.L2, limit_bps))
+    return replace(
+        NOTHING,
+        uplinks=tuple(
+            DesiredUplink(name=f"up{index}", index=index, mtu=1500, total_bps=both(total_bps))
+            for index in range(uplinks)
+        ),
+        directions=both(DesiredDirection(total_bps=total_bps and total_bps * uplinks, levels=None)),
+        pods=tuple(
+            DesiredPod(uid=name, name=name, level=level, limits_bps=both(bps), rules=both(()))
+            for name, level, bps in pods
+        ),
+    )
+
+
+def observe(desired, *seconds, state=None):
+    """Each second is the Mbit/s of the first uplink, of `web` and of `batch`."""
+    state = state or Observation()
+    for second in seconds:
+        link, web, batch = (int(mbps * M / 8) for mbps in second)
+        state = step(state, desired, both(Moved({0: link}, {"web": web, "batch": batch})), 1.0)
+    return state
+
+
+def test_the_shares_cover_only_the_time_in_which_the_link_was_full():
+    link = observe(node(), (80, 80, 0), (96, 16, 72), (96, 16, 72), (8, 0, 8)).links.tx
+    assert (link.full_s, link.full_bytes) == (2, PerLevel(2 * M, 4 * M, 18 * M))
+    assert link.rates_bps == PerLevel(0, 0, 8 * M)
+
+
+def test_traffic_within_the_node_does_not_fill_the_link():
+    link = observe(node(), (8, 4000, 4000)).links.tx
+    assert (link.full_s, sum(link.rates_bps)) == (0, 8 * M)
+
+
+@pytest.mark.parametrize(("desired", "full_s"), [(node(uplinks=2), 1), (node(total_bps=None), 0)])
+def test_one_full_uplink_is_enough_and_an_unknown_total_is_never_full(desired, full_s):
+    assert observe(desired, (96, 0, 96)).links.tx.full_s == full_s
+
+
+def test_the_hosts_downloads_count_in_their_level():
+    links = observe(replace(node(), host_ingress=Level.L1), (8, 0, 0)).links
+    assert (links.tx.rates_bps, links.rx.rates_bps) == (PerLevel(8 * M, 0, 0), PerLevel(0, 8 * M, 0))
+
+
+def test_only_the_time_above_the_current_limit_counts():
+    state = observe(node(), *((50, 0, mbps) for mbps in (0, 9.6, 32, 16, 10)))
+    assert state.excesses[BATCH] == Excess(10 * M, 2, 32 * M)
+    assert (state.throttling.share(BATCH), state.throttling.share(("web", Direction.TX))) == (0.5, None)
+    assert observe(node(limit_bps=40 * M), (50, 0, 32), state=state).excesses[BATCH].seconds == 0
