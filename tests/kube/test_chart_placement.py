@@ -36,9 +36,10 @@ def test_the_selinux_type_needs_no_openshift(renderer):
     assert ("SecurityContextConstraints", "netqos") not in objects
 
 
-def test_a_digest_pins_every_image(renderer):
+@pytest.mark.parametrize("tag", ["1", "1@sha256:" + "00" * 32])
+def test_a_digest_pins_every_image(renderer, tag):
     digest = "sha256:" + "ab" * 32
-    specs = pod_specs(renderer, {"image": {"tag": "1", "digest": digest}})
+    specs = pod_specs(renderer, {"image": {"tag": tag, "digest": digest}})
     assert {spec["containers"][0]["image"] for spec in specs} == {f"netqos:1@{digest}"}
 
 

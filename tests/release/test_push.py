@@ -43,18 +43,18 @@ def tar(contents):
     return raw.getvalue()
 
 
-def write_image(path, *, labels=None, stored="usr/share/netqos/sbom.cdx.json"):
+def write_image(path, *, labels=None, architecture="riscv64", stored="usr/share/netqos/sbom.cdx.json"):
     """Write an archive as podman names it, for another architecture than that of most machines."""
     layer = tar({stored: SBOM})
     rootfs = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]}
-    config = {"architecture": "riscv64", "os": "linux", "config": {"Labels": labels}, "rootfs": rootfs}
+    config = {"architecture": architecture, "os": "linux", "config": {"Labels": labels}, "rootfs": rootfs}
     manifest = [{"Config": "config.json", "RepoTags": ["localhost/mine:1"], "Layers": ["layer.tar"]}]
     documents = {"config.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()}
     path.write_bytes(tar({**documents, "layer.tar": layer}))
     return path
 
 
-def pod_specs(renderer, *chart):
+def pod_specs(renderer, *chart, architecture="riscv64"):
     values = "--set=monitoring.rules=true,controller.enabled=true"
     done = run(renderer / "helm", "template", "netqos", *chart, values, "--kube-version=1.30.0")
     assert "NetqosAgentDown" in done.stdout, done.stderr
@@ -62,7 +62,7 @@ def pod_specs(renderer, *chart):
     specs = [
         one["spec"]["template"]["spec"] for one in documents if one and "template" in one.get("spec", {})
     ]
-    assert {one["nodeSelector"]["kubernetes.io/arch"] for one in specs} == {"riscv64"}
+    assert {spec["nodeSelector"].get("kubernetes.io/arch") for spec in specs} == {architecture}
     return specs
 
 
@@ -103,6 +103,26 @@ def test_without_a_registry_the_chart_names_the_archives_image(renderer, tmp_pat
         assert json.load(archive.extractfile("manifest.json"))[0]["RepoTags"] == [
             f"docker.io/library/{image}"
         ]
+
+
+@pytest.mark.extended
+def test_two_architectures_are_published_under_one_digest(renderer, tmp_path):
+    images = [f"--image={write_image(tmp_path / name, architecture=name)}" for name in ("amd64", "arm64")]
+    with registry(tmp_path) as port:
+        host = f"127.0.0.1:{port}"
+        done = release(f"--push={host}", "--plain-http", *images, f"--output={tmp_path}/dist")
+        assert done.returncode == 0, done.stderr
+        spec, *_ = pod_specs(renderer, f"oci://{host}/charts/netqos", "--plain-http", architecture=None)
+        address = "docker://" + spec["containers"][0]["image"].replace(f":{VERSION}@", "@")
+        for name in ("amd64", "arm64"):
+            found = run("skopeo", f"--override-arch={name}", "inspect", "--tls-verify=false", address)
+            assert json.loads(found.stdout)["Architecture"] == name
+            assert (tmp_path / f"dist/netqos-{VERSION}-{name}-sbom.cdx.json").read_bytes() == SBOM
+
+
+def test_two_images_of_one_architecture_are_refused(tmp_path):
+    with pytest.raises(ReleaseFailed, match="both for riscv64"):
+        files.write_images([write_image(tmp_path / name) for name in "ab"], tmp_path, {})
 
 
 def test_an_archive_keeps_its_labels_and_sbom_also_when_released_onto_itself(tmp_path):

@@ -17,20 +17,25 @@ def main() -> None:
     parser = _parser()
     options = parser.parse_args()
     destination = _destination(parser, options)
-    if options.image and not options.image.is_file():
-        raise ReleaseFailed(
-            f"--image {options.image} is not a file; give a Docker archive, or omit it to build one"
-        )
+    for path in options.image:
+        if not path.is_file():
+            raise ReleaseFailed(
+                f"--image {path} is not a file; give a Docker archive, or omit it to build one"
+            )
     if options.output.exists() and not options.output.is_dir():
         raise ReleaseFailed(f"--output {options.output} is not a folder; give a folder or a new name")
     output = options.output.absolute()
     output.mkdir(parents=True, exist_ok=True)
-    image = _image(options.image, output)
+    images = _images(options.image, output)
     with step("building the wheel"):
         wheel = files.write_wheel(output)
-    package = _published_chart(image, destination, output) if destination else _local_chart(image, output)
+    package = _published_chart(images, destination, output) if destination else _local_chart(images, output)
     with step("writing the checksums"):
-        written = [one for one in (wheel, image.archive, image.sbom, package) if one is not None]
+        written = [
+            wheel,
+            *(path for image in images for path in (image.archive, image.sbom) if path),
+            package,
+        ]
         written.append(files.write_checksums(output, written))
     print(*written, sep="\n")
     if destination:
@@ -51,7 +56,12 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--plain-http", action="store_true", help="the registry has no TLS")
     parser.add_argument(
-        "--image", type=Path, metavar="FILE", help="use this Docker archive instead of building"
+        "--image",
+        type=Path,
+        metavar="FILE",
+        action="append",
+        default=[],
+        help="use this Docker archive instead of building; repeat it for each architecture",
     )
     parser.add_argument("--output", type=Path, default=ROOT / "dist", metavar="FOLDER", help="default: dist")
     return parser
@@ -69,29 +79,31 @@ def _destination(parser: argparse.ArgumentParser, options: argparse.Namespace) -
     return Destination(image=image, chart=repository, is_plain_http=options.plain_http)
 
 
-def _image(given: Path | None, output: Path) -> files.Image:
+def _images(given: list[Path], output: Path) -> list[files.Image]:
     labels = {}  # the commit of a given image is unknown
-    if given is None:
+    if not given:
         labels = files.revision_label()
         with step("building the image"):
-            given = Path(run(ROOT / "dev", "image").strip())
+            given = [Path(run(ROOT / "dev", "image").strip())]
     with step("writing the image archive and its SBOM"):
-        return files.write_image(given, output, labels)
+        return files.write_images(given, output, labels)
 
 
-def _local_chart(image: files.Image, output: Path) -> Path:
-    with step(f"packaging the chart for {image.architecture} nodes"):
-        return chart.package(output, name=NAME, architecture=image.architecture, repository=NAME, tag="")
+def _local_chart(images: list[files.Image], output: Path) -> Path:
+    with step("packaging the chart"):
+        return chart.package(
+            output, name=NAME, architectures=[image.architecture for image in images], repository=NAME, tag=""
+        )
 
 
-def _published_chart(image: files.Image, destination: Destination, output: Path) -> Path:
+def _published_chart(images: list[files.Image], destination: Destination, output: Path) -> Path:
     with step(f"pushing the image to {destination.image}"):
-        digest = destination.push_image(image.archive)
-    with step(f"pushing the chart for {image.architecture} nodes to {destination.chart}"):
+        digest = destination.push_images({image.architecture: image.archive for image in images})
+    with step(f"pushing the chart to {destination.chart}"):
         package = chart.package(
             output,
             name=destination.chart_name,
-            architecture=image.architecture,
+            architectures=[image.architecture for image in images],
             repository=destination.image,
             tag=f"{VERSION}@{digest}",  # nodes that cached an earlier push of this version pull the new one
         )

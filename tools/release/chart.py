@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 from tests.conda.programs import program
@@ -15,15 +16,17 @@ from tools.version import VERSION
 CHART = ROOT / "daemonset" / "chart"
 
 
-def package(output: Path, *, name: str, architecture: str, repository: str, tag: str) -> Path:
-    """Write the chart to `output`. Its pods run that image, and only on nodes of its architecture."""
+def package(output: Path, *, name: str, architectures: Sequence[str], repository: str, tag: str) -> Path:
+    """Write the chart to `output`. Its pods run that image; if it has one architecture, only on such nodes."""
     with tempfile.TemporaryDirectory() as scratch:
         chart = shutil.copytree(CHART, Path(scratch, name))
         values = chart / "values.yaml"
         _replace(chart / "Chart.yaml", r"^name: .*$", f"name: {name}")
         _replace(values, r"^(image:\n)  repository: .*$", rf'\1  repository: "{repository}"')
         _replace(values, r'^  tag: ""$', f'  tag: "{tag}"')
-        _replace(values, r"^( +)kubernetes.io/os: linux$", rf'\g<0>\n\1kubernetes.io/arch: "{architecture}"')
+        if len(architectures) == 1:
+            selector = f'kubernetes.io/arch: "{architectures[0]}"'
+            _replace(values, r"^( +)kubernetes.io/os: linux$", rf"\g<0>\n\1{selector}")
         run(program("helm4"), "package", chart, f"--destination={output}")
     return output / f"{name}-{VERSION}.tgz"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import subprocess
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -32,9 +32,26 @@ def revision_label() -> dict[str, str]:
     return {} if done.returncode else {REVISION_LABEL: done.stdout.strip()}
 
 
-def write_image(source: Path, output: Path, labels: Mapping[str, str]) -> Image:
+def write_images(sources: Sequence[Path], output: Path, labels: Mapping[str, str]) -> list[Image]:
+    """Write one image for each architecture. With several, each file's name includes its architecture."""
+    by_architecture: dict[str, Path] = {}
+    for source in sources:
+        with open_image(source) as image:
+            if other := by_architecture.get(image.architecture):
+                raise ReleaseFailed(
+                    f"{other} and {source} are both for {image.architecture}; give one of them"
+                )
+            by_architecture[image.architecture] = source
+    return [
+        write_image(source, output, labels, suffix=f"-{architecture}" if len(sources) > 1 else "")
+        for architecture, source in by_architecture.items()
+    ]
+
+
+def write_image(source: Path, output: Path, labels: Mapping[str, str], *, suffix: str = "") -> Image:
     """Copy an image archive with the tag that the manifests name, and extract its SBOM."""
-    archive, sbom = output / f"netqos-{VERSION}-image.tar", output / f"netqos-{VERSION}-sbom.cdx.json"
+    stem = f"netqos-{VERSION}{suffix}"
+    archive, sbom = output / f"{stem}-image.tar", output / f"{stem}-sbom.cdx.json"
     with open_image(source) as image:
         if (version := image.labels.get(VERSION_LABEL, VERSION)) != VERSION:
             raise ReleaseFailed(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import re
 import tempfile
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -51,12 +52,27 @@ class Destination:
     def helm_flags(self) -> list[str]:
         return ["--plain-http"] if self.is_plain_http else []
 
-    def push_image(self, archive: Path) -> str:
-        """Push the image and return its digest."""
-        with tempfile.NamedTemporaryFile("r") as digest:
-            flags = ("--quiet", f"--digestfile={digest.name}", f"--dest-tls-verify={not self.is_plain_http}")
-            run("skopeo", "copy", *flags, f"docker-archive:{archive}", f"docker://{self.image}:{VERSION}")
-            return digest.read().strip()
+    def push_images(self, archives: Mapping[str, Path]) -> str:
+        """Push the archive of each architecture under one tag, and return the digest of the image or of their list."""
+        target, verify = f"docker://{self.image}:{VERSION}", f"tls-verify={not self.is_plain_http}"
+        with tempfile.TemporaryDirectory() as scratch:
+            digest = Path(scratch, "digest")
+            flags = ("--quiet", f"--digestfile={digest}")
+            pushed = {
+                f"{target}-{name}" if len(archives) > 1 else target: path for name, path in archives.items()
+            }
+            for address, archive in pushed.items():
+                run("skopeo", "copy", *flags, f"--dest-{verify}", f"docker-archive:{archive}", address)
+            if len(pushed) > 1:
+                buildah = (
+                    "buildah",
+                    f"--root={scratch}/root",
+                    f"--runroot={scratch}/run",
+                    "--storage-driver=vfs",
+                )
+                run(*buildah, "manifest", "create", f"--{verify}", NAME, *pushed)
+                run(*buildah, "manifest", "push", *flags, f"--{verify}", NAME, target)
+            return digest.read_text(encoding="ascii").strip()
 
     def push_chart(self, package: Path) -> None:
         run(program("helm4"), "push", package, f"oci://{self.chart.rpartition('/')[0]}", *self.helm_flags)

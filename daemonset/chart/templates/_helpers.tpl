@@ -13,8 +13,11 @@ app.kubernetes.io/part-of: netqos
 {{- if kindIs "bool" . }}{{ ternary "on" "off" . }}{{ else }}{{ . }}{{ end -}}
 {{- end -}}
 
+{{- /* The tag of a published chart has a digest of its own, which `image.digest` replaces. */ -}}
 {{- define "netqos.image" -}}
-"{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
+{{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
+{{- with .Values.image.digest }}{{ $tag = printf "%s@%s" (splitList "@" $tag | first) . }}{{ end -}}
+"{{ .Values.image.repository }}:{{ $tag }}"
 {{- end -}}
 
 {{- /* A map with its values as strings: `--set nodeSelector.gpu=true` gives a boolean, which the API server rejects. */ -}}
