@@ -14,6 +14,7 @@ PLATFORM = "linux-64"
 ENVIRONMENTS = {
     "servers": ["etcd", "kubernetes-server 1.34.*", "kubernetes-node 1.34.*"],
     "clients": ["kubernetes-client 1.34.*", "kubernetes-helm 4.*"],
+    "actionlint": ["actionlint"],
     "helm3": ["kubernetes-helm 3.*"],
     # pydantic has compiled code, so .venv's copy does not load on another Python version.
     "python313": ["python 3.13.* *_cp313", "pydantic 2.*"],

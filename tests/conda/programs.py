@@ -17,6 +17,7 @@ from tests.environment import ROOT, Unavailable, cache_folder
 
 # Name: its environment in conda.lock and its file in that environment's bin folder.
 PROGRAMS = {
+    "actionlint": ("actionlint", "actionlint"),
     "etcd": ("servers", "etcd"),
     "kube-apiserver": ("servers", "kube-apiserver"),
     "kube-controller-manager": ("servers", "kube-controller-manager"),

@@ -9,8 +9,7 @@ from hypothesis import strategies as st
 
 from netqos.engine.pods import resolve
 from netqos.engine.pods.resolve import PodContext, resolve_pod
-from netqos.koordinator.annotations import parse_annotations
-from netqos.koordinator.annotations import EXTRA_ANNOTATIONS
+from netqos.koordinator.annotations import EXTRA_ANNOTATIONS, parse_annotations
 from netqos.kube.nodes import ParsedNode, parse_node, parse_slo
 from netqos.kube.pods import ANNOTATIONS, NETWORK_STATUS, KubePod, parse_pod
 from netqos.model.composed import EMPTY_LAST_GOOD
