@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import matplotlib as mpl
 from matplotlib.figure import Figure
 from matplotlib.patches import Patch
 
-if TYPE_CHECKING:
-    from tools.cluster_demo.placement import Placement
+from tools.cluster_demo.racks import Placement
 
 _CAPACITY, _WITHIN, _OVER = "#dde2e8", "#2f6fb0", "#d1495b"
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 from netqos.cluster.model.keys import MBPS
@@ -12,46 +11,12 @@ from tests.cluster.harness.controllers import Controllers
 from tests.cluster.harness.objects import Objects, condition, pod
 from tests.cluster.harness.plane import Plane
 from tests.waiting import eventually
+from tools.cluster_demo.racks import NODE_MBPS, RACK_MBPS, RACK_OF, Placement
 from tools.cluster_demo.terminal import DemoFailed, heading, quote, say, wait_for
-
-NODE_MBPS = 1000
-RACK_MBPS = {"a": 2500, "b": 1500}
-RACK_OF = {f"{rack}{number}": rack for rack in RACK_MBPS for number in (1, 2, 3)}
 
 # (name, count, CPUs, Mbit/s, rack). The scheduler balances CPU, so it sends the streams to the rack without builders.
 _PODS = (("builder", 3, 24, 20, "a"), ("stream", 9, 1, 400, None))
 _BAR_MBPS = 100
-
-
-@dataclass(frozen=True, slots=True)
-class Placement:
-    """The egress claims in Mbit/s of each node's pods, and the scheduler's message for each pending pod."""
-
-    title: str
-    claims: dict[str, list[int]]
-    pending: list[str]
-
-    def of_rack(self, rack: str) -> list[int]:
-        return [one for node, claims in self.claims.items() if RACK_OF[node] == rack for one in claims]
-
-    def rows(self) -> list[tuple[str, list[int], int]]:
-        """Return each rack, followed by its nodes, as (label, claims, capacity)."""
-        rows = []
-        for rack, capacity in RACK_MBPS.items():
-            rows.append((f"rack {rack}", self.of_rack(rack), capacity))
-            rows += [(f"node {one}", self.claims[one], NODE_MBPS) for one in RACK_OF if RACK_OF[one] == rack]
-        return rows
-
-    def overloaded(self, kind: str) -> int:
-        return sum(
-            sum(claims) > capacity for label, claims, capacity in self.rows() if label.startswith(kind)
-        )
-
-    def summary(self) -> str:
-        return (
-            f"over capacity: {self.overloaded('node')} of {len(RACK_OF)} nodes, "
-            f"{self.overloaded('rack')} of {len(RACK_MBPS)} racks; pending pods: {len(self.pending)}"
-        )
 
 
 def create_nodes(objects: Objects) -> None:
