@@ -10,6 +10,7 @@ import ctypes
 import errno
 import os
 import platform
+import re
 import struct
 from dataclasses import dataclass
 from functools import cache
@@ -26,6 +27,17 @@ _MAX_IDS: Final = 64
 _INFO_BYTES: Final = 256
 _PROG_NAME: Final = slice(64, 80)
 _MAP_NAME: Final = slice(24, 40)
+
+UNLISTED: Final[set[int]] = set()
+"""The ids of this process's programs that only count. `attached` leaves them out, because they affect no packet."""
+
+
+def counts_peer_redirects() -> bool:
+    """Check whether a veth counts what `bpf_redirect_peer` delivers to it (Linux 6.7).
+
+    Trying it would take a second network namespace, and so CAP_SYS_ADMIN.
+    """
+    return [int(part) for part in re.findall(r"\d+", platform.release())[:2]] >= [6, 7]
 
 
 def call(command: int, attributes: bytearray) -> int:
@@ -85,7 +97,7 @@ def attached(device: int, hook: str) -> tuple[int, ...]:
     except OSError:
         return ()
     (count,) = struct.unpack_from("=I", query, 24)
-    return tuple(ids[: min(count, _MAX_IDS)])
+    return tuple(identity for identity in ids[: min(count, _MAX_IDS)] if identity not in UNLISTED)
 
 
 def program(identity: int) -> Program:

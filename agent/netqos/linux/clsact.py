@@ -28,6 +28,11 @@ class IngressQdiscInTheWay(FileExistsError):
     """The device has an `ingress` qdisc, so it cannot get the clsact qdisc that an egress program needs."""
 
 
+def direct_action(fd: int, name: str) -> bytes:
+    """Encode the options of a filter whose program returns the verdict."""
+    return encode(build(_DirectActionOptions, TCA_BPF_FD=fd, TCA_BPF_NAME=name, TCA_BPF_FLAGS=_DIRECT_ACTION))
+
+
 def program_name(entry: tc.Filter) -> str:
     """Return the name under which `Clsact.attach` attached a filter. Packets never reach other chains by themselves."""
     return "" if entry.chain else entry.program.removesuffix(tc.MANAGED_CLSACT_SUFFIX)
@@ -48,7 +53,9 @@ class Clsact:
     async def filters(self, ifindex: int, hook: str) -> list[tc.Filter]:
         """Return a hook's filters in the order in which they run. An `ingress` qdisc lists its own for both hooks."""
         found = map(tc.decode_filter, await self._dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook])))
-        return sorted((one for one in found if one.handle), key=lambda one: one.chain)
+        return sorted(
+            (entry for entry in tc.without_counting(found) if entry.handle), key=lambda entry: entry.chain
+        )
 
     async def attach(
         self, ifindex: int, hook: str, name: str, *, fd: int, program_id: int = 0, owns_qdisc: bool = False
@@ -73,12 +80,7 @@ class Clsact:
             flags = netlink.CREATE | netlink.EXCLUSIVE
             handle = next(one for one in itertools.count(_FIRST_HANDLE) if one not in handles)
         if leader is None or leader.program_id != program_id:
-            options = build(
-                _DirectActionOptions,
-                TCA_BPF_FD=fd,
-                TCA_BPF_NAME=name + (tc.MANAGED_CLSACT_SUFFIX if added_qdisc else ""),
-                TCA_BPF_FLAGS=_DIRECT_ACTION,
-            )
+            options = direct_action(fd, name + (tc.MANAGED_CLSACT_SUFFIX if added_qdisc else ""))
             await self._write(
                 tc_requests.request(
                     rtnl.RTM_NEWTFILTER,
@@ -88,7 +90,7 @@ class Clsact:
                     parent=tc.HOOKS[hook],
                     info=tc_requests.filter_info(preference, tc.ALL_PROTOCOLS),
                     kind="bpf",
-                    options=encode(options),
+                    options=options,
                 )
             )
         await self._delete(ifindex, hook, own)

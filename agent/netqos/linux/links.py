@@ -35,6 +35,7 @@ _NDMSG: Final = struct.Struct("=BxxxiHBB")
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINK, _IFLA_MASTER = 1, 3, 4, 5, 10
 _IFLA_TXQLEN, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_LINK_NETNSID, _IFLA_XDP = 13, 18, 20, 37, 43
 _IFLA_INFO_KIND, _IFLA_INFO_DATA, _IFLA_INFO_SLAVE_KIND = 1, 2, 4
+_IFLA_STATS64, _IFLA_TARGET_NETNSID = 23, 46
 _IFLA_VXLAN_LINK = 3
 _IFLA_BR_NF_CALL: Final = {4: 36, 6: 37}  # IFLA_BR_NF_CALL_IPTABLES and _IP6TABLES, by IP version
 _IFLA_STATS_LINK_64 = 1
@@ -97,6 +98,12 @@ def get_link(index: int, name: str = "") -> Request:
     message = ifinfmsg()
     message.update(index=index, attrs=[_SKIP_STATS, (key, name)] if name else [_SKIP_STATS])
     return Request.of(rtnl.RTM_GETLINK, 0, message)
+
+
+def get_peer(link: Link) -> Request:
+    """Request a link's peer in another namespace, with its statistics."""
+    namespace = struct.pack("=HHi", 8, _IFLA_TARGET_NETNSID, link.peer_namespace)
+    return Request(rtnl.RTM_GETLINK, 0, IFINFOMSG.pack(0, 0, link.peer, 0, 0) + namespace)
 
 
 def dump_links() -> Request:
@@ -196,6 +203,11 @@ def decode_traffic(body: bytes) -> LinkTraffic:
     stats = attribute(body, _IFLA_STATS_LINK_64, _IF_STATS_MSG_SIZE)
     rx_packets, tx_packets, rx_bytes, tx_bytes = _LINK_STATS64.unpack_from(stats)
     return (rx_bytes, rx_packets), (tx_bytes, tx_packets)
+
+
+def decode_received_bytes(body: bytes) -> int:
+    """Decode the reply to `get_peer`."""
+    return int(_LINK_STATS64.unpack_from(attribute(body, _IFLA_STATS64, IFINFOMSG.size))[2])
 
 
 def decode_address(body: bytes) -> str | None:

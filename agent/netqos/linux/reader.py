@@ -144,7 +144,7 @@ class NetworkReader:
     async def filters(self, device: int, hook: str) -> list[tc.Filter]:
         """Return the filters on a device's `ingress` or `egress` hook."""
         found = await self._dump(tc_requests.dump_filters(device, tc.HOOKS[hook]), tc.decode_filter)
-        return [one for one in found if one.sees_packets]
+        return [entry for entry in tc.without_counting(found) if entry.sees_packets]
 
     async def flowtables(self) -> list[tc.Flowtable]:
         """Return all flowtables, or none if the kernel lacks nftables or this process may not use it."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -27,6 +27,10 @@ MANAGED_CLSACT_SUFFIX: Final = "+clsact"
 MANAGED_CLSACT_COOKIE: Final = b"netqos+hook"
 """A qdisc cannot carry a mark, so filters record that netqos created their clsact qdisc: one without an action by this
 suffix of its name, a redirect by this cookie of its action."""
+
+COUNTING_NAME: Final = "netqos_count"
+COUNTING_HANDLE: Final = 0x4EC0
+"""The filters that only count a pod's traffic, and belong to no backend."""
 
 TCMSG: Final = struct.Struct("=B3xiIII")
 """struct tcmsg: family, ifindex, handle, parent, info."""
@@ -198,6 +202,17 @@ def decode_class(body: bytes) -> tuple[int, int]:
     handle = TCMSG.unpack_from(body)[2]
     attrs = attributes(body, TCMSG.size)
     return handle, _rate_bps(attrs, "htb") if text(attrs.get(TCA_KIND, b"")) == "htb" else 0
+
+
+def without_counting(entries: Iterable[Filter]) -> list[Filter]:
+    """Leave out of a hook's dump the counting filter, and the entry that heads its preference."""
+    listed = list(entries)
+    heads = {(entry.chain, entry.preference, 0) for entry in listed if entry.program == COUNTING_NAME}
+    return [
+        entry
+        for entry in listed
+        if entry.program != COUNTING_NAME and (entry.chain, entry.preference, entry.handle) not in heads
+    ]
 
 
 def decode_filter(body: bytes) -> Filter:

@@ -318,7 +318,8 @@ async def _find(route: NetlinkSocket, request: Request) -> Message | None:
 
 
 async def _filters(route: NetlinkSocket, ifindex: int, parent: int) -> list[Filter]:
-    return [tc.decode_filter(one.body) for one in await route.dump(tc_requests.dump_filters(ifindex, parent))]
+    messages = await route.dump(tc_requests.dump_filters(ifindex, parent))
+    return tc.without_counting(tc.decode_filter(message.body) for message in messages)
 
 
 def _foreign_roots(qdiscs: Iterable[Qdisc]) -> dict[int, Root]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from netqos.errors import Rejected
+from netqos.host.evidence import counting
 from netqos.linux.ebpf import libbpf
 from netqos.linux.ebpf.syscall import MapShape
 from netqos.model.levels import Direction, Level, PerDirection
@@ -26,13 +27,14 @@ def ids(datapath):
     return {name: descriptor.id for name, descriptor in datapath.descriptors.items()}
 
 
-def test_committed_object_is_built_from_the_sources(tmp_path):
+@pytest.mark.parametrize("committed", [OBJECT_FILE, counting.OBJECT_FILE], ids=lambda path: path.name)
+def test_committed_object_is_built_from_the_sources(tmp_path, committed):
     run_tool(["cp", "-r", str(ROOT / "bpf"), str(tmp_path)])
     run_tool(
-        [str(tmp_path / "bpf/build"), str(tmp_path / "bpf/netqos.bpf.c"), str(tmp_path / "built.o")],
+        [str(tmp_path / "bpf/build"), str(tmp_path / f"bpf/{committed.stem}.c"), str(tmp_path / "built.o")],
         timeout_s=50,
     )
-    assert (tmp_path / "built.o").read_bytes() == OBJECT_FILE.read_bytes(), (
+    assert (tmp_path / "built.o").read_bytes() == committed.read_bytes(), (
         "run ./dev bpf and commit the object"
     )
 

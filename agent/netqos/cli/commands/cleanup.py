@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -23,8 +23,11 @@ from netqos.cli.local import all_backends, as_problem, load_settings_or_last_goo
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span
 from netqos.errors import Fatal, NetqosError
+from netqos.host.evidence import counting
 from netqos.host.lock import InstanceLock
 from netqos.host.state import delete_documents, documents_in
+from netqos.linux.netlink import NetlinkSocket
+from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import NOTHING
 from netqos.model.health import Finding, Severity
 from netqos.model.plan import Failure, Operation, Verb
@@ -68,6 +71,7 @@ def run(call: Call) -> int:
     with quiet_log(), _exclude_daemon(sockets, bind_socket=not dry_run):
         backends, findings = all_backends(settings)
         results = [_not_loaded(one) for one in findings if one.severity is Severity.ERROR]
+        results += asyncio.run(_remove_counting(dry_run=dry_run))
         results += asyncio.run(_clean_backends(backends, dry_run=dry_run))
         if all(one.is_clean for one in results):
             results += _delete_state(Path(settings.paths.state), dry_run=dry_run)
@@ -136,6 +140,24 @@ async def _clean_backends(backends: list[Backend], *, dry_run: bool) -> list[Cle
             await backend.close()
         results.append(one)
     return results
+
+
+async def _remove_counting(*, dry_run: bool) -> list[CleanupResult]:
+    """Remove the counting filters that a killed daemon leaves on a kernel without tcx; return no result if none."""
+    result = CleanupResult(backend="evidence")
+    try:
+        with closing(NetlinkSocket.route()) as route:
+            devices = await counting.devices_with_filters(route)
+            result.operations = [
+                Operation(verb=Verb.DELETE, subject=f"counting filters on ifindex {index}")
+                for index in devices
+            ]
+            if devices and not dry_run:
+                await counting.remove_filters(route, devices)
+                result.problem = "filters remain" if await counting.devices_with_filters(route) else ""
+    except READ_ERRORS as problem:
+        result.problem = str(problem)
+    return [result] if result.operations or result.problem else []
 
 
 def _delete_state(folder: Path, *, dry_run: bool) -> list[CleanupResult]:

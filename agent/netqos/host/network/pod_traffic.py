@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pydantic import TypeAdapter
 
@@ -18,6 +18,7 @@ from netqos.linux.links import Link, LinkTraffic
 from netqos.linux.peer_addresses import PeerAddresses
 from netqos.linux.pod_devices import bind, pod_pairs
 from netqos.linux.reader import NetworkReader
+from netqos.linux.topology import Routes
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -44,6 +45,7 @@ class DeviceReading:
     links: Mapping[int, Link]
     uplinks: frozenset[int]
     devices: Mapping[PodUid, tuple[int, ...]]
+    routes: Routes = field(default_factory=Routes)
 
     def of_pod(self, uid: PodUid, direction: Direction) -> tuple[int, int]:
         """Return the bytes and packets that a pod in `devices` has sent (TX) or received (RX)."""
@@ -77,6 +79,7 @@ class PodTraffic:
         self._last: DeviceReading | None = None
         self._links: Mapping[int, Link] = {}
         self._devices: Mapping[PodUid, tuple[int, ...]] = {}
+        self._routes = Routes()
         self._inputs: object = None
         self._looked_up_s = self._due_s = -math.inf
 
@@ -106,12 +109,20 @@ class PodTraffic:
             self._inputs, self._looked_up_s = inputs, at_s
             self._due_s = at_s + (2.0 if is_unsettled else LOOKUP_INTERVAL_S)
         devices = {uid: own for uid, own in self._devices.items() if uid in pods and existing.issuperset(own)}
-        return DeviceReading(at_s=at_s, traffic=traffic, links=self._links, uplinks=uplinks, devices=devices)
+        return DeviceReading(
+            at_s=at_s,
+            traffic=traffic,
+            links=self._links,
+            uplinks=uplinks,
+            devices=devices,
+            routes=self._routes,
+        )
 
     async def _look_up(
         self, pods: Mapping[PodUid, tuple[str, ...]], uplinks: Collection[int], *, is_complete: bool
     ) -> None:
-        links, routed = await self._reader.links(), await self._reader.host_routes()
+        links, self._routes = await self._reader.links(), await self._reader.main_routes()
+        routed = dict(self._routes.hosts())
         pairs, existing = pod_pairs(links, uplinks), {link.name: index for index, link in links.items()}
         keys = {uid: " ".join((uid, *addresses)) for uid, addresses in pods.items()}
         earlier = {

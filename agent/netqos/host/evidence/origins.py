@@ -1,0 +1,64 @@
+"""Say where a packet comes from, by the device through which it entered the node. No I/O, and no list of CNIs."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+from netqos.host.network.device_kinds import is_external
+from netqos.host.network.pod_traffic import DeviceReading
+from netqos.host.network.stacking import carriers
+from netqos.host.network.tunnels import makes_new_packets
+from netqos.linux.links import Link
+from netqos.model.ids import TUNNELS
+
+_NIC_KINDS: Final = frozenset({"", "vlan", "bond", "team"})
+_SWITCH_KINDS: Final = frozenset({"bridge", "openvswitch"})
+
+
+class Origin(enum.IntEnum):
+    """`enum origin` of bpf/counting.bpf.c. The host's own packets are UNKNOWN."""
+
+    UNKNOWN = 0
+    UPLINK = 1
+    OTHER_NIC = 2
+    POD = 3
+    IFB = 4
+
+
+def origins(reading: DeviceReading) -> dict[int, Origin]:
+    """Return the origin of each device's packets by ifindex, where it is known."""
+    links = reading.links
+    uplinks = [links[index] for index in reading.uplinks if index in links]
+    shaped = reading.uplinks.union(*(carriers(uplink, links) for uplink in uplinks))
+    pods = {index for own in reading.devices.values() for index in own}
+    # What the node routes from a bridge with pods may be theirs, even if the bridge also has a NIC.
+    pods |= {links[index].master for index in pods} - {0}
+    networks = set(reading.routes.network_devices())
+    has_veth_nics = any(uplink.kind == "veth" for uplink in uplinks)  # the node runs in a container
+
+    def is_nic(link: Link) -> bool:
+        if link.kind == "veth":
+            leads_out = link.peer_namespace is not None and link.index in networks
+            return link.index in reading.uplinks or (has_veth_nics and leads_out and is_external(link))
+        return link.index in reading.uplinks or (link.kind in _NIC_KINDS and is_external(link))
+
+    def origin(link: Link) -> Origin:
+        if link.kind == "ifb":
+            return Origin.IFB
+        is_tunnel = link.kind in TUNNELS or makes_new_packets(link)
+        if not (is_tunnel or link.kind in _SWITCH_KINDS or is_nic(link)):
+            return Origin.UNKNOWN
+        path = [link, *(links[index] for index in carriers(link, links) if index in links)]
+        # Only the bridge that has its NIC's address stands for it; another internal port leads to the pods.
+        nics = {
+            each.index
+            for each in path
+            if is_nic(each) and (link.kind != "openvswitch" or each.mac == link.mac)
+        }
+        if nics:
+            return Origin.OTHER_NIC if nics.isdisjoint(shaped) else Origin.UPLINK
+        return Origin.UPLINK if is_tunnel else Origin.UNKNOWN
+
+    found = {index: Origin.POD if index in pods else origin(link) for index, link in links.items()}
+    return {index: value for index, value in found.items() if value is not Origin.UNKNOWN}
