@@ -5,15 +5,12 @@
 #pragma once
 
 #include "classify.h"
+#include "thin.h"
 
 /* conntrack keeps a closed connection for this long. After that, NAT may give its ports to a pod. */
 #define FLOW_TIMEOUT (10 * SECOND)
 
-/* A connection of the host is a download from when it exceeds 32 kB/s plus a burst of 32 kB, until it has kept to that
- * for DOWNLOAD_TIME. netqos.model.host_ingress has the same numbers.
- */
-#define THIN_FLOW_NS_PER_BYTE (SECOND / 32000)
-#define THIN_FLOW_BURST SECOND
+/* A connection of the host is a download from when it is not thin, until it has been for this long. */
 #define DOWNLOAD_TIME SECOND
 
 /* The least that the first fragment of a datagram carries, on a path with IPv4's minimum datagram size of 576. */

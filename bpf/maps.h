@@ -17,6 +17,7 @@
 #define DOMAINS 8 /* independent sets of levels: one for each uplink or pool of uplinks */
 #define SLOTS 1024
 #define MAX_RULES 64
+#define SENDERS 32768
 
 enum direction { TX, RX };
 
@@ -78,6 +79,7 @@ enum tunnel {
 	TUNNEL_OVERLAY,   /* adds headers: tagged on the device, and shaped on the uplink */
 	TUNNEL_WIREGUARD, /* encrypts: shaped on the device, and not charged on the uplink */
 	TUNNEL_PROCESS,   /* hands them to a process: limited on the device, and the host's on the uplink */
+	TUNNEL_OTHER_NIC, /* is above no uplink, and has no programs: only the limits apply to what pods receive from it */
 };
 
 /* The two flags save the lookups on a node that has no use for them. Older programs ignore these bits. */
@@ -237,6 +239,9 @@ MAP(nq_cgroups, BPF_MAP_TYPE_HASH, __u64, __u32, 4096, 0);
 /* Classification of the ingress that passes no pod device. Only the programs use nq_flows. */
 MAP(nq_siblings, BPF_MAP_TYPE_HASH, struct address, struct sibling, 4096, 0);
 MAP(nq_flows, BPF_MAP_TYPE_LRU_HASH, struct flow_key, struct flow, 65536, 0);
+
+/* The clock of each flow that the host sends, by its hash. Only the programs use it. */
+MAP(nq_senders, BPF_MAP_TYPE_ARRAY, __u32, __s64, SENDERS, 0);
 
 /* Rules, by the id in nq_rule_ids. */
 MAP(nq_rule_sets, BPF_MAP_TYPE_HASH, __u32, struct rule_set, SLOTS * 4, BPF_F_NO_PREALLOC);

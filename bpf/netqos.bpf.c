@@ -53,6 +53,29 @@ static __always_inline __u32 noted_rule(const struct __sk_buff *skb, const struc
 	return slot | (headers->is_ack ? TAG_ACK : 0);
 }
 
+/* Charge TCP that leaves the node again, as for a NodePort, to L1's ingress. This is on with the host's downloads. */
+static __always_inline int shape_forwarded(struct __sk_buff *skb)
+{
+	struct packet packet = { .slot = SLOT_UNKNOWN, .must_wait = true };
+	const struct uplink *uplink;
+	__u32 tag = tag_of(skb);
+	struct headers headers;
+
+	if (!is_from_wire(tag) || !is_shaped_by_flow(SLOT_DOWNLOADS))
+		return PASS;
+	uplink = element(&nq_uplinks, skb->ifindex);
+	if (!uplink)
+		return PASS;
+	parse(skb, uplink->header_bytes, &headers);
+	parse_inner(skb, &headers);
+	if (headers.protocol != IPPROTO_TCP)
+		return PASS;
+	/* Leave out the headers of an overlay that the packet has just entered. */
+	packet.bytes = skb->wire_len - (skb->gso_segs ?: 1) * (headers.network_offset - ETH_HLEN);
+	packet.is_ack = headers.is_ack;
+	return shape(skb, &packet, tag - SLOT_FROM_WIRE, RX, true);
+}
+
 static __always_inline int to_wire(struct __sk_buff *skb)
 {
 	const struct uplink *uplink = element(&nq_uplinks, skb->ifindex);
@@ -231,8 +254,10 @@ static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
 	if (!tag && !is_inside_pod) {
 		const struct uplink *origin = element(&nq_uplinks, skb->ingress_ifindex);
 
-		if (origin)
+		if (origin) {
 			tag = SLOT_FROM_WIRE + origin->rx_domain;
+			packet.skips_level = packet.may_overtake = packet.must_wait = origin->tunnel == TUNNEL_OTHER_NIC;
+		}
 	}
 	if (!is_from_wire(tag))
 		return tag == SLOT_CHARGED ? PASS : between_pods(skb, tag, is_inside_pod);
@@ -261,7 +286,7 @@ SEC("tc") int netqos_from_pod(struct __sk_buff *skb)
 /* Egress of an uplink or a tunnel. */
 SEC("tc") int netqos_to_wire(struct __sk_buff *skb)
 {
-	return to_wire(skb);
+	return shape_forwarded(skb) == TC_ACT_SHOT ? TC_ACT_SHOT : to_wire(skb);
 }
 
 /* Ingress of an uplink or a tunnel. */

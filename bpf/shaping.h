@@ -5,6 +5,7 @@
 #include <linux/pkt_cls.h>
 
 #include "lending.h"
+#include "thin.h"
 
 /* Equal to TCX_NEXT: the other programs and filters on the hook still run. */
 #define PASS TC_ACT_UNSPEC
@@ -31,6 +32,8 @@ struct packet {
 	bool skips_level;
 	bool is_ack;
 	bool is_within_minimum;
+	bool may_overtake; /* it need not leave after its slot's earlier packets */
+	bool must_wait;    /* ingress whose ACKs cannot be held, so that MODE_HOLD works like MODE_EDT */
 	__s64 now;
 	__s64 horizon;
 };
@@ -210,7 +213,7 @@ static __always_inline __s64 departure(const struct packet *packet, struct queue
 {
 	__s64 leave;
 
-	if (packet->is_ack || packet->slot == SLOT_CONTROL)
+	if (packet->is_ack || packet->may_overtake || packet->slot == SLOT_CONTROL)
 		return wait ? packet->now + wait : 0;
 	leave = max(packet->now + wait, ONCE(queue->last));
 	if (leave == packet->now)
@@ -264,7 +267,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	if (!policy || !totals || !slot || !queue || !counters)
 		return PASS;
 	level = ONCE(slot->level);
-	if (direction == RX) {
+	if (direction == RX && !packet->skips_level) {
 		totals->host_bytes -= packet->bytes;
 		report_host_bytes(totals, point_index);
 	}
@@ -272,12 +275,15 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	if (mode != MODE_OFF) {
 		packet->now = bpf_ktime_get_ns();
 		packet->horizon = policy->horizon;
+		if (direction == TX && packet->slot == SLOT_HOST && !packet->is_ack)
+			packet->is_within_minimum = packet->may_overtake =
+				is_thin_flow(skb, policy, &queue->minimum, packet->now);
 		wait = admit(packet, policy, point_index, slot, level, queue);
 	}
 	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
 		__s64 leave = departure(packet, queue, wait);
 
-		if (mode == MODE_EDT && can_stamp)
+		if ((mode == MODE_EDT || packet->must_wait) && can_stamp)
 			stamp(skb, packet, leave);
 		else if (leave > ONCE(queue->hold))
 			ONCE(queue->hold) = leave;

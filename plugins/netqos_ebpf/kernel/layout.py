@@ -60,12 +60,13 @@ MAPS: Final = {
     "nq_cgroups": MapShape(HASH, 8, 4, 4096),
     "nq_siblings": MapShape(HASH, 16, SIBLING.size, 4096),
     "nq_flows": MapShape(LRU_HASH, 40, 32, 65536),
+    "nq_senders": MapShape(ARRAY, 4, 8, 32768),
     "nq_rule_sets": MapShape(HASH, 4, RULE_SET.size, SLOTS * 4),
     "nq_matches": MapShape(LPM_TRIE, MATCH_KEY.size, 8, 262144),
     "nq_owners": MapShape(HASH, 4, _OWNER_BYTES, SLOTS),
 }
 
-ADDED_MAPS: Final = frozenset({"nq_siblings", "nq_flows"})
+ADDED_MAPS: Final = frozenset({"nq_siblings", "nq_flows", "nq_senders"})
 """The maps that the first release of this layout lacks. Its pins are complete without them."""
 
 IPV4_MAPPED: Final = bytes(10) + b"\xff\xff"

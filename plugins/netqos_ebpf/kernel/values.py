@@ -65,6 +65,8 @@ class Tunnel(enum.Enum):
     """Encrypts. Packets are shaped there, and pass the uplink uncharged."""
     PROCESS = 3
     """Hands packets to a process. Limits apply there, and what the process sends is its own."""
+    OTHER_NIC = 4
+    """Is above no uplink, and has no programs. Only limits apply to what pods receive from it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,7 +7,7 @@ from typing import Final
 
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth
-from netqos_ebpf.kernel.values import Policy, Slot, Uplink
+from netqos_ebpf.kernel.values import Policy, Slot, Tunnel, Uplink
 from netqos_ebpf.plan.objects import (
     FQ_FLOW_LIMIT,
     FQ_LIMIT,
@@ -100,6 +100,8 @@ def _spec(key: Key, spec: object) -> str:
 
 
 def _uplink(uplink: Uplink) -> str:
+    if uplink.tunnel is Tunnel.OTHER_NIC:
+        return "no uplink; only ingress limits apply"
     parts = (
         f"{uplink.tunnel.name.lower()} tunnel" if uplink.tunnel else "",
         f"egress domain {uplink.tx_domain}, ingress domain {uplink.rx_domain}",

@@ -9,7 +9,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Program
-from netqos_ebpf.plan import devices, identity, levels, slots, tunnels, uplink_ingress
+from netqos_ebpf.plan import devices, identity, levels, other_nics, slots, tunnels, uplink_ingress
 from netqos_ebpf.plan.locations import locate
 from netqos_ebpf.plan.objects import DATAPATH, OTHER_LAYOUTS, PRESENT, HookKey, Layout, Observed
 from netqos_ebpf.plan.options import Options
@@ -32,6 +32,7 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
     devices.add_devices(desired, found, options, queues)
     uplink_ingress.add_uplink_ingress(desired, found, queues)
     tunnels.add_tunnels(desired, options, queues)
+    other_nics.add_limits(desired, found, queues)
     layout.findings += [
         *secondary,
         *unshaped_routes.findings(desired, observed.network, shaped),

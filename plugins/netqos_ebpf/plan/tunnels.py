@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import cast
 
-from netqos.backend import coverage
+from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
 from netqos.model.desired import DesiredState
 from netqos.model.health import warning
@@ -34,9 +34,10 @@ def add_tunnels(desired: DesiredState, options: Options, queues: QueuePlanner) -
             _add_fq(one.index, desired, queues)
     # An eBPF CNI's programs erase the tag: on the uplink that of the outer packet, and on the overlay the inner one's.
     is_uplink_shared = not observed.shared_ingress.isdisjoint(layout.uplinks)
+    excluded = {*layout.uplinks, *other_links.find(desired, observed.network).nics}
     for ifindex, device in observed.network.devices.items():
         is_shared = is_uplink_shared or ifindex in observed.shared_ingress | observed.shared_egress
-        if is_shared and device.kind in OVERLAY_KINDS and ifindex not in layout.uplinks:
+        if is_shared and device.kind in OVERLAY_KINDS and ifindex not in excluded:
             _add_programs(ifindex, Tunnel.OVERLAY, observed, layout)
 
 

@@ -1,0 +1,27 @@
+"""Lay out the pods' ingress limits on the NICs that are no uplinks. That traffic counts towards no level."""
+
+from __future__ import annotations
+
+from netqos.backend import other_links
+from netqos.backend.identity import subject_of
+from netqos.model.desired import DesiredState
+from netqos.model.levels import Direction
+from netqos_ebpf.kernel.values import Mode, Tunnel, Uplink
+from netqos_ebpf.plan.locations import Locations
+from netqos_ebpf.plan.objects import UplinkKey
+from netqos_ebpf.plan.queues import QueuePlanner
+
+
+def add_limits(desired: DesiredState, found: Locations, queues: QueuePlanner) -> None:
+    """Mark the NICs, and let packets wait on the limited pods' devices, because no fq holds their ACKs."""
+    layout = queues.layout
+    limited = {slot: subject_of(pod) for slot, pod in layout.pods.items() if pod.is_held(Direction.RX)}
+    nics = other_links.find(desired, queues.observed.network).nics if limited else ()
+    for ifindex in nics:
+        layout.add(UplinkKey(ifindex), Uplink(tunnel=Tunnel.OTHER_NIC), *limited.values())
+    if not nics or layout.modes[Direction.RX] is not Mode.HOLD:
+        return
+    for ifindex, slots in sorted(found.slots.items()):
+        # Without fq, the packets above the limit are dropped.
+        if not limited.keys().isdisjoint(slots) and queues.obstacle(ifindex) is None:
+            queues.add(ifindex)
