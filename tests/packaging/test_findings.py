@@ -42,6 +42,7 @@ NO_CODES = {
         "system-critical",
         "system-node-critical",
     ),
+    *("backends-used", "last-good", "mode-chosen"),
     "utf-8",
 }
 
