@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from netqos.engine.capacity.full_uplink import FullUplink
-from netqos.engine.capacity.signals import LOSS_EXTREME, LOSS_HEAVY
+from netqos.engine.capacity.signals import LOSS_EXTREME, LOSS_HEAVY, PathPolicy
 from netqos.engine.capacity.state import Shortfall
 from netqos.engine.node.hints import TotalSetting
 from netqos.model.health import Finding, info, warning
@@ -29,6 +29,18 @@ def path_findings(unit: Unit, view: PathView, place: TotalSetting) -> Iterator[F
         )
     elif view.shortfall is not None:
         yield _shortfall_finding(unit, view, view.shortfall, place)
+
+
+def baseline_finding(direction: Direction, limit_bps: int, policy: PathPolicy) -> Finding:
+    """Report a total that is lowered to the baseline."""
+    return info(
+        "total-lowered",
+        direction.value,
+        f"{direction.value} total {format_bandwidth(rounded(limit_bps))} instead of "
+        f"{format_bandwidth(policy.total_bps)}: the link is stuck near its baseline of "
+        f"{format_bandwidth(policy.floor_bps)}; all guarantees are scaled down in proportion",
+        hint="wait for the burst to return, which is probed every minute, or use a larger machine",
+    )
 
 
 def full_uplink_finding(full: FullUplink, total_bps: int) -> Finding:

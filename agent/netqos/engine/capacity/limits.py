@@ -13,6 +13,7 @@ from netqos.engine.capacity.signals import PathPolicy
 from netqos.engine.capacity.state import AppliedTotal
 from netqos.engine.control.allocate import L0_FLOOR_BPS
 from netqos.engine.control.state import loop_policy, scale_bands
+from netqos.engine.node.baseline import can_burst
 from netqos.engine.node.hints import is_auto_total
 from netqos.model.composed import Composition
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
@@ -26,6 +27,9 @@ TRIM_PERCENT = 93
 
 AUTO_PERCENT = 50
 """The lowest limit for a total that is `auto`."""
+
+ALL_UPLINKS = IfName("*")
+"""The device of a limit on all uplinks together, as a baseline is."""
 
 MEASURED = "measured"
 """The source that status shows for a lowered total."""
@@ -78,6 +82,20 @@ def path_policy(whole: DesiredState, unit: Unit, settings: Settings) -> PathPoli
     )
 
 
+def baseline_policy(composed: Composition, direction: Direction) -> PathPolicy | None:
+    """Return the policy of all uplinks together, with the baseline as its floor; None if no baseline applies."""
+    desired, baseline_bps = composed.desired.directions[direction], composed.baseline_bps
+    if not (baseline_bps and desired.total_bps and desired.levels and can_burst(desired, baseline_bps)):
+        return None
+    guarantees_bps = desired.levels.map(lambda band: band.guarantee_bps)
+    return PathPolicy(
+        total_bps=desired.total_bps,
+        floor_bps=baseline_bps,
+        guarantees_bps=guarantees_bps,
+        arrives=direction is Direction.RX,
+    )
+
+
 def floor_bps(total_bps: int, bands: PerLevel[Band], *, is_auto: bool) -> int:
     """Return the lowest allowed limit: a percentage of the total, but at least L1's and L2's guarantees plus L0's
     floor.
@@ -90,7 +108,12 @@ def floor_bps(total_bps: int, bands: PerLevel[Band], *, is_auto: bool) -> int:
 
 def limit_composition(composed: Composition, limits: Limits, settings: Settings) -> Composition:
     """Apply the allowed limits to a composition, and mark the lowered totals as measured."""
-    desired = limit_desired_state(composed.desired, limits, settings)
+    by_device = {unit: limit for unit, limit in limits.items() if unit.device != ALL_UPLINKS}
+    desired = limit_desired_state(composed.desired, by_device, settings)
+    for unit in limits.keys() - by_device.keys():
+        policy = baseline_policy(composed, unit.direction)
+        if policy is not None and limits[unit].total_bps <= policy.floor_bps:
+            desired = _limit_all_uplinks(desired, unit.direction, limits[unit].total_bps)
     if desired is composed.desired:
         return composed
 
@@ -113,6 +136,27 @@ def limit_desired_state(whole: DesiredState, limits: Limits, settings: Settings)
         uplinks=uplinks,
         directions=PerDirection(tx=directions[Direction.TX], rx=directions[Direction.RX]),
     )
+
+
+def _limit_all_uplinks(state: DesiredState, direction: Direction, total_bps: int) -> DesiredState:
+    """Lower the node's total in one direction. Several uplinks share it by demand, also if each had its own."""
+    shaped = [uplink for uplink in state.uplinks if uplink.total_bps[direction] is not None]
+    key, pool_bps = direction.value, total_bps if len(shaped) > 1 else None
+
+    def limited(uplink: DesiredUplink) -> DesiredUplink:
+        own_bps = uplink.total_bps[direction]
+        if own_bps is None:
+            return uplink
+        return replace(
+            uplink,
+            total_bps=replace(uplink.total_bps, **{key: min(own_bps, total_bps)}),
+            pool_bps=replace(uplink.pool_bps, **{key: pool_bps}),
+        )
+
+    levels = scale_bands(state.directions[direction], total_bps)
+    lowered = DesiredDirection(total_bps=total_bps, levels=levels, is_narrowed=True)
+    directions = replace(state.directions, **{key: lowered})
+    return replace(state, uplinks=tuple(map(limited, state.uplinks)), directions=directions)
 
 
 def _is_allowed(configured_state: DesiredState, unit: Unit, limit: AppliedTotal, settings: Settings) -> bool:

@@ -7,7 +7,7 @@ a TCP acknowledgement with a SACK option; docs/capacity.md explains the method.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from netqos.engine.control.step import BACKLOGGED_FRACTION
 from netqos.model.levels import Level, PerLevel
@@ -88,11 +88,14 @@ class Losses:
     """Packets and loss reports (`answers`) by level, for the workloads whose own queues dropped nothing.
 
     One lost packet may cause many reports. `workloads` counts the workloads with at least one report.
+    A workload outside Kubernetes counts as a namespace of its own.
     """
 
     answers: PerLevel[int] = ZEROS
     packets: PerLevel[int] = ZEROS
     workloads: int = 0
+    reports_by_namespace: Mapping[str, int] = field(default_factory=dict)
+    packets_by_namespace: Mapping[tuple[str, Level], int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,6 +140,20 @@ def make_window(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None
         sum_variance=variance([sum(tick.rates_bps) for tick in ticks]),
         level_variance=sum(variance([tick.rates_bps[level] for tick in ticks]) for level in Level),
         losses=losses,
+    )
+
+
+def add_windows(windows: Sequence[Window], at_s: float) -> Window:
+    """Add the simultaneous windows of one direction's units. Each already has the losses of the whole node."""
+    return Window(
+        at_s=at_s,
+        span_s=max((window.span_s for window in windows), default=WINDOW_S),
+        rates_bps=PerLevel(*(sum(window.rates_bps[level] for window in windows) for level in Level)),
+        waiting=max((window.waiting for window in windows), default=0.0),
+        beside_bps=sum(window.beside_bps for window in windows),
+        sum_variance=sum(window.sum_variance for window in windows),
+        level_variance=sum(window.level_variance for window in windows),
+        losses=windows[0].losses if windows else None,
     )
 
 

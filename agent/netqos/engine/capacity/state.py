@@ -66,6 +66,9 @@ class Reason(enum.Enum):
     NOT_RAISED = "the path did not carry the higher total"
     PAUSED = "a level paused during the upward probe: result discarded"
     WHOLE = "the path carries the configured total again"
+    AT_BASELINE = "the link is stuck near the baseline: the burst has ended"
+    TRY_BURST = "probing whether the link can burst again"
+    BELOW_BASELINE = "the traffic has fallen below the baseline"
     OUT_OF_RANGE = "the configuration no longer allows this limit"
     OTHER_POLICY = "the total or the guarantees changed: probe cancelled"
 

@@ -3,6 +3,7 @@
 The loop threads queue their decisions. Twice a second a task combines them into windows, steps the estimator and
 publishes the resulting limits, which the reconciler applies like any other change of a total. While one of several
 uplinks is full (`netqos.engine.capacity.full_uplink`), its known capacity replaces the estimate for ingress.
+The estimator also pauses for a direction that is at its baseline (`netqos.runtime.loop.baseline`).
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from dataclasses import replace
 
 from netqos.engine.capacity import estimator, full_uplink
 from netqos.engine.capacity.full_uplink import FullUplink, UplinkLoad
-from netqos.engine.capacity.limits import Limits, floor_bps, path_policy
+from netqos.engine.capacity.limits import ALL_UPLINKS, Limits, floor_bps, path_policy
 from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, Tick, Window, make_window
 from netqos.engine.capacity.state import AppliedTotal, LimitChange, PathState
 from netqos.engine.control.reasons import DecisionContext
@@ -27,6 +28,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.levels import Direction
 from netqos.model.traffic import Unit, UnitSample
+from netqos.runtime.loop.baseline import BaselineTracker
 from netqos.runtime.loop.losses import Counters, LossTracker
 from netqos.runtime.loop.uplink_loads import ReadTraffic, UplinkMeter
 from netqos.settings.values import Settings
@@ -68,6 +70,7 @@ class CapacityMonitor:
         self._losses = LossTracker(counter)
         self._uplinks = UplinkMeter(clock.monotonic)
         self._full: dict[Unit, FullUplink] = {}
+        self._baseline = BaselineTracker()
         self._log = get_logger("netqos.path")
 
     def tick(self, decided: Sequence[DecisionContext]) -> None:
@@ -102,12 +105,23 @@ class CapacityMonitor:
         self._take_ticks()
         self._update_policies(desired, settings)
         self._full = {unit: one for unit, one in self._full.items() if unit in self._policies and loads}
+        windows = {
+            unit: window
+            for unit, ticks in self._ticks.items()
+            if (window := make_window(ticks, now_s, losses.get(unit.direction))) is not None
+        }
+        for direction in Direction:
+            if change := self._baseline.step(composed, direction, windows, now_s):
+                self._record(Unit(direction, ALL_UPLINKS), change, desired.directions[direction].total_bps)
         for unit, policy in self._policies.items():
-            window = make_window(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
-            if window is not None and not self._follow_full_uplink(unit, window, policy, loads):
+            window = windows.get(unit)
+            if self._baseline.is_lowered(unit.direction):
+                self._states.pop(unit, None)
+                self._full.pop(unit, None)
+            elif window is not None and not self._follow_full_uplink(unit, window, policy, loads):
                 self._step(unit, window, policy)
         self._states = {unit: state for unit, state in self._states.items() if unit in self._policies}
-        self._limits.set(self._applied())
+        self._limits.set({**self._applied(), **self._baseline.limits()})
         uplinks = [uplink.name for uplink in desired.uplinks] if self._wants_losses() else []
         await self._losses.arm(uplinks, counters)
 
@@ -120,7 +134,13 @@ class CapacityMonitor:
         }
 
     def views(self) -> Mapping[Unit, PathView]:
-        """Return the estimate of each unit's path, for status."""
+        """Return the estimate of each unit's path, and of all uplinks together if there is a baseline, for status."""
+        together = self._baseline.views().items()
+        return self._unit_views() | {
+            unit: replace(view, steps=self._steps.get(unit, ())) for unit, view in together
+        }
+
+    def _unit_views(self) -> dict[Unit, PathView]:
         settings = self._settings.value
         return {
             unit: PathView(
@@ -137,11 +157,12 @@ class CapacityMonitor:
     def findings(self) -> tuple[Finding, ...]:
         """Return the findings about lowered totals and shortfalls."""
         full = [full_uplink_finding(one, self._policies[unit].total_bps) for unit, one in self._full.items()]
+        full += self._baseline.findings()
         if all(item.limit_bps is None and item.shortfall is None for item in self._states.values()):
             return tuple(full)
         findings = [
             item
-            for unit, view in self.views().items()
+            for unit, view in self._unit_views().items()
             if (place := self._total_origin(unit)) is not None
             for item in path_findings(unit, view, place)
         ]
@@ -171,7 +192,11 @@ class CapacityMonitor:
 
     def _discard_idle_ticks(self) -> bool:
         """Discard idle decisions unless an estimate is in progress. Return whether the queue is then empty."""
-        if self._full or any(state.windows or state.is_in_doubt for state in self._states.values()):
+        if (
+            self._full
+            or self._baseline.is_busy()
+            or any(state.windows or state.is_in_doubt for state in self._states.values())
+        ):
             return False
         while self._decided and self._is_idle(self._decided[0]):
             self._decided.popleft()
@@ -180,6 +205,14 @@ class CapacityMonitor:
     def _is_idle(self, context: DecisionContext) -> bool:
         policy = self._policies.get(context.decision.unit)
         used_bps = sum(context.decision.rates_bps) + context.state.room.kept_bps
+        composed = self._composition
+        # A baseline can be so far below the total that the estimator would call it idle.
+        if (
+            composed
+            and composed.baseline_bps
+            and 2 * used_bps * len(composed.desired.uplinks) > composed.baseline_bps
+        ):
+            return False
         return policy is not None and used_bps < estimator.IDLE * policy.total_bps
 
     def _take_ticks(self) -> None:
@@ -209,16 +242,19 @@ class CapacityMonitor:
         state = self._states.get(unit) or PathState()
         self._states[unit], change = estimator.step(state, window, policy)
         if change is not None:
-            self._steps[unit] = (*self._steps.get(unit, ()), change)[-MAX_STEPS:]
-            self._log.info(
-                "total-moved",
-                device=unit.device,
-                direction=unit.direction.value,
-                before_bps=change.before_bps,
-                after_bps=change.after_bps,
-                configured_bps=policy.total_bps,
-                why=change.reason.value,
-            )
+            self._record(unit, change, policy.total_bps)
+
+    def _record(self, unit: Unit, change: LimitChange, configured_bps: int | None) -> None:
+        self._steps[unit] = (*self._steps.get(unit, ()), change)[-MAX_STEPS:]
+        self._log.info(
+            "total-moved",
+            device=unit.device,
+            direction=unit.direction.value,
+            before_bps=change.before_bps,
+            after_bps=change.after_bps,
+            configured_bps=configured_bps,
+            why=change.reason.value,
+        )
 
     def _applied(self) -> Limits:
         applied = {
@@ -235,7 +271,7 @@ class CapacityMonitor:
         }
 
     def _wants_losses(self) -> bool:
-        return any(
+        return self._baseline.wants_losses() or any(
             estimator.wants_losses(self._states[unit], policy)
             for unit, policy in self._policies.items()
             if unit in self._states

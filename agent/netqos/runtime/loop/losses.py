@@ -14,7 +14,7 @@ from netqos.backend import LeafCounters
 from netqos.engine.capacity.signals import Losses
 from netqos.errors import NetqosError
 from netqos.host.network.loss_counter import LossCounter
-from netqos.model.desired import DesiredState
+from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
 from netqos.model.ids import IfName, PodUid
 from netqos.model.levels import Direction, Level, PerLevel
@@ -75,8 +75,8 @@ class LossTracker:
         before, self._reading = self._reading, _next_reading(self._reading, reports, await counters())
         if not before.has_previous:
             return {}
-        levels = {pod.uid: pod.level for pod in whole.pods}
-        return {direction: _losses(direction, before, self._reading, levels) for direction in Direction}
+        pods = {pod.uid: pod for pod in whole.pods}
+        return {direction: _losses(direction, before, self._reading, pods) for direction in Direction}
 
     def findings(self, *, needed: bool) -> tuple[Finding, ...]:
         """Report why losses cannot be counted, if they are `needed`."""
@@ -104,16 +104,29 @@ def _next_reading(
     return _Reading(reports=reports, leaves=leaves, packets=packets, dropping=dropping)
 
 
-def _losses(direction: Direction, before: _Reading, now: _Reading, levels: Mapping[PodUid, Level]) -> Losses:
+def _losses(
+    direction: Direction, before: _Reading, now: _Reading, pods: Mapping[PodUid, DesiredPod]
+) -> Losses:
     """Sum the losses of the active workloads that dropped nothing locally in the last two readings."""
     dropping_locally = before.dropping | now.dropping
     reports, packets, workloads = [0, 0, 0], [0, 0, 0], 0
+    reports_by_namespace: Counter[str] = Counter()
+    packets_by_namespace: Counter[tuple[str, Level]] = Counter()
     for key, sent in now.packets.items():
-        level = levels.get(key[0])
-        if key[1] is not direction or key in dropping_locally or level is None:
+        pod = pods.get(key[0])
+        if key[1] is not direction or key in dropping_locally or pod is None:
             continue
         new = now.reports[key] - before.reports[key]
+        level, namespace = pod.level, pod.name.partition("/")[0]
+        reports_by_namespace[namespace] += new
+        packets_by_namespace[namespace, level] += max(0, sent)
         reports[level.value] += new
         packets[level.value] += max(0, sent)
         workloads += new > 0
-    return Losses(answers=PerLevel(*reports), packets=PerLevel(*packets), workloads=workloads)
+    return Losses(
+        answers=PerLevel(*reports),
+        packets=PerLevel(*packets),
+        workloads=workloads,
+        reports_by_namespace=reports_by_namespace,
+        packets_by_namespace=packets_by_namespace,
+    )

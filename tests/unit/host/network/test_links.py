@@ -122,6 +122,15 @@ def test_lower_devices_and_bond_members_are_resolved(tmp_path: Path) -> None:
     assert fake.names("bond0", "eth9", "bond0") == ["bond0", "eth9"]
 
 
+def test_the_driver_is_read_from_sysfs(tmp_path: Path) -> None:
+    device = tmp_path / "class/net/eth9/device"
+    device.mkdir(parents=True)
+    (device / "driver").symlink_to("../../bus/pci/drivers/vmxnet3")
+    configured = tuple(ConfiguredUplink(name=IfName(name)) for name in ("eth9", "bond0"))
+    report = node(tmp_path, BOND, *MEMBERS, OTHER).links.read(configured, now_s=1)
+    assert [uplink.is_paravirtual for uplink in report.uplinks] == [True, False]
+
+
 def message(kind: str, index: int = 0, *, master: int = 0, info: str = "veth") -> bytes:
     if kind == "route":
         return struct.pack("=BBBBBBBBI", 2, 0, 0, 0, 254, 0, 0, 1, 0)

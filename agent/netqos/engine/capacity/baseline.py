@@ -1,0 +1,168 @@
+"""Move the total between a burstable machine's two rates: the configured total and its baseline.
+
+Both rates are known, so nothing is searched for, and each move is one step. A provider limits the whole machine, so a
+window here covers one direction of all uplinks. Rates are bits per second.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from netqos.engine.capacity.estimator import COUNT_LOSSES_EVERY_S, COUNT_LOSSES_S, SETTLE_S
+from netqos.engine.capacity.signals import (
+    COMPETING_VARIANCE_RATIO,
+    LOSS_CLEAR,
+    REPORTS_PER_LOSS,
+    PathPolicy,
+    Window,
+    summarize,
+)
+from netqos.engine.capacity.state import LOSSY_MARGIN_PERCENT, MAX_WINDOWS, MIN_WINDOWS, PROBE_WINDOWS, Reason
+from netqos.model.levels import Level
+
+NEAR = 0.15
+"""A rate within this fraction of the baseline is near it. The sent rate includes what the provider drops."""
+
+FLAT = 0.03
+"""A link is pinned if three quarters of its windows are within this fraction of their median."""
+
+LOSSLESS_VARIANCE_RATIO = 0.5
+"""The highest `PathSignals.median_trading` that shows competition by itself. Independent senders have about 1."""
+
+LOSSLESS_INGRESS_PERCENT = 90
+"""The total for ingress that queues upstream without loss. Its senders, such as BBR, need a wider margin."""
+
+FIRST_PROBE_S, PROBE_EVERY_S = 20.0, 60.0
+"""The time at the baseline until the full total is tried again. The first is short, to undo a mistake soon."""
+
+SHARED_LOSS_RATIO = 0.2
+"""Losses are shared if the other namespaces have this fraction of the loss rate of the one with the most reports.
+
+A single namespace may have a slow path of its own, and a busy node always has a few stray reports.
+"""
+
+MIN_SENDER_SHARE = 0.01
+"""A namespace is active in a level if it has this share of all packets there."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BaselineState:
+    """The state of one direction. `policy.floor_bps` is the baseline.
+
+    `limit_bps` is the lowered total, which is suspended while `is_probing`. `since_s` is the time of the last move,
+    or, at the full total, the time since which the rate has been near the baseline.
+    """
+
+    policy: PathPolicy
+    limit_bps: int | None = None
+    is_probing: bool = False
+    since_s: float = 0.0
+    hold_s: float = FIRST_PROBE_S
+    windows: tuple[Window, ...] = ()
+
+    @property
+    def applied_bps(self) -> int:
+        """The total to apply."""
+        return self.policy.total_bps if self.limit_bps is None or self.is_probing else self.limit_bps
+
+
+Outcome = tuple[BaselineState, Reason | None]
+
+
+def step(state: BaselineState, window: Window) -> Outcome:
+    """Process one window, and give the reason if the total moves."""
+    if state.limit_bps is None:
+        return _detect(state, window)
+    if state.is_probing:
+        return _evaluate_probe(state, window)
+    if window.at_s - state.since_s >= state.hold_s:
+        return replace(state, is_probing=True, hold_s=PROBE_EVERY_S, since_s=window.at_s), Reason.TRY_BURST
+    return state, None
+
+
+def wants_losses(state: BaselineState) -> bool:
+    """Return whether to count losses in the next window: near the baseline, and after a while only periodically."""
+    if state.limit_bps is not None or not state.windows:
+        return False
+    near_s = state.windows[-1].at_s - state.since_s
+    return near_s < COUNT_LOSSES_EVERY_S or near_s % COUNT_LOSSES_EVERY_S < COUNT_LOSSES_S
+
+
+def _detect(state: BaselineState, window: Window) -> Outcome:
+    policy, windows = state.policy, (*state.windows, window)[-MAX_WINDOWS:]
+    if not any(_is_near(recent.sum_bps, policy) for recent in windows[-2:]):
+        return BaselineState(policy=policy), None
+    if len(windows) < MIN_WINDOWS or not _is_stuck(windows, policy):
+        return replace(state, windows=windows, since_s=state.since_s if state.windows else window.at_s), None
+    signals = summarize(windows)
+    percent = LOSSLESS_INGRESS_PERCENT if policy.arrives and not signals.is_losing else LOSSY_MARGIN_PERCENT
+    is_slower = signals.sum_bps < (1 - FLAT) * policy.floor_bps
+    limit_bps = (signals.sum_bps if is_slower else policy.floor_bps) * percent // 100
+    return BaselineState(policy=policy, limit_bps=limit_bps, since_s=window.at_s), Reason.AT_BASELINE
+
+
+def _evaluate_probe(state: BaselineState, window: Window) -> Outcome:
+    """Return to the baseline as soon as the rate is near it again. A higher rate or a lower demand ends the limit.
+
+    The first windows are skipped, because the credits that the margin has saved allow a short burst.
+    """
+    if window.at_s - window.span_s < state.since_s + SETTLE_S:
+        return state, None
+    if _is_near(window.sum_bps, state.policy):
+        return replace(state, is_probing=False, since_s=window.at_s, windows=()), Reason.NOT_RAISED
+    if len(state.windows) + 1 < PROBE_WINDOWS:
+        return replace(state, windows=(*state.windows, window)), None
+    reason = Reason.WHOLE if window.sum_bps > state.policy.floor_bps else Reason.BELOW_BASELINE
+    return BaselineState(policy=state.policy), reason
+
+
+def _is_near(rate_bps: int, policy: PathPolicy) -> bool:
+    baseline_bps = policy.floor_bps
+    highest_bps = min((1 + NEAR) * baseline_bps, (baseline_bps + policy.total_bps) / 2)
+    return (1 - NEAR) * baseline_bps <= rate_bps <= highest_bps
+
+
+def _is_stuck(windows: Sequence[Window], policy: PathPolicy) -> bool:
+    """Return whether several namespaces share a bottleneck near the baseline."""
+    signals = summarize(windows)
+    if not _is_near(signals.sum_bps, policy):
+        return False
+    is_pinned = _is_pinned(windows, signals.sum_bps)
+    if _are_losses_shared(windows):
+        return is_pinned or signals.median_trading <= COMPETING_VARIANCE_RATIO
+    # Without losses, the only evidence is that the levels' rates vary at each other's expense.
+    is_competing = len(windows) == MAX_WINDOWS and signals.median_trading <= LOSSLESS_VARIANCE_RATIO
+    return is_pinned and is_competing and _are_levels_of_different_namespaces(windows)
+
+
+def _is_pinned(windows: Sequence[Window], median_bps: int) -> bool:
+    flat = sum(abs(window.sum_bps - median_bps) <= FLAT * median_bps for window in windows)
+    return 4 * flat >= 3 * MAX_WINDOWS
+
+
+def _are_losses_shared(windows: Sequence[Window]) -> bool:
+    reports: Counter[str] = Counter()
+    for losses in filter(None, (window.losses for window in windows)):
+        reports.update(losses.reports_by_namespace)
+    packets, worst = _packets(windows), max(reports, key=reports.__getitem__, default="")
+    worst_packets = sum(packets[worst, level] for level in Level)
+    shared_rate = min(LOSS_CLEAR, SHARED_LOSS_RATIO * reports[worst] / max(1, worst_packets))
+    expected = shared_rate * (packets.total() - worst_packets)
+    return reports.total() - reports[worst] >= max(REPORTS_PER_LOSS, expected)
+
+
+def _are_levels_of_different_namespaces(windows: Sequence[Window]) -> bool:
+    """Return whether no namespace is active in two levels, so that competing levels are competing namespaces."""
+    packets = _packets(windows)
+    least = MIN_SENDER_SHARE * packets.total()
+    active = [namespace for (namespace, _level), count in packets.items() if count > least]
+    return len(active) == len(set(active)) > 1
+
+
+def _packets(windows: Sequence[Window]) -> Counter[tuple[str, Level]]:
+    packets: Counter[tuple[str, Level]] = Counter()
+    for losses in filter(None, (window.losses for window in windows)):
+        packets.update(losses.packets_by_namespace)
+    return packets

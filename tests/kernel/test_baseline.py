@@ -1,0 +1,75 @@
+"""`node.baseline` with real packets, behind a line that falls from its burst rate and recovers."""
+
+from contextlib import contextmanager
+
+import pytest
+
+from bench.bottleneck import NETWORK, status_of
+from bench.burst import GUARANTEE, PODS, applied_bps, competing, document, set_line
+from bench.line import add_line
+from bench.shapers import M, running
+from netqos.model.levels import Direction
+from netqos.rig import devices
+from netqos.rig.bpffs import backend_sections
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic
+from tests.rates import assert_rates, at_least
+from tests.waiting import pause, wait_until
+
+pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bridge", "tool:iperf3"), pytest.mark.serial]
+
+TOTAL, BASELINE = 200 * M, 50 * M
+TX, RX = Direction
+
+
+@contextmanager
+def burstable(backend="tc"):
+    with backend_sections(backend) as sections, Rig(pods=tuple(PODS), network=NETWORK) as rig:
+        add_line(rig, 2 * TOTAL)
+        with running(rig, document(rig, total_bps=TOTAL, baseline_bps=BASELINE) | sections) as daemon:
+            yield rig, daemon
+
+
+def steps(daemon):
+    return [step for path in status_of(daemon)["paths"] for step in path["steps"]]
+
+
+def assert_fall_is_followed(rig, daemon, meter, direction):
+    set_line(rig, direction, BASELINE)
+    wait_until(lambda: applied_bps(daemon, direction) <= BASELINE)
+    step = steps(daemon)[-1]
+    assert step["before_bps"] == TOTAL
+    assert 0.8 * BASELINE < step["after_bps"] < BASELINE
+    findings = {(finding["code"], finding["subject"]) for finding in status_of(daemon)["findings"]}
+    assert ("total-lowered", direction.value) in findings
+    guarantees = dict.fromkeys(PODS, at_least(0.95 * GUARANTEE * step["after_bps"], burst_bytes=65_536))
+    assert_rates(meter, guarantees, within_s=10, windows=2, window_s=1)
+
+
+@pytest.mark.guarantee
+def test_egress_falls_to_the_baseline_in_one_step_and_recovers():
+    with burstable() as (rig, daemon), competing(rig, TX) as meter:
+        assert_fall_is_followed(rig, daemon, meter, TX)
+        assert applied_bps(daemon, RX) == TOTAL
+        set_line(rig, TX, 2 * TOTAL)
+        wait_until(lambda: all(path["limit_bps"] is None for path in status_of(daemon)["paths"]))
+        assert_rates(meter, {tuple(PODS): at_least(0.9 * TOTAL)}, within_s=10)
+
+
+@pytest.mark.guarantee
+@pytest.mark.parametrize("backend", ["tc", pytest.param("ebpf", marks=pytest.mark.kernel("bpf"))])
+def test_ingress_falls_to_the_baseline(backend):
+    with burstable(backend) as (rig, daemon), competing(rig, RX) as meter:
+        assert_fall_is_followed(rig, daemon, meter, RX)
+
+
+def test_neither_steady_senders_nor_one_slow_path_lower_the_total():
+    """In ingress, two senders add up to the baseline. In egress, one workload fills a path of that rate."""
+    with burstable() as (rig, daemon), Traffic(rig) as traffic:
+        set_line(rig, TX, BASELINE)
+        traffic.tcp("batch", streams=8).start()
+        for name, rate_bps in (("api", 5 * M), ("batch", 44 * M)):
+            traffic.udp(name, Datagrams(rate_bps=rate_bps), towards_pod=True).start()
+        pause(10)
+        assert devices.dropped(rig.hop, TX) > 0
+        assert steps(daemon) == []

@@ -1,0 +1,104 @@
+"""When the total moves to the baseline, and when it returns."""
+
+from dataclasses import replace
+
+import pytest
+
+from netqos.engine.capacity.baseline import BaselineState, step, wants_losses
+from netqos.engine.capacity.limits import ALL_UPLINKS, baseline_policy, limit_composition
+from netqos.engine.capacity.signals import Losses, Window
+from netqos.engine.capacity.state import AppliedTotal, Reason
+from netqos.model.levels import Direction, Level, PerLevel
+from netqos.model.traffic import Unit
+from netqos.runtime.loop.baseline import BaselineTracker
+from tests.unit.engine.given import NODE, SETTINGS, UPLINK, M, composed
+
+BURSTABLE = replace(SETTINGS, baseline=100 * M)
+FULL = BaselineState(policy=baseline_policy(composed(settings=BURSTABLE), Direction.TX))
+LOWERED = replace(FULL, limit_bps=96 * M)
+BOTH = {"shop": 1, "jobs": 9}
+APART = {("shop", Level.L1): 400, ("jobs", Level.L2): 3600}
+MIXED = {**APART, ("jobs", Level.L1): 400}
+
+
+def window(number, mbit, *, reports=BOTH, packets=APART, trading=0.4):
+    return Window(
+        at_s=number / 2,
+        span_s=0.5,
+        rates_bps=PerLevel(0, mbit * M // 10, 9 * mbit * M // 10),
+        waiting=0,
+        sum_variance=trading,
+        level_variance=1,
+        losses=Losses(reports_by_namespace=reports, packets_by_namespace=packets),
+    )
+
+
+def moves(state, rates_mbit, **evidence):
+    found = []
+    for number, mbit in enumerate(rates_mbit, start=1):
+        seen = window(number, mbit, **evidence)
+        state, reason = step(state, seen if wants_losses(state) else replace(seen, losses=None))
+        if reason:
+            found.append((seen.at_s, reason, state.applied_bps // M))
+    return found
+
+
+@pytest.mark.parametrize(
+    ("mbit", "evidence", "at_s", "total"),
+    [
+        (100, {}, 3, 96),
+        (110, {}, 3, 96),
+        (90, {}, 3, 86),
+        (100, {"trading": 1}, 4.5, 96),
+        (100, {"reports": {}}, 6, 96),
+    ],
+)
+def test_a_stuck_link_is_followed_in_one_step(mbit, evidence, at_s, total):
+    assert moves(FULL, [mbit] * 30, **evidence) == [(at_s, Reason.AT_BASELINE, total)]
+
+
+@pytest.mark.parametrize(
+    ("rates", "evidence"),
+    [
+        pytest.param([100], {"reports": {}, "trading": 1}, id="steady senders"),
+        pytest.param([90, 100, 110], {"trading": 1}, id="distant losses"),
+        pytest.param([100], {"reports": {"jobs": 50}, "trading": 1}, id="one slow path"),
+        pytest.param([100], {"reports": {"jobs": 50}, "packets": MIXED}, id="one slow path for two levels"),
+        pytest.param([100], {"reports": {"jobs": 90, "shop": 1}, "packets": MIXED}, id="and stray reports"),
+        pytest.param([60], {}, id="a slower bottleneck"),
+        pytest.param([300], {}, id="a faster bottleneck"),
+    ],
+)
+def test_similar_traffic_changes_nothing(rates, evidence):
+    assert moves(FULL, rates * 100, **evidence) == []
+
+
+def test_saved_credits_do_not_pass_for_a_recovery():
+    assert moves(LOWERED, [96] * 40 + [900] * 3 + [100] * 121) == [
+        (20, Reason.TRY_BURST, 1000),
+        (22, Reason.NOT_RAISED, 96),
+        (82, Reason.TRY_BURST, 1000),
+    ]
+
+
+@pytest.mark.parametrize(("mbit", "reason"), [(900, Reason.WHOLE), (0, Reason.BELOW_BASELINE)])
+def test_a_higher_rate_or_a_lower_demand_restores_the_total(mbit, reason):
+    assert moves(LOWERED, [96] * 40 + [mbit] * 200)[1:] == [(22.5, reason, 1000)]
+
+
+def test_several_uplinks_share_the_baseline_until_it_is_removed():
+    node = replace(NODE, uplinks=(UPLINK, replace(UPLINK, name="up1", index=3)))
+    whole, tracker = composed(settings=BURSTABLE, node=node), BaselineTracker()
+    for number in range(10):
+        windows = {Unit(Direction.TX, name): window(number, 50) for name in ("up0", "up1")}
+        tracker.step(whole, Direction.TX, windows, number / 2)
+    assert tracker.limits() == {Unit(Direction.TX, ALL_UPLINKS): AppliedTotal(96 * M)}
+    desired = limit_composition(whole, tracker.limits(), BURSTABLE).desired
+    assert [uplink.pool_bps.tx for uplink in desired.uplinks] == [96 * M] * 2
+    assert desired.directions.tx.levels.l1.guarantee_bps == 28_800_000
+    assert desired.directions.rx == whole.desired.directions.rx
+
+    plain = composed(node=node)
+    assert limit_composition(plain, tracker.limits(), SETTINGS) is plain
+    assert tracker.step(plain, Direction.TX, {}, 6).after_bps == 1000 * M
+    assert tracker.limits() == {}
