@@ -18,6 +18,7 @@ M, DAY_S = 1_000_000, 86_400
         (10 * M, 101 * M, 500 * M, 0, (130 * M, "lower")),
         (10 * M, 11 * M, 16 * M, 0, (16 * M, "keep")),
         (10 * M, 11 * M, 12 * M, 0, (15 * M, "raise")),
+        (9000, 50_000, None, 0, (None, "keep")),
         (0, 0, 5 * M, 0, (M, "lower")),
         (M, M, 500 * M, 1, (500 * M, "keep")),
         (M, M, None, 1, (None, "keep")),
@@ -25,7 +26,27 @@ M, DAY_S = 1_000_000, 86_400
 )
 def test_suggestion(p95, peak, limit, throttled_s, *, expected):
     use = Use([PodUse(p95, peak, 1)], periods=set(range(24)), throttled_s=throttled_s)
-    assert suggest(use, limit, 7 * DAY_S) == expected
+    assert suggest(use, limit, 7 * DAY_S, keeps_bursts=False)[:2] == expected
+
+
+@pytest.mark.parametrize(
+    ("bursts", "limit", "expected"),
+    [
+        ([30] * 24, None, (36 * M, "set")),
+        ([30] * 24, 100 * M, (36 * M, "lower")),
+        ([30] * 24, 29 * M, (36 * M, "raise")),
+        ([30] + [2] * 23, None, (36 * M, "set")),
+        (([30] + [2] * 23) * 3, None, (36 * M, "set")),
+        ([900] * 2 + [30] * 166, None, (36 * M, "set")),
+        ([30] * 23, None, (None, "keep")),
+        ([], 100 * M, (100 * M, "keep")),
+        ([], 2 * M, (3 * M, "raise")),
+    ],
+)
+def test_a_service_keeps_its_regular_bursts(bursts, limit, expected):
+    use = Use([PodUse(2 * M, 2 * M, 1)], periods=set(range(168)))
+    use.add_bursts(enumerate(mbit * M for mbit in bursts))
+    assert suggest(use, limit, 7 * DAY_S, keeps_bursts=True)[:2] == expected
 
 
 @pytest.mark.parametrize(
@@ -39,7 +60,12 @@ def test_suggestion(p95, peak, limit, throttled_s, *, expected):
     ],
 )
 def test_a_suggestion_needs_a_day_or_half_of_the_window(periods, window_s, bps):
-    assert suggest(Use([PodUse(2 * M, 2 * M, 1)], periods=set(range(periods))), None, window_s).bps == bps
+    assert (
+        suggest(
+            Use([PodUse(2 * M, 2 * M, 1)], periods=set(range(periods))), None, window_s, keeps_bursts=False
+        ).bps
+        == bps
+    )
 
 
 @pytest.mark.parametrize(("samples", "p95"), [(4, M), (6, 9 * M)])

@@ -5,6 +5,8 @@ from __future__ import annotations
 import argparse
 import re
 import time
+from collections import defaultdict
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
@@ -13,13 +15,14 @@ from netqos.cli.client import Json, NotFound
 from netqos.cli.kubectl.access import Forbidden, name_of
 from netqos.cli.kubectl.charged import read_installation, read_view
 from netqos.cli.kubectl.command import Command
-from netqos.cli.kubectl.recommend import patches
+from netqos.cli.kubectl.recommend import credentials, patches
 from netqos.cli.kubectl.recommend.prometheus import Prometheus, address
 from netqos.cli.kubectl.recommend.usage import read_usage
 from netqos.cli.kubectl.recommend.workloads import Advice, advise, freed
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.screen import Column, Line, Screen, Span
+from netqos.cluster.model.keys import EXEMPT_NAMESPACES
 from netqos.cluster.model.kinds import parse_project, parse_quota
 from netqos.cluster.model.resources import PROJECTS, QUOTAS
 from netqos.cluster.state.view import View
@@ -28,14 +31,16 @@ from netqos.model.quantities import rounded
 from netqos.settings.values import Settings
 
 _MIN_WINDOW_S, _MAX_WINDOW_S = 600, 31 * 86_400
+_MAX_NAMES = 3
+_OBSERVING = "on nodes in observe mode, where no limit is enforced and rates include traffic within the node"
 _COLUMNS = (
     Column(head="workload", flexible=True),
     Column(head="direction"),
-    *(Column(head=head, right=True) for head in ("p95", "peak", "limit", "suggested")),
+    *(Column(head=head, right=True) for head in ("p95", "peak", "burst", "limit", "suggested")),
     Column(head="advice"),
 )
 _LEGEND = (
-    "bits per second of one pod, as 5-minute means; * throttled: its use hides its demand, "
+    "bits per second of one pod, as 5-minute means, and BURST over a second; * throttled: its use hides its demand, "
     "so it is never lowered; no data: too little for a suggestion"
 )
 
@@ -47,6 +52,7 @@ def _add_arguments(parser: argparse.ArgumentParser) -> None:
         type=address,
         help="a URL, or NAMESPACE/SERVICE[:PORT] (default: the Service prometheus-operated or prometheus-server)",
     )
+    credentials.add_arguments(parser)
     parser.add_argument("--window", metavar="TIME", type=_window, default="7d", help="default: 7d")
 
 
@@ -62,7 +68,7 @@ def run(session: Session) -> int:
     """Suggest limits for the workloads of a namespace, or of all. Nothing is changed."""
     arguments, kubectl = session.arguments, session.kubectl
     namespace = "" if arguments.all_namespaces else session.namespace()
-    prometheus = Prometheus(kubectl, arguments.prometheus)
+    prometheus = Prometheus(kubectl, arguments.prometheus, credentials.load(arguments))
     with ThreadPoolExecutor(1) as pool:
         reading = pool.submit(_read_cluster, session, namespace)
         usage = read_usage(prometheus, namespace, arguments.window)  # in this thread, which Ctrl-C interrupts
@@ -70,13 +76,17 @@ def run(session: Session) -> int:
     if not usage:
         raise NotFound(
             f"Prometheus has no netqos_pod_owner_info for {f'namespace {namespace}' if namespace else 'any pod'}",
-            hint="check that it scrapes agents of version 0.2.0 or later with honor_labels: true"
+            hint="check that it scrapes agents of version 0.2.0 or later"
             + ("; -A covers all namespaces" if namespace else ""),
         )
+    if not namespace:
+        system = {*exempt, *EXEMPT_NAMESPACES, *settings.system_namespaces}
+        usage = {owner: use for owner, use in usage.items() if owner.namespace not in system}
     advice = list(advise(view, usage, arguments.window, time.time()))
     if arguments.output == "patch":
         lines = list(patches.script(kubectl, advice, namespace, settings))
         session.screen.out.writelines(f"{line}\n" for line in lines or ["# no limit needs to change"])
+        _print_notes(session, advice)
         return 0
     answer = {
         "window_s": arguments.window,
@@ -84,7 +94,24 @@ def run(session: Session) -> int:
         "quotas": freed(view, advice, exempt, time.time()),
     }
     session.emit(answer, partial(_show, session=session))
+    if arguments.output not in {"json", "yaml"}:
+        _print_notes(session, advice)
     return 0
+
+
+def _print_notes(session: Session, advice: Iterable[Advice]) -> None:
+    """Print each distinct reason once, with the workloads that it concerns."""
+    names = defaultdict(list)
+    for workload in advice:
+        name = _name(workload.owner._asdict(), session)
+        if workload.mode in {"observe", "mixed"}:
+            names[_OBSERVING].append(name)
+        for direction, suggestion in workload.suggestions.items():
+            if suggestion.reason:
+                names[suggestion.reason].append(f"{name} {direction.pod_word}")
+    for note, concerned in names.items():
+        more = f" and {len(concerned) - _MAX_NAMES} more" if len(concerned) > _MAX_NAMES else ""
+        session.note(f"{', '.join(concerned[:_MAX_NAMES])}{more}: {note}")
 
 
 def _read_cluster(session: Session, namespace: str) -> tuple[View, Settings, set[str]]:
@@ -111,26 +138,33 @@ def _add_quotas(session: Session, view: View) -> None:
 
 
 def _describe(advice: Advice, window_s: int) -> Json:
-    return advice.owner._asdict() | {
+    directions = {
         direction.pod_word: {
             "p95_bps": use.p95_bps,
             "peak_bps": use.peak_bps,
+            "burst_bps": use.burst_bps,
             "limit_bps": advice.limits_bps[direction],
             "suggested_bps": advice.suggestions[direction].bps,
             "advice": advice.suggestions[direction].verdict,
+            "reason": advice.suggestions[direction].reason,
             "throttled": use.throttled_s > 0,
             "throttled_s": round(use.throttled_s),
             "observed_s": use.observed_s(window_s),
         }
         for direction, use in advice.uses.items()
     }
+    return {**advice.owner._asdict(), "mode": advice.mode, **directions}
 
 
 def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     if not answer["workloads"]:
-        session.note("none of the measured workloads still exists")
+        session.note(
+            "none of the measured workloads still exists"
+            + (", outside the system namespaces" if session.arguments.all_namespaces else "")
+        )
     rows = [_row(one, direction.pod_word, session) for one in answer["workloads"] for direction in Direction]
-    session.table(_COLUMNS, rows, _LEGEND)
+    columns = (*_COLUMNS, Column(head="mode")) if session.is_wide else _COLUMNS
+    session.table(columns, rows, _LEGEND)
     for quota in () if session.arguments.no_headers else answer["quotas"]:
         effects = [
             f"frees {short(bps)} of {key}" if bps > 0 else f"needs {short(-bps)} more {key}"
@@ -143,16 +177,21 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
         )
 
 
+def _name(workload: Json, session: Session) -> str:
+    prefix = f"{workload['namespace']}/" if session.arguments.all_namespaces else ""
+    return f"{prefix}{workload['kind'].lower()}/{workload['name']}"
+
+
 def _row(workload: Json, word: str, session: Session) -> Line:
     one = workload[word]
-    prefix = f"{workload['namespace']}/" if session.arguments.all_namespaces else ""
     advice = "no data" if one["advice"] == "too little data" else one["advice"]
     return [
-        f"{prefix}{workload['kind'].lower()}/{workload['name']}",
+        _name(workload, session),
         word,
-        *(short(one[key] and rounded(one[key])) for key in ("p95_bps", "peak_bps")),
+        *(short(one[key] and rounded(one[key])) for key in ("p95_bps", "peak_bps", "burst_bps")),
         *(short(one[key]) for key in ("limit_bps", "suggested_bps")),
         Span(f"{advice} *", "warn") if one["throttled"] else advice,
+        *([workload["mode"] or "-"] if session.is_wide else []),
     ]
 
 
@@ -162,5 +201,6 @@ COMMAND = Command(
     example="-n shop --prometheus monitoring/prometheus-operated:9090",
     run=run,
     add_arguments=_add_arguments,
+    check=credentials.check,
     formats=("json", "yaml", "wide", "patch"),
 )

@@ -7,9 +7,11 @@ import base64
 import json
 import math
 import re
+import ssl
 import urllib.request
 from collections.abc import Callable
 from functools import partial
+from http import HTTPStatus
 from http.client import HTTPException
 from typing import NamedTuple
 from urllib.error import HTTPError
@@ -17,6 +19,7 @@ from urllib.parse import unquote, urlencode
 
 from netqos.cli.client import Json, NotFound, Problem, Unreachable
 from netqos.cli.kubectl.access import Forbidden, Kubectl, name_of
+from netqos.cli.kubectl.recommend.credentials import Credentials
 from netqos.cluster.model.documents import dig, sequence, text
 from netqos.cluster.model.resources import Resource
 
@@ -28,6 +31,7 @@ _USUAL_NAMES = ("prometheus-operated", "prometheus-server")
 """The Services of the Prometheus Operator and of the community's chart."""
 
 _SERVICE = re.compile(r"([a-z0-9][-a-z0-9]*)/([a-z0-9][-a-z0-9]*)(?::([-a-z0-9]+))?")
+_TIMED_OUT = re.compile("time(d )?out|deadline exceeded|error trying to reach service", re.IGNORECASE)
 _HINT = "give --prometheus URL or --prometheus NAMESPACE/SERVICE[:PORT]"
 
 
@@ -51,14 +55,19 @@ class Series(NamedTuple):
 class Prometheus:
     """Evaluates queries."""
 
-    def __init__(self, kubectl: Kubectl, given: str | None) -> None:
+    def __init__(self, kubectl: Kubectl, given: str | None, credentials: Credentials | None = None) -> None:
         """Use the `address` that was given, or else find the cluster's only Prometheus."""
         self._get: Callable[[str], str]
         if given and "://" in given:
-            self._get = partial(_get_url, given.rstrip("/"), timeout_s=kubectl.timeout_s + QUERY_S)
+            self._get = partial(
+                _get_url,
+                given.rstrip("/"),
+                credentials=credentials or Credentials(),
+                timeout_s=kubectl.timeout_s + QUERY_S,
+            )
         else:
-            proxy = _proxy_path(kubectl, given or _find_service(kubectl))
-            self._get = lambda path: kubectl.raw("get", proxy + path, extra_s=QUERY_S)
+            service = _with_port(kubectl, given or _find_service(kubectl))
+            self._get = partial(_get_proxied, kubectl, service)
 
     def query(self, expression: str, *, time_s: int | None = None) -> list[Series]:
         """Evaluate an expression at one time, by default now."""
@@ -90,28 +99,34 @@ def _series(result: Json) -> Series:
     return Series(dict(result["metric"]), times_s, tuple(map(float, values)))
 
 
-def _get_url(base: str, path: str, *, timeout_s: float) -> str:
+def _get_url(base: str, path: str, *, credentials: Credentials, timeout_s: float) -> str:
     """Send a GET. A user and password in the URL become basic authentication, and appear in no message."""
     scheme, _, rest = base.partition("://")
     authority, slash, prefix = rest.partition("/")
-    credentials, _, host = authority.rpartition("@")
+    user, _, host = authority.rpartition("@")
     url = f"{scheme}://{host}{slash}{prefix}"
     try:
         request = urllib.request.Request(url + path)  # noqa: S310 `address` allows only http and https
-        if credentials:
-            token = base64.b64encode(unquote(credentials).encode()).decode()
+        for name, value in credentials.headers.items():
+            request.add_unredirected_header(name, value)  # a redirect may lead to another host
+        if user:
+            token = base64.b64encode(unquote(user).encode()).decode()
             request.add_unredirected_header("Authorization", f"Basic {token}")
         timeout = timeout_s if math.isfinite(timeout_s) else None
-        with urllib.request.urlopen(request, timeout=timeout) as reply:  # noqa: S310 as above
+        with urllib.request.urlopen(request, timeout=timeout, context=credentials.tls) as reply:  # noqa: S310 as above
             return str(reply.read().decode(errors="replace"))
     except HTTPError as error:
         with error:
             detail = error.read(300).decode(errors="replace").strip()
         hint = "check the URL; if a query was too large, give -n or a shorter --window"
+        if error.code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
+            hint = "give valid credentials with --prometheus-token-file or --prometheus-header"
         raise Problem(f"Prometheus at {url} responded with {error.code}: {detail}", hint=hint) from None
     except (OSError, HTTPException, ValueError) as error:
         reason = getattr(error, "reason", error)
-        raise Unreachable(f"cannot reach Prometheus at {url}: {reason}", hint=_HINT) from None
+        is_untrusted = isinstance(reason, ssl.SSLCertVerificationError)
+        hint = "check the host name, and give its CA with --prometheus-ca-file" if is_untrusted else _HINT
+        raise Unreachable(f"cannot reach Prometheus at {url}: {reason}", hint=hint) from None
 
 
 def _find_service(kubectl: Kubectl) -> str:
@@ -130,8 +145,23 @@ def _find_service(kubectl: Kubectl) -> str:
     return found[0]
 
 
-def _proxy_path(kubectl: Kubectl, service: str) -> str:
-    """Return the proxy's path for a Service, by default for its first port."""
+def _get_proxied(kubectl: Kubectl, service: tuple[str, str, str], path: str) -> str:
+    """Send a GET through the API server, which a managed control plane's firewall often keeps from the pods."""
+    namespace, name, port = service
+    try:
+        return kubectl.raw("get", f"{_SERVICES.path(name, namespace)}:{port}/proxy{path}", extra_s=QUERY_S)
+    except Problem as problem:
+        if not isinstance(problem, Unreachable) and not _TIMED_OUT.search(problem.message):
+            raise
+        raise type(problem)(
+            f"no answer from Service {namespace}/{name} through the API server: {problem.message}",
+            hint=f"run `kubectl -n {namespace} port-forward service/{name} 9090:{port}`, "
+            "and give --prometheus http://localhost:9090",
+        ) from None
+
+
+def _with_port(kubectl: Kubectl, service: str) -> tuple[str, str, str]:
+    """Return a Service's namespace, name and port, by default its first."""
     namespace, _, rest = service.partition("/")
     name, _, port = rest.partition(":")
     path = _SERVICES.path(name, namespace)
@@ -140,4 +170,4 @@ def _proxy_path(kubectl: Kubectl, service: str) -> str:
         if not ports:
             raise Problem(f"Service {service} has no port", hint=_HINT)
         port = str(dig(ports[0], "port"))
-    return f"{path}:{port}/proxy"
+    return namespace, name, port

@@ -5,38 +5,71 @@ from __future__ import annotations
 import math
 from typing import Literal, NamedTuple
 
-from netqos.cli.kubectl.recommend.usage import Use
+from netqos.cli.kubectl.recommend.usage import Use, period_s
+from netqos.cli.output.format import span
 
 ABOVE_P95, ABOVE_PEAK = 1.5, 1.2
-"""Headroom. The rates are means over minutes, within which traffic comes in bursts."""
+"""Headroom. Even a peak is a mean over some time, within which traffic comes in bursts."""
 
 MIN_LIMIT_BPS = 1_000_000
 MIN_OBSERVED_S = 24 * 3600
 TOLERANCE = 0.1
 """A limit this close to the result stays, because a change restarts the pods."""
 
+_WINDOWS_S = {"1d": 86_400, "12h": 43_200, "6h": 21_600, "2h": 7200, "1h": 3600, "30m": 1800, "10m": 600}
+_NO_BURSTS = (
+    "an L0 or L1 limit is neither set nor lowered without enough one-second peaks, because means hide bursts; "
+    "agents export netqos_pod_peak_bits_per_second from version 0.3.0"
+)
+
 Verdict = Literal["set", "raise", "lower", "keep", "too little data"]
 
 
 class Suggestion(NamedTuple):
-    """The suggested limit of each pod, and how it compares with today's."""
+    """The suggested limit of each pod, how it compares with today's, and why a change is withheld."""
 
     bps: int | None
     verdict: Verdict
+    reason: str = ""
 
 
-def suggest(use: Use, limit_bps: int | None, window_s: int) -> Suggestion:
-    """Suggest a limit. It needs a day of data, or half of a window that is shorter than two days."""
-    p95_bps, peak_bps = use.p95_bps, use.peak_bps
-    if p95_bps is None or peak_bps is None or use.observed_s(window_s) < min(MIN_OBSERVED_S, window_s / 2):
-        return Suggestion(None, "too little data")
-    bps = _round_up(max(ABOVE_P95 * p95_bps, ABOVE_PEAK * peak_bps, MIN_LIMIT_BPS))
-    if not limit_bps:
-        # Any limit would shrink a workload that was throttled and has no limit now.
-        return Suggestion(None, "keep") if use.throttled_s else Suggestion(bps, "set")
-    if abs(bps - limit_bps) <= TOLERANCE * limit_bps or (use.throttled_s and bps < limit_bps):
+def suggest(use: Use, limit_bps: int | None, window_s: int, *, keeps_bursts: bool) -> Suggestion:
+    """Suggest a limit. It needs a day of data, or half of a window that is shorter than two days.
+
+    With `keeps_bursts`, the limit leaves room for the workload's regular one-second peaks.
+    """
+    p95_bps, peak_bps, needed_s = use.p95_bps, use.peak_bps, min(MIN_OBSERVED_S, window_s / 2)
+    if p95_bps is None or peak_bps is None or use.observed_s(window_s) < needed_s:
+        return Suggestion(None, "too little data", _explain_lack(use, window_s, needed_s))
+    if keeps_bursts:
+        peak_bps = max(peak_bps, use.burst_bps or 0)
+    needed_bps = max(ABOVE_P95 * p95_bps, ABOVE_PEAK * peak_bps)
+    bps = _round_up(max(needed_bps, MIN_LIMIT_BPS))
+    if limit_bps and bps >= (1 - TOLERANCE) * limit_bps:
+        return (
+            Suggestion(bps, "raise") if bps > (1 + TOLERANCE) * limit_bps else Suggestion(limit_bps, "keep")
+        )
+    if use.throttled_s:  # its use hides its demand
         return Suggestion(limit_bps, "keep")
-    return Suggestion(bps, "raise" if bps > limit_bps else "lower")
+    if keeps_bursts and len(use.bursts_bps) * period_s(window_s) < needed_s:
+        return Suggestion(limit_bps, "keep", _NO_BURSTS)
+    if not limit_bps and needed_bps < MIN_LIMIT_BPS:
+        return Suggestion(None, "keep", "a nearly idle direction gets no first limit")
+    return Suggestion(bps, "lower" if limit_bps else "set")
+
+
+def _explain_lack(use: Use, window_s: int, needed_s: float) -> str:
+    """Say how much data there is, and name the longest window that it fills."""
+    if not use.periods:
+        return "no data yet; a pod has counters only where netqos shapes or observes it"
+    observed_s = use.observed_s(window_s)
+    if use.recent_s and observed_s - use.recent_s <= period_s(window_s):
+        observed_s = use.recent_s  # the same data, not rounded up to whole periods
+    window = next((text for text, length_s in _WINDOWS_S.items() if length_s <= use.recent_s), None)
+    advice = (
+        f"--window={window} answers now" if window else "--window=10m answers once a pod has run that long"
+    )
+    return f"about {span(observed_s)} of data, and {span(needed_s)} needed; {advice}"
 
 
 def _round_up(bps: float) -> int:

@@ -10,14 +10,16 @@ import json
 import math
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import takewhile
 from typing import NamedTuple
 
 from netqos.cli.kubectl.recommend.prometheus import Prometheus, Series
 from netqos.model.levels import Direction
+from netqos.model.mode import Mode
 
 RATE_S = 300
 """The time over which a rate is averaged, and the distance between two rates."""
@@ -25,6 +27,12 @@ RATE_S = 300
 PERCENTILE = 0.95
 BATCH_RATES = 2_500_000
 """The rates that one query holds in Prometheus's memory. Its default limit is 50 million."""
+
+RARE_PERIODS, RARE_FROM_PERIODS = 2, 72
+"""From three days of data on, the two periods with the highest bursts are passed over.
+
+A single event, such as a first download, can span two periods. A daily one has then occurred three times.
+"""
 
 _PARALLEL = 4
 _HOUR_S, _MIN_PERIODS = 3600, 48
@@ -52,12 +60,31 @@ class Use:
 
     `periods` has the end of each period in which any pod had a rate, and `throttled_s` is the sum over the pods.
     `limit_bps` is the highest limit of a running pod, apart from overrides.
+
+    `bursts_bps` has the highest one-second rate in each period; older agents report none. `levels` and `modes` are
+    those of the running pods, and `recent_s` is the longest time for which one of them has had data without a gap.
     """
 
     pods: list[PodUse] = field(default_factory=list)
     periods: set[float] = field(default_factory=set)
     throttled_s: float = 0
     limit_bps: int = 0
+    bursts_bps: dict[float, float] = field(default_factory=dict)
+    levels: set[str] = field(default_factory=set)
+    modes: set[Mode] = field(default_factory=set)
+    recent_s: int = 0
+
+    def add_bursts(self, bursts_bps: Iterable[tuple[float, float]]) -> None:
+        """Keep the highest burst of each period."""
+        for end_s, bps in bursts_bps:
+            if bps >= self.bursts_bps.get(end_s, 0):
+                self.bursts_bps[end_s] = bps
+
+    @property
+    def burst_bps(self) -> int | None:
+        """The highest one-second rate that a pod reaches regularly."""
+        rates = sorted(self.bursts_bps.values(), reverse=True)
+        return round(rates[RARE_PERIODS if len(rates) >= RARE_FROM_PERIODS else 0]) if rates else None
 
     def observed_s(self, window_s: int) -> int:
         """Return the total length of the periods that have data."""
@@ -87,6 +114,8 @@ class _Measured:
     peak_bps: float = 0
     throttled_s: float = 0
     periods: set[float] = field(default_factory=set)
+    bursts: list[Series] = field(default_factory=list)
+    recent_s: int = 0
 
 
 def combined(uses: Iterable[Use]) -> Use:
@@ -97,6 +126,10 @@ def combined(uses: Iterable[Use]) -> Use:
         whole.periods |= one.periods
         whole.throttled_s += one.throttled_s
         whole.limit_bps = max(whole.limit_bps, one.limit_bps)
+        whole.add_bursts(one.bursts_bps.items())
+        whole.levels |= one.levels
+        whole.modes |= one.modes
+        whole.recent_s = max(whole.recent_s, one.recent_s)
     return whole
 
 
@@ -115,31 +148,64 @@ def batches(uids: Collection[str], window_s: int) -> list[str]:
 
 def read_usage(prometheus: Prometheus, namespace: str, window_s: int) -> dict[Owner, dict[Direction, Use]]:
     """Return the use of every owner that had a pod within the window. An empty namespace means all."""
-    scope = f"namespace={json.dumps(namespace)}" if namespace else 'namespace!=""'
-    samples = f"count_over_time(netqos_pod_owner_info{{{scope}}}[{window_s}s])"
-    pods = prometheus.query(f"sum by (uid, namespace, owner_kind, owner_name) ({samples})")
-    if not pods:
-        return {}
+    match = f"={json.dumps(namespace)}" if namespace else '!=""'
+    # Without honor_labels, `namespace` is the agent's own. Pods are matched by uid, so `exported_pod` is not needed.
+    scopes = {
+        "namespace": f'namespace{match}, exported_namespace=""',
+        "exported_namespace": f"exported_namespace{match}",
+    }
+    uses: dict[Owner, list[dict[Direction, Use]]] = defaultdict(list)
+    for label, scope in scopes.items():
+        samples = f"count_over_time(netqos_pod_owner_info{{{scope}}}[{window_s}s])"
+        if pods := prometheus.query(f"sum by (uid, {label}, owner_kind, owner_name) ({samples})"):
+            for pod, use in zip(pods, _read_pods(prometheus, pods, scope, window_s), strict=True):
+                owner = Owner(*(pod.labels.get(key, "") for key in (label, "owner_kind", "owner_name")))
+                uses[owner].append(use)
+    return {
+        owner: {direction: combined(use[direction] for use in of_pods) for direction in Direction}
+        for owner, of_pods in uses.items()
+    }
+
+
+def _read_pods(
+    prometheus: Prometheus, pods: list[Series], scope: str, window_s: int
+) -> Iterator[dict[Direction, Use]]:
+    """Yield the use of each pod, in order."""
     limit = f'max by (uid, direction) (netqos_pod_limit_bits_per_second{{{scope}, source!="override"}})'
-    limits = {_key(one): round(one.values[0]) for one in prometheus.query(limit)}
-    uids = {pod.labels.get("uid", "") for pod in pods}
+    limits = {_key(series): round(series.values[0]) for series in prometheus.query(limit)}
+    running, uids = _read_running(prometheus, scope), list(map(_uid, pods))
     scopes = [f"{scope}, uid=~{json.dumps(batch)}" for batch in batches(uids, window_s)]
     # The window ends by Prometheus's clock, because the user's can be wrong.
     read = partial(_read_batch, prometheus, window_s=window_s, end_s=math.floor(pods[0].times_s[0]))
     with ThreadPoolExecutor(_PARALLEL) as pool:
-        measured = {key: one for batch in pool.map(read, scopes) for key, one in batch.items()}
-    usage: dict[Owner, dict[Direction, Use]] = defaultdict(lambda: {one: Use() for one in Direction})
+        measured = {key: result for batch in pool.map(read, scopes) for key, result in batch.items()}
+
+    def use_of(pod: Series, direction: Direction) -> Use:
+        key = _uid(pod), direction.value
+        result = measured.get(key, _Measured())
+        use = Use(periods=result.periods, throttled_s=result.throttled_s, limit_bps=limits.get(key, 0))
+        if result.periods:
+            use.pods.append(PodUse(result.p95_bps, result.peak_bps, pod.values[0]))
+        for series in result.bursts:
+            use.add_bursts(zip(series.times_s, series.values, strict=True))
+        if _uid(pod) in running:
+            level, mode = running[_uid(pod)]
+            use.levels, use.modes, use.recent_s = {level}, {mode}, result.recent_s
+        return use
+
     for pod in pods:
-        owner = Owner(*(pod.labels.get(key, "") for key in ("namespace", "owner_kind", "owner_name")))
-        for direction, use in usage[owner].items():
-            key = pod.labels.get("uid", ""), direction.value
-            one = measured.get(key, _Measured())
-            if one.periods:
-                use.pods.append(PodUse(one.p95_bps, one.peak_bps, pod.values[0]))
-            use.periods |= one.periods
-            use.throttled_s += one.throttled_s
-            use.limit_bps = max(use.limit_bps, limits.get(key, 0))
-    return dict(usage)
+        yield {direction: use_of(pod, direction) for direction in Direction}
+
+
+def _read_running(prometheus: Prometheus, scope: str) -> dict[str, tuple[str, Mode]]:
+    """Return each running pod's level and its agent's mode, by uid. An older agent has no mode, and enforces."""
+    pods = f"netqos_pod_info{{{scope}}}"
+    observed = prometheus.query(f'{pods} and on (job, instance) (netqos_mode{{mode="observe"}} == 1)')
+    modes = dict.fromkeys(map(_uid, observed), Mode.OBSERVE)
+    return {
+        _uid(pod): (pod.labels.get("level", ""), modes.get(_uid(pod), Mode.ENFORCE))
+        for pod in prometheus.query(pods)
+    }
 
 
 def p95_query(scope: str, window_s: int) -> str:
@@ -166,11 +232,23 @@ def _read_batch(
         one = measured[_key(series)]
         one.peak_bps = max(one.peak_bps, 8 * max(series.values))
         one.periods.update(series.times_s)
+    bursts = f"max_over_time(netqos_pod_peak_bits_per_second{{{scope}}}[{step_s}s])"
+    for series in prometheus.query_range(bursts, ends_s):
+        measured[_key(series)].bursts.append(series)
+    # The oldest period of a pod may be nearly empty, so a new pod's data is counted in single rates.
+    for series in prometheus.query(f"count_over_time({_rates(scope, 2 * step_s)})", time_s=end_s):
+        result = measured[_key(series)]
+        periods = len(list(takewhile(result.periods.__contains__, reversed(ends_s))))
+        result.recent_s = max(result.recent_s, (periods - 1) * step_s, round(series.values[0]) * RATE_S)
     throttled = f"increase(netqos_pod_throttled_seconds_total{{{scope}}}[{window_s}s])"
     for series in prometheus.query(throttled, time_s=end_s):
         measured[_key(series)].throttled_s += series.values[0]
     return measured
 
 
+def _uid(series: Series) -> str:
+    return str(series.labels.get("uid", ""))
+
+
 def _key(series: Series) -> tuple[str, str]:
-    return series.labels.get("uid", ""), series.labels.get("direction", "")
+    return _uid(series), series.labels.get("direction", "")

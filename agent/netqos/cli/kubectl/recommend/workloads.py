@@ -17,7 +17,7 @@ from netqos.cluster.model.records import Pod
 from netqos.cluster.quota.charges import ALL, Charge, share
 from netqos.cluster.quota.owner_tree import OwnerTree
 from netqos.cluster.state.view import View
-from netqos.model.levels import Direction, PerDirection
+from netqos.model.levels import Direction, Level, PerDirection
 
 Usage = Mapping[Owner, Mapping[Direction, Use]]
 
@@ -34,6 +34,12 @@ class Advice:
     uses: Mapping[Direction, Use]
     limits_bps: Mapping[Direction, int | None]
     suggestions: Mapping[Direction, Suggestion]
+
+    @property
+    def mode(self) -> str | None:
+        """The mode of the running pods' nodes: `mixed` if they differ, and None if no pod runs."""
+        modes = {mode.value for use in self.uses.values() for mode in use.modes}
+        return "mixed" if len(modes) > 1 else next(iter(modes), None)
 
     @property
     def changes(self) -> dict[Direction, int]:
@@ -60,10 +66,19 @@ def advise(view: View, usage: Usage, window_s: int, now_s: float) -> Iterator[Ad
                 one: max([uses[one].limit_bps, *(claim.limit_bps[one] for claim in claims)]) or None
                 for one in Direction
             }
-            suggestions = {one: suggest(uses[one], limits[one], window_s) for one in Direction}
+            suggestions = {
+                direction: suggest(use, limits[direction], window_s, keeps_bursts=not _is_batch(claims, use))
+                for direction, use in uses.items()
+            }
             yield Advice(
                 owner=top, records=records[top], uses=uses, limits_bps=limits, suggestions=suggestions
             )
+
+
+def _is_batch(claims: Collection[Claim], use: Use) -> bool:
+    """Return whether the templates, their rules and the running pods all have level L2."""
+    levels = {claim.level for claim in claims} | {level for claim in claims for _, level in claim.rule_levels}
+    return use.levels | {level.name for level in levels} == {Level.L2.name}
 
 
 def freed(view: View, advice: Collection[Advice], exempt: Collection[str], now_s: float) -> list[Json]:
