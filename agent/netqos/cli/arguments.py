@@ -121,7 +121,10 @@ COMMANDS = (
             ),
             Argument(name="--throttled", help="show only pods that their limit held back in the last minute"),
             Argument(
-                name="--sort-by", choices=values.POD_ORDERS, default="rate", help="the order of the pods"
+                name="--sort-by",
+                choices=values.POD_ORDERS,
+                default="rate",
+                help="the order of the pods; packets also shows their rates and limits in packets per second",
             ),
         ),
     ),

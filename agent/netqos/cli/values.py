@@ -11,7 +11,7 @@ from itertools import pairwise
 MAX_COUNT = 1_000_000
 MIN_FILE_BYTES = 100_000
 MAX_DURATION_S = 24 * 3600.0
-POD_ORDERS = ("rate", "egress", "ingress", "throttled", "dropped", "name")
+POD_ORDERS = ("rate", "egress", "ingress", "packets", "throttled", "dropped", "name")
 
 _NEGATIVE = re.compile(r"-\.?[0-9]")
 

@@ -25,7 +25,7 @@ from netqos.cli.output.fit import Part, clipped, fitted
 from netqos.cli.output.screen import MAX_WIDTH, Screen, prose_lines
 from netqos.cli.output.terminal import Terminal
 from netqos.cli.output.throttling import measures_throttling
-from netqos.cli.output.top import Reading, frame, listed_pods, select_pods
+from netqos.cli.output.top import Reading, frame, listed_pods, packet_rates, select_pods
 
 MAX_DECISIONS = 50
 FIRST_FRAME_S = 0.5
@@ -218,6 +218,7 @@ def _show(
                 "status": now.status,
                 "levels": now.rates_bps,
                 "pods": rates,
+                "packets": {pod["uid"]: packet_rates(before, pod, now.at_s) for pod, _ in rated},
                 "throttling": throttling,
                 "decisions": decisions,
             },

@@ -13,13 +13,17 @@ from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.throttling import Figures, measures_throttling, throttled_cell
-from netqos.cli.output.top import POD_RATES, THROTTLING
+from netqos.cli.output.top import POD_PACKET_RATES, POD_RATES, THROTTLING
 from netqos.cli.values import POD_ORDERS
 from netqos.cluster.model.documents import dig, text
 from netqos.cluster.model.resources import PODS
 
 _KINDS = {"po", "pod", "pods"}
-_LEGEND = "rates are 1s means, in bits per second; ! not enforced; throttled: share of the last minute"
+_VIEWS = {
+    "bits": (POD_RATES, ("rate_bps", "limit_bps", "limit_enforced")),
+    "packets": (POD_PACKET_RATES, ("packets_per_s", "packet_rate", "packet_rate_enforced")),
+}
+_LEGEND = "rates are 1s means, in {unit} per second; ! not enforced; throttled: share of the last minute"
 
 
 def _add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -29,7 +33,12 @@ def _add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--throttled", action="store_true", help="only pods that their limit held back in the last minute"
     )
-    parser.add_argument("--sort-by", choices=POD_ORDERS, default="rate", help="the order (default: rate)")
+    parser.add_argument(
+        "--sort-by",
+        choices=POD_ORDERS,
+        default="rate",
+        help="the order (default: rate); packets also shows packets per second",
+    )
 
 
 def _check(arguments: argparse.Namespace) -> str:
@@ -70,6 +79,8 @@ def run(session: Session) -> int:
         with expect_schema():
             if arguments.throttled and not measures_throttling(known["pods"]):
                 raise Problem("the agent is too old to measure throttling")
+            if arguments.sort_by == "packets" and "packets" not in rates:
+                raise Problem("the agent is too old to report packet rates")
             return [_row(pods[one["uid"]], one, rates) for one in known["pods"] if one["uid"] in pods]
 
     results = kubectl.on_each({text(pod, "spec", "nodeName") for pod in listed} - {""}, measure)
@@ -91,6 +102,7 @@ def _figures(row: Json) -> Figures:
         ingress=row["ingress"]["rate_bps"],
         throttled=max(one["throttled_share"] or 0 for one in both),
         dropped=sum(drops) if drops else None,
+        packets=sum(side["packets_per_s"] or 0 for side in both),
     )
 
 
@@ -103,6 +115,9 @@ def _row(pod: Json, known: Json, frame: Json) -> Json:
             "rate_bps": rates.get(key),
             "limit_bps": known["limits"][word]["bps"],
             "limit_enforced": bool(known["limits"][word]["enforced_by"]),
+            "packets_per_s": dig(frame, "packets", known["uid"], key),
+            "packet_rate": known["limits"][word].get("packet_rate"),
+            "packet_rate_enforced": known["limits"][word].get("packet_rate_enforced", False),
             "throttled_share": known["limits"][word]["throttled_share"],
             "dropped_packets": dig(frame, "throttling", known["uid"], key, "drops"),
         }
@@ -117,20 +132,22 @@ def _show(_: Screen, answer: Json, *, session: Session, state: str) -> None:
             hint = "" if session.arguments.all_namespaces else "; -A lists all namespaces"
             session.note(f"no {state} pods match{where}{hint}")
         return
-    columns = [*POD_RATES, *([Column(head="node")] if session.is_wide else []), *THROTTLING]
+    unit = "packets" if session.arguments.sort_by == "packets" else "bits"
+    rate_columns, keys = _VIEWS[unit]
+    columns = [*rate_columns, *([Column(head="node")] if session.is_wide else []), *THROTTLING]
     rows = []
     for pod in answer["pods"]:
         prefix = f"{pod['namespace']}/" if session.arguments.all_namespaces else ""
         cells: list[Span | str] = [prefix + pod["name"], pod["level"]]
-        for one in (pod["egress"], pod["ingress"]):
-            limit = short(one["limit_bps"]) + ("" if one["limit_enforced"] else " !")
-            cells += [short(one["rate_bps"]), limit if one["limit_bps"] else "-"]
+        for side in (pod["egress"], pod["ingress"]):
+            rate, limit, is_enforced = (side[key] for key in keys)
+            cells += [short(rate), short(limit) + ("" if is_enforced else " !") if limit else "-"]
         cells += [pod["node"]] if session.is_wide else []
         dropped = _figures(pod).dropped
         cells.append(throttled_cell(pod["egress"]["throttled_share"], pod["ingress"]["throttled_share"]))
         cells.append("-" if dropped is None else str(dropped))
         rows.append(cells)
-    session.table(columns, rows, _LEGEND)
+    session.table(columns, rows, _LEGEND.format(unit=unit))
 
 
 COMMAND = Command(

@@ -11,13 +11,14 @@ from netqos.cli.output.screen import Span
 
 
 class Figures(NamedTuple):
-    """The values by which a pod is sorted. Rates are bits per second; None is unknown."""
+    """The values by which a pod is sorted. Rates are per second; None is unknown."""
 
     name: str
     egress: float | None
     ingress: float | None
     throttled: float
     dropped: int | None
+    packets: float = 0
 
     def sort_key(self, by: str) -> tuple[float, float, str]:
         """Put the highest value first, and the busier of two equal pods. `name` sorts alphabetically."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from netqos.cli.client import Json
@@ -39,6 +39,13 @@ POD_RATES = (
     Column(head="egress", right=True),
     Column(head="limit", right=True),
     Column(head="ingress", right=True),
+    Column(head="limit", right=True),
+)
+POD_PACKET_RATES = (
+    *POD_RATES[:2],
+    Column(head="packets/s out", right=True),
+    Column(head="limit", right=True),
+    Column(head="packets/s in", right=True),
     Column(head="limit", right=True),
 )
 THROTTLING = (Column(head="throttled", right=True), Column(head="dropped", right=True))
@@ -85,7 +92,9 @@ def frame(
     rated = select_pods(before, now, sort_by=sort_by, only_throttled=only_throttled)
     if only_throttled and not rated:
         yield Part(BUSY_POD, "pods", [[Span("no pod is throttled", "dim")]])
-    yield from _pods(screen, rated, max_pods)
+    if sort_by == "packets":
+        rated = [(pod, packet_rates(before, pod, now.at_s)) for pod, _ in rated]
+    yield from _pods(screen, rated, max_pods, in_packets=sort_by == "packets")
 
 
 def _direction(screen: Screen, now: Reading, direction_key: str) -> Iterator[Part]:
@@ -181,6 +190,8 @@ def select_pods(before: Reading | None, now: Reading, *, sort_by: str, only_thro
     """Return the pods to show with their rates, in order."""
     rated = [(pod, pod_rates(before, pod, now.at_s)) for pod in now.pods]
     rated.sort(key=lambda one: _figures(*one).sort_key(sort_by))
+    if sort_by == "packets":
+        rated.sort(key=lambda entry: -sum(filter(None, packet_rates(before, entry[0], now.at_s).values())))
     return [one for one in rated if not only_throttled or _figures(*one).throttled]
 
 
@@ -190,12 +201,14 @@ def _figures(pod: Json, rates: dict[str, float | None]) -> Figures:
     return Figures(full_name(pod), rates["tx"], rates["rx"], throttled, drops)
 
 
-def _pods(screen: Screen, rated: list[Rated], limit: int) -> Iterator[Part]:
+def _pods(screen: Screen, rated: list[Rated], limit: int, *, in_packets: bool) -> Iterator[Part]:
     if not rated:
         return
-    lines, is_incomplete = _table(
-        screen, PODS, [_pod(*one) for one in rated[:limit]], spare=PODS_SPARE, indent=0
-    )
+    columns = (*POD_PACKET_RATES, *PODS[len(POD_RATES) :]) if in_packets else PODS
+    rows = [
+        _pod(pod, rates, _packet_limit_cell if in_packets else limit_cell) for pod, rates in rated[:limit]
+    ]
+    lines, is_incomplete = _table(screen, columns, rows, spare=PODS_SPARE, indent=0)
     yield Part(BUSY_POD, "pods", lines[:2], is_incomplete)
     for number, line in enumerate(lines[2:], 2):
         yield Part(BUSY_POD if number <= BUSIEST else POD, "pods", [line])
@@ -205,41 +218,59 @@ def _pods(screen: Screen, rated: list[Rated], limit: int) -> Iterator[Part]:
 
 def pod_rates(before: Reading | None, pod: Json, at_s: float) -> dict[str, float | None]:
     """Compute a pod's bits per second by direction since the previous reading; None where unknown."""
+    return _rates(before, pod, at_s, "sent_bytes", scale=8)
+
+
+def packet_rates(before: Reading | None, pod: Json, at_s: float) -> dict[str, float | None]:
+    """Compute a pod's packets per second in the same way. Each segment of a GSO packet counts."""
+    return _rates(before, pod, at_s, "sent_packets", scale=1)
+
+
+def _rates(
+    before: Reading | None, pod: Json, at_s: float, counter: str, *, scale: int
+) -> dict[str, float | None]:
     rates: dict[str, float | None] = {"tx": None, "rx": None}
     if before is None or at_s <= before.at_s:
         return rates
     earlier = next((one for one in before.pods if one["uid"] == pod["uid"]), None)
     for direction_key in rates:
-        then, sent = _sent(earlier, direction_key), _sent(pod, direction_key)
+        then, sent = _sent(earlier, direction_key, counter), _sent(pod, direction_key, counter)
         if then is not None and sent is not None and sent >= then:
-            rates[direction_key] = (sent - then) * 8 / (at_s - before.at_s)
+            rates[direction_key] = (sent - then) * scale / (at_s - before.at_s)
     return rates
 
 
-def _sent(pod: Json | None, direction_key: str) -> int | None:
-    found = [
-        one["sent_bytes"] for one in (pod or {}).get("counters") or () if one["direction"] == direction_key
-    ]
+def _sent(pod: Json | None, direction_key: str, counter: str) -> int | None:
+    found = [one[counter] for one in (pod or {}).get("counters") or () if one["direction"] == direction_key]
     return sum(found) if found else None
 
 
 def limit_cell(limit: Json) -> Span:
     """Format a limit, marking it with `!` if no backend enforces it."""
-    if not limit["bps"]:
+    return _marked_limit(limit["bps"], is_enforced=bool(limit["enforced_by"]))
+
+
+def _packet_limit_cell(limit: Json) -> Span:
+    return _marked_limit(limit.get("packet_rate"), is_enforced=bool(limit.get("packet_rate_enforced")))
+
+
+def _marked_limit(value: int | None, *, is_enforced: bool) -> Span:
+    """Format a limit of bits or packets per second."""
+    if not value:
         return Span("-", "dim")
-    return Span(short(limit["bps"])) if limit["enforced_by"] else Span(f"{short(limit['bps'])} !", "warn")
+    return Span(short(value)) if is_enforced else Span(f"{short(value)} !", "warn")
 
 
-def _pod(pod: Json, rates: dict[str, float | None]) -> list[Span | str]:
+def _pod(pod: Json, rates: dict[str, float | None], format_limit: Callable[[Json], Span]) -> list[Span | str]:
     counters = pod["counters"] or []
     drops, backlog = (sum(one[name] for one in counters) for name in ("drops", "backlog_bytes"))
     return [
         full_name(pod),
         pod["level"],
         short(rates["tx"]),
-        limit_cell(pod["limits"]["egress"]),
+        format_limit(pod["limits"]["egress"]),
         short(rates["rx"]),
-        limit_cell(pod["limits"]["ingress"]),
+        format_limit(pod["limits"]["ingress"]),
         throttled_cell(*(pod["limits"][word]["throttled_share"] for word in ("egress", "ingress"))),
         Span(str(drops), "warn" if drops else ""),
         size(backlog),
