@@ -39,6 +39,8 @@ class Capabilities:
         sees_redirects: It also classifies packets that a program or filter redirects past nftables.
         only_observes: Its fast path's `adjust` writes nothing, so its loop needs no real-time scheduling.
         host_ingress: It gives the host's downloads a class of their own (`netqos.model.host_ingress`).
+        packet_rates: It enforces `DesiredPod.packet_rates`.
+        bursts: It grants `DesiredPod.burst_bytes`.
         degraded: Why it runs here only with a workaround, if it does. `backends: [auto]` then prefers another.
     """
 
@@ -52,6 +54,8 @@ class Capabilities:
     only_observes: bool = False
     findings: tuple[Finding, ...] = ()
     host_ingress: bool = False
+    packet_rates: bool = False
+    bursts: bool = False
     degraded: str = ""
 
 
