@@ -159,10 +159,11 @@ class TcBackend:
         capabilities, self._features = await probe.probe(
             kernel.route,
             self._nft,
-            table=await kernel.reader.table.frame(),
             has_net_cls=self._net_classes is not None,
         )
         self._missing_features = ()
+        if not self._features.fib:
+            kernel.monitor.track_addresses()
         return capabilities
 
     async def observe(self) -> TcObserved:
@@ -187,6 +188,7 @@ class TcBackend:
             last_minors=dict(self._ownership.minors),
             routes=kernel.monitor.routes,
             devices=devices,
+            node_addresses=kernel.monitor.addresses,
             hooks=found.hooks,
             ports=await kernel.ports.read(devices, found.hooks, self._context.monotonic()),
             own_hooks=self._ownership.own_hooks,

@@ -30,7 +30,7 @@ from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
 from netqos_tc.kernel import bpf_classifier, htb, leaf_qdiscs, redirect
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
-from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec, TableSpec
+from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec
 from netqos_tc.plan.desired import KernelFeatures
 
 _CLONE_NEWNET: Final = 0x40000000  # include/uapi/linux/sched.h
@@ -280,19 +280,15 @@ async def probe(
     route: NetlinkSocket,
     nft: Callable[[], NftRunner],
     *,
-    table: TableSpec | None = None,
     has_net_cls: bool = False,
 ) -> tuple[Capabilities, KernelFeatures]:
     """Return the backend's capabilities and the features that the planner may use. Nothing is left in the kernel.
 
-    `table` is the existing nft table, if any. A complete one proves the nftables features, so a restart writes nothing.
     With `has_net_cls` (cgroup v1) packets are classified by net_cls.classid, so the cgroup v2 match is not needed.
     """
     results = await try_kernel(route)
     min_cgroup_depth = probe_nft.namespace_depth(probe_nft.mountinfo())
-    cgroup_support, sources, nft_findings = probe_nft.support_from_table(
-        table, min_cgroup_depth
-    ) or probe_nft.try_nft(nft, min_cgroup_depth)
+    nft_findings, cgroup_support, sources, has_fib = probe_nft.try_nft(nft, min_cgroup_depth)
     if has_net_cls:
         nft_findings = tuple(one for one in nft_findings if one.code != "no-socket-cgroup")
     findings = (*feature_findings(results), *nft_findings)
@@ -309,6 +305,7 @@ async def probe(
         limits=True,
         rules=is_available,
         findings=findings,
+        degraded="" if has_fib else "the kernel lacks the nftables fib expression",
         host_ingress=is_available and results.ingress and not edge_refusal,
     )
     return capabilities, KernelFeatures(
@@ -317,6 +314,7 @@ async def probe(
         min_cgroup_depth=cgroup_support.min_cgroup_depth,
         ingress=results.ingress,
         sources=sources,
+        fib=has_fib,
         has_bpf_classifier=results.bpf_classifier is Support.YES,
         fq_codel=results.fq_codel is Support.YES,
         tbf=results.tbf is not Support.NO,

@@ -10,14 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from netqos.backend import NftRunner
 from netqos.errors import NetqosError, Unsupported
 from netqos.model.health import Finding, error, info, warning
 from netqos_tc.classifier import edge_script, script
-from netqos_tc.classifier import table as classifier_table
 from netqos_tc.classifier.owners import CgroupMatchSupport
+from netqos_tc.classifier.table import OUTPUT, table_spec
 from netqos_tc.model.keys import CGROUP_MAPS
 from netqos_tc.model.specs import TableSpec
 
@@ -39,56 +39,50 @@ def namespace_depth(mountinfo: str) -> int:
     return max((root.split("/").count("..") for root in roots.values()), default=0)
 
 
-def probe_text() -> str:
-    """Return a rule at `MAX_LEVEL`, which the kernel rejects if it adds the namespace's depth to the level."""
-    table = script.PROBE_TABLE
-    rule = f"add rule inet {table} {classifier_table.OUTPUT} socket cgroupv2 level {MAX_LEVEL} 1 accept\n"
-    return f"{script.setup_text(cgroups=False, table=table)}{rule}"
+class NftSupport(NamedTuple):
+    """What nftables can match. `cgroups` is None if it is unusable, and `sources` is the reverse path check."""
 
-
-NftSupport = tuple[CgroupMatchSupport | None, bool, tuple[Finding, ...]]
-"""The cgroup match support (None: nftables is unusable), whether sources can be verified, and the findings."""
-
-
-def support_from_table(table: TableSpec | None, min_cgroup_depth: int) -> NftSupport | None:
-    """Infer the support from an existing table, or return None if a probe is needed.
-
-    Only a complete table with cgroup matches for this namespace depth is proof. One without them may date from an
-    older kernel.
-    """
-    if table is None:
-        return None
-    complete = classifier_table.table_spec(
-        cgroups=True,
-        min_cgroup_depth=min_cgroup_depth,
-        net_classes=classifier_table.has_net_classes(table),
-        ruled=classifier_table.has_workload_rules(table),
-    )
-    if table != complete:
-        return None
-    return CgroupMatchSupport(min_cgroup_depth=min_cgroup_depth), True, _namespace_findings(min_cgroup_depth)
+    findings: tuple[Finding, ...]
+    cgroups: CgroupMatchSupport | None = None
+    sources: bool = False
+    fib: bool = True
 
 
 def try_nft(nft: Callable[[], NftRunner], min_cgroup_depth: int) -> NftSupport:
-    """Probe nftables. `min_cgroup_depth` is the depth of this process's cgroup namespace."""
+    """Probe each optional expression by itself. `min_cgroup_depth` is the depth of this cgroup namespace."""
     try:
         runner = nft()
     except Unsupported as problem:
-        return None, False, (error("no-libnftables", "backend tc", problem.message, hint=problem.hint),)
-    problems = []
-    for cgroups in (True, False):
-        try:
-            runner.check(script.probe_text(cgroups=cgroups))
-        except NetqosError as problem:
-            problems.append(problem)
-        else:
-            sources = _try_sources(runner)
-            offset = min_cgroup_depth if cgroups and min_cgroup_depth and _levels_are_relative(runner) else 0
-            if offset > max(CGROUP_MAPS):
-                return CgroupMatchSupport(cgroups=False), not sources, (*sources, _too_deep(offset))
-            findings = (*sources, *map(_no_cgroups, problems), *_namespace_findings(offset))
-            return CgroupMatchSupport(cgroups=cgroups, min_cgroup_depth=offset), not sources, findings
-    return None, False, (_no_nft(problems[-1]),)
+        return NftSupport((error("no-libnftables", "backend tc", problem.message, hint=problem.hint),))
+    unverified = _refusal(runner, table_spec(cgroups=False))
+    no_fib = unverified and _refusal(runner, table_spec(cgroups=False, sources=False))
+    if no_fib and (unusable := _refusal(runner, _without_fib(cgroups=False))):
+        return NftSupport((_no_nft(unusable),))
+    cgroups, findings = _try_cgroups(runner, min_cgroup_depth)
+    if unverified:
+        findings = (_not_verified(unverified, has_fib=not no_fib), *findings)
+    return NftSupport(findings, cgroups, sources=not unverified, fib=not no_fib)
+
+
+def _without_fib(*, cgroups: bool) -> TableSpec:
+    return table_spec(cgroups=cgroups, sources=False, node_addresses=frozenset())
+
+
+def _refusal(runner: NftRunner, spec: TableSpec, more: str = "") -> NetqosError | None:
+    try:
+        runner.check(script.table_script(spec, script.PROBE_TABLE) + more)
+    except NetqosError as problem:
+        return problem
+    return None
+
+
+def _try_cgroups(runner: NftRunner, depth: int) -> tuple[CgroupMatchSupport, tuple[Finding, ...]]:
+    if problem := _refusal(runner, _without_fib(cgroups=True)):
+        return CgroupMatchSupport(cgroups=False), (_no_cgroups(problem),)
+    offset = depth if depth and _levels_are_relative(runner) else 0
+    if offset > max(CGROUP_MAPS):
+        return CgroupMatchSupport(cgroups=False), (_too_deep(offset),)
+    return CgroupMatchSupport(min_cgroup_depth=offset), _namespace_findings(offset)
 
 
 def edge_refusal(nft: Callable[[], NftRunner]) -> str:
@@ -100,24 +94,17 @@ def edge_refusal(nft: Callable[[], NftRunner]) -> str:
     return ""
 
 
-def _try_sources(runner: NftRunner) -> tuple[Finding, ...]:
-    """Report a kernel that refuses the reverse-path lookup in the forward hook.
-
-    The table without that lookup uses `fib` too and was accepted, so CONFIG_NFT_FIB_INET is not the cause.
-    """
-    try:
-        runner.check(script.probe_text(cgroups=False, sources=True))
-    except NetqosError as problem:
-        return (
-            warning(
-                "source-not-verified",
-                "backend tc",
-                "a workload that forges another workload's source address gets that workload's class: this kernel "
-                f"refuses a reverse-path lookup (fib saddr . iif oif) in the forward hook; {problem.message}",
-                hint="use Linux 5.19 or newer, or set net.ipv4.conf.all.rp_filter=1 to drop forged IPv4 packets",
-            ),
-        )
-    return ()
+def _not_verified(problem: NetqosError, *, has_fib: bool) -> Finding:
+    reason, kernel = "lacks the nftables fib expression", "a kernel with CONFIG_NFT_FIB_INET"
+    if has_fib:
+        reason = f"refuses a reverse-path lookup (fib saddr . iif oif) in the forward hook; {problem.message}"
+        kernel = "Linux 5.19 or newer"
+    return warning(
+        "source-not-verified",
+        "backend tc",
+        f"a workload that forges another workload's source address gets that workload's class: this kernel {reason}",
+        hint=f"use {kernel}, or set net.ipv4.conf.all.rp_filter=1 to drop forged IPv4 packets",
+    )
 
 
 def mountinfo() -> str:
@@ -129,11 +116,13 @@ def mountinfo() -> str:
 
 
 def _levels_are_relative(runner: NftRunner) -> bool:
-    try:
-        runner.check(probe_text())
-    except NetqosError:
-        return True
-    return False
+    """Try a rule at `MAX_LEVEL`, which the kernel rejects if it adds the namespace's depth to the level.
+
+    The rule looks up a map, because libnftables itself rejects a comparison with a cgroup that does not exist.
+    """
+    lookup = f"meta priority set socket cgroupv2 level {MAX_LEVEL} map @{CGROUP_MAPS[1].value}"
+    rule = f"add rule inet {script.PROBE_TABLE} {OUTPUT} {lookup}\n"
+    return _refusal(runner, _without_fib(cgroups=True), rule) is not None
 
 
 def _namespace_findings(min_cgroup_depth: int) -> tuple[Finding, ...]:
@@ -180,6 +169,5 @@ def _no_nft(problem: NetqosError) -> Finding:
         "no-nft-maps",
         "backend tc",
         f"cannot classify packets: {problem.message}",
-        hint=problem.hint
-        or "use a kernel with CONFIG_NF_TABLES_INET and CONFIG_NFT_FIB_INET (modprobe nf_tables)",
+        hint=problem.hint or "use a kernel with CONFIG_NF_TABLES_INET (modprobe nf_tables)",
     )

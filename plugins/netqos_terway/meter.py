@@ -19,13 +19,12 @@ LIST_TABLE = f"list table {TABLE}"
 LIST_COUNTERS = f"list counters table {TABLE}"
 DELETE = f"delete table {TABLE}\n"
 
-RULES = (
-    "ip daddr != @here4 counter name ip saddr map @tx4",
-    "ip saddr != @here4 counter name ip daddr map @rx4",
-    "ip6 daddr != @here6 counter name ip6 saddr map @tx6",
-    "ip6 saddr != @here6 counter name ip6 daddr map @rx6",
-)
-_TYPES = {"4": "ipv4_addr", "6": "ipv6_addr"}
+RESET = f"add table {TABLE}\n{DELETE}"
+
+_PROTOCOLS = {"4": "ip", "6": "ip6"}
+_SIDES = {Direction.TX: ("saddr", "daddr"), Direction.RX: ("daddr", "saddr")}
+_LEVEL_SETS = {f"{level.name.lower()}v{family}": (level, family) for family in _PROTOCOLS for level in Level}
+"""One set per level, because a map to counters has no declaration that every nftables can read."""
 
 Counts = PerDirection[PerLevel[int]]
 """Bytes by direction and level."""
@@ -76,40 +75,45 @@ def script(spec: MeterSpec) -> str:
     return "".join(f"{line}\n" for line in _lines(spec))
 
 
+def upgrade_script(listed: Mapping[str, object]) -> str:
+    """Return the commands that delete the maps and sets of release 0.2.0 from a listed table, if it has them."""
+    found = {body.get("name") for kind, body in _objects(listed) if kind in {"map", "set"}}
+    if "tx4" not in found:
+        return ""
+    names = (f"{prefix}{family}" for prefix in ("tx", "rx", "here") for family in _PROTOCOLS)
+    return f"flush table {TABLE}\n" + "".join(
+        f"delete set {TABLE} {name}\n" for name in names if name in found
+    )
+
+
 def _lines(spec: MeterSpec) -> Iterator[str]:
     yield f"add table {TABLE}"
     for direction in Direction:
         for level in Level:
             yield f"add counter {TABLE} {counter_name(direction, level)}"
-    for family, kind in _TYPES.items():
-        yield f"add set {TABLE} here{family} {{ type {kind}; }}"
-        for direction in Direction:
-            yield f"add map {TABLE} {direction.value}{family} {{ type {kind} : counter; }}"
+    for name, addresses in _sets(spec.levels).items():
+        yield f"add set {TABLE} {name} {{ typeof {_PROTOCOLS[name[-1]]} saddr; }}"
+        yield f"flush set {TABLE} {name}"
+        if addresses:
+            yield f"add element {TABLE} {name} {{ {', '.join(sorted(addresses))} }}"
     yield f"add chain {TABLE} through {{ type filter hook forward priority mangle; policy accept; }}"
     yield f"flush chain {TABLE} through"
-    for rule in RULES:
-        yield f"add rule {TABLE} through {rule}"
-    for family in _TYPES:
-        yield from _elements(
-            family, [pair for pair in sorted_levels(spec) if (":" in pair[0]) == (family == "6")]
-        )
+    for name, (level, family) in _LEVEL_SETS.items():
+        for direction, (own, remote) in _SIDES.items():
+            ip, counter = _PROTOCOLS[family], counter_name(direction, level)
+            match = f"{ip} {own} @{name} {ip} {remote} != @pods{family}"
+            yield f"add rule {TABLE} through {match} counter name {counter} accept"
 
 
-def _elements(family: str, levels: list[tuple[str, Level]]) -> Iterator[str]:
-    yield f"flush set {TABLE} here{family}"
-    for direction in Direction:
-        yield f"flush map {TABLE} {direction.value}{family}"
-    if not levels:
-        return
-    yield f"add element {TABLE} here{family} {{ {', '.join(address for address, _ in levels)} }}"
-    for direction in Direction:
-        pairs = ", ".join(f'{address} : "{counter_name(direction, level)}"' for address, level in levels)
-        yield f"add element {TABLE} {direction.value}{family} {{ {pairs} }}"
-
-
-def sorted_levels(spec: MeterSpec) -> list[tuple[str, Level]]:
-    """Return the (address, level) pairs sorted by address."""
-    return sorted(spec.levels, key=lambda pair: pair[0])
+def _sets(levels: frozenset[tuple[str, Level]]) -> dict[str, set[str]]:
+    """Return the addresses of every set. A set's name ends with its IP version."""
+    sets = {f"pods{family}": set[str]() for family in _PROTOCOLS}
+    for name, (level, family) in _LEVEL_SETS.items():
+        sets[name] = {
+            address for address, own in levels if own is level and (":" in address) == (family == "6")
+        }
+        sets[f"pods{family}"] |= sets[name]
+    return sets
 
 
 def counter_name(direction: Direction, level: Level) -> str:
@@ -122,19 +126,19 @@ def parse_table(listed: Mapping[str, object]) -> MeterSpec:
     objects = _objects(listed)
     counters = {str(body.get("name")) for kind, body in objects if kind == "counter"}
     rules = sum(1 for kind, _ in objects if kind == "rule")
-    maps = {str(body.get("name")): set(_pairs(body.get("elem"))) for kind, body in objects if kind == "map"}
-    sets = {str(body.get("name")): body.get("elem") or [] for kind, body in objects if kind == "set"}
-    sent = maps.get("tx4", set()) | maps.get("tx6", set())
-    received = maps.get("rx4", set()) | maps.get("rx6", set())
-    local = {*_addresses(sets.get("here4")), *_addresses(sets.get("here6"))}
+    sets = {
+        str(body.get("name")): set(_addresses(body.get("elem"))) for kind, body in objects if kind == "set"
+    }
+    levels = frozenset(
+        (address, level) for name, (level, _family) in _LEVEL_SETS.items() for address in sets.get(name, ())
+    )
     is_whole = (
         counters == {counter_name(direction, level) for direction in Direction for level in Level}
-        and rules == len(RULES)
-        and sent == received
-        and local == {address for address, _ in sent}
-        and len(maps) == 2 * len(_TYPES)
+        and rules == len(_LEVEL_SETS) * len(_SIDES)
+        and all(sets.get(name) == addresses for name, addresses in _sets(levels).items())
     )
-    return MeterSpec(levels=frozenset(sent | received), is_whole=is_whole)
+    released = (pair for kind, body in objects if kind == "map" for pair in _pairs(body.get("elem")))
+    return MeterSpec(levels=levels.union(released), is_whole=is_whole)
 
 
 def parse_counters(listed: Mapping[str, object]) -> Counts:
@@ -164,7 +168,7 @@ def _objects(listed: Mapping[str, object]) -> list[tuple[str, Mapping[str, objec
 
 
 def _pairs(elements: object) -> Iterator[tuple[str, Level]]:
-    """Yield a map's addresses, each with the level in its counter's name."""
+    """Yield the addresses in a map of release 0.2.0, each with the level in its counter's name."""
     for element in elements if isinstance(elements, list) else []:
         if isinstance(element, list) and len(element) == 2 and isinstance(element[1], str):
             level = Level.parse(element[1].rpartition("_")[2])

@@ -24,6 +24,8 @@ class MeterTable:
         self._nft: NftRunner | None = None
         self._problem = ""
         self._tries = 0
+        self._preparation = ""
+        """The commands that must precede the next write."""
         self.is_lost = False
 
     @property
@@ -50,19 +52,22 @@ class MeterTable:
         if self._nft is None:
             return None
         try:
-            return meter.parse_table(self._nft.query(meter.LIST_TABLE))
-        except Retryable:  # the table is not there
+            listed = self._nft.query(meter.LIST_TABLE)
+        except Retryable:  # the table is not there, or this libnftables cannot decode it
+            self._preparation = meter.RESET
             return None
         except (Rejected, Unsupported) as problem:
             self._give_up(problem)
             return None
+        self._preparation = meter.upgrade_script(listed)
+        return meter.parse_table(listed)
 
     def change(self, spec: MeterSpec | None) -> None:
         """Create or update the table, or delete it if `spec` is None."""
         assert self._nft is not None
         try:
-            self._nft.run(meter.script(spec) if spec is not None else meter.DELETE)
-            self._tries = 0
+            self._nft.run(self._preparation + meter.script(spec) if spec is not None else meter.DELETE)
+            self._tries, self._preparation = 0, ""
         except (Rejected, Unsupported) as problem:
             self._give_up(problem)
         except Retryable as problem:

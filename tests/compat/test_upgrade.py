@@ -63,13 +63,15 @@ def restore_state(daemon, released):
 
 
 def kernel_objects(rig):
-    """List tc and nft objects with their handles, which change when an object is recreated."""
-    commands = [["tc", "qdisc", "show"], ["nft", "--handle", "list", "table", "inet", "netqos"]]
+    """List the tc objects and the nft table's handle, chains and elements. An upgrade declares its maps again."""
+    commands = [["tc", "qdisc", "show"]]
     for device in json.loads((FIRST.fixtures / "links.json").read_text()):
         commands += [["tc", kind, "show", "dev", device] for kind in ("class", "filter")]
         commands.append(["tc", "filter", "show", "dev", device, "egress"])
     text = "".join(rig.node.run(command).stdout for command in commands)
     lines = re.sub(r" (leaf|direct_packets_stat) \S+", "", text).splitlines()
+    table = rig.node.run(["nft", "--handle", "list", "table", "inet", "netqos"]).stdout
+    lines += re.findall(r'(?:table|chain) .*|\S+ comment "\S+" : [^,}]*\w', table)
     return {line for line in lines if not NOT_COMPARED.match(line)}
 
 

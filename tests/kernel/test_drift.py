@@ -20,7 +20,6 @@ from netqos.rig.probes import start_echo
 from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import M
-from netqos_tc.classifier import table as classifier_table
 from netqos_tc.model.keys import ElementKey, ElementMap, TableKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ElementSpec, TableSpec
@@ -125,7 +124,7 @@ async def test_cgroup_elements_follow_the_support_for_cgroup_matches(
         await converge(backend, desired)
         actual = await backend.observe()
         assert not backend.plan(desired, actual)
-        assert (element in actual.ours, classifier_table.has_cgroups(table_of(actual))) == (cgroups, cgroups)
+        assert (element in actual.ours, "cg1" in table_of(actual).maps) == (cgroups, cgroups)
     await backend.close()
 
 

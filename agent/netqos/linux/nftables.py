@@ -10,6 +10,7 @@ import ctypes
 import errno
 import json
 import os
+import re
 import threading
 import weakref
 from typing import Final
@@ -19,10 +20,15 @@ from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
 from pyroute2.netlink.nfnetlink.nftsocket import NFT_MSG_GETGEN
 
 from netqos.errors import NetqosError, Rejected, Retryable, Unsupported
-from netqos.linux import netlink
+from netqos.linux import netlink, nft_compat
+from netqos.linux.nft_compat import OwnTable
 
 _SONAME: Final = "libnftables.so.1"
 _OUTPUT_JSON: Final = 1 << 4
+_OUTPUT_TERSE: Final = 1 << 11
+_CONFINED_QUERIES: Final = ("list table ", "list set ", "list map ")
+"""These need the elements, and read only their own table by themselves."""
+
 _GET_GENERATION: Final = netlink.Request.of(NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_GETGEN, 0, nfgen_msg())
 _MAX_QUOTED: Final = 500
 _NEEDS_NET_ADMIN: Final = "it needs CAP_NET_ADMIN"
@@ -43,7 +49,9 @@ class Nftables:
         """Load the library and create a context. Raises `Unsupported` without the library or CAP_NET_ADMIN."""
         self._library = _load(library)
         _require_net_admin()
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
+        self._tables = nft_compat.TableInspector()
+        self._close_tables = weakref.finalize(self, self._tables.close)
         context = self._library.nft_ctx_new(0)
         if not context:
             raise Unsupported(
@@ -53,6 +61,7 @@ class Nftables:
         self._finalizer = weakref.finalize(self, self._library.nft_ctx_free, context)
         self._library.nft_ctx_buffer_output(self._context)
         self._library.nft_ctx_buffer_error(self._context)
+        self.version: Final = self._read_version()
 
     def run(self, commands: str) -> None:
         """Execute commands as one transaction, which changes nothing if it fails.
@@ -60,20 +69,27 @@ class Nftables:
         Raises `Rejected` for invalid commands, `Retryable` if the kernel is busy or an object is missing, and
         `Unsupported` if the kernel, the library or this process lacks a capability.
         """
-        self._execute(commands, flags=0)
+        self._transact(commands, is_dry_run=False)
 
     def check(self, commands: str) -> None:
         """Have the kernel validate commands without applying them. Raises the same errors as `run`.
 
         The library omits the end of the batch, so nfnetlink_rcv_batch() aborts it and the generation does not change.
         """
-        self._execute(commands, flags=0, is_dry_run=True)
+        self._transact(commands, is_dry_run=True)
 
     def query(self, command: str) -> dict[str, object]:
         """Return the JSON output of a `list` command. Raises the same errors as `run`."""
-        output = self._execute(command, flags=_OUTPUT_JSON)
+        with self._lock:
+            table = self._own_table(command)
+            if table is not None and self._cannot_decode(table):
+                raise Retryable(_undecodable(table))
+            if table is None or command.startswith(_CONFINED_QUERIES):
+                output = self._execute(command, flags=_OUTPUT_JSON)
+            else:
+                output = self._execute(table.confine(command), flags=_OUTPUT_JSON | _OUTPUT_TERSE)
         try:
-            document = json.loads(output)
+            document, _end = json.JSONDecoder().raw_decode(output)
         except ValueError as problem:
             raise Rejected(
                 f"nft returned invalid JSON: {output[:_MAX_QUOTED]!r}", subject=command
@@ -87,6 +103,46 @@ class Nftables:
         with self._lock:
             self._context = None
             self._finalizer()
+            self._close_tables()
+
+    def _read_version(self) -> nft_compat.Version:
+        """Read the library's version from a listing that decodes no set. An unknown version counts as new."""
+        try:
+            output = self._execute("list flowtables arp", flags=_OUTPUT_JSON)
+        except NetqosError:
+            return nft_compat.NEW
+        found = re.search(r'"version": "(\d+(?:\.\d+)*)', output)
+        return tuple(map(int, found[1].split("."))) if found else nft_compat.NEW
+
+    def _own_table(self, commands: str) -> OwnTable | None:
+        """Return the table to which the library can be confined for these commands."""
+        return OwnTable.of(commands) if self._context and self.version >= nft_compat.OLD else None
+
+    def _cannot_decode(self, table: OwnTable) -> bool:
+        return self.version < nft_compat.NEW and self._tables.crashes_old_versions(table)
+
+    def _transact(self, commands: str, *, is_dry_run: bool) -> None:
+        commands = nft_compat.adapted(commands, self.version)
+        with self._lock:
+            table = self._own_table(commands)
+            if table is None:
+                self._execute(commands, flags=0, is_dry_run=is_dry_run)
+                return
+            before, deletion, after = f"{commands}\n".rpartition(f"delete table {table}\n")
+            if self._cannot_decode(table):
+                if is_dry_run or not deletion:
+                    raise Rejected(_undecodable(table))
+                self._tables.delete(table)
+                commands = table.confine(after) if after.strip() else ""
+            elif not deletion or after.strip():
+                commands = table.confine(commands)
+            elif (handle := self._tables.handle(table)) is not None:
+                # A table that is deleted by name leaves the cache, and listing it would fail.
+                commands = table.confine(f"{before}delete table {table.family} handle {handle}")
+            else:
+                # The table is absent before and after. This fails with ENOENT unless the script adds it first.
+                commands, is_dry_run = table.confine(before), True
+            self._execute(commands, flags=_OUTPUT_TERSE, is_dry_run=is_dry_run)
 
     def _execute(self, commands: str, *, flags: int, is_dry_run: bool = False) -> str:
         if "\0" in commands:
@@ -102,6 +158,10 @@ class Nftables:
         if code != 0:
             raise error_for(error_text.decode(errors="replace"))
         return str(output.decode(errors="replace"))
+
+
+def _undecodable(table: OwnTable) -> str:
+    return f"the table {table} has a set from a newer nftables, and must be recreated"
 
 
 def _require_net_admin() -> None:

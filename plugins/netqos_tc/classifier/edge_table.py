@@ -90,21 +90,20 @@ def _short_connection(version: int, direction: Direction) -> str:
 
 
 def _declarations() -> Iterator[tuple[str, str, str]]:
-    yield LEARNED, "set", "type classid;"
-    yield LEAVES, "map", "type classid : classid;"
-    yield RULES_MAP, "map", "type classid : verdict;"
+    yield LEARNED, "set", "typeof meta priority;"
+    yield LEAVES, "map", "typeof meta priority : meta priority;"
+    yield RULES_MAP, "map", "typeof meta priority : verdict;"
     # Expired elements count towards the size until the kernel collects them.
-    yield "alive", "set", f"type ether_type; {_dynamic('100ms', 1024)}"
+    yield "alive", "set", f"typeof meta protocol; {_dynamic('100ms', 1024)}"
     for (_direction, version), addresses in ADDRESS_MAPS.items():
-        yield addresses.value, "map", f"type ipv{version}_addr : classid; counter;"
+        yield addresses.value, "map", f"typeof {ip(version)} saddr : meta priority; counter;"
     for version in _VERSIONS:
-        yield SIBLINGS[version], "set", f"type ipv{version}_addr;"
-        key = f"type ipv{version}_addr . ipv{version}_addr . inet_service . inet_service"
+        yield SIBLINGS[version], "set", f"typeof {ip(version)} saddr;"
+        key = f"typeof {_connection(version, Direction.RX)}"
         for name, timeout in (("host", _FLOW_TIMEOUTS["tcp"]), ("meter", "3s"), ("bulk", "1s")):
             yield f"{name}{version}", "set", f"{key}; {_dynamic(timeout)}"
-        short = f"typeof {_short_connection(6, Direction.RX)} : meta priority"
+        flow = f"typeof {_short_connection(version, Direction.RX)} : meta priority"
         for protocol, timeout in _FLOW_TIMEOUTS.items():
-            flow = f"{key} : classid" if version == 4 else short
             yield f"{protocol}{version}", "map", f"{flow}; {_dynamic(timeout)}"
 
 

@@ -26,15 +26,9 @@ _MAX_EXPANDED_RULES: Final = 8
 """A workload rule that would expand to more nft rules than this uses sets."""
 
 _SET: Final = re.compile(SET_NAME)
-_TYPES: Final = {
-    "ip saddr": "ipv4_addr",
-    "ip daddr": "ipv4_addr",
-    "ip6 saddr": "ipv6_addr",
-    "ip6 daddr": "ipv6_addr",
-    "meta l4proto": "inet_proto",
-    "th sport": "inet_service",
-    "th dport": "inet_service",
-}
+_SAME_TYPE: Final = {"ip daddr": "ip saddr", "ip6 daddr": "ip6 saddr", "th dport": "th sport"}
+"""Both directions declare a set by the same field, so that they share it."""
+
 _ALL_PORTS: Final = PortRange(low=0, high=65535)
 
 
@@ -67,7 +61,7 @@ def create_set_script(key: SetKey, spec: SetSpec, table: str = f"inet {TABLE}") 
     """Return the nft command that creates a set. `table` includes the family."""
     flags = "constant, interval" if any(re.search("[/-]", one) for one in spec.values) else "constant"
     values = ", ".join(spec.values)
-    return f"add set {table} {key.name} {{ type {spec.type}; flags {flags}; elements = {{ {values} }}; }}\n"
+    return f"add set {table} {key.name} {{ typeof {spec.type}; flags {flags}; elements = {{ {values} }}; }}\n"
 
 
 def delete_set_script(key: SetKey) -> str:
@@ -154,7 +148,7 @@ def _expand(conditions: Sequence[_Condition]) -> Iterator[tuple[Line, ...]]:
 
 @lru_cache(maxsize=8192)
 def _set_lookup(condition: _Condition) -> Line:
-    spec = SetSpec(type=_TYPES[condition.field], values=condition.values)
+    spec = SetSpec(type=_SAME_TYPE.get(condition.field, condition.field), values=condition.values)
     digest = hashlib.sha256(f"{spec.type} {' '.join(spec.values)}".encode()).hexdigest()
     key = SetKey(f"s{digest[:16]}")
     return Line(f"{condition.field} @{key.name}", ((key, spec),))

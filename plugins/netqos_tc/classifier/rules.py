@@ -14,12 +14,13 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
 from netqos.model.levels import Direction
 from netqos.model.rules import Rule
-from netqos_tc.classifier import matches
+from netqos_tc.classifier import matches, table
 from netqos_tc.classifier.matches import Line
 from netqos_tc.model import handles
 from netqos_tc.model.handles import RULES_MAP, TABLE
@@ -129,6 +130,14 @@ def rules_spec(
         comments=tuple(comments),
         texts=tuple(one.text for one in lines),
         sets={key: spec for one in lines for key, spec in one.sets},
+    )
+
+
+def without_fib(spec: RulesSpec) -> RulesSpec:
+    """Translate a chain for a kernel without `fib`."""
+    rules = [new for old in zip(spec.comments, spec.texts, strict=True) for new in table.without_fib(*old)]
+    return replace(
+        spec, comments=tuple(comment for comment, _ in rules), texts=tuple(text for _, text in rules)
     )
 
 

@@ -3,21 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from typing import Final
 
-from netqos_tc.classifier.table import (
-    CHAINS,
-    has_cgroups,
-    has_net_classes,
-    has_sources,
-    has_workload_rules,
-    maps,
-    min_cgroup_depth,
-    rules,
-)
-from netqos_tc.model.handles import RULES_MAP, TABLE
-from netqos_tc.model.keys import ADDRESS_MAPS
-from netqos_tc.model.specs import ForeignNftObject, TableSpec
+from netqos_tc.classifier.matches import ip
+from netqos_tc.classifier.table import CHAINS, NODE_SETS
+from netqos_tc.model import handles
+from netqos_tc.model.handles import KINDS, RULES_MAP, TABLE
+from netqos_tc.model.keys import ADDRESS_MAPS, CGROUP_MAPS, ElementKey, RulesKey, chain_name
+from netqos_tc.model.specs import ElementSpec, ForeignNftObject, RulesSpec, TableSpec
 
 PROBE_TABLE: Final = "netqos_probe"
 
@@ -26,24 +20,57 @@ ELEMENT: Final = "element"
 
 _SAFE_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.]*")
 _SAFE_CLASSID: Final = re.compile(r"[0-9a-f]{1,4}:[0-9a-f]{0,4}")
-_KEY_TYPES: Final = {
-    one: "ipv4_addr" if version == 4 else "ipv6_addr" for (_direction, version), one in ADDRESS_MAPS.items()
+_SAFE_OWNER: Final = re.compile(r"[A-Za-z0-9:._/-]+")
+_MAP_TYPES: Final = {
+    **{which.value: f"{ip(version)} saddr : meta priority" for (_, version), which in ADDRESS_MAPS.items()},
+    **{which.value: f"socket cgroupv2 level {depth} : meta priority" for depth, which in CGROUP_MAPS.items()},
+    RULES_MAP: "meta priority : verdict",
 }
 
 
-def table_script(spec: TableSpec) -> str:
-    """Return the commands that create the table described by a spec."""
-    return setup_text(
-        cgroups=has_cgroups(spec),
-        min_cgroup_depth=min_cgroup_depth(spec),
-        sources=has_sources(spec),
-        net_classes=has_net_classes(spec),
-        ruled=has_workload_rules(spec),
-    )
+def table_script(spec: TableSpec, table: str = TABLE) -> str:
+    """Return the commands that create a desired table. Existing maps keep their elements."""
+    lines = [f"add table inet {table}", *_declarations(spec, table)]
+    for name, chain in CHAINS.items():
+        base = (
+            f" {{ type filter hook {name} priority {chain.priority}; policy accept; }}"
+            if chain.hook >= 0
+            else ""
+        )
+        lines += [f"add chain inet {table} {name}{base}", f"flush chain inet {table} {name}"]
+    for rule, text in zip(spec.rules, spec.texts, strict=True):
+        lines.append(f'add rule inet {table} {rule.chain} {text} comment "{rule.comment}"')
+    return "\n".join(lines) + "\n"
+
+
+def _declarations(spec: TableSpec, table: str) -> Iterator[str]:
+    for name in sorted(spec.maps & _MAP_TYPES.keys()):
+        yield f"add map inet {table} {name} {{ typeof {_MAP_TYPES[name]}; }}"
+    for name in sorted(spec.maps & NODE_SETS.keys()):
+        yield f"add set inet {table} {name} {{ typeof {NODE_SETS[name]}; }}"
+        yield f"flush set inet {table} {name}"
+        if addresses := sorted(text for text in spec.node_addresses if (":" in text) == name.endswith("6")):
+            yield f"add element inet {table} {name} {{ {', '.join(addresses)} }}"
+
+
+def element_text(key: ElementKey, spec: ElementSpec) -> str:
+    """Return the command that adds an element. There is none for a cgroup id, or an owner that cannot be quoted."""
+    if key.map.depth is not None or not _SAFE_OWNER.fullmatch(spec.owner):
+        return ""
+    class_id = handles.text(KINDS[key.map.direction].class_id(spec.minor))
+    return f'add element inet {TABLE} {key.map.value} {{ {key.value} comment "{spec.owner}" : {class_id} }}\n'
+
+
+def jump_text(key: RulesKey, spec: RulesSpec) -> str:
+    """Return the command that adds a workload chain to the verdict map, if netqos had added it."""
+    if not _SAFE_OWNER.fullmatch(spec.owner):
+        return ""
+    class_id = handles.text(KINDS[key.direction].class_id(key.minor))
+    return f'add element inet {TABLE} {RULES_MAP} {{ {class_id} comment "{spec.owner}" : jump {chain_name(key)} }}\n'
 
 
 def repair_text(observed: TableSpec, desired: TableSpec) -> str:
-    """Return one transaction that repairs the table and keeps the elements of its maps.
+    """Return one transaction that repairs the table and keeps the elements of its maps, except outdated ones.
 
     It deletes foreign objects, chains with a wrong hook, priority or policy, and maps that are no longer used. If a
     foreign name is not safe to embed in a command, the whole table is deleted and recreated.
@@ -54,10 +81,13 @@ def repair_text(observed: TableSpec, desired: TableSpec) -> str:
     foreign_objects = sorted(observed.foreign_objects, key=_deletion_order)
     if not all(map(_SAFE_NAME.fullmatch, names)) or not all(map(_has_safe_name, foreign_objects)):
         return removal_text() + text
+    if (observed.maps - desired.maps) & NODE_SETS.keys():  # workload chains may still look them up
+        return removal_text() + text
+    stale = (observed.maps - desired.maps) | observed.outdated_maps
     flushes = [f"flush chain inet {TABLE} {name}\n" for name in names]
     foreign_deletes = [_removal_of(one) for one in foreign_objects]
     chain_deletes = [f"delete chain inet {TABLE} {name}\n" for name in wrong]
-    map_deletes = [f"delete map inet {TABLE} {name}\n" for name in sorted(observed.maps - desired.maps)]
+    map_deletes = [f"delete map inet {TABLE} {name}\n" for name in sorted(stale)]
     return "".join([*flushes, *foreign_deletes, *chain_deletes, *map_deletes, text])
 
 
@@ -77,45 +107,6 @@ def _removal_of(foreign: ForeignNftObject) -> str:
     return f"delete {foreign.kind} inet {TABLE} {foreign.name}\n"
 
 
-def setup_text(
-    *,
-    cgroups: bool,
-    min_cgroup_depth: int = 0,
-    sources: bool = True,
-    net_classes: bool = False,
-    ruled: bool = False,
-    table: str = TABLE,
-) -> str:
-    """Return the commands that create the table. Existing maps keep their elements."""
-    lines = [f"add table inet {table}"]
-    for one in maps(cgroups=cgroups):
-        key_type = _KEY_TYPES.get(one, "cgroupsv2")
-        lines.append(f"add map inet {table} {one.value} {{ type {key_type} : classid; }}")
-    lines.append(f"add map inet {table} {RULES_MAP} {{ type classid : verdict; }}")
-    for chain, chain_spec in CHAINS.items():
-        base = (
-            f" {{ type filter hook {chain} priority {chain_spec.priority}; policy accept; }}"
-            if chain_spec.hook >= 0
-            else ""
-        )
-        lines += [f"add chain inet {table} {chain}{base}", f"flush chain inet {table} {chain}"]
-    texts = rules(
-        cgroups=cgroups,
-        min_cgroup_depth=min_cgroup_depth,
-        sources=sources,
-        net_classes=net_classes,
-        ruled=ruled,
-    )
-    for chain, name, text in texts:
-        lines.append(f'add rule inet {table} {chain} {text} comment "{name}"')
-    return "\n".join(lines) + "\n"
-
-
 def removal_text(table: str = TABLE) -> str:
     """Return the command that deletes the table and its contents."""
     return f"delete table inet {table}\n"
-
-
-def probe_text(*, cgroups: bool, sources: bool = False) -> str:
-    """Return the commands for a table of another name, to test whether the kernel accepts the rules."""
-    return setup_text(cgroups=cgroups, sources=sources, table=PROBE_TABLE)

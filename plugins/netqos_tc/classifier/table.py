@@ -14,6 +14,8 @@ includes frames bridged with br_netfilter). The order of the rules matters:
   as a classid.
 - `lead` jumps to the workload's own rule chain (`netqos_tc.classifier.rules`).
 
+A kernel without `fib` verifies no source, and recognises host traffic by sets of the node's addresses.
+
 Every rule costs CPU: two comparisons add 1 percent to a small packet's forwarding cost, a route lookup 3, a chain 4.
 
 HTB sends a classid of the other direction's tree to its default class. So traffic within the node keeps the
@@ -27,6 +29,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Collection, Iterator
 from functools import lru_cache
 from typing import Final
 
@@ -41,6 +44,8 @@ INWARDS: Final = "inwards"
 LEAD: Final = "lead"
 CHAIN_NAMES: Final = (LEAD, INWARDS, FORWARD, OUTPUT)
 CRITICAL_OWNER: Final = "netqos:critical"
+NODE_SETS: Final = {"node4": "ip saddr", "node6": "ip6 saddr"}
+"""The sets of the node's addresses, each with the field that is looked up in it."""
 
 _MANGLE: Final = -150
 _AFTER_DNAT: Final = -50
@@ -56,7 +61,8 @@ _VERIFIED: Final = "verified"
 _UNVERIFIED: Final = "believed"
 _RULES: Final = "rules"
 _RULED: Final = "ruled"
-_MIN_DEPTH: Final = re.compile(r"netqos \d+ cg\d+ from (\d+)")
+_FROM_NODE: Final = "fib saddr type local"
+_SET_PRIORITY: Final = "meta priority set"
 _RESERVED_PRIORITY: Final = (
     f"meta priority & 0x{handles.RESERVED_MAJORS_MASK:08x} {{}} 0x{handles.RESERVED_MAJORS:08x}"
 )
@@ -83,7 +89,7 @@ _STEPS: Final = {
     OUTPUT: (
         ("tx4", f"{_UNCLASSIFIED} {{set}} ip saddr map @tx4"),
         ("tx6", f"{_UNCLASSIFIED} {{set}} ip6 saddr map @tx6"),
-        ("host", f"{_UNCLASSIFIED} fib saddr type local {{set}} {_HOST}"),
+        ("host", f"{_UNCLASSIFIED} {_FROM_NODE} {{set}} {_HOST}"),
         ("sent", f"{_HAS_EGRESS_CLASS} {{end}}"),
         ("inwards", f"goto {INWARDS}"),
     ),
@@ -94,57 +100,59 @@ _STEPS: Final = {
 def table_spec(
     *,
     cgroups: bool,
+    cgroup_depths: Collection[int] = tuple(CGROUP_MAPS),
     min_cgroup_depth: int = 0,
     sources: bool = True,
     net_classes: bool = False,
     ruled: bool = False,
+    node_addresses: frozenset[str] | None = None,
 ) -> TableSpec:
     """Return the desired table.
 
     - `cgroups`: the kernel supports `socket cgroupv2`.
+    - `cgroup_depths`: the depths that have elements. Only they get a map, because nft 0.9.8 fails beside one.
     - `min_cgroup_depth`: the smallest cgroup depth that can be matched (`netqos_tc.probe_nft`).
     - `sources`: the kernel supports the reverse path check in `forward`.
     - `net_classes`: the node uses cgroup v1.
     - `ruled`: at least one workload has rules.
+    - `node_addresses`: the addresses that stand in for `fib`, or None if the kernel has it.
     """
-    all_rules = rules(
-        cgroups=cgroups,
-        min_cgroup_depth=min_cgroup_depth,
-        sources=sources,
-        net_classes=net_classes,
-        ruled=ruled,
-    )
+    depths = sorted(depth for depth in cgroup_depths if cgroups and depth >= min_cgroup_depth)
+    by_socket = _socket_rules(depths, min_cgroup_depth, cgroups=cgroups, net_classes=net_classes)
+    rules = [
+        *((OUTPUT, name, text) for name, text in by_socket),
+        *_address_rules(sources=sources, ruled=ruled),
+    ]
+    rules.sort(key=lambda rule: CHAIN_NAMES.index(rule[0]))
+    used = {which.value for which in maps(cgroups=True) if which.depth in {None, *depths}}
+    if node_addresses is not None:
+        rules = [(chain, *rule) for chain, name, text in rules for rule in without_fib(name, text)]
+        used |= NODE_SETS.keys()
     return TableSpec(
-        maps=frozenset({*(one.value for one in maps(cgroups=cgroups)), RULES_MAP}),
+        maps=frozenset({*used, RULES_MAP}),
         chains=frozenset(CHAINS.values()),
-        rules=tuple(RuleSpec(chain=chain, comment=name) for chain, name, _text in all_rules),
+        rules=tuple(RuleSpec(chain=chain, comment=f"netqos 4 {name}") for chain, name, _text in rules),
+        texts=tuple(text for _chain, _name, text in rules),
+        node_addresses=node_addresses or frozenset(),
     )
 
 
-def has_cgroups(spec: TableSpec) -> bool:
-    """Check whether a table was built with `cgroups=True`."""
-    return ElementMap.CG1.value in spec.maps
+def without_fib(comment: str, text: str) -> list[tuple[str, str]]:
+    """Return the comments and texts of the rules that do a rule's work on a kernel without `fib`.
 
-
-def has_sources(spec: TableSpec) -> bool:
-    """Check whether a table was built with `sources=True`."""
-    return any(rule.comment.split()[2:3] == [_VERIFIED] for rule in spec.rules)
-
-
-def has_net_classes(spec: TableSpec) -> bool:
-    """Check whether a table was built with `net_classes=True`."""
-    return any(rule.comment.endswith(f" {_NET_CLASS}") for rule in spec.rules)
+    Link-local addresses are matched by prefix, because every pod's veth adds one.
+    """
+    if _FROM_NODE not in text:
+        return [(comment, text)]
+    matches = {name: f"{field} @{name}" for name, field in NODE_SETS.items()} | {
+        "link": "ip6 saddr fe80::/10"
+    }
+    return [(f"{comment} {name}", text.replace(_FROM_NODE, match)) for name, match in matches.items()]
 
 
 def has_workload_rules(spec: TableSpec) -> bool:
     """Check whether a table was built with `ruled=True`."""
     return any(rule.comment.endswith(f" {_RULED}") for rule in spec.rules)
-
-
-def min_cgroup_depth(spec: TableSpec) -> int:
-    """Return the `min_cgroup_depth` that a table was built with."""
-    found = (_MIN_DEPTH.search(rule.comment) for rule in spec.rules)
-    return next((int(one[1]) for one in found if one), 0)
 
 
 def maps(*, cgroups: bool) -> tuple[ElementMap, ...]:
@@ -160,46 +168,35 @@ def owner_of(uid: str) -> str:
     return "sha256:" + hashlib.sha256(uid.encode("utf-8", "surrogatepass")).hexdigest()
 
 
-def rules(
-    *, cgroups: bool, min_cgroup_depth: int, sources: bool, net_classes: bool, ruled: bool
-) -> list[tuple[str, str, str]]:
-    """Return the chain, comment and text of every rule, in order.
+def _socket_rules(
+    depths: Collection[int], min_depth: int, *, cgroups: bool, net_classes: bool
+) -> Iterator[tuple[str, str]]:
+    """Yield the comment and text of the first rules of `output`.
 
     `socket transparent <= 1` matches any packet that has a socket, which excludes the tunnel packet around a
     forwarded one.
     """
-    set_priority = "meta priority set"
-    rules = []
-    if cgroups:
-        is_reserved = _RESERVED_PRIORITY.format("==")
-        rules.append((OUTPUT, "reset", f"{is_reserved} socket transparent <= 1 {set_priority} 0:0"))
-        rules += [
-            (
-                OUTPUT,
-                f"{one.value} from {min_cgroup_depth}" if min_cgroup_depth else one.value,
-                f"{set_priority} socket cgroupv2 level {depth - min_cgroup_depth} map @{one.value}",
-            )
-            for depth, one in sorted(CGROUP_MAPS.items())
-            if depth >= min_cgroup_depth
-        ]
-    else:
-        rules.append(
-            (OUTPUT, "reset", f"{_RESERVED_PRIORITY.format('==')} meta skuid >= 0 {set_priority} 0:0")
-        )
+    name, has_socket = (
+        ("reset", "socket transparent <= 1") if cgroups else ("reset by uid", "meta skuid >= 0")
+    )
+    yield name, f"{_RESERVED_PRIORITY.format('==')} {has_socket} {_SET_PRIORITY} 0:0"
+    for depth in depths:
+        name = CGROUP_MAPS[depth].value
+        lookup = f"{_SET_PRIORITY} socket cgroupv2 level {depth - min_depth} map @{name}"
+        yield f"{name} from {min_depth}" if min_depth else name, lookup
     if net_classes:
-        is_class = f"meta cgroup & 0xffff0000 == 0x{handles.KINDS.tx.root:08x}"
-        rules.append((OUTPUT, _NET_CLASS, f"{is_class} {set_priority} meta cgroup"))
+        yield (
+            _NET_CLASS,
+            f"meta cgroup & 0xffff0000 == 0x{handles.KINDS.tx.root:08x} {_SET_PRIORITY} meta cgroup",
+        )
+
+
+def _address_rules(*, sources: bool, ruled: bool) -> Iterator[tuple[str, str, str]]:
+    """Yield the chain, comment and text of the rules in `_STEPS` that apply."""
     omitted = {_UNVERIFIED if sources else _VERIFIED, *(() if ruled else (_RULES,))}
     end = f"goto {LEAD}" if ruled else "accept"
-    rules += [
-        (
-            chain,
-            f"{name} {_RULED}" if ruled and "{end}" in text else name,
-            text.format(set=set_priority, end=end),
-        )
-        for chain, steps in _STEPS.items()
-        for name, text in steps
-        if name not in omitted
-    ]
-    rules.sort(key=lambda rule: CHAIN_NAMES.index(rule[0]))
-    return [(chain, f"netqos 4 {name}", text) for chain, name, text in rules]
+    for chain, steps in _STEPS.items():
+        for name, text in steps:
+            if name not in omitted:
+                comment = f"{name} {_RULED}" if ruled and "{end}" in text else name
+                yield chain, comment, text.format(set=_SET_PRIORITY, end=end)

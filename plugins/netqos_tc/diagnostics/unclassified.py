@@ -97,9 +97,9 @@ class WatchPoint:
     def setup_text(self, table: str, devices: Mapping[int, str]) -> str:
         """Return one transaction that watches exactly these devices."""
         sets = [
-            f"add set {self.family_name} {table} {reason}{version} {{ type ipv{version}_addr; {_SET_OPTIONS} }}"
+            f"add set {self.family_name} {table} {reason}{version} {{ typeof {protocol} saddr; {_SET_OPTIONS} }}"
             for reason in self.reasons
-            for version in _PROTOCOLS
+            for version, protocol in _PROTOCOLS.items()
         ]
         return self.removal_text(table) + "\n".join(
             [self._add(table), *sets, *self.chains(table, devices), ""]

@@ -38,8 +38,8 @@ class EdgeReader:
         if table is None:
             self.digests.read([])
             return None
-        sets = filter(None, map(nft.read_set, await self._dump(nft.dump_maps(nft.EDGE))))
-        names = frozenset(one.name for one in sets)
+        sets = await self._dump(nft.dump_maps(nft.EDGE))
+        names = frozenset(named.name for named in map(nft.read_set, sets) if named)
         chains = [nft.read_chain(one, nft.EDGE) for one in await self._dump(nft.dump_chains(nft.EDGE.family))]
         rules = self.digests.read(await self._dump(nft.dump_rules(table=nft.EDGE)))
         objects = frozenset(map(nft.read_object, await self._dump(nft.dump_objects(nft.EDGE))))
@@ -49,7 +49,7 @@ class EdgeReader:
             chains=frozenset(filter(None, chains)),
             rules=tuple(sorted(rules, key=lambda rule: rule.chain)),
             elements=frozenset(elements),
-            is_damaged=nft.is_dormant(table) or objects != _COUNTERS,
+            is_damaged=nft.is_dormant(table) or objects != _COUNTERS or bool(nft.outdated_sets(sets)),
         )
 
     async def matches(self) -> frozenset[tuple[Direction, str]]:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from pyroute2.netlink import SOL_NETLINK, rtnl
+from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 
 from netqos.linux import links, monitor, netlink, routes, tc
 from netqos.linux.netlink import Message, NetlinkSocket
@@ -27,6 +28,7 @@ _BUFFER: Final = 4 * 1024 * 1024
 _SO_RCVBUFFORCE: Final = 33  # exceeds net.core.rmem_max, given CAP_NET_ADMIN
 
 _ROUTE_EVENTS: Final = frozenset({rtnl.RTM_NEWROUTE, rtnl.RTM_DELROUTE})
+_ADDRESS_EVENTS: Final = frozenset({rtnl.RTM_NEWADDR, rtnl.RTM_DELADDR})
 _LINK_EVENTS: Final = frozenset({rtnl.RTM_NEWLINK, rtnl.RTM_DELLINK})
 _ACTION_EVENTS: Final = frozenset({rtnl.RTM_NEWACTION, rtnl.RTM_DELACTION})
 _HOOK_EVENTS: Final = frozenset(
@@ -69,6 +71,14 @@ class TopologyMonitor:
         self._touched: set[int] | None = None
         self.routes = Routes()
         self.devices: Mapping[int, Device] = {}
+        self.addresses = frozenset[str]()
+        self._tracks_addresses = False
+
+    def track_addresses(self) -> None:
+        """Keep the node's own addresses in `addresses` from now on, except the link-local ones of IPv6."""
+        for group in (rtnl.RTNLGRP_IPV4_IFADDR, rtnl.RTNLGRP_IPV6_IFADDR):
+            self._socket.setsockopt(SOL_NETLINK, _NETLINK_ADD_MEMBERSHIP, group)
+        self._tracks_addresses = self._is_stale = True
 
     def close(self) -> None:
         """Close the socket and the sysctl files."""
@@ -94,6 +104,11 @@ class TopologyMonitor:
             self.devices = links.decode_devices(
                 (one.body for one in devices), filtered=self._bridge_netfilter.read()
             )
+            if self._tracks_addresses:
+                replies = await self._route.dump(
+                    netlink.Request.of(rtnl.RTM_GETADDR, netlink.DUMP, ifaddrmsg())
+                )
+                self.addresses = frozenset(filter(None, map(_tracked_address, replies)))
             self._is_stale = False
         changed, self._changed_hooks = self._changed_hooks, set()
         return None if changed is None else frozenset(changed)
@@ -121,6 +136,8 @@ class TopologyMonitor:
         for event in self._events():
             if event.type in _ROUTE_EVENTS:
                 self._is_stale = self._is_stale or routes.decode_route(event.body) is not None
+            elif event.type in _ADDRESS_EVENTS:
+                self._is_stale = self._is_stale or _tracked_address(event) is not None
             elif event.type in _LINK_EVENTS:
                 self._on_link(event, latest_links)
             elif event.type in _ACTION_EVENTS:
@@ -178,6 +195,11 @@ class TopologyMonitor:
                 self._is_stale, self._changed_hooks, self._touched = True, None, None
             else:
                 yield from netlink.messages(datagram)
+
+
+def _tracked_address(message: Message) -> str | None:
+    address = links.decode_address(message.body)
+    return None if address is None or address.startswith("fe80:") else address
 
 
 class BridgeNetfilter:

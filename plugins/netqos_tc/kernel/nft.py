@@ -14,14 +14,14 @@ import ipaddress
 import re
 import struct
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, lru_cache
 from typing import Final, NamedTuple
 
 from pyroute2.netlink import nlmsg
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg, nftsocket
 
-from netqos.linux import netlink
+from netqos.linux import netlink, nft_compat
 from netqos.linux.netlink import Message, Request, attributes, build, each_attribute, nested, text
 from netqos_tc.kernel.messages import NftObjectMessage
 from netqos_tc.model.handles import EDGE_TABLE, KINDS, RULES_MAP, SET_NAME, TABLE, minor_of
@@ -315,6 +315,20 @@ def read_set(message: Message) -> ForeignNftObject | None:
     )
 
 
+def outdated_sets(messages: Iterable[Message]) -> frozenset[str]:
+    """Return the names of the sets and maps that must be declared again (`netqos.linux.nft_compat`)."""
+    outdated = (read_set(message) for message in messages if nft_compat.is_outdated(nft_attributes(message)))
+    return frozenset(named.name for named in outdated if named)
+
+
+def read_addresses(message: Message) -> list[str]:
+    """Decode the addresses among the set elements in one message."""
+    keys = (
+        attributes(element.get(ELEMENT_KEY, b"")).get(DATA_VALUE, b"") for element in each_element(message)
+    )
+    return [str(ipaddress.ip_address(key)) for key in keys if len(key) in {4, 16}]
+
+
 def read_flowtable(message: Message) -> ForeignNftObject:
     """Decode a flowtable's name."""
     return ForeignNftObject("flowtable", text(nft_attributes(message)[_OBJECT_NAME]))
@@ -387,11 +401,4 @@ def _signed(value: bytes | None) -> int:
 
 
 def _comment(userdata: bytes) -> str:
-    """Find the comment in libnftnl user data, whose entries are a type byte, a length byte and the value."""
-    offset = 0
-    while offset + 2 <= len(userdata):
-        kind, length = userdata[offset], userdata[offset + 1]
-        if kind == _COMMENT:
-            return text(userdata[offset + 2 : offset + 2 + length])
-        offset += 2 + length
-    return ""
+    return text(nft_compat.user_data(userdata).get(_COMMENT, b""))

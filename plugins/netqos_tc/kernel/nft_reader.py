@@ -40,6 +40,7 @@ class TableDump:
     flowtables: Sequence[Message]
     objects: Sequence[Message]
     elements: Sequence[Message]
+    node_addresses: Sequence[Message]
 
 
 class TableReader:
@@ -72,17 +73,6 @@ class TableReader:
         jumps = _jumps(await self._dump(nft.dump_elements(handles.RULES_MAP)))
         return pod_rules.read(pod_rules.chains_of(_chains(await self._dump(nft.dump_chains()))), rules, jumps)
 
-    async def frame(self) -> TableSpec | None:
-        """Return the table without its per-pod objects. Rules are identified by comment, without checking digests."""
-        sets = _named_sets(await self._dump(nft.dump_maps()))
-        rules = [
-            nft.read_rule(rule)[0]
-            for name in table.CHAIN_NAMES
-            for rule in await self._dump(nft.dump_rules(name))
-        ]
-        chains = _chains(await self._dump(nft.dump_chains()))
-        return _table_spec(sets, chains, rules, dormant=await self._is_dormant())
-
     async def dump(self) -> TableDump:
         """Fetch the whole table without decoding it."""
         sets = await self._dump(nft.dump_maps())
@@ -96,6 +86,11 @@ class TableReader:
             flowtables=await self._dump(nft.dump_flowtables()),
             objects=await self._dump(nft.dump_objects()),
             elements=[one for name in maps for one in await self._dump(nft.dump_elements(name))],
+            node_addresses=[
+                message
+                for name in sorted(names & table.NODE_SETS.keys())
+                for message in await self._dump(nft.dump_elements(name))
+            ],
             is_dormant=await self._is_dormant(),
         )
 
@@ -111,7 +106,14 @@ class TableReader:
                 *map(nft.read_object, dump.objects),
                 *_foreign_jumps(jumps),
             }
-            specs[TableKey()] = replace(frame, foreign_objects=frame.foreign_objects | foreign)
+            specs[TableKey()] = replace(
+                frame,
+                foreign_objects=frame.foreign_objects | foreign,
+                node_addresses=frozenset(
+                    text for part in dump.node_addresses for text in nft.read_addresses(part)
+                ),
+                outdated_maps=frame.maps & nft.outdated_sets(dump.sets),
+            )
         specs.update((key, SetSpec()) for key in _managed_sets(sets))
         specs.update(pod_rules.read(pod_rules.chains_of(chains), rules, jumps).items())
         specs.update(_elements(dump.elements).items())
@@ -183,7 +185,7 @@ def _is_managed_set(named: ForeignNftObject) -> bool:
 
 
 def _is_managed_map(named: ForeignNftObject) -> bool:
-    return named.kind == "map" and named.name in _MAPS
+    return named.name in (_MAPS if named.kind == "map" else table.NODE_SETS)
 
 
 def _table_spec(

@@ -13,6 +13,7 @@ from netqos_tc.kernel import nft
 from netqos_tc.kernel.jobs import ABSENT, Job, Outcome, Tools
 from netqos_tc.model import keys
 from netqos_tc.model.edits import Edit
+from netqos_tc.model.handles import RULES_MAP
 from netqos_tc.model.keys import EdgeKey, ElementKey, ElementMap, RulesKey, SetKey
 from netqos_tc.model.specs import EdgeSpec, ElementSpec, RulesSpec, SetSpec, Spec, TableSpec
 
@@ -36,25 +37,45 @@ class TableWriter:
         if isinstance(job.edit.key, EdgeKey):
             self._write_edge(job.edit.before, job.edit.after)
         else:
-            self._write_main(job.edit.before, job.edit.after)
+            await self._write_main(job.edit.before, job.edit.after)
         self._outcome.add(job, None)
 
-    def _write_main(self, before: Spec | None, after: Spec | None) -> None:
+    async def _write_main(self, before: Spec | None, after: Spec | None) -> None:
         runner, digests = self._tools.nft(), self._tools.digests
         if isinstance(after, TableSpec):
-            text = script.table_script(after)
-            try:
-                runner.run(script.repair_text(before, after) if isinstance(before, TableSpec) else text)
-            except Rejected:
-                if not isinstance(before, TableSpec):
-                    raise
+            if not isinstance(before, TableSpec):
+                runner.run(script.table_script(after))
+            elif not await self._repair(before, after):
                 # The repair fails if a map has another type, for example. The next pass adds the elements again.
-                runner.run(script.removal_text() + text)
+                runner.run(script.removal_text() + script.table_script(after))
             digests.forget(table.CHAIN_NAMES)
         else:
             runner.run(script.removal_text())
             digests.read([])
             digests.save(self._tools.state)
+
+    async def _repair(self, before: TableSpec, after: TableSpec) -> bool:
+        """Repair the table in place, and return whether that was possible.
+
+        A map that is declared again gets its elements back in the same transaction. Those that nft syntax cannot
+        express follow at once; if the kernel rejects them, the next pass adds them.
+        """
+        reader, renewed = self._tools.reader.table, before.outdated_maps & after.maps
+        elements: dict[ElementKey, ElementSpec] = {}
+        for which in ElementMap:
+            elements |= await reader.elements(which) if which.value in renewed else {}
+        chains = await reader.rules() if RULES_MAP in renewed else {}
+        texts = {key: script.element_text(key, spec) for key, spec in elements.items()}
+        jumps = (script.jump_text(key, spec) for key, spec in chains.items())
+        later = [nft.add_element(key, elements[key]) for key, text in texts.items() if not text]
+        try:
+            self._tools.nft().run("".join([script.repair_text(before, after), *texts.values(), *jumps]))
+        except Rejected:
+            return False
+        for start in range(0, len(later), _ELEMENTS_PER_TRANSACTION):
+            batch = later[start : start + _ELEMENTS_PER_TRANSACTION]
+            await self._tools.netfilter.transact(batch, begin=nft.batch_begin(), end=nft.batch_end())
+        return True
 
     def _write_edge(self, before: Spec | None, after: Spec | None) -> None:
         """Create, change or delete the edge table. If a change in place fails, replace it in one transaction."""

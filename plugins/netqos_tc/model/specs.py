@@ -217,11 +217,17 @@ class TableSpec:
     A `dormant` table processes no packets. `foreign_objects` were added by another process.
     `chains_with_foreign_rules` names the workload chains that contain foreign rules, which may reference those
     objects.
+
+    Without `fib`, `maps` includes the sets that hold `node_addresses`. `outdated_maps` must be declared again
+    (`netqos.linux.nft_compat`). The rules' `texts` cannot be read back from the kernel.
     """
 
     maps: frozenset[str]
     chains: frozenset[ChainSpec]
     rules: tuple[RuleSpec, ...]
+    texts: tuple[str, ...] = field(default=(), compare=False)
+    node_addresses: frozenset[str] = frozenset()
+    outdated_maps: frozenset[str] = frozenset()
     dormant: bool = False
     foreign_objects: frozenset[ForeignNftObject] = frozenset()
     chains_with_foreign_rules: frozenset[str] = field(default=frozenset(), compare=False)
@@ -237,7 +243,7 @@ class ElementSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetSpec:
-    """A constant nft set, with `type` and `values` in nft syntax.
+    """A constant nft set, in nft syntax. `type` is the expression for `typeof`.
 
     The fields are not compared: the name determines them, and the kernel rejects changes to a constant set that a
     rule references.
@@ -280,8 +286,8 @@ class EdgeElement(NamedTuple):
 class EdgeSpec:
     """The edge table, without the elements that packets add. `rules` are in order, and sorted by chain.
 
-    `is_damaged` means that the table is dormant or has the wrong stateful objects. The rules' `texts` and the
-    `constants` that they look up cannot be read back from the kernel.
+    `is_damaged` means that the table is dormant, or has outdated sets or the wrong stateful objects. The rules'
+    `texts` and the `constants` that they look up cannot be read back from the kernel.
     """
 
     sets: frozenset[str] = frozenset()

@@ -30,6 +30,7 @@ from netqos_tc.model.describe import Names
 from netqos_tc.model.keys import (
     ClassKey,
     EdgeKey,
+    ElementKey,
     Key,
     LimiterKey,
     LinkKey,
@@ -38,7 +39,7 @@ from netqos_tc.model.keys import (
 )
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
-from netqos_tc.model.specs import ClassSpec, Spec, TableSpec
+from netqos_tc.model.specs import ClassSpec, RulesSpec, Spec, TableSpec
 from netqos_tc.plan import bypass, deferral, diff, edge, ingress, priority_rules, tunnels, within_node
 from netqos_tc.plan import findings as plan_findings
 from netqos_tc.plan.edge import Edge
@@ -119,6 +120,7 @@ class KernelFeatures:
     min_cgroup_depth: int = 0
     ingress: bool = True
     sources: bool = True
+    fib: bool = True
     has_bpf_classifier: bool = False
     fq_codel: bool = False
     tbf: bool = True
@@ -231,13 +233,11 @@ def build_layout(
     limiters = within_node.build(desired, observed, placed, _limiter_options(options, features))
     parameters = [_tree_parameters(desired, one, options, features) for one in (*uplinks, *tunnelled.shaped)]
     trees = _egress_trees(parameters, placed, observed)
-    rules = _table_spec(
-        support, features, is_ruled=bool(placed.ruled) or _may_have_unlisted_rules(desired, observed)
-    )
+    rules = _table_spec(desired, observed, placed, features)
     return Layout(
         specs=dict(
             (
-                *_specs(rules, placed, ingress_layout, trees).items(),
+                *_specs(rules, placed, ingress_layout, trees, has_fib=features.fib).items(),
                 *tunnelled.programs.items(),
                 *limiters.specs.items(),
                 *([] if at_edge.spec is None else [(EdgeKey(), at_edge.spec)]),
@@ -283,24 +283,33 @@ def _cgroup_support(features: KernelFeatures, observed: TcObserved) -> owners.Cg
     )
 
 
-def _table_spec(support: owners.CgroupMatchSupport, features: KernelFeatures, *, is_ruled: bool) -> TableSpec:
+def _table_spec(
+    desired: DesiredState, observed: TcObserved, placed: Placement, features: KernelFeatures
+) -> TableSpec:
+    elements = (*placed.elements, *(() if desired.complete else observed.elements))
     return classifier_table.table_spec(
-        cgroups=support.cgroups,
-        min_cgroup_depth=support.min_cgroup_depth,
+        cgroups=features.cgroups,
+        cgroup_depths={key.map.depth for key in elements if isinstance(key, ElementKey) and key.map.depth},
+        min_cgroup_depth=features.min_cgroup_depth,
         sources=features.sources,
-        net_classes=support.net_classes is not None,
-        ruled=is_ruled,
+        net_classes=observed.net_classes is not None,
+        ruled=bool(placed.ruled) or _may_have_unlisted_rules(desired, observed),
+        node_addresses=None if features.fib else observed.node_addresses,
     )
 
 
 def _specs(
-    rules: TableSpec, placed: Placement, ingress_layout: Ingress, trees: Mapping[int, Tree]
+    rules: TableSpec, placed: Placement, ingress_layout: Ingress, trees: Mapping[int, Tree], *, has_fib: bool
 ) -> dict[Key, Spec]:
     specs: dict[Key, Spec] = {TableKey(): rules, **placed.elements, **ingress_layout.specs}
     chains = {
         **ingress_layout.chains,
         **(rule_classes.chains_of(placed.ruled, Direction.TX) if trees else {}),
     }
+    if not has_fib:
+        chains = {
+            key: pod_rules.without_fib(spec) for key, spec in chains.items() if isinstance(spec, RulesSpec)
+        }
     for device_tree in trees.values():
         specs.update(device_tree.specs)
     specs.update(pod_rules.sets_of(chains.values()))

@@ -8,6 +8,7 @@ that disappears with its parent gets no operation of its own.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from netqos.engine.reconcile import Difference, diff, safe_order
@@ -33,7 +34,7 @@ from netqos_tc.model.keys import (
     TableKey,
 )
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.specs import ClassSpec, EdgeSpec, Spec
+from netqos_tc.model.specs import ClassSpec, EdgeSpec, Spec, TableSpec
 from netqos_tc.plan import order
 from netqos_tc.plan.deferral import Unlisted, lost_elements, without_higher_rates
 from netqos_tc.plan.impact import NODE_LEAVES
@@ -164,6 +165,8 @@ def _edits(
 
 def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, observed: TcObserved) -> bool:
     """Check whether an object is created for the first time, or changed because its workloads or devices are."""
+    if isinstance(before, TableSpec) and isinstance(after, TableSpec):
+        return replace(before, node_addresses=after.node_addresses) == after
     if isinstance(key, EdgeKey):
         return before == observed.last_edge
     if isinstance(key, LimiterKey):

@@ -6,7 +6,7 @@ import errno
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from unittest import mock
 
 import pytest
@@ -19,7 +19,6 @@ from netqos.testing.filehosts import FolderHarness
 from netqos_tc import probe as tc_probe
 from netqos_tc import probe_nft
 from netqos_tc.backend import TcBackend
-from netqos_tc.classifier import table as classifier_table
 from netqos_tc.kernel import bpf_classifier
 from netqos_tc.plan.desired import KernelFeatures
 from netqos_tc.probe import Support, probe
@@ -46,15 +45,13 @@ class FakeNft:
     with_cgroups: NetqosError | None = None
     with_sources: NetqosError | None = None
     edge: NetqosError | None = None
-    checked: list[str] = field(default_factory=list, compare=False)
 
     def check(self, commands: str) -> None:
         problem = self.with_cgroups if "cgroupv2" in commands else self.without_cgroups
         if "fib saddr . iif" in commands:
-            problem = self.with_sources
+            problem = problem or self.with_sources
         if "netdev" in commands:
             problem = self.edge
-        self.checked.append(commands)
         if problem is not None:
             raise problem
 
@@ -232,16 +229,9 @@ class ShiftingNft(FakeNft):
         (7, ShiftingNft(), (False, 0), ["cgroup-namespace"]),
     ],
 )
-@pytest.mark.parametrize("made_at", [None, 0, 4])
 async def test_cgroup_matching_follows_the_namespace_depth(
-    *, min_cgroup_depth: int, nft: FakeNft, reported: tuple[bool, int], codes: list[str], made_at: int | None
+    *, min_cgroup_depth: int, nft: FakeNft, reported: tuple[bool, int], codes: list[str]
 ) -> None:
-    table = None if made_at is None else classifier_table.table_spec(cgroups=True, min_cgroup_depth=made_at)
-    if (min_cgroup_depth, made_at, nft) == (4, 4, FakeNft()):
-        reported, codes = (
-            (True, 4),
-            ["cgroup-namespace"],
-        )  # an existing table for this depth proves that levels are relative
     with (
         mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL),
         mock.patch.object(probe_nft, "namespace_depth", return_value=min_cgroup_depth),
@@ -249,7 +239,6 @@ async def test_cgroup_matching_follows_the_namespace_depth(
         capabilities, features = await probe(
             RejectingSocket(),  # type: ignore[arg-type]  # a partial fake
             lambda: nft,
-            table=table,
         )
     assert capabilities.available
     assert ((features.cgroups, features.min_cgroup_depth), [one.code for one in capabilities.findings]) == (
@@ -279,19 +268,6 @@ async def test_cgroup_matching_follows_the_namespace_depth(
 def test_the_namespace_depth_is_read_from_mountinfo(lines: list[str], expected: int) -> None:
     assert namespace_depth("") == 0
     assert namespace_depth("\n".join(lines)) == expected
-
-
-@pytest.mark.parametrize(("cgroups", "is_probed"), [(True, False), (False, True)])
-async def test_a_complete_table_makes_the_nft_probe_unnecessary(*, cgroups: bool, is_probed: bool) -> None:
-    nft = FakeNft()
-    with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL):
-        capabilities, features = await probe(
-            RejectingSocket(),  # type: ignore[arg-type]  # a partial fake
-            lambda: nft,
-            table=classifier_table.table_spec(cgroups=cgroups),
-        )
-    asked = any("inet" in text.split() for text in nft.checked)
-    assert (capabilities.available, features.cgroups, asked) == (True, True, is_probed)
 
 
 @pytest.mark.parametrize("problem", [None, Unsupported("nft: Operation not supported")])

@@ -16,18 +16,15 @@ from netqos_tc.model.specs import ElementSpec
 
 def test_rule_levels_count_from_the_namespace_root() -> None:
     """Level 0 is the depth of the namespace's root. The maps are still named after absolute depths."""
-    text = script.setup_text(cgroups=True, min_cgroup_depth=4)
-    rules = [line for line in text.splitlines() if "socket cgroupv2" in line]
+    text = script.table_script(table.table_spec(cgroups=True, min_cgroup_depth=4))
+    rules = [line for line in text.splitlines() if "set socket cgroupv2" in line]
     assert [line.split("set socket ")[1] for line in rules] == [
         'cgroupv2 level 0 map @cg4 comment "netqos 4 cg4 from 4"',
         'cgroupv2 level 1 map @cg5 comment "netqos 4 cg5 from 4"',
         'cgroupv2 level 2 map @cg6 comment "netqos 4 cg6 from 4"',
     ]
     spec = table.table_spec(cgroups=True, min_cgroup_depth=4)
-    assert table.min_cgroup_depth(spec) == 4
-    assert script.table_script(spec) == text
-    assert table.min_cgroup_depth(table.table_spec(cgroups=True)) == 0
-    assert spec.maps == table.table_spec(cgroups=True).maps
+    assert spec.maps - table.table_spec(cgroups=False).maps == {"cg4", "cg5", "cg6"}
 
 
 def test_in_a_container_a_pod_is_matched_by_its_containers() -> None:
@@ -75,10 +72,7 @@ def test_under_cgroup_v1_only_cgroups_without_a_foreign_classid_are_used() -> No
 
 def test_the_cgroup_v1_rule_uses_the_classid_as_priority() -> None:
     spec = table.table_spec(cgroups=True, net_classes=True)
-    assert table.has_net_classes(spec)
-    assert not table.has_net_classes(table.table_spec(cgroups=True))
     text = script.table_script(spec)
-    assert text == script.setup_text(cgroups=True, net_classes=True)
     assert "meta cgroup & 0xffff0000 == 0x4e510000 meta priority set meta cgroup" in text
     assert "nc" not in {one.value for one in table.maps(cgroups=True)}
 

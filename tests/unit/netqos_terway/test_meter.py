@@ -8,7 +8,6 @@ from typing import cast
 
 from netqos.model.levels import Level, PerDirection, PerLevel
 from netqos.testing import states
-from netqos_terway import meter
 from netqos_terway.meter import MeterSpec, desired_meter, merge, parse_counters, parse_table, script
 
 PODS = (
@@ -31,16 +30,13 @@ def listed(spec: MeterSpec) -> dict[str, object]:
     ):
         entries.append({"counter": {"name": name, "bytes": 100 * number, "packets": number}})
     for family in "46":
-        own = [pair for pair in meter.sorted_levels(spec) if (":" in pair[0]) == (family == "6")]
-        here: dict[str, object] = {"name": f"here{family}", "type": "x"}
-        entries.append({"set": {**here, "elem": [address for address, _ in own]} if own else here})
-        for direction in ("tx", "rx"):
-            body: dict[str, object] = {"name": f"{direction}{family}", "map": "counter"}
-            if own:
-                body["elem"] = [[address, f"{direction}_{level.name.lower()}"] for address, level in own]
-            entries.append({"map": body})
+        own = [pair for pair in spec.levels if (":" in pair[0]) == (family == "6")]
+        entries.append({"set": {"name": f"pods{family}", "elem": [address for address, _ in own]}})
+        for level in Level:
+            addresses = [address for address, found in own if found is level]
+            entries.append({"set": {"name": f"{level.name.lower()}v{family}", "elem": addresses}})
     entries.append({"chain": {"name": "through"}})
-    entries.extend({"rule": {"handle": number}} for number in range(4))
+    entries.extend({"rule": {"handle": number}} for number in range(12))
     return cast("dict[str, object]", json.loads(json.dumps({"nftables": entries})))
 
 
@@ -67,7 +63,7 @@ def test_the_listing_parses_back_to_the_spec() -> None:
 
 
 def test_a_damaged_table_is_detected() -> None:
-    for kind in ("counter", "set", "map", "rule"):
+    for kind in ("counter", "set", "rule"):
         assert not parse_table(without(listed(SPEC), kind)).is_whole
     assert parse_table({}) == MeterSpec(levels=frozenset(), is_whole=False)
     assert parse_table(
@@ -87,14 +83,13 @@ def test_merging_keeps_unlisted_addresses() -> None:
 def test_the_script_never_resets_a_counter() -> None:
     lines = script(SPEC).splitlines()
     assert not any("delete" in line or "destroy" in line for line in lines)
-    assert 'add element inet netqos_meter tx4 { 10.88.0.10 : "tx_l0", 10.88.0.12 : "tx_l2" }' in lines
-    assert 'add element inet netqos_meter rx6 { fd00:88::10 : "rx_l0" }' in lines
-    assert lines.index("flush map inet netqos_meter tx4") < next(
-        number for number, line in enumerate(lines) if line.startswith("add element inet netqos_meter tx4")
+    assert "add element inet netqos_meter l0v6 { fd00:88::10 }" in lines
+    assert lines.index("flush set inet netqos_meter l2v4") < lines.index(
+        "add element inet netqos_meter l2v4 { 10.88.0.12 }"
     )
     empty = script(MeterSpec(levels=frozenset()))
     assert "add element" not in empty
-    assert "flush map inet netqos_meter rx4" in empty
+    assert "flush set inet netqos_meter l2v4" in empty
 
 
 def test_counters() -> None:

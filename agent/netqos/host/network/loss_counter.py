@@ -91,16 +91,16 @@ class LossCounter:
 
 def _ruleset(uplinks: tuple[IfName, ...]) -> str:
     devices = ", ".join(f'"{name}"' for name in uplinks)
-    families = (("4", "ipv4_addr", "ipv4", "ip"), ("6", "ipv6_addr", "ipv6", "ip6"))
+    families = (("4", "ipv4", "ip"), ("6", "ipv6", "ip6"))
     sets = [
-        f"  set {direction}{suffix} {{ type {kind}; flags dynamic; counter; size {MAX_ADDRESSES}; }}"
-        for suffix, kind, _, _ in families
+        f"  set {direction}{suffix} {{ typeof {header} saddr; flags dynamic; counter; size {MAX_ADDRESSES}; }}"
+        for suffix, _, header in families
         for direction in ("tx", "rx")
     ]
     rules = [
         f"    {interface_match} {{ {devices} }} meta nfproto {protocol} tcp option sack exists "
         f"add @{direction}{suffix} {{ {header} {address_field} }}"
-        for suffix, _, protocol, header in families
+        for suffix, protocol, header in families
         for interface_match, direction, address_field in (
             ("iifname", "tx", "daddr"),
             ("oifname", "rx", "saddr"),

@@ -112,9 +112,9 @@ def test_long_lists_become_sets_named_after_their_values() -> None:
     networks, protocols, ports = made
     assert spec.texts == (f"ip daddr @{networks} meta l4proto @{protocols} th dport @{ports} return",)
     assert [text.partition(" { ")[2] for text in made.values()] == [
-        "type ipv4_addr; flags constant, interval; elements = { 10.1.0.0/16, 10.2.0.0/16, 10.4.0.0/16 }; }\n",
-        "type inet_proto; flags constant; elements = { tcp, udp }; }\n",
-        "type inet_service; flags constant; elements = { 22, 80, 443 }; }\n",
+        "typeof ip saddr; flags constant, interval; elements = { 10.1.0.0/16, 10.2.0.0/16, 10.4.0.0/16 }; }\n",
+        "typeof meta l4proto; flags constant; elements = { tcp, udp }; }\n",
+        "typeof th sport; flags constant; elements = { 22, 80, 443 }; }\n",
     ]
     assert all(map(classifier_matches.is_set, made))
     assert not any(map(classifier_matches.is_set, ("__set1", "tx4", "s123", "sABCDEF0123456789")))

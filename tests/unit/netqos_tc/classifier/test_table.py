@@ -29,7 +29,7 @@ def test_long_names_stay_distinct() -> None:
 
 def test_the_script_matches_the_spec() -> None:
     for cgroups in (True, False):
-        text, spec = script.setup_text(cgroups=cgroups), table.table_spec(cgroups=cgroups)
+        text, spec = script.table_script(table.table_spec(cgroups=cgroups)), table.table_spec(cgroups=cgroups)
         for name in spec.maps:
             assert f"add map inet netqos {name} " in text
         for chain in spec.chains:
@@ -37,11 +37,10 @@ def test_the_script_matches_the_spec() -> None:
             assert f"add chain inet netqos {chain.name}{end}" in text
         made = [line.split(' comment "')[1].rstrip('"') for line in text.splitlines() if "add rule" in line]
         assert made == [rule.comment for rule in spec.rules]
-        assert table.has_cgroups(spec) is cgroups
 
 
 def test_a_probe_never_names_the_real_table() -> None:
-    lines = script.probe_text(cgroups=True).splitlines()
+    lines = script.table_script(table.table_spec(cgroups=True), script.PROBE_TABLE).splitlines()
     assert not [line for line in lines if " netqos " in line.partition("comment")[0]]
 
 
@@ -63,7 +62,7 @@ def test_a_repair_flushes_chains_before_deleting_one_and_keeps_the_maps() -> Non
         "flush chain inet netqos output",
         "delete chain inet netqos evil",
     ]
-    assert lines[6:] == script.setup_text(cgroups=True).splitlines()
+    assert lines[6:] == script.table_script(table.table_spec(cgroups=True)).splitlines()
 
 
 def test_a_repair_deletes_unused_maps() -> None:
@@ -79,4 +78,6 @@ def test_a_repair_deletes_unused_maps() -> None:
 def test_foreign_chain_names_cannot_inject_commands(name: str) -> None:
     spec = table.table_spec(cgroups=True)
     observed = replace(spec, chains=spec.chains | {ChainSpec(name=name, hook=-1, priority=-1, policy=-1)})
-    assert script.repair_text(observed, spec) == script.removal_text() + script.setup_text(cgroups=True)
+    assert script.repair_text(observed, spec) == script.removal_text() + script.table_script(
+        table.table_spec(cgroups=True)
+    )

@@ -401,7 +401,7 @@ async def test_draining_a_leaf_takes_at_most_a_second() -> None:
 
 
 async def test_a_table_that_cannot_be_repaired_is_recreated() -> None:
-    spec = classifier_table.table_spec(cgroups=True)
+    spec = classifier_table.table_spec(cgroups=True, cgroup_depths=())
     damaged = replace(spec, rules=spec.rules[1:])
     actual = TcObserved(ours={TableKey(): damaged}, roots={2: NOQUEUE})
     operations, _ = plan(actual)
@@ -410,7 +410,7 @@ async def test_a_table_that_cannot_be_repaired_is_recreated() -> None:
     assert (await host.apply(table)).ok
     assert host.nft.scripts == [
         classifier_script.repair_text(damaged, spec),
-        classifier_script.removal_text() + classifier_script.setup_text(cgroups=True),
+        classifier_script.removal_text() + classifier_script.table_script(spec),
     ]
 
 
