@@ -90,6 +90,7 @@ class RunningAgent:
             composition=_with_escapes(reconciler.composition, escapes),
             sources=self._sources(),
             backends={name: runner.view() for name, runner in runners.items()},
+            backend_reason=reconciler.choice.reason,
             loop=self._loop_view(),
             overrides=tuple(self._book.active().values()),
             are_overrides_persisted=self._are_overrides_persisted(),

@@ -44,6 +44,7 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         directions=directions(view),
         host_downloads=_host_downloads(view),
         sources={name: _source(one, moment) for name, one in view.sources.items()},
+        backend_reason=view.backend_reason,
         backends={name: _backend(one, moment) for name, one in view.backends.items()},
         loop=_loop(view, moment),
         paths=convert.uplink_paths(view, moment),

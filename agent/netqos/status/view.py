@@ -173,6 +173,7 @@ class AgentView:
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
     throttling: Throttling = field(default_factory=Throttling)
     mode: Mode = Mode.ENFORCE
+    backend_reason: str = ""
     mode_source: str = "file"
     observation: Observation | None = None
 

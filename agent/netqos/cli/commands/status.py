@@ -60,6 +60,8 @@ def show(screen: Screen, status: Json) -> None:
     screen.prose("sources   ", *joined(sources or ["none"]), hang=10)
     backend_states = [_backend(name, one) for name, one in status["backends"].items()]
     screen.prose("backends  ", *joined(backend_states or ["none"]), hang=10)
+    if status["backend_reason"]:
+        screen.prose("auto      ", status["backend_reason"], hang=10)
     screen.prose("loop      ", _loop(status["loop"]), hang=10)
     show_findings(screen, [*status["findings"], *findings])
 

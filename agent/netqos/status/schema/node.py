@@ -138,6 +138,7 @@ class StatusWire:
     `scope` describes the traffic to which enforcement applies. `paths` holds the capacity estimate of each device
     that the control loop adjusts independently. `waited_for` maps each source that blocks readiness to its problem.
     `passes` counts reconciles since startup. `mode` is `enforce` or `observe`.
+    `backend_reason` says which backend `auto` chose and why; it is empty if a setting names the backends.
     """
 
     version: str
@@ -156,6 +157,7 @@ class StatusWire:
     host_downloads: HostDownloadsWire
     sources: dict[str, SourceWire]
     backends: dict[str, BackendWire]
+    backend_reason: str = ""
     loop: LoopWire
     paths: list[UplinkPathWire]
     findings: list[FindingWire]
