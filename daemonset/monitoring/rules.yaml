@@ -29,6 +29,15 @@ groups:
             {{ $labels.level }} on {{ $labels.instance }} has queued packets but gets under 90% of its
             {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} guarantee.
           runbook_url: docs/alerts.md#netqosguaranteemissed
+      - alert: NetqosNoBackend
+        expr: max by (instance) (netqos_finding{code="no-backend", severity="error"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No backend can run on a node.
+          description: No backend can run on {{ $labels.instance }}, so netqos applies no level or limit there.
+          runbook_url: docs/alerts.md#netqosnobackend
       - alert: NetqosLevelsNotEnforced
         expr: |
           min by (instance, direction) (netqos_level_enforced) == 0

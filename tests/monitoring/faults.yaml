@@ -9,6 +9,15 @@
   fires: 20m
   labels: {instance: a, direction: tx, level: L1}
   description: L1 on a has queued packets but gets under 90% of its egress guarantee.
+- alert: NetqosNoBackend
+  series:
+    netqos_finding{job="netqos", instance="a", code="no-backend", severity="error"}: _x10 1x20
+    netqos_finding{job="netqos", instance="observing", code="no-backend", severity="warning"}: 1x30
+    netqos_finding{job="netqos", instance="other", code="not-applied", severity="error"}: 1x30
+  silent: 14m
+  fires: 17m
+  labels: {instance: a}
+  description: No backend can run on a, so netqos applies no level or limit there.
 - alert: NetqosLevelsNotEnforced
   series:
     netqos_enabled{job="netqos", instance="a"}: 1x30

@@ -130,6 +130,8 @@ def test_the_faults_use_series_that_the_programs_export(demo):
     for series in (one for fault in FAULTS for one in fault["series"]):
         if series.startswith("kube_"):
             continue  # exported by kube-state-metrics
+        if series.startswith("netqos_finding{"):
+            continue  # exists only during its fault; tests/system/podnetworks/test_choice.py scrapes it
         labels = dict(re.findall(r'(\w+)="([^"]*)"', series))
         matchers = [
             f'{key}!=""' if key in NAMED_BY_USERS else f"{key}={json.dumps(value)}"
