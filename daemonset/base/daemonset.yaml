@@ -59,6 +59,8 @@ spec:
             # Listen on the pod's address only. The brackets are accepted for IPv4 and IPv6.
             - name: NETQOS_METRICS_LISTEN
               value: "[$(POD_IP)]:9469"
+            - name: NETQOS_EBPF_PIN_PATH
+              value: /run/bpffs/netqos
           ports:
             - name: metrics
               containerPort: 9469
@@ -72,7 +74,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              add: [NET_ADMIN, BPF]
+              add: [NET_ADMIN, BPF, PERFMON]
             seccompProfile:
               type: RuntimeDefault
           startupProbe:
@@ -120,6 +122,9 @@ spec:
             # A NodeSLO can select the terway backend at any time (netQOSPolicy: terway-qos).
             - name: terway-backend
               mountPath: /var/lib/terway/qos
+            # Not at /sys/fs/bpf, where the runtimes' AppArmor profiles deny writes.
+            - name: bpffs
+              mountPath: /run/bpffs
       volumes:
         - name: config
           configMap:
@@ -144,3 +149,7 @@ spec:
           hostPath:
             path: /var/lib/terway/qos
             type: DirectoryOrCreate
+        - name: bpffs
+          hostPath:
+            path: /sys/fs/bpf
+            type: Directory

@@ -77,9 +77,10 @@ monitoring:
 # before 5.8 and container runtimes that reject the capability as unknown.
 bpf: true
 
-# CAP_PERFMON and the host's BPF file system, for the ebpf backend (docs/ebpf.md). `config.backends: [ebpf]` implies it.
-# Set it while you switch back to tc, so that netqosd can remove its programs.
-ebpf: false
+# CAP_PERFMON and the host's BPF file system, for the ebpf backend (docs/ebpf.md). If this is unset, they are granted
+# where `config.backends` is unset or has auto, unless `bpf` is false. `config.backends: [ebpf]` always implies them.
+# Set it to true while you switch from ebpf to tc, so that netqosd can remove its programs.
+ebpf: null
 
 # Add CAP_SYS_RESOURCE, which the ebpf backend needs before Linux 5.11: BPF maps count against RLIMIT_MEMLOCK there.
 memlock: false

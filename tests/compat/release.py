@@ -38,7 +38,7 @@ class Release:
     def unpack(self, folder):
         """Unpack the released source into `folder`, and return the environment in which Python imports it."""
         git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
-        paths = ("agent", "plugins", "docs", "daemonset/chart/values.yaml")
+        paths = ("agent", "plugins", "docs", "daemonset")
         archive = subprocess.run([*git, "archive", self.commit, *paths], capture_output=True, check=False)
         if archive.returncode:
             pytest.skip(f"the released commit {self.commit} is not in this checkout's history")
@@ -51,6 +51,8 @@ RELEASES = (Release("cbf69af"), Release("03da3cfd"), Release("a445c34c"))
 """Oldest first. The controller, `kubectl netqos` and the ebpf backend came with the second."""
 
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
+BEFORE_AUTO = RELEASES[2]
+"""0.2.0, the last release whose default backend is tc."""
 
 
 def each_of(releases):

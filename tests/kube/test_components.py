@@ -32,7 +32,7 @@ def container_of(objects: dict[tuple[str, str], Document]) -> Document:
         ("kubelet", {"config": {"kubernetes": {"kubelet": "auto"}}}),
         ("publish-status", {"config": {"kubernetes": {"publishStatus": True}}}),
         ("no-bpf", {"bpf": False}),
-        ("ebpf", {"ebpf": True}),
+        ("no-ebpf", {"ebpf": False}),
         ("memlock", {"memlock": True}),
         ("realtime", {"realtime": True}),
     ],

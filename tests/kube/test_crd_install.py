@@ -14,6 +14,7 @@ import yaml
 from netqos.rig.processes import CommandFailed, run_tool
 from tests.apiserver.crds import CRDS, is_served
 from tests.apiserver.kube import CORE, NODESLOS, RBAC
+from tests.compat.release import BEFORE_AUTO
 from tests.kube.koordinator_crd import koordinator_crd
 from tests.kube.manifests import CHART, DAEMONSET
 from tests.waiting import wait_until
@@ -192,7 +193,7 @@ def test_upgrade_from_the_first_release(cluster, helm, first_release, koordinato
     cluster.run(helm, "upgrade", "netqos", CHART, NETQOS[0], "--reuse-values")
     assert (cluster.crd(), cluster.slo_specs()) == (before, [SPEC])
     (container,) = cluster.daemonsets()[0]["spec"]["template"]["spec"]["containers"]
-    assert container["securityContext"]["capabilities"]["add"] == ["NET_ADMIN", "BPF"]
+    assert container["securityContext"]["capabilities"]["add"] == ["NET_ADMIN", "BPF", "PERFMON"]
     assert len(cluster.api.get("/api/v1/resourcequotas")["items"]) == 1
     hand_over(cluster, helm, koordinator)
     assert has_koordinators_schema(cluster)
@@ -230,7 +231,7 @@ def test_removing_an_overlay_keeps_the_nodeslos(cluster):
     assert (cluster.daemonsets(), cluster.crd(), cluster.slo_specs()) == ([], before, [SPEC])
 
 
-def test_the_documented_upgrades_after_a_rollback_from_ebpf_grant_and_drop_its_rights(cluster, helm):
+def test_the_documented_steps_from_0_2_0_and_back_grant_and_drop_ebpfs_rights(cluster, helm, tmp_path):
     def state():
         values = json.loads(cluster.run(helm, "get", "values", "netqos", NETQOS[0], "--output=json"))
         container = cluster.daemonsets()[0]["spec"]["template"]["spec"]["containers"][0]
@@ -238,12 +239,16 @@ def test_the_documented_upgrades_after_a_rollback_from_ebpf_grant_and_drop_its_r
         assert has_mount == ("PERFMON" in container["securityContext"]["capabilities"]["add"])
         return values.get("config", {}).get("backends"), has_mount
 
+    BEFORE_AUTO.unpack(tmp_path)
+    released = tmp_path / "daemonset/chart"
     upgrade = ("upgrade", "netqos", CHART, NETQOS[0], "--reset-then-reuse-values")
-    cluster.run(helm, "install", "netqos", CHART, *NETQOS)
+    repair = ("upgrade", "netqos", released, NETQOS[0], "--reset-then-reuse-values")
+    cluster.run(helm, "install", "netqos", released, *NETQOS)
     for step, expected in (
-        ((*upgrade, "--set=config.backends={ebpf}"), (["ebpf"], True)),
+        (upgrade, (None, True)),
+        ((*upgrade, "--set=config.backends={tc},ebpf=true"), (["tc"], True)),
         (("rollback", "netqos", "1", NETQOS[0]), (None, False)),
-        ((*upgrade, "--set=ebpf=true"), (None, True)),
+        ((*repair, "--set=ebpf=true"), (None, True)),
         ((*upgrade, "--set=ebpf=false"), (None, False)),
     ):
         cluster.run(helm, *step)

@@ -1,11 +1,11 @@
-"""The manifests grant the ebpf backend's capabilities and mounts only when it is chosen."""
+"""The manifests grant the ebpf backend's capabilities and mounts only where it can be chosen."""
 
 from __future__ import annotations
 
 import pytest
 import yaml
 
-from tests.kube.manifests import RenderFailed, by_name, helm, kustomize
+from tests.kube.manifests import RenderFailed, by_name, helm, kustomize, with_component
 
 CHOSEN = {"backends": ["ebpf"]}
 
@@ -17,8 +17,35 @@ def grants(documents):
     return set(added) - {"NET_ADMIN", "BPF"}, paths & {"/sys/fs/bpf", "/run/netns"}
 
 
-def test_only_the_chosen_backend_gets_its_rights(renderer):
-    assert grants(helm(renderer, "ns")) == grants(kustomize(renderer, "plain")) == (set(), set())
+GRANTED, WITHHELD = ({"PERFMON"}, {"/sys/fs/bpf"}), (set(), set())
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ({}, GRANTED),
+        ({"config": {"backends": ["auto", "terway"]}}, GRANTED),
+        ({"config": {"backends": ["tc"]}}, WITHHELD),
+        ({"config": {"backends": ["tc"]}, "ebpf": True}, GRANTED),
+        ({"config": CHOSEN, "ebpf": False}, GRANTED),  # as in a copy of 0.2.0's values
+        ({"ebpf": False}, WITHHELD),
+        ({"bpf": False}, WITHHELD),
+    ],
+)
+def test_the_rights_follow_the_values(renderer, values, expected):
+    assert grants(helm(renderer, "ns", values)) == expected
+
+
+def test_the_components_withhold_the_rights_and_never_duplicate_them(renderer, tmp_path):
+    assert with_component(renderer, "plain", "ebpf", tmp_path) == kustomize(renderer, "plain")
+    assert grants(with_component(renderer, "plain", "no-ebpf", tmp_path)) == WITHHELD
+    assert grants(with_component(renderer, "plain", ("realtime", "no-bpf"), tmp_path)) == (
+        {"SYS_NICE"},
+        set(),
+    )
+
+
+def test_the_overlay_selects_the_backend(renderer):
     overlay = kustomize(renderer, "ebpf")
     assert (
         grants(helm(renderer, "ns", {"config": CHOSEN})) == grants(overlay) == ({"PERFMON"}, {"/sys/fs/bpf"})
@@ -28,8 +55,8 @@ def test_only_the_chosen_backend_gets_its_rights(renderer):
 
 def test_only_pod_namespaces_add_sys_admin(renderer):
     options = {"backendOptions": {"ebpf": {"podNamespaces": "/run/netns"}}}
-    assert grants(helm(renderer, "ns", {"config": options})) == (set(), set())
-    found = grants(helm(renderer, "ns", {"config": CHOSEN | options}))
+    assert grants(helm(renderer, "ns", {"config": options, "ebpf": False})) == WITHHELD
+    found = grants(helm(renderer, "ns", {"config": options}))
     assert found == ({"PERFMON", "SYS_ADMIN"}, {"/sys/fs/bpf", "/run/netns"})
 
 
@@ -42,9 +69,9 @@ def test_the_chart_rejects_the_backend_without_cap_bpf(renderer):
         helm(renderer, "ns", {"config": CHOSEN, "bpf": False})
 
 
-@pytest.mark.parametrize("backends", [["tc", "ebpf"], ["ebpf", "terway", "tc"]])
+@pytest.mark.parametrize("backends", [["tc", "ebpf"], ["ebpf", "terway", "tc"], ["ebpf", "auto"]])
 def test_the_chart_rejects_tc_beside_ebpf(renderer, backends):
-    with pytest.raises(RenderFailed, match=r"config\.backends: tc and ebpf"):
+    with pytest.raises(RenderFailed, match=r"config\.backends: (tc|auto) and ebpf"):
         helm(renderer, "ns", {"config": {"backends": backends}})
 
 

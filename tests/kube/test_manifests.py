@@ -143,17 +143,18 @@ def test_beside_koordinator_only_the_namespace_differs_and_the_crd_is_left_alone
 
 
 @pytest.mark.parametrize("name", ALL)
-def test_two_capabilities_and_no_privilege_escalation(name: str, rendered: Rendered) -> None:
+def test_three_capabilities_and_no_privilege_escalation(name: str, rendered: Rendered) -> None:
     pod = by_name(rendered(name))["DaemonSet", "netqos"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     security = container["securityContext"]
-    assert security["capabilities"] == {"drop": ["ALL"], "add": ["NET_ADMIN", "BPF"]}
+    assert security["capabilities"] == {"drop": ["ALL"], "add": ["NET_ADMIN", "BPF", "PERFMON"]}
     assert (security["privileged"], security["allowPrivilegeEscalation"]) == (False, False)
     assert security["readOnlyRootFilesystem"] is True
     assert (pod["hostNetwork"], pod.get("hostPID"), pod.get("hostIPC")) == (True, None, None)
     assert "limits" not in container["resources"] or "cpu" not in container["resources"]["limits"]
     writable = {mount["mountPath"] for mount in container["volumeMounts"] if not mount.get("readOnly")}
     assert writable == {
+        "/run/bpffs",
         DEFAULT_FOLDER,
         "/var/run/koordinator/net",
         "/run/netqos",

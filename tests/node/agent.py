@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -18,11 +18,8 @@ NET = "/run/koordinator/net"
 STATE = "/var/lib/netqos"
 SOCKET = "/run/netqos/netqosd.sock"
 
-
-def _confined(backends: Sequence[str]) -> list[str]:
-    """Return the command prefix that grants the capabilities of systemd/netqosd.service and, for ebpf, its drop-in."""
-    granted = "+net_admin,+bpf" + (",+perfmon" if "ebpf" in backends else "")
-    return ["setpriv", f"--bounding-set=-all,{granted}", "--inh-caps=-all", "--no-new-privs"]
+_CONFINED = ("setpriv", "--bounding-set=-all,+net_admin,+bpf,+perfmon", "--inh-caps=-all", "--no-new-privs")
+"""The command prefix that grants the capabilities of systemd/netqosd.service."""
 
 
 class Agent(Service):
@@ -32,8 +29,7 @@ class Agent(Service):
         """Write the configuration without starting the daemon."""
         self._node = node
         self.client = StatusClient(node.machine.folder / SOCKET.lstrip("/"))
-        confined = _confined((document or {}).get("backends", ()))
-        command = [*confined, sys.executable, "-m", "netqos.cli.daemon", "--config", CONFIGURATION]
+        command = [*_CONFINED, sys.executable, "-m", "netqos.cli.daemon", "--config", CONFIGURATION]
         super().__init__(node.machine, "netqosd", command, self._is_ready)
         self.configure(document or {})
 

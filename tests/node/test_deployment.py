@@ -23,7 +23,7 @@ from tests.node.load import Load
 from tests.node.pods import Pods
 from tests.node.realnode import wait_until
 
-NET_ADMIN, BPF = 1 << 12, 1 << 39
+NET_ADMIN, PERFMON, BPF = 1 << 12, 1 << 38, 1 << 39
 """include/uapi/linux/capability.h"""
 
 ACCOUNT = "/run/secrets/kubernetes.io/serviceaccount"
@@ -42,18 +42,18 @@ def status_of(pid: int) -> dict[str, str]:
 def test_container_has_only_its_declared_capabilities(deployed: Cluster) -> None:
     status = status_of(deployed.pid())
     sets = {int(status[name], 16) for name in ("CapEff", "CapPrm", "CapBnd")}
-    assert sets == {NET_ADMIN | BPF}
+    assert sets == {NET_ADMIN | BPF | PERFMON}
     assert (status["NoNewPrivs"], status["Seccomp"]) == ("1", "2")
 
 
-def test_container_can_write_only_to_its_four_folders(deployed: Cluster) -> None:
+def test_container_can_write_only_to_its_own_folders(deployed: Cluster) -> None:
     lines = Path(f"/proc/{deployed.pid()}/mountinfo").read_text(encoding="utf-8").splitlines()
     mounts = {words[4]: (words[5].split(",")[0], rest.split()[0]) for words, rest in map(split_mount, lines)}
     assert (mounts["/"][0], mounts["/sys/fs/cgroup"][0]) == ("ro", "ro")
     writable = {
         place for place, (mode, kind) in mounts.items() if mode == "rw" and kind not in PSEUDO_FILESYSTEMS
     }
-    folders = {"/run/koordinator/net", "/run/netqos", "/var/lib/netqos", "/var/lib/terway/qos"}
+    folders = {"/run/bpffs", "/run/koordinator/net", "/run/netqos", "/var/lib/netqos", "/var/lib/terway/qos"}
     assert writable == {*folders, *KUBELET_MOUNTS}
 
 

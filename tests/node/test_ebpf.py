@@ -12,13 +12,12 @@ from netqos.rig.daemon import NotReachable
 from tests.kube.manifests import helm, is_for_cleanup, kustomize
 from tests.node.cluster import NAMESPACE
 from tests.node.load import Load
-from tests.node.test_deployment import BPF, NET_ADMIN, managed_objects, status_of
+from tests.node.test_deployment import BPF, NET_ADMIN, PERFMON, managed_objects, status_of
 from tests.rates import about
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("bpf"), pytest.mark.timeout(600)]
 
-PERFMON = 1 << 38
 LIMITS = {"koordinator.sh/egress-bandwidth": "12M", "koordinator.sh/ingress-bandwidth": "12M"}
 EBPF = {"backends": ["ebpf"]}
 

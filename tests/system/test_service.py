@@ -207,7 +207,7 @@ def test_invalid_configuration_causes_no_restart_loop(machine: Machine) -> None:
 
 
 @pytest.mark.kernel("bpf")
-def test_the_ebpf_backend_needs_its_drop_in_and_keeps_its_pins_across_a_crash(machine: Machine) -> None:
+def test_the_ebpf_backend_runs_in_the_unit_and_keeps_its_pins_across_a_crash(machine: Machine) -> None:
     def backend() -> Any:
         return machine.status()["backends"]["ebpf"]
 
@@ -219,11 +219,6 @@ def test_the_ebpf_backend_needs_its_drop_in_and_keeps_its_pins_across_a_crash(ma
     config = machine.etc / "netqos.yaml"
     config.write_text(CONFIG + "backends: [ebpf]\n")
     machine.systemctl("start", "netqosd")
-    assert [one["code"] for one in backend()["findings"]] == ["ebpf-no-capabilities"]
-
-    machine.run("cp", str(ROOT / "systemd/ebpf.conf"), "/run/systemd/system/netqosd.service.d/")
-    machine.systemctl("daemon-reload")
-    machine.systemctl("restart", "netqosd")
     wait_until(lambda: backend()["state"] == "ok")
     assert machine.show("CapabilityBoundingSet").split() == ["cap_net_admin", "cap_perfmon", "cap_bpf"]
     assert [one for one in backend()["findings"] if one["code"].startswith("ebpf-")] == []

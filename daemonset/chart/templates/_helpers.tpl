@@ -51,29 +51,36 @@ nodeAffinity:
 {{- if .Values.realtime }}, SYS_NICE{{ end }}]
 {{- end -}}
 
-{{- /* Not empty if the ebpf backend gets its capabilities and mounts. */ -}}
+{{- /* Not empty if the ebpf backend gets its capabilities and mounts: `requested` by the values, or for `auto`. */ -}}
 {{- define "netqos.ebpf" -}}
-{{- if or .Values.ebpf (has "ebpf" ((.Values.config).backends | default list)) -}}
+{{- $backends := (.Values.config).backends | default (list "auto") -}}
+{{- if or .Values.ebpf (has "ebpf" $backends) -}}
 {{- if not (include "netqos.unlessFalse" .Values.bpf) }}{{ fail "the ebpf backend needs CAP_BPF: remove bpf=false, or use the tc backend" }}{{ end -}}
-true
+requested
+{{- else if and (has "auto" $backends) (include "netqos.unlessFalse" .Values.ebpf) (include "netqos.unlessFalse" .Values.bpf) -}}
+auto
 {{- end -}}
 {{- end -}}
 
 {{- /* Fails on settings of the ebpf backend that netqosd would reject, or that would lose its pins with the pod. */ -}}
 {{- define "netqos.checkEbpf" -}}
 {{- $backends := (.Values.config).backends | default list -}}
-{{- if and (has "tc" $backends) (has "ebpf" $backends) -}}
-{{- fail "config.backends: tc and ebpf together would shape every packet twice; list only the backend to use (to switch, see docs/ebpf.md)" -}}
+{{- $shapers := list -}}
+{{- range list "auto" "tc" "ebpf" }}{{ if has . $backends }}{{ $shapers = append $shapers . }}{{ end }}{{ end -}}
+{{- if gt (len $shapers) 1 -}}
+{{- fail (printf "config.backends: %s together would shape every packet twice; list only the backend to use (to switch, see docs/ebpf.md)" (join " and " $shapers)) -}}
 {{- end -}}
+{{- /* Under auto, a pin path may be an unused leftover. If it is used, netqosd reports ebpf-no-bpffs. */ -}}
+{{- $isRequested := eq (include "netqos.ebpf" .) "requested" -}}
 {{- $paths := dict "config.backendOptions.ebpf.pinPath" (((.Values.config).backendOptions).ebpf).pinPath -}}
 {{- range .Values.env -}}
 {{- if eq .name "NETQOS_EBPF_PIN_PATH" }}{{ $_ := set $paths "env NETQOS_EBPF_PIN_PATH" .value }}{{ end -}}
 {{- end -}}
 {{- range $key, $path := $paths -}}
-{{- if and $path (include "netqos.ebpf" $) (not (hasPrefix "/run/bpffs/" (clean (toString $path)))) -}}
+{{- if and $path $isRequested (not (hasPrefix "/run/bpffs/" (clean (toString $path)))) -}}
 {{- fail (printf "%s: %v is not below /run/bpffs, where the pod mounts the host's /sys/fs/bpf, so no pin would survive a restart; remove it, or name a folder such as /run/bpffs/netqos" $key $path) -}}
 {{- end -}}
-{{- if and $path (include "netqos.ebpf" $) (contains "." (clean (toString $path))) -}}
+{{- if and $path $isRequested (contains "." (clean (toString $path))) -}}
 {{- fail (printf "%s: %v has a dot in a name, which bpffs forbids; name a folder such as /run/bpffs/netqos" $key $path) -}}
 {{- end -}}
 {{- end -}}

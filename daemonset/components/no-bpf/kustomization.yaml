@@ -1,7 +1,9 @@
 # Removes CAP_BPF, for kernels before 5.8 and container runtimes that reject it as unknown: `components: [.../no-bpf]`.
-# README.md describes the effect.
+# It includes no-ebpf. README.md describes the effect.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
+components:
+  - ../no-ebpf
 patches:
   - target:
       kind: DaemonSet

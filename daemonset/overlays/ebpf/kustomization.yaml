@@ -1,11 +1,9 @@
-# The overlay plain with the ebpf backend instead of tc. See docs/ebpf.md.
+# The overlay plain with the ebpf backend on every node. See docs/ebpf.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: netqos-system
 resources:
   - ../plain
-components:
-  - ../../components/ebpf
 configMapGenerator:
   - name: netqos
     behavior: merge

@@ -16,7 +16,7 @@ allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 requiredDropCapabilities: [ALL]
 defaultAddCapabilities: []
-allowedCapabilities: [NET_ADMIN, BPF]
+allowedCapabilities: [NET_ADMIN, BPF, PERFMON]
 fsGroup:
   type: RunAsAny
 runAsUser:

@@ -27,7 +27,7 @@ class PinsUnreachable(Unsupported):
             f"netqos's programs are still attached and enforce their last limits, but {reason}",
             hint="restore the ebpf backend's capabilities and mount, and netqosd takes the programs over or removes "
             "them. Helm: `helm upgrade netqos CHART -n NAMESPACE --reset-then-reuse-values --set ebpf=true`; "
-            "kustomize: add the component ebpf; systemd: install the drop-in ebpf.conf. See docs/ebpf.md",
+            "kustomize: remove the component no-ebpf or no-bpf; systemd: use the current unit. See docs/ebpf.md",
         )
 
 

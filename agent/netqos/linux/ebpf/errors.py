@@ -17,12 +17,12 @@ class MissingCapabilities(Unsupported):
     def __init__(self, missing: tuple[str, ...]) -> None:
         if missing:
             message = f"cannot use BPF programs without {', '.join(missing)}"
-            hint = "grant CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON"
+            hint = "grant CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON (Helm: --set bpf=true,ebpf=true)"
         else:
             message = "the kernel denies bpf(2) although the process has the capabilities"
             hint = (
                 "run outside a user namespace, allow bpf in the seccomp profile, "
-                "and before Linux 5.11 raise RLIMIT_MEMLOCK (Helm: --set memlock=true; systemd: the drop-in ebpf.conf)"
+                "and before Linux 5.11 raise RLIMIT_MEMLOCK (Helm: --set memlock=true; systemd: LimitMEMLOCK=infinity)"
             )
         super().__init__(message, hint=hint)
         self.missing = missing
