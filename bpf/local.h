@@ -10,12 +10,14 @@ struct side {
 	struct queue *queue;
 	struct counters *counters;
 	__s64 horizon;
+	__s64 burst;
 };
 
 /* Find the limit of a pod, or of a rule's pod. */
 static __always_inline void find_side(struct side *side, __u32 number, enum direction direction)
 {
 	const struct slot *slot = element(&nq_slots, index_of(number, direction));
+	struct allowance allowance = {};
 	const struct policy *policy;
 
 	if (slot && slot->parent) {
@@ -31,6 +33,8 @@ static __always_inline void find_side(struct side *side, __u32 number, enum dire
 		return;
 	/* Traffic through the uplink shares the clock, and would be shut out by a longer queue than its own. */
 	side->horizon = policy->horizon;
+	find_allowance(&allowance, slot, index_of(number, direction), 0);
+	side->burst = allowance.burst;
 	side->slot = slot;
 }
 
@@ -49,7 +53,7 @@ static __always_inline void settle(const struct packet *packet, const struct sid
 	if (!side->slot || (is_dropped && wait != DROP))
 		return;
 	if (!is_dropped)
-		charge_limit(packet, side->slot, side->queue);
+		charge_limit(packet, side->slot, side->queue, side->burst);
 	count(side->counters, packet->bytes, segments, wait);
 }
 

@@ -69,7 +69,16 @@ struct slot {
 	__u8 is_used;
 	__u8 limits_local; /* the limit also covers traffic between the node's pods */
 	__u8 by_flow;      /* its connections are recorded in nq_flows */
-	__u8 reserved[2];
+	__u8 has_extras;   /* its entry in nq_extras is valid */
+	__u8 reserved;
+	__u64 requested[2]; /* user space only */
+};
+
+/* The settings that few pods have. */
+struct extras {
+	__u64 packet_cost; /* for each segment; 0: no packet rate */
+	__s64 packet_horizon;
+	__s64 burst;        /* the time that the limit's clock may lag behind */
 	__u64 requested[2]; /* user space only */
 };
 
@@ -176,7 +185,8 @@ struct queue {
 	__s64 level_acks;
 	__s64 limit_acks;
 	__s64 minimum;
-	__u64 padding[6];
+	__s64 packets; /* clock of the pod's packet rate */
+	__u64 padding[5];
 };
 
 /* A connection of the host, with the addresses and ports that it has on the wire. */
@@ -226,6 +236,7 @@ MAP(nq_totals, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct totals, DOMAINS * 2, 0);
 
 /* By index_of(slot, direction). */
 MAP(nq_slots, BPF_MAP_TYPE_ARRAY, __u32, struct slot, SLOTS * 2, 0);
+MAP(nq_extras, BPF_MAP_TYPE_ARRAY, __u32, struct extras, SLOTS * 2, 0);
 MAP(nq_queues, BPF_MAP_TYPE_ARRAY, __u32, struct queue, SLOTS * 2, 0);
 MAP(nq_counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counters, SLOTS * 2, 0);
 MAP(nq_rule_ids, BPF_MAP_TYPE_ARRAY, __u32, __u32, SLOTS * 2, 0); /* 0: no rules */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Decide when a packet leaves, or that it is dropped: by its slot's limit, its pod's limit and its level. */
+/* Decide when a packet leaves, or that it is dropped: by its slot's limit, its pod's limits and its level. */
 #pragma once
 
 #include <linux/pkt_cls.h>
@@ -22,12 +22,16 @@
 /* The part of a limit that bare ACKs may use ahead of the pod's data. */
 #define LIMIT_ACK_PART 2
 
+/* A packet rate saves up this much, so that it does not space out the packets of a short response. */
+#define PACKET_BURST (10 * MILLISECOND)
+
 /* A timestamp this far ahead is a time of day, left over from receiving the packet. */
 #define OTHER_CLOCK (365 * 86400 * SECOND)
 
 struct packet {
 	__u32 slot;
 	__u32 bytes; /* on the wire, with the headers of every segment */
+	__u32 segments;
 	__u32 added_bytes; /* the headers that a tunnel will add, which count towards the level only */
 	bool skips_level;
 	bool is_ack;
@@ -85,10 +89,30 @@ static __always_inline __s64 limit_wait(const struct packet *packet, const struc
 	return wait > horizon ? DROP : wait;
 }
 
-static __always_inline void charge_limit(const struct packet *packet, const struct slot *slot, struct queue *queue)
+/* A slot's extras as they apply to one packet. All are 0 for a slot without them. */
+struct allowance {
+	__s64 packet_time;
+	__s64 packet_horizon;
+	__s64 burst;
+};
+
+static __always_inline void find_allowance(struct allowance *allowance, const struct slot *slot, __u32 index,
+					   __u32 segments)
+{
+	const struct extras *extras = slot->has_extras ? element(&nq_extras, index) : NULL;
+
+	if (!extras)
+		return;
+	allowance->packet_time = min(time_of(segments, extras->packet_cost), MAX_DEBT);
+	allowance->packet_horizon = extras->packet_horizon;
+	allowance->burst = extras->burst;
+}
+
+static __always_inline void charge_limit(const struct packet *packet, const struct slot *slot, struct queue *queue,
+					 __s64 burst)
 {
 	if (slot->limit_cost)
-		book(&queue->limit, packet->now, time_of(packet->bytes, slot->limit_cost));
+		book(&queue->limit, packet->now - burst, time_of(packet->bytes, slot->limit_cost));
 }
 
 /* Check whether control frames or a critical service are within their own budget, which no pod can spend. */
@@ -171,7 +195,8 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 				   const struct slot *slot, __u32 level, struct queue *queue)
 {
 	const struct slot *pod = NULL;
-	struct queue *pod_queue = NULL, *sharer = queue;
+	struct queue *pod_queue = queue, *sharer = queue;
+	struct allowance allowance = {};
 	__s64 wait, other;
 
 	wait = limit_wait(packet, slot, queue, false);
@@ -193,6 +218,15 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 		wait = max(wait, other);
 		if (pod->level == level) /* or a pod would get one more share of its level with every rule */
 			sharer = pod_queue;
+		find_allowance(&allowance, pod, index, packet->segments);
+	} else {
+		find_allowance(&allowance, slot, index_of(packet->slot, point_index & 1), packet->segments);
+	}
+	if (allowance.packet_time) {
+		other = ONCE(pod_queue->packets) - packet->now;
+		if (other > max(allowance.packet_horizon, packet->horizon))
+			return DROP;
+		wait = max(wait, other);
 	}
 	if (policy->total && !packet->skips_level) {
 		struct point *point = element(&nq_points, point_index);
@@ -202,9 +236,11 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 			return DROP;
 		wait = max(wait, other);
 	}
-	charge_limit(packet, slot, queue);
-	if (pod && pod_queue)
-		charge_limit(packet, pod, pod_queue);
+	if (pod) /* a rule's maximum has no burst */
+		charge_limit(packet, slot, queue, 0);
+	charge_limit(packet, pod ?: slot, pod_queue, allowance.burst);
+	if (allowance.packet_time)
+		book(&pod_queue->packets, packet->now - PACKET_BURST, allowance.packet_time);
 	return wait;
 }
 
@@ -275,6 +311,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	if (mode != MODE_OFF) {
 		packet->now = bpf_ktime_get_ns();
 		packet->horizon = policy->horizon;
+		packet->segments = segments;
 		if (direction == TX && packet->slot == SLOT_HOST && !packet->is_ack)
 			packet->is_within_minimum = packet->may_overtake =
 				is_thin_flow(skb, policy, &queue->minimum, packet->now);

@@ -46,6 +46,8 @@ def probe(name: str, root: Path, state: StateStore) -> Capabilities:
         sees_redirects=True,
         only_observes=True,
         host_ingress=True,
+        packet_rates=True,
+        bursts=True,
         findings=_check_bpffs(f"backend {name}", root),
     )
 

@@ -192,8 +192,7 @@ class Datapath:
         found = {}
         for key, owner in self._maps["nq_owners"].items():
             (number,) = U32.unpack(key)
-            tx, rx = (self._read("nq_slots", _key(number, direction)) for direction in Direction)
-            found[number] = layout.decode_slot(owner, PerDirection(tx=tx, rx=rx))
+            found[number] = self._read_slot(number, owner)
         return found
 
     def set_slot(self, number: int, slot: Slot) -> None:
@@ -225,8 +224,7 @@ class Datapath:
 
     def downloads_level(self) -> Level | None:
         """Return the level of the host's downloads, or None if they are not shaped."""
-        tx, rx = (self._read("nq_slots", _key(DOWNLOADS_SLOT, direction)) for direction in Direction)
-        slot = layout.decode_slot(b"", PerDirection(tx=tx, rx=rx))
+        slot = self._read_slot(DOWNLOADS_SLOT, b"")
         return slot.level.rx if slot.by_flow else None
 
     def set_downloads_level(self, level: Level | None) -> None:
@@ -281,9 +279,23 @@ class Datapath:
         assert value is not None
         return value
 
+    def _read_slot(self, number: int, owner: bytes) -> Slot:
+        keys = PerDirection(tx=_key(number, Direction.TX), rx=_key(number, Direction.RX))
+        values = keys.map(lambda key: self._read("nq_slots", key))
+        tx, rx = (
+            self._read("nq_extras", keys[direction])
+            if layout.has_extras(values[direction]) and "nq_extras" in self._maps
+            else b""
+            for direction in Direction
+        )
+        return layout.decode_slot(owner, values, PerDirection(tx=tx, rx=rx))
+
     def _write_settings(self, number: int, slot: Slot) -> None:
         values = {direction: layout.encode_slot(slot, direction) for direction in Direction}
+        extras = {direction: layout.encode_extras(slot, direction) for direction in Direction}
         for direction, value in values.items():
+            if layout.has_extras(value):
+                self._maps["nq_extras"].set(_key(number, direction), extras[direction])
             self._maps["nq_slots"].set(_key(number, direction), value)
 
 

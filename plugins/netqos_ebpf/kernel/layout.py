@@ -13,7 +13,7 @@ from netqos.errors import Rejected
 from netqos.linux.ebpf.syscall import ARRAY, HASH, LPM_TRIE, LRU_HASH, PERCPU_ARRAY, MapShape
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
-from netqos.model.quantities import MAX_BPS, MIN_BPS
+from netqos.model.quantities import MAX_BPS, MAX_BURST_BYTES, MAX_PACKET_RATE, MIN_BPS, MIN_PACKET_RATE
 from netqos_ebpf.kernel.values import (
     DOMAINS,
     FIRST_SLOT,
@@ -40,7 +40,8 @@ RULE_SET: Final = struct.Struct(f"=QQ16s{4 * MAX_RULES}s")
 MATCH_KEY: Final = struct.Struct("=IHH16s")
 SIBLING: Final = struct.Struct("=H?x")
 _POLICY: Final = struct.Struct("=10Q10Q")
-_SLOT: Final = struct.Struct("=QqQHBB??2xQQ")
+_SLOT: Final = struct.Struct("=QqQHBB???xQQ")
+_EXTRAS: Final = struct.Struct("=QqqQQ")
 _UPLINK: Final = struct.Struct("=4B")
 _HAS_FLOWS, _HAS_SIBLINGS = DOMAINS, DOMAINS << 1  # the bits above the ingress domain
 _POINT: Final = struct.Struct("=q120xq120xq120x128x128x8xq24x3q3q8xq")
@@ -51,6 +52,7 @@ MAPS: Final = {
     "nq_points": MapShape(ARRAY, 4, _POINT.size, DOMAINS * 2),
     "nq_totals": MapShape(PERCPU_ARRAY, 4, TOTALS.size, DOMAINS * 2),
     "nq_slots": MapShape(ARRAY, 4, _SLOT.size, SLOTS * 2),
+    "nq_extras": MapShape(ARRAY, 4, _EXTRAS.size, SLOTS * 2),
     "nq_queues": MapShape(ARRAY, 4, 128, SLOTS * 2),
     "nq_counters": MapShape(PERCPU_ARRAY, 4, COUNTERS.size, SLOTS * 2),
     "nq_rule_ids": MapShape(ARRAY, 4, 4, SLOTS * 2),
@@ -66,7 +68,7 @@ MAPS: Final = {
     "nq_owners": MapShape(HASH, 4, _OWNER_BYTES, SLOTS),
 }
 
-ADDED_MAPS: Final = frozenset({"nq_siblings", "nq_flows", "nq_senders"})
+ADDED_MAPS: Final = frozenset({"nq_siblings", "nq_flows", "nq_extras", "nq_senders"})
 """The maps that the first release of this layout lacks. Its pins are complete without them."""
 
 IPV4_MAPPED: Final = bytes(10) + b"\xff\xff"
@@ -92,6 +94,7 @@ _MIN_HORIZON_NS: Final = 5 * _MS
 _MAX_HORIZON_NS: Final = 120 * _MS
 _MAX_QUEUED_BYTES: Final = 64 << 20  # bounds the memory in fq
 _MIN_LIMIT_QUEUE_BYTES: Final = 128 << 10  # two GSO packets
+_MIN_PACKET_QUEUE: Final = 90  # the segments of two GSO packets
 _PROTECTED_PART: Final = 32  # of the total, for control frames and again for critical services
 _FLOOR_PART: Final = 1000  # of the total, for a level without a guarantee
 _IDLE_NS: Final = 50 * _MS
@@ -185,19 +188,43 @@ def encode_slot(slot: Slot, direction: Direction) -> bytes:
     return _SLOT.pack(
         *(_cost(limit_bps), horizon, _cost(minimum_bps), slot.parent),
         *(slot.level[direction].value, slot.direction in {None, direction}, slot.limits_local, slot.by_flow),
+        bool(slot.packet_rate[direction] or slot.burst_bytes[direction]),
         *(limit_bps or 0, minimum_bps or 0),
     )
 
 
-def decode_slot(owner: bytes, values: PerDirection[bytes]) -> Slot:
-    """Decode a `struct owner` and the `struct slot` of each direction."""
+def encode_extras(slot: Slot, direction: Direction) -> bytes:
+    """Encode one direction as a `struct extras`."""
+    rate, size, limit_bps = (
+        slot.packet_rate[direction],
+        slot.burst_bytes[direction] or 0,
+        slot.limit_bps[direction],
+    )
+    cost = horizon = 0
+    if rate is not None:
+        check_range(f"the packet rate of {slot.owner}", rate, MIN_PACKET_RATE, MAX_PACKET_RATE)
+        cost, horizon = (_SECOND << _COST_SHIFT) // rate, min(_MIN_PACKET_QUEUE * _SECOND // rate, _SECOND)
+    check_range(f"the burst of {slot.owner} in bytes", size, 0, MAX_BURST_BYTES)
+    return _EXTRAS.pack(cost, horizon, size * _cost(limit_bps) >> _COST_SHIFT, rate or 0, size)
+
+
+def has_extras(value: bytes) -> bool:
+    """Check whether a `struct slot` has a valid `struct extras`."""
+    return bool(_SLOT.unpack(value)[8])
+
+
+def decode_slot(owner: bytes, values: PerDirection[bytes], extras: PerDirection[bytes]) -> Slot:
+    """Decode a `struct owner`, and each direction's `struct slot` and `struct extras`, which may be empty."""
+    requested = extras.map(lambda value: _EXTRAS.unpack(value)[3:] if value else (0, 0))
     fields = values.map(_SLOT.unpack)
     used = [direction for direction in Direction if fields[direction][5]]
     return Slot(
         owner=owner.rstrip(b"\0").decode(errors="replace"),
         level=fields.map(lambda one: Level(min(one[4], 2))),
-        limit_bps=fields.map(lambda one: one[8] if one[0] else None),
-        minimum_bps=fields.map(lambda one: one[9] if one[2] else None),
+        limit_bps=fields.map(lambda one: one[9] if one[0] else None),
+        minimum_bps=fields.map(lambda one: one[10] if one[2] else None),
+        packet_rate=requested.map(lambda pair: pair[0] or None),
+        burst_bytes=requested.map(lambda pair: pair[1] or None),
         parent=fields.tx[3],
         direction=used[0] if len(used) == 1 else None,
         limits_local=fields.tx[6],

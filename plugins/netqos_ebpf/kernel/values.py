@@ -105,13 +105,15 @@ class Slot:
     A rule is also subject to its parent's limit. Traffic within `minimum_bps` skips the queues of that limit and of
     the level. With `limits_local`, a pod's limits also cover its traffic with the node's other pods. With `by_flow`,
     the connections that it sends on are learned, and their ingress is shaped on the uplink. `owner` is free text of at
-    most 64 bytes.
+    most 64 bytes. Only a pod has a `packet_rate` and `burst_bytes`, which also cover its rules.
     """
 
     owner: str
     level: PerDirection[Level]
     limit_bps: PerDirection[int | None] = NO_LIMITS
     minimum_bps: PerDirection[int | None] = NO_LIMITS
+    packet_rate: PerDirection[int | None] = NO_LIMITS
+    burst_bytes: PerDirection[int | None] = NO_LIMITS
     parent: int = 0
     direction: Direction | None = None
     limits_local: bool = False

@@ -126,10 +126,15 @@ def _policy(policy: Policy) -> str:
 
 def _slot(slot: Slot) -> str:
     rates = [
-        f"{direction.pod_word} {name} {format_bandwidth(bps)}"
+        f"{direction.pod_word} {name} {format_bandwidth(value)}"
         for direction in Direction
-        for name, bps in (("minimum", slot.minimum_bps[direction]), ("limit", slot.limit_bps[direction]))
-        if bps is not None
+        for name, value in (
+            ("minimum", slot.minimum_bps[direction]),
+            ("limit", slot.limit_bps[direction]),
+            ("burst", slot.burst_bytes[direction]),
+            ("packet rate", slot.packet_rate[direction]),
+        )
+        if value is not None
     ]
     scope = ["also within the node"] if slot.limits_local else []
     scope += ["ingress by connection"] if slot.by_flow else []

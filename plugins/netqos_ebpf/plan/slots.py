@@ -57,6 +57,8 @@ def add_slots(desired: DesiredState, pods: Sequence[DesiredPod], observed: Obser
             owner=owner_of(pod),
             level=level,
             limit_bps=pod.limits_bps,
+            packet_rate=pod.packet_rates,
+            burst_bytes=pod.burst_bytes,
             limits_local=limits_local,
             by_flow=is_shaped_by_flow(pod, desired),
         )
