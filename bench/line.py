@@ -27,12 +27,12 @@ _OFFLOADS = 0x01 | 0x02 | 0x04  # checksums and TSO, so that GSO packets stay wh
 _MAX_PACKET_BYTES = 70_000
 
 
-def add_line(rig: Rig, rate_bps: int, *, delay_ms: int = 0) -> None:
+def add_line(rig: Rig, rate_bps: int, *, delay_ms: int = 0, queue_ms: int = _QUEUE_MS) -> None:
     """Limit both directions to `rate_bps`, and delay the packets to the node. It lasts as long as the rig."""
     hop = rig.hop
     assert hop is not None
     # With a bucket of only one GSO packet, a late timer makes tbf fall short of its rate.
-    tbf = f"tbf rate {rate_bps}bit burst {devices.BURST_BYTES + rate_bps // 8000} latency {_QUEUE_MS}ms"
+    tbf = f"tbf rate {rate_bps}bit burst {devices.BURST_BYTES + rate_bps // 8000} latency {queue_ms}ms"
     for port in (devices.NEAR, devices.FAR):
         hop.run(f"tc qdisc add dev {port} root {tbf}".split())
     if not delay_ms:
