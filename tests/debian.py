@@ -16,17 +16,28 @@ from tests.environment import Unavailable, cache_folder
 PACKAGES = {"prometheus": "prometheus", "promtool": "prometheus", "docker-registry": "docker-registry"}
 """The package of each program. They link only to libc."""
 
+OVN_PACKAGES = (
+    *("openvswitch-common", "openvswitch-switch", "ovn-common", "ovn-central", "ovn-host"),
+    *("libevent-2.1-7", "libnuma1", "libunbound8", "libxdp1"),
+)
+"""Open vSwitch and OVN, and the libraries that only they need."""
+
 
 def program(name: str) -> Path:
     """Return the path of a program in `PACKAGES`. Raises `Unavailable` if apt cannot fetch it."""
-    folder = cache_folder() / "debian" / PACKAGES[name]
+    return unpacked(PACKAGES[name]) / "usr" / "bin" / name
+
+
+def unpacked(package: str) -> Path:
+    """Return the folder with a package's files. Raises `Unavailable` if apt cannot fetch it."""
+    folder = cache_folder() / "debian" / package
     if not folder.exists():
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
-            unpacked = extract(PACKAGES[name], Path(scratch))
+            files = extract(package, Path(scratch))
             with contextlib.suppress(OSError):  # another process was faster
-                unpacked.rename(folder)
-    return folder / "usr" / "bin" / name
+                files.rename(folder)
+    return folder
 
 
 def extract(package: str, scratch: Path) -> Path:
@@ -48,7 +59,7 @@ def run(*command: str, cwd: Path | None = None) -> str:
 
 if __name__ == "__main__":
     try:
-        for one in PACKAGES:
-            program(one)
+        for needed in (*PACKAGES.values(), *OVN_PACKAGES):
+            unpacked(needed)
     except Unavailable as problem:
         sys.exit(str(problem))

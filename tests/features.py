@@ -25,6 +25,8 @@ _PROBES = {
     "ifb": ("IFB", "ip link add probe0 type ifb"),
     "dummy": ("DUMMY", "ip link add probe0 type dummy"),
     "vxlan": ("VXLAN", "ip link add probe0 type vxlan id 1 dstport 4789"),
+    "geneve": ("GENEVE", "ip link add probe0 type geneve external"),
+    "openvswitch": ("OPENVSWITCH", "genl ctrl get name ovs_datapath"),
     "macvlan": ("MACVLAN", f"{_VETH} && ip link add link probe0 probe2 type macvlan"),
     "ipvlan": ("IPVLAN", f"{_VETH} && ip link add link probe0 probe2 type ipvlan"),
     "bond": ("BONDING", "ip link add probe0 type bond"),

@@ -7,6 +7,7 @@ import compileall
 import sys
 import sysconfig
 
+from tests import debian
 from tests.environment import ROOT, Unavailable
 from tests.vm import guest, kernels
 
@@ -27,6 +28,8 @@ def main() -> int:
     options = parser.parse_args()
     try:
         kernel = kernels.fetched(options.kernel)
+        for package in debian.OVN_PACKAGES:  # the guest has no network
+            debian.unpacked(package)
         # Compile on the host: the guest is twenty times slower and discards its writes.
         for sources in (ROOT / "agent", ROOT / "plugins", sysconfig.get_path("purelib")):
             compileall.compile_dir(sources, quiet=2)

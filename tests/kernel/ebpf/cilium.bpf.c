@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause)
-/* A stand-in for Cilium's IPv4 data path. It has no policy and no services, but treats a packet's metadata and route
- * as Cilium 1.17 does. Each comment names the function of Cilium that the code stands for.
+/* A stand-in for Cilium's data path. It leaves Services to kube-proxy, and treats a packet's metadata and route as
+ * Cilium 1.17 does. Host routing is for IPv4 only. Each comment names the function of Cilium that the code stands for.
  */
 
 #include <stdbool.h>
@@ -9,6 +9,7 @@
 #include <linux/if_ether.h>
 #include <linux/in.h>
 #include <linux/ip.h>
+#include <linux/ipv6.h>
 #include <linux/pkt_cls.h>
 #include <bpf/bpf_endian.h>
 #include <bpf/bpf_helpers.h>
@@ -17,15 +18,18 @@
 #define DESTINATION (ETH_HLEN + offsetof(struct iphdr, daddr))
 #define TRANSPORT (ETH_HLEN + sizeof(struct iphdr))
 #define MARK_OVERLAY 0x400
+#define DENIED_PORT 666 /* by the only NetworkPolicy */
 
 struct settings {
 	__u32 uplink;
 	__u32 overlay;   /* 0: native routing */
 	__u32 wireguard; /* 0: no encryption */
 	__u32 has_host_routing; /* and with it, masquerading in BPF */
+	__u32 has_endpoint_routes;
 	__be32 node;
 	__be32 remote_node;
 	__be32 remote_pod;
+	__be32 remote_pod6;
 };
 
 struct endpoint {
@@ -42,10 +46,29 @@ struct endpoint {
 	} name SEC(".maps")
 
 MAP(settings, BPF_MAP_TYPE_ARRAY, struct settings, 1);
-MAP(endpoints, BPF_MAP_TYPE_HASH, struct endpoint, 16); /* by address */
+MAP(endpoints, BPF_MAP_TYPE_HASH, struct endpoint, 1024); /* by address */
 MAP(masqueraded, BPF_MAP_TYPE_HASH, __be32, 256);       /* the pod's address, by its port */
 
-/* bpf_clear_meta(), with which every program starts. Return the settings, or NULL unless the packet is IPv4. */
+/* Read an IP header. An IPv6 destination is folded into 32 bits, which tell the rig's addresses apart. */
+static __always_inline bool read_header(struct __sk_buff *skb, __u32 offset, struct iphdr *ip)
+{
+	__be32 words[4];
+
+	if (skb->protocol == bpf_htons(ETH_P_IP))
+		return !bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip));
+	offset += offsetof(struct ipv6hdr, daddr);
+	if (skb->protocol != bpf_htons(ETH_P_IPV6) || bpf_skb_load_bytes(skb, offset, words, sizeof(words)))
+		return false;
+	*ip = (struct iphdr){ .daddr = words[0] >> 16 | (words[3] & 0xffff0000) };
+	return true;
+}
+
+static __always_inline bool is_for_remote_pod(const struct settings *node, const struct iphdr *ip)
+{
+	return ip->daddr == node->remote_pod || ip->daddr == node->remote_pod6;
+}
+
+/* bpf_clear_meta(), with which every program starts. Return the settings, or NULL unless the packet is IP. */
 static __always_inline const struct settings *enter(struct __sk_buff *skb, __u32 offset, struct iphdr *ip)
 {
 	__u32 zero = 0;
@@ -54,7 +77,7 @@ static __always_inline const struct settings *enter(struct __sk_buff *skb, __u32
 	for (int i = 0; i < 5; i++)
 		((volatile __u32 *)skb->cb)[i] = 0;
 	*(volatile __u32 *)&skb->tc_classid = 0;
-	if (skb->protocol != bpf_htons(ETH_P_IP) || bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)))
+	if (!read_header(skb, offset, ip))
 		return NULL;
 	return bpf_map_lookup_elem(&settings, &zero);
 }
@@ -109,11 +132,19 @@ SEC("tc") int from_container(struct __sk_buff *skb)
 	pod = bpf_map_lookup_elem(&endpoints, &ip.daddr);
 	if (pod)
 		return deliver(skb, pod, node->has_host_routing);
-	if (node->overlay && ip.daddr == node->remote_pod)
+	if (node->overlay && is_for_remote_pod(node, &ip))
 		return encapsulate(skb, node);
-	if (node->has_host_routing && ip.daddr != node->node)
+	if (node->has_host_routing && ip.version == 4 && ip.daddr != node->node)
 		return bpf_redirect_neigh(node->uplink, NULL, 0, 0);
 	return TC_ACT_OK;
+}
+
+/* cil_to_container(), which enforces the ingress policy with endpoint routes */
+SEC("tc") int to_container(struct __sk_buff *skb)
+{
+	struct iphdr ip;
+
+	return enter(skb, ETH_HLEN, &ip) && port_at(skb, &ip, 2) == bpf_htons(DENIED_PORT) ? TC_ACT_SHOT : TC_ACT_OK;
 }
 
 /* cil_from_host(), on the egress of cilium_host */
@@ -128,7 +159,7 @@ SEC("tc") int from_host(struct __sk_buff *skb)
 	pod = bpf_map_lookup_elem(&endpoints, &ip.daddr);
 	if (pod)
 		return deliver(skb, pod, false);
-	return node->overlay && ip.daddr == node->remote_pod ? encapsulate(skb, node) : TC_ACT_OK;
+	return node->overlay && is_for_remote_pod(node, &ip) ? encapsulate(skb, node) : TC_ACT_OK;
 }
 
 /* cil_to_netdev(), with wg_maybe_redirect_to_encrypt() and handle_nat_fwd() */
@@ -140,7 +171,7 @@ SEC("tc") int to_netdev(struct __sk_buff *skb)
 
 	if (!node)
 		return TC_ACT_OK;
-	if (skb->mark == MARK_OVERLAY || ip.daddr == node->remote_pod)
+	if (skb->mark == MARK_OVERLAY || is_for_remote_pod(node, &ip))
 		return node->wireguard ? bpf_redirect(node->wireguard, 0) : TC_ACT_OK;
 	port = port_at(skb, &ip, 0);
 	if (node->has_host_routing && port && bpf_map_lookup_elem(&endpoints, &ip.saddr)) {
@@ -181,15 +212,15 @@ SEC("tc") int to_overlay(struct __sk_buff *skb)
 	return TC_ACT_OK;
 }
 
-/* cil_from_overlay(): beside kube-proxy, packets for pods go through the stack too. */
+/* cil_from_overlay(): only with endpoint routes do packets for pods go through the stack. */
 SEC("tc") int from_overlay(struct __sk_buff *skb)
 {
 	struct iphdr ip;
 	const struct settings *node = enter(skb, ETH_HLEN, &ip);
 	const struct endpoint *pod = node ? bpf_map_lookup_elem(&endpoints, &ip.daddr) : NULL;
 
-	if (pod && node->has_host_routing)
-		return deliver(skb, pod, true);
+	if (pod && !node->has_endpoint_routes)
+		return deliver(skb, pod, node->has_host_routing);
 	bpf_skb_change_type(skb, 0);
 	return TC_ACT_OK;
 }

@@ -37,7 +37,9 @@ class Programs:
         if not pin.exists():
             self.descriptors[program].pin(pin)
         namespace.run(["tc", "qdisc", "add", "dev", device, "clsact"], check=False)
-        namespace.run(f"tc filter add dev {device} {hook} prio 1 handle 1 bpf da object-pinned {pin}".split())
+        namespace.run(
+            f"tc filter replace dev {device} {hook} prio 1 handle 1 bpf da object-pinned {pin}".split()
+        )
 
 
 class StandIns(Programs):
