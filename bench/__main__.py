@@ -34,7 +34,7 @@ from bench.ebpf.guarantees import ebpf_guarantee, ebpf_sharing
 from bench.ebpf.host_cost import ebpf_host_cost
 from bench.ebpf.limits import ebpf_limits, ebpf_restart
 from bench.edgecost import edge_cost
-from bench.escapes import escape_cost
+from bench.evidence import evidence_cost
 from bench.figures import Figure, markdown, table
 from bench.guarantee import guarantee, onset, used
 from bench.kubechurn import kube_churn
@@ -101,7 +101,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "bottleneck": bottleneck,
     "bbr": bbr,
     "loop-cost": loop_cost,
-    "escape-cost": escape_cost,
+    "evidence": evidence_cost,
     "lateness": lateness,
     "link-storm": link_storm,
     "streams": streams,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 
 from netqos.backend import LeafCounters, PacketWay
@@ -30,6 +31,8 @@ def by_pod(
             if slot.direction in {None, direction}:
                 way = partial(_packet_path, pod_slot, direction, layout, observed) if rule is None else None
                 leaf = _leaf(counters, number, direction, level=slot.level[direction], rule=rule, way=way)
+                if direction is Direction.RX and layout.ingress_places.get(pod_slot) is IngressPlace.POD:
+                    leaf = replace(leaf, is_inside_pod=True)
                 found.setdefault(pod.uid, []).append(leaf)
     return {uid: tuple(leaves) for uid, leaves in found.items()}
 

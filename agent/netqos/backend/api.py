@@ -76,6 +76,7 @@ class LeafCounters:
         rule: The index of the pod's rule; None for the traffic that matches no rule.
         way: Computes the packet path on demand; None if the backend does not know it.
         delays: Grows whenever packets have to wait; 0 if the backend does not count that.
+        is_inside_pod: It shapes in the pod's namespace, and so also packets that skip the pod's host-side device.
         level: The level in which the kernel counts this traffic; None if that is unknown.
     """
 
@@ -88,6 +89,7 @@ class LeafCounters:
     rule: int | None = None
     way: Callable[[], PacketWay] | None = field(default=None, compare=False)
     delays: int = 0
+    is_inside_pod: bool = False
     level: Level | None = None
 
 

@@ -47,7 +47,7 @@ class PodClasses(NamedTuple):
 class Reading:
     """The counters of one direction at `at_s`.
 
-    `classes` covers all pods, with or without a limit. It is expensive, and so None while no device is above its limit.
+    `classes` covers all pods with addresses, with or without a limit. It is None while no device is above its limit.
     """
 
     at_s: float
@@ -74,9 +74,9 @@ class Escape:
             "limit-escaped",
             subject,
             f"{direction.pod_word} of {rate} exceeds the limit of {format_bandwidth(self.limit_bps)}: the pod's "
-            f"classes count only {counted}, and the uplinks carry {unattributed} as the host's or unknown traffic",
+            f"classes count only {counted}, and the uplinks carry {unattributed} as host-network or unknown traffic",
             hint="look for a proxy on the node (limits.withinNode covers one, with the tc backend), a tunnel, or a "
-            "redirect by eBPF, tc or a flowtable; heavy traffic within the node beside as much host traffic looks "
+            "redirect by eBPF, tc or a flowtable; heavy traffic with the node itself beside as much host traffic looks "
             "the same",
         )
 

@@ -15,6 +15,7 @@ from netqos.errors import Rejected
 from netqos.host.clock import Clock
 from netqos.koordinator.pod_findings import limit_findings
 from netqos.model.composed import Composition, PodView
+from netqos.model.evidence import Evidence
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Override, SourceState
@@ -53,6 +54,7 @@ class RunningAgent:
         are_overrides_persisted: Callable[[], bool] = lambda: True,
         paths: Callable[[], Mapping[Unit, PathView]] = dict,
         escapes: Callable[[], Escapes] = dict,
+        evidence: Callable[[], Mapping[tuple[PodUid, Direction], Evidence]] = dict,
         throttling: Callable[[], Throttling] = Throttling,
         observer: Observer | None = None,
     ) -> None:
@@ -70,6 +72,7 @@ class RunningAgent:
         self._are_overrides_persisted = are_overrides_persisted
         self._paths = paths
         self._escapes = escapes
+        self._evidence = evidence
         self._throttling = throttling
         self._observer = observer
         self._started_s = time.monotonic()
@@ -99,6 +102,7 @@ class RunningAgent:
             rates=self._rates,
             override_changes=tuple(self._trail.changes),
             escapes=escapes,
+            evidence=self._evidence(),
             throttling=observation.throttling if observation else self._throttling(),
             mode=reconciler.mode.mode,
             mode_source=reconciler.mode.source,

@@ -28,7 +28,7 @@ from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
 from netqos.model.levels import Direction
 from netqos.runtime.checkpoint import CheckpointWriter, open_source, with_searched_folders
-from netqos.runtime.escapes import EscapeMonitor
+from netqos.runtime.evidence.monitor import EvidenceMonitor
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.kubernetes import make_kube_sources
 from netqos.runtime.loop.priority import RealtimePriority
@@ -124,7 +124,7 @@ class Supervisor:
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
         self._traffic = PodTraffic(clock.monotonic, self._parts.state)
-        self._escapes = EscapeMonitor(clock)
+        self._evidence = EvidenceMonitor(self._parts.reconciler, self._traffic, clock.monotonic)
         self._throttling = ThrottleMonitor(clock)
         self._observer = Observer(self._traffic, self._rates, self._observed_state)
         self._kube = make_kube_sources(self._parts, self._host, settings)
@@ -145,7 +145,8 @@ class Supervisor:
             save_overrides=self._parts.checkpoints.overrides.save,
             are_overrides_persisted=self._parts.checkpoints.overrides.is_kept,
             paths=self._parts.capacity.views,
-            escapes=lambda: self._escapes.findings,
+            escapes=lambda: self._evidence.escapes.findings,
+            evidence=lambda: self._evidence.verdicts,
             observer=self._observer,
             throttling=lambda: self._throttling.state,
         )
@@ -184,7 +185,7 @@ class Supervisor:
         tasks.create_task(self._observer.run(), name="observer")
         tasks.create_task(self._estimate_capacity(), name="path")
         tasks.create_task(
-            self._escapes.run(lambda: reconciler.enforced_composition, counters), name="escapes"
+            self._evidence.run(lambda: reconciler.enforced_composition, counters), name="evidence"
         )
         tasks.create_task(
             self._throttling.run(lambda: reconciler.enforced_composition, counters), name="throttling"
@@ -315,7 +316,7 @@ class Supervisor:
                 for finding in runner.findings()
             ),
             *(finding for pod in pods for finding in pod.findings),
-            *self._escapes.findings.values(),
+            *self._evidence.escapes.findings.values(),
         )
 
     async def _feed_watchdog(self, interval_s: float) -> None:
@@ -339,7 +340,7 @@ class Supervisor:
         metrics = (self._metrics_finding,) if self._metrics_finding is not None else ()
         kube = self._kube.findings() if self._kube is not None else ()
         paths, state = self._parts.capacity.findings(), self._parts.state.findings
-        missed = (*self._guarantees.findings(), *self._downloads.findings)
+        missed = (*self._guarantees.findings(), *self._downloads.findings, *self._evidence.findings)
         return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths, *missed)
 
     def _resolve_auto(self, snapshot: Snapshot[Configuration]) -> Snapshot[Configuration]:
@@ -351,6 +352,7 @@ class Supervisor:
         reconciler = self._parts.reconciler
         if self._kube is not None:
             self._kube.stop()
+        await self._evidence.close()
         try:
             if self._stop.is_set() and self._snapshot.value.settings.on_exit is OnExit.RESTORE:
                 await reconciler.restore()

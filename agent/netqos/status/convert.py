@@ -18,6 +18,7 @@ from netqos.model.traffic import Unit
 from netqos.status import schema
 from netqos.status.counter_deltas import CounterReading
 from netqos.status.enforcement import Enforcement, Verdict
+from netqos.status.evidence import evidence_of
 from netqos.status.override_changes import OverrideChange, describe_settings
 from netqos.status.view import AgentView, Moment, PathView
 
@@ -161,6 +162,7 @@ def pod(
         level=level_name(pod_view.level),
         level_source=pod_view.level_source,
         limits={pod_direction(one): _limit(pod_view, enforcement, one) for one in Direction},
+        evidence={pod_direction(each): _evidence(enforcement.view, pod_view.uid, each) for each in Direction},
         addresses=list(pod_view.addresses),
         cgroup=pod_view.cgroup,
         host_network=pod_view.host_network,
@@ -229,6 +231,11 @@ def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) ->
         enforced_by=list(verdict.by),
         not_enforced=verdict.obstacle,
     )
+
+
+def _evidence(view: AgentView, uid: PodUid, direction: Direction) -> schema.EvidenceWire:
+    verdict, detail = evidence_of(view, uid, direction)
+    return schema.EvidenceWire(verdict=verdict.value, detail=detail)
 
 
 def _counters(counter: LeafCounters) -> schema.CounterWire:

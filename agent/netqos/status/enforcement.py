@@ -13,9 +13,11 @@ from dataclasses import dataclass
 from netqos.backend.coverage import DOWNLOADS_NOT_SHAPED, INGRESS_PARTLY_COVERED
 from netqos.model.composed import PodView
 from netqos.model.desired import DesiredDirection
+from netqos.model.evidence import TrafficVerdict
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID
 from netqos.model.levels import Direction, Level
+from netqos.status.evidence import evidence_of
 from netqos.status.host_ingress import configured_level
 from netqos.status.view import AgentView, BackendView
 
@@ -28,6 +30,9 @@ _NO_GUARANTEES = "not-enforced-guarantees"
 
 _HIDDEN_LEVELS = "tunnel-hides-levels"
 """The code by which a backend reports that pods' egress through a tunnel counts as L0."""
+
+_UNSEEN_REDIRECTS = "ebpf-ingress-may-bypass"
+"""The code by which a backend reports a possible bypass that this kernel's counters would not show."""
 
 _NODE_WIDE_CODES = frozenset(
     {
@@ -59,12 +64,8 @@ class Enforcement:
         for backend in view.backends.values():
             for finding in backend.findings:
                 self._by_subject[finding.subject].append((backend.name, finding))
-        self._hidden_levels = {
-            backend.name: finding.message
-            for backend in view.backends.values()
-            for finding in backend.findings
-            if finding.code == _HIDDEN_LEVELS
-        }
+        self._hidden_levels = _messages(view, _HIDDEN_LEVELS)
+        self._unseen_redirects = _messages(view, _UNSEEN_REDIRECTS)
         self._blocked = {direction: self._find_blocked(direction) for direction in Direction}
 
     def levels(self, direction: Direction) -> Verdict:
@@ -229,6 +230,11 @@ class Enforcement:
         }
         if (feature, direction) == ("level", Direction.TX) and pod.level is not Level.L0:
             denials = self._hidden_levels | denials
+        evidence = evidence_of(self.view, pod.uid, direction)
+        if evidence.verdict is TrafficVerdict.BYPASSED:
+            denials = dict.fromkeys(capable, evidence.detail) | denials
+        elif direction is Direction.RX and pod.addresses and evidence.verdict is not TrafficVerdict.VERIFIED:
+            denials = self._unseen_redirects | denials
         names = tuple(name for name in capable if name not in denials)
         if names:
             return Verdict(by=names)
@@ -244,6 +250,16 @@ def is_without_effect(finding: Finding) -> bool:
     return finding.severity is Severity.INFO and finding.code in {
         "not-enforced-ingress",
         INGRESS_PARTLY_COVERED,
+    }
+
+
+def _messages(view: AgentView, code: str) -> dict[str, str]:
+    """Return the message of each backend that has a finding with this code."""
+    return {
+        backend.name: finding.message
+        for backend in view.backends.values()
+        for finding in backend.findings
+        if finding.code == code
     }
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from itertools import filterfalse
 
 from netqos.backend import LeafCounters
@@ -16,7 +16,7 @@ from netqos.model.ids import PodUid
 from netqos.model.inputs import SourceState
 from netqos.model.levels import Direction, Level
 from netqos.parsing.issues import REJECTIONS
-from netqos.status import convert, decisions, host_ingress, schema, summaries
+from netqos.status import convert, decisions, evidence, host_ingress, schema, summaries
 from netqos.status.counter_deltas import CounterReading
 from netqos.status.enforcement import Enforcement, Verdict, is_without_effect
 from netqos.status.pod_findings import summarize
@@ -28,6 +28,7 @@ Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 def status(view: AgentView, moment: Moment) -> schema.StatusWire:
     """Build the response to `GET /v1/status`."""
     composition = view.composition
+    bypassed = evidence.bypassed_subjects(view)
     return schema.StatusWire(
         version=view.version,
         node=view.node,
@@ -38,6 +39,7 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         enabled=composition is not None and composition.desired.enabled,
         uptime_s=moment.age_s(view.started_s) or 0.0,
         pods=len(composition.pods) if composition is not None else 0,
+        evidence=evidence.count_verdicts(view),
         rejected=_count_rejections(composition),
         overrides=len(view.overrides),
         scope=_scope(view),
@@ -45,12 +47,10 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         host_downloads=_host_downloads(view),
         sources={name: _source(one, moment) for name, one in view.sources.items()},
         backend_reason=view.backend_reason,
-        backends={name: _backend(one, moment) for name, one in view.backends.items()},
+        backends={name: _backend(backend, moment, bypassed) for name, backend in view.backends.items()},
         loop=_loop(view, moment),
         paths=convert.uplink_paths(view, moment),
-        findings=convert.findings(
-            (*view.findings, *summarize(composition.pods if composition is not None else ()))
-        ),
+        findings=convert.findings((*view.findings, *summarize(evidence.pods_without_echoes(view)))),
     )
 
 
@@ -176,7 +176,7 @@ def _source(state: SourceState, moment: Moment) -> schema.SourceWire:
     )
 
 
-def _backend(backend: BackendView, moment: Moment) -> schema.BackendWire:
+def _backend(backend: BackendView, moment: Moment, bypassed: Container[str]) -> schema.BackendWire:
     capabilities = backend.capabilities
     return schema.BackendWire(
         state=backend.state,
@@ -193,7 +193,9 @@ def _backend(backend: BackendView, moment: Moment) -> schema.BackendWire:
         repairs=backend.repairs,
         pending={reason: backend.pending.get(reason, 0) for reason in PENDING_REASONS},
         modes={convert.node_direction(direction): mode for direction, mode in backend.modes.items()},
-        findings=convert.findings(filterfalse(is_without_effect, backend.findings)),
+        findings=convert.findings(
+            filterfalse(is_without_effect, evidence.without_echoes(backend.findings, bypassed))
+        ),
     )
 
 
@@ -262,7 +264,12 @@ def _directions(pod: PodView) -> tuple[Direction, ...]:
 
 def _all_findings(pod: PodView, desired: DesiredPod | None, enforcement: Enforcement) -> Iterable[Finding]:
     return dict.fromkeys(
-        (*pod.findings, *_ingress_gaps(pod, desired, enforcement), *enforcement.findings(pod))
+        (
+            *evidence.warnings_about(enforcement.view, pod.uid),
+            *pod.findings,
+            *_ingress_gaps(pod, desired, enforcement),
+            *enforcement.findings(pod),
+        )
     )
 
 

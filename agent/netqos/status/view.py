@@ -17,6 +17,7 @@ from netqos.engine.observation import Observation
 from netqos.engine.throttling import Throttling
 from netqos.host.clock import Clock
 from netqos.model.composed import Composition, PodView
+from netqos.model.evidence import Evidence
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Freshness, Override, SourceState
@@ -171,6 +172,7 @@ class AgentView:
     rates: RateLog = field(default_factory=RateLog, compare=False)
     override_changes: tuple[OverrideChange, ...] = ()
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
+    evidence: Mapping[tuple[PodUid, Direction], Evidence] = field(default_factory=dict)
     throttling: Throttling = field(default_factory=Throttling)
     mode: Mode = Mode.ENFORCE
     backend_reason: str = ""

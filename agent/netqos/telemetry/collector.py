@@ -19,6 +19,7 @@ from netqos.model.levels import Direction, Level
 from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
 from netqos.status.enforcement import Enforcement, is_without_effect
+from netqos.status.evidence import evidence_of
 from netqos.status.host_ingress import configured_level, pods_and_downloads
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
 from netqos.telemetry.exposition import Sample
@@ -141,6 +142,8 @@ def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[
                 yield Sample("netqos_pod_limit_enforced", (*labels, direction_label), bool(by))
                 if (pod.uid, direction) in view.escapes:
                     yield Sample("netqos_pod_limit_escaped", (*labels, direction_label), 1)
+            verdict = evidence_of(view, pod.uid, direction).verdict
+            yield Sample("netqos_pod_evidence", (*labels, direction_label, verdict.value), 1)
             if throttled := view.throttling.pods.get((pod.uid, direction)):
                 yield Sample("netqos_pod_throttled_seconds", (*labels, direction_label), throttled.total_s)
             pod_counters = [one for one in counters.get(pod.uid, ()) if one.direction is direction]

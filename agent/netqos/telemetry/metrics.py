@@ -130,6 +130,13 @@ METRICS: tuple[Metric, ...] = (
     ),
     _gauge("pod_limit_enforced", "1 while a backend enforces a pod's limit.", *POD_LABELS, "direction"),
     _gauge(
+        "pod_evidence",
+        "1 for what a pod's traffic has shown: verified, bypassed, no-traffic-yet or not-checked.",
+        *POD_LABELS,
+        "direction",
+        "verdict",
+    ),
+    _gauge(
         "pod_limit_escaped",
         "1 while a pod's traffic escapes its limit; otherwise there is no series.",
         *POD_LABELS,

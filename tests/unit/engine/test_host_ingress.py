@@ -9,7 +9,7 @@ from netqos.model.desired import UNSHAPED
 from netqos.model.host_ingress import DOWNLOADS_UID, downloads_level, is_shaped
 from netqos.model.levels import Direction, Level
 from netqos.parsing.issues import InvalidConfiguration
-from netqos.runtime.escapes import classes_of
+from netqos.runtime.evidence.escapes import classes_of
 from netqos.settings.loader import parse_documents
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
@@ -71,9 +71,11 @@ def test_a_workload_takes_only_the_container_runtime_out_of_the_critical_class(c
     assert [number for _, number in composed([claimant], node=node).desired.critical_cgroups] == critical
 
 
-def test_the_downloads_do_not_hide_an_escape_through_a_proxy():
+def test_neither_the_downloads_nor_a_host_network_workload_hide_an_escape_through_a_proxy():
     leaf = LeafCounters(direction=Direction.RX, sent_bytes=9, sent_packets=1, drops=0, backlog_bytes=0)
-    assert list(classes_of({DOWNLOADS_UID: (leaf,), "web": (leaf,)}, Direction.RX)) == ["web"]
+    web, proxy = states.pod("web", Level.L1, addresses=("10.0.0.1",)), states.pod("proxy", Level.L1)
+    counters = dict.fromkeys((DOWNLOADS_UID, web.uid, proxy.uid), (leaf,))
+    assert list(classes_of([web, proxy], counters, Direction.RX)) == [web.uid]
 
 
 @pytest.mark.parametrize(("value", "l0_mbit"), [("off", 400), ("l1", 700)])

@@ -5,6 +5,7 @@ from __future__ import annotations
 from netqos.cli.client import Json
 from netqos.cli.commands.base import Call, print_response
 from netqos.cli.output.decisions import short
+from netqos.cli.output.evidence import verdict_span
 from netqos.cli.output.findings import show_findings
 from netqos.cli.output.format import count, cut_middle, rate, size, span
 from netqos.cli.output.screen import Column, Screen, Span
@@ -103,6 +104,7 @@ def _tables(screen: Screen, answer: Json) -> None:
     _section(screen, "enforcement")
     screen.table(ENFORCED, [_enforced(one, answer["findings"]) for one in answer["enforcement"]], indent=2)
     screen.prose("  ", Span(f"of {answer['scope']}", "dim"), hang=2)
+    _show_evidence(screen, answer["pod"])
     if answer["now"]:
         _section(screen, f"level {answer['pod']['level']} now")
         screen.table(CURRENT, [_current(one) for one in answer["now"]], indent=2)
@@ -117,6 +119,14 @@ def _tables(screen: Screen, answer: Json) -> None:
         _section(screen, "path on this node")
         for one in answer["paths"]:
             _show_path(screen, one)
+
+
+def _show_evidence(screen: Screen, pod: Json) -> None:
+    if pod["evidence"] and pod["uid"] != DOWNLOADS_UID:
+        _section(screen, "evidence from its traffic")
+        for direction, entry in pod["evidence"].items():
+            detail = f": {entry['detail']}" if entry["detail"] else ""
+            screen.prose(f"  {direction:<8} ", verdict_span(entry["verdict"]), detail, hang=11)
 
 
 def _section(screen: Screen, head: str) -> None:

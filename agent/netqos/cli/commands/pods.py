@@ -7,6 +7,7 @@ import time
 from netqos.cli.client import Json, StatusClient
 from netqos.cli.commands.base import DONE, Call, expect_schema
 from netqos.cli.output.decisions import short
+from netqos.cli.output.evidence import verdict_notes
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Column, Span
 from netqos.cli.output.summary import full_name
@@ -64,7 +65,7 @@ def _row(pod: Json, rates: Rates) -> list[Span | str]:
 
 
 def _notes(pod: Json) -> list[str]:
-    notes = []
+    notes = verdict_notes(pod)
     if pod["overridden"]:
         notes.append("override")
     if pod["host_network"]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from netqos.cli.client import Json
 from netqos.cli.commands.base import Call, print_response
 from netqos.cli.output.decisions import short
+from netqos.cli.output.evidence import verdict_counts
 from netqos.cli.output.findings import joined, show_findings
 from netqos.cli.output.format import count, milliseconds, rate, span
 from netqos.cli.output.screen import Column, Screen, Span
@@ -62,6 +63,8 @@ def show(screen: Screen, status: Json) -> None:
     screen.prose("backends  ", *joined(backend_states or ["none"]), hang=10)
     if status["backend_reason"]:
         screen.prose("auto      ", status["backend_reason"], hang=10)
+    if counts := verdict_counts(status["evidence"]):
+        screen.prose("pods      ", *joined(counts), hang=10)
     screen.prose("loop      ", _loop(status["loop"]), hang=10)
     show_findings(screen, [*status["findings"], *findings])
 

@@ -137,7 +137,9 @@ class StatusWire:
 
     `scope` describes the traffic to which enforcement applies. `paths` holds the capacity estimate of each device
     that the control loop adjusts independently. `waited_for` maps each source that blocks readiness to its problem.
-    `passes` counts reconciles since startup. `mode` is `enforce` or `observe`.
+    `passes` counts reconciles since startup.
+    `evidence` counts the pods by the first of bypassed, verified, no-traffic-yet and not-checked that a direction has.
+    `mode` is `enforce` or `observe`.
     `backend_reason` says which backend `auto` chose and why; it is empty if a setting names the backends.
     """
 
@@ -150,6 +152,7 @@ class StatusWire:
     enabled: bool
     uptime_s: float
     pods: int
+    evidence: dict[str, int]
     rejected: RejectedWire
     overrides: int
     scope: str

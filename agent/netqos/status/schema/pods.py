@@ -26,6 +26,18 @@ class LimitWire:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class EvidenceWire:
+    """Whether a pod's traffic with other machines passes its classes in one direction, as measured.
+
+    `verdict` is verified, bypassed, no-traffic-yet or not-checked. `detail` describes a bypass, or says why the pod is
+    not checked.
+    """
+
+    verdict: str
+    detail: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class CounterWire:
     """A pod's kernel counters in one direction. `where` names the kernel object that counts.
 
@@ -79,6 +91,7 @@ class PodWire:
     level: LevelName
     level_source: str
     limits: dict[PodDirection, LimitWire]
+    evidence: dict[PodDirection, EvidenceWire]
     addresses: list[str]
     cgroup: str | None
     host_network: bool

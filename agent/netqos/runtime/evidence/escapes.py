@@ -1,0 +1,91 @@
+"""Feed `netqos.engine.escapes` from the readings that give the verdicts. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from netqos.backend import LeafCounters
+from netqos.engine import escapes
+from netqos.engine.escapes import EscapeState, PodClasses, PodDevice, Reading
+from netqos.host.network.pod_traffic import DeviceReading
+from netqos.model.composed import Composition
+from netqos.model.desired import DesiredPod
+from netqos.model.health import Finding
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
+from netqos.runtime.evidence.tracks import Track
+
+MIN_INTERVAL_S: Final = 8.0
+"""An escape must show in every interval, and a shorter one would catch more of a sender's pauses."""
+
+Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
+Tracks = Mapping[PodUid, Sequence[Track]]
+
+
+class Escapes:
+    """`findings` has a warning for each pod and direction that escapes its limit."""
+
+    def __init__(self) -> None:
+        """Start without a reading."""
+        self.findings: Mapping[tuple[PodUid, Direction], Finding] = {}
+        self._states = dict.fromkeys(Direction, EscapeState())
+
+    def update(
+        self, composition: Composition, devices: DeviceReading, leaves: Counters, tracks: Tracks
+    ) -> None:
+        """Process a reading, unless the last one is too recent."""
+        last, pods = self._states[Direction.TX].last, composition.desired.pods
+        if last is not None and devices.at_s - last.at_s < MIN_INTERVAL_S:
+            return
+        for direction, state in self._states.items():
+            reading = Reading(
+                at_s=devices.at_s,
+                uplink_bytes=devices.of_uplinks(direction)[0],
+                devices=_limited_devices(pods, tracks, direction),
+            )
+            if escapes.suspects(state, reading):
+                reading = replace(reading, classes=classes_of(pods, leaves, direction))
+            self._states[direction] = escapes.step(state, reading)
+        found = {direction: state.escapes for direction, state in self._states.items() if state.runs}
+        self.findings = {
+            (pod.uid, direction): escaped[pod.uid].finding(pod.subject, direction)
+            for direction, escaped in found.items()
+            for pod in composition.pods
+            if pod.uid in escaped
+        }
+
+
+def _limited_devices(
+    pods: Sequence[DesiredPod], tracks: Tracks, direction: Direction
+) -> dict[PodUid, PodDevice]:
+    """Return the devices' counters without the traffic between pods, which cannot leave the node as the host's."""
+    return {
+        pod.uid: PodDevice(
+            limit_bps,
+            track.totals.device_bytes - track.pod_bytes,
+            track.totals.device_packets - track.pod_packets,
+        )
+        for pod in pods
+        if (limit_bps := pod.limits_bps[direction])
+        for track in tracks.get(pod.uid, ())
+        if track.direction is direction
+    }
+
+
+def classes_of(
+    pods: Sequence[DesiredPod], counters: Counters, direction: Direction
+) -> dict[PodUid, PodClasses]:
+    """Sum the counters of each pod that has addresses.
+
+    The host's downloads and host-network workloads are left out, because either may be a proxy that relays for a pod.
+    """
+    found = {}
+    for pod in pods:
+        leaves = [leaf for leaf in counters.get(pod.uid, ()) if leaf.direction is direction]
+        if leaves and pod.addresses:
+            found[pod.uid] = PodClasses(
+                sum(leaf.sent_bytes for leaf in leaves), sum(leaf.drops for leaf in leaves)
+            )
+    return found

@@ -1,0 +1,239 @@
+"""Read the pods' devices and classes in turn, and keep the counting programs on the pods whose counters disagree."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from typing import Final
+
+from netqos.engine.evidence import WINDOW_BYTES
+from netqos.host.evidence.counting import CountingPrograms
+from netqos.host.evidence.origins import Origin, origins
+from netqos.host.evidence.skipped import SkippedIngress
+from netqos.host.network.pod_traffic import DeviceReading, PodTraffic
+from netqos.linux.reader import READ_ERRORS
+from netqos.model.composed import Composition
+from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.evidence import Evidence
+from netqos.model.health import Finding
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
+from netqos.runtime.evidence import report
+from netqos.runtime.evidence.escapes import Counters, Escapes
+from netqos.runtime.evidence.tracks import STILL, Totals, Track
+from netqos.runtime.reconciler import Reconciler
+
+SHORT_INTERVAL_S: Final = 2.0
+LONG_INTERVAL_S: Final = 8.0
+"""A verdict takes three readings: one finds the suspect, and two follow after the short interval."""
+
+_PODS_PER_S: Final = 15
+_POLL_S: Final = 1.0
+_DIRECTIONS: Final = tuple(Direction)
+
+ReadCounters = Callable[[], Awaitable[Counters]]
+
+
+class EvidenceMonitor:
+    """Keeps the verdicts, the warning for the bypassed pods (`findings`) and `escapes` up to date."""
+
+    def __init__(self, reconciler: Reconciler, traffic: PodTraffic, monotonic: Callable[[], float]) -> None:
+        """Open the netlink sockets in the current network namespace."""
+        self._reconciler = reconciler
+        self._traffic = traffic
+        self._monotonic = monotonic
+        self._programs = CountingPrograms(monotonic)
+        self._skipped = SkippedIngress()
+        self._origins: Mapping[int, Origin] = {}
+        self._setup: object = None
+        self._is_pending = False
+        self._hurried = 0
+        self._reset()
+
+    def _reset(self) -> None:
+        self.verdicts: Mapping[tuple[PodUid, Direction], Evidence] = {}
+        self.findings: tuple[Finding, ...] = ()
+        self.escapes = Escapes()
+        self._tracks: dict[PodUid, list[Track]] = {}
+        self._last: DeviceReading | None = None
+        self._used_nics: set[int] = set()
+
+    @property
+    def counted_devices(self) -> Collection[int]:
+        """The devices whose packets pass the counting programs."""
+        return self._programs.attached
+
+    async def run(self, get_composition: Callable[[], Composition | None], counters: ReadCounters) -> None:
+        """Check until cancelled. While there is no composition, nothing of the check is in the kernel."""
+        with contextlib.suppress(*READ_ERRORS):
+            await self._programs.remove_leftovers()
+        due_s = 0.0
+        while True:
+            await asyncio.sleep(_POLL_S)
+            with contextlib.suppress(*READ_ERRORS):  # the next interval is then longer
+                if (composition := get_composition()) is None:
+                    self._reset()
+                    await self._programs.unload()
+                elif (now_s := self._monotonic()) >= due_s:
+                    due_s = now_s + LONG_INTERVAL_S
+                    due_s = now_s + await self.check(composition, counters)
+
+    async def close(self) -> None:
+        """Remove the counting programs, and close the sockets."""
+        with contextlib.suppress(*READ_ERRORS):
+            await self._programs.unload()
+        self._programs.close()
+        self._skipped.close()
+
+    async def check(self, composition: Composition, counters: ReadCounters) -> float:
+        """Take one reading and update the results. Return the seconds until the next is due."""
+        desired = composition.desired
+        reading = await self._traffic.read(desired)
+        leaves = await counters() if reading.devices else {}
+        # A verdict holds only for the backends and uplinks under which it was reached.
+        setup = (
+            self._reconciler.choice.names,
+            self._reconciler.inputs.settings.value.backend_options,
+            reading.uplinks,
+        )
+        if setup != self._setup:
+            self._setup = setup
+            self._reset()
+        if self._last is None or self._last.links is not reading.links:
+            self._origins = origins(reading)
+        self._is_pending = self._last is None
+        self._tracks = {
+            pod.uid: list(self._advance(pod, desired, reading, leaves))
+            for pod in desired.pods
+            if pod.uid in reading.devices
+        }
+        await self._judge(desired, await self._skipped_bytes(reading, leaves))
+        self._publish(composition, reading)
+        self.escapes.update(composition, reading, leaves, self._tracks)
+        self._last = reading
+        await self._watch_suspects()
+        return self._interval_s(len(reading.devices))
+
+    def _interval_s(self, pod_count: int) -> float:
+        """Hurry while a verdict is about to change, but only twice in a row, which bounds the cost."""
+        self._hurried = self._hurried + 1 if self._is_pending and self._hurried < 2 else 0
+        usual_s = min(LONG_INTERVAL_S, SHORT_INTERVAL_S + pod_count // _PODS_PER_S)
+        return SHORT_INTERVAL_S if self._hurried else usual_s
+
+    def _advance(
+        self, pod: DesiredPod, desired: DesiredState, reading: DeviceReading, leaves: Counters
+    ) -> Iterator[Track]:
+        """Yield a track for each direction in which the pod should be shaped and has a class."""
+        devices, earlier = reading.devices[pod.uid], self._tracks.get(pod.uid)
+        for direction in _DIRECTIONS:
+            own = [leaf for leaf in leaves.get(pod.uid, ()) if leaf.direction is direction]
+            if not own or (desired.directions[direction].levels is None and not pod.is_held(direction)):
+                continue
+            totals, is_limited = (
+                Totals.of(reading.of_pod(pod.uid, direction), own),
+                bool(pod.limits_bps[direction]),
+            )
+            for track in earlier or ():
+                if (
+                    track.direction is direction
+                    and track.devices == devices
+                    and track.is_limited == is_limited
+                ):
+                    break
+            else:
+                is_new_pod = earlier is None and self._last is not None  # its counters began at zero
+                start = STILL if is_new_pod else totals
+                track = Track(direction=direction, devices=devices, is_limited=is_limited, totals=start)
+            track.advance(totals)
+            yield track
+
+    async def _skipped_bytes(
+        self, reading: DeviceReading, leaves: Counters
+    ) -> dict[PodUid, dict[Direction, int]]:
+        """Estimate the remote traffic that the backend loses to `bpf_redirect_peer`, at most what the uplinks carried.
+
+        Those packets pass no counting program, so the flows that they answer are not recognised either.
+        """
+        last, found = self._last or reading, {}
+        carried = {
+            each: max(0, reading.of_uplinks(each)[0] - last.of_uplinks(each)[0]) for each in _DIRECTIONS
+        }
+        runners = self._reconciler.backend_set.runners.values()
+        keeps_egress = any(runner.capabilities and runner.capabilities.sees_redirects for runner in runners)
+        unanswered = {
+            uid for uid, tracks in self._tracks.items() if _is_unanswered(uid, tracks, last, reading)
+        }
+        for uid, skipped_bytes in (await self._skipped.take(reading, unanswered)).items():
+            if uid in last.devices and not any(leaf.is_inside_pod for leaf in leaves.get(uid, ())):
+                sent_bytes = max(0, reading.of_pod(uid, Direction.TX)[0] - last.of_pod(uid, Direction.TX)[0])
+                lost = {Direction.TX: 0 if keeps_egress else sent_bytes, Direction.RX: skipped_bytes}
+                found[uid] = {each: min(lost[each], carried[each]) for each in _DIRECTIONS}
+        return found
+
+    async def _judge(self, desired: DesiredState, skipped: Mapping[PodUid, Mapping[Direction, int]]) -> None:
+        programs, limiters = self._programs, self._reconciler.inputs.node.value.held
+        lost: set[int] = set()
+        for pod in desired.pods:
+            tracks, skipped_bytes = self._tracks.get(pod.uid), skipped.get(pod.uid)
+            if not tracks:
+                continue
+            devices = tracks[0].devices
+            counts = programs.take(devices) if programs.attached >= set(devices) else None
+            if counts and any(track.is_missed_by(counts[track.direction]) for track in tracks):
+                lost.update(devices)
+                counts = None
+            for track in tracks:
+                if track.moved is not STILL or skipped_bytes:
+                    track.judge(
+                        counts[track.direction] if counts else None,
+                        skipped_bytes=skipped_bytes[track.direction] if skipped_bytes else 0,
+                        can_count=programs.problems.keys().isdisjoint(devices),
+                        has_cni_limiter=bool(counts) and limiters.of(pod.addresses).tx in limiters.rates_bps,
+                    )
+                    self._is_pending |= track.check.latest is not track.check.verdict
+        await programs.detach(lost)
+
+    async def _watch_suspects(self) -> None:
+        tracks = (track for own in self._tracks.values() for track in own)
+        suspects = {index for track in tracks if track.check.doubts for index in track.devices}
+        self._is_pending |= bool(suspects - self._programs.attached - self._programs.problems.keys())
+        await self._programs.watch(suspects, self._origins)
+
+    def _publish(self, composition: Composition, reading: DeviceReading) -> None:
+        nics, verdicts = self._other_nics(reading), {}
+        for pod in composition.desired.pods:
+            tracks = self._tracks.get(pod.uid)
+            if tracks is None or len(tracks) < len(_DIRECTIONS):
+                for each in _DIRECTIONS:
+                    verdicts[pod.uid, each] = report.of_untracked(
+                        pod, each, nics, has_device=tracks is not None
+                    )
+            for track in tracks or ():
+                verdicts[pod.uid, track.direction] = report.of_track(track, self._programs.problems, nics)
+        self.verdicts = verdicts
+        self.findings = report.findings(self._tracks, composition.pods, self._reconciler.choice, nics)
+
+    def _other_nics(self, reading: DeviceReading) -> str:
+        """Name the NICs that are no uplinks, and have carried more than a trickle in some interval."""
+        before, now = (self._last or reading).traffic, reading.traffic
+        nics = {index for index, origin in self._origins.items() if origin is Origin.OTHER_NIC}
+        self._used_nics = {
+            index
+            for index in nics.intersection(before, now)
+            if index in self._used_nics
+            or any(
+                new[0] - old[0] >= WINDOW_BYTES for old, new in zip(before[index], now[index], strict=True)
+            )
+        }
+        return ", ".join(sorted(reading.links[index].name for index in self._used_nics))
+
+
+def _is_unanswered(uid: PodUid, tracks: list[Track], last: DeviceReading, now: DeviceReading) -> bool:
+    """Check whether a pod sends, while neither its classes nor its host-side device count much of a reply."""
+    if uid not in last.devices or any(
+        track.moved.class_bytes for track in tracks if track.direction is Direction.RX
+    ):
+        return False
+    sent, received = (now.of_pod(uid, each)[1] - last.of_pod(uid, each)[1] for each in _DIRECTIONS)
+    return sent > 2 * received

@@ -1,0 +1,90 @@
+"""Describe the verdicts, and make one warning for all bypassed pods. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from netqos.model.composed import PodView
+from netqos.model.desired import DesiredPod
+from netqos.model.evidence import Evidence, TrafficVerdict
+from netqos.model.health import Finding, warning
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
+from netqos.runtime.backend_choice import EBPF, Choice
+from netqos.runtime.evidence.tracks import Cause, Track
+from netqos.status.repeats import merge_subjects
+
+_VERIFIED: Final = Evidence(TrafficVerdict.VERIFIED)
+_NO_TRAFFIC: Final = Evidence(TrafficVerdict.NO_TRAFFIC)
+
+
+def of_track(track: Track, problems: Mapping[int, str], other_nics: str) -> Evidence:
+    """Describe a verdict. `problems` says why a device has no counting program."""
+    verdict = track.check.verdict
+    if verdict is TrafficVerdict.BYPASSED:
+        return Evidence(verdict, f"its traffic with other machines {_path(track.cause, other_nics)}")
+    if verdict is TrafficVerdict.NOT_CHECKED:
+        reason = "its device carries more than its classes count, which may be traffic within the node"
+        reasons = dict.fromkeys((reason, *(problems[index] for index in track.devices if index in problems)))
+        return _not_checked("; ".join(reasons), other_nics if track.is_limited else "")
+    return _VERIFIED if verdict is TrafficVerdict.VERIFIED else _NO_TRAFFIC
+
+
+def of_untracked(pod: DesiredPod, direction: Direction, other_nics: str, *, has_device: bool) -> Evidence:
+    """Say why a pod is not checked."""
+    if has_device:
+        return _not_checked("no backend shapes and counts this traffic", "")
+    reason = "it uses the host network" if pod.host_network else "it has no device of its own on the node"
+    return _not_checked(reason, other_nics if pod.limits_bps[direction] else "")
+
+
+def _not_checked(reason: str, other_nics: str) -> Evidence:
+    caveat = (
+        f"; the node also has traffic on {other_nics}, where its limit does not apply" if other_nics else ""
+    )
+    return Evidence(TrafficVerdict.NOT_CHECKED, reason + caveat)
+
+
+def _path(cause: Cause, other_nics: str) -> str:
+    if cause is Cause.OTHER_NIC:
+        return f"is not limited on a NIC that is no uplink ({other_nics or 'see `ip route`'})"
+    return "bypasses shaping" + (" through eBPF host routing" if cause is Cause.SKIPPED else "")
+
+
+def findings(
+    tracks: Mapping[PodUid, Sequence[Track]], pods: Sequence[PodView], choice: Choice, other_nics: str
+) -> tuple[Finding, ...]:
+    """Return the warning for the bypassed pods, if there are any."""
+    bypassed = [
+        (pod, track)
+        for pod in pods
+        for track in tracks.get(pod.uid, ())
+        if track.check.verdict is TrafficVerdict.BYPASSED
+    ]
+    if not bypassed:
+        return ()
+    names = merge_subjects((pod.full_name, track.direction) for pod, track in bypassed)
+    traffic = " and the ".join(f"{each.pod_word} of {names[each]}" for each in Direction if each in names)
+    subjects = {pod.subject for pod, _track in bypassed}
+    finding = warning(
+        "shaping-bypassed",
+        subjects.pop() if len(subjects) == 1 else f"{len(subjects)} pods",
+        f"traffic with other machines bypasses shaping, so no level or limit holds for the {traffic}",
+        hint="; ".join(_hints({track.cause for _pod, track in bypassed}, choice, other_nics)),
+    )
+    return (finding,)
+
+
+def _hints(causes: set[Cause], choice: Choice, other_nics: str) -> Iterator[str]:
+    if Cause.OTHER_NIC in causes:
+        yield f"add {other_nics or 'the other NIC'} to node.uplinks"
+    if causes != {Cause.OTHER_NIC} and EBPF not in choice.names:
+        if choice.setting:
+            yield f"`{choice.setting}` selects {', '.join(choice.names)}: remove that setting, or choose ebpf"
+        else:
+            yield f"try the ebpf backend (auto chose {choice.reason})"
+    if Cause.SKIPPED in causes:
+        yield "set backendOptions.ebpf.podNamespaces to the folder of the pods' namespaces, usually /run/netns"
+    if Cause.UPLINK in causes:
+        yield "check node.uplinks, and run `netqosctl doctor` to find flowtables and redirects"

@@ -1,0 +1,106 @@
+"""Turn the counters of one pod and direction into the windows of `netqos.engine.evidence`. No I/O."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from netqos.backend import LeafCounters
+from netqos.engine.evidence import WINDOW_BYTES, Check, Window, step
+from netqos.host.evidence.counting import Counts
+from netqos.model.levels import Direction
+
+_FRAME_BYTES: Final = 1514
+
+
+class Cause(enum.Enum):
+    """The path that most of a bypass takes."""
+
+    UPLINK = enum.auto()
+    OTHER_NIC = enum.auto()
+    SKIPPED = enum.auto()
+
+
+class Totals(NamedTuple):
+    """The counters of a pod's devices and of its classes, or their increase."""
+
+    device_bytes: int = 0
+    device_packets: int = 0
+    class_bytes: int = 0
+    drops: int = 0
+    backlog_bytes: int = 0
+
+    @classmethod
+    def of(cls, device: tuple[int, int], leaves: Iterable[LeafCounters]) -> Totals:
+        """Sum the counters of one direction."""
+        sent_bytes = drops = backlog_bytes = 0
+        for leaf in leaves:
+            sent_bytes += leaf.sent_bytes
+            drops += leaf.drops
+            backlog_bytes += leaf.backlog_bytes
+        return cls(*device, sent_bytes, drops, backlog_bytes)
+
+
+STILL: Final = Totals()
+_UNCHECKED: Final = Check()
+
+
+@dataclass(slots=True, kw_only=True)
+class Track:
+    """One pod and direction. `moved` is the last interval; `pod_bytes` is the traffic with the node's other pods."""
+
+    direction: Direction
+    devices: tuple[int, ...]
+    is_limited: bool
+    totals: Totals
+    moved: Totals = STILL
+    check: Check = _UNCHECKED
+    cause: Cause = Cause.UPLINK
+    pod_bytes: int = 0
+    pod_packets: int = 0
+
+    def advance(self, totals: Totals) -> None:
+        """Take a reading. An interval in which a class was recreated, and so began at zero, does not count."""
+        moved = STILL if totals == self.totals else Totals(*map(int.__sub__, totals, self.totals))
+        self.totals, self.moved = totals, moved if min(moved[:-1]) >= 0 else STILL
+
+    def is_missed_by(self, counts: Counts) -> bool:
+        """Check for traffic that the program did not see: it was removed, or another one now runs first."""
+        return self.moved.device_bytes >= WINDOW_BYTES and not any(counts)
+
+    def judge(
+        self, counts: Counts | None, *, skipped_bytes: int, can_count: bool, has_cni_limiter: bool
+    ) -> None:
+        """Add the last interval to the check. `skipped_bytes` is remote traffic that the programs cannot recognise."""
+        moved, is_egress = self.moved, self.direction is Direction.TX
+        # Classes count drops in packets. Large packets are dropped first, so a mean that ACKs lower would be too small.
+        packet_bytes = max(_FRAME_BYTES, moved.device_bytes // max(1, moved.device_packets))
+        if counts is not None:
+            packets = max(1, counts.uplink_packets + counts.other_nic_packets)
+            packet_bytes = max(packet_bytes, (counts.uplink_bytes + counts.other_nic_bytes) // packets)
+            self.pod_bytes += counts.pod_bytes
+            self.pod_packets += counts.pod_packets
+        offered_bytes = max(0, moved.class_bytes + moved.backlog_bytes + moved.drops * packet_bytes)
+        remote = None
+        if counts is not None or skipped_bytes:
+            remote_bytes = self._remote_bytes(counts, skipped_bytes)
+            # A CNI's egress limiter drops packets between the device and the classes.
+            is_thinned = is_egress and has_cni_limiter and offered_bytes > 0
+            remote = Window(offered_bytes if is_thinned else remote_bytes, offered_bytes)
+        # A device counts egress before the classes queue or drop it, and ingress afterwards.
+        device = Window(moved.device_bytes, offered_bytes if is_egress else moved.class_bytes)
+        self.check = step(self.check, device, remote, can_count=can_count)
+
+    def _remote_bytes(self, counts: Counts | None, skipped_bytes: int) -> int:
+        """Sum the traffic that should have been shaped, and note its main path. Levels apply only on uplinks."""
+        paths = {Cause.SKIPPED: skipped_bytes}
+        if counts is not None:
+            paths[Cause.UPLINK] = counts.uplink_bytes
+            paths[Cause.OTHER_NIC] = counts.other_nic_bytes if self.is_limited else 0
+        remote_bytes = sum(paths.values())
+        if remote_bytes > self.moved.class_bytes:
+            paths[Cause.UPLINK] = paths.get(Cause.UPLINK, 0) - self.moved.class_bytes
+            self.cause = max(paths, key=paths.__getitem__)
+        return remote_bytes

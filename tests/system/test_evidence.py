@@ -1,0 +1,241 @@
+"""The daemon's verdicts agree with what happens to real traffic, on both backends, by tcx and by clsact."""
+
+import contextlib
+import itertools
+import socket
+import sys
+import time
+
+import pytest
+
+from netqos.linux import bpf
+from netqos.model.levels import Level
+from netqos.rig.bpffs import backend_sections
+from netqos.rig.daemon import Daemon, document, netqosctl, workload
+from netqos.rig.devices import batch
+from netqos.rig.networks import NETWORKS
+from netqos.rig.node import Rig
+from netqos.rig.processes import run_tool
+from netqos.rig.traffic import Datagrams, Traffic
+from tests.environment import ROOT
+from tests.kernel.ebpf.cilium import cilium_node
+from tests.kernel.ebpf_path.node import ifindex
+from tests.kernel.ebpf_path.programs import compiled
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge")
+
+LIMITS = {"egress": "1M", "ingress": "1M"}
+VERIFIED, BYPASSED, SILENT, UNCHECKED = (
+    [name] * 2 for name in ("verified", "bypassed", "no-traffic-yet", "not-checked")
+)
+RIGHTS = {"tc": "+net_admin,+dac_override,+bpf", "ebpf": "+net_admin,+dac_override,+bpf,+perfmon"}
+WITHOUT_TCX = (
+    "import runpy; from netqos.linux.ebpf import tcx; tcx.is_supported = lambda: False; "
+    "runpy.run_module('netqos.cli.daemon', run_name='__main__')"
+)
+PORTS = itertools.count(6100)
+
+
+class Agent(Daemon):
+    """netqosd with few capabilities. With `hook` set to clsact, it behaves as on a kernel without tcx."""
+
+    rights, hook = "", "tcx"
+
+    @property
+    def command(self):
+        start = ["-c", WITHOUT_TCX] if self.hook == "clsact" else ["-m", "netqos.cli.daemon"]
+        confined = ["setpriv", f"--bounding-set=-all,{self.rights}"]
+        return [*confined, sys.executable, *start, "--config", str(self.paths.config)]
+
+    def pod(self, name):
+        return self.client.get(f"/v1/explain/workload:{name}")["pod"]
+
+    def verdicts(self):
+        pods = self.client.get("/v1/pods")["pods"]
+        return {pod["name"]: [entry["verdict"] for entry in pod["evidence"].values()] for pod in pods}
+
+    def expect(self, **verdicts):
+        with contextlib.suppress(AssertionError):
+            wait_until(lambda: self.check() or self.verdicts() == verdicts)
+        assert self.verdicts() == verdicts
+
+    def warnings(self):
+        status = self.client.get("/v1/status")
+        found = [
+            *status["findings"],
+            *(each for backend in status["backends"].values() for each in backend["findings"]),
+        ]
+        return [
+            each for each in found if each["severity"] != "info" and each["code"] != "not-enforced-guarantees"
+        ]
+
+    def bypass(self):
+        (finding,) = (each for each in self.warnings() if each["code"] == "shaping-bypassed")
+        return finding
+
+    def shown(self, *arguments):
+        return " ".join(run_tool(netqosctl(self, arguments)).stdout.split())
+
+
+@contextlib.contextmanager
+def agent_on(rig, backend, hook="tcx", *, limits=LIMITS, rights="", **more):
+    """Run the daemon with a limit on every pod but `free`."""
+    workloads = [
+        workload(rig, name, Level.L1, limits={} if name == "free" else limits)
+        for name in (*rig.pods, *rig.host_pods)
+    ]
+    with backend_sections(backend) as sections:
+        settings = document(rig, {}, workloads=workloads, **sections, **more)
+        agent = Agent(rig, settings)
+        agent.rights, agent.hook, agent.settings = rights or RIGHTS[backend], hook, settings
+        agent.start(timeout_s=120)
+        yield agent
+        agent.stop()
+
+
+def chat(client, server, address, rate_bps=200_000):
+    """Start UDP that is echoed, until the rig ends. Return the sending process."""
+    family, place = socket.AF_INET6 if ":" in address else socket.AF_INET, (address, next(PORTS))
+
+    def echo():
+        with socket.socket(family, socket.SOCK_DGRAM) as listener:
+            listener.bind(place)
+            while True:
+                listener.sendto(*listener.recvfrom(2000))
+
+    def send():
+        with socket.socket(family, socket.SOCK_DGRAM) as sender:
+            while True:
+                sender.sendto(bytes(1000), place)
+                time.sleep(8000 / rate_bps)
+
+    server.fork(echo)
+    return client.fork(send)
+
+
+def is_counted(rig, name):
+    """Check whether the counting programs are on a pod's device."""
+    link = rig.pod(name).link
+    index = ifindex(rig.node, link)
+    with rig.node.entered():
+        names = [bpf.program(identity).name for identity in bpf.attached(index, "ingress")]
+    return (
+        "netqos_count"
+        in " ".join(names) + rig.node.run(["tc", "filter", "show", "dev", link, "ingress"]).stdout
+    )
+
+
+def erase_classes(rig):
+    rule = "type filter hook postrouting priority 50; meta priority set 0;"
+    rig.node.run(["nft", f"table inet other {{ chain late {{ {rule} }}; }}"])
+
+
+@pytest.mark.parametrize(
+    ("backend", "hook", "network"),
+    [
+        ("tc", "tcx", "routed-masquerade"),
+        ("tc", "clsact", "bridge"),
+        ("ebpf", "tcx", "bridge"),
+        ("ebpf", "clsact", "routed"),
+    ],
+)
+def test_shaped_traffic_is_verified_and_local_traffic_raises_nothing(backend, hook, network):
+    with (
+        Rig(pods=("free", "flooding", "mixed", "local"), network=NETWORKS[network]) as rig,
+        agent_on(rig, backend, hook) as agent,
+        Traffic(rig) as traffic,
+    ):
+        chat(rig.pod("free"), rig.wire, rig.wire.address6)
+        chat(rig.pod("flooding"), rig.wire, rig.wire.address, 3e6)
+        chat(rig.pod("mixed"), rig.pod("local"), rig.pod("local").address, 2e6)
+        chat(rig.pod("local"), rig.node, rig.node.address)
+        chat(rig.node, rig.wire, rig.wire.address, 3e6)
+        traffic.tcp("mixed", family=6).start()
+        traffic.udp_download("mixed", Datagrams(rate_bps=3_000_000)).start()
+        agent.expect(free=VERIFIED, flooding=VERIFIED, mixed=VERIFIED, local=SILENT)
+        wait_until(lambda: [name for name in rig.pods if is_counted(rig, name)] == ["mixed", "local"])
+        agent.client.request("POST", "/v1/reconcile")
+        assert agent.warnings() == []
+        assert agent.client.get("/v1/status")["backends"][backend]["repairs"] == 0
+        assert "pods 3 verified, 1 no traffic yet" in agent.shown("status")
+        agent.configure(agent.settings | {"node": agent.settings["node"] | {"mode": "observe"}})
+        wait_until(lambda: not any(is_counted(rig, name) for name in rig.pods))
+        wait_until(lambda: "clsact" not in rig.node.run(["tc", "qdisc", "show"]).stdout)
+
+
+@pytest.mark.parametrize("hook", ["tcx", "clsact"])
+def test_a_bypass_is_one_warning_and_ends_with_its_cause(hook):
+    with Rig(pods=("free", "limited")) as rig, agent_on(rig, "tc", hook) as agent:
+        erase_classes(rig)
+        chat(rig.pod("free"), rig.wire, rig.wire.address)
+        chat(rig.pod("limited"), rig.wire, rig.wire.address6)
+        agent.expect(free=BYPASSED, limited=BYPASSED)
+        assert [each["code"] for each in agent.warnings()] == ["shaping-bypassed", "class-set-by-others"]
+        assert (agent.bypass()["subject"], "`backends`" in agent.bypass()["hint"]) == ("2 pods", True)
+        assert [limit["enforced_by"] for limit in agent.pod("limited")["limits"].values()] == [[], []]
+        assert "ingress bypassed" in agent.shown("explain", "free")
+        rig.node.run(["nft", "delete table inet other"])
+        agent.expect(free=VERIFIED, limited=VERIFIED)
+        assert agent.pod("limited")["limits"]["egress"]["enforced_by"] == ["tc"]
+        wait_until(lambda: not is_counted(rig, "free"))
+
+
+def test_another_nic_matters_only_to_workloads_with_a_limit():
+    with Rig(pods=("free", "limited"), host_pods=("hosted",)) as rig:
+        ends = f"link add nic2 up type veth peer name far2 netns {rig.wire.path}"
+        batch(rig.node, [ends, "addr add 198.19.0.2/24 dev nic2"])
+        routes = [f"route add {pod.address} via 198.19.0.2" for pod in rig.pods.values()]
+        batch(rig.wire, ["link set far2 up", "addr add 198.19.0.1/24 dev far2", *routes])
+        with agent_on(rig, "tc", limits={"egress": "1M"}) as agent:
+            for pod in rig.pods.values():
+                chat(pod, rig.wire, "198.19.0.1")
+            wait_until(lambda: agent.verdicts()["limited"][0] == "bypassed")
+            assert (agent.bypass()["subject"], "nic2" in agent.bypass()["hint"]) == ("workload limited", True)
+            assert agent.verdicts()["hosted"] == UNCHECKED
+            named = ["nic2" in entry["detail"] for entry in agent.pod("hosted")["evidence"].values()]
+            assert named == [True, False]
+
+
+def test_without_bpf_agreement_is_verified_and_a_bypass_still_warns():
+    with Rig(pods=("free",)) as rig, agent_on(rig, "tc", rights="+net_admin,+dac_override") as agent:
+        chat(rig.pod("free"), rig.wire, rig.wire.address)
+        agent.expect(free=VERIFIED)
+        erase_classes(rig)
+        agent.expect(free=UNCHECKED)
+        assert "CAP_BPF" in agent.pod("free")["evidence"]["egress"]["detail"]
+        wait_until(lambda: "claimed-unclassed" in [each["code"] for each in agent.warnings()])
+
+
+def test_filters_add_no_qdisc_return_after_removal_and_go_with_cleanup():
+    with Rig(pods=("bare", "hooked")) as rig:
+        bare, hooked = rig.pods.values()
+        rig.node.run(["tc", "qdisc", "add", "dev", hooked.link, "clsact"])
+        with agent_on(rig, "tc", "clsact", limits={"egress": "1M"}, policy={"enable": False}) as agent:
+            chat(bare, hooked, hooked.address)
+            wait_until(lambda: is_counted(rig, "hooked"))
+            rig.node.run(["tc", "filter", "del", "dev", hooked.link, "ingress"])
+            wait_until(lambda: "clsact" in agent.pod("bare")["evidence"]["egress"]["detail"])
+            rig.node.run(["tc", "qdisc", "add", "dev", bare.link, "ingress"])
+            wait_until(lambda: is_counted(rig, "hooked"))
+            agent.kill()
+            rig.node.run(netqosctl(agent, ["cleanup", "--config", str(agent.paths.config)]))
+            assert not is_counted(rig, "hooked")
+            assert "clsact" in rig.node.run(["tc", "qdisc", "show", "dev", hooked.link]).stdout
+
+
+def test_ingress_past_the_host_side_device_is_not_shown_as_enforced(tmp_path):
+    programs = compiled(ROOT / "tests/kernel/ebpf/cilium.bpf.c", tmp_path)
+    with (
+        cilium_node(programs, ("limited",), kind="clsact", host_routing=True) as rig,
+        agent_on(rig, "ebpf", rights="+all") as agent,
+    ):
+        chat(rig.pod("limited"), rig.wire, rig.wire.address)
+        agent.expect(limited=["verified", "bypassed" if bpf.counts_peer_redirects() else "no-traffic-yet"])
+        assert [limit["enforced_by"] for limit in agent.pod("limited")["limits"].values()] == [["ebpf"], []]
+        assert any("podNamespaces" in each["hint"] for each in agent.warnings())
+        agent.stop()
+        agent.settings["backendOptions"]["ebpf"]["podNamespaces"] = str(rig.folder / "netns")
+        agent.configure(agent.settings)
+        agent.start(timeout_s=120)
+        agent.expect(limited=VERIFIED)
