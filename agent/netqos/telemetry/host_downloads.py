@@ -1,4 +1,4 @@
-"""Detect that the host's unshaped downloads push a level under its ingress guarantee.
+"""Detect that unshaped traffic, such as the host's downloads, pushes a level under its ingress guarantee.
 
 Such a level's packets wait upstream, so a low rate alone could as well be low demand. More demand is proven if the
 level has a queue on this node at the ceiling that the downloads leave it, or if it received clearly more just before
@@ -9,6 +9,7 @@ finding is only a notice.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import takewhile
@@ -56,13 +57,15 @@ class _Shortage:
 
 
 class DownloadsMonitor:
-    """Suggests `node.hostIngress` while it is off. `findings` has at most one entry."""
+    """Suggests `node.hostIngress`, or names the traffic that it does not cover. `findings` has at most one entry."""
 
     def __init__(self) -> None:
         """Start without a finding."""
         self.findings: tuple[Finding, ...] = ()
         self._reported: _Shortage | None = None
         self._proven_s = 0.0
+        self._level: Level | None = None
+        self._configured_s = -math.inf
 
     async def run(self, agent: Agent) -> None:
         """Check until cancelled."""
@@ -72,13 +75,15 @@ class DownloadsMonitor:
 
     def check(self, view: AgentView) -> None:
         """Update the finding."""
-        is_relevant = configured_level(view) is None and Enforcement(view).levels(Direction.RX).by
+        if (level := configured_level(view)) is not self._level:
+            self._level, self._configured_s, self._reported = level, view.now_s, None
+        is_relevant = Enforcement(view).levels(Direction.RX).by
         self._reported = self._select(view) if is_relevant else None
         self.findings = (_finding(self._reported, view),) if self._reported else ()
 
     def _select(self, view: AgentView) -> _Shortage | None:
         """Prefer a proven shortage, and then the reported one, because each new text is logged."""
-        series = view.rates.series(view.now_s - HISTORY_S, Direction.RX)
+        series = view.rates.series(max(view.now_s - HISTORY_S, self._configured_s), Direction.RX)
         units = [(series[unit], one.policy) for unit, one in view.loop.newest.items() if series.get(unit)]
         found = [one for means, policy in units for one in _shortages(means, policy)]
         if any(one.is_proven for one in found):
@@ -147,14 +152,26 @@ def _finding(shortage: _Shortage, view: AgentView) -> Finding:
         format_bandwidth(rounded(bps))
         for bps in (shortage.host_bps, shortage.rate_bps, shortage.guarantee_bps)
     )
-    can_shape = any(one.capabilities and one.capabilities.host_ingress for one in view.backends.values())
+    cause, hint = _cause(view)
     return (warning if shortage.is_proven else info)(
         "host-downloads-unshaped",
         f"ingress {shortage.level.name}",
-        f"downloads of the host ({host}) filled the link, and the level got {rate} of its guarantee of {guarantee}"
+        f"{cause} ({host}) filled the link, and the level got {rate} of its guarantee of {guarantee}"
         + ("" if shortage.is_proven else "; netqos cannot tell whether it wants more"),
-        hint="set node.hostIngress: l1, which shapes them like an L1 pod"
-        if can_shape
-        else "limit them in the container runtime or the registry mirror; node.hostIngress needs the ebpf "
-        "backend, or tc on Linux 5.16",
+        hint=hint,
+    )
+
+
+def _cause(view: AgentView) -> tuple[str, str]:
+    """Name the unshaped traffic, and the next step."""
+    if not any(backend.capabilities and backend.capabilities.host_ingress for backend in view.backends.values()):
+        return "downloads of the host", (
+            "limit them in the container runtime or the registry mirror; node.hostIngress needs the ebpf "
+            "backend, or tc on Linux 5.16"
+        )
+    if configured_level(view) is None:
+        return "downloads of the host", "set node.hostIngress: l1, which shapes them and forwarded TCP in L1"
+    return "traffic that node.hostIngress does not cover", (
+        "look for UDP that the node forwards or receives, and for downloads of critical services or of L0 pods on "
+        "the host network; for a UDP Service, set externalTrafficPolicy: Local or limit the sender"
     )

@@ -98,3 +98,9 @@ def test_a_notice_lasts_as_long_as_the_downloads_and_gives_way_to_proof():
     (proof,) = findings(after(begun), after(begun + alone(*[40] * 4)))
     assert (notice.severity.value, proof.severity.value) == ("info", "warning")
     assert not findings(after(begun), after(begun + alone(*[20] * 4)))
+
+
+def test_traffic_that_the_remedy_does_not_cover_is_reported_with_another_step():
+    (found,) = findings(after([], level=Level.L1), after(STARVED, level=Level.L1))
+    assert (found.subject, found.severity.value) == ("ingress L0", "warning")
+    assert "externalTrafficPolicy" in found.hint
