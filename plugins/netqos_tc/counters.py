@@ -23,7 +23,7 @@ from netqos_tc.htb.classids import item_in, names_of, owner_in
 from netqos_tc.kernel import htb
 from netqos_tc.kernel.htb import HtbClass
 from netqos_tc.model import describe, handles
-from netqos_tc.model.keys import ADDRESS_MAPS, EdgeKey, ElementKey, ElementMap, RedirectKey
+from netqos_tc.model.keys import ADDRESS_MAPS, OTHER_NIC_MAPS, EdgeKey, ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import TBF, EdgeSpec, LeafQueueSpec, RedirectSpec
 from netqos_tc.plan.desired import PlanScope
@@ -80,6 +80,11 @@ class LeafCounterReader:
             for name, minor in names_of(observed.specs).items()
             if handles.is_pod_minor(minor)
         } | dict.fromkeys(handles.DOWNLOADS.values(), _Leaf(DOWNLOADS_UID, DOWNLOADS_UID, None))
+        leaves |= {
+            spec.minor: _Leaf(uids.get(spec.owner, PodUid(spec.owner)), spec.owner, None)
+            for spec in observed.elements.values()
+            if spec.minor in handles.OTHER_NIC_LEAVES
+        }
         self._classes = DumpDecoder(
             partial(_read_leaf, leaves, observed.names, PacketPaths(observed, uplinks))
         )
@@ -172,7 +177,9 @@ class PacketPaths:
     def describe(self, leaf: HtbClass, device: str, owner: str, rule: int | None = None) -> PacketWay:
         """Describe the path of the packets that a leaf counts. `rule` is the index of the leaf's pod rule."""
         direction = handles.kind_on(leaf.ifindex).direction
-        keys = self._elements.get((direction, owner), ())
+        is_other = leaf.minor in handles.OTHER_NIC_LEAVES
+        owned = self._elements.get((direction, owner), ())
+        keys = [key for key in owned if (key.map in OTHER_NIC_MAPS.values()) == is_other]
         maps = " | ".join(dict.fromkeys(key.map.value for key in keys))
         classifier = f"nft {maps}" if keys else "no nft element"
         if rule is not None:
@@ -182,6 +189,8 @@ class PacketPaths:
         )
         pod_devices, claims = self._pod_devices(keys), tuple(map(_element, keys))
         uplinks = " | ".join(map(self._observed.device_name, self._uplinks)) or "no uplink"
+        if is_other:
+            return PacketWay(("a NIC that is no uplink", classifier, target, WORKLOAD), claims)
         if edge := self._edge_step(leaf, owner, rule):
             if direction is Direction.TX:
                 return PacketWay((WORKLOAD, uplinks, edge, target), claims)

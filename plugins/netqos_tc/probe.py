@@ -291,7 +291,8 @@ async def probe(
     nft_findings, cgroup_support, sources, has_fib = probe_nft.try_nft(nft, min_cgroup_depth)
     if has_net_cls:
         nft_findings = tuple(one for one in nft_findings if one.code != "no-socket-cgroup")
-    findings = (*feature_findings(results), *nft_findings)
+    no_meters = () if cgroup_support is None else probe_nft.meter_findings(nft)
+    findings = (*feature_findings(results), *nft_findings, *no_meters)
     is_available = (
         Support.NO not in {results.may_write, results.htb, results.bfifo} and cgroup_support is not None
     )
@@ -315,6 +316,7 @@ async def probe(
         ingress=results.ingress,
         sources=sources,
         fib=has_fib,
+        meters=not no_meters,
         has_bpf_classifier=results.bpf_classifier is Support.YES,
         fq_codel=results.fq_codel is Support.YES,
         tbf=results.tbf is not Support.NO,

@@ -85,6 +85,17 @@ def _try_cgroups(runner: NftRunner, depth: int) -> tuple[CgroupMatchSupport, tup
     return CgroupMatchSupport(min_cgroup_depth=offset), _namespace_findings(offset)
 
 
+def meter_findings(nft: Callable[[], NftRunner]) -> tuple[Finding, ...]:
+    """Report a kernel that cannot measure the rate of each flow."""
+    problem = _refusal(
+        nft(), table_spec(cgroups=False, sources=False, node_addresses=frozenset(), meters=True)
+    )
+    if problem is None:
+        return ()
+    message = f"the host's DNS queries and heartbeats share the queue of its uploads: {problem.message}"
+    return (warning("no-nft-limit", "backend tc", message, hint="modprobe nft_limit (CONFIG_NFT_LIMIT)"),)
+
+
 def edge_refusal(nft: Callable[[], NftRunner]) -> str:
     """Return why the kernel or libnftables refuses the edge table, or an empty string if both accept it."""
     try:

@@ -146,6 +146,7 @@ class TreeSampler:
         self._root_only = Query(sock, [htb.get_root(tree.ifindex)])
         self._receivers = Query(sock, [links.get_traffic(ifindex) for ifindex in tree.receivers])
         self._actions = Query(sock, redirect.get_actions(), optional=True)
+        self._other_nics = Query(sock, [htb.get_class(tree.ifindex, handles.OTHER_NICS)], optional=True)
         counters = [nft.get_counter(name, nft.EDGE) for name in edge_table.COUNTERS]
         self._edge_counters = None if netfilter is None else Query(netfilter, counters, optional=True)
         self._edge_totals = EdgeTotals()
@@ -195,18 +196,23 @@ class TreeSampler:
             self._check_due_s = now_s + CHECK_S
         return now_s
 
+    def _bytes_beside_total(self) -> int:
+        """Read the bytes that reached the IFB without crossing an uplink."""
+        from_other_nics = sum(map(htb.read_sent_bytes, self._other_nics.run()))
+        return self._local.sent_bytes + self._local.backlog_bytes + from_other_nics
+
     def _read_offered_bytes(self) -> None:
         """Read the bytes redirected to the IFB, unless no packet has reached it since the last time."""
         if self._root != self._root_when_offered:
             redirected = sum(map(redirect.read_action_bytes, self._actions.run()))
-            self._offered_bytes = max(0, redirected - self._local.sent_bytes - self._local.backlog_bytes)
+            self._offered_bytes = max(0, redirected - self._bytes_beside_total())
             self._root_when_offered = self._root
 
     def _read_with_edge(self, counters: Query, received_bytes: int, now_s: float) -> int:
         """Read the bytes that tc and the edge table redirected, and return the device bytes to report."""
         counts = [size + ETHERNET_BYTES * packets for size, packets in map(nft.read_counter, counters.run())]
         forwarded, thin = counts if len(counts) == len(edge_table.COUNTERS) else (0, 0)
-        local = self._local.sent_bytes + self._local.backlog_bytes
+        local = self._bytes_beside_total()
         self._edge_totals.add(
             EdgeReading(
                 at_s=now_s,

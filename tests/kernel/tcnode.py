@@ -93,8 +93,9 @@ class ShapedNode:
             return {one.minor: one for one in pool.submit(asyncio.run, self.reader.classes(ifindex)).result()}
 
     def packets(self, direction: Direction = Direction.TX) -> dict[int, int]:
-        """Return the packets sent by each class, omitting idle classes."""
+        """Return the packets sent by each class, omitting idle classes. `HOST` includes the host's thin flows."""
         counts = {minor: one.counters.sent_packets for minor, one in self.classes(direction).items()}
+        counts[handles.HOST] = counts.get(handles.HOST, 0) + counts.pop(handles.HOST_THIN, 0)
         return {minor: count for minor, count in counts.items() if count}
 
     def sent_bytes(self, direction: Direction = Direction.TX) -> dict[int, int]:

@@ -94,7 +94,7 @@ print(json.dumps({
     "plan": [[one.code, one.subject] for one in plan.findings],
     "again": len(again.operations),
     "leaves": sorted(count for name, count in sent.items() if int(name.split(":")[1], 16) >= 0x1000),
-    "host_leaf": sent["4e51:10f"],
+    "host_leaf": sent["4e51:10d"] + sent["4e51:10f"],
 }))
 """
 

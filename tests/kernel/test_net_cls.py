@@ -78,7 +78,7 @@ def leaves():
     lines = shown.stdout.splitlines()
     sent = {line.split()[2]: int(lines[at + 1].split()[3]) for at, line in enumerate(lines) if line[:5] == "class"}
     pods = sorted(count for name, count in sent.items() if int(name.split(":")[1], 16) >= 0x1000)
-    return pods, sent["4e51:10f"]
+    return pods, sent["4e51:10d"] + sent["4e51:10f"]
 
 async def apply_state(backend, desired):
     plan = backend.plan(desired, await backend.observe())

@@ -59,6 +59,7 @@ def leaf_packets(rig: Rig) -> dict[str, int]:
         for place, line in enumerate(lines)
         if line.startswith("class htb")
     }
+    sent["10f"] += sent["10d"]  # its thin flows
     return {minor: count for minor, count in sent.items() if len(minor) == 4 or minor == "10f"}
 
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from netqos.model.desired import Band
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Level, PerLevel
 
 MAX_DEBT_S = 60.0
@@ -30,6 +31,7 @@ GSO = 69_676.0
 """The largest GSO packet at an MTU of 1500, as HTB counts it; a queue that does not split them holds at least one."""
 
 QUANTUM = 15_000.0
+DOWNLOADS_QUANTUM = 4 * QUANTUM
 QUEUE_S = 0.020
 INNER_BURST_S = 0.002
 MIN_INNER_BURST = L0_LEAF_BURST = 16.0 * 1024
@@ -196,7 +198,12 @@ class Tree:
         self.total = Htb(_PLACEHOLDER)
         self.levels: PerLevel[Htb] = PerLevel(*(Htb(_PLACEHOLDER, self.total) for _ in Level))
         self.leaves = [
-            Htb(_PLACEHOLDER, self.levels[member.level], prio=member.level.value, quantum=QUANTUM)
+            Htb(
+                _PLACEHOLDER,
+                self.levels[member.level],
+                prio=member.level.value,
+                quantum=DOWNLOADS_QUANTUM if member.name == DOWNLOADS_UID else QUANTUM,
+            )
             for member in members
         ]
         self.classes = [self.total, *self.levels, *self.leaves]

@@ -164,7 +164,9 @@ def _finding(shortage: _Shortage, view: AgentView) -> Finding:
 
 def _cause(view: AgentView) -> tuple[str, str]:
     """Name the unshaped traffic, and the next step."""
-    if not any(backend.capabilities and backend.capabilities.host_ingress for backend in view.backends.values()):
+    if not any(
+        backend.capabilities and backend.capabilities.host_ingress for backend in view.backends.values()
+    ):
         return "downloads of the host", (
             "limit them in the container runtime or the registry mirror; node.hostIngress needs the ebpf "
             "backend, or tc on Linux 5.16"

@@ -66,6 +66,16 @@ _PROBE_BIT: Final = 0x00010000
 """Turns the major of an ingress classid into the unused 4e53, which marks a probe of the IFB."""
 
 _HOST: Final = handles.text(KINDS.tx.class_id(handles.HOST))
+_HOST_THIN: Final = handles.text(KINDS.tx.class_id(handles.HOST_THIN))
+_UNKNOWN: Final = handles.text(KINDS.rx.class_id(handles.UNKNOWN))
+_RECORDED_IN: Final = {
+    _HOST: "host",
+    _HOST_THIN: "host",
+    _UNKNOWN: "forwarded",
+    handles.text(handles.FROM_OTHER_NIC): "forwarded",
+}
+"""The sets for the TCP connections of each priority. Forwarded ones have their own, and cannot displace the host's."""
+
 _SET_PRIORITY: Final = "meta priority set"
 _TO_LEAF: Final = f"{_SET_PRIORITY} meta priority map @{LEAVES} goto to_ifb"
 
@@ -100,7 +110,8 @@ def _declarations() -> Iterator[tuple[str, str, str]]:
     for version in _VERSIONS:
         yield SIBLINGS[version], "set", f"typeof {ip(version)} saddr;"
         key = f"typeof {_connection(version, Direction.RX)}"
-        for name, timeout in (("host", _FLOW_TIMEOUTS["tcp"]), ("meter", "3s"), ("bulk", "1s")):
+        tcp = _FLOW_TIMEOUTS["tcp"]
+        for name, timeout in (("host", tcp), ("forwarded", tcp), ("meter", "3s"), ("bulk", "1s")):
             yield f"{name}{version}", "set", f"{key}; {_dynamic(timeout)}"
         flow = f"typeof {_short_connection(version, Direction.RX)} : meta priority"
         for protocol, timeout in _FLOW_TIMEOUTS.items():
@@ -131,7 +142,7 @@ class EdgeTraffic:
     - `local_macs`: the MAC addresses of the node's own macvlan devices.
     - `workloads`: the ingress leaf minor for each egress class whose connections are recorded.
     - `has_udp`: their UDP flows are recorded too.
-    - `downloads`: the minor of the leaf for the host's downloads, or 0.
+    - `downloads`: the minor of the leaf for the host's downloads, or 0. With it, forwarded TCP is shaped too.
     - `unshaped`: the leaves of workloads of which only the packets that a rule selects are redirected.
     - `chains`: the rules of these pods and workloads.
     """
@@ -194,12 +205,12 @@ def _outgoing(traffic: EdgeTraffic, device: HookedDevice) -> Iterator[str]:
     has_rules = any(key.direction is Direction.TX for key in traffic.chains)
     if traffic.addresses.tx and device.is_uplink:
         yield from _by_address(Direction.TX, "goto pod_rules" if has_rules else "accept")
-    if traffic.downloads:
+    for priority, name in _RECORDED_IN.items() if traffic.downloads else ():
         # Only TCP, or the outer flow of a tunnel would be a download. A SYN-ACK or reset may have no full socket,
         # and then has the host's class even on a critical connection.
-        condition = f"meta priority {_HOST} tcp flags & (syn | rst) == 0"
+        condition = f"meta priority {priority} tcp flags & (syn | rst) == 0"
         for version in _VERSIONS:
-            yield f"{condition} update @host{version} {{ {_connection(version, Direction.TX)} }} accept"
+            yield f"{condition} update @{name}{version} {{ {_connection(version, Direction.TX)} }} accept"
     if traffic.workloads:
         yield f"meta priority @{LEARNED} goto learn"
 
@@ -211,6 +222,10 @@ def _incoming(traffic: EdgeTraffic, device: HookedDevice) -> Iterator[str]:
         yield f"{condition} {_SET_PRIORITY} {_short_connection(version, Direction.RX)} map @{name} goto {name}_in"
     for version in _VERSIONS if traffic.downloads else ():
         yield f"meta l4proto tcp {_connection(version, Direction.RX)} @host{version} goto host{version}_in"
+    # A packet that has passed the IFB skips the egress hook. So ACKs stay out, and record the opposite direction.
+    for version in _VERSIONS if traffic.downloads else ():
+        is_forwarded = f"meta l4proto tcp {_connection(version, Direction.RX)} @forwarded{version}"
+        yield f"meta length > {_ACK_BYTES} {is_forwarded} {_SET_PRIORITY} {_UNKNOWN} goto to_ifb"
 
 
 def _by_address(direction: Direction, verdict: str) -> Iterator[str]:

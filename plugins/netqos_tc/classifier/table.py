@@ -12,6 +12,7 @@ includes frames bridged with br_netfilter). The order of the rules matters:
 - A packet that still has no egress classid is external. `inwards` classifies it by destination, and an unknown
   destination gets the ingress tree's unknown leaf. A qdisc's own handle would bypass shaping, so it does not count
   as a classid.
+- `thin` selects the host's thin flows (`thin_flows`), and `other_nic` has what crossed no uplink (`arrivals`).
 - `lead` jumps to the workload's own rule chain (`netqos_tc.classifier.rules`).
 
 A kernel without `fib` verifies no source, and recognises host traffic by sets of the node's addresses.
@@ -29,10 +30,12 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final
 
+from netqos_tc.classifier import arrivals, thin_flows
+from netqos_tc.classifier.arrivals import Arrivals
 from netqos_tc.model import handles
 from netqos_tc.model.handles import RULES_MAP
 from netqos_tc.model.keys import CGROUP_MAPS, ElementMap
@@ -42,7 +45,8 @@ FORWARD: Final = "forward"
 OUTPUT: Final = "output"
 INWARDS: Final = "inwards"
 LEAD: Final = "lead"
-CHAIN_NAMES: Final = (LEAD, INWARDS, FORWARD, OUTPUT)
+_REGULAR_CHAINS: Final = (LEAD, thin_flows.CHAIN, arrivals.CHAIN, INWARDS)
+CHAIN_NAMES: Final = (*_REGULAR_CHAINS, FORWARD, OUTPUT)
 CRITICAL_OWNER: Final = "netqos:critical"
 NODE_SETS: Final = {"node4": "ip saddr", "node6": "ip6 saddr"}
 """The sets of the node's addresses, each with the field that is looked up in it."""
@@ -50,8 +54,7 @@ NODE_SETS: Final = {"node4": "ip saddr", "node6": "ip6 saddr"}
 _MANGLE: Final = -150
 _AFTER_DNAT: Final = -50
 CHAINS: Final = {
-    LEAD: ChainSpec(name=LEAD, hook=-1, priority=-1, policy=-1),
-    INWARDS: ChainSpec(name=INWARDS, hook=-1, priority=-1, policy=-1),
+    **{name: ChainSpec(name=name, hook=-1, priority=-1, policy=-1) for name in _REGULAR_CHAINS},
     FORWARD: ChainSpec(name=FORWARD, hook=2, priority=_MANGLE),
     OUTPUT: ChainSpec(name=OUTPUT, hook=3, priority=_AFTER_DNAT),
 }
@@ -97,7 +100,7 @@ _STEPS: Final = {
 """The rules that follow the cgroup lookups, in order, as (comment, template) by chain."""
 
 
-def table_spec(
+def table_spec(  # noqa: PLR0913 - independent options, all by keyword
     *,
     cgroups: bool,
     cgroup_depths: Collection[int] = tuple(CGROUP_MAPS),
@@ -106,6 +109,8 @@ def table_spec(
     net_classes: bool = False,
     ruled: bool = False,
     node_addresses: frozenset[str] | None = None,
+    meters: bool = False,
+    arriving: Arrivals | None = None,
 ) -> TableSpec:
     """Return the desired table.
 
@@ -116,12 +121,21 @@ def table_spec(
     - `net_classes`: the node uses cgroup v1.
     - `ruled`: at least one workload has rules.
     - `node_addresses`: the addresses that stand in for `fib`, or None if the kernel has it.
+    - `meters`: the kernel can measure the rate of each flow.
+    - `arriving`: the devices whose packets have crossed no uplink.
     """
     depths = sorted(depth for depth in cgroup_depths if cgroups and depth >= min_cgroup_depth)
     by_socket = _socket_rules(depths, min_cgroup_depth, cgroups=cgroups, net_classes=net_classes)
+    arriving = arriving or Arrivals()
+    insertions = {
+        (INWARDS, "rx6"): arriving.entry_rules(),
+        (OUTPUT, "host"): thin_flows.entry_rules() if meters else (),
+    }
     rules = [
         *((OUTPUT, name, text) for name, text in by_socket),
-        *_address_rules(sources=sources, ruled=ruled),
+        *_address_rules(insertions, sources=sources, ruled=ruled),
+        *((arrivals.CHAIN, name, text) for name, text in arriving.chain_rules(ruled=ruled)),
+        *((thin_flows.CHAIN, name, text) for name, text in thin_flows.chain_rules() if meters),
     ]
     rules.sort(key=lambda rule: CHAIN_NAMES.index(rule[0]))
     used = {which.value for which in maps(cgroups=True) if which.depth in {None, *depths}}
@@ -129,7 +143,7 @@ def table_spec(
         rules = [(chain, *rule) for chain, name, text in rules for rule in without_fib(name, text)]
         used |= NODE_SETS.keys()
     return TableSpec(
-        maps=frozenset({*used, RULES_MAP}),
+        maps=frozenset({*used, RULES_MAP, *(thin_flows.SETS if meters else ())}),
         chains=frozenset(CHAINS.values()),
         rules=tuple(RuleSpec(chain=chain, comment=f"netqos 4 {name}") for chain, name, _text in rules),
         texts=tuple(text for _chain, _name, text in rules),
@@ -191,8 +205,10 @@ def _socket_rules(
         )
 
 
-def _address_rules(*, sources: bool, ruled: bool) -> Iterator[tuple[str, str, str]]:
-    """Yield the chain, comment and text of the rules in `_STEPS` that apply."""
+def _address_rules(
+    insertions: Mapping[tuple[str, str], Iterable[tuple[str, str]]], *, sources: bool, ruled: bool
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the chain, comment and text of the rules in `_STEPS` that apply, each followed by its `insertions`."""
     omitted = {_UNVERIFIED if sources else _VERIFIED, *(() if ruled else (_RULES,))}
     end = f"goto {LEAD}" if ruled else "accept"
     for chain, steps in _STEPS.items():
@@ -200,3 +216,4 @@ def _address_rules(*, sources: bool, ruled: bool) -> Iterator[tuple[str, str, st
             if name not in omitted:
                 comment = f"{name} {_RULED}" if ruled and "{end}" in text else name
                 yield chain, comment, text.format(set=_SET_PRIORITY, end=end)
+            yield from ((chain, *rule) for rule in insertions.get((chain, name), ()))

@@ -48,6 +48,8 @@ INGRESS_CYCLE_POLLS: Final = 12
 INGRESS_WATCHED_POLLS: Final = 3
 """Ingress is also watched unconditionally, for this many polls of each cycle."""
 
+_OVERLAY_BYTES: Final = 70  # VXLAN over IPv6
+
 MIN_REDIRECTED_BYTES: Final = 20_000
 """The bytes that the leaf for unknown traffic must count before a window is judged."""
 
@@ -270,18 +272,20 @@ class CounterChecks:
     async def _unknown_account(self, ifindex: int, now_s: float) -> CounterCheck:
         """Check that the leaf for unknown traffic counted no more than the stack sent unclassified.
 
-        The leaf may count less, because ARP and similar frames use the control leaf.
+        The leaf may count less, because ARP and similar frames use the control leaf. Forwarded packets that have passed
+        the IFB skip the hook that counts, and may have entered an overlay since.
         """
         _name, account = self._unknown_accounts.get(ifindex, ("", CounterCheck()))
         from_stack, leaf = await self._egress.unclassified(ifindex), self._unknown_leaves.get(ifindex)
         if from_stack is None or leaf is None:
             return CounterCheck()
+        forwarded = self._unknown_leaves.get(handles.IFB_INDEX, Counters())
         reading = Reading(
             at_s=now_s,
             class_bytes=leaf.sent_bytes,
             class_packets=leaf.sent_packets,
-            device_bytes=from_stack[0],
-            device_packets=from_stack[1],
+            device_bytes=from_stack[0] + forwarded.sent_bytes + _OVERLAY_BYTES * forwarded.sent_packets,
+            device_packets=from_stack[1] + forwarded.sent_packets,
         )
         return counter_check.step(account, reading, is_whole=False, enough_bytes=MIN_REDIRECTED_BYTES)
 

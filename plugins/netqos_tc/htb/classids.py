@@ -14,7 +14,7 @@ from typing import Final
 from netqos.model.levels import Direction
 from netqos.model.rules import Rule
 from netqos_tc.classifier import rules as pod_rules
-from netqos_tc.model.handles import FIRST_POD, LAST_POD, is_pod_minor, minor_of
+from netqos_tc.model.handles import FIRST_POD, LAST_POD, OTHER_NIC_LEAVES, is_pod_minor, minor_of
 from netqos_tc.model.keys import ClassKey, Key, RulesKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RulesSpec, Spec
@@ -94,7 +94,8 @@ def item_in(name: str) -> int | None:
 
 def names_of(specs: Mapping[Key, Spec]) -> dict[str, int]:
     """Return the minors of workload leaves and rule classes by name, read from elements and chains."""
-    found = {spec.owner: spec.minor for spec in specs.values() if isinstance(spec, ElementSpec)}
+    elements = (spec for spec in specs.values() if isinstance(spec, ElementSpec))
+    found = {spec.owner: spec.minor for spec in elements if spec.minor not in OTHER_NIC_LEAVES}
     owners = {minor: owner for owner, minor in found.items()}
     for key, spec in specs.items():
         if isinstance(spec, RulesSpec) and isinstance(key, RulesKey) and key.minor in owners:

@@ -7,7 +7,7 @@ the node. Its leaf for the host's downloads is built like a workload's.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from netqos.model.levels import Direction, Level, PerLevel
@@ -87,6 +87,7 @@ def build_tree(
         builder.add_local(specs)
     builder.add_unknown(specs)
     builder.add_members(specs, members)
+    builder.weigh_downloads(specs)
     for pod_classes in ruled_pods:
         specs.update(cached_rule_specs(factory, pod_classes))
     return Tree(specs=specs, adjustable=adjustable if parameters.bands is not None else None)
@@ -124,8 +125,13 @@ class _TreeBuilder:
         """Add an uplink's host and critical leaves, and the control leaf with its filters."""
         l0_bps = self._parameters.ceiling_bps(Level.L0)
         rate_bps = self._factory.rates[Level.L0].host_bps
-        host = params.leaf_shape(Level.L0, rate_bps, l0_bps, mtu=self._mtu)
-        for minor in (handles.HOST, handles.CRITICAL):
+        rates_bps = {
+            handles.HOST: rate_bps // 2,
+            handles.HOST_THIN: rate_bps // 2,
+            handles.CRITICAL: rate_bps,
+        }
+        for minor, leaf_bps in rates_bps.items():
+            host = params.leaf_shape(Level.L0, leaf_bps, l0_bps, mtu=self._mtu)
             self._put_leaf(specs, minor, Level.L0, host, prio=0, weight=params.HOST_WEIGHT)
             self._put_queue(specs, minor, Level.L0)
         control = params.control_shape(self._parameters.capacity_bps, mtu=self._mtu)
@@ -133,7 +139,7 @@ class _TreeBuilder:
         quantum = params.quantum(self._mtu)
         self._put(specs, handles.CONTROL, class_spec(parent, control, prio=0, quantum=quantum))
         specs[QueueKey(self._parameters.ifindex, handles.CONTROL)] = LeafQueueSpec(
-            limit=queue_lengths.CONTROL_QUEUE
+            limit=max(queue_lengths.CONTROL_QUEUE, params.frame_bytes(self._mtu))
         )
         if self._parameters.filters:
             ifindex = self._parameters.ifindex
@@ -164,6 +170,12 @@ class _TreeBuilder:
             if variant not in computed:
                 computed[variant] = self._factory.member(one)
             specs[ClassKey(ifindex, minor)], specs[QueueKey(ifindex, minor)] = computed[variant]
+
+    def weigh_downloads(self, specs: dict[Key, Spec]) -> None:
+        """Give the host's downloads the host's weight, so that a storage read waits less behind an image pull."""
+        for key in (ClassKey(self._parameters.ifindex, minor) for minor in handles.DOWNLOADS.values()):
+            if isinstance(leaf := specs.get(key), ClassSpec):
+                specs[key] = replace(leaf, quantum=params.quantum(self._mtu, weight=params.HOST_WEIGHT))
 
     def _level(self, level: Level) -> ClassSpec:
         shape = params.inner_shape(

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed
-from netqos_tc.classifier import matches, script, table
+from netqos_tc.classifier import matches, script, table, thin_flows
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.kernel import nft
 from netqos_tc.kernel.rule_digests import RuleDigests
@@ -25,6 +25,7 @@ from netqos_tc.model.specs import (
     TableSpec,
 )
 
+_SETS: Final = frozenset({*table.NODE_SETS, *thin_flows.SETS})
 _MAPS: Final = frozenset({*(which.value for which in table.maps(cgroups=True)), handles.RULES_MAP})
 
 
@@ -185,7 +186,7 @@ def _is_managed_set(named: ForeignNftObject) -> bool:
 
 
 def _is_managed_map(named: ForeignNftObject) -> bool:
-    return named.name in (_MAPS if named.kind == "map" else table.NODE_SETS)
+    return named.name in (_MAPS if named.kind == "map" else _SETS)
 
 
 def _table_spec(

@@ -51,6 +51,8 @@ _FIXED_LABELS = {
     handles.CONTROL: "control frames",
     handles.CRITICAL: "critical units",
     handles.HOST: "host",
+    handles.HOST_THIN: "thin flows of the host",
+    handles.OTHER_NICS: "other NICs",
     **dict.fromkeys(handles.DOWNLOADS.values(), DOWNLOADS_SUBJECT),
     handles.UNKNOWN: "unknown",
     handles.LOCAL: "traffic within the node",

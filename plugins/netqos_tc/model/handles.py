@@ -59,6 +59,13 @@ CONTROL: Final = 0xC
 LOCAL: Final = 0xE
 """Unlimited leaf beside the total on the IFB, and HTB's default there, for traffic within the node."""
 
+OTHER_NICS: Final = 0xF
+OTHER_NIC_LEAVES: Final = range(0x200, 0x1000)
+"""An unlimited class beside the total on the IFB, and below it the pods' limits for NICs that are no uplinks."""
+
+HOST_THIN: Final = 0x10D
+"""Leaf under L0 for the host's thin flows."""
+
 CRITICAL: Final = 0x10E
 """Leaf under L0 for the services that keep the node reachable: sshd, kubelet, the container runtime, netqosd."""
 
@@ -68,10 +75,13 @@ HOST: Final = 0x10F
 UNKNOWN: Final = 0x11F
 """Leaf under L1 for unclassified traffic. It is HTB's default on uplinks, which cannot be changed in place."""
 
+FROM_OTHER_NIC: Final = RESERVED_MAJORS | UNKNOWN
+"""The priority of an unshaped packet from a NIC that is no uplink. With 0, an overlay would make it the host's."""
+
 DOWNLOADS: Final = {Level.L1: 0x11E, Level.L2: 0x12E}
 """The IFB's leaf for the host's downloads. Each level has its own minor, because HTB cannot move a class."""
 
-FIXED_LEVELS: Final = {CRITICAL: Level.L0, HOST: Level.L0, UNKNOWN: Level.L1} | {
+FIXED_LEVELS: Final = {CRITICAL: Level.L0, HOST: Level.L0, HOST_THIN: Level.L0, UNKNOWN: Level.L1} | {
     minor: level for level, minor in DOWNLOADS.items()
 }
 L0: Final = LEVELS[Level.L0]
@@ -118,7 +128,7 @@ KINDS: Final = PerDirection(
         direction=Direction.TX,
         major=MAJOR,
         default_minor=UNKNOWN,
-        fixed=frozenset({*INNER, CONTROL, CRITICAL, HOST, UNKNOWN}),
+        fixed=frozenset({*INNER, CONTROL, CRITICAL, HOST, HOST_THIN, UNKNOWN}),
     ),
     rx=TreeKind(
         direction=Direction.RX,
@@ -163,6 +173,11 @@ def major_of(handle: int) -> int:
 def is_pod_minor(minor: int) -> bool:
     """Check whether a minor is in the range allocated to workloads."""
     return FIRST_POD <= minor <= LAST_POD
+
+
+def is_for_other_nics(minor: int) -> bool:
+    """Check whether a minor is `OTHER_NICS` or one of its leaves."""
+    return minor == OTHER_NICS or minor in OTHER_NIC_LEAVES
 
 
 def text(handle: int) -> str:

@@ -101,6 +101,8 @@ class ElementMap(enum.Enum):
     TX6 = "tx6"
     RX4 = "rx4"
     RX6 = "rx6"
+    RX_OTHER4 = "rx_other4"
+    RX_OTHER6 = "rx_other6"
     CG1 = "cg1"
     CG2 = "cg2"
     CG3 = "cg3"
@@ -125,6 +127,9 @@ ADDRESS_MAPS = {
     (Direction.RX, 6): ElementMap.RX6,
 }
 """The address maps by direction and IP version."""
+
+OTHER_NIC_MAPS = {4: ElementMap.RX_OTHER4, 6: ElementMap.RX_OTHER6}
+"""The destinations that are limited on the NICs that are no uplinks, by IP version."""
 
 CGROUP_MAPS = {one.depth: one for one in ElementMap if one.depth is not None}
 

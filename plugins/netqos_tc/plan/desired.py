@@ -19,6 +19,7 @@ from netqos.model.plan import Operation
 from netqos_tc.classifier import owners
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier import table as classifier_table
+from netqos_tc.classifier.arrivals import Arrivals
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import placement, queue_lengths, rule_classes
 from netqos_tc.htb.adjustable import AdjustableClasses
@@ -121,6 +122,7 @@ class KernelFeatures:
     ingress: bool = True
     sources: bool = True
     fib: bool = True
+    meters: bool = True
     has_bpf_classifier: bool = False
     fq_codel: bool = False
     tbf: bool = True
@@ -142,6 +144,7 @@ class Layout:
     trees: Mapping[int, Tree] = field(default_factory=dict)
     limiters: within_node.Limiters = field(default_factory=within_node.Limiters)
     edge: Edge = field(default_factory=Edge)
+    other_nic_leaves: Mapping[int, str] = field(default_factory=dict)
     is_complete: bool = True
 
     @property
@@ -156,7 +159,9 @@ class Layout:
 
     def names(self, devices: Mapping[int, str]) -> Names:
         """Return the display names of the layout's objects."""
-        leaf_names = {minor: pod.name for minor, pod in self.placed.pods.items()}
+        leaf_names = {minor: pod.name for minor, pod in self.placed.pods.items()} | dict(
+            self.other_nic_leaves
+        )
         ruled = self.placed.ruled
         return Names(
             devices=devices,
@@ -233,7 +238,7 @@ def build_layout(
     limiters = within_node.build(desired, observed, placed, _limiter_options(options, features))
     parameters = [_tree_parameters(desired, one, options, features) for one in (*uplinks, *tunnelled.shaped)]
     trees = _egress_trees(parameters, placed, observed)
-    rules = _table_spec(desired, observed, placed, features)
+    rules = _table_spec(desired, observed, placed, features, arriving=ingress_layout.other_nics.arrivals)
     return Layout(
         specs=dict(
             (
@@ -260,6 +265,7 @@ def build_layout(
         | dict(ingress_layout.pods_by_device),
         limiters=limiters,
         edge=at_edge,
+        other_nic_leaves=ingress_layout.other_nics.names,
         trees={
             **({handles.IFB_INDEX: ingress_layout.tree} if ingress_layout.tree is not None else {}),
             **trees,
@@ -284,7 +290,12 @@ def _cgroup_support(features: KernelFeatures, observed: TcObserved) -> owners.Cg
 
 
 def _table_spec(
-    desired: DesiredState, observed: TcObserved, placed: Placement, features: KernelFeatures
+    desired: DesiredState,
+    observed: TcObserved,
+    placed: Placement,
+    features: KernelFeatures,
+    *,
+    arriving: Arrivals,
 ) -> TableSpec:
     elements = (*placed.elements, *(() if desired.complete else observed.elements))
     return classifier_table.table_spec(
@@ -292,6 +303,8 @@ def _table_spec(
         cgroup_depths={key.map.depth for key in elements if isinstance(key, ElementKey) and key.map.depth},
         min_cgroup_depth=features.min_cgroup_depth,
         sources=features.sources,
+        meters=features.meters,
+        arriving=arriving,
         net_classes=observed.net_classes is not None,
         ruled=bool(placed.ruled) or _may_have_unlisted_rules(desired, observed),
         node_addresses=None if features.fib else observed.node_addresses,

@@ -14,10 +14,12 @@ from typing import Final
 from netqos.engine.reconcile import Difference, diff, safe_order
 from netqos.linux.root_qdisc import Root
 from netqos.model.plan import Operation
+from netqos_tc.classifier import arrivals
 from netqos_tc.htb.queue_lengths import gso_bytes
 from netqos_tc.model import describe, handles
 from netqos_tc.model.edits import Edit, device_of
 from netqos_tc.model.keys import (
+    OTHER_NIC_MAPS,
     ClassKey,
     EdgeKey,
     ElementKey,
@@ -27,6 +29,7 @@ from netqos_tc.model.keys import (
     LimiterKey,
     LinkKey,
     ProgramKey,
+    QueueKey,
     RedirectKey,
     RootKey,
     RulesKey,
@@ -166,7 +169,9 @@ def _edits(
 def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, observed: TcObserved) -> bool:
     """Check whether an object is created for the first time, or changed because its workloads or devices are."""
     if isinstance(before, TableSpec) and isinstance(after, TableSpec):
-        return replace(before, node_addresses=after.node_addresses) == after
+        return _without_topology(before) == _without_topology(after)
+    if _is_for_other_nics(key):
+        return before is None or after is None
     if isinstance(key, EdgeKey):
         return before == observed.last_edge
     if isinstance(key, LimiterKey):
@@ -174,6 +179,17 @@ def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, obser
     if not isinstance(key, RedirectKey):
         return False
     return after is None or (before is None and key.ifindex not in observed.redirected)
+
+
+def _without_topology(table: TableSpec) -> TableSpec:
+    rules = tuple(rule for rule in table.rules if not arrivals.depends_on_devices(rule))
+    return replace(table, rules=rules, node_addresses=frozenset())
+
+
+def _is_for_other_nics(key: Key) -> bool:
+    if isinstance(key, ClassKey | QueueKey):
+        return key.ifindex == handles.IFB_INDEX and handles.is_for_other_nics(key.minor)
+    return isinstance(key, ElementKey) and key.map in OTHER_NIC_MAPS.values()
 
 
 def _root_before(key: Key, observed: TcObserved) -> Spec | None:

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from netqos.backend import coverage
+from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
 from netqos.model import host_ingress
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
@@ -207,7 +207,12 @@ def _traffic(
 
 def _devices(desired: DesiredState, observed: TcObserved) -> list[HookedDevice]:
     """Return the uplinks, and the tunnels, in which the host's connections have other headers than on the uplink."""
-    overlays = {index: one.name for index, one in observed.devices.items() if one.kind in _OVERLAY_KINDS}
+    other_nics = other_links.find(desired, observed).nics
+    overlays = {
+        index: device.name
+        for index, device in observed.devices.items()
+        if device.kind in _OVERLAY_KINDS and index not in other_nics
+    }
     tunnels = overlays | {one.index: one.name for one in desired.tunnels}
     uplinks = {one.index: one.name for one in desired.uplinks if one.index > 0}
     return [

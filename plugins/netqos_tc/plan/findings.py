@@ -119,10 +119,10 @@ def is_foreign(key: Key, spec: Spec) -> bool:
     """Check whether a class or filter in a managed tree has a minor, position or kind that netqos never uses."""
     match key, spec:
         case ClassKey(ifindex, minor), _:
-            is_downloads = ifindex == handles.IFB_INDEX and minor in handles.DOWNLOADS.values()
-            return not (
-                minor in handles.kind_on(ifindex).fixed or handles.is_pod_minor(minor) or is_downloads
+            is_optional = ifindex == handles.IFB_INDEX and (
+                minor in handles.DOWNLOADS.values() or handles.is_for_other_nics(minor)
             )
+            return not (minor in handles.kind_on(ifindex).fixed or handles.is_pod_minor(minor) or is_optional)
         case FilterKey(), FilterSpec():
             return not _is_managed_position(key) or spec.kind != "u32" or spec.more > 0 or bool(spec.tables)
         case _:

@@ -49,7 +49,7 @@ INGRESS = "rx"
 """The finding subject for the whole ingress direction."""
 
 NODE_LEAVES: Final = frozenset(
-    {handles.CONTROL, handles.CRITICAL, handles.HOST, handles.UNKNOWN, handles.LOCAL}
+    {handles.CONTROL, handles.CRITICAL, handles.HOST, handles.HOST_THIN, handles.UNKNOWN, handles.LOCAL}
 )
 """The leaves that carry the host's traffic, its probes of workloads (`LOCAL`), and unclassified packets."""
 

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from netqos.backend import other_links
 from netqos.linux.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
@@ -26,7 +27,9 @@ from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, Spec
 from netqos_tc.model.topology import Hook
+from netqos_tc.plan import other_nics
 from netqos_tc.plan.edge import Edge
+from netqos_tc.plan.other_nics import OtherNics
 
 CODE: Final = "not-enforced-ingress"
 _UNCONFIRMED: Final = "has no device on this node, and none of its packets has passed an uplink"
@@ -157,6 +160,7 @@ class Ingress:
     """
 
     tree: Tree | None = None
+    other_nics: OtherNics = field(default_factory=OtherNics)
     specs: Mapping[Key, Spec] = field(default_factory=dict)
     chains: Mapping[Key, Spec] = field(default_factory=dict)
     pods_by_device: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
@@ -187,9 +191,10 @@ def build(
 ) -> Ingress:
     """Compute the ingress objects. A workload gets a leaf if it has a destination address or is a member of `edge`."""
     total_bps = desired.directions.rx.total_bps
+    found = _locate(placed, desired, observed, edge)
     parameters = TreeParameters(
         ifindex=handles.IFB_INDEX,
-        mtu=max(uplink.mtu for uplink in desired.uplinks),
+        mtu=_largest_mtu(desired, observed, found.devices),
         total_bps=total_bps,
         bands=desired.directions.rx.levels if total_bps is not None else None,
         queue_ms=options.queue_ms,
@@ -206,11 +211,17 @@ def build(
     ruled = [one for one in placed.ruled if one.leaf in members]
     ruled_pods = [one.classes.rx for one in ruled]
     ifb_tree = build_tree(parameters, members, observed.classes_on(handles.IFB_INDEX), ruled_pods)
-    found = _locate(placed, desired, observed, edge)
+    beside = other_nics.build(other_links.find(desired, observed), placed, parameters, observed)
     redirects, findings = _redirects(found.devices, observed, uses_bpf_classifier=uses_bpf_classifier)
-    specs: dict[Key, Spec] = {LinkKey(handles.IFB_INDEX): LinkSpec(), **ifb_tree.specs, **redirects}
+    specs: dict[Key, Spec] = {
+        LinkKey(handles.IFB_INDEX): LinkSpec(),
+        **ifb_tree.specs,
+        **beside.specs,
+        **redirects,
+    }
     return Ingress(
         tree=ifb_tree,
+        other_nics=beside,
         specs=specs,
         chains=chains_of(ruled, Direction.RX),
         findings=(
@@ -219,6 +230,14 @@ def build(
             *map(_uncertain_finding, found.uncertain),
         ),
         pods_by_device=found.devices,
+    )
+
+
+def _largest_mtu(desired: DesiredState, observed: TcObserved, pod_devices: Iterable[int]) -> int:
+    """Return the largest MTU of the devices that feed the IFB. A leaf's tbf drops every frame that is larger."""
+    mtus = [observed.devices[ifindex].mtu for ifindex in pod_devices if ifindex in observed.devices]
+    return max(
+        [*mtus, *(uplink.mtu for uplink in desired.uplinks), *(tunnel.mtu for tunnel in desired.tunnels)]
     )
 
 

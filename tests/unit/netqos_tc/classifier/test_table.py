@@ -54,15 +54,17 @@ def test_a_repair_flushes_chains_before_deleting_one_and_keeps_the_maps() -> Non
     spec = table.table_spec(cgroups=True)
     observed = replace(spec, chains=spec.chains | {ChainSpec(name="evil", hook=3, priority=0, policy=0)})
     lines = script.repair_text(observed, spec).splitlines()
-    assert lines[:6] == [
+    assert lines[:8] == [
         "flush chain inet netqos evil",
         "flush chain inet netqos forward",
         "flush chain inet netqos inwards",
         "flush chain inet netqos lead",
+        "flush chain inet netqos other_nic",
         "flush chain inet netqos output",
+        "flush chain inet netqos thin",
         "delete chain inet netqos evil",
     ]
-    assert lines[6:] == script.table_script(table.table_spec(cgroups=True)).splitlines()
+    assert lines[8:] == script.table_script(table.table_spec(cgroups=True)).splitlines()
 
 
 def test_a_repair_deletes_unused_maps() -> None:

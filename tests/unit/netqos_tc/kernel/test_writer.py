@@ -274,7 +274,7 @@ async def test_a_leaf_is_skipped_if_its_level_class_was_rejected() -> None:
     operations, minors = plan()
     host = Host(route=FakeSocket(lambda one: errno.ENOMEM if is_class(one, 0x10) else 0))
     result = await host.apply(operations)
-    under = [handles.HOST, handles.CRITICAL, minors["prod/web"]]
+    under = [handles.HOST, handles.HOST_THIN, handles.CRITICAL, minors["prod/web"]]
     lost: list[Key] = [key for minor in under for key in (ClassKey(2, minor), QueueKey(2, minor))]
     element = ElementKey(ElementMap.TX4, "10.88.0.10")
     assert failed_keys(result) == {
@@ -401,7 +401,7 @@ async def test_draining_a_leaf_takes_at_most_a_second() -> None:
 
 
 async def test_a_table_that_cannot_be_repaired_is_recreated() -> None:
-    spec = classifier_table.table_spec(cgroups=True, cgroup_depths=())
+    spec = classifier_table.table_spec(cgroups=True, cgroup_depths=(), meters=True)
     damaged = replace(spec, rules=spec.rules[1:])
     actual = TcObserved(ours={TableKey(): damaged}, roots={2: NOQUEUE})
     operations, _ = plan(actual)

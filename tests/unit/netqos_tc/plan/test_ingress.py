@@ -275,7 +275,8 @@ def test_redirects_follow_the_ports_of_a_bridge() -> None:
     del model.devices[60]
     model.devices[PORT] = replace(model.devices[PORT], master=0)
     made = apply_state(model, node())
-    assert {one.verb for one in made.operations} == {Verb.DELETE}
+    assert {step.verb for step in made.operations if step.subject.startswith("redirect")} == {Verb.DELETE}
+    assert not any(step.is_repair for step in made.operations)
     assert not [key for key in model.specs if isinstance(key, RedirectKey)]
 
 

@@ -1,0 +1,51 @@
+"""The rules for packets that reach the node's pods without crossing an uplink (`netqos.backend.other_links`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from netqos_tc.classifier.matches import ip
+from netqos_tc.model import handles
+from netqos_tc.model.keys import OTHER_NIC_MAPS
+from netqos_tc.model.specs import RuleSpec
+
+CHAIN: Final = "other_nic"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Arrivals:
+    """`nics` and `bridges` are as in `OtherLinks`. A packet from a NIC keeps a rule's class only if that is `kept`."""
+
+    nics: tuple[int, ...] = ()
+    bridges: tuple[int, ...] = ()
+    kept: tuple[int, ...] = ()
+
+    def entry_rules(self) -> Iterator[tuple[str, str]]:
+        """Yield the comment and text of the rules for `inwards`."""
+        for ifindex in self.bridges:
+            yield f"iif {ifindex} local", f"iif {ifindex} meta priority set {_class(handles.LOCAL)} accept"
+        for ifindex in self.nics:
+            yield f"iif {ifindex}", f"iif {ifindex} goto {CHAIN}"
+
+    def chain_rules(self, *, ruled: bool) -> Iterator[tuple[str, str]]:
+        """Yield the chain's rules: apply the pod's own, then select its leaf beside the total, or no class."""
+        if not self.nics:
+            return
+        if ruled:
+            yield "rules", f"meta priority vmap @{handles.RULES_MAP}"
+        for minor in self.kept:
+            yield f"keep {minor:x}", f"meta priority {_class(minor)} accept"
+        yield "unshaped", f"meta priority set {handles.text(handles.FROM_OTHER_NIC)}"
+        for version, which in OTHER_NIC_MAPS.items():
+            yield which.value, f"meta priority set {ip(version)} daddr map @{which.value}"
+
+
+def depends_on_devices(rule: RuleSpec) -> bool:
+    """Check whether a rule is one of this module's, which come and go with the node's devices."""
+    return rule.comment.startswith("netqos ") and (rule.chain == CHAIN or " iif " in rule.comment)
+
+
+def _class(minor: int) -> str:
+    return handles.text(handles.KINDS.rx.class_id(minor))

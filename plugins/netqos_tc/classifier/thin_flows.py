@@ -1,0 +1,39 @@
+"""The rules that move the host's thin flows, such as DNS queries and heartbeats, out of the queue of its uploads."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from netqos.model.host_ingress import THIN_BYTES_PER_S
+from netqos_tc.classifier.matches import ip
+from netqos_tc.model import handles
+
+CHAIN: Final = "thin"
+
+_FLOWS: Final = {version: f"{ip(version)} daddr . th sport . th dport" for version in (4, 6)}
+SETS: Final = {
+    f"{name}{version}": f"typeof {flow}; flags dynamic, timeout; timeout {timeout}; size 65536;"
+    for version, flow in _FLOWS.items()
+    for name, timeout in (("meter", "2s"), ("bulk", "1s"))
+}
+"""The declaration of each set. Packets fill them, so they are never read."""
+
+
+def entry_rules() -> Iterator[tuple[str, str]]:
+    """Yield the comment and text of the rules that lead from `output` to the chain.
+
+    UDP without a process's socket is a tunnel's. It keeps the host's class, by which `netqos_tc_restore` knows it.
+    """
+    is_host = f"meta priority {handles.text(handles.class_id(handles.HOST))}"
+    yield "thin", f"{is_host} meta l4proto != udp goto {CHAIN}"
+    yield "thin udp", f"{is_host} meta skuid >= 0 goto {CHAIN}"
+
+
+def chain_rules() -> Iterator[tuple[str, str]]:
+    """Yield the chain's rules. A flow stays with the uploads until it has been thin for a second, to keep its order."""
+    for version, flow in _FLOWS.items():
+        is_fast = f"update @meter{version} {{ {flow} limit rate over {THIN_BYTES_PER_S} bytes/second }}"
+        yield f"meter{version}", f"{is_fast} update @bulk{version} {{ {flow} }} accept"
+        yield f"bulk{version}", f"{flow} @bulk{version} accept"
+    yield "slow", f"meta priority set {handles.text(handles.class_id(handles.HOST_THIN))}"
