@@ -6,7 +6,6 @@ import pytest
 
 from tests.apiserver.kube import NODES
 from tests.cluster.congestion.pool import WATERMARK, Pool
-from tests.cluster.harness.controllers import LEASE
 from tests.cluster.harness.objects import condition
 from tests.cluster.harness.plane import DOMAINS
 from tests.cluster.runtime.observing import leaders, metric
@@ -91,7 +90,7 @@ def test_nothing_is_evicted_against_a_budget_without_a_better_node_or_on_stale_l
 def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(
     own_controllers, objects, scheduling
 ):
-    controllers = own_controllers.start()
+    controllers = own_controllers.start("--lease-duration=4s")
     pool = Pool(objects, "rack")
     first = pool.node("a1", rack=pool.name)
     web, batch = pool.deploy("web"), pool.deploy("batch")
@@ -121,8 +120,6 @@ def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(
     pool.api.patch(f"{NODES}/{far}", {"spec": {"unschedulable": False}})
     for node in (first, second):
         pool.report(node, 45, [(sibling, 30)])
-    # Free the Lease by hand, because one short enough to wait for can also expire under a slow first leader.
-    pool.api.patch(LEASE, {"spec": {"holderIdentity": ""}})
     pool.await_event(pool.name, "NoEviction", "last 30 minutes")
     assert pool.events(first, "CongestionEnded") == []
 

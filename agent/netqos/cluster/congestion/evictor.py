@@ -1,56 +1,25 @@
-"""Evict pods through the Eviction API, within the limits on how often that may happen. No pod is ever deleted.
-
-The times of recent evictions are kept in an annotation of the leader's Lease, so the limits survive a leader change.
-"""
+"""Evict pods through the Eviction API, within the limits on how often that may happen. No pod is ever deleted."""
 
 from __future__ import annotations
 
-import json
-from dataclasses import dataclass, replace
+import asyncio
+from dataclasses import replace
 
 from netqos.cluster.api.client import ApiError, Query
-from netqos.cluster.congestion.areas import Area, Inflow
+from netqos.cluster.congestion.areas import Area
+from netqos.cluster.congestion.history import History, Move
 from netqos.cluster.congestion.victims import Candidate, Situation, is_tainted, plan_relief
 from netqos.cluster.congestion.watermarks import Congestion, explain
 from netqos.cluster.model.documents import sequence, text
-from netqos.cluster.model.keys import GROUP, NAME
 from netqos.cluster.model.records import Pod
-from netqos.cluster.model.resources import LEASES, PODS, Ref
+from netqos.cluster.model.resources import PODS, Ref
 from netqos.cluster.state.context import Context
 from netqos.model.quantities import format_bandwidth, rounded
-from netqos.telemetry.logs import get_logger
-
-HISTORY_ANNOTATION = f"{GROUP}/evictions"
-OWNER_PAUSE_S = 1800.0
-
-_LOG = get_logger("netqos.cluster.congestion")
 
 _RETRY_S = 30.0
 _STARTUP_S = 60.0
 """The time that a replacement gets to start, before a report is trusted to include its traffic."""
-_MAX_SAVED = 2000
 _MAX_NAMED = 5
-
-
-@dataclass(slots=True, kw_only=True)
-class _Move:
-    """An eviction whose effect the reports may not show yet. `seen_s` is when the pod was last seen."""
-
-    pod_uid: str
-    source: str
-    inflow: Inflow
-    evicted_s: float
-    seen_s: float
-
-
-def decode_history(annotation: str) -> dict[str, float]:
-    """Decode the Unix time of each owner's last eviction, skipping anything malformed."""
-    try:
-        document = json.loads(annotation)
-    except (ValueError, RecursionError):
-        return {}
-    entries = document.items() if isinstance(document, dict) else ()
-    return {owner: float(at_s) for owner, at_s in entries if isinstance(at_s, int) and 0 <= at_s < 2**53}
 
 
 def _refusal(problem: ApiError) -> str:
@@ -68,43 +37,29 @@ class Evictor:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._lease = LEASES.path(NAME, context.options.namespace)
-        self._evicted_s: dict[str, float] = {}
-        self._is_loaded = False
-        self._is_saved = True
-        self._moves: list[_Move] = []
+        self._history = History(context)
         self._next_s: dict[Ref, float] = {}
 
     async def refresh(self, now_s: float) -> None:
-        """Forget what has expired, and save the history if that failed earlier."""
-        self._evicted_s = {
-            uid: at_s for uid, at_s in self._evicted_s.items() if abs(now_s - at_s) < OWNER_PAUSE_S
-        }
+        """Bring the history and the pauses up to date. Call this before `relieve`."""
         self._next_s = {ref: at_s for ref, at_s in self._next_s.items() if at_s > now_s}
-        self._moves = [move for move in self._moves if now_s - move.evicted_s < OWNER_PAUSE_S]
-        for move in self._moves:
-            if self._context.view.pods_by_uid.first(move.pod_uid) is not None:
-                move.seen_s = now_s
-        await self._save()
+        await self._history.refresh(now_s)
 
     async def relieve(self, situation: Situation, area: Area, state: Congestion) -> None:
         """Evict at most one pod from an area that has stayed above its watermark."""
         now_s = situation.now_s
-        if not self._is_loaded:
-            lease = await self._context.home.find(self._lease)
-            self._evicted_s = decode_history(text(lease, "metadata", "annotations", HISTORY_ANNOTATION))
-            self._is_loaded = True
-            await self.refresh(now_s)
         if state.utilisation is None or not self._may_evict(area, now_s):
             return
         self._next_s[area.ref] = now_s + min(area.watermark.for_s, _RETRY_S)
         inflows = [
-            one.inflow
-            for one in self._moves
-            if not self._is_measured(one.inflow.node, one.seen_s + _STARTUP_S)
+            move.inflow
+            for move in self._history.moves.values()
+            if not self._is_measured(move.inflow.node, move.gone_s + _STARTUP_S)
         ]
         refusals: dict[str, str] = {}
-        situation = replace(situation, inflows=inflows, paused_owners=self._evicted_s, refusals=refusals)
+        situation = replace(
+            situation, inflows=inflows, paused_owners=self._history.evicted_s, refusals=refusals
+        )
         while (relief := plan_relief(situation, area, state.utilisation)).victims:
             first, *later = relief.victims
             # Evicting the first is of no use if a disruption budget keeps one of the others.
@@ -114,7 +69,6 @@ class Evictor:
             if not refused:
                 for other in situation.areas[first.pod.node]:
                     self._next_s[other.ref] = now_s + other.watermark.for_s
-                await self._save()
                 return
             refusals |= refused
         why = "; ".join(sorted(relief.obstacles[:_MAX_NAMED]))
@@ -125,11 +79,13 @@ class Evictor:
         nodes = (self._context.view.nodes.get(name) for name in area.nodes)
         return (
             area.ref not in self._next_s
-            and sum(now_s - at_s < 60 for at_s in self._evicted_s.values())
+            and sum(now_s - at_s < 60 for at_s in self._history.evicted_s.values())
             < self._context.options.max_evictions
             and all(node is None or is_tainted(node) for node in nodes)
             and all(
-                self._is_measured(one.source, one.seen_s) for one in self._moves if one.source in area.nodes
+                self._is_measured(move.source, move.gone_s)
+                for move in self._history.moves.values()
+                if move.source in area.nodes
             )
         )
 
@@ -148,11 +104,22 @@ class Evictor:
         if not context.options.is_enforcing:
             context.events.emit(pod.ref, "WouldEvict", f"not evicted, because of --mode warn: {why}")
             return ""
+        # With the dry run, a pod that its budget protects costs no writes to the Lease.
+        if refusal := await self._try_out(pod):
+            return refusal
+        move = Move(owner_uid=candidate.owner_uid, source=pod.node, inflow=target)
+        if not await self._history.record(pod.uid, move, now_s):
+            return ""
+        # A request that is under way when the Lease is lost still gets its Events.
+        return await asyncio.shield(self._request_and_report(pod, area, why))
+
+    async def _request_and_report(self, pod: Pod, area: Area, why: str) -> str:
+        context = self._context
         try:
             await self._request(pod)
         except ApiError as problem:
-            context.metrics.evictions.labels("blocked" if problem.code == 429 else "failed").inc()
             if problem.code not in {0, 504}:
+                self._history.withdraw(pod.uid)
                 return _refusal(problem)
             # Without an answer the pod may be gone, so the attempt counts against every limit.
             context.events.emit(pod.ref, "EvictionUnconfirmed", f"{problem.message}: {why}", is_warning=True)
@@ -160,10 +127,6 @@ class Evictor:
             context.metrics.evictions.labels("evicted").inc()
             context.events.emit(pod.ref, "Evicted", why, is_warning=True)
             context.events.emit(area.ref, "PodEvicted", f"evicted {pod.ref}: {why}")
-        self._evicted_s[candidate.owner_uid], self._is_saved = now_s, False
-        self._moves.append(
-            _Move(pod_uid=pod.uid, source=pod.node, inflow=target, evicted_s=now_s, seen_s=now_s)
-        )
         return ""
 
     async def _try_out(self, pod: Pod) -> str:
@@ -183,18 +146,10 @@ class Evictor:
             "metadata": {"name": pod.name, "namespace": pod.namespace},
             "deleteOptions": {"preconditions": {"uid": pod.uid}},
         }
-        await self._context.home.create(PODS.path(pod.name, pod.namespace, "eviction"), eviction, query=query)
-
-    async def _save(self) -> None:
-        if self._is_saved:
-            return
-        newest = sorted(self._evicted_s.items(), key=lambda entry: entry[1])[-_MAX_SAVED:]
-        history = json.dumps({uid: round(at_s) for uid, at_s in newest}, separators=(",", ":"))
         try:
-            await self._context.home.patch(
-                self._lease, {"metadata": {"annotations": {HISTORY_ANNOTATION: history}}}
+            await self._context.home.create(
+                PODS.path(pod.name, pod.namespace, "eviction"), eviction, query=query
             )
         except ApiError as problem:
-            _LOG.warning("evictions-not-saved", error=str(problem))
-        else:
-            self._is_saved = True
+            self._context.metrics.evictions.labels("blocked" if problem.code == 429 else "failed").inc()
+            raise

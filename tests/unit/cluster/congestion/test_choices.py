@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from netqos.cluster.congestion.areas import AreaFinder, Inflow, Utilisation, utilisation
-from netqos.cluster.congestion.evictor import decode_history
+from netqos.cluster.congestion.history import decode_history
 from netqos.cluster.congestion.victims import TAINT, Situation, candidates, plan_relief
 from netqos.cluster.congestion.watermarks import Congestion, advance
 from netqos.cluster.model.claims import Claim
