@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from netqos.rig.faults.replies import NoAnswer, status
+from netqos.rig.faults.replies import Body, NoAnswer, status
 from tests.apiserver.kube import Kube
 from tests.kube.kubenode import EGRESS, Node
 
@@ -54,6 +54,9 @@ def test_class_that_cannot_be_applied_is_printed_and_exits_1(node: Node, kube: K
 def test_missing_nodeslo_crd_is_reported_and_exits_0(node: Node, kube: Kube) -> None:
     kube.create_pod("good", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     node.proxy.answer(status(404), path="/nodeslos")
+    node.proxy.answer(
+        Body(content=b'{"kind": "APIResourceList", "resources": []}'), path="/slo.koordinator.sh"
+    )
     ((code, lines),) = run(node, "--once")
     assert (code, severities(lines, "source nodeslo")) == (0, ["info"])
     assert "ceil 11Mbit" in node.classes()

@@ -21,6 +21,7 @@ import urllib3
 
 from netqos.kube import credentials
 from netqos.kube.credentials import SOCKET_OPTIONS, Credentials, load_in_cluster, load_kubeconfig
+from netqos.kube.discovery import lookups_for, unconfirmed
 from netqos.kube.responses import RequestFailed, connection_failure, failure_from_status, malformed_response
 
 CONNECT_TIMEOUT_S = 5.0
@@ -103,7 +104,10 @@ class Connection:
         accept: str = "application/json",
         read_s: float = READ_TIMEOUT_S,
     ) -> Response:
-        """Send a request and return once the headers arrive. Raise `RequestFailed` unless the status is 2xx."""
+        """Send a request and return once the headers arrive. Raise `RequestFailed` unless the status is 2xx.
+
+        A failure has the code 404 only if the API server itself shows that the object or its kind is missing.
+        """
         loaded = self._load_credentials()
         url = f"{loaded.url}{path}"
         if query:
@@ -116,6 +120,8 @@ class Connection:
                 _send(loaded.pool, method, url, headers=headers, body=body, read_s=read_s)
             )
         except RequestFailed as problem:
+            if problem.failure.is_unexplained_404 and not self._is_unserved(path):
+                raise RequestFailed(unconfirmed(problem.failure)) from problem
             raise _with_ca(problem, loaded.ca_file) from problem
 
     def bearer(self) -> Mapping[str, str]:
@@ -145,6 +151,13 @@ class Connection:
     def close(self) -> None:
         """Close idle connections."""
         self.reload(self._generation)
+
+    def _is_unserved(self, path: str) -> bool:
+        for lookup in lookups_for(path):
+            with contextlib.closing(self.request("GET", lookup.path)) as response:
+                if lookup.shows_absence(response.read_all()):
+                    return True
+        return False
 
     def _load_credentials(self) -> Credentials:
         with self._lock:

@@ -155,6 +155,7 @@ class Failure:
 
     `needs_credential_reload`: the credentials or certificates may have been rotated and should be reloaded.
     `is_version_too_large`: the server has not reached the requested resource version.
+    `is_unexplained_404`: a 404 that names no missing object. Either the kind is not served, or a proxy sent it.
     """
 
     kind: FailureKind
@@ -163,6 +164,7 @@ class Failure:
     retry_after_s: float | None = None
     needs_credential_reload: bool = False
     is_version_too_large: bool = False
+    is_unexplained_404: bool = False
 
 
 class RequestFailed(Exception):
@@ -293,6 +295,7 @@ def _status_failure(code: int, document: object, retry_after: str | None) -> Fai
     reason = message[:200] if isinstance(message, str) and message else "no reason given"
     # With an empty token file or a failed exec plugin, the client sends no credentials, and gets 403 instead of 401.
     was_anonymous = code == 403 and '"system:anonymous"' in str(message)
+    names_object = status.get("kind") == "Status" and isinstance(details, dict) and details.get("name")
     return Failure(
         kind=FailureKind.REFUSED,
         detail=f"{code}: {reason}",
@@ -300,6 +303,7 @@ def _status_failure(code: int, document: object, retry_after: str | None) -> Fai
         retry_after_s=wait_s,
         needs_credential_reload=code == 401 or was_anonymous,
         is_version_too_large=_has_cause(details, "ResourceVersionTooLarge"),
+        is_unexplained_404=code == 404 and not names_object,
     )
 
 

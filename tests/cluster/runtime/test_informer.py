@@ -5,10 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from netqos.cluster.api.client import Client
+import pytest
+
+from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.informer import Informer
-from netqos.cluster.model.resources import CONFIG_MAPS, Resource
+from netqos.cluster.model.resources import CONFIG_MAPS, PROJECTS, Resource
+from netqos.cluster.placement.modes import choose
+from netqos.cluster.state.options import Options
 from netqos.rig.faults.replies import Body, HalfBody, gone, status
+from tests.apiserver.crds import CRDS
 from tests.apiserver.launch import write_kubeconfig
 from tests.cluster.harness.plane import DEADLINE_S
 from tests.waiting import wait_until
@@ -45,6 +50,8 @@ async def test_changes_made_during_a_fault_arrive_and_nothing_is_lost_meanwhile(
             status(500),
             status(401),
             status(410),
+            status(404),
+            Body(content=b"404 page not found", status=404),
             Body(content=b"<html>"),
             Body(content=b"{}"),
             HalfBody(),
@@ -64,7 +71,7 @@ async def test_changes_made_during_a_fault_arrive_and_nothing_is_lost_meanwhile(
         await until(lambda: list(store.values()) == [str(len(faults))])
 
 
-async def test_a_declared_kind_is_empty_until_its_crd_exists(objects, plane):
+async def test_a_declared_kind_is_empty_while_it_has_no_crd(objects, plane):
     resource, namespace = Resource("late.example.org", "v1", "tasks", ""), objects.namespace()
     async with following(plane.kubeconfig, resource, namespace) as store:
         await until(lambda: store.is_synced and store.is_absent)
@@ -77,3 +84,36 @@ async def test_a_declared_kind_is_empty_until_its_crd_exists(objects, plane):
         }
         plane.api.create(resource.path(namespace=namespace), task)
         await until(lambda: store.get("a", namespace) == "1" and not store.is_absent)
+        plane.api.delete(f"{CRDS}/tasks.late.example.org")
+        await until(lambda: store.is_absent and not store.values())
+
+
+async def test_no_answer_of_a_proxy_counts_as_the_api_servers(plane, make_proxy, tmp_path):
+    proxy = make_proxy(plane.server)
+    kubeconfig = write_kubeconfig(tmp_path / "kubeconfig", proxy.url, proxy.ca_file, token=plane.api.token)
+    replies = [
+        Body(content=content, status=code) for content in (b"<html>", b"{}") for code in (200, 403, 404, 409)
+    ]
+    async with Client(kubeconfig) as client:
+        for path in (
+            PROJECTS.path("none"),
+            f"{PROJECTS.root}/nones",
+            "/apis/none.example.org",
+            "/apis/apps/v9",
+        ):
+            assert await client.find(path) is None
+        calls = (
+            lambda: client.find(PROJECTS.path("none")),
+            lambda: client.delete(PROJECTS.path("none")),
+            lambda: client.list(PROJECTS.path()),
+            lambda: choose(client, Options()),
+        )
+        for reply in (*replies, status(404)):
+            for paths in ([""], [PROJECTS.plural, CONFIG_MAPS.plural]):  # discovery fails too, or it works
+                proxy.clear()
+                for path in paths:
+                    proxy.answer(reply, path=path)
+                for call in calls:
+                    with pytest.raises(ApiError) as raised:
+                        await call()
+                    assert raised.value.code == 0

@@ -32,6 +32,7 @@ from netqos.kube.credentials import (
     load_in_cluster,
     load_kubeconfig,
 )
+from netqos.kube.discovery import lookups_for, unconfirmed
 from netqos.kube.responses import (
     Failure,
     RequestFailed,
@@ -50,7 +51,10 @@ _REFRESH_S = 60.0
 
 
 class ApiError(RequestFailed):
-    """A failed request. `code` is the HTTP status, or 0 without a response; a write may then have happened."""
+    """A failed request. `code` is the API server's HTTP status.
+
+    It is 0 without a response, or with one that a proxy may have sent. A write may then have happened.
+    """
 
     def __init__(self, failure: Failure, status: Json | None = None) -> None:
         super().__init__(failure)
@@ -69,7 +73,7 @@ class _Access:
 
 
 class Client:
-    """An authenticated client. Every method raises `ApiError` unless the response is a 2xx with a JSON object."""
+    """An authenticated client. Every method raises `ApiError` unless the response is a 2xx with an API object."""
 
     def __init__(
         self,
@@ -204,8 +208,8 @@ class Client:
             raise ApiError(
                 connection_failure(f"{self._prefix}no response within {timeout_s:.3g} s").failure
             ) from None
-        if document is None:
-            raise ApiError(malformed_response("the response is not a JSON object").failure)
+        if document is None or (method == "GET" and document["kind"] == "Status"):
+            raise ApiError(malformed_response("the response is not a Kubernetes object").failure)
         return document
 
     @asynccontextmanager
@@ -234,13 +238,27 @@ class Client:
                     data = await response.read()
                     failure = failure_from_status(code, data, response.headers.get("Retry-After"))
                     self._forget(access, when=failure.needs_credential_reload)
-                    raise ApiError(failure, _decode(data))
+                    raise await self._error(path, failure, _decode(data))
                 yield response
         except (aiohttp.ClientError, OSError) as problem:
             if not code:
                 self._on_response(method, 0)
             self._forget(access, when=isinstance(problem, aiohttp.ClientSSLError | ssl.SSLError))
             raise ApiError(connection_failure(self._prefix + _describe(problem)).failure) from problem
+
+    async def _error(self, path: str, failure: Failure, status: Json | None) -> ApiError:
+        if failure.is_unexplained_404:
+            is_confirmed = await self._is_unserved(path)
+        else:
+            is_confirmed = text(status, "kind") == "Status"
+        return ApiError(failure, status) if is_confirmed else ApiError(unconfirmed(failure))
+
+    async def _is_unserved(self, path: str) -> bool:
+        for lookup in lookups_for(path):
+            async with self.stream("GET", lookup.path) as response:
+                if lookup.shows_absence(await response.read()):
+                    return True
+        return False
 
     def _open_session(self) -> aiohttp.ClientSession:
         if self._session is None:
@@ -305,7 +323,7 @@ def _decode(data: bytes) -> Json | None:
         document: Any = json.loads(data)
     except (ValueError, RecursionError):
         return None
-    return document if isinstance(document, dict) else None
+    return document if isinstance(document, dict) and text(document, "kind") else None
 
 
 def _describe(problem: BaseException) -> str:
