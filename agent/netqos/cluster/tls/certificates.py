@@ -26,8 +26,8 @@ LEAF_LIFETIME = timedelta(days=90)
 LEAF_RENEWAL = timedelta(days=30)
 """A certificate is renewed when it has this much time left."""
 
-_BACKDATING = timedelta(hours=1)
-"""Covers an API server whose clock is behind."""
+_BACKDATING = timedelta(days=1)
+"""Covers an issuer whose clock is ahead of the API server's, even by a time zone."""
 
 Key = ec.EllipticCurvePrivateKey
 

@@ -23,6 +23,12 @@ def test_the_leaf_is_renewed_at_sixty_days_by_the_same_ca():
     assert step(renewed, 60.1) is None
 
 
+def test_certificates_are_valid_from_a_day_before_their_issue():
+    material = create_material(NAMES, START_S)
+    starts = {each.not_valid_before_utc.timestamp() for each in (material.leaf, *material.authorities)}
+    assert starts == {START_S - DAY_S}
+
+
 def test_a_new_name_renews_the_leaf():
     assert step(create_material(NAMES, START_S), 0, names=(*NAMES, "hook.example.org"))[0] == "leaf-renewed"
 
