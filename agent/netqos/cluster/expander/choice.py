@@ -49,6 +49,8 @@ class Choice:
     key: str
     count: int
     claims_bps: PerDirection[int]
+    fits_whole: bool
+    """Whether the domains have bandwidth for all pods of each option. Otherwise nodes may stay empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,11 +92,6 @@ def _drop(option: Option, domains: Sequence[DomainState]) -> Drop | None:
             )
         elif pods and not fitting:
             reason = "the domain has no bandwidth left for any of the pending pods"
-        elif fitting < min(count, pods) and not _has_unclaimed_pod(option, domains):
-            reason = (
-                f"the domain has bandwidth for only {fitting} of the {pods} pending pods, which cannot fill "
-                f"{count} nodes (raise the capacity, or ask for fewer pods)"
-            )
         else:
             continue
         return Drop(group=option.group, domain=domain.name, reason=reason)
@@ -118,30 +115,35 @@ def _fill(option: Option, domains: Sequence[DomainState]) -> tuple[int, PerDirec
     return fitting, PerDirection(tx=used_bps[Direction.TX], rx=used_bps[Direction.RX])
 
 
-def _has_unclaimed_pod(option: Option, domains: Sequence[DomainState]) -> bool:
-    """Return whether a pod needs no bandwidth of the domains. It must get a node, even if others then stay empty."""
-    bounded = [each for each in Direction if any(one.room_bps[each] < math.inf for one in domains)]
-    return any(not any(claim[each] for each in bounded) for claim in option.claims_bps)
-
-
 def _choice(options: Sequence[Option], domains: Sequence[DomainState]) -> Choice:
+    whole = [option for option in options if _fill(option, domains)[0] == sum(option.claims_bps.values())]
+    options = whole or options
     largest = max(options, key=lambda one: (one.count, one.pods_key))
     key = largest.pods_key
     count = min([largest.count, *(one.max_nodes - one.taken(key) for one in domains)])
     _, claims_bps = _fill(largest, domains)
-    return Choice(options=options, domains=domains, key=key, count=int(count), claims_bps=claims_bps)
+    return Choice(
+        options=options,
+        domains=domains,
+        key=key,
+        count=int(count),
+        claims_bps=claims_bps,
+        fits_whole=bool(whole),
+    )
 
 
 def _room(choice: Choice) -> tuple[float, ...]:
     """Order choices by bandwidth in the directions that the pods claim, then by free nodes, then by fewest nodes.
 
     A choice that holds the reservation comes first, so that a repeated request reserves in no second domain.
+    Those that fit whole come next.
     """
     claims = [claim for option in choice.options for claim in option.claims_bps]
     claimed = [one for one in Direction if any(claim[one] for claim in claims)]
     domains, key = choice.domains, choice.key
     return (
         sum(key in one.reserved for one in domains),
+        choice.fits_whole,
         min((one.free_bps(key, direction) for one in domains for direction in claimed), default=math.inf),
         min((one.max_nodes - one.taken(key) for one in domains), default=math.inf),
         -sum(one.taken(key) for one in domains),

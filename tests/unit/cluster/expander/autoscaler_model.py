@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import itertools
 import math
+from contextlib import ExitStack
 from dataclasses import replace
 
 from netqos.cluster.expander.plan import plan
@@ -65,6 +66,8 @@ class Cluster:
             most,
         )
         self.drops = []
+        self._rooms = Rooms(self.view)
+        self._rooms.follow(ExitStack())
         self._numbers = itertools.count()
         self._cache = {}
         self._launched = []
@@ -125,7 +128,7 @@ class Cluster:
         return name
 
     def _offer(self, node):
-        return Rooms(self.view).offer(node).tx
+        return self._rooms.offer(node).tx
 
     def _provision(self):
         while self._launched and self._launched[0][0] <= self.now_s:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
+import random
 
 import pytest
 
 from netqos.cluster.model.placement import Mode
+from tests.cluster.quota.support import repeats
 from tests.unit.cluster.expander.autoscaler_model import NODE_CPUS, Cluster
 
 
@@ -30,14 +32,52 @@ def nearly_full_rack(capacity="1500M", mode=Mode.AUTOSCALED, **flags):
     return cluster
 
 
-@pytest.mark.parametrize(
-    ("capacity", "most", "added"), [("1500M", 1000, 0), ("1500M", 1, 1), ("2500M", 1, 3), ("5400M", 1000, 8)]
-)
-def test_the_expander_approves_no_node_that_would_stay_empty(capacity, most, added):
-    cluster = nearly_full_rack(capacity, expander=True, most=most)
+@pytest.mark.parametrize(("capacity", "added", "placed"), [("1100M", 0, 0), ("1500M", 8, 1), ("5400M", 8, 8)])
+def test_a_rack_gets_nodes_unless_none_of_the_pods_fits(capacity, added, placed):
+    cluster = nearly_full_rack(capacity, expander=True)
     cluster.run(1200)
-    assert (cluster.sizes, len(cluster.pending)) == ({"a": 1 + added}, 8 - added)
-    assert added or "only 1 of the 8 pending pods" in cluster.drops[0].reason
+    assert (cluster.sizes, len(cluster.pending)) == ({"a": 1 + added}, 8 - placed)
+
+
+@pytest.mark.parametrize(
+    ("racks", "capacity", "pods", "max_nodes", "bought"),
+    [(2, "1500M", 4, None, 6), (4, "6G", 40, None, 100), (2, "1500M", 4, 2, 4)],
+)
+def test_pods_that_fit_only_into_several_racks_cost_empty_nodes(*, racks, capacity, pods, max_nodes, bought):
+    """The figures are those of docs/cluster/autoscaler.md."""
+    cluster = Cluster(Mode.AUTOSCALED, expander=True, quotas=True)
+    for name in "abcd"[:racks]:
+        cluster.rack(name, nodes=0, capacity={"egress": capacity}, maxNodes=max_nodes)
+    for _ in range(pods):
+        cluster.pod(600)
+    cluster.run(100 * racks)
+    assert (sum(cluster.sizes.values()), cluster.pending) == (bought, [])
+
+
+@pytest.mark.parametrize("seed", range(repeats(100)))
+def test_no_pod_stays_pending_while_a_rack_has_bandwidth_for_it(seed):
+    """Congestion, `maxNodes` and cached templates may keep a pod waiting, and are left out."""
+    cluster, chance = Cluster(Mode.AUTOSCALED, expander=True, cache_s=0), random.Random(seed)
+    free = {name: chance.randrange(500, 4001, 250) for name in "abc"[: chance.randint(1, 3)]}
+    for name, mbps in free.items():
+        cluster.rack(name, nodes=chance.randint(0, 2), capacity={"egress": f"{mbps}M"})
+    for _ in range(chance.randint(1, 2)):
+        for _ in range(chance.randint(1, 6)):
+            cluster.pod(chance.choice([0, 100, 300, 600, 600, 900]), cpus=chance.randint(1, NODE_CPUS))
+        cluster.run(chance.choice([10, 70, 120]))
+
+    def stranded():
+        room = dict(free)
+        for pod in cluster.view.pods.values():
+            if pod.node:
+                room[cluster.view.nodes.get(pod.node).labels["rack"]] -= pod.requested_mbps.tx
+        assert min(room.values()) >= 0
+        return [pod.name for pod in cluster.pending if pod.requested_mbps.tx <= max(room.values())]
+
+    for _ in range(60):
+        if stranded():
+            cluster.run(10)
+    assert stranded() == []
 
 
 def test_without_the_expander_a_full_rack_gets_empty_nodes():

@@ -55,7 +55,7 @@ def best(options, domains):
         ({"egress": 99}, {"claims": [(100, 0), (99, 0)]}, True),
         ({"egress": -5}, {"claims": [(0, 100)]}, True),
         ({"egress": 0}, {"claims": []}, True),
-        ({"egress": 199}, {"count": 2, "claims": [(100, 0)] * 2}, False),
+        ({"egress": 199}, {"count": 2, "claims": [(100, 0)] * 2}, True),
         ({"egress": 200}, {"count": 2, "claims": [(100, 0)] * 9}, True),
         ({"egress": 100}, {"count": 3, "claims": [(100, 0)] * 3 + [(0, 100)]}, True),
         ({"egress": 100, "max_nodes": 1, "is_capped": True}, {"count": 3, "claims": [(100, 0)] * 3}, True),
@@ -96,6 +96,12 @@ def test_all_groups_of_the_best_domain_are_kept_under_their_largest_count():
     options = [option("small", "a", count=4), option("b"), option("large", "a", count=2)]
     choices, _ = rank(options, [domain("a", egress=300), domain("b", egress=200)])
     assert ([one.group for one in choices[0].options], choices[0].count) == (["small", "large"], 4)
+
+
+@pytest.mark.parametrize("place", ["a", "b"])
+def test_an_option_that_fits_whole_wins_over_more_room(place):
+    options = [option("part", "a", claims=[(100, 0), (900, 0)]), option("whole", place)]
+    assert best(options, [domain("a", egress=300), domain("b", egress=200)]) == ["whole"]
 
 
 def test_a_group_outside_all_domains_is_unlimited():
