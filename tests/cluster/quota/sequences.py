@@ -10,7 +10,16 @@ import contextlib
 import itertools
 import random
 
-from netqos.cluster.model.resources import CRON_JOBS, DEPLOYMENTS, JOBS, PODS, REPLICA_SETS, STATEFUL_SETS
+from netqos.cluster.model.keys import MBPS
+from netqos.cluster.model.resources import (
+    CRON_JOBS,
+    DEPLOYMENTS,
+    HPAS,
+    JOBS,
+    PODS,
+    REPLICA_SETS,
+    STATEFUL_SETS,
+)
 from tests.apiserver.client import ApiError
 from tests.cluster.harness.objects import deployment, pod, template
 from tests.cluster.quota.support import EGRESS
@@ -32,6 +41,31 @@ def workload(kind, name, count, mbps, **fields):
     elif kind != "Deployment":
         del body["spec"]["strategy"]
     return {**body, "apiVersion": KINDS[kind].api_version, "kind": kind}
+
+
+def autoscaler(api_version, kind, name, maximum):
+    target = {"apiVersion": api_version, "kind": kind, "name": name}
+    return {"metadata": {"name": name}, "spec": {"scaleTargetRef": target, "maxReplicas": maximum}}
+
+
+def requesting(mbps):
+    """Build the keyword of `template` for the request that the mutating webhook adds."""
+    amounts = {MBPS.tx: str(mbps)}
+    return {
+        "containers": [
+            {"name": "main", "image": "none", "resources": {"requests": amounts, "limits": amounts}}
+        ]
+    }
+
+
+def generated(body, owner="operator"):
+    """Give an object a generated name, and an owner of a kind that the controller does not know."""
+    parent = {"apiVersion": "example.org/v1", "kind": "Run", "metadata": {"name": owner, "uid": owner}}
+    meta = {key: value for key, value in body["metadata"].items() if key != "name"}
+    return {
+        **body,
+        "metadata": {**meta, "generateName": "run-", **(owned_by(parent)["metadata"] if owner else {})},
+    }
 
 
 def limited(mbps):
@@ -77,6 +111,9 @@ def count_of(document):
 class Sequence:
     """One tenant in one namespace. `rest` waits until the controllers have finished."""
 
+    is_autoscaled = False
+    """Whether the placement mode charges requests."""
+
     def __init__(self, api, namespace, seed, rest, **pod_fields):
         self.api, self.namespace, self.rest, self.log = api, namespace, rest, []
         self._random, self._fields = random.Random(seed), pod_fields
@@ -93,7 +130,7 @@ class Sequence:
     def claimed(self):
         """Return the Mbit/s of the running pods, and of all pods."""
         pods = self.objects("Pod")
-        return sum(mbps_of(one) for one in pods if is_live(one)), sum(map(mbps_of, pods))
+        return sum(map(self._held_by, filter(is_live, pods))), sum(map(self._held_by, pods))
 
     def at_rest(self):
         """Return the objects that lack pods or have wrong ones, and the charge that is right once there are none."""
@@ -105,12 +142,21 @@ class Sequence:
             if not is_live(one) or owner_uid(one) not in {"", *uids}
         ]
         charge = 0
+        maxima = {
+            tuple(hpa["spec"]["scaleTargetRef"][key] for key in ("apiVersion", "kind", "name")): hpa["spec"][
+                "maxReplicas"
+            ]
+            for hpa in self.api.get(HPAS.path(namespace=self.namespace))["items"]
+        }
         for one in objects:
             limits = [mbps_of(each) for each in self._family(one, objects) if each["kind"] == "Pod"]
             if one["kind"] != "CronJob" and limits != [mbps_of(one)] * count_of(one):
                 stuck.append(one["metadata"]["name"])
-            surge = one["kind"] == "Deployment" and count_of(one) > 0
-            charge += 0 if owner_uid(one) else max(sum(limits), (count_of(one) + surge) * mbps_of(one))
+            count = count_of(one)
+            if count and one["kind"] in {"Deployment", "StatefulSet"}:
+                count = max(count, maxima.get((one["apiVersion"], one["kind"], one["metadata"]["name"]), 0))
+            surge = one["kind"] == "Deployment" and count > 0
+            charge += 0 if owner_uid(one) else max(sum(limits), (count + surge) * self._held_by(one))
         return stuck, charge
 
     def act(self):
@@ -120,6 +166,7 @@ class Sequence:
             + [self._scale, self._edit, self._drain, self._drain] * 2
             + [self._undo, self._restart, self._orphan, self._adopt, self._restore, self._retry]
             + [self._delete, self._run_job, self._suspend, self._take_pod]
+            + [self._autoscale, self._autoscale, self._lower_pod]
         )
         self.log.append(operation.__name__)
         operation()
@@ -129,7 +176,37 @@ class Sequence:
             ["Deployment", "Deployment", "StatefulSet", "StatefulSet", "CronJob", "Pod"]
         )
         count, mbps = self._random.randint(1, 3), self._random.choice(LIMITS)
-        self._try_create(workload(kind, next(self._names), count, mbps, **self._fields))
+        body = workload(kind, next(self._names), count, mbps, **self._fields)
+        if kind != "Pod" and self._random.random() < 0.3:
+            self._add_autoscaler(body)
+        self._try_create(body)
+
+    def _autoscale(self):
+        for target in self._pick("Deployment", "StatefulSet", "CronJob"):
+            self._add_autoscaler(target)
+
+    def _add_autoscaler(self, target):
+        """Create an HPA, or change the existing one. Some name a group or a kind that they cannot scale."""
+        name, version = (
+            target["metadata"]["name"],
+            self._random.choice([target["apiVersion"], "extensions/v1beta1"]),
+        )
+        body = autoscaler(version, target["kind"], name, self._random.choice([2, 4, 20]))
+        with self._allowing(403, 409):
+            self.api.create(HPAS.path(namespace=self.namespace), body)
+        with self._allowing(403, 404):
+            self.api.patch(HPAS.path(name, self.namespace), body)
+
+    def _lower_pod(self):
+        mbps = self._random.choice(LIMITS)
+        body = workload("Pod", next(self._names), 1, mbps, **requesting(mbps), **self._fields)
+        self._try_create(body)
+        self._patch(body, {"metadata": {"annotations": {EGRESS: "1M"}}}, must_pass=True)
+
+    def _held_by(self, document):
+        containers = document["spec"].get("containers", ()) if self.is_autoscaled else ()
+        requests = (each.get("resources", {}).get("requests", {}) for each in containers)
+        return max(mbps_of(document), sum(int(each.get(MBPS.tx, 0)) for each in requests))
 
     def _scale(self):
         for one in self._pick("Deployment", "StatefulSet"):
@@ -159,7 +236,9 @@ class Sequence:
         for one in self._pick("Deployment", "StatefulSet", "CronJob"):
             self._remove(one, propagationPolicy="Orphan")
             self.rest()
-            if one["kind"] == "StatefulSet":  # without a surge, it adds nothing to its pods
+            if one["kind"] == "StatefulSet":  # without a surge or an HPA, it adds nothing to its pods
+                with self._allowing(404):
+                    self.api.delete(HPAS.path(one["metadata"]["name"], self.namespace))
                 self.api.create(STATEFUL_SETS.path(namespace=self.namespace), backup(one))
             else:
                 self._backups.append(backup(one))
@@ -198,7 +277,7 @@ class Sequence:
 
     def _take_pod(self):
         for one in self._pick("Pod", is_top=False):
-            if "pod-template-hash" in one["metadata"]["labels"]:
+            if "pod-template-hash" in one["metadata"].get("labels", {}):
                 self._patch(one, {"metadata": {"ownerReferences": None, "labels": {"app": "taken"}}})
 
     def _set_limit(self, one, mbps):

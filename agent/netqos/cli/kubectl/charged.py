@@ -20,9 +20,11 @@ from netqos.cluster.model.documents import mapping, sequence, text
 from netqos.cluster.model.keys import EXEMPT_NAMESPACES, NAME
 from netqos.cluster.model.kinds import Quota, parse_project, parse_quota
 from netqos.cluster.model.limit_ranges import parse_limit_range
+from netqos.cluster.model.placement import Mode, Placement
 from netqos.cluster.model.resources import Resource
 from netqos.cluster.model.workloads import parse_autoscaler, parse_revision, parse_workload
 from netqos.cluster.quota.payers import payers_of
+from netqos.cluster.quota.reports import PLACEMENT
 from netqos.cluster.state.view import View
 from netqos.errors import Rejected
 from netqos.settings.loader import parse_documents
@@ -32,8 +34,10 @@ from netqos.settings.values import Settings
 def run(session: Session, quotas: list[Json], projects: list[Json]) -> int:
     """List the workloads that are charged to each quota, the largest first."""
     namespace = "" if session.arguments.all_namespaces else session.arguments.namespace
-    settings, exempt = read_installation(session)
+    settings, exempt, cluster = _read_controller(session)
     view = read_view(session.kubectl, settings, namespace)
+    if any(text(quota, "status", "observed", cluster, PLACEMENT) == Mode.AUTOSCALED for quota in quotas):
+        view.set_placement(Placement(mode=Mode.AUTOSCALED, reason="the controller says so"))
     for project in projects:
         view.projects.put(name_of(project), parse_project(project))
     rows = [row for document in quotas for row in _rows(view, parse_quota(document), exempt)]
@@ -62,6 +66,11 @@ def _rows(view: View, quota: Quota, exempt: set[str]) -> list[Json]:
 
 def read_installation(session: Session) -> tuple[Settings, set[str]]:
     """Return the controller's settings and exempt namespaces, or the defaults if they cannot be read."""
+    return _read_controller(session)[:2]
+
+
+def _read_controller(session: Session) -> tuple[Settings, set[str], str]:
+    """Return the settings, the exempt namespaces and the cluster's name."""
     kubectl = session.kubectl
 
     def read(resource: Resource, name: str) -> Json:
@@ -77,6 +86,7 @@ def read_installation(session: Session) -> tuple[Settings, set[str]]:
 
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
     parser.add_argument("--exempt-namespaces", default=",".join(EXEMPT_NAMESPACES))
+    parser.add_argument("--cluster-name", default="default")
     containers = sequence(read(resources.DEPLOYMENTS, NAME), "spec", "template", "spec", "containers")
     flags, _ = parser.parse_known_args([word for one in containers[:1] for word in sequence(one, "args")])
     files = mapping(read(resources.CONFIG_MAPS, "netqos"), "data")
@@ -89,7 +99,7 @@ def read_installation(session: Session) -> tuple[Settings, set[str]]:
             f"this plugin cannot read the ConfigMap netqos: {problem.message}",
             hint="use the plugin of the cluster's version, which kubectl netqos version shows",
         ) from None
-    return settings, {*flags.exempt_namespaces.split(","), kubectl.agent_namespace}
+    return settings, {*flags.exempt_namespaces.split(","), kubectl.agent_namespace}, flags.cluster_name
 
 
 def read_view(kubectl: Kubectl, settings: Settings, namespace: str) -> View:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import time
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
@@ -13,10 +14,11 @@ from netqos.cli.kubectl.command import Command, name_of_kind
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.screen import Column, Screen, Span
-from netqos.cluster.model.documents import dig, mapping, quantity, sequence, text
+from netqos.cluster.model.documents import dig, mapping, parse_time, quantity, sequence, text
 from netqos.cluster.model.keys import DEFAULT_PROJECT, PROJECT_LABEL
 from netqos.cluster.model.kinds import parse_domain, parse_quota
 from netqos.cluster.model.resources import DOMAINS, NAMESPACES, PROJECTS, QUOTAS, Resource
+from netqos.cluster.quota.reports import REPORTED_AT
 
 _AMOUNTS = ("used", "limit", "free")
 _NORMALLY_TRUE = ("Ready", "CapacityEnforced")
@@ -43,7 +45,7 @@ def quota(session: Session) -> int:
     if namespace:
         labels = mapping(session.kubectl.get(NAMESPACES.path(namespace)), "metadata", "labels")
         projects = [one for one in projects if name_of(one) == labels.get(PROJECT_LABEL, DEFAULT_PROJECT)]
-    rows = []
+    rows: list[Json] = []
     for document in quotas:
         name, parsed = name_of(document), parse_quota(document)
         holders = [one for one in projects if name in sequence(one, "spec", "grants", "quotas")]
@@ -55,8 +57,28 @@ def quota(session: Session) -> int:
         else:
             scope = "(shared)" if dig(document, "spec", "scope") == "Shared" else "-"
             rows.append({"name": name, "project": scope, **_usage(document, hard, parsed.error)})
-    session.emit({"quotas": rows}, partial(_show, session=session, key="quotas", heads=("name", "project")))
+    session.emit({"quotas": rows, "members": _members(quotas)}, partial(_show_quotas, session=session))
     return 0
+
+
+def _members(quotas: list[Json]) -> list[Json]:
+    """List a hub's clusters, each with its latest report in any quota. Controllers before 0.3 record no time."""
+    latest: dict[str, str] = {}
+    for document in quotas:
+        for name in mapping(document, "status", "used"):
+            latest[name] = max(latest.get(name, ""), text(document, "status", "observed", name, REPORTED_AT))
+    is_hub = len(latest) > 1 or any(latest.values())
+    return [{"name": name, "reported_at": latest[name] or None} for name in sorted(latest)] if is_hub else []
+
+
+def _show_quotas(screen: Screen, answer: Json, *, session: Session) -> None:
+    _show(screen, answer, session=session, key="quotas", heads=("name", "project"))
+    for member in answer["members"]:
+        reported_s = parse_time(member["reported_at"])
+        when = "an unknown time"
+        if reported_s is not None:
+            when = f"{member['reported_at']} ({max(0, time.time() - reported_s) // 60:.0f} min ago)"
+        session.note(f"cluster {member['name']} last reported at {when}")
 
 
 def domains(session: Session) -> int:

@@ -12,7 +12,16 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
-from netqos.cluster.model.documents import Json, format_time, mapping, parse_time, quantity, sequence, text
+from netqos.cluster.model.documents import (
+    Json,
+    format_micro_time,
+    format_time,
+    mapping,
+    parse_time,
+    quantity,
+    sequence,
+    text,
+)
 from netqos.model.quantities import format_bandwidth
 
 K = TypeVar("K")
@@ -55,6 +64,10 @@ class Reservation:
     project: str = ""
     subject: str = ""
     """Identifies what a creation creates, which all attempts have in common."""
+    series: str = ""
+    """Identifies the owner of a creation with a generated name, if retries cannot be told from further objects."""
+    since_s: float = 0.0
+    """When a creation of a `series` was reserved."""
     shared_with: str = ""
     """The UID of the top owner whose existing charge the write uses."""
 
@@ -271,6 +284,8 @@ def _parse_reservation(document: Json) -> Reservation:
         sender=text(document, "sender"),
         project=text(document, "project"),
         subject=text(document, "subject"),
+        series=text(document, "series"),
+        since_s=parse_time(document.get("since")) or 0.0,
         shared_with=text(document, "sharedWith"),
     )
 
@@ -285,6 +300,8 @@ def _format(reservation: Reservation) -> Json:
         "sender": reservation.sender,
         "project": reservation.project,
         "subject": reservation.subject,
+        "series": reservation.series,
+        "since": reservation.since_s and format_micro_time(reservation.since_s),
         "sharedWith": reservation.shared_with,
     }
     return {key: value for key, value in document.items() if value}

@@ -116,6 +116,11 @@ class Workload:
         """Whether the kind comes from `controller.customKinds`."""
         return not self.resource.kind
 
+    @property
+    def is_scalable(self) -> bool:
+        """Whether the kind can have the subresource `scale`."""
+        return self.resource not in (resources.DAEMON_SETS, resources.JOBS, resources.CRON_JOBS)
+
     def surge(self, replicas: int) -> int:
         """Return how many pods a rollout may add to `replicas`. A percentage rounds up, as in Kubernetes."""
         if isinstance(self.max_surge, Percent):
@@ -136,6 +141,16 @@ class Autoscaler:
     target_name: str
     max_replicas: int
     scales_from_zero: bool = False
+
+    def scales(self, workload: Workload) -> bool:
+        """Return whether Kubernetes lets it scale a workload. Only then does it count in the workload's charge."""
+        target = (self.namespace, self.target_group, self.target_kind, self.target_name)
+        return workload.is_scalable and target == (
+            workload.namespace,
+            workload.resource.group,
+            workload.kind,
+            workload.name,
+        )
 
     def most_replicas(self, replicas: int) -> int:
         """Return the count to which it may scale a target. It leaves one at 0 alone, unless `minReplicas` is 0."""

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 
 from netqos.cluster.ledgers.ledger import (
     CREATION,
+    RESERVATION_S,
     Amounts,
     Ledger,
     Limits,
@@ -24,6 +25,7 @@ from netqos.cluster.model.documents import mapping, text
 from netqos.cluster.model.records import owner_of
 from netqos.cluster.model.resources import PODS
 from netqos.cluster.model.review import Review
+from netqos.cluster.model.workloads import BUILT_IN_KINDS
 from netqos.cluster.quota.charges import ALL
 from netqos.cluster.quota.owner_tree import OwnerTree
 from netqos.cluster.quota.project_quotas import ProjectQuotas, members
@@ -32,6 +34,11 @@ from netqos.model.levels import Direction
 
 OUTDATED = "another request uses the same charge; try again"
 """The refusal that asks the caller to measure the write again."""
+
+_ABSENT_S = 2.0
+"""An admitted object that a fresh view lacks for this long was probably refused by a later step."""
+
+_BUILT_IN_OWNERS = {(kind.resource.api_version, kind.resource.kind) for kind in BUILT_IN_KINDS}
 
 
 def reservation_key(review: Review) -> str:
@@ -53,7 +60,7 @@ class Attempt:
     def reserve(self, ledger: Ledger, key: str, wanted: Reservation, limits: Limits) -> str | None:
         """Reserve in a quota's ledger."""
         wanted, retried = self._identify(ledger, wanted)
-        return ledger.reserve(key, wanted, limits, retried)
+        return self._check_series(ledger, wanted, retried) or ledger.reserve(key, wanted, limits, retried)
 
     def reserve_shared(
         self,
@@ -67,6 +74,8 @@ class Attempt:
     ) -> str | None:
         """Reserve for a write that uses an existing charge, which two simultaneous writes must not both use."""
         wanted, retried = self._identify(ledger, replace(wanted, shared_with=shared_with))
+        if refusal := self._check_series(ledger, wanted, retried):
+            return refusal
         rivals = self._unseen(ledger, lambda each: each.shared_with == shared_with)
         if set(rivals) - {key, *retried} or is_outdated():
             return OUTDATED
@@ -85,19 +94,51 @@ class Attempt:
             room = self._room()
             beyond = Counter({name: held[name] + wanted.delta[name] - bps for name, bps in room.items()})
             wanted = replace(wanted, delta=wanted.delta - (held & beyond))
-        return ledger.reserve(key, wanted, limits, retried)
+        return self._check_series(ledger, wanted, retried) or ledger.reserve(key, wanted, limits, retried)
 
     def _identify(self, ledger: Ledger, wanted: Reservation) -> tuple[Reservation, list[str]]:
         """Label a reservation. Return it with the keys of the earlier attempts that cannot succeed beside it."""
         wanted = replace(wanted, project=self.quotas.project if self.quotas else "")
         if self.review.old:
             return wanted, []
-        subject, most = self._subject()
-        # Hashed, because the members of other projects can read a shared ledger.
-        subject = hashlib.sha256(subject.encode(errors="replace")).hexdigest()[:16]
-        earlier = self._unseen(ledger, lambda each: each.subject == subject)
+        subject, possible = self._subject()
+        wanted = replace(wanted, subject=_digest(subject))
+        if series := self._series():
+            wanted = replace(wanted, series=_digest(series), since_s=time.time())
+        earlier = self._unseen(ledger, lambda each: each.subject == wanted.subject)
         earlier.sort(key=lambda key: ledger.reserved[key].until_s)
-        return replace(wanted, subject=subject), earlier[: max(0, len(earlier) - most + 1)]
+        return wanted, earlier[: max(0, len(earlier) - possible + 1)]
+
+    def _series(self) -> str:
+        """Identify the creations that may be retries of this one under other names, unless they can be counted."""
+        review, owner = self.review, owner_of(self.review.new)
+        prefix = text(review.new, "metadata", "generateName")
+        # Decided by the reference, because a late watch may not have delivered the owner yet.
+        is_built_in = owner is not None and (owner.api_version, owner.kind) in _BUILT_IN_OWNERS
+        if not prefix or (is_built_in and self.context.options.is_trusted(review.user)):
+            return ""
+        return f"{review.group}/{review.plural}/{review.namespace}/{owner.uid if owner else prefix}"
+
+    def _check_series(self, ledger: Ledger, wanted: Reservation, retried: list[str]) -> str | None:
+        """Refuse a further reservation for a series whose earlier object never appeared.
+
+        They cannot share one, because all creations of a burst may succeed.
+        """
+        if not wanted.series or retried:
+            return None
+        stores, now_s = self.context.view.stores(), time.time()
+        is_fresh = all(store.is_fresh for resource, store in stores.items() if self.review.is_for(resource))
+
+        def is_overdue(earlier: Reservation) -> bool:
+            return earlier.series == wanted.series and earlier.since_s + _ABSENT_S <= now_s < earlier.until_s
+
+        if not is_fresh or not self._unseen(ledger, is_overdue):
+            return None
+        return (
+            f"exceeded quota: bandwidth is still reserved for an earlier {text(self.review.new, 'kind')} with this "
+            "owner or generateName, which was admitted but has not appeared; remove the cause of that failure, such "
+            f"as a full ResourceQuota, and try again after up to {RESERVATION_S} s"
+        )
 
     def _subject(self) -> tuple[str, int]:
         """Return what is being created, and how many creations of it can succeed."""
@@ -146,3 +187,8 @@ class Attempt:
                 )
                 room[word] = min(bounds) - bound
         return room
+
+
+def _digest(identity: str) -> str:
+    """Hash a name, because the members of other projects can read a shared ledger."""
+    return hashlib.sha256(identity.encode(errors="replace")).hexdigest()[:16]

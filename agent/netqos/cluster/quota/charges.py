@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import lru_cache
 
 from netqos.cluster.ledgers.ledger import Amounts
-from netqos.cluster.model.claims import Claim
+from netqos.cluster.model.claims import Claim, to_mbps
 from netqos.cluster.model.kinds import Defaults
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, PerDirection
 
 Charge = Counter[tuple[str, str]]
 """Bits per second by application group and resource. Every claim also counts under the group `ALL`."""
@@ -33,6 +34,27 @@ def group_of(claim: Claim, defaults: Defaults | None) -> str:
 def charge_of(claim: Claim, defaults: Defaults | None) -> Charge:
     """Return the charge of one pod. Of the defaults only the group applies: a node never sees the others."""
     return _charge(claim, group_of(claim, defaults)).copy()
+
+
+def charge_with_requests(
+    claim: Claim, requested_mbps: PerDirection[int], defaults: Defaults | None
+) -> Charge:
+    """Return the charge of one pod at the larger of its request and its limit.
+
+    A request that is only the limit rounded up does not count, or a pod would cost more than its template.
+    """
+
+    def larger(direction: Direction) -> int:
+        limit_bps, mbps = claim.limit_bps[direction], requested_mbps[direction]
+        return mbps * 1_000_000 if mbps > to_mbps(limit_bps) else limit_bps
+
+    limits = PerDirection(tx=larger(Direction.TX), rx=larger(Direction.RX))
+    charge = charge_of(claim, defaults)
+    return (
+        charge
+        if limits == claim.limit_bps
+        else charge | charge_of(replace(claim, limit_bps=limits), defaults)
+    )
 
 
 @lru_cache(maxsize=2048)

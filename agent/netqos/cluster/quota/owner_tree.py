@@ -15,10 +15,11 @@ from netqos.cluster.ledgers.ledger import add_up
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import Defaults
 from netqos.cluster.model.owners import Record, creates_pods, may_own, ordinal_of, top_of, will_adopt
+from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS
 from netqos.cluster.model.workloads import Autoscaler, Part, Workload
-from netqos.cluster.quota.charges import Charge, Pods, charge_of, total, worst_case
+from netqos.cluster.quota.charges import Charge, Pods, charge_of, charge_with_requests, total, worst_case
 from netqos.cluster.state.view import View
 
 R = TypeVar("R", Pod, Workload)
@@ -105,9 +106,12 @@ class OwnerTree:
 
     def own_charge(self, record: Record) -> Charge:
         """Return the charge that an object would have without any owner or child."""
-        if isinstance(record, Pod):
-            return charge_of(record.claim, self._defaults)
-        return total(self._plan(record, (), has_surge=True))
+        if isinstance(record, Workload):
+            return total(self._plan(record, (), has_surge=True))
+        if self._view.placement.mode is Mode.AUTOSCALED:
+            # In this mode a pod keeps its request's room on the node, however far its limit is lowered.
+            return charge_with_requests(record.claim, record.requested_mbps, self._defaults)
+        return charge_of(record.claim, self._defaults)
 
     def most_pods(self, workload: Workload) -> int:
         """Return the number of pods for which a top owner is charged."""
@@ -190,19 +194,17 @@ class OwnerTree:
 
     def _autoscalers_of(self, workload: Workload) -> Iterable[Autoscaler]:
         watched = self._view.autoscalers_by_target.get((self._namespace, workload.kind, workload.name))
-        return self._autoscalers.get(workload.uid, watched)
+        return [each for each in self._autoscalers.get(workload.uid, watched) if each.scales(workload)]
 
     def _counts(self, pod: Pod) -> bool:
         return not pod.is_terminating or pod.deletion_s > self._now_s
 
     def _pods(self, pods: Iterable[Pod]) -> Pods:
-        # Replicas share one Claim, and comparing identities is several times faster than hashing it.
-        claims = [pod.claim for pod in pods]
-        distinct = dict(zip(map(id, claims), claims, strict=True))
-        return [
-            (charge_of(distinct[key], self._defaults), count)
-            for key, count in Counter(map(id, claims)).items()
-        ]
+        # Replicas share these two values, and comparing identities is several times faster than hashing them.
+        alike = defaultdict(list)
+        for pod in pods:
+            alike[id(pod.claim), id(pod.requested_mbps)].append(pod)
+        return [(self.own_charge(group[0]), len(group)) for group in alike.values()]
 
     def _pods_of(self, parent: Workload) -> list[Pod]:
         if parent.uid not in self._pods_by_parent:

@@ -82,10 +82,18 @@ class ProjectQuotas:
         return {
             (quota.name, direction.pod_word)
             for quota in self.bound_for({group_of(claim, self.defaults)})
-            for direction in Direction
-            for prefix in ("", *(f"{level.name.lower()}." for level in claim.levels(direction)))
-            if not claim.limit_bps[direction] and f"{prefix}{direction.pod_word}" in quota.spec.hard
+            for direction in missing_limits(claim, quota.spec.hard)
         }
+
+
+def missing_limits(claim: Claim, hard: Collection[str]) -> set[Direction]:
+    """Return the directions in which these keys of a quota require a limit that the claim lacks."""
+    return {
+        direction
+        for direction in Direction
+        for prefix in ("", *(f"{level.name.lower()}." for level in claim.levels(direction)))
+        if not claim.limit_bps[direction] and f"{prefix}{direction.pod_word}" in hard
+    }
 
 
 def project_ledger(context: Context, name: str) -> LedgerRef:

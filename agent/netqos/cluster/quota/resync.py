@@ -26,6 +26,7 @@ from netqos.cluster.quota.project_quotas import (
     quota_ledger,
     quotas_of,
 )
+from netqos.cluster.quota.reports import CHECK_S, note_mode, note_time
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.skipping import skipping
 
@@ -52,6 +53,7 @@ class Census:
         stack.callback(view.nodes.subscribe(self._node_changed))
         stack.callback(view.namespaces.subscribe(self._namespace_changed))
         stack.callback(view.projects.subscribe(self._project_changed))
+        stack.callback(view.placements.subscribe(lambda _old, _new: self.clear()))
 
     def of(self, project: str) -> Charge:
         """Return the usage of a project in this cluster."""
@@ -200,6 +202,16 @@ class QuotaResync:
                     used = binding.ledger.watched().counted()
                     excesses += [f"{binding.ledger} {each}" for each in excess(quota.spec.hard, used)]
         set_conditions(ledger, quota, excesses)
+        if has_name and quota.spec is not None:
+            self._note_report(ledger)
+
+    def _note_report(self, ledger: Ledger) -> None:
+        context, cluster = self._context, self._context.options.cluster_name
+        note_mode(ledger, cluster, context.view.placement.mode)
+        # A cluster by itself writes nothing while it is idle.
+        is_member = context.hub is not context.home or len(ledger.used) > 1
+        if is_member and all(store.is_fresh for store in self.stores):
+            note_time(ledger, cluster, time.time())
 
     def _publish(self) -> None:
         metrics = self._context.metrics
@@ -237,11 +249,11 @@ async def run(context: Context) -> None:
     with ExitStack() as stack:
         stack.callback(clear_metrics, context)
         resync = QuotaResync(context, stack)
-        trigger = stack.enter_context(Trigger(*resync.stores))
+        trigger = stack.enter_context(Trigger(*resync.stores, context.view.placements))
         cleared_s = time.monotonic()
         while True:
             if time.monotonic() - cleared_s >= PERIOD_S:
                 resync.census.clear()
                 cleared_s = time.monotonic()
             is_ready = all(store.is_synced for store in resync.stores)
-            await trigger.wait(max_s=await resync.run_once() if is_ready else 1.0, min_s=1.0)
+            await trigger.wait(max_s=min(await resync.run_once(), CHECK_S) if is_ready else 1.0, min_s=1.0)

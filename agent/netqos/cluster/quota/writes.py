@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from netqos.cluster.model.documents import count
 from netqos.cluster.model.owners import Record
 from netqos.cluster.model.records import is_finished, parse_pod
-from netqos.cluster.model.resources import CRON_JOBS, DAEMON_SETS, HPAS, JOBS, PODS
+from netqos.cluster.model.resources import HPAS, PODS
 from netqos.cluster.model.review import Review
 from netqos.cluster.model.workloads import (
     Autoscaler,
@@ -29,7 +29,6 @@ _OWNER_LAG_S = 2.0
 """How long to wait for the watch to deliver an owner that its controller has already seen."""
 
 _FIRST_POLL_S = 0.02
-_UNSCALABLE = (DAEMON_SETS, JOBS, CRON_JOBS)
 
 
 class Refusal(Exception):
@@ -154,7 +153,7 @@ async def _of_autoscaler(context: Context, review: Review) -> Write | None:
         if kind.resource.group != new.target_group or kind.resource.kind not in {new.target_kind, ""}:
             continue
         target = await _read(context, kind, new.namespace, new.target_name)
-        if target is not None and target.kind == new.target_kind:
+        if target is not None and new.scales(target):
             others = [each for each in await _autoscalers(context, target) if each.uid != new.uid]
             return Write(
                 old=target, new=target, old_autoscalers=[*others, *earlier], new_autoscalers=[*others, new]
@@ -164,11 +163,11 @@ async def _of_autoscaler(context: Context, review: Review) -> Write | None:
 
 async def _autoscalers(context: Context, workload: Workload) -> list[Autoscaler]:
     """Read a workload's HPAs. The watch may lack one that the same `kubectl apply` has just created."""
-    if workload.resource in _UNSCALABLE:
+    if not workload.is_scalable:
         return []
     documents = await context.home.list(HPAS.path(namespace=workload.namespace), timeout_s=_READ_S)
     found = (parse_autoscaler(document) for document in documents)
-    return [each for each in found if _target(each) == (workload.kind, workload.name)]
+    return [each for each in found if each.scales(workload)]
 
 
 async def _read(context: Context, kind: WorkloadKind, namespace: str, name: str) -> Workload | None:
@@ -176,5 +175,5 @@ async def _read(context: Context, kind: WorkloadKind, namespace: str, name: str)
     return parse_workload(document, kind, context.settings) if document else None
 
 
-def _target(autoscaler: Autoscaler) -> tuple[str, str]:
-    return autoscaler.target_kind, autoscaler.target_name
+def _target(autoscaler: Autoscaler) -> tuple[str, str, str]:
+    return autoscaler.target_group, autoscaler.target_kind, autoscaler.target_name

@@ -8,6 +8,7 @@ from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
 from netqos.cluster.state.context import Context
+from netqos.cluster.state.watches import HUB_RESOURCES
 
 
 def health_app(context: Context, obstacles: Callable[[], list[str]]) -> web.Application:
@@ -24,7 +25,8 @@ def health_app(context: Context, obstacles: Callable[[], list[str]]) -> web.Appl
     async def metrics(_request: web.Request) -> web.Response:
         for resource, store in context.view.stores().items():
             context.metrics.objects.labels(resource.plural).set(len(store))
-            context.metrics.watch_healthy.labels(resource.plural).set(store.is_fresh)
+            is_cut_off = resource in HUB_RESOURCES and context.hub_error
+            context.metrics.watch_healthy.labels(resource.plural).set(store.is_fresh and not is_cut_off)
         body = generate_latest(context.metrics.registry)
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
 

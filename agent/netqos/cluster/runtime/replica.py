@@ -23,6 +23,7 @@ from aiohttp import web
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.election import Election
 from netqos.cluster.placement import modes
+from netqos.cluster.runtime import hub_check
 from netqos.cluster.runtime.health import health_app
 from netqos.cluster.runtime.tasks import Task, supervise
 from netqos.cluster.runtime.wiring import wire
@@ -88,6 +89,7 @@ class Replica:
             **{f"watch-{resource.plural}": informer.run for resource, informer in self._informers.items()},
             "events": context.events.run,
             "placement-mode": partial(modes.follow, context),
+            "hub-check": partial(hub_check.run, context),
             "certificates": self._certificates.follow,
             "client-ca": self._serving.follow_client_ca,
         }

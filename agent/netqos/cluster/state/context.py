@@ -26,7 +26,8 @@ class KeyPair:
 class Context:
     """One replica's state. `hub` holds the projects and quotas, and is `home` unless `--hub-kubeconfig` is given.
 
-    `key_pair` is the current serving certificate, None until the first is loaded.
+    `key_pair` is the current serving certificate, None until the first is loaded. `hub_error` says why
+    the last check of a separate hub failed.
     """
 
     options: Options
@@ -40,6 +41,7 @@ class Context:
     metrics: Metrics
     identity: str
     is_leader: bool = False
+    hub_error: str = ""
     key_pair: KeyPair | None = None
 
 

@@ -8,10 +8,11 @@ import random
 import pytest
 
 from netqos.cluster.ledgers.ledger import RESERVATION_S
+from netqos.cluster.model.placement import Mode, Placement
 from netqos.cluster.model.resources import PODS, QUOTAS
 from tests.apiserver.client import ApiError
-from tests.cluster.quota.sequences import Sequence, workload
-from tests.cluster.quota.support import repeats
+from tests.cluster.quota.sequences import Sequence, generated, workload
+from tests.cluster.quota.support import refusal, repeats
 from tests.unit.cluster.quota.stock_controllers import settle, step
 
 MOST = 1000
@@ -23,6 +24,22 @@ def take_room(cluster, name, mbps):
     if mbps > 0:
         with contextlib.suppress(ApiError):
             cluster.create(PODS.path(namespace="other"), workload("Pod", name, 1, mbps))
+
+
+def free_room(cluster, neighbour):
+    for pod in neighbour.objects("Pod"):
+        cluster.delete(PODS.path(pod["metadata"]["name"], "other"), gracePeriodSeconds=0)
+    cluster.resync()
+
+
+def retry_in_vain(cluster, owner):
+    """Let an operator retry a pod that a later step refuses, which may hold one share."""
+    cluster.fails_later, before = lambda _: True, cluster.charged()
+    for _ in range(4):
+        refusal(cluster.create, PODS.path(namespace="shop"), generated(workload("Pod", "", 1, 50), owner))
+        cluster.now_s += 2
+    cluster.fails_later = lambda _: False
+    assert cluster.charged() <= before + 50
 
 
 @pytest.mark.parametrize("seed", range(repeats(8)))
@@ -47,16 +64,20 @@ def test_pods_stay_within_the_quota_are_charged_once_and_never_stall(simulate, s
         )
 
     shop, other = (Sequence(cluster, namespace, seed, rest) for namespace in ("shop", "other"))
+    shop.is_autoscaled = seed % 2 == 1
+    cluster.context.view.set_placement(
+        Placement(mode=Mode.AUTOSCALED if shop.is_autoscaled else Mode.STRICT, reason="")
+    )
     for number in range(STEPS):
         if chance.random() < 0.5:
-            for one in other.objects("Pod"):
-                cluster.delete(PODS.path(one["metadata"]["name"], "other"), gracePeriodSeconds=0)
-            cluster.resync()
+            free_room(cluster, other)
         if chance.random() < 0.15:
             # A lowered quota evicts nothing, so the bound only falls with the charge.
             hard = chance.choice([300, 600, MOST, MOST])
             cluster.edit(QUOTAS.path("uplink"), {"spec": {"hard": {"egress": f"{hard}M"}}})
         ceiling = max(hard, min(ceiling, cluster.charged()))
+        if chance.random() < 0.1:
+            retry_in_vain(cluster, f"operator-{number}")
         fits = cluster.charged() <= hard
         shop.act()
         if fits and shop.log[-1].startswith("_restore"):

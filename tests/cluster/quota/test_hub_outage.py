@@ -1,0 +1,65 @@
+"""A member whose path to the hub breaks, or whose account the hub refuses. One API server plays both parts."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+
+from netqos.cli.kubectl.main import main
+from netqos.cluster.model.documents import parse_time
+from netqos.rig.faults.replies import Body, status
+from tests.apiserver.launch import write_kubeconfig
+from tests.cluster.admission.calls import LEVEL, refusal
+from tests.cluster.harness.objects import pod
+from tests.cluster.quota.sequences import KINDS, workload
+from tests.cluster.quota.support import becomes, tenant
+from tests.cluster.runtime.observing import metric
+from tests.conda.programs import program
+from tests.waiting import wait_until
+
+
+def test_a_member_keeps_its_view_and_reports_the_outage(
+    *, own_controllers, objects, make_proxy, tmp_path, monkeypatch, capsys
+):
+    plane, api, started_s = objects.plane, objects.api, time.time()
+    proxy, team = make_proxy(plane.server), tenant(objects, {"egress": "1G"})
+    objects.project("default")
+    unlabelled = KINDS["Pod"].path(namespace=objects.namespace())
+    hub = write_kubeconfig(tmp_path / "hub", proxy.url, proxy.ca_file, token=api.token)
+    (replica,) = own_controllers.start(f"--hub-kubeconfig={hub}", "--cluster-name=east", replicas=1).replicas
+    api.create(KINDS["ReplicaSet"].path(namespace=team.namespace), workload("ReplicaSet", "web", 2, 100))
+    team.wait_charged("200M")
+
+    def health():
+        return [
+            metric(replica, "watch_healthy", resource=name)
+            for name in ("networkprojects", "networkquotas", "pods")
+        ]
+
+    def has_event(words):
+        events = api.get("/api/v1/events", fieldSelector="reason=HubUnavailable")["items"]
+        return any(words in event["message"] for event in events)
+
+    becomes(health, [1, 1, 1])
+    proxy.answer(status(401), watch=False)  # as on a real server, the open watches go on
+    wait_until(lambda: has_event("401"))
+    assert health() == [0, 0, 1]
+
+    proxy.clear()
+    proxy.answer(Body(content=b"404 page not found\n", status=404))
+    proxy.reset()
+    plane.start_manager()
+    wait_until(lambda: has_event("404") and len(objects.pods(team.namespace)) == 2)
+    assert "does not grant" in refusal(api.create, unlabelled, pod("web", annotations={LEVEL: "l0"}))
+    assert health() == [0, 0, 1]
+    proxy.clear()
+    becomes(health, [1, 1, 1])
+
+    monkeypatch.setenv("PATH", str(program("kubectl").parent), prepend=os.pathsep)
+    command = ["quota", team.quota, f"--kubeconfig={plane.kubeconfig}"]
+    assert main([*command, "-o", "json"]) == 0
+    (member,) = json.loads(capsys.readouterr().out)["members"]
+    assert (member["name"], parse_time(member["reported_at"]) >= int(started_s)) == ("east", True)
+    assert main(command) == 0
+    assert "cluster east last reported at 2" in "".join(capsys.readouterr())
