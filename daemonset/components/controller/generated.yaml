@@ -783,11 +783,12 @@ webhooks:
   - apiGroups: ['']
     apiVersions: [v1]
     operations: [CREATE, UPDATE]
-    resources: [pods]
+    resources: [pods, pods/resize]
     scope: Namespaced
   matchConditions:
   - {name: creation-or-apply, expression: 'request.operation == ''CREATE'' || object.spec.?tolerations != oldObject.spec.?tolerations
-      || object.spec.?affinity != oldObject.spec.?affinity'}
+      || object.spec.?affinity != oldObject.spec.?affinity || [''requests'', ''limits''].exists(kind, [''netqos.koordinator.sh/egress-mbps'',
+      ''netqos.koordinator.sh/ingress-mbps''].exists(key, object.spec.?containers[?0].?resources[?kind][?key] != oldObject.spec.?containers[?0].?resources[?kind][?key]))'}
   reinvocationPolicy: IfNeeded
 - name: others.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -806,11 +807,12 @@ webhooks:
   - apiGroups: ['']
     apiVersions: [v1]
     operations: [CREATE, UPDATE]
-    resources: [pods]
+    resources: [pods, pods/resize]
     scope: Namespaced
   matchConditions:
   - {name: creation-or-apply, expression: 'request.operation == ''CREATE'' || object.spec.?tolerations != oldObject.spec.?tolerations
-      || object.spec.?affinity != oldObject.spec.?affinity'}
+      || object.spec.?affinity != oldObject.spec.?affinity || [''requests'', ''limits''].exists(kind, [''netqos.koordinator.sh/egress-mbps'',
+      ''netqos.koordinator.sh/ingress-mbps''].exists(key, object.spec.?containers[?0].?resources[?kind][?key] != oldObject.spec.?containers[?0].?resources[?kind][?key]))'}
   reinvocationPolicy: IfNeeded
 - name: kinds.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -1059,7 +1061,7 @@ metadata:
   name: netqos-controller-removals
   labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
 spec:
-  failurePolicy: Fail
+  failurePolicy: Ignore
   matchConstraints:
     resourceRules:
     - apiVersions: ['*']
@@ -1132,11 +1134,13 @@ spec:
       && oldObject.spec.all(key, key in ["taints"] || key in object.spec)', message: netqos-controller may change only
       its taints and its bandwidth resources on a Node, reason: Forbidden}
   - {expression: 'object.spec.?taints.orValue([]).all(taint, taint in oldObject.spec.?taints.orValue([]) || taint.key
-      == ''netqos.koordinator.sh/congested'' && taint.effect == ''PreferNoSchedule'')', message: netqos-controller may
-      change only its taints and its bandwidth resources on a Node, reason: Forbidden}
+      in [''netqos.koordinator.sh/congested'', ''startup-taint.cluster-autoscaler.kubernetes.io/netqos''] && taint.effect
+      == ''PreferNoSchedule'')', message: netqos-controller may change only its taints and its bandwidth resources on
+      a Node, reason: Forbidden}
   - {expression: 'oldObject.spec.?taints.orValue([]).all(taint, taint in object.spec.?taints.orValue([]) || taint.key
-      == ''netqos.koordinator.sh/congested'' && taint.effect == ''PreferNoSchedule'' || taint.key == ''startup-taint.cluster-autoscaler.kubernetes.io/netqos'')',
-    message: netqos-controller may change only its taints and its bandwidth resources on a Node, reason: Forbidden}
+      in [''netqos.koordinator.sh/congested'', ''startup-taint.cluster-autoscaler.kubernetes.io/netqos''] && taint.effect
+      == ''PreferNoSchedule'' || taint.key == ''startup-taint.cluster-autoscaler.kubernetes.io/netqos'')', message: netqos-controller
+      may change only its taints and its bandwidth resources on a Node, reason: Forbidden}
   - {expression: 'object.status.all(key, key in ["capacity", "allocatable"] || key in oldObject.status && object.status[key]
       == oldObject.status[key]) && oldObject.status.all(key, key in ["capacity", "allocatable"] || key in object.status)',
     message: netqos-controller may change only its taints and its bandwidth resources on a Node, reason: Forbidden}

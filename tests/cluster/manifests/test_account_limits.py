@@ -40,6 +40,16 @@ def test_the_controller_removes_nothing_from_exempt_namespaces(controller, objec
             assert expected in message if expected else not message
 
 
+def test_the_leftovers_of_a_namespace_that_is_gone_can_be_deleted(controller, objects):
+    api, name = objects.api, objects.namespace()
+    path = f"/api/v1/namespaces/{name}"
+    api.create(f"{path}/configmaps", {"metadata": {"name": "left"}})
+    api.create(f"{path}/pods", pod("left"))
+    api.call("PUT", f"{path}/finalize", api.delete(path) | {"spec": {"finalizers": []}})
+    wait_until(lambda: "not found" in refusal(api.create, f"{path}/pods", pod("new"), **DRY))
+    assert [refusal(api.delete, f"{path}/{plural}/left") for plural in ("configmaps", "pods")] == ["", ""]
+
+
 def test_the_controller_changes_only_its_gate_on_a_pod(controller, objects):
     own, foreign = {"name": GATE}, {"name": "example.org/queue"}
     objects.create(pods_path("kube-system"), pod("gated", schedulingGates=[own, foreign]))
@@ -64,6 +74,7 @@ def test_the_controller_changes_only_its_taints_and_resources_on_a_node(controll
     for target, body in (
         (path, {"spec": {"taints": [starting]}}),
         (path, {"spec": {"taints": [protected, congested | {"effect": "NoExecute"}]}}),
+        (path, {"spec": {"taints": [protected, starting | {"effect": "NoExecute"}]}}),
         (path, {"spec": {"unschedulable": True}}),
         (path, {"metadata": {"ownerReferences": [OWNER]}}),
         (f"{path}/status", {"metadata": {"labels": {"rack": "b"}}}),
@@ -72,6 +83,8 @@ def test_the_controller_changes_only_its_taints_and_resources_on_a_node(controll
     ):
         assert "only its taints" in refusal(controller.patch, target, body, **DRY), body
     controller.patch(path, {"spec": {"taints": [protected, congested]}})
+    assert "only its taints" in refusal(controller.patch, path, {"spec": {"taints": [protected, starting]}})
+    controller.patch(path, {"spec": {"taints": [protected, starting | {"effect": "PreferNoSchedule"}]}})
     controller.patch(
         f"{path}/status", {"status": {"capacity": {MBPS.tx: "5"}, "allocatable": {MBPS.tx: "5"}}}
     )

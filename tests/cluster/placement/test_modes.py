@@ -78,6 +78,8 @@ def test_a_new_node_waits_for_its_agent_and_an_uninstall_releases_the_rest(
     (replica,) = own_controllers.start(f"--config={config}", replicas=1).replicas
     api, pool = plane.api, Pool(objects, "new")
     node, taints = pool.name, [{"key": STARTUP_TAINT, "effect": "NoSchedule"}]
+    for others in ([], [{"key": "example.org/other", "effect": "NoSchedule"}]):
+        check_the_leader_adds_the_startup_taint(objects, pool, others)
     objects.node(node, taints=taints)
     plane.start_scheduler()
     becomes(lambda: offer(api, node), 0)
@@ -98,6 +100,18 @@ def test_a_new_node_waits_for_its_agent_and_an_uninstall_releases_the_rest(
     replica.stop()
     assert main(["uninstall", f"--kubeconfig={plane.kubeconfig}"]) == 0
     becomes(outcomes, ["new"] * 6)
+
+
+def check_the_leader_adds_the_startup_taint(objects, pool, others):
+    node = objects.node(objects.unique("untainted"), taints=others)["metadata"]["name"]
+
+    def taints():
+        return pool.api.get(f"{NODES}/{node}")["spec"].get("taints", [])
+
+    becomes(taints, [*others, {"key": STARTUP_TAINT, "effect": "PreferNoSchedule"}])
+    pool.report(node, 0)
+    becomes(taints, others)
+    pool.api.delete(f"{NODES}/{node}")
 
 
 def test_a_binding_may_repeat_the_pods_annotations_as_volcano_does(controllers, objects):

@@ -91,10 +91,11 @@ def with_spreading(pod: Json, *, is_scheduled: bool) -> Json:
 
 
 def with_earlier_additions(pod: Json, stored: Json) -> Json:
-    """Put the tolerations and the anti-affinity that this module added to a stored pod back into an update.
+    """Put the requests, tolerations and anti-affinity that this module added to a stored pod back into an update.
 
-    `kubectl apply` replaces both lists as a whole, and the API server refuses to remove an entry from either.
+    A client that does not know of them replaces their list or map, and the API server refuses to remove any.
     """
+    pod = _with_earlier_requests(pod, stored)
     tolerations = sequence(pod, "spec", "tolerations")
     present = set(tolerations_of(mapping(pod, "spec")))
     earlier = zip(
@@ -106,6 +107,21 @@ def with_earlier_additions(pod: Json, stored: Json) -> Json:
     terms = sequence(stored, *_PREFERRED)
     if SPREAD_TERM in terms and sequence(pod, *_PREFERRED) == [one for one in terms if one != SPREAD_TERM]:
         pod = _set(pod, _PREFERRED, terms)
+    return pod
+
+
+def _with_earlier_requests(pod: Json, stored: Json) -> Json:
+    containers, earlier = (sequence(each, "spec", "containers") for each in (pod, stored))
+    if not containers or not earlier:
+        return pod
+    first = mapping(containers[0])
+    for kind in ("requests", "limits"):
+        present, before = (mapping(each, "resources", kind) for each in (first, earlier[0]))
+        if lost := {
+            name: before[name] for name in (MBPS.tx, MBPS.rx) if name in before and name not in present
+        }:
+            first = _set(first, ("resources", kind), present | lost)
+            pod = _set(pod, ("spec", "containers"), [first, *containers[1:]])
     return pod
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from netqos.cluster.admission.mutation import ANY, with_defaults, with_limit_ranges
 from netqos.cluster.admission.review import Verdict, explain
 from netqos.cluster.model.claims import claim_of, resolve
-from netqos.cluster.model.documents import Json, dig, mapping, text
+from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.keys import KUBELET_ANNOTATIONS, PROTECTED_TAINT
 from netqos.cluster.model.kinds import ProjectSpec
 from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields
@@ -55,18 +55,31 @@ class Scope:
 
 
 @dataclass(frozen=True, slots=True)
+class _Tolerated:
+    """The use of protected nodes, by the grant that it needs."""
+
+    grant: str
+
+
+@dataclass(frozen=True, slots=True)
 class _Problem:
-    """`cause` tells apart problems with the same message, such as two different rules at one index."""
+    """`cause` identifies a problem whose message can change while it stays the same problem, or the reverse."""
 
     message: str
     cause: object = None
     is_refusal: bool = True
 
+    @property
+    def identity(self) -> object:
+        return self.message if self.cause is None else self.cause
+
 
 def judge_pod(new: Json, old: Json | None, scope: Scope) -> Verdict:
     """Judge a pod as it is. The defaults play no part: a pod that lost its annotation is not shaped by it."""
-    known = set(() if old is None else _problems(old, scope))
-    added = [problem for problem in _problems(new, scope) if problem not in known]
+    known = {problem.identity for problem in (() if old is None else _problems(old, scope))}
+    if _Tolerated(ANY) in known:
+        known |= {_Tolerated(grant) for _, grant in _tolerations_used(mapping(new, "spec"), scope)}
+    added = [problem for problem in _problems(new, scope) if problem.identity not in known]
     refusals = [problem.message for problem in added if problem.is_refusal]
     project = scope.project
     if project is not None and project.spec is None and (old is None or _grows(new, old, scope)):
@@ -91,9 +104,16 @@ def judge_template(new: Json, old: Json | None, scope: Scope, *, path: str) -> V
 
 def refuse_node(node: str, taints: Iterable[Taint], project: Membership) -> Iterator[str]:
     """Yield a refusal for each protected taint of a node that the project may not tolerate."""
-    for taint in taints:
-        if taint.key == PROTECTED_TAINT:
-            yield from _refuse_toleration(f"node {node} is protected as", taint.value or ANY, project)
+    for what, grant in _protections(node, taints):
+        yield from _refuse_toleration(what, grant, project)
+
+
+def _protections(node: str, taints: Iterable[Taint]) -> Iterator[tuple[str, str]]:
+    return (
+        (f"node {node} is protected as", taint.value or ANY)
+        for taint in taints
+        if taint.key == PROTECTED_TAINT
+    )
 
 
 def _problems(pod: Json, scope: Scope) -> Iterator[_Problem]:
@@ -105,11 +125,16 @@ def _problems(pod: Json, scope: Scope) -> Iterator[_Problem]:
     for key in () if scope.is_from_node else KUBELET_ANNOTATIONS:
         if key in annotations:
             yield _Problem(
-                explain(f"only a kubelet may set the annotation {key}", "remove it"), text(annotations, key)
+                explain(f"only a kubelet may set the annotation {key}", "remove it"),
+                (key, text(annotations, key)),
             )
     if scope.project is not None and scope.project.spec is not None:
         yield from _level_problems(resolved, scope.project)
-        yield from map(_Problem, _toleration_problems(mapping(pod, "spec"), scope, scope.project))
+        for what, grant in _tolerations_used(mapping(pod, "spec"), scope):
+            yield from (
+                _Problem(refusal, _Tolerated(grant))
+                for refusal in _refuse_toleration(what, grant, scope.project)
+            )
 
 
 def _level_problems(pod: ResolvedPod, project: Membership) -> Iterator[_Problem]:
@@ -119,12 +144,12 @@ def _level_problems(pod: ResolvedPod, project: Membership) -> Iterator[_Problem]
         if level not in granted:
             allowed = [one.name.lower() for one in granted]
             yield _Problem(
-                _not_granted(f"{source} level {level.name.lower()}", allowed, hint, project), cause
+                _not_granted(f"{source} level {level.name.lower()}", allowed, hint, project), (level, cause)
             )
 
 
 def _levels_used(pod: ResolvedPod) -> Iterator[tuple[Level, str, str, object]]:
-    """Yield each level that the pod's traffic can reach, with its source, a hint, and the rule if there is one."""
+    """Yield each level that the pod's traffic can reach, with its source, a hint, and the traffic unless it is all."""
     source, annotate = pod.level.source, f"set the annotation {NET_QOS_CLASS} to a granted level"
     if source in {ANNOTATION, LABEL}:
         yield pod.level.level, f"{source} selects", annotate, None
@@ -137,20 +162,21 @@ def _levels_used(pod: ResolvedPod) -> Iterator[tuple[Level, str, str, object]]:
         for rule in pod.accepted_rules[direction]:
             if rule.level is not None:
                 where = f"annotation {QOS_CONFIG}: the qos-class of an {direction.pod_word} rule selects"
-                yield rule.level, where, "use a granted level", rule
+                yield rule.level, where, "use a granted level", (direction, rule)
     if pod.facts.host_network:
         why = "the traffic of a hostNetwork pod can count as the node's, which has"
-        yield Level.L0, why, "remove hostNetwork", None
+        yield Level.L0, why, "remove hostNetwork", "hostNetwork"
 
 
-def _toleration_problems(spec: Json, scope: Scope, project: Membership) -> Iterator[str]:
+def _tolerations_used(spec: Json, scope: Scope) -> Iterator[tuple[str, str]]:
+    """Describe each way in which a pod can reach protected nodes, with the grant that it needs."""
     for toleration in tolerations_of(spec):
         grant = needed_grant(toleration)
         if grant is not None:
             key = PROTECTED_TAINT if toleration.key else "every taint"
-            yield from _refuse_toleration(f"a toleration of {key} needs the grant", grant, project)
+            yield f"a toleration of {key} needs the grant", grant
     if node := text(spec, "nodeName"):
-        yield from refuse_node(node, scope.taints_of(node), project)
+        yield from _protections(node, scope.taints_of(node))
 
 
 def needed_grant(toleration: Toleration) -> str | None:
@@ -175,19 +201,24 @@ def _not_granted(what: str, allowed: list[str], hint: str, project: Membership) 
 
 
 def _grows(new: Json, old: Json, scope: Scope) -> bool:
-    """Check whether an update changes a level, toleration or minimum, or raises or removes a limit."""
+    """Check whether an update adds a level or a protected node, raises a minimum, or raises or removes a limit."""
     after, before = (claim_of(pod, scope.namespace, scope.settings) for pod in (new, old))
     return any(
         after.minimum_bps[one] > before.minimum_bps[one]
         or (before.limit_bps[one] and not 0 < after.limit_bps[one] <= before.limit_bps[one])
         for one in Direction
-    ) or _access(new, scope) != _access(old, scope)
+    ) or _gains_access(new, old, scope)
 
 
-def _access(pod: Json, scope: Scope) -> tuple[object, ...]:
-    """Return everything about a pod that grants decide."""
-    levels = [
-        (level, rule) for level, _, _, rule in _levels_used(resolve(pod, scope.namespace, scope.settings))
-    ]
-    grants = {needed_grant(one) for one in tolerations_of(mapping(pod, "spec"))} - {None}
-    return levels, grants, dig(pod, "spec", "nodeName")
+def _gains_access(new: Json, old: Json, scope: Scope) -> bool:
+    levels, old_levels = (
+        {
+            (level, traffic)
+            for level, _, _, traffic in _levels_used(resolve(pod, scope.namespace, scope.settings))
+        }
+        for pod in (new, old)
+    )
+    grants, old_grants = (
+        {grant for _, grant in _tolerations_used(mapping(pod, "spec"), scope)} for pod in (new, old)
+    )
+    return not (levels <= old_levels and (grants <= old_grants or ANY in old_grants))

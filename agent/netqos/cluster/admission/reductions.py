@@ -1,25 +1,33 @@
-"""Warn when an update lowers a quota or a domain below its use, or withdraws a grant that live pods use.
+"""Warn when a write lowers a quota or a domain below its use, or keeps live pods from being replaced.
 
-Such an update is allowed, and running pods stay. The warnings need no write, so a dry run has them too.
+Such a write is allowed, and running pods stay. The warnings need no write, so a dry run has them too.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 
 from netqos.cluster.admission.mutation import ANY
 from netqos.cluster.admission.pods import needed_grant
 from netqos.cluster.ledgers.ledger import Ledger, add_up
-from netqos.cluster.model.kinds import Domain, ProjectSpec, Quota, parse_domain, parse_project, parse_quota
+from netqos.cluster.model.keys import DEFAULT_PROJECT
+from netqos.cluster.model.kinds import (
+    Domain,
+    ProjectSpec,
+    Quota,
+    parse_domain,
+    parse_project,
+    parse_quota,
+)
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import DOMAINS, PROJECTS, QUOTAS, Ref
 from netqos.cluster.model.review import UPDATE, Review
 from netqos.cluster.placement.room import capacity_of, counted_bps
 from netqos.cluster.quota.charges import group_of
 from netqos.cluster.quota.payers import Payer, payers_of
-from netqos.cluster.quota.project_quotas import members
+from netqos.cluster.quota.project_quotas import missing_limits
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction, Level
@@ -28,19 +36,22 @@ from netqos.model.texts import format_value
 
 MAX_NAMED = 3
 
+_PodTest = Callable[[Pod], bool]
+
 
 def reduction_warnings(review: Review, context: Context) -> Iterator[str]:
     """Yield the warnings for a review of any of the controller's own kinds."""
-    if review.operation != UPDATE:
-        return
+    is_update = review.operation == UPDATE
     if review.is_for(QUOTAS):
-        yield from _quota_warnings(parse_quota(review.old), parse_quota(review.new), context)
-    elif review.is_for(DOMAINS):
+        if is_update:
+            yield from _quota_warnings(parse_quota(review.old), parse_quota(review.new), context)
+        yield from _new_key_warnings(parse_quota(review.old), parse_quota(review.new), context)
+    elif review.is_for(DOMAINS) and is_update:
         yield from _domain_warnings(parse_domain(review.old), parse_domain(review.new), context.view)
-    elif review.is_for(PROJECTS):
-        old, new = parse_project(review.old).spec, parse_project(review.new).spec
-        if old is not None and new is not None:
-            yield from _grant_warnings(review.name, old, new, context)
+    elif review.is_for(PROJECTS) and (new := parse_project(review.new).spec):
+        old = parse_project(review.old).spec if is_update else None
+        for cause, is_stopped in (*_lacking_grants(old, new), *_new_demands(old, new, context.view)):
+            yield from _stop_warning(review.name, cause, is_stopped, context)
 
 
 def _lowered(old: Mapping[str, int], new: Mapping[str, int]) -> dict[str, int]:
@@ -100,43 +111,84 @@ def _domain_warnings(old: Domain, new: Domain, view: View) -> Iterator[str]:
             )
 
 
-def _grant_warnings(project: str, old: ProjectSpec, new: ProjectSpec, context: Context) -> Iterator[str]:
+def _stop_warning(project: str, cause: str, is_stopped: _PodTest, context: Context) -> Iterator[str]:
+    """Name the workloads of a project, which may not exist yet, whose pods would not be replaced."""
     view = context.view
-    for field, what, uses in _withdrawn(old, new):
-        users = Counter(
-            _top_ref(view, pod)
-            for namespace in members(context).get(project, ())
-            for pod in view.pods_by_namespace.get(namespace)
-            if not pod.is_terminating and uses(pod)
+    users = Counter(
+        _top_ref(view, pod)
+        for namespace in view.namespaces.values()
+        if project == (DEFAULT_PROJECT if namespace.project is None else namespace.project)
+        and namespace.name not in context.options.exempt_namespaces
+        for pod in view.pods_by_namespace.get(namespace.name)
+        if not pod.is_terminating and not pod.is_static and is_stopped(pod)
+    )
+    if users:
+        yield (
+            f"{cause} {_pods(users.total())}; "
+            f"running pods stay, but their replacements are refused{_first(users, _pods)}"
         )
-        if users:
-            yield (
-                f"spec.grants.{field}: {what} is withdrawn, but used by {_pods(users.total())}; "
-                f"running pods stay, but their replacements are refused{_first(users, _pods)}"
-            )
 
 
-def _withdrawn(old: ProjectSpec, new: ProjectSpec) -> Iterator[tuple[str, str, Callable[[Pod], bool]]]:
-    """Yield the field and the name of each withdrawn grant, with the test for a pod that needs it."""
+def _lacking_grants(old: ProjectSpec | None, new: ProjectSpec) -> Iterator[tuple[str, _PodTest]]:
+    """Describe each lost grant, with the test for a pod that needs it. Without a project, everything is granted."""
 
     def has_level(level: Level, pod: Pod) -> bool:
-        return pod.claim.level is level or any(level in pod.claim.levels(one) for one in Direction)
+        claim = pod.claim.with_defaults(new.defaults)
+        return level in claim.levels(Direction.TX) or any(level is each for _, each in claim.rule_levels)
 
     def tolerates(grant: str, pod: Pod) -> bool:
-        needed = {needed_grant(one) for one in pod.constraints.tolerations} - {None, *new.grants.tolerations}
+        needed = {needed_grant(each) for each in pod.constraints.tolerations} - {
+            None,
+            *new.grants.tolerations,
+        }
         return bool(needed) if grant == ANY else grant in needed
 
     def is_in_group(group: str, pod: Pod) -> bool:
         return group_of(pod.claim, new.defaults) == group
 
-    for level in (one for one in Level if one in old.grants.levels and one not in new.grants.levels):
-        yield "levels", level.name.lower(), partial(has_level, level)
+    lost = f"is {'withdrawn' if old else 'not granted'}, but used by"
+    for level in Level:
+        if level not in new.grants.levels and (old is None or level in old.grants.levels):
+            yield f"spec.grants.levels: {level.name.lower()} {lost}", partial(has_level, level)
     if ANY not in new.grants.tolerations:
-        for grant in sorted({*old.grants.tolerations} - {*new.grants.tolerations}):
-            yield "tolerations", format_value(grant), partial(tolerates, grant)
-    if new.grants.groups:  # without any group, a pod's choice is not checked
+        for grant in sorted({*old.grants.tolerations} - {*new.grants.tolerations}) if old else [ANY]:
+            name = format_value(grant) if old else "a toleration of protected nodes"
+            yield f"spec.grants.tolerations: {name} {lost}", partial(tolerates, grant)
+    if old and new.grants.groups:  # without any group, a pod's choice is not checked
         for group in sorted({*old.grants.groups} - {*new.grants.groups}):
-            yield "groups", group, partial(is_in_group, group)
+            yield f"spec.grants.groups: {group} {lost}", partial(is_in_group, group)
+
+
+def _new_demands(old: ProjectSpec | None, new: ProjectSpec, view: View) -> Iterator[tuple[str, _PodTest]]:
+    """Describe each annotation that a project begins to require, with the test for a pod that lacks it."""
+    if new.grants.groups and not (old and old.grants.groups):
+        yield (
+            "spec.grants.groups: none of them is chosen by",
+            lambda pod: group_of(pod.claim, new.defaults) not in new.grants.groups,
+        )
+    for name in sorted(_quota_names(new) - _quota_names(old)):
+        if (quota := view.quotas.get(name)) and quota.spec:
+            cause = f"spec.grants: NetworkQuota {name} requires a limit that is missing on"
+            yield cause, partial(_lacks_limit, new, name, quota.spec.hard)
+
+
+def _new_key_warnings(old: Quota, new: Quota, context: Context) -> Iterator[str]:
+    added = {*(new.spec.hard if new.spec else ())} - {*(old.spec.hard if old.spec else ())}
+    for project in context.view.projects.values() if added else ():
+        if project.spec and new.name in _quota_names(project.spec):
+            cause = f"spec.hard requires a limit that is missing in NetworkProject {project.name} on"
+            yield from _stop_warning(
+                project.name, cause, partial(_lacks_limit, project.spec, new.name, added), context
+            )
+
+
+def _quota_names(project: ProjectSpec | None) -> set[str]:
+    return {*project.grants.quotas, *project.grants.groups} if project else set()
+
+
+def _lacks_limit(project: ProjectSpec, quota: str, keys: Collection[str], pod: Pod) -> bool:
+    claim = pod.claim.with_defaults(project.defaults)
+    return quota in (*project.grants.quotas, claim.group) and bool(missing_limits(claim, keys))
 
 
 def _top_ref(view: View, pod: Pod) -> Ref:

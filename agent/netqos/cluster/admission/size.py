@@ -22,17 +22,24 @@ _NODE_TERMS = (
 )
 
 
-def refuse_oversized(document: Json, kind: WorkloadKind | None) -> Verdict | None:
-    """Refuse a pod, or a workload of `kind`, with more than `MAX_ENTRIES` entries that are costly to read."""
-    pods = [document] if kind is None else [template for _, template in kind.templates(document)]
-    sizes = chain(_own_sizes(document), *(_sizes(mapping(pod, "spec")) for pod in pods))
-    if all(total <= MAX_ENTRIES for total in accumulate(sizes)):
+def refuse_oversized(new: Json, old: Json, kind: WorkloadKind | None) -> Verdict | None:
+    """Refuse a pod, or a workload of `kind`, with more than `MAX_ENTRIES` entries that are costly to read.
+
+    A stored object that already has more may keep them.
+    """
+    allowed = max(MAX_ENTRIES, sum(_all_sizes(old, kind)))
+    if all(total <= allowed for total in accumulate(_all_sizes(new, kind))):
         return None
     refusal = (
         f"the object has more than {MAX_ENTRIES} containers, resources, tolerations, selector requirements, "
         "scheduling gates and owners together (remove some)"
     )
     return Verdict(refusals=(refusal,))
+
+
+def _all_sizes(document: Json, kind: WorkloadKind | None) -> Iterator[int]:
+    pods = [document] if kind is None else [template for _, template in kind.templates(document)]
+    return chain(_own_sizes(document), *(_sizes(mapping(pod, "spec")) for pod in pods))
 
 
 def _own_sizes(document: Json) -> Iterator[int]:

@@ -72,9 +72,9 @@ class Webhooks:
             return early
         if any(map(review.is_for, OWN_KINDS)):
             return refuse_misspelt_quantities(review.new)
-        if not review.is_for(PODS) or review.subresource:
+        if not review.is_for(PODS) or review.subresource not in {"", "resize"}:
             return ALLOWED
-        if refuse_oversized(review.new, None):
+        if refuse_oversized(review.new, review.old, None):
             return ALLOWED  # Validation refuses it.
         if review.operation != CREATE:
             return Verdict(patch=list(json_patch(review.new, with_earlier_additions(review.new, review.old))))
@@ -100,7 +100,7 @@ class Webhooks:
         if any(map(review.is_for, OWN_KINDS)):
             verdict = judge_own_kind(review, self._context)
         elif kind is not None or review.is_for(PODS) or review.is_for(HPAS):
-            if oversized := refuse_oversized(review.new, kind):
+            if oversized := refuse_oversized(review.new, review.old, kind):
                 return oversized
             verdict = await self._judge_namespaced(review, kind)
         else:

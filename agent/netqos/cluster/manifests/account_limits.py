@@ -7,6 +7,7 @@ change an image in kube-system.
 from __future__ import annotations
 
 import json
+from typing import Any
 
 from netqos.cluster.manifests.guards import admission_policy
 from netqos.cluster.manifests.installation import WEBHOOK_PLURALS, Installation
@@ -20,9 +21,9 @@ def account_limits(installation: Installation) -> list[Json]:
     accounts = f"^system:serviceaccount:{installation.namespace}:{NAME}(-uninstall)?$"
     conditions = [{"name": "by-controller", "expression": f"request.userInfo.username.matches('{accounts}')"}]
 
-    def policy(name: str, rules: list[Json], checks: list[str], allowed: str, **match: Json) -> list[Json]:
+    def policy(name: str, rules: list[Json], checks: list[str], allowed: str, **more: Any) -> list[Json]:
         validations = [{"expression": one, "message": f"{NAME} may {allowed}"} for one in checks]
-        return admission_policy(f"{NAME}-{name}", rules, validations, match=match, matchConditions=conditions)
+        return admission_policy(f"{NAME}-{name}", rules, validations, matchConditions=conditions, **more)
 
     return [
         *policy(
@@ -30,7 +31,9 @@ def account_limits(installation: Installation) -> list[Json]:
             [_rule("*", "DELETE", "*") | {"scope": "Namespaced"}, _rule("", "CREATE", "pods/eviction")],
             ["false"],
             "not delete or evict anything in an exempt namespace",
-            namespaceSelector={"matchExpressions": [installation.exempt_requirement("In")]},
+            match={"namespaceSelector": {"matchExpressions": [installation.exempt_requirement("In")]}},
+            # Matching fails for every user in a namespace that is gone. A false validation still denies.
+            failurePolicy="Ignore",
         ),
         *policy(
             "pods", [_rule("", "UPDATE", "pods")], _pod_checks(), "only remove its scheduling gate from a pod"
@@ -89,13 +92,13 @@ def _pod_checks() -> list[str]:
 
 def _node_checks() -> list[str]:
     new, old = (f"{one}.spec.?taints.orValue([])" for one in ("object", "oldObject"))
-    is_congested = f"taint.key == '{CONGESTED_TAINT}' && taint.effect == 'PreferNoSchedule'"
+    is_own = f"taint.key in ['{CONGESTED_TAINT}', '{STARTUP_TAINT}'] && taint.effect == 'PreferNoSchedule'"
     amounts = ("capacity", "allocatable")
     return [
         _same_metadata(),
         _unchanged_but("spec", "taints"),
-        f"{new}.all(taint, taint in {old} || {is_congested})",
-        f"{old}.all(taint, taint in {new} || {is_congested} || taint.key == '{STARTUP_TAINT}')",
+        f"{new}.all(taint, taint in {old} || {is_own})",
+        f"{old}.all(taint, taint in {new} || {is_own} || taint.key == '{STARTUP_TAINT}')",
         _unchanged_but("status", *amounts),
         *(_unchanged_but(f"status.?{one}.orValue({{}})", MBPS.tx, MBPS.rx) for one in amounts),
     ]

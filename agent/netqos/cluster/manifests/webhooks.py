@@ -8,7 +8,15 @@ from collections.abc import Sequence
 from netqos.cluster.admission.self_test import SELF_TEST_LABEL
 from netqos.cluster.manifests.installation import ADMISSION, NAMESPACE_NAME, PLURALS, Installation, document
 from netqos.cluster.model.documents import Json
-from netqos.cluster.model.keys import GROUP, HEAVY_LABEL, NAME, POD_LABELS, PROJECT_LABEL, TEMPLATE_HASH_LABEL
+from netqos.cluster.model.keys import (
+    GROUP,
+    HEAVY_LABEL,
+    MBPS,
+    NAME,
+    POD_LABELS,
+    PROJECT_LABEL,
+    TEMPLATE_HASH_LABEL,
+)
 from netqos.cluster.model.review import JUDGED_ANNOTATIONS
 
 _TIMEOUT_S = 10
@@ -20,9 +28,11 @@ _AKS_OPT_OUT = {"admissions.enforcer/disabled": "true"}
 _WRITES = ("CREATE", "UPDATE")
 _CREATION_OR_APPLY = (
     "request.operation == 'CREATE' || object.spec.?tolerations != oldObject.spec.?tolerations || "
-    "object.spec.?affinity != oldObject.spec.?affinity"
+    "object.spec.?affinity != oldObject.spec.?affinity || "
+    f"['requests', 'limits'].exists(kind, ['{MBPS.tx}', '{MBPS.rx}'].exists(key, "
+    "object.spec.?containers[?0].?resources[?kind][?key] != oldObject.spec.?containers[?0].?resources[?kind][?key]))"
 )
-"""Selects new pods, and updates that replace a list to which the webhook may have added."""
+"""Selects new pods, and updates that replace a list or map to which the webhook may have added."""
 _ORPHAN_RELABELLED = (
     "(object.metadata.?labels != oldObject.metadata.?labels && "
     f"(request.kind.kind == 'ReplicaSet' || oldObject.metadata.?labels[?'{TEMPLATE_HASH_LABEL}'].hasValue()) && "
@@ -37,7 +47,7 @@ def webhooks(installation: Installation) -> list[Json]:
     mutating = _by_membership(
         installation,
         "mutate",
-        rules=[_rule("", ["pods"], _WRITES)],
+        rules=[_rule("", ["pods", "pods/resize"], _WRITES)],
         matchConditions=[{"name": "creation-or-apply", "expression": _CREATION_OR_APPLY}],
         reinvocationPolicy="IfNeeded",
     )

@@ -1,4 +1,4 @@
-"""The leader's loop that publishes each node's offer as extended resources, and lifts the startup taint.
+"""The leader's loop that publishes each node's offer as extended resources, and keeps the startup taint.
 
 An offer is never less than the requests of the node's pods: a restarting kubelet would fail them.
 """
@@ -17,7 +17,7 @@ from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.ledgers.ledger import version_number
 from netqos.cluster.model.claims import NOTHING
-from netqos.cluster.model.documents import text
+from netqos.cluster.model.documents import Json, text
 from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
 from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import Node, Pod
@@ -128,7 +128,7 @@ class Offers:
         nodes = [
             node
             for node in self._view.nodes.values()
-            if self._may_start(node) or not self._is_published(node)
+            if _has_startup_taint(node) != self.awaits_report(node) or not self._is_published(node)
         ]
         since_s = {node.name: self._outdated_s.get(node.name, now_s) for node in nodes}
         self._outdated_s = {
@@ -143,7 +143,11 @@ class Offers:
 
         The binding guard protects the domains meanwhile. Nothing but the offer protects the node itself.
         """
-        if self._may_start(node) or self.awaits_report(node) or node.capacity_mbps != node.allocatable_mbps:
+        if (
+            _has_startup_taint(node)
+            or self.awaits_report(node)
+            or node.capacity_mbps != node.allocatable_mbps
+        ):
             return False
         requested, offer = self._rooms.requested(node), self._rooms.offer(node)
         for each in Direction:
@@ -160,10 +164,6 @@ class Offers:
     def _is_published(self, node: Node) -> bool:
         offer = self.desired(node)
         return offer is None or node.capacity_mbps == node.allocatable_mbps == offer
-
-    def _may_start(self, node: Node) -> bool:
-        """Return whether a node has the startup taint and may lose it."""
-        return any(taint.key == STARTUP_TAINT for taint in node.taints) and not self.awaits_report(node)
 
     def _is_short(self, node: Node) -> bool:
         requested = self._rooms.requested(node)
@@ -196,14 +196,16 @@ class Offers:
         return is_done
 
     async def _write(self, node: Node) -> bool:
-        offer, may_start = self.desired(node), self._may_start(node)
+        offer, is_awaiting = self.desired(node), self.awaits_report(node)
         try:
             if offer is not None and not self._is_published(node):
                 if not self._view.pods.is_fresh and not self._is_short(node):
                     return False  # The node may have pods that the view lacks.
                 await self._patch(node, offer)
-            if may_start:
-                await self._lift_taint(node)
+            if is_awaiting != _has_startup_taint(node):
+                await self._change_taints(
+                    node, _taint_addition(node) if is_awaiting else _taint_removal(node)
+                )
         except ApiError as problem:
             if problem.code != HTTPStatus.NOT_FOUND:
                 _log.warning("offer-failed", node=node.name, error=str(problem))
@@ -216,16 +218,7 @@ class Offers:
         written = await self._context.home.patch(NODES.path(node.name, subresource="status"), body)
         self._written[node.name] = version_number(text(written, "metadata", "resourceVersion"))
 
-    async def _lift_taint(self, node: Node) -> None:
-        operations = [
-            operation
-            for index, taint in reversed(list(enumerate(node.taints)))
-            if taint.key == STARTUP_TAINT
-            for operation in (
-                {"op": "test", "path": f"/spec/taints/{index}/key", "value": STARTUP_TAINT},
-                {"op": "remove", "path": f"/spec/taints/{index}"},
-            )
-        ]
+    async def _change_taints(self, node: Node, operations: list[Json]) -> None:
         written = await self._context.home.json_patch(NODES.path(node.name), operations)
         self._written[node.name] = version_number(text(written, "metadata", "resourceVersion"))
 
@@ -242,6 +235,33 @@ class Offers:
     def _touch(self, name: str) -> None:
         self._touched.add(name)
         self._urgent.set()
+
+
+def _has_startup_taint(node: Node) -> bool:
+    return any(taint.key == STARTUP_TAINT for taint in node.taints)
+
+
+def _taint_addition(node: Node) -> list[Json]:
+    """Build the JSON patch that marks a node as starting. The autoscaler reads only the key, so no pod is kept off."""
+    taint = {"key": STARTUP_TAINT, "effect": "PreferNoSchedule"}
+    if node.taints:
+        return [{"op": "add", "path": "/spec/taints/-", "value": taint}]
+    return [
+        {"op": "test", "path": "/spec/taints", "value": None},
+        {"op": "add", "path": "/spec/taints", "value": [taint]},
+    ]
+
+
+def _taint_removal(node: Node) -> list[Json]:
+    return [
+        operation
+        for index, taint in reversed(list(enumerate(node.taints)))
+        if taint.key == STARTUP_TAINT
+        for operation in (
+            {"op": "test", "path": f"/spec/taints/{index}/key", "value": STARTUP_TAINT},
+            {"op": "remove", "path": f"/spec/taints/{index}"},
+        )
+    ]
 
 
 async def run(context: Context) -> None:
