@@ -12,6 +12,7 @@ from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Override
 from netqos.model.levels import Direction, Level, PerLevel
+from netqos.model.mode import Mode
 from netqos.model.plan import ApplyResult, Operation, Plan
 from netqos.model.rules import IpMatch, Match, Rule, level_of
 from netqos.model.traffic import Unit
@@ -142,6 +143,9 @@ def override_change(change: OverrideChange) -> schema.OverrideChangeWire:
 
 
 def _unenforced_limits(active: Override, pod_view: PodView, view: AgentView) -> Iterator[str]:
+    if view.mode is Mode.OBSERVE:
+        yield "the override has no effect yet, because the agent only observes"
+        return
     enforcement = Enforcement(view)
     for direction in Direction:
         obstacle = enforcement.limit(pod_view, direction).obstacle if active.limits[direction] else ""

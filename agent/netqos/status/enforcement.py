@@ -17,6 +17,7 @@ from netqos.model.evidence import TrafficVerdict
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID
 from netqos.model.levels import Direction, Level
+from netqos.model.mode import Mode
 from netqos.status.evidence import evidence_of
 from netqos.status.host_ingress import configured_level
 from netqos.status.view import AgentView, BackendView
@@ -54,6 +55,9 @@ class Verdict:
     obstacle: str = ""
 
 
+OBSERVING = Verdict(obstacle="the agent only observes")
+
+
 class Enforcement:
     """Enforcement queries on one snapshot."""
 
@@ -70,6 +74,8 @@ class Enforcement:
 
     def levels(self, direction: Direction) -> Verdict:
         """Check whether the levels of a direction are enforced."""
+        if self.view.mode is Mode.OBSERVE:
+            return OBSERVING
         if self.view.composition is None:
             return Verdict(obstacle="the desired state is not known yet: a source has not synced")
         desired = self.view.composition.desired
@@ -113,6 +119,8 @@ class Enforcement:
         """Check whether a pod's limit is enforced. The verdict is empty if the pod has no limit."""
         if not pod.limits[direction].bps:
             return Verdict()
+        if self.view.mode is Mode.OBSERVE:
+            return OBSERVING
         if (escape := self.view.escapes.get((pod.uid, direction))) is not None:
             return Verdict(obstacle=escape.message)
         capable = [
@@ -219,6 +227,8 @@ class Enforcement:
         self, pod: PodView, direction: Direction, capable: Sequence[str], feature: str
     ) -> Verdict:
         """Remove from `capable` the backends whose findings say that they do not enforce `feature` for the pod."""
+        if self.view.mode is Mode.OBSERVE:
+            return OBSERVING
         if self.view.composition is not None and not self.view.composition.desired.uplinks:
             return Verdict(obstacle="no uplink is known")
         if not pod.addresses and pod.cgroup is None:

@@ -16,7 +16,7 @@ from netqos.model.ids import PodUid
 from netqos.model.inputs import SourceState
 from netqos.model.levels import Direction, Level
 from netqos.parsing.issues import REJECTIONS
-from netqos.status import convert, decisions, evidence, host_ingress, schema, summaries
+from netqos.status import convert, decisions, evidence, host_ingress, observation, schema, summaries
 from netqos.status.counter_deltas import CounterReading
 from netqos.status.enforcement import Enforcement, Verdict, is_without_effect
 from netqos.status.pod_findings import summarize
@@ -36,6 +36,8 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         waited_for=dict(view.waited_for),
         passes=view.passes,
         mode=view.mode.value,
+        mode_source=view.mode_source,
+        observation=observation.describe(view),
         enabled=composition is not None and composition.desired.enabled,
         uptime_s=moment.age_s(view.started_s) or 0.0,
         pods=len(composition.pods) if composition is not None else 0,
@@ -130,17 +132,18 @@ def _level(
     composition, means = view.composition, [view.rates.around(one.decision) for one in latest]
     desired = composition.desired.directions[direction] if composition is not None else None
     band = desired.levels[level] if desired is not None and desired.levels is not None else None
+    observed_bps = view.observation.links[direction].rates_bps[level] if view.observation else 0
     return schema.LevelWire(
         enabled=band is not None and band.enabled,
         guarantee_bps=band.guarantee_bps if band is not None else 0,
         ceiling_bps=band.ceiling_bps if band is not None else None,
         current_ceiling_bps=sum(one.decision.ceilings_bps[level] for one in latest) if latest else None,
-        rate_bps=sum(one.decision.rates_bps[level] for one in latest),
+        rate_bps=observed_bps or sum(one.decision.rates_bps[level] for one in latest),
         backlogged=any(one.decision.backlogged[level] for one in latest),
         pods=sum(pod.level is level for pod in composition.pods) if composition is not None else 0,
         enforced=enforced,
         why=_per_device(latest, lambda one: reason_text.describe_level(level, one.why.levels[level])),
-        mean_rate_bps=sum(mean.rates_bps[level] for mean in means),
+        mean_rate_bps=observed_bps or sum(mean.rates_bps[level] for mean in means),
         mean_backlogged=any(mean.backlogged[level] for mean in means),
         summary=_per_device(latest, lambda one: summaries.describe_level(level, one.why.levels[level])),
     )
@@ -229,6 +232,7 @@ def explain(
     override = next((one for one in view.overrides if one.uid == pod.uid), None)
     return schema.ExplainWire(
         pod=convert.pod(pod, enforcement, counters),
+        mode=view.mode.value,
         choices={
             "level": convert.choices(pod.level_choices),
             "egress": convert.choices(pod.limits.tx.choices),

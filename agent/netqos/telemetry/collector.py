@@ -10,12 +10,14 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from netqos.backend import LeafCounters
+from netqos.engine.observation import Observation
 from netqos.model.composed import PodView
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Freshness
 from netqos.model.levels import Direction, Level
+from netqos.model.mode import Mode
 from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
 from netqos.status.enforcement import Enforcement, is_without_effect
@@ -34,6 +36,14 @@ Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 
 def measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sample]:
     """Yield every series that is derived from the snapshot and the pods' counters."""
+    samples = _measure(view, counters, moment)
+    if view.mode is Mode.OBSERVE:
+        # These would fire alerts, although nothing is meant to be enforced and no pod is held back.
+        return (sample for sample in samples if not sample.name.endswith(("_enforced", "_throttled_seconds")))
+    return samples
+
+
+def _measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sample]:
     pods = sorted(view.composition.pods if view.composition is not None else (), key=_sort_key)
     yield from _node(view, moment)
     for direction in Direction:
@@ -44,6 +54,8 @@ def measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sam
     yield from _pods(view, pods[:MAX_PODS], counters)
     yield Sample("netqos_pods_omitted", (), max(0, len(pods) - MAX_PODS))
     yield from _host_downloads(view, counters.get(DOWNLOADS_UID, ()))
+    if view.observation is not None:
+        yield from _observation(view.observation, pods[:MAX_PODS])
     yield from _sources(view, moment)
     for backend in view.backends.values():
         yield from _backend(backend, moment)
@@ -71,6 +83,8 @@ def _node(view: AgentView, moment: Moment) -> Iterator[Sample]:
     yield Sample("netqos_start_time_seconds", (), moment.unix_s(view.started_s))
     yield Sample("netqos_ready", (), view.ready)
     yield Sample("netqos_enabled", (), enabled)
+    for mode in Mode:
+        yield Sample("netqos_mode", (mode.value,), view.mode is mode)
     yield Sample("netqos_overrides", (), len(view.overrides))
     pods = view.composition.pods if view.composition is not None else ()
     by_level = Counter(pod.level for pod in pods)
@@ -110,7 +124,8 @@ def _level(
     )
     yield Sample("netqos_level_ceiling_bits_per_second", labels, ceiling)
     yield Sample("netqos_level_current_ceiling_bits_per_second", labels, current)
-    yield Sample("netqos_level_rate_bits_per_second", labels, sum(one.rates_bps[level] for one in decisions))
+    measured = [view.observation.links[direction]] if view.observation else decisions
+    yield Sample("netqos_level_rate_bits_per_second", labels, sum(each.rates_bps[level] for each in measured))
     yield Sample("netqos_level_sent_bytes", labels, view.rates.sent_bytes(direction, level))
     yield Sample("netqos_level_backlogged", labels, any(one.backlogged[level] for one in decisions))
 
@@ -149,6 +164,18 @@ def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[
             pod_counters = [one for one in counters.get(pod.uid, ()) if one.direction is direction]
             if pod_counters:
                 yield from _counters("netqos_pod", (*labels, direction_label), pod_counters)
+
+
+def _observation(observation: Observation, pods: list[PodView]) -> Iterator[Sample]:
+    for direction in Direction:
+        use = observation.links[direction]
+        yield Sample("netqos_link_full_seconds", (direction.value,), use.full_s)
+        for level in Level:
+            yield Sample("netqos_link_full_bytes", (direction.value, level.name), use.full_bytes[level])
+        for pod in pods:
+            if above := observation.throttling.pods.get((pod.uid, direction)):
+                labels = (pod.uid, pod.namespace, pod.name, direction.value)
+                yield Sample("netqos_pod_above_limit_seconds", labels, above.total_s)
 
 
 def _host_downloads(view: AgentView, leaves: Sequence[LeafCounters]) -> Iterator[Sample]:

@@ -55,6 +55,21 @@ METRICS: tuple[Metric, ...] = (
     _gauge("start_time_seconds", "Unix time at which the daemon started."),
     _gauge("ready", "1 once every source has synced and a reconcile has used the result."),
     _gauge("enabled", "1 while network QoS is on."),
+    _gauge("mode", "1 for the current mode, enforce or observe, and 0 for the other.", "mode"),
+    _counter(
+        "link_full_seconds",
+        "Time in which the link carried at least 90% of its total; only while observing.",
+        "direction",
+    ),
+    _counter(
+        "link_full_bytes", "Bytes of a level while the link was full; only while observing.", *LEVEL_LABELS
+    ),
+    _counter(
+        "pod_above_limit_seconds",
+        "Time in which a pod was above the limit that it would get; only while observing.",
+        *POD_LABELS,
+        "direction",
+    ),
     _gauge("overrides", "Active temporary overrides."),
     _gauge(
         "total_bits_per_second",

@@ -20,6 +20,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
+from netqos.engine.observation import Observation
 from netqos.engine.throttling import Throttled, Throttling
 from netqos.errors import Retryable
 from netqos.model.health import Finding, warning
@@ -198,6 +199,7 @@ def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
             Moment.now(CLOCK),
         )
     )
+    samples += measure(view(observation=Observation(throttling=throttling)), COUNTERS, Moment.now(CLOCK))
     table = {metric.name: metric for metric in METRICS}
     recorded = [family.name for family in Recorder().registry.collect()]
     assert sorted([*{one.name for one in samples}, *recorded]) == sorted(table)

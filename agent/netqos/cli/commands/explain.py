@@ -86,6 +86,8 @@ def _show_inputs(screen: Screen, answer: Json) -> None:
     screen.prose(f"  addresses {addresses}", hang=4)
     cgroup = f"  cgroup {pod['cgroup'] or 'unknown'}"
     screen.line(cut_middle(cgroup, screen.columns or len(cgroup), screen.mark))
+    if answer["mode"] == "observe":
+        _show_observing(screen, pod)
     if answer["override"] is not None:
         _show_override(screen, answer["override"])
     _show_level(screen, answer)
@@ -132,6 +134,20 @@ def _show_evidence(screen: Screen, pod: Json) -> None:
 def _section(screen: Screen, head: str) -> None:
     screen.line()
     screen.prose(Span(head, "head"), hang=2)
+
+
+def _show_observing(screen: Screen, pod: Json) -> None:
+    notes = [
+        f"its {direction} was above the limit for {limit['throttled_share']:.0%} of the last minute"
+        for direction, limit in pod["limits"].items()
+        if limit["throttled_share"]
+    ]
+    notes.append(
+        "its counters include traffic within the node"
+        if pod["counters"]
+        else "it has no device of its own, so its traffic is not measured"
+    )
+    screen.prose("  ", Span("observing", "warn"), f": {'; '.join(notes)}", hang=4)
 
 
 def _show_override(screen: Screen, override: Json) -> None:

@@ -10,8 +10,16 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.evidence import verdict_counts
 from netqos.cli.output.findings import joined, show_findings
 from netqos.cli.output.format import count, milliseconds, rate, span
+from netqos.cli.output.observation import show_observation
 from netqos.cli.output.screen import Column, Screen, Span
-from netqos.cli.output.summary import DIRECTION_NAMES, bottleneck_summary, enforcers, headline, room
+from netqos.cli.output.summary import (
+    DIRECTION_NAMES,
+    bottleneck_summary,
+    enforcers,
+    headline,
+    level_rate_bps,
+    room,
+)
 from netqos.status.repeats import merge_subjects
 
 STATE_STYLE = {
@@ -50,12 +58,21 @@ def show(screen: Screen, status: Json) -> None:
     for direction_key, direction in status["directions"].items():
         screen.line()
         shown = direction | {"enforced_by": enforcers(direction["enforced_by"], findings)}
-        show_direction(screen, direction_key, shown, has_ceilings=direction_key in ceiling_only)
+        show_direction(
+            screen,
+            direction_key,
+            shown,
+            has_ceilings=direction_key in ceiling_only,
+            is_observed=bool(status["observation"]),
+        )
         for path in status["paths"]:
             if path["direction"] == direction_key:
                 show_path(screen, path)
         if direction_key == "rx":
             _show_downloads(screen, status["host_downloads"], direction, has_ceilings="rx" in ceiling_only)
+    if observation := status["observation"]:
+        show_observation(screen, observation, node=status["node"])
+        screen.prose("  ", Span(observation["scope"], "dim"), hang=2)
     screen.line()
     sources = list(_sources(status["sources"]))
     screen.prose("sources   ", *joined(sources or ["none"]), hang=10)
@@ -65,7 +82,7 @@ def show(screen: Screen, status: Json) -> None:
         screen.prose("auto      ", status["backend_reason"], hang=10)
     if counts := verdict_counts(status["evidence"]):
         screen.prose("pods      ", *joined(counts), hang=10)
-    screen.prose("loop      ", _loop(status["loop"]), hang=10)
+    screen.prose("loop      ", "off" if observation else _loop(status["loop"]), hang=10)
     show_findings(screen, [*status["findings"], *findings])
 
 
@@ -80,7 +97,12 @@ def notes(status: Json) -> Iterator[list[Span | str]]:
 
 
 def show_direction(
-    screen: Screen, direction_key: str, direction: Json, *, has_ceilings: bool = False
+    screen: Screen,
+    direction_key: str,
+    direction: Json,
+    *,
+    has_ceilings: bool = False,
+    is_observed: bool = False,
 ) -> None:
     """Print one direction's total and its levels. With `has_ceilings`, ceilings hold even if guarantees do not."""
     contention = [Span(", contention", "warn")] if direction["contention"] else []
@@ -94,7 +116,7 @@ def show_direction(
         screen.prose("  ", Span(label, "warn"), f": {direction['not_enforced']}", hang=4)
     by = ", ".join(direction["enforced_by"])
     rows = [
-        _level(name, one, by, "ceiling only" if has_ceilings else "no")
+        _level(name, one, by, "ceiling only" if has_ceilings else "no", is_observed=is_observed)
         for name, one in direction["levels"].items()
     ]
     screen.table(LEVELS, rows, indent=2)
@@ -138,14 +160,14 @@ def _show_downloads(screen: Screen, downloads: Json | None, ingress: Json, *, ha
         screen.prose("  host downloads ", verdict, f": {downloads['not_enforced']}", hang=4)
 
 
-def _level(name: str, level: Json, by: str, otherwise: str) -> list[Span | str]:
+def _level(name: str, level: Json, by: str, otherwise: str, *, is_observed: bool) -> list[Span | str]:
     enforced = Span(f"by {by}", "good") if level["enforced"] else Span(otherwise, "warn")
     return [
         name,
         short(level["guarantee_bps"]),
         short(level["ceiling_bps"]),
         short(level["current_ceiling_bps"]),
-        short(None if level["current_ceiling_bps"] is None else level["mean_rate_bps"]),
+        short(level_rate_bps(level, is_observed=is_observed)),
         Span("yes", "warn") if level["mean_backlogged"] else "",
         str(level["pods"]),
         enforced,

@@ -22,6 +22,7 @@ from netqos.cli.client import UPGRADE_HINT, Json, LineStream, Problem, StatusCli
 from netqos.cli.commands.base import DONE, Call, expect_schema
 from netqos.cli.older_daemons import decode_response
 from netqos.cli.output.fit import Part, clipped, fitted
+from netqos.cli.output.observation import THROTTLED_NOTE
 from netqos.cli.output.screen import MAX_WIDTH, Screen, prose_lines
 from netqos.cli.output.terminal import Terminal
 from netqos.cli.output.throttling import measures_throttling
@@ -182,10 +183,21 @@ def read(call: Call, ticks: Ticks) -> Reading:
             at_s=pods["counters_at_s"],
             status=status,
             pods=listed_pods(pods),
-            rates_bps=ticks.rates_bps(status["loop"]["units"]),
+            rates_bps=_observed_rates(status) or ticks.rates_bps(status["loop"]["units"]),
             decisions=tuple(ticks.decisions),
-            note=_note(ticks),
+            note=f"{THROTTLED_NOTE}; {status['observation']['scope']}"
+            if status["observation"]
+            else _note(ticks),
         )
+
+
+def _observed_rates(status: Json) -> dict[str, dict[str, float]]:
+    """Return the levels' rates of an observing agent, which has no ticks."""
+    return {
+        key: {name: level["mean_rate_bps"] for name, level in direction["levels"].items()}
+        for key, direction in status["directions"].items()
+        if status["observation"]
+    }
 
 
 def _note(ticks: Ticks) -> str:

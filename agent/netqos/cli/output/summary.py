@@ -17,7 +17,23 @@ def headline(status: Json) -> list[Span | str]:
     enabled = "on" if status["enabled"] else "off"
     pods, overrides = count(status["pods"], "pod"), count(status["overrides"], "override")
     text = f", network QoS {enabled}, up {span(status['uptime_s'])}, {pods}, {overrides}"
-    return [Span(status["node"], "head"), f"  netqos {status['version']}  ", ready, text]
+    return [Span(status["node"], "head"), f"  netqos {status['version']}  ", ready, *_mode(status), text]
+
+
+def _mode(status: Json) -> list[Span | str]:
+    """Name the mode and its source, unless the agent enforces by its configuration."""
+    source = status["mode_source"]
+    if source == "unknown":
+        return [", ", Span("waiting for its Node", "warn")]
+    if status["mode"] == "observe":
+        return [", ", Span(f"observing ({source})", "warn")]
+    return [f", enforcing ({source})"] if source in {"label", "kept"} else []
+
+
+def level_rate_bps(level: Json, *, is_observed: bool) -> int | None:
+    """Return a level's mean rate, or None if neither the control loop nor an observing agent measures it."""
+    rate_bps: int | None = level["mean_rate_bps"]
+    return rate_bps if is_observed or level["current_ceiling_bps"] is not None else None
 
 
 def bottleneck_summary(path: Json) -> Span:

@@ -109,7 +109,8 @@ def _direction(screen: Screen, now: Reading, direction_key: str) -> Iterator[Par
     if direction["not_enforced"]:
         text: Line = ["  ", Span("not enforced", "warn"), f": {direction['not_enforced']}"]
         yield Part(WARNING, "warnings", prose_lines(text, room=screen.columns, hang=4))
-        if all(one["current_ceiling_bps"] is None for one in direction["levels"].values()):
+        has_loop = any(level["current_ceiling_bps"] is not None for level in direction["levels"].values())
+        if not (has_loop or now.status["observation"]):
             return
     for path in now.status["paths"]:
         if path["direction"] == direction_key and path["proposed_bps"] is not None:

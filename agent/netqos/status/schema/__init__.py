@@ -61,6 +61,7 @@ from netqos.status.schema.node import (
     StatusWire,
     UplinkWire,
 )
+from netqos.status.schema.observation import AboveLimitWire, FullLinkWire, ObservationWire
 from netqos.status.schema.pods import (
     ChoiceWire,
     CounterWire,
@@ -79,6 +80,7 @@ __all__ = [
     "API",
     "SCOPE",
     "SCOPE_WITHIN_NODE",
+    "AboveLimitWire",
     "BackendPlanWire",
     "BackendWire",
     "CeilingWire",
@@ -95,6 +97,7 @@ __all__ = [
     "FailureWire",
     "Feature",
     "FindingWire",
+    "FullLinkWire",
     "HistoryWire",
     "HostDownloadsWire",
     "LevelName",
@@ -106,6 +109,7 @@ __all__ = [
     "MovedWire",
     "NodeDirection",
     "NodeWire",
+    "ObservationWire",
     "OperationWire",
     "OverrideBody",
     "OverrideChangeWire",

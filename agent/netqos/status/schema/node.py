@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from netqos.status.schema.base import FindingWire, LevelName, NodeDirection
 from netqos.status.schema.loop import LoopWire, UplinkPathWire
+from netqos.status.schema.observation import ObservationWire
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,7 +140,9 @@ class StatusWire:
     that the control loop adjusts independently. `waited_for` maps each source that blocks readiness to its problem.
     `passes` counts reconciles since startup.
     `evidence` counts the pods by the first of bypassed, verified, no-traffic-yet and not-checked that a direction has.
-    `mode` is `enforce` or `observe`.
+    `mode` is `enforce` or `observe`. `mode_source` is `file`, `label`,
+    `kept` (the label is invalid or not read yet) or `unknown` (a new agent waits for its Node and changes nothing).
+    `observation` is null unless the agent observes.
     `backend_reason` says which backend `auto` chose and why; it is empty if a setting names the backends.
     """
 
@@ -149,6 +152,8 @@ class StatusWire:
     waited_for: dict[str, str]
     passes: int
     mode: str = "enforce"
+    mode_source: str
+    observation: ObservationWire | None
     enabled: bool
     uptime_s: float
     pods: int

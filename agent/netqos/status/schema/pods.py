@@ -15,7 +15,7 @@ class LimitWire:
     """A pod's limit in one direction (null if it has none), its source, and the backends that enforce it.
 
     `throttled_share` is the share of the last minute in which the limit held the pod back; null without a limit or
-    without counters.
+    without counters. While the agent observes, it is the share in which the pod was above the limit.
     """
 
     bps: int | None
@@ -158,6 +158,7 @@ class ExplainWire:
     """
 
     pod: PodWire
+    mode: str = "enforce"
     choices: dict[Literal["level", "egress", "ingress"], list[ChoiceWire]]
     rules: list[RuleWire]
     override: OverrideWire | None

@@ -1,0 +1,54 @@
+"""Format what enforcement would change on an observing node."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from netqos.cli.client import Json
+from netqos.cli.output.decisions import short
+from netqos.cli.output.format import count, span
+from netqos.cli.output.screen import Screen, Span
+from netqos.cli.output.summary import DIRECTION_NAMES
+
+MAX_PODS = 5
+THROTTLED_NOTE = "observing: nothing is enforced, and throttled means above the limit that the pod would get"
+
+
+def show_observation(screen: Screen, observation: Json, *, node: str) -> None:
+    """Print the backend that would run, how often the link was full, and the pods above their limits."""
+    screen.line()
+    screen.prose(
+        Span(f"if {node} enforced", "head"), f"  observed for {span(observation['observed_s'])}", hang=2
+    )
+    for label, text in _lines(observation):
+        screen.prose(f"  {label:<13}", text, hang=15)
+
+
+def _lines(observation: Json) -> Iterator[tuple[str, Span | str]]:
+    yield "backend", ", ".join(observation["backends"]) or Span("none can run here; see the findings", "bad")
+    for key, link in observation["links"].items():
+        yield DIRECTION_NAMES[key], _full_link(link, observation["observed_s"])
+    pods = observation["above_limit"]
+    texts = [_above_limit(entry) for entry in pods[:MAX_PODS]] or ["no pod"]
+    if len(pods) > MAX_PODS:
+        texts.append(f"and {len(pods) - MAX_PODS} more, which the JSON output lists")
+    for number, text in enumerate(texts):
+        yield "" if number else "above limit", text
+    if observation["unmeasured_pods"] and observation["observed_s"]:
+        yield "not measured", f"{count(observation['unmeasured_pods'], 'pod')} without a device"
+
+
+def _full_link(link: Json, observed_s: float) -> str:
+    if link["full_s"] is None:
+        return "the total is unknown; set node.bandwidth"
+    if not link["full_s"]:
+        return "never full"
+    shares = ", ".join(f"{level} {share:.0%}" for level, share in link["shares"].items())
+    percent = math.ceil(1000 * link["full_s"] / observed_s) / 10
+    return f"full for {span(link['full_s'])} ({percent:g}% of the time), and then {shares}"
+
+
+def _above_limit(entry: Json) -> str:
+    rates = f"up to {short(entry['peak_bps'])} against {short(entry['limit_bps'])}"
+    return f"{entry['pod']} {entry['direction']}: {rates}, for {span(entry['above_s'])}"

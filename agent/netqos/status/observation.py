@@ -1,0 +1,62 @@
+"""Describe what enforcement would change on an observing node. No I/O."""
+
+from __future__ import annotations
+
+from netqos.engine.observation import LinkUse, Observation
+from netqos.model.composed import Composition
+from netqos.model.levels import Direction
+from netqos.status import convert, schema
+from netqos.status.view import AgentView
+
+SCOPE = (
+    "rates come from the pods' devices: they include traffic within the node, and leave out pods without a device "
+    "and ingress that Cilium's BPF host routing delivers"
+)
+
+
+def describe(view: AgentView) -> schema.ObservationWire | None:
+    """Convert the snapshot's observation; None unless the agent observes."""
+    observation, composition = view.observation, view.composition
+    if observation is None or composition is None:
+        return None
+    return schema.ObservationWire(
+        observed_s=round(observation.observed_s, 3),
+        backends=[
+            name
+            for name, backend in view.backends.items()
+            if backend.capabilities and backend.capabilities.available and backend.capabilities.enforces
+        ],
+        links={
+            convert.node_direction(direction): _full_link(
+                observation.links[direction], composition.desired.directions[direction].total_bps
+            )
+            for direction in Direction
+        },
+        above_limit=_above_limit(observation, composition),
+        unmeasured_pods=sum(pod.uid not in observation.measured for pod in composition.pods),
+        scope=SCOPE,
+    )
+
+
+def _full_link(use: LinkUse, total_bps: int | None) -> schema.FullLinkWire:
+    full_bytes = sum(use.full_bytes) or 1
+    return schema.FullLinkWire(
+        full_s=round(use.full_s, 3) if total_bps else None,
+        shares=convert.by_level(use.full_bytes.map(lambda count: round(count / full_bytes, 4))),
+    )
+
+
+def _above_limit(observation: Observation, composition: Composition) -> list[schema.AboveLimitWire]:
+    entries = [
+        schema.AboveLimitWire(
+            pod=pod.full_name,
+            direction=convert.pod_direction(direction),
+            limit_bps=excess.limit_bps,
+            peak_bps=excess.peak_bps,
+            above_s=round(excess.seconds, 3),
+        )
+        for pod in composition.pods
+        for direction in Direction
+        if (excess := observation.excesses.get((pod.uid, direction))) and excess.seconds
+    ]
+    return sorted(entries, key=lambda entry: (-entry.above_s, entry.pod))

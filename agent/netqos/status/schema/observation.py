@@ -1,0 +1,45 @@
+"""Schema of what an observing agent has measured."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from netqos.status.schema.base import LevelName, NodeDirection, PodDirection
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FullLinkWire:
+    """The time for which one direction was full, and each level's fraction of the traffic then.
+
+    `full_s` is null if the total is unknown.
+    """
+
+    full_s: float | None
+    shares: dict[LevelName, float]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AboveLimitWire:
+    """A pod that was above the limit that it would get for `above_s` seconds, at up to `peak_bps`."""
+
+    pod: str
+    direction: PodDirection
+    limit_bps: int
+    peak_bps: int
+    above_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ObservationWire:
+    """What enforcement would have changed in the `observed_s` seconds since the agent began to observe.
+
+    `backends` are those that would run. `above_limit` has the longest time first. `unmeasured_pods` counts the pods
+    and workloads without a device of their own, and `scope` describes what the devices' counters cover.
+    """
+
+    observed_s: float
+    backends: list[str]
+    links: dict[NodeDirection, FullLinkWire]
+    above_limit: list[AboveLimitWire]
+    unmeasured_pods: int
+    scope: str

@@ -1,0 +1,62 @@
+"""What the commands and the metrics show for an observing agent."""
+
+import pytest
+
+from netqos.engine.observation import Moved, Observation, step
+from netqos.model.levels import PerDirection
+from netqos.model.mode import Mode
+from netqos.status.view import LoopView
+from tests.compat.clients import netqosctl
+from tests.unit.cli.daemon import running
+from tests.unit.status.sample import CRUNCH, DESIRED, WEB, M, SampleAgent, with_downloads
+from tests.unit.telemetry.test_metrics import named, values
+
+
+def observing():
+    """Return a snapshot in which batch/crunch has filled the egress for three of four seconds."""
+    state, uplink = Observation(), DESIRED.uplinks[0].index
+    idle, full = Moved({uplink: 0}, {CRUNCH: 0, WEB: 0}), Moved({uplink: 125 * M}, {CRUNCH: 100 * M, WEB: 0})
+    for egress in (idle, full, full, full):
+        state = step(state, DESIRED, PerDirection(tx=egress, rx=idle), 1.0)
+    return with_downloads(
+        mode=Mode.OBSERVE,
+        mode_source="label",
+        observation=state,
+        throttling=state.throttling,
+        loop=LoopView(),
+    )
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        (
+            "status",
+            [
+                "observing (label)",
+                "backend tc",
+                "75%",
+                "L0 20%, L1 0%, L2 80%",
+                "crunch egress: up to 800M",
+                "within the node",
+            ],
+        ),
+        ("top --count=1 --throttled", ["observing (label)", "L2 800 Mbit/s", "batch/crunch", "100% out"]),
+        ("explain batch/crunch", ["observing", "above the limit for 100%"]),
+        ("limit batch/crunch --level=l1 --for=5m", ["no effect yet"]),
+    ],
+)
+def test_a_command_shows_the_mode_and_nothing_as_enforced(capsys, line, expected):
+    with running(SampleAgent(observing())) as socket:
+        code, out = netqosctl(socket, capsys, line)
+    assert (code, [text for text in expected if text not in out]) == (0, []), out
+    assert "by tc" not in out
+
+
+def test_the_metrics_have_the_observation_and_no_series_that_an_alert_would_take_for_a_fault():
+    found = values(observing())
+    assert [name for name, _ in found if "_enforced" in name or "throttled" in name] == []
+    assert named(found, "mode") == {("enforce",): 0, ("observe",): 1}
+    assert named(found, "link_full_seconds") == {("tx",): 3, ("rx",): 0}
+    assert named(found, "level_rate_bits_per_second")["tx", "L2"] == 800 * M
+    assert named(found, "pod_above_limit_seconds")[CRUNCH, "batch", "crunch", "tx"] == 3
