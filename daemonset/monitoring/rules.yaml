@@ -197,3 +197,13 @@ groups:
             A firewall probably blocks the webhook's port from the control plane. Private GKE needs
             controller.webhookPort=10250, and EKS with an overlay CNI controller.hostNetwork=true.
           runbook_url: docs/alerts.md#netqoswebhookunreachable
+      - alert: NetqosControllerWatchFailing
+        expr: min by (instance) (netqos_controller_watch_healthy) == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A controller replica cannot read from an API server.
+          description: >-
+            The hub or the cluster's API server refuses {{ $labels.instance }} or cannot be reached.
+          runbook_url: docs/alerts.md#netqoscontrollerwatchfailing

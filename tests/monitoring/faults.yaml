@@ -152,3 +152,12 @@
   fires: 17m
   labels: {}
   description: None of the replicas of netqos-controller both responds and holds the Lease.
+- alert: NetqosControllerWatchFailing
+  series:
+    netqos_controller_watch_healthy{job="netqos-controller", instance="c", resource="networkquotas"}: 1x10 0x20
+    netqos_controller_watch_healthy{job="netqos-controller", instance="c", resource="pods"}: 1x30
+    netqos_controller_watch_healthy{job="netqos-controller", instance="d", resource="networkquotas"}: 1x10 0 1x20
+  silent: 14m
+  fires: 17m
+  labels: {instance: c}
+  description: The hub or the cluster's API server refuses c or cannot be reached.

@@ -10,9 +10,9 @@ from netqos.cli.kubectl.main import main
 from netqos.cluster.model.documents import parse_time
 from netqos.rig.faults.replies import Body, status
 from tests.apiserver.launch import write_kubeconfig
-from tests.cluster.admission.calls import LEVEL, refusal
+from tests.cluster.admission.calls import EGRESS, LEVEL, annotated, refusal
 from tests.cluster.harness.objects import pod
-from tests.cluster.quota.sequences import KINDS, workload
+from tests.cluster.quota.sequences import KINDS, requesting, workload
 from tests.cluster.quota.support import becomes, tenant
 from tests.cluster.runtime.observing import metric
 from tests.conda.programs import program
@@ -27,7 +27,9 @@ def test_a_member_keeps_its_view_and_reports_the_outage(
     objects.project("default")
     unlabelled = KINDS["Pod"].path(namespace=objects.namespace())
     hub = write_kubeconfig(tmp_path / "hub", proxy.url, proxy.ca_file, token=api.token)
-    (replica,) = own_controllers.start(f"--hub-kubeconfig={hub}", "--cluster-name=east", replicas=1).replicas
+    (replica,) = own_controllers.start(
+        f"--hub-kubeconfig={hub}", "--cluster-name=default", "--placement=autoscaled", replicas=1
+    ).replicas
     api.create(KINDS["ReplicaSet"].path(namespace=team.namespace), workload("ReplicaSet", "web", 2, 100))
     team.wait_charged("200M")
 
@@ -60,6 +62,12 @@ def test_a_member_keeps_its_view_and_reports_the_outage(
     command = ["quota", team.quota, f"--kubeconfig={plane.kubeconfig}"]
     assert main([*command, "-o", "json"]) == 0
     (member,) = json.loads(capsys.readouterr().out)["members"]
-    assert (member["name"], parse_time(member["reported_at"]) >= int(started_s)) == ("east", True)
+    assert (member["name"], parse_time(member["reported_at"]) >= int(started_s)) == ("default", True)
     assert main(command) == 0
-    assert "cluster east last reported at 2" in "".join(capsys.readouterr())
+    assert "cluster default last reported at 2" in "".join(capsys.readouterr())
+
+    # The report also tells the plugin the placement mode, in which a lowered pod is charged its request.
+    api.create(team.pods, pod("lowered", egress="300M", **requesting(300)))
+    api.patch(f"{team.pods}/lowered", annotated({EGRESS: "1M"}))
+    assert main([*command, "--workloads", "--no-headers"]) == 0
+    assert capsys.readouterr().out.split()[1:3] == ["pod/lowered", "300M"]
