@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from netqos.cli.doctor import firewall
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document, netqosctl, workload
 from netqos.rig.node import Rig
@@ -166,3 +167,15 @@ def test_nft_0_9_8_works_while_no_cgroup_is_matched(rig, tmp_path):
     start(daemon, OLD)
     nft(rig, OLDEST, FOREIGN)
     assert "map tx4" in nft(rig, OLDEST, "list ruleset")
+
+
+def test_a_saved_firewall_loads_at_boot_only_without_the_tables_of_netqos(rig):
+    def loads_at_boot(save):
+        saved = rig.node.run(["sh", "-c", save]).stdout
+        assert saved.count(" theirs {") == 3
+        return rig.node.run(["unshare", "--net", "nft", "-f", "-"], text=saved, check=False).returncode == 0
+
+    start(VersionedDaemon(rig, configuration(rig)), OLD)
+    nft(rig, OLD, FOREIGN)
+    assert not loads_at_boot("nft list ruleset")
+    assert loads_at_boot(firewall.SAVE)

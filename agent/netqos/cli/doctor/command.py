@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from netqos.cli.commands.base import DONE, FAILED, Call
-from netqos.cli.doctor import daemon, host, network
+from netqos.cli.doctor import daemon, firewall, host, network
 from netqos.cli.doctor.check import Check, Host, Verdict, unknown
 from netqos.cli.output.screen import Screen, Span
 from netqos.telemetry.logs import quiet_log
@@ -46,6 +46,7 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("rights", lambda: host.rights(where, uses_ebpf=uses_ebpf)),
         ("user namespaces", lambda: host.user_namespaces(where)),
         ("kernel options", lambda: host.kernel_options(where, uses_ebpf=uses_ebpf)),
+        (firewall.NAME, lambda: firewall.saved_tables(where)),
         ("cgroups", lambda: host.cgroups(where, Path(settings.paths.cgroup))),
         ("uplinks", lambda: found),
         ("backends", lambda: [*chosen, *daemon.backends(settings, links)]),

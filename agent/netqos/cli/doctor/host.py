@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import os
 import platform
+import re
 import socket
 import struct
 import sys
@@ -23,6 +24,7 @@ SCHEDULING_HINT = (
     "component) or a real-time priority limit (in systemd, LimitRTPRIO=1)"
 )
 
+_AT_THE_EDGE = "shapes the host's ingress, ipvlan, macvlan, and pods beside a CNI's ingress qdisc"
 OPTIONS = (
     ("sch_htb", "NET_SCH_HTB", "shapes the levels"),
     ("bfifo", "NET_SCH_FIFO", "keeps queues short"),
@@ -31,8 +33,12 @@ OPTIONS = (
     ("clsact", "NET_SCH_INGRESS", "shapes ingress"),
     ("act_mirred", "NET_ACT_MIRRED", "shapes ingress"),
     ("nf_tables", "NF_TABLES_INET", "classifies packets"),
-    ("nft_fib", "NFT_FIB_INET", "identifies host traffic"),
+    ("nft_fib", "NFT_FIB_INET", "verifies source addresses"),
     ("nft_socket", "NFT_SOCKET", "classifies packets by cgroup"),
+    ("nft netdev family", "NF_TABLES_NETDEV", _AT_THE_EDGE),
+    ("nft egress hook", "NETFILTER_EGRESS", _AT_THE_EDGE),
+    ("nft_fwd_netdev", "NFT_FWD_NETDEV", _AT_THE_EDGE),
+    ("nft_dup_netdev", "NFT_DUP_NETDEV", _AT_THE_EDGE),
 )
 EBPF_OPTIONS = (
     ("bpf", "BPF_SYSCALL", "loads the programs"),
@@ -103,13 +109,29 @@ def kernel_options(host: Host, *, uses_ebpf: bool = False) -> list[Check]:
         ]
     needed = EBPF_OPTIONS if uses_ebpf else OPTIONS
     missing = [entry for entry in needed if options.get(f"CONFIG_{entry[1]}", "n") == "n"]
+    doubts = _egress_hook_fix(host) if not uses_ebpf and "CONFIG_NETFILTER_EGRESS" in options else []
     if not missing:
-        return [ok("kernel options", ", ".join(entry[0] for entry in needed))]
+        return [ok("kernel options", ", ".join(entry[0] for entry in needed)), *doubts]
     return [
         warn(
             "kernel options", f"{module} is missing, which {purpose}", f"needs a kernel with CONFIG_{option}"
         )
         for module, option, purpose in missing
+    ] + doubts
+
+
+def _egress_hook_fix(host: Host) -> list[Check]:
+    """Report an egress hook that may misread ports. It has no lower version: RHEL 9.2 added the hook to 5.14."""
+    release = host.read("/proc/sys/kernel/osrelease") or platform.release()
+    series = tuple(map(int, re.findall(r"\d+", release)[:2]))
+    if series == (6, 1) or series >= (6, 6):
+        return []
+    return [
+        unknown(
+            "kernel options",
+            f"the nftables egress hook of Linux {release} may misread ports, which leaves the host's ingress unshaped",
+            'check that the kernel has "netfilter: nf_tables: set transport offset from mac header for netdev/egress"',
+        )
     ]
 
 
