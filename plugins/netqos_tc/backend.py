@@ -36,6 +36,7 @@ from netqos_tc.kernel.jobs import Tools
 from netqos_tc.kernel.monitor import TopologyMonitor
 from netqos_tc.kernel.net_cls import NetClsHierarchy, NetClsSnapshot
 from netqos_tc.kernel.reader import Inventory, Reader
+from netqos_tc.kernel.sandboxes import SandboxDetector
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
 from netqos_tc.model.keys import EdgeKey, LimiterKey
@@ -63,6 +64,7 @@ class Kernel:
         self.monitor = TopologyMonitor(self.route)
         self.cache = KernelCache(self.reader, self.monitor, context.state, context.monotonic)
         self.ports = BridgePorts(self.route)
+        self.sandboxes = SandboxDetector(context.monotonic)
         self.classifier = BpfClassifier()
         legacy_readers = [iptables_legacy.MangleReader(family) for family in iptables_legacy.FAMILIES]
         self.priority_scanner = PriorityScanner(self.netfilter, legacy_readers)
@@ -77,6 +79,7 @@ class Kernel:
         self.route.close()
         self.netfilter.close()
         self.monitor.close()
+        self.sandboxes.close()
         self.classifier.close()
         self.priority_scanner.close()
 
@@ -190,6 +193,7 @@ class TcBackend:
             devices=devices,
             node_addresses=kernel.monitor.addresses,
             hooks=found.hooks,
+            plain_devices=await kernel.sandboxes.plain_devices(devices, found.hooks),
             ports=await kernel.ports.read(devices, found.hooks, self._context.monotonic()),
             own_hooks=self._ownership.own_hooks,
             redirected=self._ownership.redirected,
@@ -259,6 +263,8 @@ class TcBackend:
         return kernel is not None and not (
             await kernel.bypass.has_changed(observed, self._scope)
             or kernel.monitor.has_changed(self._watched_devices())
+            or await kernel.sandboxes.plain_devices(observed.devices, observed.hooks)
+            != observed.plain_devices
             or await kernel.ports.has_changed(observed.devices, observed.hooks, now_s)
             or await kernel.edge_matches.has_changed(self._scope.edge)
             or self._saved_roots.recheck(now_s)

@@ -261,7 +261,7 @@ def test_the_original_root_survives_restarts_and_a_lost_state_directory(rig: Rig
 
 @pytest.mark.kernel("ifb", "clsact")
 def test_a_port_that_cannot_be_redirected_is_reported_until_it_can() -> None:
-    """The pod's port is found with its first packet, however long the foreign `ingress` qdisc has existed."""
+    """The pod's port is found with its first packet, however long the shared filter block has existed."""
     with Rig(pods=("web", "batch"), network=NETWORKS["bridge"]) as rig:
         limits = {"egress": "30M", "ingress": "4M"}
         document = {
@@ -278,7 +278,7 @@ def test_a_port_that_cannot_be_redirected_is_reported_until_it_can() -> None:
             daemon.start()
             assert eventually(lambda: "clsact" in tc(rig, f"qdisc show dev {veth}"))
             assert refused(daemon, "web") == set()
-            at_once = f"qdisc del dev {veth} clsact\nqdisc add dev {veth} ingress\n"
+            at_once = f"qdisc del dev {veth} clsact\nqdisc add dev {veth} egress_block 7 clsact\n"
             daemon.signal(signal.SIGSTOP)  # or it could restore the clsact qdisc between the two commands
             try:
                 rig.node.run(["tc", "-batch", "-"], text=at_once)
@@ -291,7 +291,7 @@ def test_a_port_that_cannot_be_redirected_is_reported_until_it_can() -> None:
             assert refused(daemon, "batch") == set()
             answer = daemon.client.put("/v1/overrides?pod=web", {"ingress": "3M", "ttl": "60s"})
             assert veth in answer["not_enforced"][0]
-            tc(rig, f"qdisc del dev {veth} ingress")
+            tc(rig, f"qdisc del dev {veth} clsact")
             assert eventually(lambda: refused(daemon, "web") == set())
 
 

@@ -461,13 +461,13 @@ async def test_a_foreign_filter_in_the_redirects_place_stays_and_is_reported(
 
 
 async def test_a_pod_whose_bridge_port_cannot_be_redirected_is_reported() -> None:
-    """One pod's port has a foreign `ingress` qdisc. The other pod on the bridge keeps its guarantee."""
+    """One pod's port has a shared filter block. The other pod on the bridge keeps its guarantee."""
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node:
         expected = desired(node, pod(node, "web", rx_bps=5 * M), pod(node, "bulk", rx_bps=7 * M))
         await node.apply_state(expected)
         veth = node.rig.pod("web").link
         node.tc("qdisc", "del", "dev", veth, "clsact")
-        node.tc("qdisc", "add", "dev", veth, "ingress")
+        node.tc("qdisc", "add", "dev", veth, "egress_block", "7", "clsact")
         for name in ("web", "bulk"):
             node.rig.pod(name).call(send, node.rig.wire.address, 3)
             node.rig.wire.call(send, node.rig.pod(name).address, 3)
@@ -476,7 +476,7 @@ async def test_a_pod_whose_bridge_port_cannot_be_redirected_is_reported() -> Non
         node.rig.node.run(["ip", "neigh", "flush", "all"])
         node.rig.node.run(["ip", "link", "set", "dev", veth, "type", "bridge_slave", "fdb_flush"])
         assert denied(await node.apply_state(expected)) == {veth, "pod ns/web"}
-        node.tc("qdisc", "del", "dev", veth, "ingress")
+        node.tc("qdisc", "del", "dev", veth, "clsact")
         assert not await node.backend.is_untouched()
         assert denied(await node.apply_state(expected)) == set()
 

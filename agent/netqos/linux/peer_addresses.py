@@ -9,7 +9,7 @@ from typing import Final
 
 from pyroute2.netlink import rtnl
 
-from netqos.linux.links import decode_address
+from netqos.linux.links import IFINFOMSG, decode_address, decode_link
 from netqos.linux.netlink import NetlinkSocket, Request
 from netqos.linux.reader import READ_ERRORS
 
@@ -17,6 +17,7 @@ MAX_AGE_S: Final = 60.0
 """A change in another namespace causes no event here. Each read is one dump, and a pod rarely changes its address."""
 
 _IFA_TARGET_NETNSID: Final = 10  # include/uapi/linux/if_addr.h
+_IFLA_TARGET_NETNSID: Final = 46  # include/uapi/linux/if_link.h
 _IFADDRMSG_BYTES: Final = 8
 
 
@@ -39,11 +40,20 @@ class PeerAddresses:
         for key in namespace_ids.items():
             read_s, addresses = self._known.get(key, (now_s, frozenset()))
             is_current = addresses and now_s - read_s < MAX_AGE_S
-            known[key] = (read_s, addresses) if is_current else (now_s, await self._dump(key[1]))
+            known[key] = (read_s, addresses) if is_current else (now_s, await self.addresses(key[1]))
         self._known = known
         return {ifindex: addresses for (ifindex, _id), (_read_s, addresses) in known.items()}
 
-    async def _dump(self, namespace_id: int) -> frozenset[str]:
+    async def link_kinds(self, namespace_id: int) -> frozenset[str]:
+        """Return the kinds of a namespace's devices."""
+        body = bytes(IFINFOMSG.size) + struct.pack("=HHi", 8, _IFLA_TARGET_NETNSID, namespace_id)
+        try:
+            replies = await self._route.dump(Request(rtnl.RTM_GETLINK, 0, body))
+        except READ_ERRORS:  # the namespace is gone
+            return frozenset()
+        return frozenset(decode_link(reply.body).kind for reply in replies)
+
+    async def addresses(self, namespace_id: int) -> frozenset[str]:
         """Return a namespace's addresses, except those that it has before the CNI has configured it."""
         body = bytes(_IFADDRMSG_BYTES) + struct.pack("=HHi", 8, _IFA_TARGET_NETNSID, namespace_id)
         try:

@@ -7,6 +7,8 @@ of each connection that sends, under the addresses and ports that it has on the 
 up. NAT does not matter there. A connection that is not recorded, for whatever reason, is not touched.
 
 A classified incoming packet is forwarded to the IFB, which returns it to its device behind the ingress hook.
+
+The table also redirects at the egress hook of a pod's device where a CNI's `ingress` qdisc excludes clsact.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from netqos_tc.classifier.matches import ip
 from netqos_tc.model import handles
 from netqos_tc.model.handles import KINDS, RULES_MAP
 from netqos_tc.model.keys import ADDRESS_MAPS, RulesKey, chain_name
-from netqos_tc.model.specs import ChainSpec, EdgeElement, EdgeSpec, RuleSpec, RulesSpec
+from netqos_tc.model.specs import POD_CHAIN, ChainSpec, EdgeElement, EdgeSpec, RuleSpec, RulesSpec
 
 MAX_CONNECTIONS: Final = 65_536
 
@@ -46,7 +48,7 @@ _FIRST: Final = -150
 """The egress priority: before the chain that counts unclassified packets (`netqos_tc.diagnostics.unclassified`)."""
 
 _LAST: Final = 2_000_000_000
-"""The ingress priority. A packet that returns from the IFB skips all later chains of the hook."""
+"""The priority of the chains that redirect. A packet that returns from the IFB skips all later chains of the hook."""
 
 _VERSIONS: Final = (4, 6)
 _FLOW_TIMEOUTS: Final = {"tcp": "2s", "udp": "30s"}
@@ -145,6 +147,7 @@ class EdgeTraffic:
     - `downloads`: the minor of the leaf for the host's downloads, or 0. With it, forwarded TCP is shaped too.
     - `unshaped`: the leaves of workloads of which only the packets that a rule selects are redirected.
     - `chains`: the rules of these pods and workloads.
+    - `pod_devices`: the name of each pod's device on which packets with an ingress class are redirected, by ifindex.
     """
 
     addresses: PerDirection[Mapping[str, int]]
@@ -154,6 +157,7 @@ class EdgeTraffic:
     downloads: int = 0
     unshaped: tuple[int, ...] = ()
     chains: Mapping[RulesKey, RulesSpec] = field(default_factory=dict)
+    pod_devices: Mapping[int, str] = field(default_factory=dict)
 
     @property
     def has_connections(self) -> bool:
@@ -163,7 +167,7 @@ class EdgeTraffic:
     @property
     def has_ingress(self) -> bool:
         """Whether any packets are redirected to the IFB."""
-        return self.has_connections or bool(self.addresses.rx)
+        return self.has_connections or bool(self.pod_devices or self.addresses.rx)
 
 
 def edge_spec(
@@ -182,6 +186,9 @@ def edge_spec(
         )
         chains[outgoing] = list(_outgoing(traffic, device))
         chains[incoming] = list(_incoming(traffic, device))
+    for ifindex, name in traffic.pod_devices.items():
+        to_pod = ChainSpec(name=f"{POD_CHAIN}{ifindex}", hook=EGRESS_HOOK, priority=_LAST, devices=(name,))
+        chains[to_pod] = [f"meta priority & 0xffff0000 == 0x{KINDS.rx.root:08x} goto to_ifb"]
     if traffic.has_ingress:
         is_probe = f"meta priority & 0xffff0000 == 0x{KINDS.rx.root ^ _PROBE_BIT:08x}"
         heartbeat = ChainSpec(name="heartbeat", hook=EGRESS_HOOK, priority=_FIRST, devices=(ifb,))

@@ -25,6 +25,7 @@ class TcObserved(ObservedState):
     - `saved`: original root qdiscs from the state directory, by device name.
     - `last_minors`: the last known minor of each owner, so that classes survive a flush of the nft table.
     - `routes`, `devices`, `hooks`: how workloads are reached, and the foreign filters on those devices.
+    - `plain_devices`: the devices with an `ingress` qdisc and no sandbox behind them (`netqos_tc.kernel.sandboxes`).
     - `node_addresses`: the node's own addresses, read only on a kernel without `fib`.
     - `ports`: the bridge port of each address, read only if some port cannot be redirected or needs a limiter.
     - `own_hooks`: devices whose clsact qdisc netqos created, even if its filter was deleted since.
@@ -45,6 +46,7 @@ class TcObserved(ObservedState):
     routes: Routes = field(default_factory=Routes)
     devices: Mapping[int, Device] = field(default_factory=dict)
     hooks: Mapping[int, Hook] = field(default_factory=dict)
+    plain_devices: frozenset[int] = frozenset()
     node_addresses: frozenset[str] = frozenset()
     ports: Mapping[str, int] = field(default_factory=dict)
     own_hooks: frozenset[int] = frozenset()

@@ -6,8 +6,8 @@ units (bytes per second, scheduler ticks), so that objects read back compare equ
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Container, Mapping
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from netqos.model.levels import Direction
@@ -17,6 +17,8 @@ from netqos_tc.model.keys import SetKey
 BFIFO = "bfifo"
 FQ_CODEL = "fq_codel"
 TBF = "tbf"
+POD_CHAIN = "veth"
+"""With an ifindex, the name of the edge table's chain on a pod's device."""
 
 _DIRECTIONS = {f"{handles.KINDS[direction].major:x}": direction for direction in Direction}
 
@@ -302,6 +304,20 @@ class EdgeSpec:
     def leaves(self) -> frozenset[tuple[Direction, int]]:
         """The direction and minor of each class that an element selects."""
         return frozenset(filter(None, (element.leaf for element in self.elements)))
+
+    @property
+    def pod_devices(self) -> frozenset[int]:
+        """The pods' devices on which the table redirects."""
+        numbers = (chain.name.removeprefix(POD_CHAIN) for chain in self.chains)
+        return frozenset(int(number) for number in numbers if number.isdecimal())
+
+    def on_devices(self, devices: Container[int]) -> EdgeSpec:
+        """Return the table without the chains of other pods' devices than these, for a comparison."""
+        gone = {f"{POD_CHAIN}{ifindex}" for ifindex in self.pod_devices if ifindex not in devices}
+        chains = frozenset(chain for chain in self.chains if chain.name not in gone)
+        return replace(
+            self, chains=chains, rules=tuple(rule for rule in self.rules if rule.chain not in gone)
+        )
 
     @property
     def minors(self) -> frozenset[int]:

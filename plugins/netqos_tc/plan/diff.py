@@ -173,6 +173,9 @@ def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, obser
     if _is_for_other_nics(key):
         return before is None or after is None
     if isinstance(key, EdgeKey):
+        if isinstance(before, EdgeSpec) and isinstance(observed.last_edge, EdgeSpec):
+            # Most kernels delete a chain with its device.
+            return before.on_devices(observed.devices) == observed.last_edge.on_devices(observed.devices)
         return before == observed.last_edge
     if isinstance(key, LimiterKey):
         return after is None or (before is None and key not in observed.limited)

@@ -1,7 +1,7 @@
 """Decide which traffic is shaped at the uplinks' edge (`netqos_tc.classifier.edge_table`), and report the rest.
 
 That is the ingress of host-network workloads and of the host's downloads, and both directions of pods on ipvlan or
-macvlan. A node without such traffic gets no table.
+macvlan, and the ingress of pods whose device cannot have clsact. A node without such traffic gets no table.
 
 The node cannot see a pod's device. A pod on macvlan looks like one on SR-IOV, or one whose parent is no uplink: the
 route leads to the uplink in each case. All of them get elements, but a pod counts as enforced only once its elements
@@ -16,6 +16,7 @@ from typing import Final
 
 from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
+from netqos.linux.topology import exits
 from netqos.model import host_ingress
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.health import Finding, info
@@ -26,6 +27,7 @@ from netqos_tc.classifier.edge_table import EdgeTraffic, HookedDevice
 from netqos_tc.htb.leaves import Member
 from netqos_tc.htb.placement import Placement
 from netqos_tc.model import handles
+from netqos_tc.model.keys import EdgeKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import EdgeSpec
 from netqos_tc.plan import bypass
@@ -83,13 +85,15 @@ def build(
         members,
         PerDirection(tx=minors if is_shaped.tx else {}, rx=minors if is_shaped.rx else {}),
     )
+    if has_ingress:
+        traffic = replace(traffic, pod_devices=_without_clsact(desired, observed, placed))
     findings = [] if has_ingress else list(without_ifb(desired))
     if opaque := [one.name for one in desired.tunnels if one.kind not in _KNOWN_TUNNEL_KINDS]:
         traffic = replace(traffic, has_udp=False)
         uncovered = f"UDP, which cannot be distinguished from the outer packets of the tunnel {opaque[0]}"
         hosted = (placed.pods[minor] for minor in members if minor in placed.pods)
         findings += (coverage.ingress_partly_covered(pod, uncovered) for pod in hosted)
-    if not minors and not members:
+    if not minors and not members and not traffic.pod_devices:
         return Edge(pod_devices=pod_devices, findings=tuple(findings))
     directions = [direction for direction in Direction if is_shaped[direction]]
     confirmed, awaited = set[PodUid](), set[tuple[Direction, str]]()
@@ -151,6 +155,20 @@ def _siblings(
         if found:
             siblings[minor] = found + unrouted
     return siblings, pod_devices
+
+
+def _without_clsact(desired: DesiredState, observed: TcObserved, placed: Placement) -> dict[int, str]:
+    """Return the pods' devices on which the table redirects, because an `ingress` qdisc excludes clsact."""
+    if not observed.plain_devices:
+        return {}
+    uplinks = frozenset(uplink.index for uplink in desired.uplinks)
+    routed = {observed.routes.device(address) or 0 for own in placed.destinations.values() for address in own}
+    used = {port for device in routed - uplinks for port in exits(device, observed.devices, uplinks=uplinks)}
+    existing = observed.specs.get(EdgeKey())
+    if not desired.complete and isinstance(existing, EdgeSpec):
+        used |= existing.pod_devices
+    names = {ifindex: observed.device_name(ifindex) for ifindex in used & observed.plain_devices}
+    return {ifindex: name for ifindex, name in names.items() if handles.NFT_DEVICE_NAME.fullmatch(name)}
 
 
 def _is_pod_device(device: int, uplinks: frozenset[int], observed: TcObserved) -> bool:

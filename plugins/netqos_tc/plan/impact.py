@@ -76,7 +76,7 @@ def affected_subjects(key: Key, specs: Iterable[Spec | None], names: Names) -> t
         case ElementKey() | SetKey():
             minors = [one.minor for one in specs if isinstance(one, ElementSpec)]
         case EdgeKey():
-            minors = sorted({minor for _direction, minor in _edge_leaves(specs)})
+            return _edge_subjects(tuple(specs), names) or (subject(key, names),)
         case RedirectKey() | LimiterKey():
             pods = tuple(f"pod {name}" for name in names.pods_by_device.get(key.ifindex, ()))
             return pods or (subject(key, names),)
@@ -107,10 +107,19 @@ def denies(key: Key, specs: Iterable[Spec | None], names: Names) -> str:
             return ""
 
 
+def _edge_subjects(specs: Sequence[Spec | None], names: Names) -> tuple[str, ...]:
+    before, after = (spec if isinstance(spec, EdgeSpec) else EdgeSpec() for spec in specs)
+    kept = before.pod_devices & after.pod_devices
+    is_intact = replace(before, elements=after.elements).on_devices(kept) == after.on_devices(kept)
+    devices = sorted(after.pod_devices - kept if is_intact else after.pod_devices)
+    pods = (f"pod {name}" for ifindex in devices for name in names.pods_by_device.get(ifindex, ()))
+    return (*_workloads(sorted({minor for _direction, minor in _edge_leaves(specs)}), names), *pods)
+
+
 def _edge_leaves(specs: Iterable[Spec | None]) -> set[tuple[Direction, int]]:
     """Return the leaves that a change of the edge table affects: those of the changed elements, if only they differ."""
     before, after = (one if isinstance(one, EdgeSpec) else EdgeSpec() for one in specs)
-    is_intact = replace(before, elements=after.elements) == after
+    is_intact = replace(before, elements=after.elements).on_devices(()) == after.on_devices(())
     elements = before.elements ^ after.elements if is_intact else before.elements | after.elements
     return {one.leaf for one in elements if one.leaf is not None}
 

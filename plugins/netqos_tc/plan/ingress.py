@@ -8,7 +8,7 @@ through `netqos_tc.plan.edge`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.backend import other_links
@@ -109,7 +109,10 @@ def known_ports(addresses: Iterable[str], candidates: frozenset[int], observed: 
 def obstacle(hook: Hook) -> str:
     """Return why a redirect cannot be added to a hook, or an empty string if it can."""
     if hook.has_ingress:
-        return "the device has a foreign `ingress` qdisc, which excludes clsact"
+        return (
+            "the device has a foreign `ingress` qdisc, which excludes clsact; nftables redirects instead only with "
+            "its egress hook, and not for a sandboxed pod"
+        )
     if hook.has_block:
         return "its clsact qdisc takes its egress filters from a block that other devices may share"
     if handles.REDIRECT_PREFERENCE in hook.preferences:
@@ -191,7 +194,9 @@ def build(
 ) -> Ingress:
     """Compute the ingress objects. A workload gets a leaf if it has a destination address or is a member of `edge`."""
     total_bps = desired.directions.rx.total_bps
-    found = _locate(placed, desired, observed, edge)
+    by_nft = edge.spec.pod_devices if edge.spec is not None else frozenset()
+    hooks = {ifindex: hook for ifindex, hook in observed.hooks.items() if ifindex not in by_nft}
+    found = _locate(placed, desired, replace(observed, hooks=hooks), edge)
     parameters = TreeParameters(
         ifindex=handles.IFB_INDEX,
         mtu=_largest_mtu(desired, observed, found.devices),
@@ -212,7 +217,9 @@ def build(
     ruled_pods = [one.classes.rx for one in ruled]
     ifb_tree = build_tree(parameters, members, observed.classes_on(handles.IFB_INDEX), ruled_pods)
     beside = other_nics.build(other_links.find(desired, observed), placed, parameters, observed)
-    redirects, findings = _redirects(found.devices, observed, uses_bpf_classifier=uses_bpf_classifier)
+    redirects, findings = _redirects(
+        found.devices.keys() - by_nft, observed, uses_bpf_classifier=uses_bpf_classifier
+    )
     specs: dict[Key, Spec] = {
         LinkKey(handles.IFB_INDEX): LinkSpec(),
         **ifb_tree.specs,

@@ -99,7 +99,7 @@ def prerequisites(key: Key, after: Spec, roots: Sequence[int]) -> tuple[Key, ...
 
 
 def _redirects(edge: EdgeSpec) -> bool:
-    return any(direction is Direction.RX for direction, _minor in edge.leaves)
+    return bool(edge.pod_devices) or any(direction is Direction.RX for direction, _minor in edge.leaves)
 
 
 def _references(key: Key, before: Spec | None, after: Spec | None) -> Iterator[Referenced]:
