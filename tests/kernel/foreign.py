@@ -57,11 +57,11 @@ def limit_as_cni(rig: Rig, pod: str, *, tx: str = "", rx: str = "", ifb: str = "
         )
 
 
-def limit_as_calico(rig: Rig, pod: str, *, tx: str = "", rx: str = "") -> bool:
+def limit_as_calico(rig: Rig, pod: str, *, tx: str = "", rx: str = "", burst: str = "32kb") -> bool:
     """Repeat Felix's steps for a pod's bandwidth annotations until one fails. Return whether all succeeded."""
     link = rig.pod(pod).link
     ifb = "bwcali" + hashlib.sha512(link.encode()).hexdigest()[:9]
-    bucket = "root handle 1: tbf rate {} burst 32kb latency 25ms"
+    bucket = f"root handle 1: tbf rate {{}} burst {burst} latency 25ms"
     steps = [f"tc qdisc add dev {link} {bucket.format(rx)}"] if rx else []
     if tx:
         steps += [

@@ -48,6 +48,9 @@ def test_netqos_enforces_the_limit_that_its_clsact_keeps_calico_from_adding(node
     wait_until(lambda: "calico-limiter-blocked" in node.codes(), timeout_s=30)
     assert pod_codes(node) == ["calico-limit-adopted", "limited-by-cni"]
     assert_limited(node)
+
+    kube.annotate_pod("web", dict.fromkeys(ANNOTATIONS))
+    wait_until(lambda: "calico-limiter-blocked" not in node.codes())
     node.daemon.stop()
 
 
@@ -64,4 +67,21 @@ def test_limits_that_calico_installed_first_are_left_to_it(node: Node, kube: Kub
     assert pod_codes(node) == ["limited-by-cni", "limited-by-cni"]
     assert "calico-limiter-blocked" not in node.codes()
     assert_limited(node)
+    node.daemon.stop()
+
+
+@pytest.mark.kernel("nft-egress")
+def test_a_long_burst_is_left_to_calico_only_if_the_pod_asked_for_it(node: Node, kube: Kube) -> None:
+    """Calico's default fills the kernel's 32 bits of ticks, which is 275 seconds at any rate."""
+    assert limit_as_calico(node.rig, "web", tx="2mbit", rx="3mbit", burst="68000000")
+    kube.create_pod("web", ips=[node.rig.pod("web").address], annotations=ANNOTATIONS)
+    node.daemon.start()
+    wait_until(lambda: "web" in node.pods() and "ceil 2Mbit" in node.classes())
+    assert limits(node) == (2_000_000, 3_000_000)
+    assert_limited(node)
+
+    kube.annotate_pod(
+        "web", {"qos.projectcalico.org/egressBurst": "544M", "qos.projectcalico.org/ingressBurst": "1M"}
+    )
+    wait_until(lambda: limits(node) == (None, 3_000_000))
     node.daemon.stop()

@@ -46,6 +46,7 @@ BANDWIDTHS = "{domain}/{word}-bandwidth"
 CALICO_BANDWIDTHS = PerDirection(
     tx="qos.projectcalico.org/egressBandwidth", rx="qos.projectcalico.org/ingressBandwidth"
 )
+CALICO_BURSTS = PerDirection(tx="qos.projectcalico.org/egressBurst", rx="qos.projectcalico.org/ingressBurst")
 CNI_ANNOTATIONS = frozenset(
     key
     for one in Direction

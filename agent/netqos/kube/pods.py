@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from netqos.errors import Rejected
 from netqos.koordinator.annotations import (
     BANDWIDTHS,
+    CALICO_BURSTS,
     CNI_ANNOTATIONS,
     EXTRA_ANNOTATIONS,
     NET_QOS_CLASS,
@@ -41,6 +42,8 @@ ANNOTATIONS = (
     *(BANDWIDTHS.format(domain="koordinator.sh", word=direction.pod_word) for direction in Direction),
     *sorted(CNI_ANNOTATIONS),
     *EXTRA_ANNOTATIONS,
+    CALICO_BURSTS.tx,
+    CALICO_BURSTS.rx,
 )
 CRITICAL_CLASSES = ("system-node-critical", "system-cluster-critical")
 FINISHED = ("Succeeded", "Failed")

@@ -137,8 +137,8 @@ class NetworkReader:
             lambda body: None if tc.is_leaf_qdisc_of(body, skip_leaves_of) else tc.decode_qdisc(body),
         )
 
-    async def class_rates(self, device: int) -> dict[int, int]:
-        """Map each classid of a device to its HTB rate in bits per second."""
+    async def class_rates(self, device: int) -> dict[int, tuple[int, float]]:
+        """Map each classid of a device to its HTB rate in bits per second and its burst in seconds."""
         return dict(await self._dump(tc_requests.dump_classes(device), tc.decode_class))
 
     async def filters(self, device: int, hook: str) -> list[tc.Filter]:

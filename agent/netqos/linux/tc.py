@@ -40,6 +40,8 @@ TCA_U32_SEL: Final = 5
 _TCA_STAB, _TCA_EGRESS_BLOCK = 8, 14
 _TCA_PARMS = 1  # TCA_TBF_PARMS and TCA_HTB_PARMS, which both start with a struct tc_ratespec
 _RATE_OFFSET = 8
+_BUFFER_OFFSETS: Final = {"tbf": (28,), "htb": (24, 28)}  # in struct tc_tbf_qopt and tc_htb_opt
+_TICK_S = 64e-9
 _TCA_RATE64: Final = {"tbf": 4, "htb": 6}
 _TCA_BPF_NAME, _TCA_BPF_ID = 7, 11
 _TCA_ACTIONS: Final = {
@@ -82,6 +84,8 @@ class Counters(NamedTuple):
 class Qdisc:
     """A qdisc. Handle 0 marks a default qdisc of the kernel, and `rate_bps` is 0 unless it limits the rate.
 
+    `burst_s` is the time in which that rate fills its token bucket.
+
     `options` and `stats` stay encoded, and are not compared because both can hold counters. `egress_block` is the
     shared filter block of a clsact, or 0. `has_size_table` says that the qdisc has a size table (`stab`).
     """
@@ -91,6 +95,7 @@ class Qdisc:
     handle: int
     parent: int
     rate_bps: int = 0
+    burst_s: float = 0
     options: bytes = field(default=b"", compare=False)
     stats: bytes = field(default=b"", compare=False)
     egress_block: int = 0
@@ -190,6 +195,7 @@ def decode_qdisc(body: bytes) -> Qdisc:
         handle=handle,
         parent=parent,
         rate_bps=_rate_bps(attrs, kind) if kind == "tbf" else 0,
+        burst_s=_burst_s(attrs, kind) if kind == "tbf" else 0,
         options=attrs.get(TCA_OPTIONS, b""),
         stats=attrs.get(TCA_STATS2, b""),
         egress_block=u32(attrs.get(_TCA_EGRESS_BLOCK)),
@@ -197,11 +203,12 @@ def decode_qdisc(body: bytes) -> Qdisc:
     )
 
 
-def decode_class(body: bytes) -> tuple[int, int]:
-    """Return a class's id and its rate in bits per second, which is 0 unless it is an HTB class."""
+def decode_class(body: bytes) -> tuple[int, tuple[int, float]]:
+    """Return a class's id with its rate and burst as in `Qdisc`, which are 0 unless it is an HTB class."""
     handle = TCMSG.unpack_from(body)[2]
     attrs = attributes(body, TCMSG.size)
-    return handle, _rate_bps(attrs, "htb") if text(attrs.get(TCA_KIND, b"")) == "htb" else 0
+    is_htb = text(attrs.get(TCA_KIND, b"")) == "htb"
+    return handle, (_rate_bps(attrs, "htb"), _burst_s(attrs, "htb")) if is_htb else (0, 0)
 
 
 def without_counting(entries: Iterable[Filter]) -> list[Filter]:
@@ -277,6 +284,11 @@ def decode_flowtable(body: bytes) -> Flowtable:
         devices=tuple(text(value) for _, value in each_attribute(devices)),
         is_offloaded=bool(flags & _NFT_FLOWTABLE_HW_OFFLOAD),
     )
+
+
+def _burst_s(attrs: Mapping[int, bytes], kind: str) -> float:
+    parameters = attributes(attrs.get(TCA_OPTIONS, b"")).get(_TCA_PARMS, b"")
+    return min(u32(parameters[offset:]) for offset in _BUFFER_OFFSETS[kind]) * _TICK_S
 
 
 def _rate_bps(attrs: Mapping[int, bytes], kind: str) -> int:

@@ -184,12 +184,15 @@ NO_CNI_LIMITER: PerDirection[CniLimiter] = PerDirection(tx="", rx="")
 class CniLimiters:
     """The CNI limiters that enforce `kubernetes.io/*-bandwidth`, for single addresses or for all pods.
 
-    `rates_bps` has the rate of each limiter that has a fixed one.
+    `rates_bps` has the rate of each limiter that has a fixed one, and `bursts_s` its burst in seconds at that rate.
+    `blocked` has the addresses behind each device whose clsact qdisc keeps Calico from adding a limiter.
     """
 
     by_address: Mapping[str, PerDirection[CniLimiter]] = field(default_factory=dict)
     of_all: PerDirection[CniLimiter] = NO_CNI_LIMITER
     rates_bps: Mapping[CniLimiter, int] = field(default_factory=dict)
+    bursts_s: Mapping[CniLimiter, float] = field(default_factory=dict)
+    blocked: Mapping[str, frozenset[str]] = field(default_factory=dict)
 
     def of(self, addresses: tuple[str, ...]) -> PerDirection[CniLimiter]:
         """Return the limiters of the pod with these addresses."""

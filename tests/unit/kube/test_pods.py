@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from netqos.engine.pods import resolve
 from netqos.engine.pods.resolve import PodContext, resolve_pod
-from netqos.koordinator.annotations import EXTRA_ANNOTATIONS, parse_annotations
+from netqos.koordinator.annotations import CALICO_BURSTS, EXTRA_ANNOTATIONS, parse_annotations
 from netqos.kube.nodes import ParsedNode, parse_node, parse_slo
 from netqos.kube.pods import ANNOTATIONS, NETWORK_STATUS, KubePod, parse_pod
 from netqos.model.composed import EMPTY_LAST_GOOD
@@ -86,7 +86,12 @@ def test_typical_pod() -> None:
 
 
 def test_every_key_that_the_engine_reads_is_kept() -> None:
-    assert set(ANNOTATIONS) == {*resolve._ANNOTATION_KEYS, *EXTRA_ANNOTATIONS}
+    assert set(ANNOTATIONS) == {
+        *resolve._ANNOTATION_KEYS,
+        *EXTRA_ANNOTATIONS,
+        CALICO_BURSTS.tx,
+        CALICO_BURSTS.rx,
+    }
 
 
 def test_pod_without_a_status_has_no_address() -> None:

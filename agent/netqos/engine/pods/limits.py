@@ -213,8 +213,8 @@ def _calico_findings(
             "calico-limit-adopted",
             facts.subject,
             f"netqos applies {winner.source} ({format_bandwidth(winner.result)}) because no Calico limiter with "
-            "that rate was found on the pod's interface; Calico's burst and peak rate do not apply, and traffic "
-            "within the node is limited only with limits.withinNode",
+            "that rate and a short or requested burst was found on the pod's interface; Calico's burst and peak rate "
+            "do not apply, and traffic within the node is limited only with limits.withinNode",
         )
 
 

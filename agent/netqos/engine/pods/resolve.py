@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from netqos.engine.pods import cni
 from netqos.engine.pods.extras import ExtrasResolver
 from netqos.engine.pods.level import ChosenLevel, choose_level
 from netqos.engine.pods.limits import ChosenLimit, Delegation, choose_limit
@@ -143,6 +144,7 @@ def _limits(
     last, limiters = context.last_good.limits.get(facts.uid), context.held_of(facts)
 
     def limit(direction: Direction) -> ChosenLimit:
+        limiter = limiters[direction]
         return choose_limit(
             facts,
             parsed.limits[direction],
@@ -151,9 +153,9 @@ def _limits(
             total_bps=context.total_bps[direction],
             last_good=None if last is None else last[direction],
             left=Delegation(
-                limiters[direction],
+                limiter if cni.is_trusted(limiter, context.held, facts, direction) else "",
                 is_switched_off=not context.settings.kubernetes.annotations,
-                rate_bps=context.held.rates_bps.get(limiters[direction]),
+                rate_bps=context.held.rates_bps.get(limiter),
             ),
         )
 

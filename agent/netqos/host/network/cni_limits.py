@@ -11,37 +11,42 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterator
 
-from netqos.host.network.coexistence import Device, ScanResult
+from netqos.engine.pods.cni import abbreviate
+from netqos.host.network.coexistence import CALICO_IFB_PREFIX, Device, ScanResult
 from netqos.host.network.pod_devices import POD_KINDS
 from netqos.linux.tc import Qdisc
-from netqos.model.health import Finding, info, warning
+from netqos.model.health import Finding, info
 from netqos.model.inputs import CniLimiter, CniLimiters
 from netqos.model.levels import PerDirection
 from netqos.model.quantities import format_bandwidth
 
 THROTTLE_MAP = "cilium_throttle"
-_MAX_LISTED = 3
-_CALICO_IFB_PREFIX = "bwcali"
 _LONGEST_DEVICE_NAME = 15
 
 
 def detect_cni_limits(seen: ScanResult, uplinks: Collection[int]) -> CniLimiters:
     """Describe the CNI's limiter for each address and direction. `uplinks` are ifindexes."""
     found: dict[str, PerDirection[CniLimiter]] = {}
-    rates_bps: dict[CniLimiter, int] = {}
+    qdiscs: dict[CniLimiter, Qdisc] = {}
     for device in _pod_devices(seen, uplinks):
         tx, rx = _egress_limiter(device, seen), _ingress_limiter(device)
-        rates_bps |= tx | rx
+        qdiscs |= tx | rx
         if tx or rx:
             held = PerDirection(tx=next(iter(tx), ""), rx=next(iter(rx), ""))
             found |= dict.fromkeys(seen.behind.get(device.index, ()), held)
     manager = next(_cilium_managers(seen, frozenset(uplinks)), "")
-    return CniLimiters(by_address=found, of_all=PerDirection(tx=manager, rx=""), rates_bps=rates_bps)
+    return CniLimiters(
+        by_address=found,
+        of_all=PerDirection(tx=manager, rx=""),
+        rates_bps={name: qdisc.rate_bps for name, qdisc in qdiscs.items()},
+        bursts_s={name: qdisc.burst_s for name, qdisc in qdiscs.items()},
+        blocked=_blocked_for_calico(seen, uplinks),
+    )
 
 
 def findings(seen: ScanResult, held: CniLimiters, uplinks: Collection[int]) -> tuple[Finding, ...]:
     """Report each detected mechanism once."""
-    return (*_plugin_findings(seen, uplinks), *_cilium_findings(held), *_calico_findings(seen, uplinks))
+    return (*_plugin_findings(seen, uplinks), *_cilium_findings(held))
 
 
 def _pod_devices(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Device]:
@@ -51,19 +56,19 @@ def _pod_devices(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Device]
     )
 
 
-def _ingress_limiter(device: Device) -> dict[CniLimiter, int]:
-    """Map the ingress limiter, if there is one, to its rate."""
+def _ingress_limiter(device: Device) -> dict[CniLimiter, Qdisc]:
+    """Map the ingress limiter, if there is one, to its qdisc."""
     limiter = device.limiter
-    return {} if limiter is None else {_describe(limiter, device.name): limiter.rate_bps}
+    return {} if limiter is None else {_describe(limiter, device.name): limiter}
 
 
-def _egress_limiter(device: Device, seen: ScanResult) -> dict[CniLimiter, int]:
-    """Map the egress limiter, if any, to its rate. A pod's egress arrives at the ingress hook of its host device."""
+def _egress_limiter(device: Device, seen: ScanResult) -> dict[CniLimiter, Qdisc]:
+    """Map the egress limiter, if any, to its qdisc. A pod's egress arrives at the ingress hook of its host device."""
     for hooked in device.hooked:
         target = seen.devices.get(hooked.filter.target)
         limiter = target.limiter if target is not None and target.kind == "ifb" else None
         if hooked.hook == "ingress" and target is not None and limiter is not None:
-            return {f"{_describe(limiter, target.name)}, fed by {device.name}": limiter.rate_bps}
+            return {f"{_describe(limiter, target.name)}, fed by {device.name}": limiter}
     return {}
 
 
@@ -92,43 +97,29 @@ def _plugin_findings(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Fin
         yield info(
             "limited-by-cni",
             "pods",
-            f"a CNI limits {_abbreviate(names)}; netqos enforces the kubernetes.io and Calico bandwidth "
-            "annotations of these pods only where they are lower than the CNI's rate",
+            f"a CNI limits {abbreviate(names)}; netqos enforces the kubernetes.io and Calico bandwidth "
+            "annotations of these pods only where they are lower than the CNI's rate, or its burst is too large",
             hint="to let netqos enforce them, remove the bandwidth plugin from the CNI chain "
             "or set kubernetes.doubleLimits",
         )
 
 
-def _calico_findings(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Finding]:
-    """Report devices on which Calico created its IFB but could not add the ingress qdisc that feeds it."""
+def _blocked_for_calico(seen: ScanResult, uplinks: Collection[int]) -> dict[str, frozenset[str]]:
+    """Find the devices for which Calico created its IFB but could not add the ingress qdisc that feeds it."""
     ifbs = {ifb.name for ifb in seen.devices.values() if ifb.kind == "ifb" and ifb.limiter is None}
-    if not any(name.startswith(_CALICO_IFB_PREFIX) for name in ifbs):
-        return
-    names = [
-        device.name
+    if not any(name.startswith(CALICO_IFB_PREFIX) for name in ifbs):
+        return {}
+    return {
+        device.name: seen.behind.get(device.index, frozenset())
         for device in _pod_devices(seen, uplinks)
         if any(qdisc.kind == "clsact" for qdisc in device.qdiscs) and _calico_ifb(device.name) in ifbs
-    ]
-    if names:
-        yield warning(
-            "calico-limiter-blocked",
-            "pods",
-            f"Calico cannot add its egress limiter to {_abbreviate(names)}: the kernel refuses an ingress qdisc beside "
-            "clsact; netqos applies the limit instead, but only for pods whose annotations it reads",
-            hint="check the pod with `netqosctl explain`; give a workload of the configuration file limits.egress",
-        )
+    }
 
 
 def _calico_ifb(device: str) -> str:
     """Return the name of Calico's IFB for a pod's device (GetIfbDeviceName in felix/dataplane/linux/qos)."""
     digest = hashlib.sha512(device.encode(errors="replace")).hexdigest()
-    return (_CALICO_IFB_PREFIX + digest)[:_LONGEST_DEVICE_NAME]
-
-
-def _abbreviate(names: list[str]) -> str:
-    return ", ".join(names[:_MAX_LISTED]) + (
-        f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
-    )
+    return (CALICO_IFB_PREFIX + digest)[:_LONGEST_DEVICE_NAME]
 
 
 def _cilium_findings(held: CniLimiters) -> Iterator[Finding]:

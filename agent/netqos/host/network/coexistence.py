@@ -33,6 +33,8 @@ RESOLVE_WAIT_S = 1.0
 MANAGED_MAJORS = frozenset({0x4E51, 0x4E52, 0x4E54})
 """The qdisc majors of the HTB trees and limiters that netqos manages."""
 
+CALICO_IFB_PREFIX = "bwcali"
+
 _MAX_RESOLVED = 256
 _PLUGIN_HTB_HANDLE, _PLUGIN_SHAPED_CLASS = 0x10000, 0x10030
 
@@ -200,7 +202,8 @@ class CoexistenceScanner:
         if not is_plugin_htb or link.kind not in POD_KINDS | {"ifb"}:
             return qdisc
         rates = await self._reader.class_rates(link.index)
-        return replace(qdisc, rate_bps=rates.get(_PLUGIN_SHAPED_CLASS, 0))
+        rate_bps, burst_s = rates.get(_PLUGIN_SHAPED_CLASS, (0, 0))
+        return replace(qdisc, rate_bps=rate_bps, burst_s=burst_s)
 
     async def _clsact_filters(self, device: int, qdiscs: Iterable[Qdisc]) -> list[AttachedFilter]:
         kinds = {qdisc.kind for qdisc in qdiscs}
@@ -213,7 +216,8 @@ class CoexistenceScanner:
 
 
 def _has_limiter(devices: Iterable[Device]) -> bool:
-    return any(device.limiter is not None for device in devices)
+    """Check for a CNI's limiter, or the IFB of one that Calico could not complete."""
+    return any(device.limiter is not None or device.name.startswith(CALICO_IFB_PREFIX) for device in devices)
 
 
 def _tcx_programs(device: int) -> list[AttachedFilter]:

@@ -44,6 +44,7 @@ def test_ingress_and_egress_limiters_are_detected() -> None:
             "10.88.0.11": PerDirection(tx="tbf 10M on bwp0123, fed by veth8", rx=""),
         },
         rates_bps={"tbf 20M on veth7": 20_000_000, "tbf 10M on bwp0123, fed by veth8": 10_000_000},
+        bursts_s=dict.fromkeys(held.rates_bps, 0),
     )
     (finding,) = findings(SEEN, held, [UP])
     assert (finding.code, "veth7, veth8" in finding.message) == ("limited-by-cni", True)
