@@ -75,6 +75,7 @@ class NetworkCache:
                     one.index for one in links.values() if len(one.mac) != _ETHERNET_ADDRESS
                 ),
                 peers=peers,
+                counts_peer_redirects=bpf.counts_peer_redirects(),
             )
             self._namespace_ids = _needing_addresses(self._network)
         return replace(self._network, peer_addresses=await self._addresses.read(self._namespace_ids))

@@ -12,7 +12,7 @@ from netqos.rig.daemon import Daemon, document, netqosctl, workload
 from netqos.rig.devices import batch
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
-from netqos.rig.traffic import Datagrams, Traffic
+from netqos.rig.traffic import Datagrams, Traffic, UdpFlood
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-tproxy", "ifb", "tbf", "bpf"), pytest.mark.timeout(240)]
@@ -54,10 +54,13 @@ def upload(address):
 
 
 @contextlib.contextmanager
-def proxied_node(backend):
-    """Yield a daemon whose pod `proxied` uploads through the proxy, while `flooding` floods its limit directly."""
+def proxied_node(backend, host_pods=()):
+    """Yield a daemon whose pod `proxied` uploads through the proxy, while `flooding` floods its limit directly.
+
+    `local` sends above its limit to another pod. The proxy runs in the first of `host_pods`, or else on the host.
+    """
     with (
-        Rig(pods=("proxied", "flooding")) as rig,
+        Rig(pods=("proxied", "flooding", "local"), host_pods=host_pods) as rig,
         backend_sections(backend) as sections,
         Traffic(rig) as traffic,
     ):
@@ -70,13 +73,16 @@ def proxied_node(backend):
         )
         batch(rig.node, [f"rule add fwmark {MARK} lookup 100", "route add local default dev lo table 100"])
         workloads = [workload(rig, name, Level.L2, limits=LIMITS) for name in rig.pods]
+        workloads += [workload(rig, name, Level.L1) for name in host_pods]
         daemon = Daemon(rig, document(rig, {}, workloads=workloads, **sections))
         daemon.start()
         with listen(rig.node, PROXY_PORT, transparent=True) as entrance, listen(rig.wire, PORT) as sink:
-            rig.node.fork(proxy, entrance)
+            (rig.place(host_pods[0]) if host_pods else rig.node).fork(proxy, entrance)
             rig.wire.fork(discard, sink)
             rig.pod("proxied").fork(upload, rig.wire.address)
         traffic.udp("flooding", Datagrams(rate_bps=5_000_000, segments=1)).start()
+        neighbour = (rig.pod("flooding").address, 9)
+        UdpFlood(rig.pod("local"), neighbour, Datagrams(rate_bps=3_000_000, segments=1)).start()
         yield daemon
         daemon.stop()
 
@@ -87,7 +93,10 @@ def escapes(daemon, pod):
 
 
 def test_the_proxied_pod_is_reported_and_the_flooding_one_is_not():
-    with proxied_node("tc") as tc, proxied_node("ebpf") as ebpf:  # together, because each takes 40 s
+    with (
+        proxied_node("tc", ("proxy",)) as tc,
+        proxied_node("ebpf") as ebpf,
+    ):  # together, because each takes 40 s
         for daemon in (tc, ebpf):
             wait_until(lambda daemon=daemon: escapes(daemon, "proxied"), timeout_s=150)
             (finding,) = escapes(daemon, "proxied")
@@ -95,11 +104,12 @@ def test_the_proxied_pod_is_reported_and_the_flooding_one_is_not():
             rate, limit = re.findall(r"([\d.]+)M", finding["message"])[:2]
             assert 1.2 < float(rate) < 25
             assert limit == "1"
-            assert escapes(daemon, "flooding") == []
+            assert escapes(daemon, "flooding") == escapes(daemon, "local") == []
             pods = {one["name"]: one["limits"]["egress"] for one in daemon.client.get("/v1/pods")["pods"]}
-            assert {name: bool(one["enforced_by"]) for name, one in pods.items()} == {
+            assert {name: bool(limit["enforced_by"]) for name, limit in pods.items() if limit["bps"]} == {
                 "proxied": False,
                 "flooding": True,
+                "local": True,
             }
             assert finding in daemon.client.get("/v1/status")["findings"]
         assert "escapes its limit" in " ".join(run_tool(netqosctl(tc, ["pods"])).stdout.split())

@@ -164,9 +164,8 @@ def test_shaped_traffic_is_verified_and_local_traffic_raises_nothing(backend, ho
         wait_until(lambda: "clsact" not in rig.node.run(["tc", "qdisc", "show"]).stdout)
 
 
-@pytest.mark.parametrize("hook", ["tcx", "clsact"])
-def test_a_bypass_is_one_warning_and_ends_with_its_cause(hook):
-    with Rig(pods=("free", "limited")) as rig, agent_on(rig, "tc", hook) as agent:
+def test_a_bypass_is_one_warning_and_ends_with_its_cause():
+    with Rig(pods=("free", "limited")) as rig, agent_on(rig, "tc", "clsact") as agent:
         erase_classes(rig)
         chat(rig.pod("free"), rig.wire, rig.wire.address)
         chat(rig.pod("limited"), rig.wire, rig.wire.address6)

@@ -28,7 +28,7 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
     shaped = levels.add_uplinks(desired, options, queues)
     slots.add_slots(desired, identity.identifiable(desired, layout.findings), observed, layout)
     identity.add_lookups(desired, layout)
-    found = locate(desired, observed.network, layout)
+    found = locate(desired, observed, layout)
     devices.add_devices(desired, found, options, queues)
     uplink_ingress.add_uplink_ingress(desired, found, queues)
     tunnels.add_tunnels(desired, options, queues)

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
-from dataclasses import replace
+from collections.abc import Collection
 
 from netqos.backend.identity import subject_of
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Mode, Program
-from netqos_ebpf.plan.locations import Locations, no_ingress, pod_pairs
+from netqos_ebpf.plan.locations import Locations, pod_pairs
 from netqos_ebpf.plan.objects import PRESENT, DeviceKey, HookKey, IngressPlace, Layout, Network, Observed
 from netqos_ebpf.plan.options import Options
 from netqos_ebpf.plan.queues import QueuePlanner
@@ -35,8 +34,7 @@ def add_devices(desired: DesiredState, found: Locations, options: Options, queue
     if desired.limits_within_node:
         _add_local_limits(found, queues)
     layout.ingress_places = _ingress_places(found, options, network, layout)
-    if foreign := sorted(queues.observed.shared_ingress.intersection(layout.uplinks)):
-        layout.findings += _redirects([layout.uplinks[one] for one in foreign], desired, options, layout)
+    layout.findings += _unseen_redirects(queues.observed, layout)
     layout.findings += [
         info(
             "source-not-verified",
@@ -96,30 +94,24 @@ def _ingress_places(
     return places
 
 
-def _redirects(
-    uplinks: Collection[str], desired: DesiredState, options: Options, layout: Layout
-) -> Iterator[Finding]:
-    """Report the pods whose ingress program a foreign program on `uplinks` may skip.
-
-    netqos cannot read that program, so it does not claim to enforce their ingress.
-    """
-    reason = f"a foreign program on {', '.join(uplinks)} may skip the pod's host-side device"
-    if options.pod_namespaces is None:
-        hint = (
-            "set backendOptions.ebpf.podNamespaces, usually to /run/netns, to shape ingress inside the pods"
+def _unseen_redirects(observed: Observed, layout: Layout) -> list[Finding]:
+    """Report the uplinks whose foreign program may skip the pods' devices, if the traffic would not show that."""
+    places = set(layout.ingress_places.values())
+    if observed.network.counts_peer_redirects or places.isdisjoint(
+        {IngressPlace.HOST, IngressPlace.UNLISTED}
+    ):
+        return []
+    return [
+        warning(
+            "ebpf-ingress-may-bypass",
+            layout.uplinks[ifindex],
+            "a foreign program runs on the uplink's ingress; packets that it hands to pods with bpf_redirect_peer, as "
+            "eBPF host routing does, are not shaped, and a kernel before 6.7 does not count them",
+            hint="unless `netqosctl pods` shows the pods as verified, set backendOptions.ebpf.podNamespaces to the "
+            "folder of their namespaces, usually /run/netns",
         )
-        message = (
-            "a foreign program runs on its ingress; packets that it hands to pods with bpf_redirect_peer, as "
-            "Cilium's and Calico's eBPF host routing do, are not shaped"
-        )
-        yield from (warning("ebpf-ingress-may-bypass", one, message, hint=hint) for one in uplinks)
-        reason += ", and podNamespaces is not set"
-    else:
-        hint = "set backendOptions.ebpf.podNamespaces to the folder in which the container runtime mounts namespaces"
-        reason += f", and the pod's namespace is not in podNamespaces ({options.pod_namespaces})"
-    for slot, place in layout.ingress_places.items():
-        if place is not IngressPlace.POD:
-            yield replace(no_ingress(layout.pods[slot], reason, desired), hint=hint)
+        for ifindex in sorted(observed.shared_ingress.intersection(layout.uplinks))
+    ]
 
 
 def _add_fq(ifindex: int, subjects: Collection[str], queues: QueuePlanner) -> None:

@@ -10,15 +10,17 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, cast
 
 from netqos.backend.identity import subject_of
+from netqos.linux import pod_devices
 from netqos.linux.topology import Device, exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.ids import TUNNELS, WORKLOAD_PREFIX
 from netqos.model.levels import Direction
-from netqos_ebpf.plan.objects import PAIR_KINDS, Layout, Network
+from netqos_ebpf.kernel.values import Slot
+from netqos_ebpf.plan.objects import PAIR_KINDS, AddressKey, DeviceKey, Layout, Network, Observed, SlotKey
 
 SIBLING_KINDS: Final = frozenset({"macvlan", "macvtap", "ipvlan", "ipvtap"})
 _NIC_KINDS: Final = frozenset({"", "vlan", "bond", "team"})
@@ -48,12 +50,13 @@ class Locations:
             self.gateways.setdefault(gateway, set()).add(slot)
 
 
-def locate(desired: DesiredState, network: Network, layout: Layout) -> Locations:
+def locate(desired: DesiredState, observed: Observed, layout: Layout) -> Locations:
     """Return the devices of the layout's pods, and add a finding for each pod that they do not fully cover."""
-    uplinks = frozenset(one.index for one in desired.uplinks)
+    network, uplinks = observed.network, frozenset(uplink.index for uplink in desired.uplinks)
     host_routes = {address for address, _device in network.routes.hosts()}
     pairs = pod_pairs(network, uplinks)
-    own, unclaimed = _by_peer_address(pairs, network, layout)
+    own = _behind_gateways(pairs, observed, layout)
+    unclaimed = sorted(set(pairs).difference(*own.values()))
     found, ports = Locations(), dict[int, Collection[int]]()
     for slot, pod in layout.pods.items():
         problems = (
@@ -68,7 +71,7 @@ def locate(desired: DesiredState, network: Network, layout: Layout) -> Locations
             if routed in uplinks or _leads_to_sibling(device, pod):
                 found.siblings.setdefault(slot, {})[address] = routed
                 continue
-            if pairs and device.kind in _GATEWAY_KINDS and device.peer_namespace is None:
+            if pairs and _is_gateway(device):
                 devices: Collection[int] = own.get(slot) or unclaimed
                 is_exclusive = slot in own
             else:
@@ -92,39 +95,35 @@ def _leads_to_sibling(device: Device, pod: DesiredPod) -> bool:
     )
 
 
-def pod_pairs(network: Network, uplinks: Collection[int]) -> list[int]:
-    """Return the veth and netkit devices that lead to another namespace, and not out of the node."""
-    return [
-        ifindex
-        for ifindex, one in network.devices.items()
-        if one.kind in PAIR_KINDS and one.peer_namespace is not None
-        if ifindex not in uplinks and one.master not in uplinks
-    ]
-
-
-def _by_peer_address(
-    pairs: list[int], network: Network, layout: Layout
-) -> tuple[dict[int, list[int]], list[int]]:
-    """Return the devices of each slot that has a namespace to itself, and the devices that are left.
-
-    A pod with CAP_NET_ADMIN can give itself another's address. Neither of the two has a device of its own then.
-    """
-    slot_of = {address: slot for slot, pod in layout.pods.items() for address in pod.addresses}
-    slots_at = {
-        ifindex: {slot_of[one] for one in network.peer_addresses.get(ifindex, ()) if one in slot_of}
-        for ifindex in pairs
+def pod_pairs(network: Network, uplinks: Collection[int]) -> dict[int, int]:
+    """Return the peer namespace of each pod device, except the ports of a bridge that is itself an uplink."""
+    pairs = pod_devices.pod_pairs(network.devices, uplinks)
+    return {
+        ifindex: peer for ifindex, peer in pairs.items() if network.devices[ifindex].master not in uplinks
     }
-    claims: dict[int, list[int]] = {}
-    for ifindex, slots in slots_at.items():
-        for slot in slots:
-            claims.setdefault(slot, []).append(ifindex)
-    own = {
-        slot: devices
-        for slot, devices in claims.items()
-        if len({network.devices[one].peer_namespace for one in devices}) == 1
-        and slots_at[devices[0]] == {slot}
+
+
+def _is_gateway(device: Device) -> bool:
+    return device.kind in _GATEWAY_KINDS and device.peer_namespace is None
+
+
+def _behind_gateways(pairs: dict[int, int], observed: Observed, layout: Layout) -> dict[int, tuple[int, ...]]:
+    """Return the devices of each slot that has its own. The pinned maps hold the earlier result."""
+    network, specs = observed.network, observed.specs
+    if not any(map(_is_gateway, network.devices.values())):
+        return {}
+    pods = {slot: pod.addresses for slot, pod in layout.pods.items() if pod.addresses}
+    unchanged: dict[int, list[int]] = {
+        number: []
+        for number, slot in observed.slots.items()
+        if number in pods and slot.owner == cast("Slot", layout.specs[SlotKey(number)]).owner
+        if all(specs.get(AddressKey(address)) == number for address in pods[number])
     }
-    return own, [ifindex for ifindex, slots in slots_at.items() if own.keys().isdisjoint(slots)]
+    for ifindex in pairs:
+        if (number := cast("int", specs.get(DeviceKey(ifindex)))) in unchanged:
+            unchanged[number].append(ifindex)
+    routed = dict(network.routes.hosts())
+    return pod_devices.bind(pods, pairs, routed=routed, earlier=unchanged, behind=network.peer_addresses)
 
 
 def _on_netkit(pod: DesiredPod) -> Finding:

@@ -171,6 +171,7 @@ class Network:
     headerless: frozenset[int] = frozenset()
     peers: Mapping[int, tuple[str, int]] = field(default_factory=dict)
     peer_addresses: Mapping[int, frozenset[str]] = field(default_factory=dict)
+    counts_peer_redirects: bool = True
 
     def device_name(self, ifindex: int, /) -> str:
         """Return a device's name, or its index if it is gone."""

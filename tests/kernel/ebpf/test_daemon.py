@@ -6,7 +6,6 @@ import contextlib
 import json
 import os
 import re
-import socket
 from functools import partial
 
 import pytest
@@ -14,7 +13,6 @@ import pytest
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import private_bpffs
 from netqos.rig.daemon import Daemon, document, netqosctl, workload
-from netqos.rig.faults.bpf import ForeignProgram
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
@@ -360,9 +358,7 @@ def ingress(daemon, pod):
         ("bridge", ("batch",), IngressPlace.POD),
     ],
 )
-def test_beside_a_foreign_program_only_ingress_inside_the_pod_counts_as_enforced(
-    root, tmp_path, *, network, listed, place
-):
+def test_explain_says_where_ingress_is_shaped(root, tmp_path, *, network, listed, place):
     with Rig(pods=("web", "batch"), network=NETWORKS[network]) as rig:
         for name in listed or ():
             (tmp_path / name).symlink_to(rig.pod(name).path)
@@ -370,12 +366,6 @@ def test_beside_a_foreign_program_only_ingress_inside_the_pod_counts_as_enforced
         daemon = started(rig, config(rig, root, **options))
         wait_until(lambda: ingress(daemon, "batch")[0])
         assert f"{place.value} ->" in ingress(daemon, "batch")[1]
-        with rig.node.entered():
-            foreign = ForeignProgram("tcx", "ingress", socket.if_nametoindex(rig.uplink))
-        with foreign:
-            wait_until(lambda: "not-enforced-ingress" in {one["code"] for one in backend(daemon)["findings"]})
-            assert ingress(daemon, "batch")[0] == (place is IngressPlace.POD)
-        wait_until(lambda: ingress(daemon, "batch")[0])
 
 
 def test_a_pod_whose_namespace_cannot_be_entered_is_not_reported_as_enforced(rig, root, tmp_path):

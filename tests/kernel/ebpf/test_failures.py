@@ -261,7 +261,7 @@ async def test_a_foreign_program_that_runs_first_is_reported(node):
         backend, _ = await node.start(attach="clsact")
         await converge(backend, node.desired)
         found = codes(backend.plan(node.desired, await backend.observe()))
-        assert {("not-enforced", "rx"), ("ebpf-ingress-may-bypass", "up0")} <= found
+        assert ("not-enforced", "rx") in found
         backend, _ = await node.start()
         await converge(backend, node.desired)
         assert ("not-enforced", "rx") not in codes(backend.plan(node.desired, await backend.observe()))

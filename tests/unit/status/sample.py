@@ -15,6 +15,7 @@ from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, de
 from netqos.engine.control.state import LoopPolicy, Onset, UnitState
 from netqos.model.composed import EMPTY_LAST_GOOD, AppliedLimit, Choice, Composition, PodView
 from netqos.model.desired import Band, DesiredPod, DesiredState
+from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName, PodUid
 from netqos.model.inputs import Freshness, Override, SourceState
@@ -284,6 +285,15 @@ RX_PATH = PathView(
 )
 
 
+EVIDENCE = {
+    (pod.uid, direction): Evidence(
+        TrafficVerdict.NO_TRAFFIC if pod.uid == HOSTILE else TrafficVerdict.VERIFIED
+    )
+    for pod in PODS
+    for direction in Direction
+}
+
+
 def rate_log() -> RateLog:
     """Return two seconds of ticks: a quiet one, then one whose mean differs from its last tick."""
     log = RateLog()
@@ -322,6 +332,7 @@ def view(**changes: object) -> AgentView:
         overrides=(OVERRIDE,),
         findings=NOTES,
         rates=rate_log(),
+        evidence=EVIDENCE,
     )
     return replace(whole, **changes)  # type: ignore[arg-type]
 

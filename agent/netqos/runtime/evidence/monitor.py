@@ -184,14 +184,13 @@ class EvidenceMonitor:
                 lost.update(devices)
                 counts = None
             for track in tracks:
-                if track.moved is not STILL or skipped_bytes:
-                    track.judge(
-                        counts[track.direction] if counts else None,
-                        skipped_bytes=skipped_bytes[track.direction] if skipped_bytes else 0,
-                        can_count=programs.problems.keys().isdisjoint(devices),
-                        has_cni_limiter=bool(counts) and limiters.of(pod.addresses).tx in limiters.rates_bps,
-                    )
-                    self._is_pending |= track.check.latest is not track.check.verdict
+                track.judge(
+                    counts[track.direction] if counts else None,
+                    skipped_bytes=skipped_bytes[track.direction] if skipped_bytes else 0,
+                    can_count=programs.problems.keys().isdisjoint(devices),
+                    has_cni_limiter=bool(counts) and limiters.of(pod.addresses).tx in limiters.rates_bps,
+                )
+                self._is_pending |= track.moved is not STILL and track.check.latest is not track.check.verdict
         await programs.detach(lost)
 
     async def _watch_suspects(self) -> None:

@@ -75,6 +75,8 @@ class Track:
     ) -> None:
         """Add the last interval to the check. `skipped_bytes` is remote traffic that the programs cannot recognise."""
         moved, is_egress = self.moved, self.direction is Direction.TX
+        if moved is STILL and not skipped_bytes:
+            return
         # Classes count drops in packets. Large packets are dropped first, so a mean that ACKs lower would be too small.
         packet_bytes = max(_FRAME_BYTES, moved.device_bytes // max(1, moved.device_packets))
         if counts is not None:

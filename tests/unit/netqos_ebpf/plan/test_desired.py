@@ -139,9 +139,10 @@ def behind_cilium_host(addresses, kind="veth"):
     [
         ({10: [10], 11: [11], 12: [12]}, {10: "prod/web", 11: "prod/db", 12: "batch/crunch"}, []),
         ({10: [10], 11: [11], 12: []}, {10: "prod/web", 11: "prod/db"}, []),
-        ({10: [10], 11: [11], 12: [12, 10]}, {11: "prod/db"}, [("source-not-verified", "cilium_host")]),
+        ({10: [10], 11: [11], 12: [12, 10]}, {10: "prod/web", 11: "prod/db", 12: "batch/crunch"}, []),
+        ({10: [10], 11: [11], 12: [10]}, {11: "prod/db"}, [("source-not-verified", "cilium_host")]),
     ],
-    ids=["configured", "not-yet-configured", "copied-address"],
+    ids=["configured", "not-yet-configured", "copied-address", "only-a-copied-address"],
 )
 def test_without_host_routes_the_addresses_behind_a_device_identify_it(addresses, identified, findings):
     made = layout(network=behind_cilium_host(addresses))
@@ -150,6 +151,20 @@ def test_without_host_routes_the_addresses_behind_a_device_identify_it(addresses
     }
     assert (found, codes(made)) == (identified, findings)
     assert all(HookKey(ifindex, Program.FROM_POD) in made.specs for ifindex in VETHS)
+
+
+def test_a_pod_keeps_its_device_when_another_takes_its_address():
+    first = layout(network=behind_cilium_host({10: [10], 11: [11], 12: [12]}))
+    later = layout(
+        observed=Observed(ours=first.specs, network=behind_cilium_host({10: [], 11: [11], 12: [10]}))
+    )
+    assert later.specs == first.specs
+
+
+@pytest.mark.parametrize(("is_counted", "found"), [(True, []), (False, ["ebpf-ingress-may-bypass"])])
+def test_a_foreign_program_on_the_uplink_warns_only_where_traffic_cannot_tell(is_counted, found):
+    observed = Observed(network=replace(ROUTED, counts_peer_redirects=is_counted), shared_ingress={UPLINK})
+    assert [code for code, _subject in codes(layout(observed=observed))] == found
 
 
 @pytest.mark.parametrize("routed", [False, True])
