@@ -19,6 +19,7 @@ import netqos
 from bench import picture
 from bench.bbr import bbr
 from bench.bottleneck import bottleneck
+from bench.burst import burst
 from bench.ceiling import ceiling
 from bench.cluster.expander import cluster_expander
 from bench.cluster.placement import cluster_placement, cluster_writes
@@ -56,6 +57,7 @@ from bench.onsets import onsets
 from bench.options import Options, print_error, say, trace
 from bench.outputs import require_writable, save
 from bench.packetcost import packet_cost
+from bench.peaks import peak_cost
 from bench.predictions import predictions
 from bench.queries import queries
 from bench.reachable import node_reachable
@@ -100,6 +102,8 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "uplinks": uplinks,
     "bottleneck": bottleneck,
     "bbr": bbr,
+    "burst": burst,
+    "peak-cost": peak_cost,
     "loop-cost": loop_cost,
     "evidence": evidence_cost,
     "lateness": lateness,
@@ -138,6 +142,7 @@ LONG = frozenset(
     {
         "bbr",
         "bottleneck",
+        "burst",
         "kube-outage",
         "kube-reconnects",
         "kube-quiet",
@@ -148,7 +153,7 @@ LONG = frozenset(
 )
 """Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
 
-WITH_CASES = ("bbr", "bottleneck", "ebpf-guarantee", "edge-cost", "host-connections", "onset")
+WITH_CASES = ("bbr", "bottleneck", "burst", "ebpf-guarantee", "edge-cost", "host-connections", "onset")
 """Benchmarks whose cases `--case` selects."""
 
 ALL = "all"

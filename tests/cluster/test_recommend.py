@@ -13,12 +13,14 @@ from netqos.cli.kubectl.recommend.prometheus import Prometheus
 from netqos.cli.kubectl.recommend.usage import read_usage
 from netqos.cluster.model.resources import CRON_JOBS, QUOTAS
 from netqos.model.levels import Direction
+from netqos.rig.faults.certificates import make_certificate
 from tests import debian
 from tests.apiserver.fixtures import needed
 from tests.apiserver.kube import pods_path
 from tests.cluster.harness.objects import deployment, deployments_path, pod, template
 from tests.conda.programs import program
 from tests.monitoring.backfill import DAY_S, backfilled
+from tests.monitoring.gateway import gateway
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
@@ -135,9 +137,9 @@ def test_a_week_of_use_gives_limits_and_commands_that_apply_them(
 
     out = recommend("-n", shop, "--window=1w")[1]
     rows = [" ".join(line.split()) for line in out.splitlines()]
-    assert "deployment/capped egress 10M 10M 10M 15M raise *" in rows
+    assert "deployment/capped egress 10M 10M - 10M 15M raise *" in rows
     assert f"quota measured: frees {freed_mbps}M of egress" in rows
-    assert max(map(len, out.splitlines())) <= 80
+    assert "$(touch owned)" in out  # in a pipe, a long name stays whole
 
     def used():
         return objects.api.get(QUOTAS.path("measured")).get("status", {}).get("total", {}).get("egress")
@@ -155,6 +157,71 @@ def test_a_week_of_use_gives_limits_and_commands_that_apply_them(
         == "6M"
     )
     assert "kubectl" not in recommend("-n", shop, "-o", "patch")[1]
+
+
+def add_service(objects, history, namespace, name, **more):
+    """Add an L1 service that sends 4 MB every 20 s, and receives only the acknowledgements."""
+    objects.api.create(deployments_path(namespace), deployment(name, 0))
+    rates = {"egress": steady(1.7 * M), "ingress": steady(20_000)}
+    history.pod(namespace, name, ("Deployment", name), level="L1", **rates, **more)
+
+
+def test_a_service_keeps_its_bursts_and_withheld_advice_is_explained(recommend, objects, history):
+    shop = objects.namespace()
+    add_service(objects, history, shop, "bursty", burst=30 * M, mode="observe")
+    add_service(objects, history, shop, "old-agent")
+    add_service(objects, history, shop, "young", burst=30 * M, mode="enforce", days=(40 / 1440, None))
+
+    def egress(*flags):
+        workloads = json.loads(recommend("-n", shop, "-o", "json", *flags)[1])["workloads"]
+        return {entry["name"]: (entry["mode"], entry["egress"]["suggested_bps"]) for entry in workloads}
+
+    assert egress() == {
+        "bursty": ("observe", 36 * M),
+        "old-agent": ("enforce", None),
+        "young": ("enforce", None),
+    }
+    _, script, notes = recommend("-n", shop, "-o", "patch")
+    [command] = script.splitlines()
+    assert '{"koordinator.sh/egress-bandwidth":"36M"}' in command
+    for word in ("observe mode", "netqos_pod_peak_bits_per_second", "--window=30m"):
+        assert word in notes
+    assert egress("--window=30m")["young"] == ("enforce", 36 * M)
+    assert recommend("-n", shop, "-o", "wide")[1].splitlines()[1].endswith("observe")
+
+
+def test_all_namespaces_leaves_out_the_system_and_the_agents(recommend, objects, history):
+    shop, own = objects.namespace(), objects.namespace()
+    for namespace in (shop, own, "kube-system"):
+        add_service(objects, history, namespace, "helper", days=(0.1, None))
+
+    def namespaces(*flags):
+        out = recommend(*flags, f"--agent-namespace={own}", "--window=1h", "-o", "json")[1]
+        return [entry["namespace"] for entry in json.loads(out)["workloads"] if entry["name"] == "helper"]
+
+    assert (namespaces("-A"), namespaces("-n", "kube-system")) == ([shop], ["kube-system"])
+
+
+def test_a_managed_prometheus_with_credentials_and_exported_labels(recommend, objects, history, tmp_path):
+    shop, certificate, token = objects.namespace(), make_certificate(tmp_path), tmp_path / "token"
+    add_service(objects, history, shop, "managed", burst=30 * M, mode="observe", is_exported=True)
+    token.write_text("s3cret\n")
+    ca = f"--prometheus-ca-file={certificate.certificate}"
+    flags = ["-n", shop, f"--prometheus-token-file={token}", "--prometheus-header=X-Scope-OrgID: shop"]
+    with gateway(
+        history.port, certificate, {"Authorization": "Bearer s3cret", "X-Scope-OrgID": "shop"}
+    ) as url:
+        [workload] = json.loads(recommend(*flags, ca, "-o", "json", prometheus=url)[1])["workloads"]
+        assert (workload["mode"], workload["egress"]["suggested_bps"]) == ("observe", 36 * M)
+        assert "--prometheus-ca-file" in recommend(*flags, prometheus=url)[2]
+        assert "--prometheus-token-file" in recommend(ca, prometheus=url)[2]
+        assert (
+            "401" in recommend(*flags, ca, prometheus=f"{url}/moved")[2]
+        )  # no credentials follow a redirect
+        assert "PEM" in recommend(f"--prometheus-ca-file={token}", prometheus=url)[2]
+        token.write_text("Bearer s3cret")
+        err = recommend(*flags, ca, prometheus=url)[2]
+        assert ("no bearer token" in err, "s3cret" in err) == (True, False)
 
 
 def test_a_missing_service_and_one_without_endpoints_are_explained(recommend, objects):
@@ -196,7 +263,17 @@ def test_missing_metrics_and_a_wrong_url_are_explained_without_the_password(reco
 
 
 @pytest.mark.parametrize(
-    "flag", ["--window=7", "--window=99d", "--prometheus=localhost:9090", "--prometheus=a/b/c"]
+    "flag",
+    [
+        "--window=7",
+        "--window=99d",
+        "--prometheus=localhost:9090",
+        "--prometheus=a/b/c",
+        "--prometheus-header=no colon",
+        "--prometheus-header=A: b\nC: d",
+        "--prometheus-token-file=needs-a-url",
+        "--prometheus-ca-file=needs-https",
+    ],
 )
 def test_bad_arguments_are_usage_errors(flag):
     with pytest.raises(SystemExit, match="2"):

@@ -72,12 +72,27 @@ class History:
         end(self._processes, signal.SIGKILL)
 
     def pod(
-        self, namespace, name, owner, *, egress, ingress=never, throttled=never, days=(7, None), limit=None
+        self,
+        namespace,
+        name,
+        owner,
+        *,
+        egress,
+        ingress=never,
+        throttled=never,
+        days=(7, None),
+        limit=None,
+        level="L2",
+        burst=None,
+        mode=None,
+        is_exported=False,
     ):
         """Add a pod of `owner` (kind, name) that ran between two ages in `days`; None means that it still runs.
 
         `egress` and `ingress` give bits per second, and `throttled` the share in egress, by the age in seconds. A
         direction that is None has no counters. `limit` is the egress limit's (source, bits per second).
+        `burst` is the one-second peak in egress, and `mode` that of the pod's agent; an older agent has neither.
+        `is_exported` gives the labels of a scrape without honor_labels.
         """
         last_s = -3600 if days[1] is None else round(days[1] * DAY_S)
         span = self._now_s, range(round(days[0] * DAY_S), last_s, -self._scrape_s)
@@ -87,16 +102,30 @@ class History:
             "pod": name,
         }
         owned = {**pod, "owner_kind": owner[0], "owner_name": owner[1]}
-        series = [_series("netqos_pod_owner_info", owned, _gauge(span, 1))]
+        series = [
+            ("netqos_pod_owner_info", owned, _gauge(span, 1)),
+            ("netqos_pod_info", {**pod, "level": level, "level_source": "label"}, _gauge(span, 1)),
+        ]
+        if burst is not None:
+            series.append(
+                ("netqos_pod_peak_bits_per_second", {**pod, "direction": "tx"}, _gauge(span, burst))
+            )
+        if mode:
+            series += [
+                ("netqos_mode", {"mode": key}, _gauge(span, key == mode)) for key in ("enforce", "observe")
+            ]
         for direction, rate, share in (("tx", egress, throttled), ("rx", ingress, never)):
             labels = {**pod, "direction": direction}
             if rate is not None:
-                series.append(_series("netqos_pod_sent_bytes_total", labels, _counter(span, rate, 1 / 8)))
-                series.append(_series("netqos_pod_throttled_seconds_total", labels, _counter(span, share, 1)))
+                series.append(("netqos_pod_sent_bytes_total", labels, _counter(span, rate, 1 / 8)))
+                series.append(("netqos_pod_throttled_seconds_total", labels, _counter(span, share, 1)))
         if limit:
             labels = {**pod, "direction": "tx", "source": limit[0]}
-            series.append(_series("netqos_pod_limit_bits_per_second", labels, _gauge(span, limit[1])))
-        self._write(b"".join(series))
+            series.append(("netqos_pod_limit_bits_per_second", labels, _gauge(span, limit[1])))
+        target = {"job": "netqos", "instance": f"node-of-{name}"}
+        if is_exported:
+            target |= {"namespace": "netqos-system", "pod": "netqos-abcde"}
+        self._write(b"".join(_series(*parts, target) for parts in series))
 
     def _write(self, request):
         """Send a WriteRequest as a Snappy block of one literal."""
@@ -112,9 +141,10 @@ class History:
         return content
 
 
-def _series(name, labels, samples):
+def _series(name, labels, samples, target):
     assert set(labels) == _LABELS[name], "the agent exports other labels"
-    pairs = sorted({"__name__": name, "job": "netqos", "instance": "worker-1", **labels}.items())
+    scraped = {f"exported_{key}" if key in target else key: value for key, value in labels.items()}
+    pairs = sorted({"__name__": name, **target, **scraped}.items())
     encoded = (_field(1, _field(1, key.encode()) + _field(2, value.encode())) for key, value in pairs)
     return _field(1, b"".join(encoded) + samples)
 

@@ -56,6 +56,8 @@ class RunningAgent:
         escapes: Callable[[], Escapes] = dict,
         evidence: Callable[[], Mapping[tuple[PodUid, Direction], Evidence]] = dict,
         throttling: Callable[[], Throttling] = Throttling,
+        peaks_bps: Callable[[], Mapping[tuple[PodUid, Direction], int]] = dict,
+        allowance_packets: Callable[[], Mapping[tuple[str, str], int]] = dict,
         observer: Observer | None = None,
     ) -> None:
         """`save_overrides` persists the overrides. The other callables are evaluated for each view."""
@@ -74,6 +76,8 @@ class RunningAgent:
         self._escapes = escapes
         self._evidence = evidence
         self._throttling = throttling
+        self._peaks_bps = peaks_bps
+        self._allowance_packets = allowance_packets
         self._observer = observer
         self._started_s = time.monotonic()
 
@@ -99,6 +103,8 @@ class RunningAgent:
             are_overrides_persisted=self._are_overrides_persisted(),
             findings=(*reconciler.findings(), *self._extra_findings()),
             paths=self._paths(),
+            peaks_bps=self._peaks_bps,
+            allowance_packets=self._allowance_packets(),
             rates=self._rates,
             override_changes=tuple(self._trail.changes),
             escapes=escapes,

@@ -45,10 +45,12 @@ from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_ku
 from netqos.sources.last_good import Configuration
 from netqos.status.enforcement import Enforcement
 from netqos.status.means import RateLog
+from netqos.telemetry.allowances import AllowanceMonitor
 from netqos.telemetry.guarantees import GuaranteeMonitor
 from netqos.telemetry.host_downloads import DownloadsMonitor
 from netqos.telemetry.logs import Logs, get_logger
 from netqos.telemetry.override_trail import OverrideTrail
+from netqos.telemetry.peaks import PeakMonitor
 from netqos.telemetry.systemd import Notifier
 from netqos.telemetry.throttle_monitor import ThrottleMonitor
 from netqos.telemetry.transitions import Transitions
@@ -125,6 +127,8 @@ class Supervisor:
         self._host = HostFacts(self._parts.node, settings, clock)
         self._traffic = PodTraffic(clock.monotonic, self._parts.state)
         self._evidence = EvidenceMonitor(self._parts.reconciler, self._traffic, clock.monotonic)
+        self._peaks = PeakMonitor(clock)
+        self._allowances = AllowanceMonitor()
         self._throttling = ThrottleMonitor(clock)
         self._observer = Observer(self._traffic, self._rates, self._observed_state)
         self._kube = make_kube_sources(self._parts, self._host, settings)
@@ -148,6 +152,8 @@ class Supervisor:
             escapes=lambda: self._evidence.escapes.findings,
             evidence=lambda: self._evidence.verdicts,
             observer=self._observer,
+            peaks_bps=self._peaks.peaks_bps,
+            allowance_packets=lambda: self._allowances.packets,
             throttling=lambda: self._throttling.state,
         )
 
@@ -184,6 +190,8 @@ class Supervisor:
         reconciler, counters = parts.reconciler, self._agent.all_counters
         tasks.create_task(self._observer.run(), name="observer")
         tasks.create_task(self._estimate_capacity(), name="path")
+        tasks.create_task(self._peaks.run(self._agent.all_counters), name="peaks")
+        tasks.create_task(self._allowances.run(lambda: parts.inputs.node.value.uplinks), name="allowances")
         tasks.create_task(
             self._evidence.run(lambda: reconciler.enforced_composition, counters), name="evidence"
         )
@@ -340,7 +348,12 @@ class Supervisor:
         metrics = (self._metrics_finding,) if self._metrics_finding is not None else ()
         kube = self._kube.findings() if self._kube is not None else ()
         paths, state = self._parts.capacity.findings(), self._parts.state.findings
-        missed = (*self._guarantees.findings(), *self._downloads.findings, *self._evidence.findings)
+        missed = (
+            *self._guarantees.findings(),
+            *self._allowances.findings.values(),
+            *self._downloads.findings,
+            *self._evidence.findings,
+        )
         return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths, *missed)
 
     def _resolve_auto(self, snapshot: Snapshot[Configuration]) -> Snapshot[Configuration]:

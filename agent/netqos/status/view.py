@@ -174,6 +174,8 @@ class AgentView:
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
     evidence: Mapping[tuple[PodUid, Direction], Evidence] = field(default_factory=dict)
     throttling: Throttling = field(default_factory=Throttling)
+    peaks_bps: Callable[[], Mapping[tuple[PodUid, Direction], int]] = dict
+    allowance_packets: Mapping[tuple[str, str], int] = field(default_factory=dict)
     mode: Mode = Mode.ENFORCE
     backend_reason: str = ""
     mode_source: str = "file"

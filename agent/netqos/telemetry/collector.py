@@ -51,6 +51,8 @@ def _measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sa
     for unit, path in view.paths.items():
         labels = (unit.device, unit.direction.value)
         yield Sample("netqos_path_bits_per_second", labels, path.proposed_bps or 0)
+    for labels, packets in view.allowance_packets.items():
+        yield Sample("netqos_allowance_exceeded_packets", labels, packets)
     yield from _pods(view, pods[:MAX_PODS], counters)
     yield Sample("netqos_pods_omitted", (), max(0, len(pods) - MAX_PODS))
     yield from _host_downloads(view, counters.get(DOWNLOADS_UID, ()))
@@ -140,7 +142,7 @@ def _backlog(pods: Iterable[PodView], counters: Counters, direction: Direction) 
 
 
 def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[Sample]:
-    enforcement = Enforcement(view)
+    enforcement, peaks_bps = Enforcement(view), view.peaks_bps()
     for pod in pods:
         labels = (pod.uid, pod.namespace, pod.name)
         yield Sample("netqos_pod_info", (*labels, pod.level.name, pod.level_source), 1)
@@ -163,6 +165,8 @@ def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[
                 yield Sample("netqos_pod_throttled_seconds", (*labels, direction_label), throttled.total_s)
             pod_counters = [one for one in counters.get(pod.uid, ()) if one.direction is direction]
             if pod_counters:
+                peak_bps = peaks_bps.get((pod.uid, direction), 0)
+                yield Sample("netqos_pod_peak_bits_per_second", (*labels, direction_label), peak_bps)
                 yield from _counters("netqos_pod", (*labels, direction_label), pod_counters)
 
 

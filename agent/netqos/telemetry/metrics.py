@@ -88,6 +88,12 @@ METRICS: tuple[Metric, ...] = (
         "device",
         "direction",
     ),
+    _counter(
+        "allowance_exceeded_packets",
+        "Packets that the provider queued or dropped beyond an allowance: bw_in, bw_out or pps. Only with ENA.",
+        "device",
+        "allowance",
+    ),
     _gauge("level_guarantee_bits_per_second", "Guaranteed bandwidth of a level.", *LEVEL_LABELS),
     _gauge(
         "level_ceiling_bits_per_second",
@@ -135,6 +141,12 @@ METRICS: tuple[Metric, ...] = (
         *POD_LABELS,
         "owner_kind",
         "owner_name",
+    ),
+    _gauge(
+        "pod_peak_bits_per_second",
+        "Highest rate of a pod over about a second, within the last two minutes.",
+        *POD_LABELS,
+        "direction",
     ),
     _gauge(
         "pod_limit_bits_per_second",

@@ -194,7 +194,7 @@ def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
     throttling = Throttling(pods=dict.fromkeys(escapes, Throttled(0)))
     samples = list(
         measure(
-            with_downloads(escapes=escapes, throttling=throttling),
+            with_downloads(escapes=escapes, throttling=throttling, allowance_packets={("eth0", "pps"): 3}),
             {**COUNTERS, DOWNLOADS_UID: (DOWNLOADS,)},
             Moment.now(CLOCK),
         )

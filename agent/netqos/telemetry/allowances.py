@@ -1,0 +1,90 @@
+"""Watch the counters in which AWS's ENA driver reports packets that exceeded the instance's allowances."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+
+from netqos.linux.ethtool import read_statistics
+from netqos.model.health import Finding, warning
+from netqos.model.inputs import UplinkFacts
+
+INTERVAL_S = 10.0
+READINGS, WARN_AT, CLEAR_AT = 6, 4, 2
+"""A warning starts once a counter rose in `WARN_AT` of the last `READINGS`, and ends at `CLEAR_AT`.
+
+A probe of the full total exceeds the allowance once a minute, which can show in two readings.
+"""
+
+_RETRY_READINGS = 60
+"""A device without these counters is read only this rarely, because some drivers have thousands of statistics."""
+
+_BANDWIDTH_HINT = (
+    "set node.baseline to the instance's baseline bandwidth or to auto; if it is set, lower the {} total"
+)
+_HINTS = {
+    "bw_in": _BANDWIDTH_HINT.format("rx"),
+    "bw_out": _BANDWIDTH_HINT.format("tx"),
+    "pps": "set policy.levels.l2.txPodPacketRate, or the sender's annotation netqos.koordinator.sh/egress-packet-rate",
+}
+
+Key = tuple[str, str]
+"""An uplink and an allowance."""
+
+
+class AllowanceMonitor:
+    """Keeps `packets` and `findings` up to date."""
+
+    def __init__(self, read: Callable[[str], Mapping[str, int]] = read_statistics) -> None:
+        """`read` returns a device's statistics. It may block, because ENA asks the hardware."""
+        self.packets: Mapping[Key, int] = {}
+        self.findings: Mapping[Key, Finding] = {}
+        self._read = read
+        self._rises: Mapping[Key, tuple[bool, ...]] = {}
+        self._misses: Mapping[str, int] = {}
+
+    async def run(self, uplinks: Callable[[], Iterable[UplinkFacts]]) -> None:
+        """Read until cancelled."""
+        while True:
+            await asyncio.sleep(INTERVAL_S)
+            await self.check([uplink.name for uplink in uplinks() if uplink.present])
+
+    async def check(self, devices: Iterable[str]) -> None:
+        """Take one reading."""
+        before, self.packets = self.packets, await self._read_packets(devices)
+        self._rises = {
+            key: (*self._rises.get(key, ()), count > before.get(key, count))[-READINGS:]
+            for key, count in self.packets.items()
+        }
+        self.findings = {
+            key: _finding(*key)
+            for key, rises in self._rises.items()
+            if sum(rises) >= WARN_AT or (key in self.findings and sum(rises) > CLEAR_AT)
+        }
+
+    async def _read_packets(self, devices: Iterable[str]) -> dict[Key, int]:
+        packets: dict[Key, int] = {}
+        misses = {device: self._misses.get(device, 0) for device in devices}
+        for device, count in misses.items():
+            statistics = {} if count % _RETRY_READINGS else await asyncio.to_thread(self._read, device)
+            found = {
+                (device, name): statistics[_counter(name)] for name in _HINTS if _counter(name) in statistics
+            }
+            packets |= found
+            misses[device] = 0 if found else count + 1
+        self._misses = misses
+        return packets
+
+
+def _counter(allowance: str) -> str:
+    return f"{allowance}_allowance_exceeded"
+
+
+def _finding(device: str, allowance: str) -> Finding:
+    return warning(
+        "allowance-exceeded",
+        device,
+        f"{_counter(allowance)} keeps rising: the provider queues or drops packets whatever their level, "
+        "so guarantees may not hold",
+        hint=_HINTS[allowance],
+    )
