@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from netqos.backend import LeafCounters, PacketWay
 from netqos.engine.capacity.state import LimitChange
-from netqos.model.composed import Choice, PodView
+from netqos.model.composed import AppliedExtra, Choice, PodView
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Override
-from netqos.model.levels import Direction, Level, PerLevel
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.plan import ApplyResult, Operation, Plan
 from netqos.model.rules import IpMatch, Match, Rule, level_of
@@ -184,6 +184,26 @@ def choices(candidates: Iterable[Choice]) -> list[schema.ChoiceWire]:
     ]
 
 
+def extras(pod_view: PodView) -> list[schema.ExtraWire]:
+    """Convert the packet rates and bursts for which a pod has any input."""
+    kinds: dict[schema.Feature, PerDirection[AppliedExtra]] = {
+        "packet rate": pod_view.packet_rates,
+        "burst": pod_view.bursts,
+    }
+    return [
+        schema.ExtraWire(
+            what=what,
+            direction=pod_direction(direction),
+            value=extra.value,
+            source=extra.source,
+            choices=choices(extra.choices),
+        )
+        for direction in Direction
+        for what, applied in kinds.items()
+        if (extra := applied[direction]).choices
+    ]
+
+
 def rules(pod_view: PodView, desired: DesiredPod, enforcement: Enforcement) -> list[schema.RuleWire]:
     """Convert a pod's rules, egress first."""
     return [
@@ -229,6 +249,9 @@ def _rule(number: int, rule: Rule, direction: Direction, not_enforced: str) -> s
 def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) -> schema.LimitWire:
     limit, verdict = pod_view.limits[direction], enforcement.limit(pod_view, direction)
     return schema.LimitWire(
+        packet_rate=pod_view.packet_rates[direction].value,
+        packet_rate_enforced=bool(enforcement.packet_rate(pod_view, direction).by),
+        burst_bytes=pod_view.bursts[direction].value,
         throttled_share=enforcement.view.throttling.share((pod_view.uid, direction)),
         bps=limit.bps,
         source=limit.source,

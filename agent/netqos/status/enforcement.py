@@ -130,6 +130,27 @@ class Enforcement:
         ]
         return self._pod_verdict(pod, direction, capable, "limit")
 
+    def packet_rate(self, pod: PodView, direction: Direction) -> Verdict:
+        """Check whether a pod's packet rate is enforced. The verdict is empty if the pod has none."""
+        if not pod.packet_rates[direction].value:
+            return Verdict()
+        shapers = self._shapers(direction)
+        capable = [
+            backend.name for backend in shapers if backend.capabilities and backend.capabilities.packet_rates
+        ]
+        if shapers and not capable:
+            return Verdict(obstacle="no backend in use enforces packet rates on this node")
+        # With tc, a packet rate is part of the pod's rule chain, and fails with it.
+        return self._pod_verdict(pod, direction, capable, "rules")
+
+    def burst(self, pod: PodView, direction: Direction) -> Verdict:
+        """Check whether a pod gets its burst: a backend that has bursts must enforce its limit."""
+        limit = self.limit(pod, direction)
+        names = tuple(
+            name for name in limit.by if (able := self.view.backends[name].capabilities) and able.bursts
+        )
+        return Verdict(by=names, obstacle="" if names else limit.obstacle or "no backend in use has bursts")
+
     def rules(self, pod: PodView, direction: Direction) -> Verdict:
         """Check whether a pod's rules are enforced."""
         shapers = self._shapers(direction)

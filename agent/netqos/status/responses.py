@@ -238,6 +238,7 @@ def explain(
             "egress": convert.choices(pod.limits.tx.choices),
             "ingress": convert.choices(pod.limits.rx.choices),
         },
+        extras=convert.extras(pod),
         rules=convert.rules(pod, desired, enforcement) if desired is not None else [],
         override=convert.override(override, view, moment) if override is not None else None,
         enforcement=_enforcement(pod, desired, enforcement),
@@ -294,12 +295,16 @@ def _ingress_gaps(pod: PodView, desired: DesiredPod | None, enforcement: Enforce
 def _enforcement(
     pod: PodView, desired: DesiredPod | None, enforcement: Enforcement
 ) -> list[schema.EnforcementWire]:
-    """List per direction whether the level, the limit (if any) and the rules (if any) are enforced."""
+    """List per direction whether the pod's level and each of its other settings are enforced."""
     items: list[schema.EnforcementWire] = []
     for direction in _directions(pod):
         items.append(_feature_status("level", direction, enforcement.level(pod, direction)))
         if pod.limits[direction].bps:
             items.append(_feature_status("limit", direction, enforcement.limit(pod, direction)))
+        if pod.packet_rates[direction].value:
+            items.append(_feature_status("packet rate", direction, enforcement.packet_rate(pod, direction)))
+        if pod.bursts[direction].value:
+            items.append(_feature_status("burst", direction, enforcement.burst(pod, direction)))
         if desired is not None and desired.rules[direction]:
             items.append(_feature_status("rules", direction, enforcement.rules(pod, direction)))
     return items

@@ -75,7 +75,7 @@ class GuaranteeMonitor:
 def missed_levels(view: AgentView, direction: Direction, counters: Counters) -> set[Level]:
     """Return the levels that miss their guarantee on any shaping point of a direction.
 
-    A pod whose limit is below the guarantee is ignored, because that limit explains its queue.
+    A pod whose limit is below the guarantee, or that has a packet rate, is ignored, because either explains its queue.
     """
     units = [one for one in view.loop.reasoned() if one.decision.unit.direction is direction]
     queues = list(_queues(view, direction, counters))
@@ -85,7 +85,9 @@ def missed_levels(view: AgentView, direction: Direction, counters: Counters) -> 
         for pod, leaf in queues:
             guarantee_bps = unit.why.levels[pod.level].guarantees_bps[pod.level]
             is_here = len(units) == 1 or leaf.where.endswith(f" on {unit.decision.unit.device}")
-            is_limited = 0 < (pod.limits[direction].bps or 0) < guarantee_bps
+            is_limited = (
+                0 < (pod.limits[direction].bps or 0) < guarantee_bps or pod.packet_rates[direction].value
+            )
             if is_here and not is_limited and rates_bps[pod.level] < MET_FRACTION * guarantee_bps:
                 missed.add(pod.level)
     return missed

@@ -97,6 +97,11 @@ def _show_inputs(screen: Screen, answer: Json) -> None:
         text = f"{rate(limit['bps'])} from {limit['source']}{caveat}" if limit["bps"] else "none"
         _section(screen, f"{direction} limit {text}")
         screen.table(CHOICES, [_choice(one) for one in answer["choices"][direction]], indent=2)
+    for extra in answer["extras"]:
+        unit = "bytes" if extra["what"] == "burst" else "packets/s"
+        text = f"{short(extra['value'])} {unit} from {extra['source']}" if extra["value"] else "none"
+        _section(screen, f"{extra['direction']} {extra['what']} {text}")
+        screen.table(CHOICES, [_choice(choice) for choice in extra["choices"]], indent=2)
 
 
 def _tables(screen: Screen, answer: Json) -> None:

@@ -15,7 +15,9 @@ class LimitWire:
     """A pod's limit in one direction (null if it has none), its source, and the backends that enforce it.
 
     `throttled_share` is the share of the last minute in which the limit held the pod back; null without a limit or
-    without counters. While the agent observes, it is the share in which the pod was above the limit.
+    without counters.
+    `packet_rate` is the pod's limit in packets per second, and `burst_bytes` its burst.
+    While the agent observes, it is the share in which the pod was above the limit.
     """
 
     bps: int | None
@@ -23,6 +25,9 @@ class LimitWire:
     enforced_by: list[str]
     not_enforced: str
     throttled_share: float | None = None
+    packet_rate: int | None = None
+    packet_rate_enforced: bool = False
+    burst_bytes: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,6 +128,17 @@ class ChoiceWire:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ExtraWire:
+    """A pod's packet rate (per second) or burst (bytes), and its inputs. `value` is null if none applies."""
+
+    what: Feature
+    direction: PodDirection
+    value: int | None
+    source: str
+    choices: list[ChoiceWire]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RuleWire:
     """A rule of a pod. `number` is its index within its direction; an action that it does not set is null.
 
@@ -141,7 +157,7 @@ class RuleWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EnforcementWire:
-    """Whether a pod's level, limit or rules are enforced in one direction. If not, `reason` says why."""
+    """Whether one of a pod's settings is enforced in one direction. If not, `reason` says why."""
 
     what: Feature
     direction: PodDirection
@@ -160,6 +176,7 @@ class ExplainWire:
     pod: PodWire
     mode: str = "enforce"
     choices: dict[Literal["level", "egress", "ingress"], list[ChoiceWire]]
+    extras: list[ExtraWire]
     rules: list[RuleWire]
     override: OverrideWire | None
     enforcement: list[EnforcementWire]
