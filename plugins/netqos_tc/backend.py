@@ -291,7 +291,7 @@ class TcBackend:
         """Read the counters of every pod's leaf and rule classes, on each device."""
         if self._leaf_counters is None:
             self._leaf_counters = LeafCounterReader(self._observed, self._scope)
-        return await self._leaf_counters.read(self._open().route, self._drops)
+        return await self._leaf_counters.read(self._open().route, self._open().netfilter, self._drops)
 
     async def close(self) -> None:
         """Close the sockets. Shaping continues in the kernel."""

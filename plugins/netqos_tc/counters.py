@@ -1,10 +1,12 @@
 """Read the counters of the pods' leaf classes, and describe the path that a pod's packets take to its leaf.
 
-Counters take one class dump per tree, and one qdisc dump if there is any tbf.
+Counters take one class dump per tree, and one qdisc dump if there is any tbf. Packet rates add a dump of the
+nft rules.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property, partial
@@ -19,11 +21,20 @@ from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.model.traffic import counter_increase
+from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.htb.classids import item_in, names_of, owner_in
-from netqos_tc.kernel import htb
+from netqos_tc.kernel import htb, nft
 from netqos_tc.kernel.htb import HtbClass
 from netqos_tc.model import describe, handles
-from netqos_tc.model.keys import ADDRESS_MAPS, OTHER_NIC_MAPS, EdgeKey, ElementKey, ElementMap, RedirectKey
+from netqos_tc.model.keys import (
+    ADDRESS_MAPS,
+    OTHER_NIC_MAPS,
+    EdgeKey,
+    ElementKey,
+    ElementMap,
+    RedirectKey,
+    RulesKey,
+)
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import TBF, EdgeSpec, LeafQueueSpec, RedirectSpec
 from netqos_tc.plan.desired import PlanScope
@@ -49,21 +60,20 @@ class DropTotals:
 
     Both count a packet that the tbf refuses, but only the tbf counts the segments that it drops from a GSO packet of
     which it accepts a part. So a total grows by the larger of the two increases, and by the drops of the pod's
-    limiter, which packets pass before or after the leaf.
+    limiter and packet rate, which packets pass before or after the leaf.
     """
 
     def __init__(self) -> None:
         """Start without a reading."""
-        self._last: dict[tuple[PodUid, _ClassKey], tuple[int, int, int, int]] = {}
+        self._last: dict[tuple[PodUid, _ClassKey], tuple[tuple[int, ...], int]] = {}
 
-    def update(self, drops: Mapping[tuple[PodUid, _ClassKey], tuple[int, int, int]]) -> list[int]:
-        """Take the (class, tbf, limiter) drops of all leaves, and return their totals in the same order."""
+    def update(self, drops: Mapping[tuple[PodUid, _ClassKey], tuple[int, ...]]) -> list[int]:
+        """Take the drops of each leaf's class, its tbf and any other places, and return the totals in order."""
         last, self._last = self._last, {}
-        for key, (in_class, in_tbf, in_limiter) in drops.items():
-            class_before, tbf_before, limiter_before, total = last.get(key, (0, 0, 0, 0))
-            total += max(counter_increase(class_before, in_class), counter_increase(tbf_before, in_tbf))
-            total += counter_increase(limiter_before, in_limiter)
-            self._last[key] = in_class, in_tbf, in_limiter, total
+        for key, counts in drops.items():
+            before, total = last.get(key, ((0,) * len(counts), 0))
+            in_class, in_tbf, *elsewhere = map(counter_increase, before, counts)
+            self._last[key] = counts, total + max(in_class, in_tbf) + sum(elsewhere)
         return [total for *_, total in self._last.values()]
 
 
@@ -88,13 +98,14 @@ class LeafCounterReader:
         self._classes = DumpDecoder(
             partial(_read_leaf, leaves, observed.names, PacketPaths(observed, uplinks))
         )
+        self._has_packet_rates = any(map(pod_rules.has_packet_rate, observed.specs.values()))
         self._qdiscs = DumpDecoder(_read_tbf)
         self._has_tbf = bool(scope.limiters) or any(
             isinstance(spec, LeafQueueSpec) and spec.kind == TBF for spec in observed.specs.values()
         )
 
     async def read(
-        self, route: NetlinkSocket, totals: DropTotals
+        self, route: NetlinkSocket, netfilter: NetlinkSocket, totals: DropTotals
     ) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Return each pod's counters, in the kernel's order."""
         tbf_drops = await self._read_tbf_drops(route) if self._has_tbf else {}
@@ -102,12 +113,14 @@ class LeafCounterReader:
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
         leaves = {(uid, key): one for uid, key, one in filter(None, self._classes.decode(dumped))}
         in_limiters = self._limiter_drops(tbf_drops)
+        above_rate = await _read_packet_rate_drops(netfilter) if self._has_packet_rates else {}
         all_drops = totals.update(
             {
                 (uid, key): (
                     one.drops,
                     tbf_drops.get(key, 0),
                     in_limiters.pop((uid, one.direction), 0) if one.rule is None else 0,
+                    above_rate.pop(RulesKey(one.direction, handles.minor_of(key[1])), 0),
                 )
                 for (uid, key), one in leaves.items()
             }
@@ -127,6 +140,18 @@ class LeafCounterReader:
 
     async def _read_tbf_drops(self, route: NetlinkSocket) -> Mapping[_ClassKey, int]:
         return dict(filter(None, self._qdiscs.decode(await route.dump(dump_qdiscs()))))
+
+
+async def _read_packet_rate_drops(netfilter: NetlinkSocket) -> dict[RulesKey, int]:
+    """Return the packets above each chain's packet rate. The edge table has its own copy of some chains."""
+    drops = Counter[RulesKey]()
+    for table in (nft.MANAGED, nft.EDGE):
+        for chain, packets in filter(
+            None, map(nft.read_rule_packets, await netfilter.dump(nft.dump_rules(table=table)))
+        ):
+            if (key := pod_rules.key_of(chain)) is not None:
+                drops[key] += packets
+    return drops
 
 
 def _read_leaf(

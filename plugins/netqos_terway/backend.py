@@ -110,6 +110,7 @@ class TerwayBackend(FileSet):
             *findings.not_enforced(desired, rows),
             *findings.ignored_pods(desired),
             *coverage.within_node_ignored(desired, self.name),
+            *coverage.extras_ignored(desired, self.name),
             *self._lowered(desired, rows, observed),
             *(one for one in observed.findings if rows is not None or one.code == koordlet.CODE),
         )

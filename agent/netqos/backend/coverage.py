@@ -8,7 +8,7 @@ from netqos.backend.identity import subject_of
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, downloads_level
-from netqos.model.inputs import Tunnel
+from netqos.model.inputs import NO_LIMITS, Tunnel
 from netqos.model.levels import Direction
 
 DOWNLOADS_NOT_SHAPED: Final = "host-ingress-not-enforced"
@@ -66,6 +66,27 @@ def within_node_ignored(desired: DesiredState, backend: str) -> list[Finding]:
         return []
     message = "limits.withinNode has no effect with this backend"
     return [warning("within-node-ignored", f"backend {backend}", message, hint="use the tc backend")]
+
+
+def packet_rates_ignored(desired: DesiredState, backend: str, reason: str, hint: str) -> list[Finding]:
+    """Report, in one finding, the workloads whose packet rates a backend does not enforce."""
+    names = [pod.name for pod in desired.pods if pod.packet_rates != NO_LIMITS]
+    message = f"not enforced: the packet rates of {_first_of(names)}; {reason}"
+    return [warning("packet-rates-ignored", f"backend {backend}", message, hint=hint)] if names else []
+
+
+def extras_ignored(desired: DesiredState, backend: str) -> list[Finding]:
+    """Report that a backend implements neither packet rates nor bursts."""
+    reason, hint = "this backend does not support them", "use the tc or ebpf backend"
+    findings = packet_rates_ignored(desired, backend, reason, hint)
+    if names := [pod.name for pod in desired.pods if pod.burst_bytes != NO_LIMITS]:
+        message = f"not enforced: the bursts of {_first_of(names)}; {reason}"
+        findings.append(warning("bursts-ignored", f"backend {backend}", message, hint=hint))
+    return findings
+
+
+def _first_of(names: list[str]) -> str:
+    return ", ".join(names[:3]) + (" and others" if len(names) > 3 else "")
 
 
 def downloads_not_shaped(desired: DesiredState, reason: str, hint: str) -> list[Finding]:

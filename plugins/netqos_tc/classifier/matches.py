@@ -77,6 +77,11 @@ def lines(rule: Rule, direction: Direction, version: int) -> Iterator[Line]:
             yield Line(" ".join(one.text for one in parts), tuple(each for one in parts for each in one.sets))
 
 
+def leaving_by(ifindexes: Sequence[int]) -> Line:
+    """Return one expression that matches any of these output devices."""
+    return _set_lookup(_Condition("meta oif", tuple(map(str, ifindexes))))
+
+
 def versions(rule: Rule) -> tuple[int, ...]:
     """Return the IP versions that need separate nft rules, or `(0,)` if the rule is independent of the version."""
     has_networks = any(isinstance(one, IpMatch) and one.networks for one in rule.matches)

@@ -30,6 +30,7 @@ from netqos_tc.model.specs import ChainSpec, RuleSpec, RulesSpec, SetSpec, Spec
 _CHAIN: Final = re.compile(r"r([0-9a-f]{1,4})(tx|rx)")
 _SAFE_OWNER: Final = re.compile(r"[A-Za-z0-9:._/-]+")
 _COMMENT: Final = re.compile(r"netqos 1 (\d{1,2}) ([0-9a-f]{1,4}) [0-9a-f]{16}")
+_PACKET_RATE: Final = "netqos 1 packets"
 _WRONG_TARGET: Final = "to"
 _SKIP_OUTER: Final = "fib saddr type local return"
 
@@ -99,6 +100,11 @@ def has_other_rule(spec: RulesSpec, direction: Direction, item: int, rule: Rule)
     )
 
 
+def has_packet_rate(spec: Spec | None) -> bool:
+    """Check whether an object is a chain that enforces a packet rate, and so selects the drop leaf."""
+    return isinstance(spec, RulesSpec) and any(comment.startswith(_PACKET_RATE) for comment in spec.comments)
+
+
 def can_match(rule: Rule, direction: Direction) -> bool:
     """Check whether any packet can satisfy all matches; none can if they require both IP versions."""
     return bool(_lines(rule, direction, 0))
@@ -110,7 +116,12 @@ def is_foreign(comment: str) -> bool:
 
 
 def rules_spec(
-    direction: Direction, owner: str, items: Sequence[tuple[Rule, int]], *, is_addressed: bool
+    direction: Direction,
+    owner: str,
+    items: Sequence[tuple[Rule, int]],
+    *,
+    is_addressed: bool,
+    packet_rate: Line | None = None,
 ) -> RulesSpec:
     """Build a workload's chain from its rules in order, each paired with its class's minor (0 for none).
 
@@ -121,6 +132,9 @@ def rules_spec(
     if direction is Direction.TX and is_addressed:
         comments.append("netqos 1 outer")
         lines.append(Line(_SKIP_OUTER))
+    if packet_rate is not None:
+        comments.append(f"{_PACKET_RATE} {_digest(packet_rate.text)}")
+        lines.append(packet_rate)
     for number, (rule, minor) in enumerate(items):
         for line in _lines(rule, direction, minor):
             comments.append(_comment(number, minor, line))

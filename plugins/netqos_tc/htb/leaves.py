@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final
 
-from netqos.model.desired import Band
-from netqos.model.levels import Level, PerLevel
+from netqos.model.desired import Band, DesiredPod
+from netqos.model.levels import Direction, Level, PerLevel
 from netqos_tc.htb import params, queue_lengths
+from netqos_tc.htb.limits import NO_EXTRAS, Extras, with_burst
 from netqos_tc.htb.params import LeafRates, Shape
 from netqos_tc.htb.rule_classes import PodClasses, RuleClass, rates_within
 from netqos_tc.model import handles
@@ -29,6 +30,12 @@ class Member:
 
     level: Level
     limit_bps: int | None
+    extras: Extras = NO_EXTRAS
+
+    @classmethod
+    def of(cls, pod: DesiredPod, direction: Direction) -> Member:
+        """Return a workload's settings in one direction."""
+        return cls(level=pod.level, limit_bps=pod.limits_bps[direction], extras=Extras.of(pod, direction))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +49,7 @@ class TreeParameters:
     - `parts`: the number of uplinks that share `total_bps` and `bands`.
     - `has_long_queues`: L1 and L2 get long queues (`queue_lengths.long_queue_bytes`).
     - `has_tbf`: the kernel has sch_tbf, which leaves with a low ceiling use to split GSO packets.
+    - `uplink_mtu`: the MTU on the wire, where it may be below the device's `mtu`.
     """
 
     ifindex: int
@@ -54,6 +62,7 @@ class TreeParameters:
     codel_ms: int | None = None
     has_long_queues: bool = False
     has_tbf: bool = True
+    uplink_mtu: int | None = None
 
     @property
     def capacity_bps(self) -> int:
@@ -72,6 +81,10 @@ class TreeParameters:
         """Return the lower of a level's ceiling and `max_bps`."""
         ceil_bps = self.ceiling_bps(level)
         return ceil_bps if max_bps is None else min(ceil_bps, max_bps)
+
+    def limit_and_burst(self, limit_bps: int | None, extras: Extras) -> tuple[int | None, int]:
+        """Return the limit and the burst in bytes that a workload's classes get on this device."""
+        return extras.apply(limit_bps, mtu=self.uplink_mtu or self.mtu)
 
     def guarantee_bps(self, level: Level) -> int:
         """Return the rate of a level's class, at least `params.FLOOR_BPS`."""
@@ -103,8 +116,12 @@ class TreeParameters:
             queue_lengths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu)
         )
 
-    def workload_queue(self, level: Level, limit_bps: int | None, *, min_bps: int = 0) -> LeafQueueSpec:
+    def workload_queue(
+        self, level: Level, limit_bps: int | None, *, min_bps: int = 0, burst_bytes: int = 0
+    ) -> LeafQueueSpec:
         """Choose the qdisc of a workload or rule leaf. `min_bps` is the leaf's own rate, if it has one."""
+        if burst_bytes:  # the few frames of a splitting tbf would drop most of a burst
+            return replace(self, has_tbf=False).workload_queue(level, limit_bps, min_bps=min_bps)
         rate_bps = max(self.assured_bps(level, limit_bps), min_bps)
         ceiling_bps = self.capped_bps(level, limit_bps)
         if limit_bps is not None:
@@ -167,10 +184,11 @@ class LeafFactory:
     def member(self, member: Member) -> tuple[ClassSpec, LeafQueueSpec]:
         """Build a workload's leaf class and qdisc."""
         parameters, level = self.parameters, member.level
-        ceil_bps = parameters.capped_bps(level, member.limit_bps)
+        limit_bps, burst_bytes = parameters.limit_and_burst(member.limit_bps, member.extras)
+        ceil_bps = parameters.capped_bps(level, limit_bps)
         shape = params.leaf_shape(level, self.rates[level].pod_bps, ceil_bps, mtu=parameters.mtu)
-        queue = parameters.workload_queue(level, member.limit_bps)
-        return self.leaf(level, shape, prio=parameters.prio(level)), queue
+        queue = parameters.workload_queue(level, limit_bps, burst_bytes=burst_bytes)
+        return self.leaf(level, with_burst(shape, burst_bytes), prio=parameters.prio(level)), queue
 
     def rule_specs(self, pod_classes: PodClasses) -> dict[Key, Spec]:
         """Build a workload's rule classes.
@@ -179,38 +197,56 @@ class LeafFactory:
         sum of its leaves' rates, and its ceiling is the workload's limit.
         """
         specs: dict[Key, Spec] = {}
+        limit_bps, burst_bytes = self.parameters.limit_and_burst(pod_classes.limit_bps, pod_classes.extras)
         same_level = [one for one in pod_classes.rule_classes if one.level is pod_classes.level]
         for rule_class in pod_classes.rule_classes:
             if rule_class.level is not pod_classes.level:
                 parent = self.kind.class_id(handles.LEVELS[rule_class.level])
-                specs |= self._rule_leaf(rule_class, self._rule_bps(rule_class), parent=parent)
+                specs |= self._rule_leaf(
+                    rule_class, self._rule_bps(rule_class), parent=parent, limit_bps=limit_bps
+                )
         if not pod_classes.group:
             return specs
         requested = [self.rates[pod_classes.level].pod_bps, *map(self._rule_bps, same_level)]
-        rates = rates_within(
-            requested, pod_classes.limit_bps, min_bps=params.smallest_leaf_bps(self.parameters.mtu)
-        )
-        ceil_bps = self.parameters.capped_bps(pod_classes.level, pod_classes.limit_bps)
+        rates = rates_within(requested, limit_bps, min_bps=params.smallest_leaf_bps(self.parameters.mtu))
+        ceil_bps = self.parameters.capped_bps(pod_classes.level, limit_bps)
         shape = params.leaf_shape(pod_classes.level, sum(rates), ceil_bps, mtu=self.parameters.mtu)
         level_id = self.kind.class_id(handles.LEVELS[pod_classes.level])
-        specs[ClassKey(self.parameters.ifindex, pod_classes.group)] = class_spec(level_id, shape)
+        specs[ClassKey(self.parameters.ifindex, pod_classes.group)] = class_spec(
+            level_id, with_burst(shape, burst_bytes)
+        )
         remainder = RuleClass(
             item=-1, minor=pod_classes.leaf, level=pod_classes.level, minimum_bps=0, maximum_bps=None
         )
         parent = self.kind.class_id(pod_classes.group)
         for rule_class, rate_bps in zip([remainder, *same_level], rates, strict=True):
-            specs |= self._rule_leaf(rule_class, rate_bps, parent=parent, limit_bps=pod_classes.limit_bps)
+            specs |= self._rule_leaf(
+                rule_class, rate_bps, parent=parent, limit_bps=limit_bps, burst_bytes=burst_bytes
+            )
         return specs
 
     def _rule_leaf(
-        self, rule_class: RuleClass, rate_bps: int, *, parent: int, limit_bps: int | None = None
+        self,
+        rule_class: RuleClass,
+        rate_bps: int,
+        *,
+        parent: int,
+        limit_bps: int | None,
+        burst_bytes: int = 0,
     ) -> dict[Key, Spec]:
         parameters = self.parameters
         max_bps = min((bps for bps in (rule_class.maximum_bps, limit_bps) if bps is not None), default=None)
-        ceil_bps = parameters.capped_bps(rule_class.level, max_bps)
+        # A maximum holds during a burst too. Its leaf then leaves the workload's limit and burst to the parent.
+        keeps_maximum = burst_bytes and rule_class.maximum_bps is not None
+        ceil_bps = parameters.capped_bps(
+            rule_class.level, rule_class.maximum_bps if keeps_maximum else max_bps
+        )
         shape = params.leaf_shape(rule_class.level, rate_bps, ceil_bps, mtu=parameters.mtu)
+        shape = shape if keeps_maximum else with_burst(shape, burst_bytes)
         quantum = params.quantum(parameters.mtu)
-        queue = parameters.workload_queue(rule_class.level, max_bps, min_bps=min(rate_bps, ceil_bps))
+        queue = parameters.workload_queue(
+            rule_class.level, max_bps, min_bps=min(rate_bps, ceil_bps), burst_bytes=burst_bytes
+        )
         return {
             ClassKey(parameters.ifindex, rule_class.minor): class_spec(
                 parent, shape, prio=parameters.prio(rule_class.level), quantum=quantum

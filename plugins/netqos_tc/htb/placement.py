@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction
-from netqos_tc.classifier import owners
+from netqos_tc.classifier import owners, packet_rates
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import rule_classes
 from netqos_tc.htb.classids import MinorAllocator
@@ -20,11 +21,15 @@ from netqos_tc.model.specs import ElementSpec, Spec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Placement:
-    """The workloads by leaf minor, the map elements, and the workloads that have rules."""
+    """The workloads by leaf minor, the map elements, and the workloads that have rules.
+
+    `moved_bursts` are the new classes of workloads with a burst that are leaving another leaf.
+    """
 
     pods: Mapping[int, DesiredPod]
     elements: Mapping[Key, Spec]
     ruled: tuple[RuledPod, ...] = ()
+    moved_bursts: frozenset[int] = frozenset()
 
     @property
     def sources(self) -> Mapping[int, tuple[str, ...]]:
@@ -50,7 +55,14 @@ def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved)
     claimed = set(claims.owners.values())
     pods = {owner: pod for pod in desired.pods if (owner := owner_of(pod.uid)) in claimed}
     allocator = MinorAllocator(observed, keep=not (desired.complete or desired.is_policy_known))
-    minors, ruled = rule_classes.assign(desired, pods, allocator)
+    minors, ruled = rule_classes.assign(
+        desired, pods, allocator, packet_rates.find_exits(desired, observed.devices)
+    )
+    moved = {
+        minors[owner]
+        for owner, pod in pods.items()
+        if pod.burst_bytes != NO_LIMITS and observed.last_minors.get(owner, minors[owner]) != minors[owner]
+    }
     return Placement(
         pods={minors[owner]: pod for owner, pod in pods.items()},
         elements={
@@ -58,4 +70,5 @@ def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved)
             for key, owner in claims.owners.items()
         },
         ruled=tuple(ruled),
+        moved_bursts=frozenset(moved | {pod.classes.tx.group for pod in ruled if pod.leaf in moved}),
     )

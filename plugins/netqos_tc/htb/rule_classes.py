@@ -18,12 +18,16 @@ from typing import Final
 
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, warning
+from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.quantities import format_bandwidth
 from netqos.model.rules import level_of
+from netqos_tc.classifier import packet_rates
 from netqos_tc.classifier import rules as pod_rules
+from netqos_tc.classifier.packet_rates import NO_EXITS, Exits
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb.classids import MinorAllocator, group_name, rule_name
+from netqos_tc.htb.limits import NO_EXTRAS, Extras
 from netqos_tc.model import handles
 from netqos_tc.model.keys import Key, RulesKey
 from netqos_tc.model.specs import RulesSpec, Spec
@@ -52,11 +56,12 @@ class PodClasses:
     level: Level
     limit_bps: int | None
     rule_classes: tuple[RuleClass, ...] = ()
+    extras: Extras = NO_EXTRAS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RuledPod:
-    """A workload with rules: its classes and chains in both directions. `names` labels the classes by minor."""
+    """A workload with rules or a packet rate: its classes and chains. `names` labels the classes by minor."""
 
     pod: DesiredPod
     leaf: int
@@ -84,6 +89,7 @@ class _Request:
     owner: str
     pod: DesiredPod
     levels: tuple[tuple[Direction, int, Level], ...]
+    exits: Exits
 
     @property
     def has_group(self) -> bool:
@@ -91,14 +97,18 @@ class _Request:
 
 
 def assign(
-    desired: DesiredState, claimed: Mapping[str, DesiredPod], allocator: MinorAllocator
+    desired: DesiredState, claimed: Mapping[str, DesiredPod], allocator: MinorAllocator, exits: Exits
 ) -> tuple[Mapping[str, int], list[RuledPod]]:
     """Return the leaf minor of each owner in `claimed`, and the classes and chains of those with rules.
 
     In an add-only plan, a workload whose leaf would have to move or whose chain would have to change gets no rule
     classes yet: without a chain that names them, the next plan would not recognise them.
     """
-    requests = [_request(owner, pod, desired) for owner, pod in claimed.items() if _has_rules(pod)]
+    requests = [
+        _request(owner, pod, desired, exits)
+        for owner, pod in claimed.items()
+        if _has_rules(pod) or pod.packet_rates != NO_LIMITS
+    ]
     level_minors = {owner: handles.LEVELS[pod.level] for owner, pod in claimed.items()}
     if not requests:
         return allocator.assign(level_minors), []
@@ -157,7 +167,7 @@ def _has_rules(pod: DesiredPod) -> bool:
     return bool(pod.rules.tx or pod.rules.rx)
 
 
-def _request(owner: str, pod: DesiredPod, desired: DesiredState) -> _Request:
+def _request(owner: str, pod: DesiredPod, desired: DesiredState, exits: Exits) -> _Request:
     levels = []
     for direction in Direction:
         has_levels = desired.directions[direction].levels is not None
@@ -166,7 +176,9 @@ def _request(owner: str, pod: DesiredPod, desired: DesiredState) -> _Request:
             needs_class = level is not pod.level or rule.minimum_bps or rule.maximum_bps
             if needs_class and pod_rules.can_match(rule, direction) and not _is_too_small(pod, direction):
                 levels.append((direction, number, level))
-    return _Request(owner=owner, pod=pod, levels=tuple(levels))
+    return _Request(
+        owner=owner, pod=pod, levels=tuple(levels), exits=exits if pod.packet_rates.tx else NO_EXITS
+    )
 
 
 def _replaced(requests: Iterable[_Request], allocator: MinorAllocator) -> set[str]:
@@ -208,7 +220,12 @@ def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
         rule_classes = tuple(_rule_classes(request, direction, minors))
         limit_bps = pod.limits_bps[direction]
         return PodClasses(
-            leaf=leaf, group=group, level=pod.level, limit_bps=limit_bps, rule_classes=rule_classes
+            leaf=leaf,
+            group=group,
+            level=pod.level,
+            limit_bps=limit_bps,
+            rule_classes=rule_classes,
+            extras=Extras.of(pod, direction),
         )
 
     classes = PerDirection(tx=pod_classes(Direction.TX), rx=pod_classes(Direction.RX))
@@ -219,7 +236,7 @@ def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
     chains = {
         RulesKey(direction, leaf): _chain(request, direction, classes[direction])
         for direction in Direction
-        if pod.rules[direction]
+        if pod.rules[direction] or pod.packet_rates[direction]
     }
     return RuledPod(pod=pod, leaf=leaf, classes=classes, chains=chains, names=names)
 
@@ -241,7 +258,10 @@ def _chain(request: _Request, direction: Direction, pod_classes: PodClasses) -> 
     minors = {one.item: one.minor for one in pod_classes.rule_classes}
     items = [(rule, minors.get(number, 0)) for number, rule in enumerate(request.pod.rules[direction])]
     is_addressed = bool(request.pod.addresses) and not request.pod.host_network
-    return pod_rules.rules_spec(direction, request.owner, items, is_addressed=is_addressed)
+    packet_rate = packet_rates.rule(request.pod, direction, request.exits)
+    return pod_rules.rules_spec(
+        direction, request.owner, items, is_addressed=is_addressed, packet_rate=packet_rate
+    )
 
 
 def rates_within(rates: Sequence[int], limit_bps: int | None, *, min_bps: int) -> list[int]:

@@ -87,6 +87,8 @@ def build_tree(
         builder.add_local(specs)
     builder.add_unknown(specs)
     builder.add_members(specs, members)
+    if any(member.extras.packet_rate for member in members.values()):
+        builder.add_drop(specs)
     builder.weigh_downloads(specs)
     for pod_classes in ruled_pods:
         specs.update(cached_rule_specs(factory, pod_classes))
@@ -154,6 +156,12 @@ class _TreeBuilder:
             limit=queue_lengths.LOCAL_QUEUE
         )
 
+    def add_drop(self, specs: dict[Key, Spec]) -> None:
+        """Add the leaf for packets above a packet rate. No packet fits its queue."""
+        shape, quantum = params.local_shape(mtu=self._mtu), params.quantum(self._mtu)
+        self._put(specs, handles.DROP, class_spec(self._kind.root, shape, prio=0, quantum=quantum))
+        specs[QueueKey(self._parameters.ifindex, handles.DROP)] = LeafQueueSpec(limit=1)
+
     def add_unknown(self, specs: dict[Key, Spec]) -> None:
         """Add the leaf for unclassified traffic."""
         l1_bps, rate_bps = self._parameters.ceiling_bps(Level.L1), self._factory.rates[Level.L1].pod_bps
@@ -163,13 +171,12 @@ class _TreeBuilder:
 
     def add_members(self, specs: dict[Key, Spec], members: Mapping[int, Member]) -> None:
         """Add the workloads' leaves, computing each combination of level and limit once."""
-        computed: dict[tuple[Level, int | None], tuple[ClassSpec, LeafQueueSpec]] = {}
+        computed: dict[Member, tuple[ClassSpec, LeafQueueSpec]] = {}
         ifindex = self._parameters.ifindex
-        for minor, one in members.items():
-            variant = one.level, one.limit_bps
-            if variant not in computed:
-                computed[variant] = self._factory.member(one)
-            specs[ClassKey(ifindex, minor)], specs[QueueKey(ifindex, minor)] = computed[variant]
+        for minor, member in members.items():
+            if member not in computed:
+                computed[member] = self._factory.member(member)
+            specs[ClassKey(ifindex, minor)], specs[QueueKey(ifindex, minor)] = computed[member]
 
     def weigh_downloads(self, specs: dict[Key, Spec]) -> None:
         """Give the host's downloads the host's weight, so that a storage read waits less behind an image pull."""

@@ -86,6 +86,13 @@ _OBJECT_KINDS: Final = {
 _SET_LOOKUP: Final = re.compile(re.escape(struct.pack("=HH", 22, 1)) + f"({SET_NAME})\0".encode())
 """Matches an NFTA_LOOKUP_SET attribute that names the set of a pod rule."""
 
+_RULE_COUNTER: Final = re.compile(
+    b"(counter\\x00.{4}%b).{8}(%b)(.{8})"
+    % tuple(re.escape(struct.pack("=HH", 12, kind)) for kind in (_COUNTER_BYTES, _COUNTER_PACKETS)),
+    re.DOTALL,
+)
+"""Matches a rule's `counter` expression: up to its bytes, the header of its packets, and their number."""
+
 Jump = tuple[int, str, str]
 """An element of the verdict map for pod rules: classid, target chain and comment."""
 
@@ -302,6 +309,18 @@ def read_rule(message: Message) -> tuple[RuleSpec, bytes]:
         sets=tuple(map(text, _SET_LOOKUP.findall(expressions))),
     )
     return rule, expressions
+
+
+def without_counts(rule: Message) -> Message:
+    """Zero a rule's counter, which would otherwise make every packet look like a change of the rule."""
+    body = _RULE_COUNTER.sub(lambda found: found[1] + bytes(8) + found[2] + bytes(8), rule.body)
+    return Message(rule.type, 0, 0, body)
+
+
+def read_rule_packets(rule: Message) -> tuple[str, int] | None:
+    """Decode a rule's chain and the packets that it has counted, or return None if it has no counter."""
+    found = _RULE_COUNTER.search(rule.body)
+    return None if found is None else (text(nft_attributes(rule)[RULE_CHAIN]), number(found[3]))
 
 
 def read_set(message: Message) -> ForeignNftObject | None:

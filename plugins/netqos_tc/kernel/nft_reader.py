@@ -82,7 +82,7 @@ class TableReader:
         return TableDump(
             sets=sets,
             chains=[one for one in await self._dump(nft.dump_chains()) if nft.is_in_managed_table(one)],
-            rules=await self._dump(nft.dump_rules()),
+            rules=list(map(nft.without_counts, await self._dump(nft.dump_rules()))),
             jumps=await self._dump(nft.dump_elements(handles.RULES_MAP)),
             flowtables=await self._dump(nft.dump_flowtables()),
             objects=await self._dump(nft.dump_objects()),

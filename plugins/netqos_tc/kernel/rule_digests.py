@@ -78,7 +78,7 @@ class RuleDigests:
 
     def _verified(self, message: Message, seen: dict[str, dict[str, str]]) -> RuleSpec:
         """Decode a rule, and record in `seen` the digest that it had when it was first read."""
-        rule, expressions = nft.read_rule(message)
+        rule, expressions = nft.read_rule(nft.without_counts(message))
         comment, content = _digest(rule.comment.encode()), _digest(expressions)
         first = self._known.get(rule.chain, {}).get(comment, content)
         first = seen.setdefault(rule.chain, {}).setdefault(comment, first)

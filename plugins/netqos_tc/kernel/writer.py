@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 import itertools
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final, assert_never
 
 from netqos.backend import takeover
@@ -182,7 +183,7 @@ class Writer:
                     await self._save_root(edit, ifindex)
                 return [*([] if before is None else [delete_root(ifindex)]), htb.make_root(ifindex, spec)]
             case Edit(key=ClassKey(ifindex, minor), before=before, after=ClassSpec() as spec):
-                return [htb.make_class(ifindex, minor, spec, create=before is None)]
+                return _class_requests(ifindex, minor, spec, create=before is None)
             case Edit(key=ClassKey(ifindex, minor), after=None):
                 return [htb.delete_class(ifindex, minor)]
             case Edit(key=QueueKey(ifindex, minor), before=before, after=LeafQueueSpec() as spec):
@@ -240,6 +241,14 @@ class Writer:
             else await reader.htb_class(key.ifindex, key.minor)
         )
         return found.counters.backlog_packets if found is not None else 0
+
+
+def _class_requests(ifindex: int, minor: int, spec: ClassSpec, *, create: bool) -> list[Request]:
+    """HTB fills a class's buckets when it creates the class, but not when it changes it (htb_change_class)."""
+    if create and spec.starts_empty:
+        empty = htb.make_class(ifindex, minor, replace(spec, cbuffer=1), create=True)
+        return [empty, htb.make_class(ifindex, minor, spec, create=False)]
+    return [htb.make_class(ifindex, minor, spec, create=create)]
 
 
 def _link_requests(ifindex: int, before: Spec | None, after: Spec | None) -> list[Request]:

@@ -56,6 +56,9 @@ LEVELS: Final = {Level.L0: 0x10, Level.L1: 0x11, Level.L2: 0x12}
 CONTROL: Final = 0xC
 """Leaf under the total for frames that bypass nftables (ARP, LLDP, LACP) and packets without a source address."""
 
+DROP: Final = 0xD
+"""Leaf beside the total that drops the packets above a packet rate. It exists only while a workload has one."""
+
 LOCAL: Final = 0xE
 """Unlimited leaf beside the total on the IFB, and HTB's default there, for traffic within the node."""
 

@@ -121,7 +121,7 @@ class ClassSpec:
     """An HTB class. Rates are in bytes per second, buffers in scheduler ticks of 64 ns.
 
     `prio` and `quantum` are None for inner classes: the kernel ignores them there, and reports the values from when
-    the class was a leaf.
+    the class was a leaf. With `starts_empty`, a new class has to earn its `cbuffer`.
     """
 
     parent: int
@@ -131,6 +131,7 @@ class ClassSpec:
     cbuffer: int
     prio: int | None
     quantum: int | None
+    starts_empty: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -64,8 +64,10 @@ def unlisted(desired: DesiredState, observed: TcObserved) -> Unlisted | None:
     if not elements:
         return None
     leaves = set(elements.values())
-    chains = (observed.specs.get(RulesKey(direction, leaf)) for direction in Direction for leaf in leaves)
+    chains = [observed.specs.get(RulesKey(direction, leaf)) for direction in Direction for leaf in leaves]
     rules = {minor for one in chains if isinstance(one, RulesSpec) for _item, minor in pod_rules.classes(one)}
+    if any(map(pod_rules.has_packet_rate, chains)):
+        rules.add(handles.DROP)
     parents = {
         handles.minor_of(spec.parent)
         for key, spec in observed.specs.items()

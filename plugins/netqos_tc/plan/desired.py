@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from netqos.backend import secondary_interfaces, unshaped_routes
+from netqos.backend import coverage, secondary_interfaces, unshaped_routes
 from netqos.engine.control.state import scale_bands
 from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
+from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction
 from netqos.model.plan import Operation
 from netqos_tc.classifier import owners
@@ -203,6 +204,8 @@ def build_layout(
     """
     desired, added = secondary_interfaces.with_addresses(desired, observed)
     findings = list(plan_findings.foreign_object_findings(observed))
+    if not features.meters:
+        desired = _without_packet_rates(desired, findings)
     uplinks = _egress_uplinks(desired, observed, options, findings)
     has_ingress = _shapes_ingress(desired, observed, findings, is_supported=features.ingress)
     findings += plan_findings.queue_findings(options, has_fq_codel=features.fq_codel)
@@ -274,6 +277,16 @@ def build_layout(
     )
 
 
+def _without_packet_rates(desired: DesiredState, findings: list[Finding]) -> DesiredState:
+    """Remove and report the packet rates, because the kernel would refuse a workload's whole chain."""
+    reason, hint = (
+        "this kernel lacks nftables' limit",
+        "modprobe nft_limit and restart netqosd, or use the ebpf backend",
+    )
+    findings += coverage.packet_rates_ignored(desired, "tc", reason, hint)
+    return replace(desired, pods=tuple(replace(pod, packet_rates=NO_LIMITS) for pod in desired.pods))
+
+
 def _limiter_options(options: Options, features: KernelFeatures) -> within_node.LimiterOptions:
     return within_node.LimiterOptions(
         queue_ms=options.queue_ms or queue_lengths.QUEUE_MS,
@@ -325,6 +338,11 @@ def _specs(
         }
     for device_tree in trees.values():
         specs.update(device_tree.specs)
+    for key in (
+        ClassKey(ifindex, minor) for ifindex in (*trees, handles.IFB_INDEX) for minor in placed.moved_bursts
+    ):
+        if isinstance(moved := specs.get(key), ClassSpec):  # or every change of level would refill the burst
+            specs[key] = replace(moved, starts_empty=True)
     specs.update(pod_rules.sets_of(chains.values()))
     specs.update(chains)
     return specs
@@ -333,9 +351,7 @@ def _specs(
 def _egress_trees(
     parameters: Iterable[TreeParameters], placed: Placement, observed: TcObserved
 ) -> dict[int, Tree]:
-    members = {
-        minor: Member(level=pod.level, limit_bps=pod.limits_bps.tx) for minor, pod in placed.pods.items()
-    }
+    members = {minor: Member.of(pod, Direction.TX) for minor, pod in placed.pods.items()}
     ruled_pods = [one.classes.tx for one in placed.ruled]
     return {
         one.ifindex: build_tree(one, members, observed.classes_on(one.ifindex), ruled_pods)

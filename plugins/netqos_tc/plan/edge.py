@@ -178,7 +178,7 @@ def _is_pod_device(device: int, uplinks: frozenset[int], observed: TcObserved) -
 
 def _host_members(desired: DesiredState, placed: Placement) -> dict[int, Member]:
     members = {
-        minor: Member(level=pod.level, limit_bps=pod.limits_bps.rx)
+        minor: Member.of(pod, Direction.RX)
         for minor, pod in placed.pods.items()
         if host_ingress.is_shaped(pod, desired)
     }

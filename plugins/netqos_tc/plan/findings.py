@@ -118,7 +118,7 @@ def source_findings(elements: Mapping[Key, Spec], observed: TcObserved) -> list[
 def is_foreign(key: Key, spec: Spec) -> bool:
     """Check whether a class or filter in a managed tree has a minor, position or kind that netqos never uses."""
     match key, spec:
-        case ClassKey(ifindex, minor), _:
+        case ClassKey(ifindex, minor), _ if minor != handles.DROP:
             is_optional = ifindex == handles.IFB_INDEX and (
                 minor in handles.DOWNLOADS.values() or handles.is_for_other_nics(minor)
             )

@@ -69,7 +69,7 @@ def affected_subjects(key: Key, specs: Iterable[Spec | None], names: Names) -> t
             return (INGRESS,)
         case RootKey() | FilterKey():
             return (_device(key.ifindex, names),)
-        case ClassKey() | QueueKey() if key.minor in handles.FIXED:
+        case ClassKey() | QueueKey() if key.minor in handles.FIXED or key.minor == handles.DROP:
             return (_device(key.ifindex, names),)
         case ClassKey() | QueueKey() | RulesKey():
             minors = [key.minor]
@@ -100,7 +100,7 @@ def denies(key: Key, specs: Iterable[Spec | None], names: Names) -> str:
             return key.direction.pod_word
         case ProgramKey():
             return Direction.TX.pod_word
-        case ClassKey() | QueueKey() if key.minor not in handles.FIXED:
+        case ClassKey() | QueueKey() if key.minor not in {*handles.FIXED, handles.DROP}:
             direction = handles.kind_on(key.ifindex).direction.pod_word
             return f"rules-{direction}" if key.minor in names.rules else direction
         case _:

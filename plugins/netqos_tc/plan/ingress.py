@@ -200,6 +200,7 @@ def build(
     parameters = TreeParameters(
         ifindex=handles.IFB_INDEX,
         mtu=_largest_mtu(desired, observed, found.devices),
+        uplink_mtu=max(uplink.mtu for uplink in desired.uplinks),
         total_bps=total_bps,
         bands=desired.directions.rx.levels if total_bps is not None else None,
         queue_ms=options.queue_ms,
@@ -209,9 +210,7 @@ def build(
     )
     destinations = placed.destinations
     members = {
-        minor: Member(level=pod.level, limit_bps=pod.limits_bps.rx)
-        for minor, pod in placed.pods.items()
-        if minor in destinations
+        minor: Member.of(pod, Direction.RX) for minor, pod in placed.pods.items() if minor in destinations
     } | dict(edge.members)
     ruled = [one for one in placed.ruled if one.leaf in members]
     ruled_pods = [one.classes.rx for one in ruled]
@@ -304,7 +303,7 @@ def _shared_hook_finding(observed: TcObserved, device: int, hook: Hook) -> Findi
 def _unshaped_finding(one: _Unshaped, desired: DesiredState) -> Finding:
     """Warn if a level, limit or rule is lost. Host traffic counts as L0, so an L0 host-network pod loses nothing."""
     keeps_level = desired.directions.rx.levels is None or (one.pod.host_network and one.pod.level is Level.L0)
-    severity = info if keeps_level and one.pod.limits_bps.rx is None and not one.pod.rules.rx else warning
+    severity = info if keeps_level and not one.pod.is_held(Direction.RX) and not one.pod.rules.rx else warning
     return severity(CODE, f"pod {one.pod.name}", f"not enforced: its ingress; {one.reason}")
 
 

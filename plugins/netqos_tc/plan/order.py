@@ -133,7 +133,8 @@ def _selected_classes(key: ElementKey | RulesKey, spec: Spec) -> tuple[Direction
     """Return the direction and minors of the classes that an element or a chain selects."""
     if isinstance(key, RulesKey):
         classes = rules.classes(spec) if isinstance(spec, RulesSpec) else ()
-        return key.direction, tuple(dict.fromkeys(minor for _item, minor in classes))
+        drop = (handles.DROP,) if rules.has_packet_rate(spec) else ()
+        return key.direction, (*drop, *dict.fromkeys(minor for _item, minor in classes))
     return key.map.direction, (spec.minor,) if isinstance(spec, ElementSpec) else ()
 
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.backend.other_links import OtherLinks
+from netqos.model.levels import Direction
 from netqos_tc.classifier.arrivals import Arrivals
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import params
@@ -33,7 +34,9 @@ def build(links: OtherLinks, placed: Placement, ifb: TreeParameters, observed: T
     """Compute the objects. With more limited pods than minors, the NICs count as uplinks, so that no limit is lost."""
     destinations = placed.destinations if links.nics else {}
     limited = {
-        owner_of(placed.pods[leaf].uid): leaf for leaf in destinations if placed.pods[leaf].limits_bps.rx
+        owner_of(placed.pods[leaf].uid): leaf
+        for leaf in destinations
+        if placed.pods[leaf].limits_bps.rx or placed.pods[leaf].packet_rates.rx
     }
     minors = _assign(sorted(limited), observed) if limited else {}
     if not links.nics or len(minors) < len(limited):
@@ -45,9 +48,7 @@ def build(links: OtherLinks, placed: Placement, ifb: TreeParameters, observed: T
         specs[ClassKey(ifb.ifindex, handles.OTHER_NICS)] = class_spec(factory.kind.root, unlimited)
     for owner, minor in minors.items():
         pod = placed.pods[limited[owner]]
-        leaf, specs[QueueKey(ifb.ifindex, minor)] = factory.member(
-            Member(level=pod.level, limit_bps=pod.limits_bps.rx)
-        )
+        leaf, specs[QueueKey(ifb.ifindex, minor)] = factory.member(Member.of(pod, Direction.RX))
         specs[ClassKey(ifb.ifindex, minor)] = replace(leaf, parent=factory.kind.class_id(handles.OTHER_NICS))
         for address in destinations[limited[owner]]:
             key = ElementKey(OTHER_NIC_MAPS[6 if ":" in address else 4], address)
@@ -76,6 +77,7 @@ def _assign(owners: list[str], observed: TcObserved) -> dict[str, int]:
 
 
 def _limiting_classes(placed: Placement) -> tuple[int, ...]:
-    """Return the classes in which a pod's chain enforces a maximum."""
+    """Return the classes in which a pod's chain enforces a maximum or a packet rate."""
     rules = (rule for pod in placed.ruled for rule in pod.classes.rx.rule_classes)
-    return tuple(sorted(rule.minor for rule in rules if rule.maximum_bps is not None))
+    drop = [handles.DROP] if any(pod.packet_rates.rx for pod in placed.pods.values()) else []
+    return (*drop, *sorted(rule.minor for rule in rules if rule.maximum_bps is not None))

@@ -73,7 +73,9 @@ def build(
             if reason := _obstacle(key, observed, options, is_shared=users[device] > 1):
                 reasons.append(reason)
                 continue
-            spec = _spec(limit_bps, observed.devices[device].mtu, options)
+            spec = _spec(
+                limit_bps, observed.devices[device].mtu, options, burst_bytes=pod.burst_bytes[direction] or 0
+            )
             specs[key], pods[key] = replace(spec, owns_hook=device in observed.own_hooks), pod
         findings += (_finding(pod, direction, reason) for reason in reasons[:1])
     return Limiters(
@@ -149,14 +151,17 @@ def _redirect_obstacle(name: str, hook: Hook, options: LimiterOptions) -> str:
     return ""
 
 
-def _spec(limit_bps: int, mtu: int, options: LimiterOptions) -> LimiterSpec:
+def _spec(limit_bps: int, mtu: int, options: LimiterOptions, *, burst_bytes: int) -> LimiterSpec:
     """Give the tbf the burst and the queue length of a leaf class with this ceiling."""
     rate, target_ms = bytes_per_s(limit_bps), options.queue_ms
+    # A tbf splits only the packets that exceed its bucket, so with a burst its queue must hold whole GSO packets.
+    split_bytes = (
+        None if burst_bytes else queue_lengths.split_queue_bytes(limit_bps, target_ms=target_ms, mtu=mtu)
+    )
     return LimiterSpec(
         rate=rate,
-        buffer=params.burst_ticks(params.leaf_cburst(limit_bps, mtu=mtu), rate),
-        limit=queue_lengths.split_queue_bytes(limit_bps, target_ms=target_ms, mtu=mtu)
-        or queue_lengths.queue_bytes(limit_bps, target_ms=target_ms, mtu=mtu),
+        buffer=params.burst_ticks(params.leaf_cburst(limit_bps, mtu=mtu) + burst_bytes, rate),
+        limit=split_bytes or queue_lengths.queue_bytes(limit_bps, target_ms=target_ms, mtu=mtu),
         uses_bpf_classifier=options.has_bpf_classifier,
     )
 

@@ -1,0 +1,65 @@
+"""Build the nft rule that enforces a workload's packet rate, ahead of its own rules in its chain.
+
+The rule sends the excess to the leaf `handles.DROP`, whose queue holds nothing. nftables' own `drop` would fail a
+host-network workload's `send` with EPERM, and the control loop would take the dropped ingress for the host's traffic.
+
+nftables counts a GSO packet once. `netqos_tc.htb.limits` therefore also caps the workload's bandwidth.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from netqos.linux.topology import Device
+from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.ids import TUNNELS
+from netqos.model.levels import Direction
+from netqos_tc.classifier import matches
+from netqos_tc.classifier.matches import Line
+from netqos_tc.model import handles
+
+_BUCKET_MS: Final = 100
+_MIN_BUCKET_PACKETS: Final = 10  # TCP's initial window
+
+
+class Exits(NamedTuple):
+    """The ifindexes through which packets leave the node, so that traffic within it is not counted.
+
+    A tunnelled packet passes the chain twice. A pod's is counted as it enters the tunnel, because its chain skips the
+    outer packet. A host-network workload's chain cannot skip that, so its packet is counted on the uplink.
+    """
+
+    pods: tuple[int, ...] = ()
+    host: tuple[int, ...] = ()
+
+
+NO_EXITS: Final = Exits()
+
+
+def find_exits(desired: DesiredState, devices: Mapping[int, Device]) -> Exits:
+    """Return the uplinks, and the bridges, VLANs and tunnels that may lie above them."""
+    uplinks = {uplink.index for uplink in desired.uplinks}
+    host = uplinks | {devices[index].master for index in uplinks & devices.keys()}
+    host |= {index for index, device in devices.items() if device.kind == "vlan"}
+    host |= {tunnel.index for tunnel in desired.tunnels if tunnel.kind == "tun"}
+    pods = host | {tunnel.index for tunnel in desired.tunnels}
+    pods |= {index for index, device in devices.items() if device.kind in TUNNELS}
+    return Exits(pods=tuple(sorted(pods - {0})), host=tuple(sorted(host - {0})))
+
+
+def rule(pod: DesiredPod, direction: Direction, exits: Exits) -> Line | None:
+    """Return the rule, or None without a packet rate. Only external packets reach an ingress chain."""
+    if (rate := pod.packet_rates[direction]) is None:
+        return None
+    if direction is Direction.RX:
+        return Line(statements(rate, direction))
+    devices = exits.host if pod.host_network else exits.pods
+    return matches.leaving_by(devices).with_statements(statements(rate, direction))
+
+
+def statements(rate: int, direction: Direction) -> str:
+    """Return the statements that count the packets above `rate` per second and select the drop leaf for them."""
+    bucket = max(rate * _BUCKET_MS // 1000, _MIN_BUCKET_PACKETS)
+    leaf = handles.text(handles.KINDS[direction].class_id(handles.DROP))
+    return f"limit rate over {rate}/second burst {bucket} packets counter meta priority set {leaf} return"

@@ -1,0 +1,175 @@
+"""Packet rates with the real daemon and real packets, on both kernel backends."""
+
+import contextlib
+import json
+import re
+import socket
+import subprocess
+import time
+
+import pytest
+
+from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import backend_sections
+from netqos.rig.daemon import document, netqosctl, running, workload
+from netqos.rig.meter import Meter, udp_framing
+from netqos.rig.networks import NETWORKS
+from netqos.rig.node import Rig
+from netqos.rig.probes import entered
+from netqos.rig.traffic import Datagrams, Traffic, arriving
+from tests.rates import GSO_BYTES, about, assert_rates
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf")
+BACKENDS = pytest.mark.parametrize("backend", ["tc", "ebpf"])
+
+TX, RX = Direction
+RATE, SENT = 20, 100
+LIMITS = {"egressPacketRate": RATE, "ingressPacketRate": RATE}
+RULE = {"matchs": [{"type": "port", "expr": ">=1"}], "actions": [{"action": "bandwidth_max", "value": "50M"}]}
+
+
+def explain(daemon, pod):
+    return daemon.client.get(f"/v1/explain?pod={pod}")
+
+
+def drops(daemon, pod):
+    return sum(counter["drops"] for counter in explain(daemon, pod)["pod"]["counters"])
+
+
+def delivered(daemon, pod, source, sink, *, family=socket.AF_INET):
+    """Send `SENT` datagrams at once, and return how many arrive. Each of the others must count as a drop of `pod`."""
+    with entered(source):
+        sender = socket.socket(family, socket.SOCK_DGRAM)
+    with entered(sink):
+        receiver = socket.socket(family, socket.SOCK_DGRAM)
+    before, arrived = drops(daemon, pod), []
+
+    def is_accounted_for():
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                arrived.append(receiver.recv(1, socket.MSG_DONTWAIT))
+        return len(arrived) + drops(daemon, pod) - before >= SENT
+
+    with sender, receiver:
+        receiver.bind((sink.address if family == socket.AF_INET else sink.address6, 0))
+        start_s = time.monotonic()
+        for _ in range(SENT):
+            sender.sendto(b"x", receiver.getsockname())
+        sending_s = time.monotonic() - start_s
+        wait_until(is_accounted_for)
+    return len(arrived), sending_s
+
+
+def assert_limited(*path, **options):
+    """Expect no more than the largest bucket, which is a second's worth with ebpf."""
+    arrived, sending_s = delivered(*path, **options)
+    assert 10 <= arrived <= RATE * (1 + sending_s) + 2
+
+
+@BACKENDS
+def test_each_pod_of_a_level_has_its_own_bucket_for_external_traffic(backend):
+    levels = {"batch": Level.L2, "neighbour": Level.L2, "web": Level.L1}
+    policy = {"enable": True, "levels": {"l2": {"txPodPacketRate": RATE, "rxPodPacketRate": RATE}}}
+    with backend_sections(backend) as sections, Rig(pods=tuple(levels)) as rig:
+        batch, neighbour, web = map(rig.pod, levels)
+        config = document(rig, levels, policy=policy, **sections)
+        config["workloads"][1]["rules"] = {"egress": [RULE], "ingress": [RULE]}
+        with running(rig, config) as daemon:
+            assert delivered(daemon, "batch", batch, neighbour)[0] == SENT
+            assert delivered(daemon, "web", web, rig.wire)[0] == SENT
+            assert drops(daemon, "batch") == 0
+            for name, family in (("batch", socket.AF_INET), ("neighbour", socket.AF_INET6)):
+                assert_limited(daemon, name, rig.pod(name), rig.wire, family=family)
+                assert_limited(daemon, name, rig.wire, rig.pod(name), family=family)
+            text = subprocess.check_output(netqosctl(daemon, ["explain", "batch"]), text=True)
+            assert "egress packet rate 20 packets/s from policy.levels.l2.txPodPacketRate" in text
+            assert re.search(rf"packet rate +ingress +by {backend}", text)
+
+            # A repair would reset the counter: one that has moved must not look like drift.
+            dropped = drops(daemon, "batch")
+            daemon.stop()
+            daemon.start()
+            assert drops(daemon, "batch") == dropped
+
+            daemon.configure(document(rig, levels, **sections))
+            wait_until(lambda: not explain(daemon, "batch")["extras"])
+            wait_until(lambda: delivered(daemon, "batch", batch, rig.wire)[0] == SENT)
+            assert "4e51:d " not in rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
+
+
+@BACKENDS
+@pytest.mark.parametrize(
+    "network", [pytest.param(name, marks=pytest.mark.kernel(name)) for name in ("vxlan", "macvlan")]
+)
+def test_packet_rate_alone_is_enforced_on_other_pod_networks(backend, network):
+    with backend_sections(backend) as sections, Rig(pods=("batch",), network=NETWORKS[network]) as rig:
+        peer = rig.remote if network == "vxlan" else rig.wire
+        with running(
+            rig, {"workloads": [workload(rig, "batch", Level.L2, limits=LIMITS)], **sections}
+        ) as daemon:
+            assert_limited(daemon, "batch", rig.pod("batch"), peer)
+            assert_limited(daemon, "batch", peer, rig.pod("batch"))
+
+
+@BACKENDS
+def test_host_network_workload_is_limited_without_send_errors(backend):
+    with backend_sections(backend) as sections, Rig(pods=(), host_pods=("proxy",)) as rig:
+        config = {"workloads": [workload(rig, "proxy", Level.L0, limits=LIMITS)], **sections}
+        with running(rig, config) as daemon:
+            rig.place("proxy").fork(send_many, rig.wire.address).result()
+            assert drops(daemon, "proxy") > 0
+
+
+def send_many(address):
+    with socket.socket(type=socket.SOCK_DGRAM) as sender:
+        for _ in range(10 * SENT):
+            sender.sendto(b"x", (address, 9))
+
+
+@BACKENDS
+@pytest.mark.serial
+def test_rates_hold_under_a_flood_change_live_and_show_in_top(backend):
+    framing = udp_framing(22)
+    packet_bits = framing.frame * 8
+    with backend_sections(backend) as sections, Rig(pods=("flood", "large")) as rig, Traffic(rig) as traffic:
+
+        def config(tx, rx):
+            flood = workload(rig, "flood", Level.L2, limits={"egressPacketRate": tx, "ingressPacketRate": rx})
+            return document(rig, {}, workloads=[flood, workload(rig, "large", Level.L2)], **sections)
+
+        sources = {
+            direction.value: arriving(rig, "flood", direction, framing=framing) for direction in Direction
+        }
+        with running(rig, config(1000, 500)) as daemon, Meter(rig.wire, sources) as meter:
+            for towards_pod in (False, True):
+                small = Datagrams(rate_bps=5000 * packet_bits, payload=22, segments=1)
+                traffic.udp("flood", small, towards_pod=towards_pod).start()
+            traffic.udp("large", Datagrams(rate_bps=3_000_000, segments=1)).start()
+            top = netqosctl(daemon, ["top", "--count=2", "--sort-by=packets"])
+            assert re.findall(
+                r"^(\w+) +L2 +\S+ +(\S+)", subprocess.check_output(top, text=True), re.MULTILINE
+            )[2:] == [("flood", "1k"), ("large", "-")]
+            frame = json.loads(subprocess.check_output([*top, "--json"]).splitlines()[-1])
+            assert frame["packets"]["workload:flood"]["tx"] == pytest.approx(
+                frame["pods"]["workload:flood"]["tx"] / packet_bits
+            )
+            for tx, rx in ((1000, 500), (400, 1200)):
+                daemon.configure(config(tx, rx))
+                expected = {"tx": about(tx * packet_bits, 0.1), "rx": about(rx * packet_bits, 0.1)}
+                assert_rates(meter, expected, within_s=10)
+
+
+@pytest.mark.serial
+@pytest.mark.emulable
+@pytest.mark.kernel("tool:iperf3")
+@pytest.mark.parametrize("backend", ["tc", pytest.param("ebpf", marks=pytest.mark.kernel("fq"))])
+def test_bulk_tcp_is_held_to_the_rate_in_segments(backend):
+    with backend_sections(backend) as sections, Rig(pods=("batch",)) as rig, Traffic(rig) as traffic:
+        workloads = [workload(rig, "batch", Level.L2, limits={"egressPacketRate": 2000})]
+        with (
+            running(rig, document(rig, {}, workloads=workloads, **sections)),
+            Meter(rig.wire, {"batch": arriving(rig, "batch", TX)}) as meter,
+        ):
+            traffic.tcp("batch", streams=2).start()
+            assert_rates(meter, {"batch": about(2000 * 1514 * 8, 0.1, burst_bytes=GSO_BYTES)}, within_s=10)
