@@ -102,7 +102,7 @@ def unshaped_nics(links: Iterable[Link], shaped: Container[int]) -> tuple[Findin
         info(
             "nic-not-shaped",
             link.name,
-            "the NIC is up but is not an uplink; levels and limits do not apply to its traffic",
+            "the NIC is up but is not an uplink; levels and egress limits do not apply to its traffic",
             hint="to shape its traffic, add it to node.uplinks together with the current uplinks",
         )
         for link in links
