@@ -12,6 +12,7 @@ from netqos.rig.daemon import Daemon, document, netqosctl, workload
 from netqos.rig.node import Rig
 from tests import nftversions
 from tests.compat.release import Release
+from tests.environment import Unavailable
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "tbf", "u32", "ifb", "clsact", "nft-fib", "nft-socket", "nft-egress")
@@ -71,6 +72,11 @@ class VersionedDaemon(Daemon):
 
 @pytest.fixture
 def rig():
+    try:
+        for version in nftversions.SUITES:
+            nftversions.nft(version)
+    except Unavailable as problem:
+        pytest.skip(str(problem))
     with Rig(("web",), host_pods=("agent",)) as rig:
         yield rig
 
