@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.mode import Mode
 from netqos.model.quantities import MAX_BPS
 
 LOAD_KEY = "netqos.koordinator.sh/load"
@@ -62,6 +63,7 @@ class Load:
     directions: PerDirection[DirectionLoad]
     findings: Mapping[str, int] = field(default_factory=dict)
     codes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    mode: Mode = Mode.ENFORCE
 
 
 def encode_load(load: Load) -> str:
@@ -69,6 +71,7 @@ def encode_load(load: Load) -> str:
     document = {
         "period": load.period_s,
         "window": load.window_s,
+        **({"mode": load.mode.value} if load.mode is Mode.OBSERVE else {}),
         **{direction.pod_word: _encode_direction(load.directions[direction]) for direction in Direction},
         "findings": {severity: load.findings.get(severity, 0) for severity in SEVERITIES},
         **({"codes": {key: one[:MAX_CODES] for key, one in load.codes.items()}} if load.codes else {}),
@@ -86,6 +89,7 @@ def decode_load(text: str) -> Load | None:
         return Load(
             period_s=_number(document["period"], low=1, high=3600),
             window_s=_number(document.get("window", 60), low=1, high=3600),
+            mode=Mode(document.get("mode", Mode.ENFORCE.value)),
             directions=PerDirection(
                 tx=_decode_direction(document["egress"]), rx=_decode_direction(document["ingress"])
             ),

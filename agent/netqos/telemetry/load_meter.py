@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
 from netqos.backend import LeafCounters
+from netqos.engine.observation import LinkUse, Observation
 from netqos.koordinator.load import IDLE_FACTOR, MAX_PODS, DirectionLoad, Load, PodLoad
 from netqos.model.composed import Composition
 from netqos.model.ids import PodUid
@@ -24,6 +25,7 @@ class LoadMeter:
     def __init__(self, interval_s: float) -> None:
         self._interval_s = interval_s
         self._readings: deque[tuple[float, _SentBytes]] = deque()
+        self._observed: deque[tuple[float, PerDirection[LinkUse]]] = deque()
 
     def add_counters(self, counters: Mapping[PodUid, Sequence[LeafCounters]], now_s: float) -> None:
         """Add a reading of the pods' counters. Keep the newest one that is a whole interval old, and all later ones."""
@@ -38,17 +40,22 @@ class LoadMeter:
     def measure(self, view: AgentView, composition: Composition) -> Load:
         """Build the report. Its period is the interval while a direction is above half of its total, else longer."""
         start_s = view.now_s - self._interval_s
+        self._add_observation(view.observation)
         series = view.rates.series(start_s)
         host_bps = view.rates.host.mean_bps(view.now_s, self._interval_s)
 
         def load_of(direction: Direction) -> DirectionLoad:
+            total_bps = composition.desired.directions[direction].total_bps
+            if view.observation is not None:
+                # Without pods, even a controller that ignores the mode finds nothing to evict here.
+                return DirectionLoad(total_bps=total_bps, rates_bps=self._observed_rates(direction))
             units = [means for unit, means in series.items() if unit.direction is direction and means]
             means = [_average(one, start_s) for one in units]
             bands = composition.desired.directions[direction].levels
             return DirectionLoad(
                 guarantees_bps=None if bands is None else bands.map(lambda band: band.guarantee_bps),
                 host_bps=host_bps if direction is Direction.RX else None,
-                total_bps=composition.desired.directions[direction].total_bps,
+                total_bps=total_bps,
                 rates_bps=PerLevel(*(sum(rates[one] for rates, _ in means) for one in Level))
                 if means
                 else None,
@@ -70,6 +77,7 @@ class LoadMeter:
         return Load(
             period_s=window_s if is_busy else IDLE_FACTOR * window_s,
             window_s=window_s,
+            mode=view.mode,
             directions=directions,
             findings=Counter(one.severity.name.lower() for one in findings),
             codes={
@@ -79,6 +87,22 @@ class LoadMeter:
                 for severity in {one.severity for one in findings}
             },
         )
+
+    def _add_observation(self, observation: Observation | None) -> None:
+        observed = self._observed
+        if observation is None or (observed and observation.observed_s < observed[-1][0]):
+            observed.clear()
+        if observation is not None:
+            observed.append((observation.observed_s, observation.links))
+            while len(observed) > 2 and observation.observed_s - observed[1][0] >= self._interval_s:
+                observed.popleft()
+
+    def _observed_rates(self, direction: Direction) -> PerLevel[int]:
+        (start_s, first), (end_s, last) = self._observed[0], self._observed[-1]
+        if start_s == end_s:
+            return last[direction].rates_bps
+        before, now = first[direction].sent_bytes, last[direction].sent_bytes
+        return PerLevel(*(round(8 * (now[level] - before[level]) / (end_s - start_s)) for level in Level))
 
     def _busiest_pods(self, composition: Composition, direction: Direction) -> tuple[PodLoad, ...]:
         loads = (

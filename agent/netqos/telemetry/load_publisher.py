@@ -41,7 +41,7 @@ def is_due(load: Load, written: Load | None, age_s: float) -> bool:
     The last report's period is a promise and is kept. A changed total waits a quarter of the window, which bounds
     the writes of a node whose total follows the path.
     """
-    if written is None or age_s >= min(load.period_s, written.period_s):
+    if written is None or load.mode is not written.mode or age_s >= min(load.period_s, written.period_s):
         return True
     totals, written_totals = (one.directions.map(lambda each: each.total_bps) for one in (load, written))
     return totals != written_totals and age_s >= load.window_s / 4

@@ -9,9 +9,11 @@ from types import SimpleNamespace
 import pytest
 
 from netqos.backend import LeafCounters
+from netqos.engine.observation import LinkUse, Observation
 from netqos.koordinator.load import DirectionLoad, Load, PodLoad, decode_load, encode_load
 from netqos.model.health import info, warning
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.mode import Mode
 from netqos.model.traffic import Decision, Unit
 from netqos.status.means import RateLog
 from netqos.telemetry.load_meter import LoadMeter
@@ -21,12 +23,22 @@ from tests.unit.status.sample import TX_CONTEXT
 M = 10**6
 
 
-def measure(meter, rates, *, pods=(), findings=()):
+def measure(meter, rates, *, pods=(), findings=(), observation=None):
     totals = PerDirection(
         tx=SimpleNamespace(levels=None, total_bps=100 * M), rx=SimpleNamespace(levels=None, total_bps=None)
     )
     composition = SimpleNamespace(desired=SimpleNamespace(directions=totals), pods=pods)
-    return meter.measure(SimpleNamespace(now_s=120, rates=rates, findings=findings, backends={}), composition)
+    return meter.measure(
+        SimpleNamespace(
+            now_s=120,
+            rates=rates,
+            findings=findings,
+            backends={},
+            observation=observation,
+            mode=Mode.OBSERVE if observation else Mode.ENFORCE,
+        ),
+        composition,
+    )
 
 
 def ticks(mbps_at, devices=("eth0",)):
@@ -124,3 +136,13 @@ def test_a_report_survives_its_encoding():
 )
 def test_a_malformed_report_is_none(change):
     assert decode_load(json.dumps({**json.loads(encode_load(report(60))), **change})) is None
+
+
+def test_an_observing_node_reports_its_mode_at_once_with_the_last_minutes_rates():
+    meter = LoadMeter(60)
+    for observed_s, megabytes in ((0, 0), (60, 600), (90, 600), (120, 660)):
+        links = PerDirection(tx=LinkUse(sent_bytes=PerLevel(0, 0, megabytes * M)), rx=LinkUse())
+        load = measure(meter, RateLog(), observation=Observation(observed_s=observed_s, links=links))
+    decoded = decode_load(encode_load(load))
+    assert (decoded.mode, decoded.directions.tx.rates_bps) == (Mode.OBSERVE, PerLevel(0, 0, 8 * M))
+    assert is_due(load, replace(load, mode=Mode.ENFORCE), 0)

@@ -10,6 +10,7 @@ from netqos.cli.kubectl.access import Forbidden, Kubectl, is_ready
 from netqos.cli.kubectl.version import describe, versions_of
 from netqos.cli.output.findings import SEVERITY_STYLE
 from netqos.cli.output.format import count, cut_middle
+from netqos.cli.output.observation import show_observation
 from netqos.cli.output.screen import Screen, Span
 from netqos.cluster.model.documents import count as number
 from netqos.cluster.model.documents import dig, parse_time, text
@@ -112,8 +113,10 @@ def problems(
 def show(screen: Screen, answer: Json) -> None:
     """Print the summary and the findings."""
     controller = answer["controller"]
+    observing = [row["node"] for row in answer["nodes"] if row.get("mode") == "observe"]
     lines = {
         "agents": describe(answer["versions"]) if answer["versions"] else "",
+        "observing": _nodes(observing) if observing else "",
         "QoS off": _nodes(answer["qos_off"]) if answer["qos_off"] else "",
         "controller": ": ".join(filter(None, (controller["state"], controller["detail"]))),
         "health": "; ".join(answer["problems"]) or "ok",
@@ -122,6 +125,7 @@ def show(screen: Screen, answer: Json) -> None:
     for label, line in lines.items():
         if line:
             screen.prose(Span(f"{label:<12}", "head"), line, hang=12)
+    _show_observations(screen, answer["observations"], len(observing))
     for one in answer["findings"]:
         screen.line()
         severity = Span(one["severity"], SEVERITY_STYLE[one["severity"]])
@@ -133,6 +137,22 @@ def show(screen: Screen, answer: Json) -> None:
     for reason, nodes in answer["details_missing"].items():
         screen.line()
         screen.prose(Span(f"no details from {_nodes(nodes)}: {reason}", "warn"), hang=2)
+
+
+def _show_observations(screen: Screen, observations: Mapping[str, Json], observing: int) -> None:
+    """Print what enforcement would change, for the nodes on which it would change most."""
+
+    def impact(node: str) -> tuple[bool, int, float, str]:
+        found = observations[node]
+        full_s = sum(link["full_s"] or 0 for link in found["links"].values())
+        return bool(found["backends"]), -len(found["above_limit"]), -full_s, node
+
+    shown = sorted(observations, key=impact)[:MAX_NAMED]
+    for node in shown:
+        show_observation(screen, observations[node], node=node)
+    if shown:
+        more = "; to see another observing node, name it" if observing > len(shown) else ""
+        screen.prose("  ", Span(observations[shown[0]]["scope"] + more, "dim"), hang=2)
 
 
 def _nodes(names: Sequence[str]) -> str:

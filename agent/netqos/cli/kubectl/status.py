@@ -20,6 +20,7 @@ from netqos.cli.kubectl.version import versions_of
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import span
 from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.output.summary import level_rate_bps
 from netqos.cluster.model.documents import parse_time, text
 from netqos.cluster.model.resources import LEASES, NODES
 from netqos.koordinator.load import LOAD_KEY, SEVERITIES, decode_load
@@ -117,6 +118,9 @@ def collect(
         ),
         "details_missing": missing,
         "qos_off": [node for node, one in details.items() if not one["enabled"]],
+        "observations": {
+            node: found["observation"] for node, found in details.items() if found["observation"]
+        },
         "versions": versions_of(agents[node] for node in nodes if node in agents),
         "controller": controller.result(),
     }
@@ -133,7 +137,7 @@ def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
     """Choose among the nodes with a current Lease those whose agent is asked, the worst first.
 
     A Lease has no text, so one node is asked for each code. An error may have ended since the Lease was written, and a
-    Lease without rates can mean that QoS is off. An older agent's Lease has no codes.
+    Lease without rates can mean that QoS is off. An older agent's Lease has no codes. One observing node is asked too.
     """
     chosen, seen = [], set[tuple[str, str]]()
     for node in sorted(
@@ -143,6 +147,7 @@ def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
         codes = {(one["severity"], one["code"]) for one in _findings_in_lease(row)}
         is_unmeasured = all(bps is None for word in DIRECTIONS for bps in row[word]["rates_bps"].values())
         lacks_codes = row["findings"]["warning"] and not codes
+        codes |= {("mode", "observe")} if row["mode"] == "observe" else set()
         if asks_all or codes - seen or row["findings"]["error"] or is_unmeasured or lacks_codes:
             chosen.append(node)
             seen |= codes
@@ -167,6 +172,7 @@ def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
             "row": from_agent(status),
             "ready": status["ready"],
             "enabled": status["enabled"],
+            "observation": status["observation"],
             "findings": findings,
         }
 
@@ -199,7 +205,7 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
             "host_bps": one.host_bps,
             "contention": one.is_contended,
         }
-    return {**row, "findings": dict(load.findings), "codes": dict(load.codes)}
+    return {**row, "findings": dict(load.findings), "codes": dict(load.codes), "mode": load.mode.value}
 
 
 def _by_level(amounts: PerLevel[int] | None) -> dict[str, int | None]:
@@ -214,7 +220,7 @@ def from_agent(status: Json) -> Json:
         row[word] = {
             "total_bps": one["total_bps"],
             "rates_bps": {
-                name: None if level["current_ceiling_bps"] is None else level["mean_rate_bps"]
+                name: level_rate_bps(level, is_observed=bool(status["observation"]))
                 for name, level in one["levels"].items()
             },
             "guarantees_bps": {
@@ -225,7 +231,11 @@ def from_agent(status: Json) -> Json:
             "contention": bool(one["contention"]),
         }
     counts = Counter(one["severity"] for one in health.findings_of(status))
-    return {**row, "findings": {severity: counts[severity] for severity in SEVERITIES}}
+    return {
+        **row,
+        "mode": status["mode"],
+        "findings": {severity: counts[severity] for severity in SEVERITIES},
+    }
 
 
 def _show(screen: Screen, answer: Json, *, session: Session) -> None:
@@ -257,6 +267,7 @@ def _cells(row: Json, *, is_wide: bool) -> list[Span | str]:
             rate, guarantee = (row[word][key].get(level.name) for key in ("rates_bps", "guarantees_bps"))
             cells.append(number(rate) + (f"/{short(guarantee)}" if is_wide and guarantee is not None else ""))
     counts = [f"{row['findings'][each]}{each[0].upper()}" for each in SEVERITIES[:2] if row["findings"][each]]
+    counts += ["observing"] if row["mode"] == "observe" else []
     return [
         *cells,
         Span(" ".join(counts), "warn") if counts else "ok",

@@ -11,6 +11,8 @@ from netqos.cli.kubectl.command import Command, node_name, pod_name
 from netqos.cli.kubectl.pods import ACROSS_NAMESPACES, read_pod
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
+from netqos.cli.output.format import count
+from netqos.cli.output.observation import THROTTLED_NOTE
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.throttling import Figures, measures_throttling, throttled_cell
 from netqos.cli.output.top import POD_PACKET_RATES, POD_RATES, THROTTLING
@@ -110,6 +112,7 @@ def _row(pod: Json, known: Json, frame: Json) -> Json:
     """Combine the API server's pod with the agent's, and with a frame of `netqosctl top`."""
     rates = frame["pods"].get(known["uid"]) or {}
     row = {key: text(pod, "metadata", key) for key in ("namespace", "name")}
+    row["mode"] = text(frame, "status", "mode") or "enforce"
     return {**row, "node": text(pod, "spec", "nodeName"), "level": known["level"]} | {
         word: {
             "rate_bps": rates.get(key),
@@ -147,7 +150,9 @@ def _show(_: Screen, answer: Json, *, session: Session, state: str) -> None:
         cells.append(throttled_cell(pod["egress"]["throttled_share"], pod["ingress"]["throttled_share"]))
         cells.append("-" if dropped is None else str(dropped))
         rows.append(cells)
-    session.table(columns, rows, _LEGEND.format(unit=unit))
+    observing = {pod["node"] for pod in answer["pods"] if pod["mode"] == "observe"}
+    note = f"; {count(len(observing), 'node')} {THROTTLED_NOTE}" if observing else ""
+    session.table(columns, rows, _LEGEND.format(unit=unit) + note)
 
 
 COMMAND = Command(

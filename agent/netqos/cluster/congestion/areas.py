@@ -12,6 +12,7 @@ from netqos.cluster.model.resources import NODES, Ref
 from netqos.cluster.state.view import View
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.mode import MODE_LABEL, Mode
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,9 +54,13 @@ class Inflow:
 
 
 def current_report(view: View, node: str, now_s: float) -> NodeLoad | None:
-    """Return a node's report unless it is missing or outdated."""
-    report = view.loads.get(node)
-    return report if report is not None and report.is_current(now_s) else None
+    """Return a node's report unless it is missing or outdated, or the node only observes."""
+    report, known = view.loads.get(node), view.nodes.get(node)
+    if report is None or not report.is_current(now_s):
+        return None
+    # The label counts at once, because the agent's next report may be late or never come.
+    is_labelled = known is not None and known.labels.get(MODE_LABEL, "").lower() == Mode.OBSERVE.value
+    return None if is_labelled or report.load.mode is Mode.OBSERVE else report
 
 
 def utilisation(view: View, area: Area, now_s: float, inflows: Iterable[Inflow] = ()) -> Utilisation | None:
@@ -81,7 +86,7 @@ def utilisation_in(
             continue
         total_bps = view.total_bps(node)[direction] or 0
         totals_bps.append(total_bps)
-        if (rates := report.load.directions[direction].rates_bps) and report.is_current(now_s):
+        if (rates := report.load.directions[direction].rates_bps) and current_report(view, name, now_s):
             rates_bps.append(min(total_bps, sum(rates[level] for level in levels)))
     if not rates_bps:
         return None

@@ -40,7 +40,7 @@ def explain(area: Area, state: Congestion) -> str:
     """Describe an area's state for an Event or a condition."""
     watermark, found = area.watermark, state.utilisation
     if found is None:
-        return f"the load of {area.ref} is unknown: no agent has a current report"
+        return f"the load of {area.ref} is unknown: no enforcing agent has a current report"
     levels = " and ".join(level.name.lower() for level in watermark.levels)
     load = (
         f"{found.direction.pod_word} of {levels} on {area.ref} is {format_bandwidth(rounded(found.rate_bps))}, "

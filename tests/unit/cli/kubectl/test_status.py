@@ -42,6 +42,7 @@ def cluster(monkeypatch):
             raise Unreachable("timeout")
         direction = {"total_bps": 1, "levels": {}, "contention": False, "host_bps": None}
         base = {"ready": True, "enabled": True, "findings": [], "backends": {}, "pods": []}
+        base |= {"mode": "enforce", "observation": None}
         return {**base, "directions": {"tx": direction, "rx": direction}, **given, "command": command}
 
     monkeypatch.setattr(Kubectl, "context", lambda _: Context())
@@ -85,3 +86,22 @@ def test_wait_outlasts_a_missing_agent_and_an_error_but_not_a_warning(cluster, m
     monkeypatch.setattr(time, "sleep", lambda _: cluster.update(a=steps.pop()))
     assert (main(["status", "--wait"]), steps) == (0, [])
     assert capsys.readouterr().err.count("waiting: ") == 3
+
+
+def test_observing_nodes_are_healthy_and_the_most_affected_are_described(cluster, monkeypatch, capsys):
+    monkeypatch.setattr(Kubectl, "items", lambda *_, **__: [])
+    for full_s, node in enumerate("abcd"):
+        observation = {
+            "observed_s": 10,
+            "backends": ["tc"],
+            "above_limit": [],
+            "unmeasured_pods": 0,
+            "scope": "",
+        }
+        links = {"tx": {"full_s": full_s, "shares": {"L2": 1}}}
+        cluster[node] = {"mode": "observe", "observation": {**observation, "links": links}}
+    cluster["e"] = {}
+    assert main(["status", "--wait"]) == 0
+    lines = [line.split() for line in capsys.readouterr().out.splitlines() if line]
+    assert [words[-1] for words in lines[1:6]] == ["observing"] * 4 + ["ok"]
+    assert [words[1] for words in lines if words[0] == "if"] == ["d", "c", "b"]

@@ -19,6 +19,7 @@ from netqos.cluster.model.workloads import parse_workload
 from netqos.cluster.state.view import View
 from netqos.koordinator.load import DirectionLoad, Load, PodLoad
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.mode import MODE_LABEL, Mode
 from netqos.settings.values import Settings
 
 M, NOW_S = 10**6, 10_000
@@ -304,3 +305,17 @@ def test_a_report_cannot_name_another_nodes_pod(cluster):
 )
 def test_a_malformed_history_is_skipped(annotation, history):
     assert decode_history(annotation) == history
+
+
+@pytest.mark.parametrize("known_by", ["report", "label"])
+def test_an_observing_node_congests_no_area_and_loses_no_pod(cluster, known_by):
+    view = cluster.view
+    cluster.domain("rack", ["hot", "cold"])
+    if known_by == "label":
+        view.nodes.put("hot", replace(view.nodes.get("hot"), labels={"rack": "hot", MODE_LABEL: "observe"}))
+    else:
+        report = view.loads.get("hot")
+        view.loads.put("hot", replace(report, load=replace(report.load, mode=Mode.OBSERVE)))
+    assert utilisation(view, cluster.area("hot"), NOW_S) is None
+    assert utilisation(view, cluster.area("rack"), NOW_S).rate_bps == 10 * M
+    assert cluster.choose("rack") == []
