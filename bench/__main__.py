@@ -53,6 +53,7 @@ from bench.loss import class_changes, move, take_over
 from bench.many import many
 from bench.nodeagent import node_agent
 from bench.nodepods import node_pods
+from bench.observe import observe_cost, observe_switch
 from bench.onsets import onsets
 from bench.options import Options, print_error, say, trace
 from bench.outputs import require_writable, save
@@ -127,6 +128,8 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "kube-churn": kube_churn,
     "kubectl-status": kubectl_status,
     "kubectl-recommend": kubectl_recommend,
+    "observe-cost": observe_cost,
+    "observe-switch": observe_switch,
     "throttle-cost": throttle_cost,
     "cluster-reviews": cluster_reviews,
     "cluster-expander": cluster_expander,

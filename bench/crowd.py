@@ -10,9 +10,11 @@ from collections.abc import Callable, Sequence
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import Document
+from netqos.rig.devices import batch
 from netqos.rig.node import Rig
 
 NAME = "crowd"
+_MAC = "02:00:00:00:00:01"
 _SUBNET = "10.77.0.0/16"
 
 
@@ -28,6 +30,30 @@ def add_addresses(rig: Rig, count: int) -> None:
     pod.run(["ip", "-batch", "-"], text="\n".join(lines) + "\n")
     rig.node.run(["ip", "route", "add", _SUBNET, "dev", pod.link, "scope", "link"])
     rig.wire.run(["ip", "route", "add", _SUBNET, "via", rig.node.address])
+
+
+def add_devices(rig: Rig, count: int) -> None:
+    """Give each workload a veth pair. Each answers UDP with an ICMP error through its own device, which makes its egress."""
+    pod, on_node, in_pod = rig.pod(NAME), [], []
+    for namespace in (pod, rig.node):
+        namespace.set_sysctls({"net/ipv6/conf/default/disable_ipv6": 1, "net/ipv4/icmp_ratemask": 0})
+    for number, address in enumerate(addresses(count)):
+        peer = f"peer name end{number} address {_MAC} netns {pod.path}"
+        on_node += [
+            f"link add many{number} address {_MAC} up type veth {peer}",
+            f"route add {address} dev many{number}",
+            f"neigh add {address} lladdr {_MAC} dev many{number}",
+        ]
+        in_pod += [
+            f"link set end{number} up",
+            f"addr add {address} dev end{number}",
+            f"neigh add 169.254.9.1 lladdr {_MAC} dev end{number}",
+            f"route add default via 169.254.9.1 dev end{number} onlink table {1000 + number}",
+            f"rule add from {address} table {1000 + number}",
+        ]
+    batch(rig.node, on_node)
+    batch(pod, in_pod)
+    batch(rig.wire, [f"route add {address} via {rig.node.address}" for address in addresses(count)])
 
 
 def workloads(

@@ -22,7 +22,6 @@ from netqos.model.composed import Composition
 from netqos.model.evidence import TrafficVerdict
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Paths, complete_config
-from netqos.rig.devices import batch
 from netqos.rig.node import Rig
 from netqos.runtime.evidence.monitor import LONG_INTERVAL_S, EvidenceMonitor, ReadCounters
 from netqos.runtime.host_facts import HostFacts
@@ -33,7 +32,6 @@ from netqos.telemetry.logs import Logs
 _ADDRESSES = crowd.addresses(500)
 _LOCAL_PODS = 100
 _CHECKS = 4
-_MAC = "02:00:00:00:00:01"
 _ERASE_CLASSES = (
     "table inet other { chain late { type filter hook postrouting priority 50; meta priority set 0; }; }"
 )
@@ -59,34 +57,10 @@ def evidence_cost(options: Options) -> list[Figure]:
 
 def _run(backend: str) -> list[float]:
     with Rig(pods=(crowd.NAME,)) as rig, backend_sections(backend) as sections:
-        _add_devices(rig)
+        crowd.add_devices(rig, len(_ADDRESSES))
         document = crowd.config(crowd.workloads(len(_ADDRESSES), limit=lambda _number: "20M")) | sections
         text = json.dumps(complete_config(rig, Paths(rig.folder), document))
         return rig.node.fork(lambda: asyncio.run(_measure(rig, text, backend))).result(timeout_s=600)
-
-
-def _add_devices(rig: Rig) -> None:
-    """Add the pods. Each answers UDP with an ICMP error through its own device, which makes its egress."""
-    pod, on_node, in_pod = rig.pod(crowd.NAME), [], []
-    for namespace in (pod, rig.node):
-        namespace.set_sysctls({"net/ipv6/conf/default/disable_ipv6": 1, "net/ipv4/icmp_ratemask": 0})
-    for number, address in enumerate(_ADDRESSES):
-        peer = f"peer name end{number} address {_MAC} netns {pod.path}"
-        on_node += [
-            f"link add many{number} address {_MAC} up type veth {peer}",
-            f"route add {address} dev many{number}",
-            f"neigh add {address} lladdr {_MAC} dev many{number}",
-        ]
-        in_pod += [
-            f"link set end{number} up",
-            f"addr add {address} dev end{number}",
-            f"neigh add 169.254.9.1 lladdr {_MAC} dev end{number}",
-            f"route add default via 169.254.9.1 dev end{number} onlink table {1000 + number}",
-            f"rule add from {address} table {1000 + number}",
-        ]
-    batch(rig.node, on_node)
-    batch(pod, in_pod)
-    batch(rig.wire, [f"route add {address} via {rig.node.address}" for address in _ADDRESSES])
 
 
 async def _measure(rig: Rig, config: str, backend: str) -> list[float]:
