@@ -82,7 +82,7 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
     the results for unchanged pods between calls.
     """
     node = with_last_speeds(node, last_good.speeds)
-    node_state = _decide_node(settings, slo, node, last_good)
+    node_state = _decide_node(settings, slo, node, last_good, complete=complete)
     uplinks, uplink_findings = desired_uplinks(node, node_state.totals)
     directions = scale_to_uplinks(node_state.directions, uplinks, node)
     totals_bps = node_state.totals.bps
@@ -146,14 +146,16 @@ def _sources(node_state: _Node, directions: PerDirection[DesiredDirection]) -> P
     return PerDirection(tx=source(Direction.TX), rx=source(Direction.RX))
 
 
-def _decide_node(settings: Settings, slo: NodePolicy | None, node: NodeFacts, last_good: LastGood) -> _Node:
+def _decide_node(
+    settings: Settings, slo: NodePolicy | None, node: NodeFacts, last_good: LastGood, *, complete: bool
+) -> _Node:
     policy = merge_policies(settings, slo, last_on=_last_enabled(last_good))
     places = file_amount_locations(settings, slo)
     totals = resolve_totals(settings=settings, slo=slo, node=node, last_good=last_good.totals)
     bands: dict[Direction, Bands] = {}
     findings = [*totals.findings, *unused_total_findings(node, settings, totals)]
     findings += (*settings.notices, *inactive_levels(settings, slo, policy))
-    if policy.enabled:
+    if policy.enabled and complete:  # until then, the Node or the NodeSLO may still bring a total
         findings += unknown_total_findings(settings, node, totals)
     for direction in Direction if policy.enabled else ():
         total_bps = totals.bps[direction]

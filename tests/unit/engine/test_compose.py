@@ -132,6 +132,11 @@ def test_network_qos_off_keeps_limits_and_total_but_no_levels() -> None:
 NO_SPEED = replace(NODE, uplinks=(replace(UPLINK, speed_bps=None),))
 
 
+def test_an_unknown_total_is_not_reported_before_the_sources_have_answered() -> None:
+    settings = replace(SETTINGS, bandwidth=PerDirection(tx=None, rx=None))
+    assert composed(settings=settings, node=NO_SPEED, complete=False).findings == ()
+
+
 def test_an_unknown_total_disables_levels_and_is_reported() -> None:
     settings = replace(SETTINGS, bandwidth=PerDirection(tx=1000 * M, rx=None))
     result = composed(settings=settings, node=NO_SPEED)
