@@ -64,6 +64,7 @@ from bench.queries import queries
 from bench.reachable import node_reachable
 from bench.repair import repair
 from bench.restart import kill9, second_start
+from bench.service import service
 from bench.shaping import local, shaping_cost
 from bench.streams import streams
 from bench.together import together
@@ -75,6 +76,7 @@ from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.rig.namespaces import reexec_in_user_namespace
 
 BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
+    "service": service,
     "guarantee": guarantee,
     "used": used,
     "ceiling": ceiling,
@@ -156,7 +158,7 @@ LONG = frozenset(
 )
 """Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
 
-WITH_CASES = ("bbr", "bottleneck", "burst", "ebpf-guarantee", "edge-cost", "host-connections", "onset")
+WITH_CASES = ("bbr", "bottleneck", "burst", "ebpf-guarantee", "edge-cost", "host-connections", "onset", "service")
 """Benchmarks whose cases `--case` selects."""
 
 ALL = "all"
