@@ -38,6 +38,7 @@ from bench.edgecost import edge_cost
 from bench.evidence import evidence_cost
 from bench.figures import Figure, markdown, table
 from bench.guarantee import guarantee, onset, used
+from bench.harm import harm
 from bench.kubechurn import kube_churn
 from bench.kubectl import kubectl_status
 from bench.kubefaults import kube_outage, kube_quiet, kube_reconnects
@@ -86,6 +87,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "predictions": predictions,
     "limit-accuracy": limit_accuracy,
     "duplex": duplex,
+    "harm": harm,
     "wake-up": wake_up,
     "move": move,
     "take-over": take_over,
@@ -148,6 +150,7 @@ LONG = frozenset(
         "bbr",
         "bottleneck",
         "burst",
+        "harm",
         "kube-outage",
         "kube-reconnects",
         "kube-quiet",
@@ -158,7 +161,7 @@ LONG = frozenset(
 )
 """Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
 
-WITH_CASES = ("bbr", "bottleneck", "burst", "ebpf-guarantee", "edge-cost", "host-connections", "onset", "service")
+WITH_CASES = ("bbr", "bottleneck", "burst", "ebpf-guarantee", "edge-cost", "harm", "host-connections", "onset", "service")
 """Benchmarks whose cases `--case` selects."""
 
 ALL = "all"

@@ -25,10 +25,16 @@ class ContainedDaemon(Daemon):
 
 
 @contextlib.contextmanager
-def recommended(rig, backend, workloads, *, tx_bps, rx_bps):
-    """Run netqosd with the recommended settings: the default policy, and `hostIngress: l1`."""
+def recommended(rig, datapath, workloads, *, tx_bps, rx_bps):
+    """Run netqosd with the recommended settings: the default policy, and `hostIngress: l1`.
+
+    `datapath` is a backend, or `ebpf-police`.
+    """
+    backend, _, mode = datapath.partition("-")
     node = {"bandwidth": {"tx": tx_bps, "rx": rx_bps}, "hostIngress": "l1"}
     with backend_sections(backend) as sections, contextlib.ExitStack() as stack:
+        if mode:
+            sections["backendOptions"][backend] |= {"egress": mode, "ingress": mode}
         container = HostPod("netqosd", rig.node)
         stack.callback(container.remove)
         document = {"node": node, "policy": {"enable": True}, "workloads": workloads, **sections}

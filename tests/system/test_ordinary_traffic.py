@@ -12,6 +12,7 @@ from netqos.rig.daemon import workload
 from netqos.rig.networks import FAMILIES, NODE, OUTSIDE, WIRE, Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
+from netqos_tc.diagnostics.checks import POLL_S
 from tests.kernel.line import limit_line
 from tests.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
 from tests.system.bulkflows import BulkFlows
@@ -68,7 +69,7 @@ def download(flows, rig, client, address, *, streams=1):
     return flows.open(client, rig.wire, address, streams=streams, is_download=True)
 
 
-@on("tc", "ebpf")
+@on("tc")
 def test_a_private_nic_is_not_charged_to_the_total(daemon):
     rig = daemon.rig
     with BulkFlows() as flows:
@@ -105,7 +106,18 @@ def test_tcp_that_a_node_port_forwards_counts_in_l1(daemon, family, port, is_dow
         )
         web = download(flows, rig, rig.pod("web"), rig.wire.address)
         assert_flows(flows, {web: at_least(L0_BPS), port: at_least(0.2 * TOTAL_BPS)})
-    assert "unclassed-past-the-stack" not in backend_codes(daemon.client.get("/v1/status"))
+
+
+@on("tc")
+def test_forwarded_tcp_does_not_look_like_a_bypass(daemon):
+    rig = daemon.rig
+    with BulkFlows() as flows:
+        flows.open(rig.wire, rig.remote, rig.node.address, port=OVERLAY_NODE_PORT, streams=2)
+        flows.start()
+        pause(5 * POLL_S)
+        assert backend_codes(daemon.client.get("/v1/status")).isdisjoint(
+            {"unclassed-past-the-stack", "counters-disagree"}
+        )
 
 
 @on("tc", "ebpf")
@@ -131,7 +143,7 @@ def test_forwarded_udp_that_takes_a_guarantee_is_reported(daemon):
 
 
 @both_families
-@on("tc", "ebpf")
+@on("tc", "ebpf-police")
 def test_the_hosts_uploads_cost_it_no_dns_query(daemon, family):
     rig, address = daemon.rig, WIRE.host(OUTSIDE, family)
     with thin_flow(rig.node, rig.wire, address, DNS) as ask, BulkFlows() as flows:

@@ -1,0 +1,182 @@
+"""harm: a node's ordinary traffic without netqos, and with each kernel backend at the recommended settings."""
+
+import contextlib
+import math
+import time
+from collections import defaultdict
+from functools import partial
+from statistics import median
+
+from bench.figures import Figure, at_least, at_most, number
+from bench.options import print_result, say
+from netqos.model.levels import Level
+from netqos.rig.daemon import workload
+from netqos.rig.devices import batch
+from netqos.rig.networks import Network
+from netqos.rig.node import Rig
+from tests.features import find
+from tests.kernel.line import limit_line
+from tests.system.bulkflows import BulkFlows
+from tests.system.ordinarynode import (
+    NODE_PORT,
+    OVERLAY_NODE_PORT,
+    add_node_ports,
+    add_private_nic,
+    private_address,
+    recommended,
+)
+from tests.system.podnetworks.catalog import POD_NETWORKS
+from tests.system.thinflows import DNS, HEARTBEAT, STORAGE_READ, thin_flow
+
+TOTAL_BPS, PRIVATE_BPS = 50_000_000, 80_000_000
+LINE_BPS = round(TOTAL_BPS / 0.98)
+WITHOUT = "without netqos"
+LOSS, DELAY, RATE = "% lost", "ms, p95", "% of the capacity"
+BULK_PODS = tuple(f"bulk{index}" for index in range(10))
+_SETTLE_S, _MEASURE_S = 0.7, 1.0
+
+
+def harm(options):
+    """Measure every case, print the table for the manual, and return the figures."""
+    results = defaultdict(lambda: defaultdict(list))
+    backends = (WITHOUT, "tc", *(["ebpf"] if find("bpf").is_present else []))
+    for case in options.chosen(["node", *POD_NETWORKS]):
+        needs = POD_NETWORKS[case].features if case in POD_NETWORKS else ("vxlan",)
+        if missing := [feature for feature in needs if not find(feature).is_present]:
+            say(f"harm: {case} is left out, because this machine lacks {', '.join(missing)}")
+            continue
+        for backend in backends * options.runs:
+            say(f"harm: {case}, {backend}")
+            for what, unit, value in _node(backend) if case == "node" else _pod_network(case, backend):
+                results[what, unit][backend].append(value)
+    print_result(_table(results, backends))
+    return [_figure(*row, runs, backend) for row, runs in results.items() for backend in backends[1:]]
+
+
+@contextlib.contextmanager
+def _enforced(rig, backend):
+    """Give the uplink a line rate in both directions, and run netqosd unless this is the baseline."""
+    limit_line(rig.wire, "wire0", LINE_BPS)
+    batch(rig.wire, ["link add line up type ifb"])
+    limit_line(rig.wire, "line", LINE_BPS)
+    redirect = "filter add dev wire0 ingress u32 match u32 0 0 action mirred egress redirect dev line"
+    rig.wire.run(["tc", "-batch", "-"], text=f"qdisc add dev wire0 clsact\n{redirect}\n")
+    workloads = [workload(rig, name, Level.L1) for name in rig.pods]
+    with contextlib.ExitStack() as stack:
+        if backend != WITHOUT:
+            stack.enter_context(recommended(rig, backend, workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS))
+        yield stack
+
+
+def _node(backend):
+    with Rig(("private", "jumbo", *BULK_PODS), network=Network(overlay=True)) as rig:
+        add_private_nic(rig, ("private",), jumbo_pods=("jumbo",))
+        add_node_ports(rig)
+        limit_line(rig.wire, "wire1", PRIVATE_BPS)
+        with _enforced(rig, backend) as stack:
+            downloads = [
+                _bulk(rig, place, is_download=True) for place in (rig.node, *map(rig.pod, BULK_PODS))
+            ]
+            yield from _lone_flows(rig, downloads)
+            asked = {"DNS": DNS, "heartbeat": HEARTBEAT, "storage read": STORAGE_READ}
+            thin = {
+                name: thin_flow(rig.node, rig.wire, rig.wire.address, kind) for name, kind in asked.items()
+            }
+            thin["NodePort request"] = thin_flow(
+                rig.wire, rig.remote, rig.node.address, HEARTBEAT, node_port=OVERLAY_NODE_PORT
+            )
+            thin = {name: stack.enter_context(flow) for name, flow in thin.items()}
+            loads = {
+                "idle link": [],
+                "32 uploads of the host": [_bulk(rig, rig.node, streams=32)],
+                "ten pods upload": [_bulk(rig, rig.pod(name)) for name in BULK_PODS],
+                "ten pods and the host download": downloads,
+            }
+            for load, bulk in loads.items():
+                for name, delays in _measure(bulk, thin, stretch=2)[1].items():
+                    yield from _thin_rows(f"{name}; {load}", delays, can_lose=name == "DNS")
+
+
+def _lone_flows(rig, downloads):
+    lone = {
+        "upload of the host": _bulk(rig, rig.node),
+        "download of the host": downloads[0],
+        "NodePort": lambda flows: flows.open(rig.wire, rig.remote, rig.node.address, port=NODE_PORT),
+    }
+    for name, bulk in lone.items():
+        yield f"{name}; idle link", RATE, 100 * _measure([bulk], {})[0] / TOTAL_BPS
+    for pod, name in (("private", "second NIC"), ("jumbo", "second NIC, MTU 9000")):
+        bulk = _bulk(rig, rig.pod(pod), address=private_address(4), is_download=True)
+        for load, others in (("idle", []), ("full", downloads)):
+            yield f"{name}; {load} uplink", RATE, 100 * _measure([bulk, *others], {})[0] / PRIVATE_BPS
+
+
+def _pod_network(name, backend):
+    """Yield the worst of three phases: an idle link, an upload of one pod, and a download."""
+    with POD_NETWORKS[name].build(("thin", "bulk")) as rig, _enforced(rig, backend) as stack:
+        address = rig.wire.address or rig.wire.address6
+        thin = {"DNS": stack.enter_context(thin_flow(rig.pod("thin"), rig.wire, address, DNS))}
+        idle = thin["DNS"](_MEASURE_S / 3).result()
+        full = [
+            _measure([_bulk(rig, rig.pod("bulk"), address=address, is_download=is_download)], thin)
+            for is_download in (False, True)
+        ]
+    yield from _thin_rows(f"{name}: DNS; idle link", idle)
+    yield from map(max, *(_thin_rows(f"{name}: DNS; full link", delays["DNS"]) for _, delays in full))
+    yield f"{name}: bulk flow", RATE, 100 * min(rate_bps for rate_bps, _ in full) / TOTAL_BPS
+
+
+def _bulk(rig, client, *, address="", **how):
+    return partial(BulkFlows.open, client=client, server=rig.wire, address=address or rig.wire.address, **how)
+
+
+def _measure(bulk, thin, *, stretch=1):
+    """Run bulk and thin flows together. Return the rate of the first bulk flow, and the thin flows' delays."""
+    with BulkFlows() as flows:
+        first, *_ = [connect(flows) for connect in bulk] or [None]
+        flows.start()
+        time.sleep(stretch * _SETTLE_S if bulk else 0)
+        calls = {name: ask(stretch * _MEASURE_S) for name, ask in thin.items()}
+        start_s, before = time.monotonic(), flows.received()[first]
+        time.sleep(stretch * _MEASURE_S)
+        rate_bps = 8 * (flows.received()[first] - before) / (time.monotonic() - start_s)
+        return rate_bps, {name: call.result() for name, call in calls.items()}
+
+
+def _thin_rows(what, delays, *, can_lose=True):
+    yield what, DELAY, 1000 * delays.percentile_s(95) if delays.seconds else math.inf
+    if can_lose:
+        yield what, LOSS, 100 * delays.lost / (delays.lost + len(delays.seconds))
+
+
+def _target(unit, runs):
+    return at_least(95) if unit == RATE else at_most(median(runs[WITHOUT]) + (1 if unit == LOSS else 5))
+
+
+def _figure(what, unit, runs, backend):
+    return Figure(
+        bench="harm",
+        what=f"{what}: {backend}",
+        unit=unit,
+        runs=tuple(runs[backend]),
+        target=_target(unit, runs),
+        baseline=tuple(runs[WITHOUT]),
+        baseline_name=WITHOUT,
+    )
+
+
+def _table(results, backends):
+    """Format one Markdown row for each kind of traffic. A figure that misses its target is bold."""
+    rows = defaultdict(list)
+    for (what, unit), runs in results.items():
+        rows[what].append([unit, *(_cell(unit, runs, backend) for backend in backends)])
+    titles = [name if name != "ebpf" or find("fq").is_present else "ebpf, police" for name in backends]
+    lines = [["traffic", "unit", *titles], ["---"] * (2 + len(backends))]
+    lines += [[what, *map(" / ".join, zip(*parts, strict=True))] for what, parts in rows.items()]
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
+
+
+def _cell(unit, runs, backend):
+    value = median(runs[backend])
+    text = number(round(value, 1))
+    return text if backend == WITHOUT or _target(unit, runs).is_met(value) else f"**{text}**"

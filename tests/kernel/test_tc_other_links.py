@@ -1,0 +1,70 @@
+"""Packets that cross no uplink reach the pods without being charged to the total."""
+
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from netqos.model.levels import Direction, PerDirection
+from netqos.rig.devices import batch
+from netqos.rig.networks import NETWORKS
+from netqos.testing.states import M
+from netqos_tc.model import handles
+from tests.kernel.tcnode import send, shaped_node
+from tests.system.eksnode import add_second_nic
+from tests.system.ordinarynode import add_private_nic
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
+
+COUNT = 10
+
+
+def limited(node, name):
+    return replace(node.pod(name), limits_bps=PerDirection(tx=None, rx=10 * M))
+
+
+def assert_only_in(node, minor, sender, receiver):
+    before = Counter(node.packets(Direction.RX))
+    for address in (receiver.address, receiver.address6):
+        sender.call(send, address, COUNT)
+
+    def grown():
+        return Counter(node.packets(Direction.RX)) - before
+
+    wait_until(lambda: grown()[minor] + grown()[handles.TOTAL] >= 2 * COUNT)
+    assert grown()[handles.TOTAL] == 0
+
+
+async def test_the_limits_follow_a_nic_that_comes_and_goes():
+    with shaped_node("web") as node:
+        desired = node.both(limited(node, "web"))
+        await node.apply_state(desired)
+        original = node.classes(Direction.RX).keys()
+        add_private_nic(node.rig, ("web",))
+        added = await node.apply_state(desired)
+        assert_only_in(node, handles.OTHER_NICS, node.rig.wire, node.rig.pod("web"))
+        assert not (await node.apply_state(desired)).operations
+        batch(node.rig.node, ["link del up1"])
+        removed = await node.apply_state(desired)
+        assert node.classes(Direction.RX).keys() == original
+        assert not any(operation.is_repair for operation in (*added.operations, *removed.operations))
+
+
+@pytest.mark.kernel("bridge", "vxlan")
+async def test_an_overlay_on_another_nic_is_not_charged():
+    with shaped_node("web", network=NETWORKS["vxlan"]) as node:
+        add_second_nic(node.rig)
+        desired = node.both(limited(node, "web"))
+        index = int(node.rig.node.run(["ip", "-o", "link", "show", "up1"]).stdout.partition(":")[0])
+        await node.apply_state(
+            replace(desired, uplinks=(replace(desired.uplinks[0], name="up1", index=index),))
+        )
+        assert_only_in(node, handles.OTHER_NICS, node.rig.remote, node.rig.pod("web"))
+
+
+@pytest.mark.kernel("bridge", "br-netfilter")
+async def test_an_unmanaged_container_on_a_bridge_is_not_charged():
+    with shaped_node("web", "container", network=NETWORKS["bridge-masquerade"]) as node:
+        await node.apply_state(node.both(node.pod("web")))
+        assert_only_in(node, handles.LOCAL, node.rig.pod("container"), node.rig.pod("web"))
