@@ -114,9 +114,13 @@ def test_a_deleted_pod_is_removed_while_only_the_nodeslo_is_unreachable(node: No
     assert (ceilings(node), set(node.status()["waited_for"])) == ((70, 80), {"nodeslo"})
 
 
-def test_without_saved_state_the_levels_wait_and_every_view_says_so(node: Node) -> None:
+def test_without_saved_values_the_levels_wait_and_every_view_says_so(node: Node) -> None:
     """Applying the file would overwrite L1's ceiling from the unreachable NodeSLO, also after a second restart."""
-    shutil.rmtree(node.daemon.paths.state)
+    mode = node.daemon.paths.state / "mode.json"  # without it, the daemon would not even add anything
+    saved = mode.read_bytes()
+    shutil.rmtree(mode.parent)
+    mode.parent.mkdir()
+    mode.write_bytes(saved)
     node.document["workloads"] = [{"name": "job", "match": {"addresses": ["10.88.0.98"]}, "level": "l2"}]
     set_l2_ceiling(node, "20%")
     restart_without_server(node)

@@ -68,8 +68,10 @@ def test_a_node_created_later_is_detected(node: Node, kube: Kube) -> None:
     rename(node, name)
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={EGRESS: "10M"}, node=name)
     node.daemon.start()
-    wait_until(lambda: bool(finding(node)) and "ceil 10Mbit" in node.classes())
+    wait_until(lambda: bool(finding(node)) and "web" in node.pods())
+    assert ("mode-unknown" in node.codes(), node.classes()) == (True, "")
     kube.create_node(name)
+    wait_until(lambda: "ceil 10Mbit" in node.classes())
     wait_until(lambda: node.status()["ready"] and node.codes() == set())
 
 

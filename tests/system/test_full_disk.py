@@ -104,7 +104,7 @@ def test_an_unsaved_override_that_was_deleted_is_never_written(daemon: Daemon) -
 def test_a_start_on_a_full_disk_reports_the_root_qdisc_and_saves_everything_later(
     rig: Rig, daemon: Daemon
 ) -> None:
-    documents = {"configuration", "configuration-owner", "backends-used", "last-good", "overrides"}
+    documents = {"configuration", "configuration-owner", "backends-used", "last-good", "mode", "overrides"}
     documents |= {"backends/tc/root-up0", "backends/tc/rules"}
     fill(daemon)
     with started(daemon):

@@ -182,6 +182,8 @@ class Reconciler:
             await runner.probe()
         if self.mode.is_observing:
             desired = NOTHING
+        elif not self.mode.is_enforcing:
+            return ()
         plans = [
             await runner.preview(self._target(name, desired, enabled))
             for name, runner in self.backend_set.runners.items()

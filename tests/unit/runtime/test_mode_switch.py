@@ -99,7 +99,7 @@ async def test_without_its_state_an_agent_leaves_the_kernel_alone_until_it_reads
     host = Host(kernels=earlier.kernels)
     agent = host.start(pods=())
     agent.inputs.mode_label.set(None)
-    assert await agent.run() == {}
+    assert (await agent.run(), await agent.reconciler.preview()) == ({}, ())
     agent.inputs.mode_label.set(ModeLabel("observe"))
     await agent.run()
     assert objects(host) == {}
