@@ -7,6 +7,7 @@ without their tasks, so that the check's own CPU time can be read.
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import socket
 import time
@@ -75,6 +76,7 @@ async def _measure(rig: Rig, config: str, backend: str) -> list[float]:
     )
     assert composition is not None
     monitor = EvidenceMonitor(parts.reconciler, PodTraffic(clock.monotonic, parts.state), clock.monotonic)
+    gc.freeze()  # as the daemon does once it is ready
     with rig.wire.entered():
         wire = socket.socket(type=socket.SOCK_DGRAM)
     host = socket.socket(type=socket.SOCK_DGRAM)

@@ -1,7 +1,7 @@
 """Read the counters of the pods' leaf classes, and describe the path that a pod's packets take to its leaf.
 
-Counters take one class dump per tree, and one qdisc dump if there is any tbf. Packet rates add a dump of the
-nft rules.
+Counters take one class dump per tree, and one qdisc dump if there is any tbf or fq_codel. Packet rates add a dump
+of the nft rules.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from netqos.backend import LeafCounters, PacketWay
 from netqos.linux import tc
-from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket
+from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, text
 from netqos.linux.qdiscs import dump_qdiscs
 from netqos.linux.topology import exits
 from netqos.model.host_ingress import DOWNLOADS_UID
@@ -36,13 +36,16 @@ from netqos_tc.model.keys import (
     RulesKey,
 )
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.specs import TBF, EdgeSpec, LeafQueueSpec, RedirectSpec
+from netqos_tc.model.specs import FQ_CODEL, TBF, EdgeSpec, LeafQueueSpec, RedirectSpec
 from netqos_tc.plan.desired import PlanScope
 from netqos_tc.plan.ingress import known_ports
 
 WORKLOAD = "workload"
 
 _LEVELS_BY_MINOR = {minor: level for level, minor in handles.LEVELS.items()}
+_DROPPING_KINDS = frozenset({TBF, FQ_CODEL})
+"""The leaf qdiscs that also drop what they have accepted. fq_codel's drops are combined like a tbf's."""
+
 _ClassKey = tuple[int, int]
 """A device index and a classid."""
 
@@ -72,6 +75,9 @@ class DropTotals:
         last, self._last = self._last, {}
         for key, counts in drops.items():
             before, total = last.get(key, ((0,) * len(counts), 0))
+            if counts == before:
+                self._last[key] = counts, total
+                continue
             in_class, in_tbf, *elsewhere = map(counter_increase, before, counts)
             self._last[key] = counts, total + max(in_class, in_tbf) + sum(elsewhere)
         return [total for *_, total in self._last.values()]
@@ -95,32 +101,31 @@ class LeafCounterReader:
             for spec in observed.elements.values()
             if spec.minor in handles.OTHER_NIC_LEAVES
         }
-        self._classes = DumpDecoder(
-            partial(_read_leaf, leaves, observed.names, PacketPaths(observed, uplinks))
-        )
+        self._classes = DumpDecoder(_LeafDecoder(leaves, observed.names, PacketPaths(observed, uplinks)))
         self._has_packet_rates = any(map(pod_rules.has_packet_rate, observed.specs.values()))
-        self._qdiscs = DumpDecoder(_read_tbf)
-        self._has_tbf = bool(scope.limiters) or any(
-            isinstance(spec, LeafQueueSpec) and spec.kind == TBF for spec in observed.specs.values()
+        self._qdiscs = DumpDecoder(_read_queue)
+        self._has_dropping_queue = bool(scope.limiters) or any(
+            isinstance(spec, LeafQueueSpec) and spec.kind in _DROPPING_KINDS
+            for spec in observed.specs.values()
         )
 
     async def read(
         self, route: NetlinkSocket, netfilter: NetlinkSocket, totals: DropTotals
     ) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Return each pod's counters, in the kernel's order."""
-        tbf_drops = await self._read_tbf_drops(route) if self._has_tbf else {}
+        queue_drops = await self._read_queue_drops(route) if self._has_dropping_queue else {}
         dumped = [one for ifindex in self._devices for one in await route.dump(htb.dump_classes(ifindex))]
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
         leaves = {(uid, key): one for uid, key, one in filter(None, self._classes.decode(dumped))}
-        in_limiters = self._limiter_drops(tbf_drops)
+        in_limiters = self._limiter_drops(queue_drops)
         above_rate = await _read_packet_rate_drops(netfilter) if self._has_packet_rates else {}
         all_drops = totals.update(
             {
                 (uid, key): (
                     one.drops,
-                    tbf_drops.get(key, 0),
-                    in_limiters.pop((uid, one.direction), 0) if one.rule is None else 0,
-                    above_rate.pop(RulesKey(one.direction, handles.minor_of(key[1])), 0),
+                    queue_drops.get(key, 0),
+                    in_limiters.pop((uid, one.direction), 0) if in_limiters and one.rule is None else 0,
+                    above_rate.pop(RulesKey(one.direction, handles.minor_of(key[1])), 0) if above_rate else 0,
                 )
                 for (uid, key), one in leaves.items()
             }
@@ -130,15 +135,15 @@ class LeafCounterReader:
             by_pod[uid] = (*by_pod.get(uid, ()), counters)
         return by_pod
 
-    def _limiter_drops(self, tbf_drops: Mapping[_ClassKey, int]) -> dict[tuple[PodUid, Direction], int]:
+    def _limiter_drops(self, queue_drops: Mapping[_ClassKey, int]) -> dict[tuple[PodUid, Direction], int]:
         """Return what each pod's limiters dropped. The pod's first leaf in that direction reports it."""
         found: dict[tuple[PodUid, Direction], int] = {}
         for key, uid in self._limiters.items():
-            drops = tbf_drops.get((handles.limiter_device(key.ifindex, key.direction), tc.ROOT), 0)
+            drops = queue_drops.get((handles.limiter_device(key.ifindex, key.direction), tc.ROOT), 0)
             found[uid, key.direction] = found.get((uid, key.direction), 0) + drops
         return found
 
-    async def _read_tbf_drops(self, route: NetlinkSocket) -> Mapping[_ClassKey, int]:
+    async def _read_queue_drops(self, route: NetlinkSocket) -> Mapping[_ClassKey, int]:
         return dict(filter(None, self._qdiscs.decode(await route.dump(dump_qdiscs()))))
 
 
@@ -154,38 +159,53 @@ async def _read_packet_rate_drops(netfilter: NetlinkSocket) -> dict[RulesKey, in
     return drops
 
 
-def _read_leaf(
-    leaves: Mapping[int, _Leaf], devices: Mapping[int, str], paths: PacketPaths, message: Message
-) -> tuple[PodUid, _ClassKey, LeafCounters] | None:
-    """Decode a class if it is a pod's leaf."""
-    found = htb.read_class(message)
-    leaf = leaves.get(found.minor)
-    if leaf is None:
+class _LeafDecoder:
+    """Decodes the pods' leaves. Describing a class costs more than its statistics, so each is described once."""
+
+    def __init__(self, leaves: Mapping[int, _Leaf], devices: Mapping[int, str], paths: PacketPaths) -> None:
+        self._leaves = leaves
+        self._devices = devices
+        self._paths = paths
+        self._described: dict[bytes, tuple[PodUid, _ClassKey, partial[LeafCounters]] | None] = {}
+
+    def __call__(self, message: Message) -> tuple[PodUid, _ClassKey, LeafCounters] | None:
+        header = message.body[: tc.TCMSG.size]  # the device, the classid and the parent
+        if header not in self._described:
+            self._described[header] = self._describe(htb.read_class(message))
+        if (described := self._described[header]) is None:
+            return None
+        (uid, key, make), stats = described, htb.read_counters(message)
+        counters = make(
+            sent_bytes=stats.sent_bytes,
+            sent_packets=stats.sent_packets,
+            drops=stats.drops,
+            backlog_bytes=stats.backlog_bytes,
+            delays=stats.overlimits,
+        )
+        return uid, key, counters
+
+    def _describe(self, found: HtbClass) -> tuple[PodUid, _ClassKey, partial[LeafCounters]] | None:
+        leaf = self._leaves.get(found.minor)
+        if leaf is None:
+            return None
+        classid, device = handles.class_id(found.minor, found.ifindex), self._devices[found.ifindex]
+        make = partial(
+            LeafCounters,
+            direction=handles.kind_on(found.ifindex).direction,
+            where=f"class {handles.text(classid)} on {device}",
+            rule=leaf.rule,
+            level=_LEVELS_BY_MINOR.get(handles.minor_of(found.spec.parent)),
+            way=partial(self._paths.describe, found, device, leaf.owner, leaf.rule),
+        )
+        return leaf.uid, (found.ifindex, classid), make
+
+
+def _read_queue(message: Message) -> tuple[_ClassKey, int] | None:
+    """Decode a qdisc's parent and drops, if its class does not count them all."""
+    if text(tc.attribute_of(message.body, tc.TCA_KIND)) not in _DROPPING_KINDS:
         return None
-    classid, device, stats = (
-        handles.class_id(found.minor, found.ifindex),
-        devices[found.ifindex],
-        found.counters,
-    )
-    counters = LeafCounters(
-        direction=handles.kind_on(found.ifindex).direction,
-        sent_bytes=stats.sent_bytes,
-        sent_packets=stats.sent_packets,
-        drops=stats.drops,
-        backlog_bytes=stats.backlog_bytes,
-        delays=stats.overlimits,
-        where=f"class {handles.text(classid)} on {device}",
-        rule=leaf.rule,
-        level=_LEVELS_BY_MINOR.get(handles.minor_of(found.spec.parent)),
-        way=partial(paths.describe, found, device, leaf.owner, leaf.rule),
-    )
-    return leaf.uid, (found.ifindex, classid), counters
-
-
-def _read_tbf(message: Message) -> tuple[_ClassKey, int] | None:
-    """Decode a qdisc's parent and drops if it is a tbf."""
-    qdisc = tc.decode_qdisc(message.body)
-    return ((qdisc.device, qdisc.parent), qdisc.counters.drops) if qdisc.kind == TBF else None
+    _family, device, _handle, parent, _info = tc.TCMSG.unpack_from(message.body)
+    return (device, parent), htb.read_counters(message).drops
 
 
 class PacketPaths:

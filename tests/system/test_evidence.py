@@ -238,3 +238,12 @@ def test_ingress_past_the_host_side_device_is_not_shown_as_enforced(tmp_path):
         agent.configure(agent.settings)
         agent.start(timeout_s=120)
         agent.expect(limited=VERIFIED)
+
+
+@pytest.mark.kernel("fq_codel")
+def test_what_fq_codel_drops_is_no_bypass():
+    options = {"tc": {"queue": "fq_codel"}}
+    with Rig(pods=("limited",)) as rig, agent_on(rig, "tc", backendOptions=options) as agent:
+        chat(rig.pod("limited"), rig.wire, rig.wire.address, 5e6)
+        wait_until(lambda: any(each["sent_bytes"] > 1e6 for each in agent.pod("limited")["counters"]))
+        assert agent.verdicts() == {"limited": VERIFIED}

@@ -57,6 +57,7 @@ class EvidenceMonitor:
         self.escapes = Escapes()
         self._tracks: dict[PodUid, list[Track]] = {}
         self._last: DeviceReading | None = None
+        self._inputs: object = None
         self._used_nics: set[int] = set()
 
     @property
@@ -88,9 +89,15 @@ class EvidenceMonitor:
 
     async def check(self, composition: Composition, counters: ReadCounters) -> float:
         """Take one reading and update the results. Return the seconds until the next is due."""
+        reading = await self._traffic.read(composition.desired)
+        inputs = (self._reconciler.passes, reading.traffic, reading.devices)
+        if inputs != self._inputs or self._is_pending or self.escapes.findings:  # or else the node is idle
+            await self._update(composition, reading, await counters() if reading.devices else {})
+            self._inputs = inputs
+        return self._interval_s(len(reading.devices))
+
+    async def _update(self, composition: Composition, reading: DeviceReading, leaves: Counters) -> None:
         desired = composition.desired
-        reading = await self._traffic.read(desired)
-        leaves = await counters() if reading.devices else {}
         # A verdict holds only for the backends and uplinks under which it was reached.
         setup = (
             self._reconciler.choice.names,
@@ -113,7 +120,6 @@ class EvidenceMonitor:
         self.escapes.update(composition, reading, leaves, self._tracks)
         self._last = reading
         await self._watch_suspects()
-        return self._interval_s(len(reading.devices))
 
     def _interval_s(self, pod_count: int) -> float:
         """Hurry while a verdict is about to change, but only twice in a row, which bounds the cost."""
