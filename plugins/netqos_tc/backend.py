@@ -63,7 +63,7 @@ class Kernel:
         self.reader = Reader(self.route, self.netfilter)
         self.monitor = TopologyMonitor(self.route)
         self.cache = KernelCache(self.reader, self.monitor, context.state, context.monotonic)
-        self.ports = BridgePorts(self.route)
+        self.ports = BridgePorts(context.monotonic)
         self.sandboxes = SandboxDetector(context.monotonic)
         self.classifier = BpfClassifier()
         legacy_readers = [iptables_legacy.MangleReader(family) for family in iptables_legacy.FAMILIES]
@@ -79,6 +79,7 @@ class Kernel:
         self.route.close()
         self.netfilter.close()
         self.monitor.close()
+        self.ports.close()
         self.sandboxes.close()
         self.classifier.close()
         self.priority_scanner.close()
@@ -194,7 +195,9 @@ class TcBackend:
             node_addresses=kernel.monitor.addresses,
             hooks=found.hooks,
             plain_devices=await kernel.sandboxes.plain_devices(devices, found.hooks),
-            ports=await kernel.ports.read(devices, found.hooks, self._context.monotonic()),
+            ports=await kernel.ports.read(
+                devices, kernel.monitor.routes, found.hooks, self._context.monotonic()
+            ),
             own_hooks=self._ownership.own_hooks,
             redirected=self._ownership.redirected,
             limited=self._ownership.limited,
@@ -265,7 +268,7 @@ class TcBackend:
             or kernel.monitor.has_changed(self._watched_devices())
             or await kernel.sandboxes.plain_devices(observed.devices, observed.hooks)
             != observed.plain_devices
-            or await kernel.ports.has_changed(observed.devices, observed.hooks, now_s)
+            or await kernel.ports.has_changed(observed, now_s)
             or await kernel.edge_matches.has_changed(self._scope.edge)
             or self._saved_roots.recheck(now_s)
             or await kernel.cache.has_drifted(

@@ -23,7 +23,6 @@ from netqos.rig.probes import Path, outward
 from netqos_tc.model import handles
 from tests.kernel import foreign
 from tests.kernel.tcnode import ShapedNode, send, shaped_node
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 TO_IPVS = (
@@ -52,11 +51,6 @@ def scan(rig: Rig) -> ScanResult:
 def index(rig: Rig, device: str) -> int:
     with rig.node.entered():
         return socket.if_nametoindex(device)
-
-
-def resolved(rig: Rig) -> set[str]:
-    lines = rig.node.run(["ip", "neigh", "show"]).stdout.splitlines()
-    return {line.split()[0] for line in lines if "lladdr" in line}
 
 
 def codes(node: ShapedNode) -> list[str]:
@@ -94,19 +88,11 @@ def test_the_limiters_of_the_bandwidth_plugin_on_routed_pods(node: ShapedNode) -
 
 
 @pytest.mark.kernel("tbf", "ifb", "bridge")
-def test_a_silent_pod_on_a_bridge_is_resolved() -> None:
-    with Rig(pods=("web", "batch"), network=NETWORKS["bridge"]) as rig, rig.node.entered():
+def test_a_silent_pod_on_a_bridge_is_found() -> None:
+    with Rig(pods=("web", "batch"), network=NETWORKS["bridge"]) as rig:
         foreign.limit_as_cni(rig, "web", tx="7mbit", rx="9mbit")
         web, batch = rig.pod("web"), rig.pod("batch")
-        with closing(CoexistenceScanner()) as scanner:
-            first = cni_limits.detect_cni_limits(scanner.read(now_s=1.0), [])
-            assert first.of((web.address,)) == NO_CNI_LIMITER
-            addresses = (web.address, web.address6, batch.address, "192.0.2.1", "no address")
-            scanner.read(now_s=2.0 + RECHECK_S, wanted=lambda: addresses)
-            wait_until(lambda: resolved(rig).issuperset(addresses[:3]))
-            held = cni_limits.detect_cni_limits(
-                scanner.read(now_s=4.0 + RECHECK_S, wanted=lambda: addresses), []
-            )
+        held = cni_limits.detect_cni_limits(scan(rig), [])
     both = PerDirection(tx=f"tbf 7M on bwp0123456789a, fed by {web.link}", rx=f"tbf 9M on {web.link}")
     assert held.of((web.address,)) == held.of((web.address6,)) == both
     assert held.of((batch.address,)) == NO_CNI_LIMITER
@@ -124,28 +110,6 @@ def test_the_bandwidth_plugins_htb_is_a_limiter(node: ShapedNode) -> None:
     assert held.of((node.rig.pod("web").address,)) == PerDirection(tx="", rx=f"htb 9M on {link}")
     node.tc(*f"class del dev {link} classid 1:30".split())
     assert cni_limits.detect_cni_limits(scan(node.rig), [node.ifindex]).by_address == {}, "an unrelated HTB"
-
-
-@pytest.mark.kernel("tbf", "bridge")
-def test_the_limiter_of_a_pod_on_a_bridge() -> None:
-    with Rig() as rig:
-        for line in (
-            "link add br0 type bridge",
-            "link set br0 up",
-            "addr add 10.5.0.1/24 dev br0",
-            "link add port1 type veth peer name pod1",
-            "link set port1 master br0 up",
-            "link set pod1 address 02:00:00:00:05:05 up",
-            "neigh replace 10.5.0.5 lladdr 02:00:00:00:05:05 dev br0 nud permanent",
-        ):
-            rig.node.run(["ip", *line.split()])
-        for line in (
-            "bridge fdb replace 02:00:00:00:05:05 dev port1 master static",
-            "tc qdisc add dev port1 root handle 1: tbf rate 9mbit burst 32kb latency 25ms",
-        ):
-            rig.node.run(line.split())
-        held = cni_limits.detect_cni_limits(scan(rig), [])
-        assert held.of(("10.5.0.5",)) == PerDirection(tx="", rx="tbf 9M on port1")
 
 
 @BY_EITHER_HOOK

@@ -50,7 +50,7 @@ def test_foreign_objects_survive_start_change_kill_stop_and_cleanup(rig: Rig) ->
     daemon.start()
     assert "htb 4e51:" in str(foreign.seen(rig))
     reported = {one["code"] for one in daemon.client.get("/v1/status")["findings"]}
-    assert {"limited-by-cni", "program-may-bypass", "xdp-may-bypass"} <= reported
+    assert {"limited-by-cni", "program-may-bypass", "xdp-may-bypass"} & reported == {"limited-by-cni"}
     assert lost(rig, before) == {f"qdisc noqueue 0: dev {rig.uplink} root"}
     doctor = json.loads(run(rig, "ctl", "doctor", "--json", "--config", str(daemon.paths.config)).stdout)
     texts = " ".join(one["text"] for one in doctor["checks"] if one["name"] == "neighbours")

@@ -398,7 +398,7 @@ MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
         "Remembered": "netqos.host.checkpoints:PersistedValue",
     },
     "netqos.host.neighbours": {
-        "ANSWER_S": "netqos.host.network.coexistence:RESOLVE_WAIT_S",
+        "ANSWER_S": "netqos.deprecated.removed:ANSWER_S",
         "Hooked": "netqos.host.network.coexistence:AttachedFilter",
         "NOTHING_SEEN": "netqos.host.network.coexistence:EMPTY_SCAN",
         "Neighbourhood": "netqos.host.network.coexistence:ScanResult",

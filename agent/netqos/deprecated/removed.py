@@ -36,3 +36,5 @@ def give_back() -> None:
 LEFT_TO_L0_PERCENT = MINIMUM_PERCENT
 
 SWITCHED_OFF = Delegation(is_switched_off=True)
+
+ANSWER_S = 1.0

@@ -16,7 +16,7 @@ from netqos.host.network import bypass, cni_limits
 from netqos.host.network.coexistence import EMPTY_SCAN, ScanResult
 from netqos.host.network.links import LinkReport
 from netqos.model import ids
-from netqos.model.health import Finding, error, info, warning
+from netqos.model.health import Finding, Severity, error, info, warning
 from netqos.model.ids import CgroupPath, workload_uid
 from netqos.model.inputs import NodeFacts, PodFacts
 from netqos.settings.values import Settings, WorkloadSettings
@@ -61,7 +61,7 @@ class NodeSurvey:
                 *links.findings,
                 *cgroup_findings,
                 *cni_limits.findings(seen, held, indexes),
-                *bypass.findings(seen, indexes),
+                *(found for found in bypass.findings(seen, indexes) if found.severity is not Severity.INFO),
             ),
         )
         return self._facts

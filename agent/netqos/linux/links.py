@@ -1,6 +1,6 @@
-"""Requests for links, and the decoders of links, addresses and neighbours. No I/O.
+"""Requests for links, and the decoders of links and addresses. No I/O.
 
-Attribute numbers are from include/uapi/linux/{if_link,if_addr,neighbour}.h.
+Attribute numbers are from include/uapi/linux/{if_link,if_addr}.h.
 """
 
 from __future__ import annotations
@@ -15,9 +15,8 @@ from typing import Final
 from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.ifstatsmsg import ifstatsmsg
-from pyroute2.netlink.rtnl.ndmsg import NTF_USE, ndmsg
 
-from netqos.linux.netlink import CREATE, Request, attribute, attributes, nested, text
+from netqos.linux.netlink import Request, attribute, attributes, nested, text
 from netqos.linux.topology import Device
 
 IFF_UP: Final = 0x1
@@ -30,7 +29,6 @@ IFINFOMSG: Final = struct.Struct("=BxHiII")
 _IF_STATS_MSG_SIZE: Final = 12
 _LINK_STATS64: Final = struct.Struct("=4Q")
 _IFADDRMSG: Final = struct.Struct("=BBBBI")
-_NDMSG: Final = struct.Struct("=BxxxiHBB")
 
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINK, _IFLA_MASTER = 1, 3, 4, 5, 10
 _IFLA_TXQLEN, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_LINK_NETNSID, _IFLA_XDP = 13, 18, 20, 37, 43
@@ -43,7 +41,6 @@ _SKIP_STATS: Final = ("IFLA_EXT_MASK", 8)  # RTEXT_FILTER_SKIP_STATS
 _IFNAMSIZ: Final = 16
 _IFLA_XDP_ATTACHED, _IFLA_XDP_PROG_ID = 2, 4
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
-_NDA_DST, _NDA_LLADDR = 1, 2
 _IP_FAMILIES: Final = frozenset({socket.AF_INET, socket.AF_INET6})
 
 
@@ -83,15 +80,6 @@ class Link:
         return self.flags & IFF_UP != 0 and self.flags & IFF_LOWER_UP != 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Neighbour:
-    """An ARP or NDP entry, or a bridge FDB entry if `address` is empty."""
-
-    device: int
-    mac: str
-    address: str = ""
-
-
 def get_link(index: int, name: str = "") -> Request:
     """Request one link without its statistics. If `index` is 0, look it up by its name or an alternative name."""
     key = "IFLA_IFNAME" if len(name.encode()) < _IFNAMSIZ else "IFLA_ALT_IFNAME"
@@ -117,14 +105,6 @@ def dump_links_of(kind: str) -> Request:
     message = ifinfmsg()
     message.update(attrs=[_SKIP_STATS, ("IFLA_LINKINFO", nested(IFLA_INFO_KIND=kind))])
     return Request.of(rtnl.RTM_GETLINK, 0, message)
-
-
-def resolve_neighbour(device: int, address: str) -> Request:
-    """Start ARP or NDP resolution of an address on a device."""
-    message = ndmsg()
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    message.update(family=family, ifindex=device, flags=NTF_USE, attrs=[("NDA_DST", address)])
-    return Request.of(rtnl.RTM_NEWNEIGH, CREATE, message)
 
 
 @lru_cache(maxsize=64)
@@ -218,17 +198,6 @@ def decode_address(body: bytes) -> str | None:
     attrs = attributes(body, _IFADDRMSG.size)
     raw = attrs.get(_IFA_LOCAL, attrs.get(_IFA_ADDRESS))
     return socket.inet_ntop(family, raw) if raw is not None else None
-
-
-def decode_neighbour(body: bytes) -> Neighbour | None:
-    """Decode an RTM_NEWNEIGH message. Return None for an entry without a link-layer address."""
-    family, device, *_ = _NDMSG.unpack_from(body)
-    attrs = attributes(body, _NDMSG.size)
-    if _NDA_LLADDR not in attrs:
-        return None
-    has_address = family in _IP_FAMILIES and _NDA_DST in attrs
-    address = socket.inet_ntop(family, attrs[_NDA_DST]) if has_address else ""
-    return Neighbour(device=device, mac=attrs[_NDA_LLADDR].hex(":"), address=address)
 
 
 def _namespace(value: bytes | None) -> int | None:

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import ipaddress
-import socket
 import struct
 from collections.abc import Callable, Iterable
 from dataclasses import replace
@@ -18,12 +16,10 @@ from pyroute2.netlink import nlmsg, rtnl
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
 from pyroute2.netlink.rtnl.fibmsg import fibmsg
 from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
-from pyroute2.netlink.rtnl.ndmsg import ndmsg
-from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
 from netqos.errors import NetqosError, Unsupported
 from netqos.linux import links, qdiscs, routes, tc, tc_requests
-from netqos.linux.links import Link, LinkTraffic, Neighbour
+from netqos.linux.links import Link, LinkTraffic
 from netqos.linux.netlink import NetlinkSocket, Request, RequestFailed
 from netqos.linux.routes import IP_VERSIONS, DefaultRoute, TableLookup
 from netqos.linux.topology import Routes
@@ -86,20 +82,6 @@ class NetworkReader:
         """Return all local IP addresses, in canonical form."""
         return frozenset(await self._dump(_request(rtnl.RTM_GETADDR, ifaddrmsg), links.decode_address))
 
-    async def neighbours(self, family: int) -> list[Neighbour]:
-        """Return the neighbour table of an IP family, or the bridge FDB for AF_BRIDGE."""
-        return await self._dump(_request(rtnl.RTM_GETNEIGH, ndmsg, family=family), links.decode_neighbour)
-
-    async def resolve(self, address: str) -> None:
-        """Start ARP or NDP resolution of an on-link address, without waiting for the result."""
-        parsed = ipaddress.ip_address(address)
-        family = socket.AF_INET if parsed.version == 4 else socket.AF_INET6
-        lookup = _request(
-            rtnl.RTM_GETROUTE, rtmsg, ("RTA_DST", str(parsed)), family=family, dst_len=parsed.max_prefixlen
-        )
-        if device := routes.decode_on_link_device((await self._route.get(lookup)).body):
-            await self._route.write([links.resolve_neighbour(device, str(parsed))])
-
     async def default_routes(self) -> list[DefaultRoute]:
         """Return the /0 and /1 routes of all tables in the kernel's order, with nexthop objects resolved."""
         found = [
@@ -111,10 +93,6 @@ class NetworkReader:
     async def main_routes(self) -> Routes:
         """Return the unicast routes of the main table."""
         return Routes.of(await self._routes(routes.decode_route))
-
-    async def host_routes(self) -> dict[str, int]:
-        """Map the address of each /32 and /128 route in the main table to its ifindex."""
-        return dict(await self._routes(routes.decode_host_route))
 
     async def rules(self) -> list[TableLookup]:
         """Return the routing rules of both families that can select a default route."""

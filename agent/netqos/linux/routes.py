@@ -30,16 +30,8 @@ _NHMSG: Final = struct.Struct("=BBBBI")
 _NEXTHOP_GRP: Final = struct.Struct("=IBBH")
 _FIB_RULE_HDR: Final = struct.Struct("=BBBBBxxBI")
 
-_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY, _RTA_MULTIPATH, _RTA_TABLE, _RTA_NH_ID = (
-    1,
-    4,
-    5,
-    6,
-    9,
-    15,
-    30,
-)
-_RTN_UNICAST, _RTNH_F_DEAD, _RTM_F_CLONED = 1, 1, 0x200
+_RTA_DST, _RTA_OIF, _RTA_PRIORITY, _RTA_MULTIPATH, _RTA_TABLE, _RTA_NH_ID = (1, 4, 6, 9, 15, 30)
+_RTN_UNICAST, _RTNH_F_DEAD = 1, 1
 _NHA_GROUP, _NHA_BLACKHOLE, _NHA_OIF = 2, 4, 5
 _FR_ACT_TO_TBL, _FR_ACT_GOTO, _FIB_RULE_INVERT = 1, 2, 2
 _FRA_SRC, _FRA_IIFNAME, _FRA_GOTO, _FRA_PRIORITY = 2, 3, 4, 6
@@ -124,24 +116,6 @@ def decode_route(body: bytes) -> Route | None:
         return None
     network, metric = int.from_bytes(destination, "big"), u32(attrs.get(_RTA_PRIORITY))
     return Route(IP_VERSIONS[family], length, network, metric, device)
-
-
-def decode_host_route(body: bytes) -> tuple[str, int] | None:
-    """Return the address and ifindex of a /32 or /128 route in the main table, or None for any other route."""
-    family, length, _source, _tos, table, *_, flags = _RTMSG.unpack_from(body)
-    is_host_route = (family, length) in {(socket.AF_INET, 32), (socket.AF_INET6, 128)}
-    if not is_host_route or table != TABLE_MAIN or flags & _RTM_F_CLONED:
-        return None
-    attrs = attributes(body, _RTMSG.size)
-    if _RTA_DST not in attrs or _RTA_OIF not in attrs:
-        return None
-    return socket.inet_ntop(family, attrs[_RTA_DST]), u32(attrs[_RTA_OIF])
-
-
-def decode_on_link_device(body: bytes) -> int:
-    """Return the ifindex of a route without a gateway, or 0."""
-    attrs = attributes(body, _RTMSG.size)
-    return 0 if _RTA_GATEWAY in attrs else u32(attrs.get(_RTA_OIF))
 
 
 def decode_nexthop(body: bytes) -> tuple[int, tuple[int, ...]]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -13,7 +12,6 @@ from netqos.host.clock import Clock
 from netqos.host.network.coexistence import CoexistenceScanner
 from netqos.host.network.links import LinkTracker
 from netqos.host.node import NodeSurvey, WorkloadFacts
-from netqos.koordinator.annotations import CNI_ANNOTATIONS
 from netqos.linux.monitor import CoalescingReader
 from netqos.runtime.reconciler import Inputs
 from netqos.settings.values import Settings
@@ -51,9 +49,7 @@ class HostFacts:
         settings = inputs.settings.value
         links = await self._links.poll(settings.uplinks, now_s=self._clock.monotonic())
         uplinks = [one.index for one in links.uplinks]
-        other_software = await self._scanner.poll(
-            now_s=self._clock.monotonic(), uplinks=uplinks, wanted=lambda: _cni_limited_addresses(inputs)
-        )
+        other_software = await self._scanner.poll(now_s=self._clock.monotonic(), uplinks=uplinks)
         inputs.node.set(self._survey.look(links, self._cgroups, other_software))
         self.own_addresses = self._links.local_addresses()
         inputs.workloads.set(
@@ -82,10 +78,3 @@ class HostFacts:
                 if remaining_s > 0:
                     await asyncio.sleep(remaining_s)
                     refresh.clear()
-
-
-def _cni_limited_addresses(inputs: Inputs) -> Iterator[str]:
-    """Yield the addresses of pods with annotations that a CNI bandwidth plugin may enforce."""
-    for pod in inputs.pods.value:
-        if not CNI_ANNOTATIONS.isdisjoint(pod.annotations):
-            yield from pod.addresses

@@ -27,10 +27,3 @@ TCAMSG_SIZE: Final = 4
 TCA_ACT_TAB: Final = 1
 TC_ACT_STOLEN: Final = 4
 TCA_EGRESS_REDIR: Final = 1
-
-NDMSG: Final = struct.Struct("=BxxxiHBB")
-"""struct ndmsg: family, ifindex, state, flags, type."""
-NDA_DST: Final = 1
-NDA_LLADDR: Final = 2
-NUD_FAILED: Final = 0x20
-NUD_PERMANENT: Final = 0x80

@@ -312,5 +312,5 @@ def _uncertain_finding(one: _Unshaped) -> Finding:
         "port-not-known",
         f"pod {one.pod.name}",
         f"its ingress may not be shaped: {one.reason}, and the pod's port is not known yet",
-        hint="wait for the pod's next packet, from which the node learns the port (`ip neigh`, `bridge fdb show`)",
+        hint="check its verdict with `netqosctl explain`; a port is found by the address in the namespace behind it",
     )

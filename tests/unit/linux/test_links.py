@@ -152,13 +152,6 @@ def test_a_table_id_above_255_is_read_from_its_attribute():
     )
 
 
-def test_host_routes_exclude_other_tables_and_cached_routes():
-    target = (attribute(1, bytes((10, 0, 0, 7))), attribute(4, u32(3)))
-    assert routes.decode_host_route(route(*target, dst_len=32)) == ("10.0.0.7", 3)
-    assert routes.decode_host_route(route(*target, dst_len=32, table=255)) is None
-    assert routes.decode_host_route(route(*target, dst_len=32, flags=0x200)) is None
-
-
 @given(st.binary(max_size=100))
 def test_garbage_raises_only_decoding_errors(data):
     with contextlib.suppress(ValueError, struct.error):

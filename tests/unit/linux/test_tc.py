@@ -38,7 +38,6 @@ ATTRIBUTES = st.recursive(
         tc.decode_class,
         tc.decode_filter,
         links.decode_link,
-        links.decode_neighbour,
         tc.decode_flowtable,
     ],
 )

@@ -2,7 +2,7 @@
 
 An unclassified packet keeps priority 0. On egress it uses the `unknown` leaf of L1, never L0. On ingress it is treated
 as node-local and is not shaped. Packets that XDP or the NIC forwards pass no qdisc at all. Programs are not analysed,
-so their findings only state a possibility.
+so their findings only state a possibility. The daemon measures the traffic instead, and leaves the infos to `doctor`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from netqos.host.network.coexistence import AttachedFilter, Device, ScanResult
-from netqos.host.network.pod_devices import POD_KINDS
+from netqos.linux.pod_devices import POD_KINDS
 from netqos.linux.tc import Flowtable
 from netqos.model.health import Finding, Severity, info, warning
 
@@ -26,7 +26,7 @@ _REDIRECTORS = ("cil_", "cilium", "cali_", "calico_")
 """Name prefixes of the programs of CNIs that forward packets in BPF."""
 
 _NETQOS_PREFIX = "netqos"
-_COMPARE_COUNTERS = "compare the counters of `netqosctl explain POD` with the pod's traffic"
+_CHECK_VERDICTS = "check the pods' verdicts with `netqosctl pods`"
 
 
 def findings(seen: ScanResult, uplinks: Iterable[int]) -> tuple[Finding, ...]:
@@ -101,7 +101,7 @@ def _programs(devices: Iterable[Device], seen: ScanResult) -> Iterator[Finding]:
             subject=name,
             message=f"an eBPF program on {attachment} of {_abbreviate(names)} may redirect packets past nftables; "
             f"such {_UNCLASSIFIED}",
-            hint=_COMPARE_COUNTERS,
+            hint=_CHECK_VERDICTS,
         )
 
 
@@ -112,7 +112,7 @@ def _xdp(devices: Iterable[Device]) -> Iterator[Finding]:
             "xdp-may-bypass",
             _abbreviate(names),
             "an XDP program may redirect frames; those that it sends to an uplink pass no qdisc and are not shaped",
-            hint=_COMPARE_COUNTERS,
+            hint=_CHECK_VERDICTS,
         )
 
 

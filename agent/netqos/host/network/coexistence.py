@@ -10,14 +10,15 @@ filters are listed in one of `SCANS_PER_CYCLE` scans, so a program added later i
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.host.blocking import run_blocking
-from netqos.host.network.pod_devices import POD_KINDS, addresses_by_device
 from netqos.linux import bpf, tc
 from netqos.linux.bpf import Program
 from netqos.linux.links import Link
+from netqos.linux.peer_addresses import PeerAddresses
+from netqos.linux.pod_devices import POD_KINDS, bind_addresses, pod_pairs
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.tc import Filter, Flowtable, Qdisc
 
@@ -27,15 +28,11 @@ RECHECK_S = 10.0
 SCANS_PER_CYCLE = 6
 """The number of scans over which the stable pod devices are spread."""
 
-RESOLVE_WAIT_S = 1.0
-"""The delay before the next scan after starting ARP or NDP resolution."""
-
 MANAGED_MAJORS = frozenset({0x4E51, 0x4E52, 0x4E54})
 """The qdisc majors of the HTB trees and limiters that netqos manages."""
 
 CALICO_IFB_PREFIX = "bwcali"
 
-_MAX_RESOLVED = 256
 _PLUGIN_HTB_HANDLE, _PLUGIN_SHAPED_CLASS = 0x10000, 0x10030
 
 
@@ -113,45 +110,41 @@ class CoexistenceScanner:
         self._result = EMPTY_SCAN
         self._cache: dict[int, _CachedDevice] = {}
         self._scans = 0
-        self._unresolved: frozenset[str] = frozenset()
+        self._peers = PeerAddresses(lambda: self._scanned_s)
 
-    async def poll(
-        self, *, now_s: float, uplinks: Collection[int] = (), wanted: Callable[[], Iterable[str]] = tuple
-    ) -> ScanResult:
+    async def poll(self, *, now_s: float, uplinks: Collection[int] = ()) -> ScanResult:
         """Return a scan that is at most `RECHECK_S` old, or the previous one on failure. `now_s` is monotonic.
 
-        The ifindexes in `uplinks` are never treated as pod devices. `wanted` returns the addresses of the pods that a
-        CNI may limit.
+        The ifindexes in `uplinks` are never treated as pod devices.
         """
         if now_s - self._scanned_s >= RECHECK_S:
             self._scanned_s = now_s
             with contextlib.suppress(*READ_ERRORS):
                 self._result = await self._scan(uplinks)
-            if _has_limiter(self._result.devices.values()) and await self._resolve(frozenset(wanted())):
-                self._scanned_s += RESOLVE_WAIT_S - RECHECK_S
         return self._result
 
-    def read(
-        self, *, now_s: float, uplinks: Collection[int] = (), wanted: Callable[[], Iterable[str]] = tuple
-    ) -> ScanResult:
+    def read(self, *, now_s: float, uplinks: Collection[int] = ()) -> ScanResult:
         """Run `poll` synchronously."""
-        return run_blocking(self.poll(now_s=now_s, uplinks=uplinks, wanted=wanted))
+        return run_blocking(self.poll(now_s=now_s, uplinks=uplinks))
 
     def close(self) -> None:
         """Close the sockets."""
         self._reader.close()
+        self._peers.close()
 
-    async def _resolve(self, addresses: frozenset[str]) -> bool:
-        """Start resolving the addresses whose device is unknown, and report whether any is new since the last scan.
-
-        A bridge has no FDB entry for a pod that has not sent anything yet.
-        """
-        unresolved = frozenset(sorted(addresses.difference(*self._result.behind.values()))[:_MAX_RESOLVED])
-        for address in unresolved:
-            with contextlib.suppress(*READ_ERRORS):  # for example, there is no route to it
-                await self._reader.resolve(address)
-        previous, self._unresolved = self._unresolved, unresolved
-        return not unresolved <= previous
+    async def _addresses_by_device(self, uplinks: Collection[int]) -> dict[int, frozenset[str]]:
+        links, routes = (
+            {index: cached.link for index, cached in self._cache.items()},
+            await self._reader.main_routes(),
+        )
+        pairs, routed = pod_pairs(links, uplinks), {index for _address, index in routes.hosts()}
+        behind = await self._peers.read({index: pairs[index] for index in pairs.keys() - routed})
+        found: dict[int, frozenset[str]] = {}
+        for address, index in bind_addresses(
+            pairs, routes=routes, earlier={}, behind=behind, devices=links
+        ).items():
+            found[index] = found.get(index, frozenset()) | {address}
+        return found
 
     async def _scan(self, uplinks: Collection[int]) -> ScanResult:
         qdiscs: dict[int, list[Qdisc]] = {}
@@ -170,7 +163,7 @@ class CoexistenceScanner:
             devices=devices,
             flowtables=tuple(await self._reader.flowtables()),
             programs={program_id: bpf.program(program_id) for program_id in program_ids},
-            behind=await addresses_by_device(self._reader) if _has_limiter(devices.values()) else {},
+            behind=await self._addresses_by_device(uplinks) if _has_limiter(devices.values()) else {},
         )
 
     async def _refresh(self, link: Link, qdiscs: list[Qdisc], *, is_uplink: bool) -> _CachedDevice:
