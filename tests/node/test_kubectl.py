@@ -119,7 +119,7 @@ def recommend_finds_prometheus_and_queries_it(node, bulk, netqos, folder):
         endpoints = f"{namespace}/endpoints/prometheus-operated"
         wait_until(lambda: "subsets" in node.api.get(endpoints), "the Service has an endpoint", 60)
         out = netqos("recommend", "--window=2h", "--no-headers")
-    assert out.split()[:7] == ["pod/bulk", "egress", "2M", "2M", "-", "3M", "set"]
+    assert out.split()[:8] == ["pod/bulk", "egress", "2M", "2M", "-", "-", "3M", "set"]
 
 
 def verdicts(result):

@@ -51,8 +51,8 @@ def _measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sa
     for unit, path in view.paths.items():
         labels = (unit.device, unit.direction.value)
         yield Sample("netqos_path_bits_per_second", labels, path.proposed_bps or 0)
-    for labels, packets in view.allowance_packets.items():
-        yield Sample("netqos_allowance_exceeded_packets", labels, packets)
+    for key, packets in view.allowance_packets.items():
+        yield Sample("netqos_allowance_exceeded_packets", key, packets)
     yield from _pods(view, pods[:MAX_PODS], counters)
     yield Sample("netqos_pods_omitted", (), max(0, len(pods) - MAX_PODS))
     yield from _host_downloads(view, counters.get(DOWNLOADS_UID, ()))
