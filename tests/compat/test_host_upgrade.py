@@ -7,7 +7,7 @@ from netqos.rig.daemon import workload
 from netqos.rig.meter import Meter, Source
 from netqos.rig.session import Session
 from netqos.rig.traffic import Traffic
-from tests.compat.release import LATEST
+from tests.compat.release import RELEASES, each_of
 from tests.losses import assert_no_loss
 from tests.rates import assert_rates, at_least
 from tests.system.edgenode import M, datapaths, edge_node, tcp_limit
@@ -21,8 +21,9 @@ DOWNLOAD_BPS, LIMIT_BPS = 8 * M, 2 * M
 UNLIMITED = ("host", "critical", "online")
 
 
+@each_of(RELEASES[1:])
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf-police"))
-def test_the_hosts_connections_survive_and_come_under_their_limit(datapath, tmp_path):
+def test_the_hosts_connections_survive_and_come_under_their_limit(released, datapath, tmp_path):
     with edge_node(datapath, pods=("web",), host_pods=("host", "online", "job")) as daemon:
         rig = daemon.rig
         workloads = [
@@ -31,8 +32,11 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(datapath, tmp_
             workload(rig, "job", Level.L2, limits={"ingress": f"{LIMIT_BPS // M}M"}),
         ]
         daemon.set_workloads(workloads)
-        daemon.start(env=LATEST.unpack(tmp_path))
-        assert ("limit", "ingress") in [(one["what"], one["direction"]) for one in daemon.unenforced("job")]
+        daemon.start(env=released.unpack(tmp_path))
+        unenforced = [(entry["what"], entry["direction"]) for entry in daemon.unenforced("job")]
+        assert (("limit", "ingress") in unenforced) == (
+            released == RELEASES[1]
+        )  # later ones already shape it
         with Traffic(rig) as traffic, Session(rig.place("host"), rig.wire):
             flows = {name: traffic.download(name) for name in (*UNLIMITED, "job")}
             with Meter(

@@ -21,8 +21,12 @@ from tests.waiting import wait_until
 M = 1_000_000
 NLMSGHDR = struct.Struct("=IHHII")
 NLM_F_REQUEST_AND_ACK = 5
-NOT_COMPARED = re.compile(r"class tbf |class htb 4e5[12]:(1|10) ")
-"""A tbf's implicit class, and the total and L0, which the control loop adjusts."""
+NOT_COMPARED = re.compile(
+    r"class tbf |class htb 4e5[12]:(1|10|10d|10f) |qdisc .* 4e51:10d |chain (thin|other_nic) "
+)
+"""A tbf's implicit class; the total and L0, which the control loop adjusts; and what 0.3.0 adds, whose leaf for thin
+flows takes half of the host's rate.
+"""
 
 shapes = pytest.mark.kernel("htb", "tbf", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 
@@ -178,6 +182,7 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(relea
             flow.check()
     overrides = daemon.client.get("/v1/overrides")["overrides"]
     assert daemon.stop() == 0
+    assert "htb 4e51:10d " in rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
     if released == FIRST:
         assert_only_the_slow_leaf_was_replaced(before, kernel_objects(rig))
     else:
