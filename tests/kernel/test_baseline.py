@@ -1,9 +1,10 @@
 """`node.baseline` with real packets, behind a line that falls from its burst rate and recovers."""
 
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from bench import uplinks
 from bench.bottleneck import NETWORK, status_of
 from bench.burst import GUARANTEE, PODS, applied_bps, competing, document, set_line
 from bench.line import add_line
@@ -11,6 +12,7 @@ from bench.shapers import M, running
 from netqos.model.levels import Direction
 from netqos.rig import devices
 from netqos.rig.bpffs import backend_sections
+from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from tests.rates import assert_rates, at_least
@@ -61,6 +63,38 @@ def test_egress_falls_to_the_baseline_in_one_step_and_recovers():
 def test_ingress_falls_to_the_baseline(backend):
     with burstable(backend) as (rig, daemon), competing(rig, RX) as meter:
         assert_fall_is_followed(rig, daemon, meter, RX)
+
+
+def join_uplinks(rig):
+    """Pass the egress of both uplinks through one queue at the baseline."""
+    commands = [
+        "ip link add line up type ifb",
+        f"tc qdisc add dev line root tbf rate {BASELINE} burst 70k latency 30ms",
+    ]
+    for device in ("wire0", "wire1"):
+        commands += [
+            f"tc qdisc add dev {device} clsact",
+            f"tc filter add dev {device} ingress protocol all u32 match u32 0 0 action mirred egress redirect dev line",
+        ]
+    for command in commands:
+        rig.wire.run(command.split())
+
+
+@pytest.mark.guarantee
+def test_two_uplinks_share_a_baseline_far_below_the_total():
+    with Rig(pods=tuple(uplinks.PODS), network=uplinks.NETWORK) as rig, ExitStack() as stack:
+        join_uplinks(rig)
+        daemon = stack.enter_context(running(rig, document(rig, total_bps=10_000 * M, baseline_bps=BASELINE)))
+        sources = uplinks._sources(rig, TX)
+        meter = stack.enter_context(Meter(rig.wire, sources))
+        for port, sender in enumerate([("api", 0), *[("batch", 1)] * 5], start=5300):
+            flow = uplinks._flow(rig, TX, sender, port)
+            stack.callback(flow.stop)
+            flow.start()
+        wait_until(lambda: applied_bps(daemon, TX) <= BASELINE)
+        guarantee = at_least(0.95 * GUARANTEE * applied_bps(daemon, TX), burst_bytes=65_536)
+        expected = {tuple(name for name in sources if pod in name): guarantee for pod in PODS}
+        assert_rates(meter, expected, within_s=10, windows=2, window_s=1)
 
 
 def test_neither_steady_senders_nor_one_slow_path_lower_the_total():

@@ -6,7 +6,7 @@ a TCP acknowledgement with a SACK option; docs/capacity.md explains the method.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from netqos.engine.control.step import BACKLOGGED_FRACTION
@@ -143,18 +143,17 @@ def make_window(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None
     )
 
 
-def add_windows(windows: Sequence[Window], at_s: float) -> Window:
-    """Add the simultaneous windows of one direction's units. Each already has the losses of the whole node."""
-    return Window(
-        at_s=at_s,
-        span_s=max((window.span_s for window in windows), default=WINDOW_S),
-        rates_bps=PerLevel(*(sum(window.rates_bps[level] for window in windows) for level in Level)),
-        waiting=max((window.waiting for window in windows), default=0.0),
-        beside_bps=sum(window.beside_bps for window in windows),
-        sum_variance=sum(window.sum_variance for window in windows),
-        level_variance=sum(window.level_variance for window in windows),
-        losses=windows[0].losses if windows else None,
-    )
+def add_ticks(by_unit: Iterable[Sequence[Tick]]) -> list[Tick]:
+    """Add the simultaneous ticks of several units, which also shows levels that compete across uplinks."""
+    return [
+        Tick(
+            elapsed_s=ticks[0].elapsed_s,
+            rates_bps=PerLevel(*(sum(tick.rates_bps[level] for tick in ticks) for level in Level)),
+            waits=any(tick.waits for tick in ticks),
+            beside_bps=sum(tick.beside_bps for tick in ticks),
+        )
+        for ticks in zip(*filter(None, by_unit), strict=False)
+    ]
 
 
 def variance(values: Sequence[int]) -> float:

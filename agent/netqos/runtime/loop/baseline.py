@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 
 from netqos.engine.capacity import baseline
 from netqos.engine.capacity.baseline import BaselineState
 from netqos.engine.capacity.limits import ALL_UPLINKS, Limits, baseline_policy
-from netqos.engine.capacity.signals import Window, add_windows
+from netqos.engine.capacity.signals import WINDOW_S, ZEROS, Window
 from netqos.engine.capacity.state import AppliedTotal, LimitChange, Reason
 from netqos.model.composed import Composition
 from netqos.model.health import Finding
@@ -26,14 +26,14 @@ class BaselineTracker:
         self._states: dict[Direction, BaselineState] = {}
 
     def step(
-        self, composed: Composition, direction: Direction, windows: Mapping[Unit, Window], now_s: float
+        self, composed: Composition, direction: Direction, window: Window | None, now_s: float
     ) -> LimitChange | None:
-        """Process the units' windows for one direction, and return the change of its total, if any."""
+        """Process a window of all uplinks, or None if they were idle. Return the change of the total, if any."""
         policy, before = baseline_policy(composed, direction), self._states.pop(direction, None)
         reason: Reason | None
         if before is not None and policy is not None and before.policy.floor_bps == policy.floor_bps:
-            own = [window for unit, window in windows.items() if unit.direction is direction]
-            after, reason = baseline.step(replace(before, policy=policy), add_windows(own, now_s))
+            window = window or Window(at_s=now_s, span_s=WINDOW_S, rates_bps=ZEROS, waiting=0.0)
+            after, reason = baseline.step(replace(before, policy=policy), window)
             self._states[direction], after_bps = after, after.applied_bps
         else:
             if policy is not None:

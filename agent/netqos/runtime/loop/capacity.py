@@ -16,7 +16,7 @@ from dataclasses import replace
 from netqos.engine.capacity import estimator, full_uplink
 from netqos.engine.capacity.full_uplink import FullUplink, UplinkLoad
 from netqos.engine.capacity.limits import ALL_UPLINKS, Limits, floor_bps, path_policy
-from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, Tick, Window, make_window
+from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, Tick, Window, add_ticks, make_window
 from netqos.engine.capacity.state import AppliedTotal, LimitChange, PathState
 from netqos.engine.control.reasons import DecisionContext
 from netqos.engine.control.state import scale_bands
@@ -105,16 +105,15 @@ class CapacityMonitor:
         self._take_ticks()
         self._update_policies(desired, settings)
         self._full = {unit: one for unit, one in self._full.items() if unit in self._policies and loads}
-        windows = {
-            unit: window
-            for unit, ticks in self._ticks.items()
-            if (window := make_window(ticks, now_s, losses.get(unit.direction))) is not None
-        }
         for direction in Direction:
-            if change := self._baseline.step(composed, direction, windows, now_s):
+            ticks = (ticks for unit, ticks in self._ticks.items() if unit.direction is direction)
+            window = (
+                make_window(add_ticks(ticks), now_s, losses.get(direction)) if composed.baseline_bps else None
+            )
+            if change := self._baseline.step(composed, direction, window, now_s):
                 self._record(Unit(direction, ALL_UPLINKS), change, desired.directions[direction].total_bps)
         for unit, policy in self._policies.items():
-            window = windows.get(unit)
+            window = make_window(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
             if self._baseline.is_lowered(unit.direction):
                 self._states.pop(unit, None)
                 self._full.pop(unit, None)
@@ -280,9 +279,11 @@ class CapacityMonitor:
 
 def _tick(context: DecisionContext, sample: UnitSample) -> Tick:
     decision = context.decision
+    # The rest of a shared total is with the other uplinks, and is no reserve for the host.
+    room_bps = None if context.policy.is_shared else decision.room_bps
     return Tick(
         elapsed_s=decision.elapsed_s,
         rates_bps=decision.rates_bps,
         waits=sample.backlogged or any(sample.level_backlogged or ()),
-        beside_bps=0 if decision.room_bps is None else max(0, context.policy.total_bps - decision.room_bps),
+        beside_bps=0 if room_bps is None else max(0, context.policy.total_bps - room_bps),
     )

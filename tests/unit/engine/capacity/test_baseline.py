@@ -6,7 +6,7 @@ import pytest
 
 from netqos.engine.capacity.baseline import BaselineState, step, wants_losses
 from netqos.engine.capacity.limits import ALL_UPLINKS, baseline_policy, limit_composition
-from netqos.engine.capacity.signals import Losses, Window
+from netqos.engine.capacity.signals import Losses, Tick, Window, add_ticks, make_window
 from netqos.engine.capacity.state import AppliedTotal, Reason
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit
@@ -86,12 +86,18 @@ def test_a_higher_rate_or_a_lower_demand_restores_the_total(mbit, reason):
     assert moves(LOWERED, [96] * 40 + [mbit] * 200)[1:] == [(22.5, reason, 1000)]
 
 
+def test_levels_compete_across_uplinks():
+    first = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, bps, 0), waits=False) for bps in (10, 30)]
+    second = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, 0, bps), waits=False) for bps in (90, 70)]
+    added = make_window(add_ticks([first, [], second]), 1)
+    assert (added.sum_bps, added.sum_variance, added.level_variance) == (100, 0, 200)
+
+
 def test_several_uplinks_share_the_baseline_until_it_is_removed():
     node = replace(NODE, uplinks=(UPLINK, replace(UPLINK, name="up1", index=3)))
     whole, tracker = composed(settings=BURSTABLE, node=node), BaselineTracker()
     for number in range(10):
-        windows = {Unit(Direction.TX, name): window(number, 50) for name in ("up0", "up1")}
-        tracker.step(whole, Direction.TX, windows, number / 2)
+        tracker.step(whole, Direction.TX, window(number, 100), number / 2)
     assert tracker.limits() == {Unit(Direction.TX, ALL_UPLINKS): AppliedTotal(96 * M)}
     desired = limit_composition(whole, tracker.limits(), BURSTABLE).desired
     assert [uplink.pool_bps.tx for uplink in desired.uplinks] == [96 * M] * 2
@@ -100,5 +106,5 @@ def test_several_uplinks_share_the_baseline_until_it_is_removed():
 
     plain = composed(node=node)
     assert limit_composition(plain, tracker.limits(), SETTINGS) is plain
-    assert tracker.step(plain, Direction.TX, {}, 6).after_bps == 1000 * M
+    assert tracker.step(plain, Direction.TX, None, 6).after_bps == 1000 * M
     assert tracker.limits() == {}

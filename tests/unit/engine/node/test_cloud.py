@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from netqos.errors import Rejected
+from netqos.kube.nodes import parse_node
 from netqos.model.inputs import Toggle
 from netqos.model.levels import PerDirection
 from netqos.settings.loader import parse_documents
@@ -75,3 +76,8 @@ def test_the_key_takes_a_bandwidth_or_auto(text, expected):
 def test_other_values_are_rejected(text):
     with pytest.raises(Rejected, match=r"node\.baseline"):
         parse_documents([("netqos.yaml", f"node: {{baseline: {text}}}")])
+
+
+def test_the_label_is_read_from_the_node():
+    labels = {"karpenter.k8s.aws/instance-network-bandwidth": "750"}
+    assert parse_node({"metadata": {"uid": "n", "labels": labels}})[1].baseline == "750"
