@@ -10,7 +10,7 @@ import pytest
 from tests.environment import ROOT
 from tests.node import __main__ as node
 
-COMMAND = re.compile(r"^        ([a-z]+)\) .*;;$", re.MULTILINE)
+COMMAND = re.compile(r"^        ([a-z-]+)\) .*;;$", re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
@@ -20,7 +20,7 @@ def help_text() -> str:
 
 
 def test_help_lists_every_command(help_text: str) -> None:
-    commands = COMMAND.findall((ROOT / "dev").read_text(encoding="utf-8"))
+    commands = COMMAND.findall((ROOT / "dev").read_text(encoding="utf-8").partition("\nmain() {")[2])
     assert {"node", "bench", "setup"} <= set(commands)
     assert [one for one in commands if not re.search(rf"^  {one} ", help_text, re.MULTILINE)] == []
 
