@@ -14,7 +14,7 @@ from netqos.backend import FastPath
 from netqos.errors import Rejected, Retryable
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.ids import IfName
-from netqos.model.levels import Direction, Level, PerLevel
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.plan import Verb
 from netqos.model.traffic import Unit
 from netqos.testing import states
@@ -277,3 +277,12 @@ async def test_a_pod_that_changes_level_keeps_its_entry(host: TerwayHost) -> Non
     assert not plan.disturbs_loop
     entries = reader.read_pods(read(host.pod_file))
     assert entries[states.pod("prod/db").uid]["prio"] == 2
+
+
+async def test_packet_rates_and_bursts_are_reported_as_not_enforced(host):
+    extra, backend = PerDirection(tx=5000, rx=None), host.terway()
+    pod = replace(states.pod("prod/web", Level.L1, tx_bps=10 * M), packet_rates=extra, burst_bytes=extra)
+    capabilities = await backend.probe()
+    plan = backend.plan(states.node((pod,)), await backend.observe())
+    assert (capabilities.packet_rates, capabilities.bursts) == (False, False)
+    assert {"packet-rates-ignored", "bursts-ignored"} <= {finding.code for finding in plan.findings}

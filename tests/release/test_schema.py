@@ -33,6 +33,7 @@ PLACES = """
 {policy: {levels: {}, networkQOSStrategy: X}}
 {controller: {customKinds: [{resource: X, parts: [{template: spec.t}]}]}}
 {loop: {enter: 100%, enterBacklogged: 100%, leave: X}}; {node: {hostIngress: X}}
+{policy: {levels: {l2: {txPodPacketRate: X}}}}; {workloads: [{name: a, match: {cgroup: /a}, limits: {egressBurst: X}}]}
 """
 WORDS = """
 Yes OFF Auto 10M 1.5Gi +1e9 0m 20000000000m 10mbit 10Mbps 10mbps 10MB 5000bps 10m 10K 10g 1000 999 1k 0.999k 0.97Ki

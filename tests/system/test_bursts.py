@@ -60,6 +60,7 @@ def test_burst_passes_once_and_no_edit_refills_it(backend, within_node):
             assert max(above_limit()) < BURST_BYTES + SLACK_BYTES
             answer = explain(daemon, "web")
             assert [row["by"] for row in answer["enforcement"] if row["what"] == "burst"] == [[backend]] * 2
+            assert "limit-escaped" not in daemon.paths.log.read_text()
             assert not any(plan["operations"] for plan in daemon.client.get("/v1/plan")["plans"])
 
 

@@ -11,13 +11,14 @@ import pytest
 
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import document, netqosctl, running, workload
+from netqos.rig.daemon import Daemon, document, netqosctl, running, workload
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import entered
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from tests.rates import GSO_BYTES, about, assert_rates
+from tests.system.lacking import environment_without
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf")
@@ -119,6 +120,37 @@ def test_host_network_workload_is_limited_without_send_errors(backend):
         with running(rig, config) as daemon:
             rig.place("proxy").fork(send_many, rig.wire.address).result()
             assert drops(daemon, "proxy") > 0
+
+
+def test_kernel_without_nft_limit_reports_the_packet_rate_and_keeps_the_rules():
+    with Rig(pods=("batch",)) as rig:
+        batch = workload(rig, "batch", Level.L2, limits=LIMITS, rules={"egress": [RULE]})
+        daemon = Daemon(rig, document(rig, {}, workloads=[batch]))
+        status = daemon.start(env=environment_without("limit"))
+        assert "packet-rates-ignored" in {finding["code"] for finding in status["backends"]["tc"]["findings"]}
+        rows = explain(daemon, "batch")["enforcement"]
+        assert {row["what"] for row in rows if not row["enforced"]} == {"packet rate"}
+        daemon.stop()
+
+
+@BACKENDS
+def test_dropped_flood_does_not_read_as_a_bypass(backend):
+    with backend_sections(backend) as sections, Rig(pods=("flood",)) as rig, Traffic(rig) as traffic:
+        flood = workload(rig, "flood", Level.L2, limits={"egressPacketRate": 100, "ingressPacketRate": 100})
+        with running(rig, document(rig, {}, workloads=[flood], **sections)) as daemon:
+            for towards_pod in (False, True):
+                traffic.udp(
+                    "flood", Datagrams(rate_bps=10_000_000, segments=1), towards_pod=towards_pod
+                ).start()
+
+            def verdicts():
+                return {
+                    evidence["verdict"] for evidence in explain(daemon, "flood")["pod"]["evidence"].values()
+                }
+
+            wait_until(lambda: verdicts() <= {"verified", "bypassed"})
+            assert verdicts() == {"verified"}
+            assert drops(daemon, "flood") > 0
 
 
 def send_many(address):

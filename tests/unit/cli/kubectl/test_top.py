@@ -7,6 +7,7 @@ import json
 import pytest
 
 from netqos.cli import ctl, interrupts
+from netqos.cli.commands import top as node_top
 from netqos.cli.kubectl.access import Kubectl
 from netqos.cli.kubectl.main import main
 from netqos.engine.throttling import PodReading, Throttled, Throttling
@@ -73,3 +74,14 @@ def test_a_cluster_without_agents_is_not_taken_for_one_without_throttled_pods(to
     assert (code, "no agent runs" in err) == (3, True)
     code, _, err = top("--throttled", "--node=typo")
     assert (code, "no node is named typo" in err) == (4, True)
+
+
+def test_sort_by_packets_shows_packets_per_second(top, monkeypatch):
+    sender = PODS[-1]
+    monkeypatch.setattr(
+        node_top, "packet_rates", lambda _, pod, __: {"tx": 29_000 * (pod["uid"] == sender.uid), "rx": 5}
+    )
+    head, first, *_ = top("--sort-by=packets")[1].splitlines()
+    assert "PACKETS/S OUT" in head
+    assert first.split()[0].endswith(sender.name)
+    assert first.split()[2:6] == ["29k", "-", "5", "-"]
