@@ -122,9 +122,10 @@ COMMANDS = (
             Argument(name="--throttled", help="show only pods that their limit held back in the last minute"),
             Argument(
                 name="--sort-by",
+                metavar="ORDER",
                 choices=values.POD_ORDERS,
                 default="rate",
-                help="the order of the pods; packets also shows their rates and limits in packets per second",
+                help=f"the order of the pods: {', '.join(values.POD_ORDERS)}; packets also shows packets per second",
             ),
         ),
     ),

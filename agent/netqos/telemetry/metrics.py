@@ -177,7 +177,9 @@ METRICS: tuple[Metric, ...] = (
     ),
     _counter("pod_sent_bytes", "Bytes sent through a pod's class.", *POD_LABELS, "direction"),
     _counter("pod_sent_packets", "Packets sent through a pod's class.", *POD_LABELS, "direction"),
-    _counter("pod_dropped_packets", "Packets dropped by a pod's leaf qdisc.", *POD_LABELS, "direction"),
+    _counter(
+        "pod_dropped_packets", "Packets dropped by a pod's queue or packet rate.", *POD_LABELS, "direction"
+    ),
     _gauge("pod_backlog_bytes", "Bytes queued in a pod's leaf qdisc.", *POD_LABELS, "direction"),
     _gauge("pods_omitted", f"Pods that have no series because they are beyond the first {MAX_PODS} by name."),
     _gauge(

@@ -15,9 +15,8 @@ class LimitWire:
     """A pod's limit in one direction (null if it has none), its source, and the backends that enforce it.
 
     `throttled_share` is the share of the last minute in which the limit held the pod back; null without a limit or
-    without counters.
+    without counters. While the agent observes, it is the share in which the pod was above the limit.
     `packet_rate` is the pod's limit in packets per second, and `burst_bytes` its burst.
-    While the agent observes, it is the share in which the pod was above the limit.
     """
 
     bps: int | None
