@@ -14,7 +14,7 @@ from netqos.rig.networks import NETWORKS, overlay_bytes
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing.states import M
-from tests.kernel.ebpf.cilium import cilium_node
+from tests.kernel.ebpf.cilium import DENIED_PORT, cilium_node
 from tests.kernel.ebpf.shaped import REMOTE, node, pod, shaped, towards_remote_pod
 from tests.kernel.ebpf.tunnels import TUNNEL, add_wireguard, sent_bytes, tunnel_of
 from tests.kernel.ebpf_path.node import deliver
@@ -78,6 +78,20 @@ def test_each_path_is_charged_once_to_its_pod_and_level(cilium_object, kind, ove
             assert backend.level_bytes(TX) == near(tunnelled, tunnelled, SENT + tunnelled)
             charged = [backend.passed_bytes("batch", TX), backend.passed_bytes("web", RX)]
             assert charged == near(2 * SENT + tunnelled, SENT)
+
+
+def test_with_endpoint_routes_denied_traffic_is_charged_to_the_pod(cilium_object):
+    with (
+        cilium_node(cilium_object, ("web",), kind="clsact", host_routing=False, endpoint_routes=True) as rig,
+        shaped(rig, node(rig, [pod(rig, "web", Level.L1, rx_bps=100 * M)])) as backend,
+    ):
+        with rig.wire.entered(), socket.socket(type=socket.SOCK_DGRAM) as sender:
+            for _ in range(20):
+                sender.sendto(bytes(1000), (rig.pod("web").address, DENIED_PORT))
+        deliver(rig.wire, rig.pod("web"))
+        assert [backend.passed_bytes("web", RX), sent_bytes(rig.node, rig.pod("web").link)] == near(
+            2 * SENT, SENT
+        )
 
 
 @pytest.mark.kernel("bridge")
