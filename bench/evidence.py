@@ -109,11 +109,12 @@ async def _delay_s(
     monitor: EvidenceMonitor, composition: Composition, counters: ReadCounters, send: Callable[[], None]
 ) -> float:
     """Start a bypass just after a reading, and return the time until the warning."""
+    send()  # an idle node is not read
     task, before = asyncio.create_task(monitor.run(lambda: composition, counters)), monitor.verdicts
     while monitor.verdicts is before:  # noqa: ASYNC110 - the monitor has no event
         await asyncio.sleep(0.05)
     started_s = time.monotonic()
-    while not monitor.findings:
+    while not monitor.findings and time.monotonic() - started_s < 60:
         send()
         await asyncio.sleep(1442 * 8 / 200_000)
     task.cancel()
