@@ -23,9 +23,9 @@ from netqos.engine.node.uplinks import (
     total_mismatch_findings,
     unused_total_findings,
 )
-from netqos.engine.pods import cni
 from netqos.engine.pods.addresses import assign_addresses
 from netqos.engine.pods.cache import FinishedPod, PodCache
+from netqos.engine.pods.cni import blocked_findings
 from netqos.engine.pods.resolve import NO_RULES, PodContext
 from netqos.engine.pods.rule_budget import final_rules, sort_unique_pods
 from netqos.model.composed import Composition, LastGood
@@ -124,7 +124,7 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
         findings=(
             *node_state.findings,
             *uplink_findings,
-            *cni.blocked_findings(node.held, ordered),
+            *blocked_findings(node.held, ordered),
             *mismatches,
             *baseline_findings,
             *per_uplink_limit_findings(state),

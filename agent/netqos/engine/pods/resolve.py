@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from netqos.engine.pods import cni
+from netqos.engine.pods.cni import is_trusted
 from netqos.engine.pods.extras import ExtrasResolver
 from netqos.engine.pods.level import ChosenLevel, choose_level
 from netqos.engine.pods.limits import ChosenLimit, Delegation, choose_limit
@@ -153,7 +153,7 @@ def _limits(
             total_bps=context.total_bps[direction],
             last_good=None if last is None else last[direction],
             left=Delegation(
-                limiter if cni.is_trusted(limiter, context.held, facts, direction) else "",
+                limiter if is_trusted(limiter, context.held, facts, direction) else "",
                 is_switched_off=not context.settings.kubernetes.annotations,
                 rate_bps=context.held.rates_bps.get(limiter),
             ),
