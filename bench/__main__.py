@@ -161,7 +161,17 @@ LONG = frozenset(
 )
 """Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
 
-WITH_CASES = ("bbr", "bottleneck", "burst", "ebpf-guarantee", "edge-cost", "harm", "host-connections", "onset", "service")
+WITH_CASES = (
+    "bbr",
+    "bottleneck",
+    "burst",
+    "ebpf-guarantee",
+    "edge-cost",
+    "harm",
+    "host-connections",
+    "onset",
+    "service",
+)
 """Benchmarks whose cases `--case` selects."""
 
 ALL = "all"

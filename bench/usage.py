@@ -20,7 +20,7 @@ from urllib.request import ProxyHandler, build_opener
 from bench import crowd
 from bench.figures import Figure, at_most
 from bench.options import Options
-from netqos.cli.kubectl.recommend.usage import p95_query
+from netqos.cli.kubectl.commands.recommend.usage import p95_query
 from netqos.host.clock import SystemClock
 from netqos.rig.daemon import Paths, complete_config
 from netqos.rig.node import Rig

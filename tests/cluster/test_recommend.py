@@ -6,11 +6,11 @@ import subprocess
 
 import pytest
 
-from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.access.client import Kubectl
+from netqos.cli.kubectl.commands.recommend import usage
+from netqos.cli.kubectl.commands.recommend.prometheus import Prometheus
+from netqos.cli.kubectl.commands.recommend.usage import read_usage
 from netqos.cli.kubectl.main import main
-from netqos.cli.kubectl.recommend import usage
-from netqos.cli.kubectl.recommend.prometheus import Prometheus
-from netqos.cli.kubectl.recommend.usage import read_usage
 from netqos.cluster.model.resources import CRON_JOBS, QUOTAS
 from netqos.model.levels import Direction
 from netqos.rig.faults.certificates import make_certificate

@@ -7,9 +7,9 @@ from unittest import mock
 
 from netqos.cli import ctl
 from netqos.cli.kubectl import main as kubectl
-from netqos.cli.kubectl import process
-from netqos.cli.kubectl.access import Kubectl
-from netqos.cli.kubectl.kubeconfig import Context
+from netqos.cli.kubectl.access import process
+from netqos.cli.kubectl.access.client import Kubectl
+from netqos.cli.kubectl.access.kubeconfig import Context
 
 READING = (
     "status",

@@ -11,7 +11,7 @@ import pytest
 
 from netqos.cli.arguments import COMMANDS
 from netqos.cli.commands import pods
-from netqos.cli.kubectl.status import from_agent
+from netqos.cli.kubectl.commands.status import from_agent
 from netqos.cli.older_daemons import decode_response
 from netqos.status.schema import base
 from tests.compat import clients

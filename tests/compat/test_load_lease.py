@@ -2,7 +2,7 @@
 
 import json
 
-from netqos.cli.kubectl.status import from_lease
+from netqos.cli.kubectl.commands.status import from_lease
 from netqos.cluster.model.documents import parse_time
 from netqos.koordinator.load import decode_load, encode_load
 from tests.compat.release import RELEASES, each_of

@@ -13,7 +13,8 @@ import pytest
 import yaml
 
 from bench.kubectl import lease
-from netqos.cli.kubectl import access, process
+from netqos.cli.kubectl.access import client as access
+from netqos.cli.kubectl.access import process
 from netqos.cli.kubectl.main import main
 from netqos.cluster.manifests.crds import crds
 from netqos.cluster.model.keys import API_VERSION, MBPS, STARTUP_TAINT

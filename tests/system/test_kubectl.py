@@ -7,9 +7,9 @@ from functools import partial
 
 import pytest
 
-from netqos.cli.kubectl import process
-from netqos.cli.kubectl.access import Kubectl
-from netqos.cli.kubectl.kubeconfig import Context
+from netqos.cli.kubectl.access import process
+from netqos.cli.kubectl.access.client import Kubectl
+from netqos.cli.kubectl.access.kubeconfig import Context
 from netqos.cli.kubectl.main import main
 from netqos.model.levels import Level
 from netqos.rig.daemon import document, running, workload

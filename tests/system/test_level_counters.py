@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-from netqos.cli.kubectl.check.probe import MEASURE_S
-from netqos.cli.kubectl.check.verdicts import judge_level
+from netqos.cli.kubectl.commands.check.probe import MEASURE_S
+from netqos.cli.kubectl.commands.check.verdicts import judge_level
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import workload
 from netqos.rig.traffic import Datagrams, UdpFlood

@@ -121,7 +121,9 @@ POD_NETWORKS = {
         name: PodNetwork(NETWORKS[name])
         for name in ("routed", "bridge", "vxlan-masquerade", "ipv6", "macvlan")
     },
-    "calico": PodNetwork(NETWORKS["routed-masquerade"], _calico, needs=("htb", "ifb", "tbf", "nft-fib", "nft-egress")),
+    "calico": PodNetwork(
+        NETWORKS["routed-masquerade"], _calico, needs=("htb", "ifb", "tbf", "nft-fib", "nft-egress")
+    ),
     "cilium": _beside_cilium(overlay=True),
     "cilium-native": _beside_cilium(overlay=False),
     "cilium-endpoint-routes": _beside_cilium(overlay=True, endpoint_routes=True),

@@ -5,7 +5,7 @@ import json
 
 import yaml
 
-from netqos.cli.kubectl.health import findings_of
+from netqos.cli.kubectl.commands.health import findings_of
 from netqos.model.levels import Level
 from netqos.rig.bpffs import private_bpffs
 from netqos.rig.daemon import Daemon, complete_config, replace_text, workload

@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from netqos.cli.kubectl import health
+from netqos.cli.kubectl.commands import health
 from netqos.rig.daemon import netqosctl
 from netqos.rig.node import Rig
 from tests.system.lacking import environment_without

@@ -13,12 +13,12 @@ from netqos import __version__
 from netqos.cli import values
 from netqos.cli.client import Problem
 from netqos.cli.interrupts import INTERRUPTED
-from netqos.cli.kubectl import bundle, explain, ledgers, limit, limits, status, top, version
-from netqos.cli.kubectl.access import Kubectl
-from netqos.cli.kubectl.check import command as check
-from netqos.cli.kubectl.check import receiver
+from netqos.cli.kubectl.access.client import Kubectl
 from netqos.cli.kubectl.command import Command, object_name
-from netqos.cli.kubectl.recommend import command as recommend
+from netqos.cli.kubectl.commands import bundle, explain, ledgers, limit, limits, status, top, version
+from netqos.cli.kubectl.commands.check import command as check
+from netqos.cli.kubectl.commands.check import receiver
+from netqos.cli.kubectl.commands.recommend import command as recommend
 from netqos.cli.kubectl.session import WIDTH, Session
 from netqos.cli.output.screen import Screen, handle_broken_pipe
 

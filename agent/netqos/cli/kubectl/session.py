@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 import yaml
 
 from netqos.cli.client import Json, Unreachable
-from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.access.client import Kubectl
 from netqos.cli.output.format import safe
 from netqos.cli.output.screen import Column, Line, Screen, Span, table_lines
 

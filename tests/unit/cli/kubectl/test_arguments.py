@@ -3,8 +3,8 @@
 import pytest
 
 from netqos import __version__
-from netqos.cli.kubectl.check.receiver import address
-from netqos.cli.kubectl.kubeconfig import Context, context_of
+from netqos.cli.kubectl.access.kubeconfig import Context, context_of
+from netqos.cli.kubectl.commands.check.receiver import address
 from netqos.cli.kubectl.main import _parse, main
 
 

@@ -5,9 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from netqos.cli.kubectl.check import probe
-from netqos.cli.kubectl.check.probe_pods import manifest
-from netqos.cli.kubectl.check.verdicts import judge
+from netqos.cli.kubectl.commands.check import probe
+from netqos.cli.kubectl.commands.check.probe_pods import manifest
+from netqos.cli.kubectl.commands.check.verdicts import judge
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,9 @@ import subprocess
 import pytest
 
 from netqos.cli.client import Unreachable
-from netqos.cli.kubectl import process
-from netqos.cli.kubectl.access import Kubectl
-from netqos.cli.kubectl.kubeconfig import Context
+from netqos.cli.kubectl.access import process
+from netqos.cli.kubectl.access.client import Kubectl
+from netqos.cli.kubectl.access.kubeconfig import Context
 from netqos.cli.kubectl.session import WIDTH, Session
 from netqos.cli.output.format import milliseconds
 from netqos.cli.output.screen import Screen

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from netqos.cli.client import Problem, Unreachable
-from netqos.cli.kubectl.recommend.prometheus import Prometheus
+from netqos.cli.kubectl.commands.recommend.prometheus import Prometheus
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,9 @@ import pytest
 
 from bench.kubectl import lease
 from netqos.cli.client import NotFound, Unreachable
-from netqos.cli.kubectl import status
-from netqos.cli.kubectl.access import Kubectl, name_of
-from netqos.cli.kubectl.kubeconfig import Context
+from netqos.cli.kubectl.access.client import Kubectl, name_of
+from netqos.cli.kubectl.access.kubeconfig import Context
+from netqos.cli.kubectl.commands import status
 from netqos.cli.kubectl.main import main
 
 

@@ -5,8 +5,8 @@ import uuid
 
 import pytest
 
-from netqos.cli.kubectl.recommend.suggestion import suggest
-from netqos.cli.kubectl.recommend.usage import BATCH_RATES, RATE_S, PodUse, Use, batches, combined
+from netqos.cli.kubectl.commands.recommend.suggestion import suggest
+from netqos.cli.kubectl.commands.recommend.usage import BATCH_RATES, RATE_S, PodUse, Use, batches, combined
 
 M, DAY_S = 1_000_000, 86_400
 

@@ -8,7 +8,7 @@ import pytest
 
 from netqos.cli import ctl, interrupts
 from netqos.cli.commands import top as node_top
-from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.access.client import Kubectl
 from netqos.cli.kubectl.main import main
 from netqos.engine.throttling import PodReading, Throttled, Throttling
 from netqos.model.levels import Direction

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.cli.kubectl.ledgers import describe_domain
+from netqos.cli.kubectl.commands.ledgers import describe_domain
 from netqos.cluster.admission.webhooks import Webhooks
 from netqos.cluster.ledgers.ledger import Ledger
 from netqos.cluster.model.keys import MBPS, STARTUP_TAINT

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Literal, NamedTuple
 
-from netqos.cli.kubectl.recommend.usage import Use, period_s
+from netqos.cli.kubectl.commands.recommend.usage import Use, period_s
 from netqos.cli.output.format import span
 
 ABOVE_P95, ABOVE_PEAK = 1.5, 1.2

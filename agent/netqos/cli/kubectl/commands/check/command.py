@@ -9,12 +9,13 @@ from functools import partial
 
 from netqos.cli.client import Json, Problem
 from netqos.cli.commands.base import FAILED
-from netqos.cli.kubectl.access import PARALLEL, Forbidden, Kubectl, is_ready, name_of
-from netqos.cli.kubectl.check.probe import PORT
-from netqos.cli.kubectl.check.probe_pods import probe_pods
-from netqos.cli.kubectl.check.receiver import address
-from netqos.cli.kubectl.check.steps import Steps
-from netqos.cli.kubectl.check.verdicts import (
+from netqos.cli.kubectl.access.client import PARALLEL, Forbidden, Kubectl, is_ready, name_of
+from netqos.cli.kubectl.command import Command, node_name
+from netqos.cli.kubectl.commands.check.probe import PORT
+from netqos.cli.kubectl.commands.check.probe_pods import probe_pods
+from netqos.cli.kubectl.commands.check.receiver import address
+from netqos.cli.kubectl.commands.check.steps import Steps
+from netqos.cli.kubectl.commands.check.verdicts import (
     EXCEEDED,
     FAILURES,
     INCONCLUSIVE,
@@ -22,7 +23,6 @@ from netqos.cli.kubectl.check.verdicts import (
     NOT_COUNTED,
     TOO_LOW,
 )
-from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count

@@ -12,11 +12,11 @@ from functools import partial
 from netqos.cli import values
 from netqos.cli.client import Json, NotFound, Problem, Unreachable
 from netqos.cli.commands.base import FAILED, expect_schema
-from netqos.cli.kubectl import health
-from netqos.cli.kubectl.access import PARALLEL, Forbidden, Kubectl, name_of
+from netqos.cli.kubectl.access.client import PARALLEL, Forbidden, Kubectl, name_of
 from netqos.cli.kubectl.command import Command, node_name
+from netqos.cli.kubectl.commands import health
+from netqos.cli.kubectl.commands.version import versions_of
 from netqos.cli.kubectl.session import Session
-from netqos.cli.kubectl.version import versions_of
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import span
 from netqos.cli.output.screen import Column, Screen, Span

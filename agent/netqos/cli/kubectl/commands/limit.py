@@ -9,9 +9,9 @@ from netqos.cli import values
 from netqos.cli.client import Json, NotFound, Unreachable
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.commands.limits import show_override
-from netqos.cli.kubectl.access import NoAgent, UnknownArguments
+from netqos.cli.kubectl.access.client import NoAgent, UnknownArguments
 from netqos.cli.kubectl.command import Command
-from netqos.cli.kubectl.pods import ask_about, check_pod, find_pod, full_name, pod_reference
+from netqos.cli.kubectl.commands.pods import ask_about, check_pod, find_pod, full_name, pod_reference
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.screen import Screen, Span
 from netqos.cluster.model.documents import text

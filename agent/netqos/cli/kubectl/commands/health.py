@@ -6,8 +6,8 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 
 from netqos.cli.client import Json, NotFound, Problem
-from netqos.cli.kubectl.access import Forbidden, Kubectl, is_ready
-from netqos.cli.kubectl.version import describe, versions_of
+from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready
+from netqos.cli.kubectl.commands.version import describe, versions_of
 from netqos.cli.output.findings import SEVERITY_STYLE
 from netqos.cli.output.format import count, cut_middle
 from netqos.cli.output.observation import show_observation

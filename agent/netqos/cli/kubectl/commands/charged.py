@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from netqos.cli.client import Json, NotFound, Problem
-from netqos.cli.kubectl.access import PARALLEL, Forbidden, Kubectl, name_of
+from netqos.cli.kubectl.access.client import PARALLEL, Forbidden, Kubectl, name_of
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.screen import Column, Screen

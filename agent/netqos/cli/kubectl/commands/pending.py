@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 
 from netqos.cli.client import Json, NotFound
-from netqos.cli.kubectl.access import Forbidden, Kubectl, name_of
-from netqos.cli.kubectl.ledgers import describe_domain
+from netqos.cli.kubectl.access.client import Forbidden, Kubectl, name_of
+from netqos.cli.kubectl.commands.ledgers import describe_domain
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span

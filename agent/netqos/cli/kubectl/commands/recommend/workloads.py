@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from netqos.cli.client import Json
-from netqos.cli.kubectl.recommend.suggestion import Suggestion, suggest
-from netqos.cli.kubectl.recommend.usage import Owner, Use, combined
+from netqos.cli.kubectl.commands.recommend.suggestion import Suggestion, suggest
+from netqos.cli.kubectl.commands.recommend.usage import Owner, Use, combined
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import ProjectSpec
 from netqos.cluster.model.owners import Record

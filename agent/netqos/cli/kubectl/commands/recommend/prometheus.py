@@ -18,8 +18,8 @@ from urllib.error import HTTPError
 from urllib.parse import unquote, urlencode
 
 from netqos.cli.client import Json, NotFound, Problem, Unreachable
-from netqos.cli.kubectl.access import Forbidden, Kubectl, name_of
-from netqos.cli.kubectl.recommend.credentials import Credentials
+from netqos.cli.kubectl.access.client import Forbidden, Kubectl, name_of
+from netqos.cli.kubectl.commands.recommend.credentials import Credentials
 from netqos.cluster.model.documents import dig, sequence, text
 from netqos.cluster.model.resources import Resource
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from netqos.cli.client import Json, NotFound
-from netqos.cli.kubectl.access import Kubectl, name_of
+from netqos.cli.kubectl.access.client import Kubectl, name_of
 from netqos.cli.kubectl.command import Command, name_of_kind
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
@@ -38,7 +38,7 @@ def quota(session: Session) -> int:
         )
     quotas, projects = _named(hub, QUOTAS), _list(hub, PROJECTS)
     if session.arguments.workloads:
-        from netqos.cli.kubectl import charged  # noqa: PLC0415 - would slow the start of every command
+        from netqos.cli.kubectl.commands import charged  # noqa: PLC0415 - would slow the start of every command
 
         return charged.run(session, quotas, projects)
     namespace = "" if session.arguments.all_namespaces else session.arguments.namespace

@@ -8,7 +8,7 @@ from functools import partial
 from netqos.cli.client import Json, Problem
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.kubectl.command import Command, node_name, pod_name
-from netqos.cli.kubectl.pods import ACROSS_NAMESPACES, read_pod
+from netqos.cli.kubectl.commands.pods import ACROSS_NAMESPACES, read_pod
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.commands.base import expect_schema
-from netqos.cli.kubectl.access import Forbidden, Kubectl
-from netqos.cli.kubectl.check import verdicts
-from netqos.cli.kubectl.check.probe_pods import ProbePods
+from netqos.cli.kubectl.access.client import Forbidden, Kubectl
+from netqos.cli.kubectl.commands.check import verdicts
+from netqos.cli.kubectl.commands.check.probe_pods import ProbePods
 from netqos.cli.output.decisions import short
 from netqos.cluster.model.documents import text
 from netqos.koordinator.annotations import NET_QOS_CLASS

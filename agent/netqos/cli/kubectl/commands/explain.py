@@ -7,10 +7,10 @@ import argparse
 from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.commands import explain as explain_command
 from netqos.cli.commands.base import expect_schema
-from netqos.cli.kubectl import pending
-from netqos.cli.kubectl.access import name_of
+from netqos.cli.kubectl.access.client import name_of
 from netqos.cli.kubectl.command import Command
-from netqos.cli.kubectl.pods import ACROSS_NAMESPACES, ask_about, check_pod, find_pod, pod_reference
+from netqos.cli.kubectl.commands import pending
+from netqos.cli.kubectl.commands.pods import ACROSS_NAMESPACES, ask_about, check_pod, find_pod, pod_reference
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.screen import Screen
 from netqos.cluster.model.documents import dig, mapping, text

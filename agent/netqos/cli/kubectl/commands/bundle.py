@@ -19,11 +19,11 @@ from pathlib import Path
 from netqos import __version__
 from netqos.cli import values
 from netqos.cli.client import InputRejected, Json, NotFound, Problem, StatusClient
-from netqos.cli.kubectl import status
-from netqos.cli.kubectl.access import AGENT_LABEL, Kubectl, name_of
+from netqos.cli.kubectl.access.client import AGENT_LABEL, Kubectl, name_of
 from netqos.cli.kubectl.command import Command, node_name
+from netqos.cli.kubectl.commands import status
+from netqos.cli.kubectl.commands.version import CONTROLLER_LABEL
 from netqos.cli.kubectl.session import Session
-from netqos.cli.kubectl.version import CONTROLLER_LABEL
 from netqos.cli.output.format import count, size
 from netqos.cli.output.new_file import write_new
 from netqos.cli.report.redaction import HIDDEN, Redactor

@@ -12,8 +12,8 @@ from importlib.resources import files
 from typing import Any
 
 from netqos.cli.client import Json, NotFound, Problem
-from netqos.cli.kubectl.access import Forbidden, name_of
-from netqos.cli.kubectl.check import probe
+from netqos.cli.kubectl.access.client import Forbidden, name_of
+from netqos.cli.kubectl.commands.check import probe
 from netqos.cli.kubectl.session import Session
 from netqos.cluster.model.documents import dig, mapping, sequence, text
 from netqos.cluster.model.resources import PODS

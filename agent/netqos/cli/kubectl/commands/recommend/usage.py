@@ -17,7 +17,7 @@ from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
-from netqos.cli.kubectl.recommend.prometheus import Prometheus, Series
+from netqos.cli.kubectl.commands.recommend.prometheus import Prometheus, Series
 from netqos.model.levels import Direction
 from netqos.model.mode import Mode
 

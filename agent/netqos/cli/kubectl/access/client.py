@@ -14,8 +14,8 @@ from typing import TypeVar
 from urllib.parse import urlencode
 
 from netqos.cli.client import InputRejected, NotFound, Problem, Unreachable
-from netqos.cli.kubectl import process
-from netqos.cli.kubectl.kubeconfig import Context, context_of
+from netqos.cli.kubectl.access import process
+from netqos.cli.kubectl.access.kubeconfig import Context, context_of
 from netqos.cli.older_daemons import decode_response
 from netqos.cluster.model.documents import Json, dig, sequence, text
 from netqos.cluster.model.resources import NODES, PODS, Resource

@@ -7,8 +7,8 @@ import re
 
 from netqos.cli import values
 from netqos.cli.client import Problem
-from netqos.cli.kubectl.check import probe
 from netqos.cli.kubectl.command import Command
+from netqos.cli.kubectl.commands.check import probe
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.format import span
 

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator
 from functools import cache
 
 from netqos.cli.client import Json
-from netqos.cli.kubectl.access import Kubectl
-from netqos.cli.kubectl.recommend.workloads import Advice
+from netqos.cli.kubectl.access.client import Kubectl
+from netqos.cli.kubectl.commands.recommend.workloads import Advice
 from netqos.cli.output.format import safe
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import mapping, text

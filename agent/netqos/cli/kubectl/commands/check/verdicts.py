@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from netqos.cli.client import Json
-from netqos.cli.kubectl.check.probe import MEASURE_S
+from netqos.cli.kubectl.commands.check.probe import MEASURE_S
 from netqos.model.levels import Direction
 from netqos.model.traffic import counter_increase
 

@@ -12,13 +12,13 @@ from functools import partial
 
 from netqos.cli import values
 from netqos.cli.client import Json, NotFound
-from netqos.cli.kubectl.access import Forbidden, name_of
-from netqos.cli.kubectl.charged import read_installation, read_view
+from netqos.cli.kubectl.access.client import Forbidden, name_of
 from netqos.cli.kubectl.command import Command
-from netqos.cli.kubectl.recommend import credentials, patches
-from netqos.cli.kubectl.recommend.prometheus import Prometheus, address
-from netqos.cli.kubectl.recommend.usage import read_usage
-from netqos.cli.kubectl.recommend.workloads import Advice, advise, freed
+from netqos.cli.kubectl.commands.charged import read_installation, read_view
+from netqos.cli.kubectl.commands.recommend import credentials, patches
+from netqos.cli.kubectl.commands.recommend.prometheus import Prometheus, address
+from netqos.cli.kubectl.commands.recommend.usage import read_usage
+from netqos.cli.kubectl.commands.recommend.workloads import Advice, advise, freed
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.screen import Column, Line, Screen, Span

@@ -1,0 +1,1 @@
+"""The plugin's access to the cluster, through the user's kubectl."""
