@@ -29,7 +29,6 @@ from netqos_tc.diagnostics.priority_scan import PriorityScanner
 from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, Watch
 from netqos_tc.fastpath import TcFastPath
 from netqos_tc.htb import classids
-from netqos_tc.kernel.bpf_classifier import BpfClassifier
 from netqos_tc.kernel.bridge_ports import BridgePorts
 from netqos_tc.kernel.cache import KernelCache
 from netqos_tc.kernel.jobs import Tools
@@ -37,6 +36,7 @@ from netqos_tc.kernel.monitor import TopologyMonitor
 from netqos_tc.kernel.net_cls import NetClsHierarchy, NetClsSnapshot
 from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.kernel.sandboxes import SandboxDetector
+from netqos_tc.kernel.tc.bpf_classifier import BpfClassifier
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
 from netqos_tc.model.keys import EdgeKey, LimiterKey

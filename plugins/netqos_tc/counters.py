@@ -23,8 +23,9 @@ from netqos.model.levels import Direction
 from netqos.model.traffic import counter_increase
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.htb.classids import item_in, names_of, owner_in
-from netqos_tc.kernel import htb, nft
-from netqos_tc.kernel.htb import HtbClass
+from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.tc import htb
+from netqos_tc.kernel.tc.htb import HtbClass
 from netqos_tc.model import describe, handles
 from netqos_tc.model.keys import (
     ADDRESS_MAPS,

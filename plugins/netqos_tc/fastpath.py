@@ -13,7 +13,7 @@ from netqos.model.levels import PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
 from netqos.model.traffic import Glance, Unit, UnitSample
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.kernel import htb
+from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query, TreeSampler, existing_trees
 

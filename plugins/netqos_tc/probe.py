@@ -27,7 +27,7 @@ from netqos.model.plan import Failure
 from netqos_tc import probe_nft
 from netqos_tc.classifier.owners import CgroupMatchSupport
 from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
-from netqos_tc.kernel import bpf_classifier, htb, leaf_qdiscs, redirect
+from netqos_tc.kernel.tc import bpf_classifier, htb, leaf_qdiscs, redirect
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec

@@ -25,8 +25,9 @@ from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Unit, UnitSample
 from netqos_tc.classifier import edge_table
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.kernel import htb, nft, redirect
-from netqos_tc.kernel.edge_traffic import ETHERNET_BYTES, EdgeReading, EdgeTotals
+from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.nftables.edge_traffic import ETHERNET_BYTES, EdgeReading, EdgeTotals
+from netqos_tc.kernel.tc import htb, redirect
 from netqos_tc.model import handles
 
 SETTLED_S: Final = 0.4

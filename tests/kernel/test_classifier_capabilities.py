@@ -10,7 +10,7 @@ from netqos.linux import tc_requests
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.node import Rig
-from netqos_tc.kernel import bpf_classifier
+from netqos_tc.kernel.tc import bpf_classifier
 from netqos_tc.model.specs import RedirectSpec
 from tests.kernel.tcnode import shaped_node
 

@@ -21,7 +21,7 @@ from netqos.model.quantities import bits_per_s
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
-from netqos_tc.kernel import htb
+from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
 from tests.rates import Bounds, assert_rates, at_most

@@ -13,7 +13,7 @@ from netqos.errors import Rejected, Retryable
 from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.nftables import Nftables
 from netqos.rig.namespaces import Namespace
-from netqos_tc.kernel import nft as kernel_nft
+from netqos_tc.kernel.nftables import nft as kernel_nft
 
 pytestmark = pytest.mark.kernel("nft")
 

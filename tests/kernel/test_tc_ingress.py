@@ -26,7 +26,7 @@ from netqos.rig.traffic import Traffic
 from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import M
-from netqos_tc.kernel import bpf_classifier
+from netqos_tc.kernel.tc import bpf_classifier
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.specs import ElementSpec, RedirectSpec

@@ -22,7 +22,7 @@ from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import G, M
 from netqos_tc.classifier.table import owner_of
-from netqos_tc.kernel import nft
+from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit

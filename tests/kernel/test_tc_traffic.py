@@ -19,7 +19,7 @@ from netqos.model.traffic import Unit
 from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing.states import M
 from netqos_tc.htb import params
-from netqos_tc.kernel.htb import HtbClass
+from netqos_tc.kernel.tc.htb import HtbClass
 from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
 from tests.kernel.tchost import make_backend

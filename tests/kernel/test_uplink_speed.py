@@ -19,7 +19,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
-from netqos_tc.kernel import htb
+from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
 from tests.kernel.tap import Tap

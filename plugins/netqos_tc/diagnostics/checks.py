@@ -26,8 +26,8 @@ from netqos.linux.tc import Counters
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos_tc.diagnostics.unclassified import UnclassifiedCount, UnclassifiedPods, Watch, pods_by_address
-from netqos_tc.kernel import htb
 from netqos_tc.kernel.reader import Inventory, Reader
+from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.model.describe import at_least
 from netqos_tc.model.observed import TcObserved

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from netqos.model.levels import Direction
-from netqos_tc.kernel.edge_reader import EdgeReader
+from netqos_tc.kernel.nftables.edge_reader import EdgeReader
 from netqos_tc.plan.edge import Edge
 
 POLL_S: Final = 1.0

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from netqos.linux.netlink import Message, attributes, each_attribute, text
-from netqos_tc.kernel import nft
-from netqos_tc.kernel.nft import Table, number
+from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.nftables.nft import Table, number
 
 # NFTA_* attributes
 _EXPRESSION_NAME, _EXPRESSION_DATA = 1, 2

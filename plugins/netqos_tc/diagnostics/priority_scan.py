@@ -18,8 +18,8 @@ from netqos.errors import Retryable
 from netqos.linux.netlink import Message, NetlinkSocket, RequestFailed
 from netqos_tc.diagnostics import foreign_rules, iptables_legacy
 from netqos_tc.diagnostics.foreign_rules import ForeignChain, Setter
-from netqos_tc.kernel import nft
-from netqos_tc.kernel.nft import Table
+from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.nftables.nft import Table
 from netqos_tc.model.specs import PriorityRewrite
 from netqos_tc.plan import koordlet, priority_rules
 

@@ -26,7 +26,7 @@ from netqos.errors import NetqosError
 from netqos.linux.netlink import Message, NetlinkSocket, RequestFailed, attributes
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
-from netqos_tc.kernel import nft
+from netqos_tc.kernel.nftables import nft
 from netqos_tc.model import handles
 from netqos_tc.model.describe import at_least
 from netqos_tc.model.keys import ADDRESS_MAPS, ElementKey

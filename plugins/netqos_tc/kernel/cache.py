@@ -18,10 +18,10 @@ from typing import Final
 
 from netqos.backend import StateStore
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.kernel import htb
 from netqos_tc.kernel.monitor import TopologyMonitor
-from netqos_tc.kernel.nft_reader import TableDump
+from netqos_tc.kernel.nftables.nft_reader import TableDump
 from netqos_tc.kernel.reader import Inventory, Reader
+from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.model.keys import (
     ClassKey,

@@ -13,9 +13,9 @@ from netqos.backend import NftRunner, StateStore
 from netqos.linux.netlink import KernelError, NetlinkSocket
 from netqos.model.plan import SKIPPED, Failure, Operation
 from netqos_tc.kernel.net_cls import NetClsHierarchy
+from netqos_tc.kernel.nftables.rule_digests import RuleDigests
 from netqos_tc.kernel.prerequisites import Prerequisites
 from netqos_tc.kernel.reader import Reader
-from netqos_tc.kernel.rule_digests import RuleDigests
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import (

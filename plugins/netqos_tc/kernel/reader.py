@@ -14,10 +14,10 @@ from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, R
 from netqos.linux.qdiscs import by_device, dump_qdiscs, root_of
 from netqos.linux.root_qdisc import Root
 from netqos.linux.tc import Filter, Qdisc
-from netqos_tc.kernel import htb, leaf_qdiscs, limiters, redirect
-from netqos_tc.kernel.edge_reader import EdgeReader
-from netqos_tc.kernel.htb import HtbClass
-from netqos_tc.kernel.nft_reader import TableReader
+from netqos_tc.kernel.nftables.edge_reader import EdgeReader
+from netqos_tc.kernel.nftables.nft_reader import TableReader
+from netqos_tc.kernel.tc import htb, leaf_qdiscs, limiters, redirect
+from netqos_tc.kernel.tc.htb import HtbClass
 from netqos_tc.model import handles
 from netqos_tc.model.keys import (
     ClassKey,

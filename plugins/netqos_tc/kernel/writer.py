@@ -17,7 +17,6 @@ from netqos.linux.clsact import Clsact
 from netqos.linux.netlink import Request
 from netqos.linux.qdiscs import delete_root
 from netqos.model.plan import ApplyResult, Operation
-from netqos_tc.kernel import htb, leaf_qdiscs, redirect
 from netqos_tc.kernel.jobs import (
     ABSENT,
     INCOMPLETE,
@@ -30,9 +29,10 @@ from netqos_tc.kernel.jobs import (
     independent_batches,
     jobs_of,
 )
-from netqos_tc.kernel.limiters import LimiterWriter
-from netqos_tc.kernel.nft_writer import TableWriter
+from netqos_tc.kernel.nftables.nft_writer import TableWriter
 from netqos_tc.kernel.prerequisites import Prerequisites
+from netqos_tc.kernel.tc import htb, leaf_qdiscs, redirect
+from netqos_tc.kernel.tc.limiters import LimiterWriter
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import (

@@ -6,7 +6,7 @@ from collections.abc import Hashable
 
 from netqos.linux.topology import Device, Route, Routes
 from netqos_tc.counters import DropTotals, PacketPaths
-from netqos_tc.kernel.htb import HtbClass
+from netqos_tc.kernel.tc.htb import HtbClass
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.observed import TcObserved

@@ -19,7 +19,7 @@ from netqos.testing.filehosts import FolderHarness
 from netqos_tc import probe as tc_probe
 from netqos_tc import probe_nft
 from netqos_tc.backend import TcBackend
-from netqos_tc.kernel import bpf_classifier
+from netqos_tc.kernel.tc import bpf_classifier
 from netqos_tc.plan.desired import KernelFeatures
 from netqos_tc.probe import Support, probe
 from netqos_tc.probe_nft import namespace_depth

@@ -15,7 +15,8 @@ from netqos.linux.netlink import KernelError, Message, NetlinkSocket, Request, R
 from netqos_tc.diagnostics import foreign_rules
 from netqos_tc.diagnostics.foreign_rules import Setter, Value
 from netqos_tc.diagnostics.priority_scan import PriorityScanner
-from netqos_tc.kernel import nft, redirect
+from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.tc import redirect
 from netqos_tc.model import handles
 from tests.unit.netqos_tc.plan.test_priority_rules import WEB, rewrite
 from tests.unit.rawnetlink import NESTED, attribute, string

@@ -23,9 +23,9 @@ from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos_tc.classifier import script as classifier_script
 from netqos_tc.classifier import table as classifier_table
-from netqos_tc.kernel import htb
 from netqos_tc.kernel.jobs import INCOMPLETE, SKIPPED, Tools
-from netqos_tc.kernel.rule_digests import RuleDigests
+from netqos_tc.kernel.nftables.rule_digests import RuleDigests
+from netqos_tc.kernel.tc import htb
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import describe, handles
 from netqos_tc.model.edits import Edit

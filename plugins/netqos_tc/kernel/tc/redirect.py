@@ -24,8 +24,8 @@ from netqos.linux import netlink, tc, tc_requests
 from netqos.linux.links import IFF_UP, Link
 from netqos.linux.netlink import Message, Request, attribute, attributes, build, encode, nested
 from netqos.linux.tc import MANAGED_CLSACT_COOKIE, Filter
-from netqos_tc.kernel import htb, uapi
-from netqos_tc.kernel.messages import ActionMessage, BpfOptions, U32Options
+from netqos_tc.kernel.tc import htb, uapi
+from netqos_tc.kernel.tc.messages import ActionMessage, BpfOptions, U32Options
 from netqos_tc.model.handles import IFB_INDEX, LIMITER_PREFERENCE, MARK, REDIRECT_PREFERENCE
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, U32Match
 

@@ -13,8 +13,8 @@ from netqos.linux import netlink, tc, tc_requests
 from netqos.linux.links import Link
 from netqos.linux.netlink import Request
 from netqos.linux.tc import Filter
-from netqos_tc.kernel import htb
-from netqos_tc.kernel import redirect as kernel_redirect
+from netqos_tc.kernel.tc import htb
+from netqos_tc.kernel.tc import redirect as kernel_redirect
 from netqos_tc.model import handles
 from netqos_tc.model.specs import FilterSpec, LinkSpec, RedirectSpec, U32Match
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from netqos.backend import StateStore
 from netqos.linux.netlink import Message
-from netqos_tc.kernel import nft
+from netqos_tc.kernel.nftables import nft
 from netqos_tc.model.specs import RuleSpec
 
 _DIGITS: Final = 8

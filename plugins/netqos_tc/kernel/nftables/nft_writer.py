@@ -9,8 +9,8 @@ from typing import Final
 from netqos.errors import NetqosError, Rejected
 from netqos.linux.netlink import KernelError, Request
 from netqos_tc.classifier import edge_script, matches, rules, script, table
-from netqos_tc.kernel import nft
 from netqos_tc.kernel.jobs import ABSENT, Job, Outcome, Tools
+from netqos_tc.kernel.nftables import nft
 from netqos_tc.model import keys
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.handles import RULES_MAP

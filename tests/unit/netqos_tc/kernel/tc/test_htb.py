@@ -13,7 +13,8 @@ from pyroute2.netlink.rtnl.tcmsg import tcmsg
 from netqos.linux import netlink, tc, tc_requests
 from netqos.linux.netlink import Message, Request
 from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
-from netqos_tc.kernel import htb, leaf_qdiscs, nft
+from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.tc import htb, leaf_qdiscs
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, FilterKey
 from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, LeafQueueSpec, U32Match

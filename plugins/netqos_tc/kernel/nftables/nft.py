@@ -23,7 +23,7 @@ from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg, nftsocke
 
 from netqos.linux import netlink, nft_compat
 from netqos.linux.netlink import Message, Request, attributes, build, each_attribute, nested, text
-from netqos_tc.kernel.messages import NftObjectMessage
+from netqos_tc.kernel.tc.messages import NftObjectMessage
 from netqos_tc.model.handles import EDGE_TABLE, KINDS, RULES_MAP, SET_NAME, TABLE, minor_of
 from netqos_tc.model.keys import ElementKey, ElementMap
 from netqos_tc.model.specs import ChainSpec, ElementSpec, ForeignNftObject, RuleSpec

@@ -16,8 +16,8 @@ from netqos.linux.netlink import Message, Request, attributes, build, encode
 from netqos.linux.qdiscs import make_qdisc
 from netqos.linux.tc import Counters, Filter, Qdisc
 from netqos.linux.tc_requests import filter_info, request
-from netqos_tc.kernel import uapi
-from netqos_tc.kernel.messages import HtbOptions, U32Key, U32Options
+from netqos_tc.kernel.tc import uapi
+from netqos_tc.kernel.tc.messages import HtbOptions, U32Key, U32Options
 from netqos_tc.model.handles import INNER, PARENT_ROOT, class_id, kind_on, major_of, minor_of
 from netqos_tc.model.keys import FilterKey
 from netqos_tc.model.specs import ClassSpec, FilterSpec, RootSpec, U32Match

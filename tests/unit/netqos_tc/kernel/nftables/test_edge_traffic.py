@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from netqos_tc.kernel.edge_traffic import EdgeReading, EdgeTotals
+from netqos_tc.kernel.nftables.edge_traffic import EdgeReading, EdgeTotals
 
 
 def unshaped(*windows):

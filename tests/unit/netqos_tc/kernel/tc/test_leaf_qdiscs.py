@@ -17,7 +17,7 @@ from netqos.testing import states
 from netqos_tc.htb import queue_lengths
 from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.tree import build_tree
-from netqos_tc.kernel import leaf_qdiscs
+from netqos_tc.kernel.tc import leaf_qdiscs
 from netqos_tc.model import handles
 from netqos_tc.model.keys import QueueKey
 from netqos_tc.model.observed import TcObserved

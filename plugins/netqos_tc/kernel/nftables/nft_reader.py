@@ -10,8 +10,8 @@ from typing import Final
 from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed
 from netqos_tc.classifier import matches, script, table, thin_flows
 from netqos_tc.classifier import rules as pod_rules
-from netqos_tc.kernel import nft
-from netqos_tc.kernel.rule_digests import RuleDigests
+from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.nftables.rule_digests import RuleDigests
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, Key, RulesKey, SetKey, TableKey, chain_name
 from netqos_tc.model.specs import (

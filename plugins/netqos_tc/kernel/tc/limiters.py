@@ -15,8 +15,8 @@ from netqos.linux.netlink import NetlinkSocket, Request, attributes, build, enco
 from netqos.linux.qdiscs import delete_root, make_qdisc
 from netqos.linux.tc import Qdisc
 from netqos.model.levels import Direction
-from netqos_tc.kernel import bpf_classifier, redirect, uapi
-from netqos_tc.kernel.messages import TbfOptions
+from netqos_tc.kernel.tc import bpf_classifier, redirect, uapi
+from netqos_tc.kernel.tc.messages import TbfOptions
 from netqos_tc.model import handles
 from netqos_tc.model.keys import LimiterKey
 from netqos_tc.model.specs import TBF, LimiterSpec, LinkSpec, RedirectSpec

@@ -21,8 +21,8 @@ from pyroute2.netlink.rtnl.tcmsg import sched_fq_codel
 from netqos.linux.netlink import Request, attributes, build, each_attribute, encode
 from netqos.linux.qdiscs import codel_ticks, make_qdisc
 from netqos_tc.htb.queue_lengths import codel_us
-from netqos_tc.kernel import uapi
-from netqos_tc.kernel.messages import FifoOptions, TbfOptions
+from netqos_tc.kernel.tc import uapi
+from netqos_tc.kernel.tc.messages import FifoOptions, TbfOptions
 from netqos_tc.model.handles import class_id
 from netqos_tc.model.specs import FQ_CODEL, TBF, FqCodelSpec, LeafQueueSpec
 

@@ -12,8 +12,8 @@ from typing import Final
 from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed, attributes
 from netqos.model.levels import Direction
 from netqos_tc.classifier import edge_table
-from netqos_tc.kernel import nft
-from netqos_tc.kernel.rule_digests import RuleDigests
+from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.nftables.rule_digests import RuleDigests
 from netqos_tc.model import handles
 from netqos_tc.model.specs import EdgeElement, EdgeSpec, ForeignNftObject
 

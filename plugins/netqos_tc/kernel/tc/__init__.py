@@ -1,0 +1,1 @@
+"""Encode and decode qdiscs, classes, filters and the IFB."""
