@@ -26,7 +26,7 @@ from netqos.rig.meter import Meter, Source
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic, arriving
-from tests.features import find
+from testbed.features import find
 
 LINE_BPS = 100 * M
 _PODS = {"web": Level.L0, "batch": Level.L2}

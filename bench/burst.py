@@ -26,7 +26,7 @@ from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic, arriving
-from tests.waiting import eventually
+from testbed.waiting import eventually
 
 PODS = {"api": Level.L1, "batch": Level.L2}
 FLOWS = {"api": 1, "batch": 8}

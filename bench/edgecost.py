@@ -22,11 +22,11 @@ from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.namespaces import scratch_folder
 from netqos.rig.networks import Attachment, Network
 from netqos.rig.node import Rig
-from tests.compat.release import Release
-from tests.features import find
+from testbed.features import find
+from testbed.releases import unpack
 
 FLOWS = 50_000
-_RELEASE = Release("03da3cfd")
+_RELEASE = "03da3cfd"
 _VETH, _HOST, _MACVLAN = "web", "job", "direct"
 _TITLES = {_VETH: "veth pod", _HOST: "host-network pod", _MACVLAN: "macvlan pod"}
 _TURNS, _PACKETS, _PORT = 5, 3000, 7400
@@ -83,11 +83,11 @@ def _figures(what: str, turns: Mapping[str, list[float]]) -> Iterator[Figure]:
     released_ns = median(turns["released"])
     yield Figure(
         bench="edge-cost",
-        what=f"{what}: neither feature in use, more than {_RELEASE.commit}",
+        what=f"{what}: neither feature in use, more than {_RELEASE}",
         unit="%",
         runs=tuple(100 * one / released_ns for one in added("unused", "released")),
         target=at_most(10),
-        note=f"{number(released_ns)} ns with {_RELEASE.commit}, {number(median(turns['bare']))} ns without netqos",
+        note=f"{number(released_ns)} ns with {_RELEASE}, {number(median(turns['bare']))} ns without netqos",
     )
     for name, title in (("used", "both in use"), ("crowded", f"both in use, {FLOWS:,} flows")):
         if name in turns:
@@ -102,7 +102,7 @@ def _figures(what: str, turns: Mapping[str, list[float]]) -> Iterator[Figure]:
 @contextlib.contextmanager
 def _nodes(backend: str) -> Iterator[_Nodes]:
     with contextlib.ExitStack() as stack:
-        release_env = _RELEASE.unpack(stack.enter_context(scratch_folder("release")))  # type: ignore[no-untyped-call]
+        release_env = unpack(_RELEASE, stack.enter_context(scratch_folder("release")))  # type: ignore[no-untyped-call]
 
         def node(*, is_used: bool = False, env: Mapping[str, str] | None = None) -> Rig:
             rig = stack.enter_context(_rig())

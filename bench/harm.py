@@ -14,10 +14,10 @@ from netqos.rig.daemon import workload
 from netqos.rig.devices import batch
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from tests.features import find
-from tests.kernel.line import limit_line
-from tests.system.bulkflows import BulkFlows
-from tests.system.ordinarynode import (
+from testbed.features import find
+from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.line import limit_line
+from testbed.namespaces.ordinarynode import (
     NODE_PORT,
     OVERLAY_NODE_PORT,
     add_node_ports,
@@ -25,8 +25,8 @@ from tests.system.ordinarynode import (
     private_address,
     recommended,
 )
-from tests.system.podnetworks.catalog import POD_NETWORKS
-from tests.system.thinflows import DNS, HEARTBEAT, STORAGE_READ, thin_flow
+from testbed.namespaces.thinflows import DNS, HEARTBEAT, STORAGE_READ, thin_flow
+from testbed.podnetworks.catalog import POD_NETWORKS
 
 TOTAL_BPS, PRIVATE_BPS = 50_000_000, 80_000_000
 LINE_BPS = round(TOTAL_BPS / 0.98)

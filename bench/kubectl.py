@@ -16,10 +16,10 @@ from netqos.cluster.model.documents import format_micro_time
 from netqos.cluster.model.resources import LEASES
 from netqos.koordinator.load import LOAD_KEY, DirectionLoad, Load, PodLoad, encode_load
 from netqos.model.levels import Level, PerDirection, PerLevel
-from tests.apiserver.kube import Kube
-from tests.apiserver.programs import find_programs
-from tests.apiserver.server import ApiServer
-from tests.conda.programs import program
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.programs import find_programs
+from testbed.apiserver.server import ApiServer
+from testbed.conda.programs import program
 
 NODES = 1000
 

@@ -18,8 +18,8 @@ from bench.options import Options, say
 from netqos.rig.daemon import Daemon
 from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
-from tests.apiserver.kube import Kube
-from tests.apiserver.server import ApiServer
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.server import ApiServer
 
 PODS = 500
 SAMPLES = 100

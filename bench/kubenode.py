@@ -14,11 +14,11 @@ from netqos.rig.faults.proxy import FaultProxy
 from netqos.rig.faults.relay import Relay
 from netqos.rig.namespaces import scratch_folder
 from netqos.rig.node import Rig
-from tests.apiserver.fixtures import install_crd
-from tests.apiserver.kube import Kube
-from tests.apiserver.launch import write_kubeconfig
-from tests.apiserver.programs import find_programs
-from tests.apiserver.server import ApiServer
+from testbed.apiserver.crds import install_crd
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.apiserver.programs import find_programs
+from testbed.apiserver.server import ApiServer
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 

@@ -17,7 +17,7 @@ from collections import deque
 from netqos.rig import devices
 from netqos.rig.namespaces import Namespace
 from netqos.rig.node import Rig
-from tests.features import find
+from testbed.features import find
 
 _QUEUE_MS = 20
 _TAP = "delay"

@@ -25,7 +25,7 @@ from netqos.rig.traffic import Datagrams, Traffic
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
-from tests.waiting import eventually, wait_until
+from testbed.waiting import eventually, wait_until
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 WINDOW_S = 0.05

@@ -23,7 +23,7 @@ from netqos.rig.daemon import Daemon
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 from netqos.testing import states
-from tests.kernel.tcnode import shaped_node
+from testbed.namespaces.tcnode import shaped_node
 
 _QUIET, _BULK = "quiet", "bulk"
 _CHANGES = 10_000

@@ -12,13 +12,13 @@ from pathlib import Path
 
 from bench.figures import Figure, Target, at_most
 from bench.options import Options, say
-from tests.apiserver.kube import Kube
-from tests.conda.programs import client_folder
-from tests.kube.manifests import kustomize
-from tests.node.cluster import Cluster
-from tests.node.pods import Pods
-from tests.node.programs import find_node_programs
-from tests.node.realnode import RealNode, wait_until
+from testbed.apiserver.kube import Kube
+from testbed.conda.programs import client_folder
+from testbed.manifests import kustomize
+from testbed.node.cluster import Cluster
+from testbed.node.pods import Pods
+from testbed.node.programs import find_node_programs
+from testbed.node.realnode import RealNode, wait_until
 from tools.image import built_image
 
 PODS = 40

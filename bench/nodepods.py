@@ -10,14 +10,13 @@ from bench.figures import Figure, Target, at_least, at_most
 from bench.options import Options, say
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, percentile, summarize
-from tests.node.churn import CLASSES, AddressTimes, AddressWatcher, churn
-from tests.node.contention import RECEIVERS, SENDERS, Contention
-from tests.node.fixtures import warm_up
-from tests.node.load import RX, TX, flow_name
-from tests.node.policies import M
-from tests.node.programs import find_node_programs
-from tests.node.realnode import RealNode
-from tests.node.scene import Scene
+from testbed.node.churn import CLASSES, AddressTimes, AddressWatcher, churn
+from testbed.node.contention import RECEIVERS, SENDERS, Contention
+from testbed.node.load import RX, TX, flow_name
+from testbed.node.policies import M
+from testbed.node.programs import find_node_programs
+from testbed.node.realnode import RealNode
+from testbed.node.scene import Scene, warm_up
 
 PODS = 40
 CHURN_S = 120.0

@@ -22,8 +22,8 @@ from netqos.rig.bpffs import private_bpffs
 from netqos.rig.daemon import Daemon
 from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
-from tests.apiserver.kube import NODES, Kube
-from tests.waiting import wait_until
+from testbed.apiserver.kube import NODES, Kube
+from testbed.waiting import wait_until
 
 _COST_PODS, _SWITCH_PODS = 500, 110
 _WINDOW_S = 10.0

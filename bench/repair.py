@@ -7,7 +7,7 @@ from bench.figures import Figure, at_most
 from bench.options import say
 from netqos.rig.daemon import running
 from netqos.rig.node import Rig
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 WORKLOADS = 500
 

@@ -26,7 +26,7 @@ from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 UPLOADS, SMALL_PACKETS, LARGE_RESPONSE = (
     "beside eight uploads",

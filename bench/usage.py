@@ -29,13 +29,13 @@ from netqos.runtime.wiring import Hooks, make_components
 from netqos.settings.loader import parse_documents
 from netqos.telemetry.logs import Logs
 from netqos.telemetry.throttle_monitor import INTERVAL_S, ThrottleMonitor
-from tests import debian
-from tests.apiserver.kube import Kube
-from tests.apiserver.programs import find_programs
-from tests.apiserver.server import ApiServer
-from tests.cluster.harness.objects import deployment, deployments_path
-from tests.conda.programs import program
-from tests.monitoring.backfill import DAY_S, backfilled
+from testbed import debian
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.programs import find_programs
+from testbed.apiserver.server import ApiServer
+from testbed.backfill import DAY_S, backfilled
+from testbed.cluster.objects import deployment, deployments_path
+from testbed.conda.programs import program
 
 _NODE_PODS, _READINGS = 500, 10
 _WORKLOADS, _REPLICAS, _SCRAPE_S = 400, 5, 120

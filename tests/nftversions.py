@@ -10,8 +10,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.debian import run
-from tests.environment import Unavailable, cache_folder
+from testbed.debian import run
+from testbed.environment import Unavailable, cache_folder
 
 SUITES = {"0.9.8": "bullseye", "1.0.6": "bookworm", "1.1.3": "trixie"}
 _PACKAGES = ("nftables", "libnftables1", "libnftnl11", "libmnl0", "libxtables12", "libjansson4", "libgmp10")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hypothesis
 import pytest
 
-from tests.environment import EXPLORE_FACTOR
+from testbed.environment import EXPLORE_FACTOR
 
 _ORDER_SEED = 1
 

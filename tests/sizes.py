@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from hypothesis import is_hypothesis_test
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 MAIN_PATHS = {
     "guarantees": "tests/system/test_networks.py::test_three_greedy_levels_get_their_guarantees[routed-",

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.environment import IN_CI
-from tests.features import find
-from tests.rates import STALLED
+from testbed.environment import IN_CI
+from testbed.features import find
+from testbed.rates import STALLED
 
 # Skip reasons that name a feature this kernel lacks.
 _verified_reasons: set[str] = set()
@@ -25,7 +25,7 @@ def _require(*features: str) -> None:
 
 @pytest.fixture
 def require_kernel() -> Callable[..., None]:
-    """Skip from within a test: `require_kernel("fq", "tool:iperf3")`; see tests/features.py for the names."""
+    """Skip from within a test: `require_kernel("fq", "tool:iperf3")`; see testbed/features.py for the names."""
     return _require
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.environment import IN_CI
+from testbed.environment import IN_CI
 from tests.reruns import MAX_FLAKY
 from tests.skips import is_stall_skip
 

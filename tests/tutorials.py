@@ -14,7 +14,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 _END = "--- end of step"
 _BLOCK = re.compile(

@@ -1,6 +1,6 @@
 """Build the image from daemonset/Containerfile, on a base assembled from Debian packages.
 
-Both are cached (tests/environment.py) until their inputs change. A build runs in its own PID and mount namespaces,
+Both are cached (testbed/environment.py) until their inputs change. A build runs in its own PID and mount namespaces,
 so no process or mount outlives the caller, and keeps its temporary files in one folder that `sweep` finds.
 """
 
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from netqos.rig.namespaces import scratch_folder, sweep
 from netqos.rig.processes import CommandFailed, run_tool, tool_environment
-from tests.environment import ROOT, Unavailable, cache_folder
+from testbed.environment import ROOT, Unavailable, cache_folder
 from tools.version import VERSION
 
 NAME = f"docker.io/library/netqos:{VERSION}"

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from bench.figures import Figure, at_most
 from bench.options import Options
-from tests.apiserver.kube import NODES, pods_path
-from tests.cluster.expander.autoscaler import NEW, OLD, authority, best_options, encode_request, encoded
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, pod
-from tests.cluster.harness.plane import Plane
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.autoscaler import NEW, OLD, authority, best_options, encode_request, encoded
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects, pod
+from testbed.cluster.plane import Plane
 
 GROUPS = 100
 DOMAINS = 10

@@ -17,11 +17,11 @@ from bench.figures import Figure, Target, at_least, at_most
 from bench.options import Options, say
 from netqos.cluster.model.documents import quantity
 from netqos.cluster.model.keys import MBPS
-from tests.apiserver.kube import NODES, pods_path
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, pod
-from tests.cluster.harness.plane import DOMAINS, Plane
-from tests.cluster.quota.support import becomes, settled
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects, pod
+from testbed.cluster.plane import DOMAINS, Plane
+from testbed.cluster.quotas import becomes, settled
 
 RACKS, NODES_PER_RACK, PODS = 10, 10, 1000
 NODE_MBPS, RACK_MBPS = 10_000, 50_000

@@ -9,12 +9,12 @@ from pathlib import Path
 
 from bench.figures import Figure
 from bench.options import Options, say
-from tests.apiserver.kube import pods_path
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, pod
-from tests.cluster.harness.plane import DEADLINE_S, Plane
-from tests.cluster.quota.support import tenant, wait_ready
-from tests.waiting import wait_until
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects, pod
+from testbed.cluster.plane import DEADLINE_S, Plane
+from testbed.cluster.quotas import tenant, wait_ready
+from testbed.waiting import wait_until
 
 PODS = 400
 CLIENTS = 8

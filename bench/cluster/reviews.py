@@ -15,11 +15,11 @@ import aiohttp
 from bench.figures import Figure, at_most
 from bench.options import Options
 from netqos.rig.analysis import percentile
-from tests.apiserver.kube import pods_path
-from tests.cluster.expander.autoscaler import authority
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, pod
-from tests.cluster.harness.plane import Plane
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.autoscaler import authority
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects, pod
+from testbed.cluster.plane import Plane
 
 RATE = 100
 SECONDS = 10

@@ -19,11 +19,11 @@ from netqos.cluster.model.keys import LOAD_ANNOTATION, MBPS
 from netqos.cluster.model.resources import DEPLOYMENTS, LEASES, PODS, REPLICA_SETS
 from netqos.koordinator.load import DirectionLoad, Load, PodLoad, encode_load
 from netqos.model.levels import Level, PerDirection, PerLevel
-from tests.cluster.harness.controllers import Controllers, Replica
-from tests.cluster.harness.objects import Objects, deployment
-from tests.cluster.harness.plane import NAMESPACE, Plane
-from tests.cluster.runtime.observing import metric
-from tests.waiting import eventually
+from testbed.cluster.controllers import Controllers, Replica
+from testbed.cluster.objects import Objects, deployment
+from testbed.cluster.observing import metric
+from testbed.cluster.plane import NAMESPACE, Plane
+from testbed.waiting import eventually
 
 RACKS, NODES_PER_RACK, PODS_PER_NODE = 50, 20, 20
 """Each rack has a domain, a project, a namespace, and as many Deployments as nodes."""

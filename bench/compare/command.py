@@ -20,7 +20,7 @@ from bench.outputs import Output, require_writable, save
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.rig.namespaces import reexec_in_user_namespace
-from tests import features
+from testbed import features
 
 BUILT_IN: Mapping[str, type[Enforcer]] = {
     one.name: one

@@ -22,7 +22,7 @@ from netqos.rig.networks import NETWORKS, Network
 from netqos.rig.node import Rig
 from netqos.rig.session import Session
 from netqos.rig.traffic import Traffic, arriving
-from tests import features
+from testbed import features
 
 LINE_BPS, TOTAL_BPS, LIMIT_BPS = 200 * M, 196 * M, 40 * M
 DOWNLOADS = 4

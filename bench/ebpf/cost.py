@@ -22,8 +22,8 @@ from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import FIRST_SLOT, SLOTS, Mode, Policy, SlotRule, Uplink
-from tests.kernel.ebpf_path import programs
-from tests.kernel.ebpf_path.programs import LOOPBACK, G
+from testbed.bpf import programs
+from testbed.bpf.programs import LOOPBACK, G
 
 _REPEAT = 200_000
 _TURNS = 5

@@ -15,9 +15,9 @@ from netqos.rig.analysis import median
 from netqos.rig.namespaces import scratch_folder
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import FIRST_SLOT, Mode, Policy, Uplink
-from tests.environment import ROOT
-from tests.kernel.ebpf_path import programs
-from tests.kernel.ebpf_path.programs import LOOPBACK, TCP, G
+from testbed.bpf import programs
+from testbed.bpf.programs import LOOPBACK, TCP, G
+from testbed.environment import ROOT
 
 _RELEASE = "03da3cfd"
 _SOURCE = Path(__file__).with_name("host_cost.bpf.c")

@@ -15,8 +15,8 @@ from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import Mode
-from tests.features import find
-from tests.waiting import wait_until
+from testbed.features import find
+from testbed.waiting import wait_until
 
 M = 1_000_000
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2, "lookup": Level.L0, "backup": Level.L2}

@@ -1,25 +1,22 @@
-"""Fixtures for tests that need an API server; see README.md."""
+"""Fixtures for tests that need an API server; see testbed/apiserver/README.md."""
 
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
 import pytest
-import yaml
 
 from netqos.rig.faults.proxy import FaultProxy
-from tests.apiserver.client import Api, ApiError, Document
-from tests.apiserver.kube import NODESLOS, Kube
-from tests.apiserver.programs import Programs, find_programs
-from tests.apiserver.server import ApiServer
-from tests.conda.programs import PROGRAMS, client_folder, program
-from tests.environment import ROOT, Unavailable
+from testbed.apiserver.crds import install_crd
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.programs import Programs, find_programs
+from testbed.apiserver.server import ApiServer
+from testbed.conda.programs import PROGRAMS, client_folder, program
+from testbed.environment import Unavailable
 
-CRD_FILE = ROOT / "daemonset" / "crd" / "crd-nodeslo.yaml"
 FIXTURES = frozenset({"apiserver_programs", "renderer", "upstream_programs"})
 
 T = TypeVar("T")
@@ -64,13 +61,13 @@ def apiserver_programs() -> Programs:
 
 @pytest.fixture(scope="session")
 def renderer() -> Path:
-    """The folder that holds kubectl and helm 4, for tests/kube/manifests.py."""
+    """The folder that holds kubectl and helm 4, for testbed/manifests.py."""
     return needed("kubectl and helm", client_folder)
 
 
 @pytest.fixture(scope="session")
 def upstream_programs() -> dict[str, Path]:
-    """The path of every program in tests/conda by its name, such as `helm3`, `helm4` or `kubectl`."""
+    """The path of every program in testbed/conda by its name, such as `helm3`, `helm4` or `kubectl`."""
     return needed("upstream programs", lambda: {name: program(name) for name in PROGRAMS})
 
 
@@ -129,23 +126,3 @@ def make_proxy(tmp_path: Path) -> Iterator[MakeProxy]:
     yield make
     for proxy in proxies:
         proxy.close()
-
-
-def install_crd(api: Api, *, timeout_s: float = 20) -> None:
-    """Create the CRD of NodeSLO and wait until objects can be written quickly.
-
-    The server delays the first write that comes within 2 s after a CRD is established; that write is made here.
-    """
-    crd: Document = yaml.safe_load(CRD_FILE.read_text(encoding="utf-8"))
-    api.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
-    warm = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO", "metadata": {"name": "warm-up"}}
-    end_s = time.monotonic() + timeout_s
-    while True:
-        try:
-            api.create(NODESLOS, warm)
-            break
-        except ApiError as problem:
-            if problem.status != 404 or time.monotonic() > end_s:
-                raise
-        time.sleep(0.05)
-    api.delete(f"{NODESLOS}/warm-up")

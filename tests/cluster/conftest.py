@@ -8,9 +8,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects
-from tests.cluster.harness.plane import Plane
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects
+from testbed.cluster.plane import Plane
 
 
 @pytest.fixture(scope="session")

@@ -6,7 +6,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 from tests.tutorials import Shell, run_step, steps
 
 pytestmark = [pytest.mark.kernel, pytest.mark.timeout(400), pytest.mark.usefixtures("upstream_programs")]

@@ -14,14 +14,14 @@ from netqos.cli.kubectl.main import main
 from netqos.cluster.model.resources import CRON_JOBS, QUOTAS
 from netqos.model.levels import Direction
 from netqos.rig.faults.certificates import make_certificate
-from tests import debian
+from testbed import debian
+from testbed.apiserver.kube import pods_path
+from testbed.backfill import DAY_S, backfilled
+from testbed.cluster.objects import deployment, deployments_path, pod, template
+from testbed.conda.programs import program
+from testbed.waiting import wait_until
 from tests.apiserver.fixtures import needed
-from tests.apiserver.kube import pods_path
-from tests.cluster.harness.objects import deployment, deployments_path, pod, template
-from tests.conda.programs import program
-from tests.monitoring.backfill import DAY_S, backfilled
 from tests.monitoring.gateway import gateway
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -15,11 +15,11 @@ from netqos.rig.daemon import netqosctl
 from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
-from tests.apiserver.kube import Kube
-from tests.apiserver.launch import write_kubeconfig
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.waiting import eventually, wait_until
 from tests.compat import interface, release
 from tests.compat.release import FOLDER, LATEST
-from tests.waiting import eventually, wait_until
 
 FIXTURES = LATEST.fixtures
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"

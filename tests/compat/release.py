@@ -1,8 +1,5 @@
 """The released commits, and the node on which they are compared with the working tree."""
 
-import io
-import subprocess
-import tarfile
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -10,7 +7,8 @@ import pytest
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, workload
-from tests.environment import ROOT
+from testbed.releases import unpack
+from tests.apiserver.fixtures import needed
 
 FOLDER = "@FOLDER@"
 """Stands for the daemon's temporary folder in the fixtures."""
@@ -36,15 +34,7 @@ class Release:
         return (self.fixtures / "interface.txt").read_text().splitlines()
 
     def unpack(self, folder):
-        """Unpack the released source into `folder`, and return the environment in which Python imports it."""
-        git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
-        paths = ("agent", "plugins", "docs", "daemonset")
-        archive = subprocess.run([*git, "archive", self.commit, *paths], capture_output=True, check=False)
-        if archive.returncode:
-            pytest.skip(f"the released commit {self.commit} is not in this checkout's history")
-        with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
-            tar.extractall(folder, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
-        return {"PYTHONPATH": f"{folder}/agent:{folder}/plugins"}
+        return needed("released source", lambda: unpack(self.commit, folder))
 
 
 RELEASES = (Release("cbf69af"), Release("03da3cfd"), Release("a445c34c"))

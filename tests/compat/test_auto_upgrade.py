@@ -5,14 +5,14 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.session import Session
+from testbed.environment import ROOT
+from testbed.podnetworks.catalog import POD_NETWORKS
+from testbed.rates import at_least
+from testbed.waiting import wait_until
 from tests.compat.release import BEFORE_AUTO
-from tests.environment import ROOT
 from tests.losses import assert_no_loss
-from tests.rates import at_least
-from tests.system.podnetworks.catalog import POD_NETWORKS
 from tests.system.podnetworks.installation import LIMIT_BPS, capabilities_in, installed, limited
 from tests.system.podnetworks.streams import Streams
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.serial, pytest.mark.kernel("veth", "bpf", "htb", "ifb", "nft-fib", "vxlan")]
 

@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
+from testbed.manifests import CHART
 from tests.compat.release import RELEASES, each_of
-from tests.kube.manifests import CHART
 
 
 @pytest.mark.extended

@@ -10,15 +10,14 @@ import yaml
 
 from netqos.cluster.manifests.bundle import cluster_objects
 from netqos.cluster.manifests.installation import Installation
-from tests.apiserver.crds import is_served
-from tests.apiserver.fixtures import install_crd
-from tests.apiserver.kube import NODESLOS, pods_path
-from tests.cluster.harness.controllers import LEASE, Replica
-from tests.cluster.harness.objects import Objects, condition, pod
-from tests.cluster.harness.plane import DOMAINS, NAMESPACE, POLICIES, PROJECTS, QUOTAS, Plane
-from tests.cluster.quota.support import attempt, becomes, settled, wait_ready
+from testbed.apiserver.crds import install_crd, is_served
+from testbed.apiserver.kube import NODESLOS, pods_path
+from testbed.cluster.controllers import LEASE, Replica
+from testbed.cluster.objects import Objects, condition, pod
+from testbed.cluster.plane import DOMAINS, NAMESPACE, POLICIES, PROJECTS, QUOTAS, Plane
+from testbed.cluster.quotas import attempt, becomes, settled, wait_ready
+from testbed.waiting import wait_until
 from tests.compat.release import RELEASES, each_of
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(300)
 

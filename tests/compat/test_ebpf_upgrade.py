@@ -9,9 +9,9 @@ from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.datapath import Datapath
+from testbed.rates import about, assert_rates
+from testbed.waiting import wait_until
 from tests.compat.release import RELEASES, each_of
-from tests.rates import about, assert_rates
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.serial]
 

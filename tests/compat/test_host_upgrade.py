@@ -7,9 +7,9 @@ from netqos.rig.daemon import workload
 from netqos.rig.meter import Meter, Source
 from netqos.rig.session import Session
 from netqos.rig.traffic import Traffic
+from testbed.rates import assert_rates, at_least
 from tests.compat.release import RELEASES, each_of
 from tests.losses import assert_no_loss
-from tests.rates import assert_rates, at_least
 from tests.system.edgenode import M, datapaths, edge_node, tcp_limit
 
 pytestmark = [

@@ -9,9 +9,9 @@ import pytest
 
 from bench.compare import surface
 from netqos.rig.node import Rig
+from testbed.environment import ROOT
 from tests.compat import interface
 from tests.compat.release import FIRST, RELEASES, each_of
-from tests.environment import ROOT
 
 WITHDRAWN = set((Path(__file__).parent / "withdrawn.txt").read_text().split())
 """The raw netlink codecs, which pyroute2 replaced: the only released names without an alias."""

@@ -13,10 +13,10 @@ from netqos.cli.ctl import main as netqosctl_main
 from netqos.rig.daemon import Daemon, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
+from testbed.waiting import wait_until
 from tests.compat import release
 from tests.compat.release import FIRST, FOLDER, RELEASES, each_of
 from tests.losses import assert_no_loss
-from tests.waiting import wait_until
 
 M = 1_000_000
 NLMSGHDR = struct.Struct("=IHHII")

@@ -8,8 +8,8 @@ from netqos.model.levels import Direction
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from tests.rates import Bounds, assert_rates
-from tests.waiting import wait_until
+from testbed.rates import Bounds, assert_rates
+from testbed.waiting import wait_until
 
 _PAYLOAD = 1200
 

@@ -15,8 +15,8 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from tests.rates import assert_rates, at_least
-from tests.waiting import pause, wait_until
+from testbed.rates import assert_rates, at_least
+from testbed.waiting import pause, wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bridge", "tool:iperf3"), pytest.mark.serial]
 

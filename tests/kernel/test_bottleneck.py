@@ -31,8 +31,8 @@ from netqos.rig.daemon import Daemon, workload
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from tests.rates import assert_rates, at_least
-from tests.waiting import eventually
+from testbed.rates import assert_rates, at_least
+from testbed.waiting import eventually
 
 pytestmark = [
     pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket", "bridge", "tool:iperf3"),

@@ -21,8 +21,8 @@ from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import Path, outward
 from netqos_tc.model import handles
-from tests.kernel import foreign
-from tests.kernel.tcnode import ShapedNode, send, shaped_node
+from testbed.namespaces import foreign
+from testbed.namespaces.tcnode import ShapedNode, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 TO_IPVS = (

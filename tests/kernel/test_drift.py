@@ -23,10 +23,10 @@ from netqos.testing.states import M
 from netqos_tc.model.keys import ElementKey, ElementMap, TableKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ElementSpec, TableSpec
+from testbed.namespaces.tchost import UPLINK, UplinkHost
+from testbed.namespaces.tcnode import connect
+from testbed.waiting import eventually
 from tests.kernel.drifts import TX_DRIFTS
-from tests.kernel.tchost import UPLINK, UplinkHost
-from tests.kernel.tcnode import connect
-from tests.waiting import eventually
 
 SO_RCVBUFFORCE = 33
 

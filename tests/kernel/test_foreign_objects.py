@@ -13,8 +13,8 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
-from tests.kernel import foreign
-from tests.waiting import eventually
+from testbed.namespaces import foreign
+from testbed.waiting import eventually
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "clsact", "cls-bpf", "tbf", "ifb")
 

@@ -12,10 +12,10 @@ from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
 from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.plan.koordlet import CODE
+from testbed.namespaces.tcnode import shaped_node
+from testbed.rates import about, at_least
+from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood
-from tests.kernel.tcnode import shaped_node
-from tests.rates import about, at_least
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft", "nft-fib", "ifb", "clsact", "xt-classify")
 

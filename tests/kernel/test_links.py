@@ -33,7 +33,7 @@ from netqos.runtime.host_facts import HostFacts
 from netqos.settings.values import ConfiguredUplink, Settings
 from netqos.sources.base import Wake
 from netqos.testing.clock import FakeClock
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth")
 

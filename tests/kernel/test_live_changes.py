@@ -24,7 +24,7 @@ from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
-from tests.rates import Bounds, assert_rates, at_most
+from testbed.rates import Bounds, assert_rates, at_most
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
 

@@ -9,7 +9,7 @@ from netqos.rig.daemon import document, running
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing.states import M
-from tests.waiting import eventually
+from testbed.waiting import eventually
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 

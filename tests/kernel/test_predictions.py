@@ -8,7 +8,7 @@ from bench.predicted import API, BATCH, CASES, RX, TX, WEB, Case, case, pod
 from bench.predictions import played, pods_of, predicted_bps, text_of
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
-from tests.rates import GSO_BYTES, assert_rates, shares
+from testbed.rates import GSO_BYTES, assert_rates, shares
 
 pytestmark = pytest.mark.kernel("veth", "htb", "ifb", "nft", "nft-fib", "nft-socket", "tool:iperf3")
 

@@ -18,7 +18,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, netqosctl, running, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
-from tests.waiting import DEADLINE_S
+from testbed.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.kernel("htb", "nft", "u32", "ifb", "clsact", "nft-fib", "nft-socket"),

@@ -16,7 +16,7 @@ from netqos.rig.namespaces import sweep
 from netqos.rig.networks import MASQUERADED
 from netqos.rig.node import Rig
 from netqos.rig.processes import CommandFailed
-from tests.waiting import DEADLINE_S
+from testbed.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("veth")
 

@@ -18,8 +18,8 @@ from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
 from netqos.rig.stalls import StallWitness
 from netqos_tc.model.handles import IFB_NAME as IFB
-from tests.kernel.tcnode import send
-from tests.waiting import eventually
+from testbed.namespaces.tcnode import send
+from testbed.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
 

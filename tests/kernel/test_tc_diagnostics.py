@@ -23,9 +23,9 @@ from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, SHOWN_S, Watch, 
 from netqos_tc.model import handles
 from netqos_tc.model.edits import rebuilt_devices
 from netqos_tc.model.observed import TcObserved
-from tests.kernel.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
+from testbed.namespaces.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
+from testbed.waiting import wait_until
 from tests.kernel.test_tc_unknown_traffic import disable_rp_filter, forge, take_over
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel(
     "veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "nft-egress", "ifb", "clsact"

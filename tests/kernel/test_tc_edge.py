@@ -15,9 +15,9 @@ from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.classifier.edge_table import MAX_CONNECTIONS
 from netqos_tc.model.keys import EdgeKey
-from tests.kernel.tchost import make_backend
-from tests.kernel.tcnode import shaped_node
-from tests.waiting import eventually, pause
+from testbed.namespaces.tchost import make_backend
+from testbed.namespaces.tcnode import shaped_node
+from testbed.waiting import eventually, pause
 
 pytestmark = pytest.mark.kernel("veth", "macvlan", "htb", "u32", "ifb", "nft-fib", "nft-socket", "nft-egress")
 

@@ -30,11 +30,11 @@ from netqos_tc.kernel.tc import bpf_classifier
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.specs import ElementSpec, RedirectSpec
+from testbed.namespaces.tchost import make_backend
+from testbed.namespaces.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
+from testbed.rates import assert_unless_stalled
+from testbed.waiting import pause
 from tests.kernel.drifts import RX_DRIFTS
-from tests.kernel.tchost import make_backend
-from tests.kernel.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
-from tests.rates import assert_unless_stalled
-from tests.waiting import pause
 
 pytestmark = pytest.mark.kernel(
     "veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact", "tool:iperf3"

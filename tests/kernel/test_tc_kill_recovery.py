@@ -21,7 +21,7 @@ from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos.testing.harness import converge
 from netqos.testing.states import M
-from tests.kernel.tchost import UPLINK, UPLINK_INDEX, UplinkHost, make_backend
+from testbed.namespaces.tchost import UPLINK, UPLINK_INDEX, UplinkHost, make_backend
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 

@@ -13,9 +13,9 @@ from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
-from tests.kernel.tcnode import shaped_node
-from tests.rates import GSO_BYTES, Bounds, about, assert_rates, at_least
-from tests.waiting import pause, wait_until
+from testbed.namespaces.tcnode import shaped_node
+from testbed.rates import GSO_BYTES, Bounds, about, assert_rates, at_least
+from testbed.waiting import pause, wait_until
 
 pytestmark = [
     pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact", "tool:iperf3"),

@@ -10,10 +10,10 @@ from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS
 from netqos.testing.states import M
 from netqos_tc.model import handles
-from tests.kernel.tcnode import send, shaped_node
-from tests.system.eksnode import add_second_nic
-from tests.system.ordinarynode import add_private_nic
-from tests.waiting import wait_until
+from testbed.namespaces.eksnode import add_second_nic
+from testbed.namespaces.ordinarynode import add_private_nic
+from testbed.namespaces.tcnode import send, shaped_node
+from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 

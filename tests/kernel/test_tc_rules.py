@@ -26,10 +26,10 @@ from netqos_tc.htb.classids import names_of
 from netqos_tc.model import handles, keys
 from netqos_tc.model.keys import RulesKey
 from netqos_tc.model.specs import RulesSpec
-from tests.kernel.tchost import make_backend
-from tests.kernel.tcnode import ShapedNode, shaped_node
-from tests.rates import Counters, about, assert_rates, at_least, at_most
-from tests.waiting import pause
+from testbed.namespaces.tchost import make_backend
+from testbed.namespaces.tcnode import ShapedNode, shaped_node
+from testbed.rates import Counters, about, assert_rates, at_least, at_most
+from testbed.waiting import pause
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 

@@ -15,11 +15,11 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
+from testbed.namespaces.tcnode import send, shaped_node
+from testbed.rates import about, assert_rates, shares
+from testbed.waiting import wait_until
 from tests.kernel.ebpf.shaped import REMOTE, towards_remote_pod
 from tests.kernel.ebpf.tunnels import MTU, TUNNEL, add_wireguard, process_tunnel, route_pods, tunnel_of
-from tests.kernel.tcnode import send, shaped_node
-from tests.rates import about, assert_rates, shares
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact", "tbf")
 

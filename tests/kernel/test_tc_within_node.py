@@ -20,10 +20,10 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
-from tests.kernel.tchost import make_backend
-from tests.kernel.tcnode import connect, send, shaped_node
-from tests.rates import GSO_BYTES, about, assert_rates, at_least
-from tests.waiting import wait_until
+from testbed.namespaces.tchost import make_backend
+from testbed.namespaces.tcnode import connect, send, shaped_node
+from testbed.rates import GSO_BYTES, about, assert_rates, at_least
+from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact", "tbf")
 

@@ -26,8 +26,8 @@ from netqos.testing.contract import BackendContract
 from netqos.testing.harness import Harness, converge, expect_settled
 from netqos_terway import meter
 from netqos_terway.meter import MeterSpec
+from testbed.waiting import DEADLINE_S
 from tests.contract.terwayhost import TerwayHost
-from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("veth", "nft")
 

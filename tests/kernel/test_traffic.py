@@ -14,8 +14,8 @@ from netqos.rig.meter import TCP, Meter, Source, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.probes import listen, start_connects, start_echo
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
-from tests.rates import about, assert_rates
-from tests.waiting import wait_until
+from testbed.rates import about, assert_rates
+from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft", "tool:iperf3")
 

@@ -22,9 +22,9 @@ from netqos.rig.traffic import Datagrams, UdpFlood
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
+from testbed.rates import about, assert_rates
 from tests.kernel.tap import Tap
 from tests.kernel.test_live_changes import Tree, watch
-from tests.rates import about, assert_rates
 
 pytestmark = [pytest.mark.kernel("tun", "htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
 

@@ -14,8 +14,8 @@ from netqos.rig.networks import NETWORKS, OUTSIDE, SECOND_WIRE, second_addresses
 from netqos.rig.node import Rig
 from netqos.rig.stalls import StallWitness
 from netqos.rig.traffic import TcpFlow
-from tests.rates import GSO_BYTES, assert_rates, at_most, judge, shares
-from tests.waiting import wait_until
+from testbed.rates import GSO_BYTES, assert_rates, at_most, judge, shares
+from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "bridge", "nft-fib", "nft-socket"), pytest.mark.serial]
 

@@ -10,12 +10,12 @@ import contextlib
 import json
 from pathlib import Path
 
-from tests.apiserver.client import Api, ApiError
-from tests.apiserver.crds import CRDS
-from tests.apiserver.kube import NODESLOS
-from tests.apiserver.launch import without_watch_cache
+from testbed.apiserver.client import Api, ApiError
+from testbed.apiserver.crds import CRDS
+from testbed.apiserver.kube import NODESLOS
+from testbed.apiserver.launch import without_watch_cache
+from testbed.waiting import wait_until
 from tests.kube.koordinator_crd import NAME
-from tests.waiting import wait_until
 
 _CRITICAL = {
     "scopeName": "PriorityClass",

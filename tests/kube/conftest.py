@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from netqos.rig.faults.proxy import FaultProxy
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.apiserver.programs import Programs
+from testbed.apiserver.server import ApiServer
 from tests.apiserver.fixtures import MakeProxy
-from tests.apiserver.kube import Kube
-from tests.apiserver.launch import write_kubeconfig
-from tests.apiserver.programs import Programs
-from tests.apiserver.server import ApiServer
 from tests.kube import bare
 from tests.kube.followed import Followed
 from tests.kube.kubenode import Node, following

@@ -19,7 +19,7 @@ from netqos.runtime.reconciler import Inputs
 from netqos.settings.values import KubernetesSettings, Settings
 from netqos.sources.base import Cell, Wake
 from netqos.sources.checkpoint import KubeCheckpoint
-from tests.waiting import DEADLINE_S, eventually
+from testbed.waiting import DEADLINE_S, eventually
 
 
 class Followed:

@@ -6,9 +6,9 @@ missing limit to 100, unknown fields such as `networkQOSStrategy` are pruned, an
 
 from __future__ import annotations
 
-from tests.apiserver.client import Api, Document
-from tests.apiserver.crds import CRDS, is_served
-from tests.waiting import wait_until
+from testbed.apiserver.client import Api, Document
+from testbed.apiserver.crds import CRDS, is_served
+from testbed.waiting import wait_until
 
 NAME = "nodeslos.slo.koordinator.sh"
 

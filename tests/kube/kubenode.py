@@ -11,8 +11,8 @@ from netqos.rig.daemon import Daemon
 from netqos.rig.faults.proxy import FaultProxy
 from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
-from tests.apiserver.kube import Kube
-from tests.apiserver.launch import write_kubeconfig
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.launch import write_kubeconfig
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 EVENTS = "/apis/events.k8s.io/v1/namespaces"

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from netqos.rig.faults.replies import Body, status
-from tests.apiserver.fixtures import install_crd
+from testbed.apiserver.crds import install_crd
+from testbed.waiting import wait_until
 from tests.kube.bare import remove_crd
-from tests.waiting import wait_until
 
 NOT_FOUND = Body(content=b"404 page not found\n", status=404, headers={"Content-Type": "text/plain"})
 PAGE = Body(content=b"<html>Sign in</html>\n", headers={"Content-Type": "text/html"})

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from netqos.model.levels import Direction
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
+from testbed.namespaces.foreign import limit_as_calico
+from testbed.rates import about
+from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood
-from tests.kernel.foreign import limit_as_calico
 from tests.kube.kubenode import Node, fresh
-from tests.rates import about
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "tbf", "ifb", "u32", "clsact"), pytest.mark.serial]
 

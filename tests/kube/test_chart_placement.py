@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.kube.manifests import by_name, helm
+from testbed.manifests import by_name, helm
 
 
 def pod_specs(renderer, values, kinds=("DaemonSet", "Job", "Deployment")):

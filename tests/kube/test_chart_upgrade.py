@@ -5,8 +5,8 @@ import re
 import pytest
 
 from netqos.rig.processes import run_tool
-from tests.environment import ROOT
-from tests.kube.manifests import by_name, helm
+from testbed.environment import ROOT
+from testbed.manifests import by_name, helm
 
 
 def pod_annotations(renderer, config):

@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
-from tests.waiting import wait_until
 
 M = 1_000_000
 

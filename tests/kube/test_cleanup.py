@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.apiserver.client import Document
-from tests.apiserver.kube import Kube, pods_path
-from tests.apiserver.server import ApiServer
-from tests.kube.manifests import CHART, by_name, helm, is_hook, kustomize
-from tests.waiting import DEADLINE_S
+from testbed.apiserver.client import Document
+from testbed.apiserver.kube import Kube, pods_path
+from testbed.apiserver.server import ApiServer
+from testbed.manifests import CHART, by_name, helm, is_hook, kustomize
+from testbed.waiting import DEADLINE_S
 
 
 class Installed:

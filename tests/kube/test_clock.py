@@ -11,11 +11,11 @@ import pytest
 
 from netqos.rig.daemon import replace_text
 from netqos.rig.faults.replies import status
-from tests.apiserver.kube import Kube
-from tests.apiserver.launch import write_kubeconfig
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.kube.site import site
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

@@ -11,10 +11,10 @@ import pytest
 import yaml
 
 from netqos.telemetry.kube_reporter import STATUS_KEY
-from tests.apiserver.client import Api, ApiError, Document
-from tests.apiserver.kube import CORE, NODES, Kube
-from tests.kube.manifests import DAEMONSET, by_name, helm, kustomize, with_component
-from tests.waiting import DEADLINE_S
+from testbed.apiserver.client import Api, ApiError, Document
+from testbed.apiserver.kube import CORE, NODES, Kube
+from testbed.manifests import DAEMONSET, by_name, helm, kustomize, with_component
+from testbed.waiting import DEADLINE_S
 
 OWN_NODE = DAEMONSET / "components" / "publish-status" / "own-node.yaml"
 

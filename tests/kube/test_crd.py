@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.apiserver.client import ApiError
-from tests.apiserver.kube import NODESLOS, Kube
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.kube import NODESLOS, Kube
 
 NETWORK = {
     "enable": True,

@@ -12,12 +12,12 @@ import pytest
 import yaml
 
 from netqos.rig.processes import CommandFailed, run_tool
-from tests.apiserver.crds import CRDS, is_served
-from tests.apiserver.kube import CORE, NODESLOS, RBAC
+from testbed.apiserver.crds import CRDS, is_served
+from testbed.apiserver.kube import CORE, NODESLOS, RBAC
+from testbed.manifests import CHART, DAEMONSET
+from testbed.waiting import wait_until
 from tests.compat.release import BEFORE_AUTO
 from tests.kube.koordinator_crd import koordinator_crd
-from tests.kube.manifests import CHART, DAEMONSET
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(300)
 

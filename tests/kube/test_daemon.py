@@ -8,9 +8,9 @@ import time
 import pytest
 
 from netqos.rig.faults.replies import status
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, EVENTS, Node, fresh
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

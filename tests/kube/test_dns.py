@@ -8,11 +8,11 @@ from collections.abc import Iterator
 import pytest
 
 from netqos.rig.faults.certificates import NAME
-from tests.apiserver.kube import Kube
-from tests.apiserver.launch import write_kubeconfig
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.kube.nameserver import ANSWERS, SERVFAIL, SILENT, NameServer
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

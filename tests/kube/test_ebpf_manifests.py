@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from tests.kube.manifests import RenderFailed, by_name, helm, kustomize, with_component
+from testbed.manifests import RenderFailed, by_name, helm, kustomize, with_component
 
 CHOSEN = {"backends": ["ebpf"]}
 

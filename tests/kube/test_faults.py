@@ -28,14 +28,14 @@ from netqos.rig.faults.replies import (
     gone,
     status,
 )
+from testbed.apiserver.kube import NODES, Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.apiserver.server import ApiServer
+from testbed.waiting import eventually
 from tests.apiserver.fixtures import MakeProxy
-from tests.apiserver.kube import NODES, Kube
-from tests.apiserver.launch import write_kubeconfig
-from tests.apiserver.server import ApiServer
 from tests.kube.conftest import Follow
 from tests.kube.followed import Followed
 from tests.kube.kubenode import RULES
-from tests.waiting import eventually
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 PODS = "/api/v1/pods"

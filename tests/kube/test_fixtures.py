@@ -11,13 +11,13 @@ import pytest
 
 from netqos.rig.faults.replies import status
 from netqos.rig.namespaces import sweep_folders
-from tests.apiserver.client import Api, ApiError
+from testbed.apiserver.client import Api, ApiError
+from testbed.apiserver.kube import NODES, Kube, pods_path
+from testbed.apiserver.programs import Programs
+from testbed.apiserver.server import ApiServer
+from testbed.apiserver.tokens import claims_of, resign
+from testbed.environment import ROOT
 from tests.apiserver.fixtures import MakeProxy
-from tests.apiserver.kube import NODES, Kube, pods_path
-from tests.apiserver.programs import Programs
-from tests.apiserver.server import ApiServer
-from tests.apiserver.tokens import claims_of, resign
-from tests.environment import ROOT
 
 
 def test_each_test_has_a_namespace_and_a_node(kube: Kube) -> None:

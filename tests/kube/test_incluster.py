@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from netqos.rig.faults.replies import status
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.kube.site import site
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

@@ -8,7 +8,7 @@ from netqos.engine.node.bands import resolve_bands
 from netqos.engine.node.policy import merge_policies
 from netqos.model.levels import Direction, Level
 from netqos.settings.values import Settings
-from tests.apiserver.kube import NODESLOS
+from testbed.apiserver.kube import NODESLOS
 from tests.kube.koordinator_crd import install_koordinator_crd
 from tests.kube.test_slo import (
     FILE,

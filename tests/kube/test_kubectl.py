@@ -28,12 +28,12 @@ from netqos.cluster.model.resources import (
     QUOTAS,
     SECRETS,
 )
-from tests.apiserver.crds import CRDS, is_served
+from testbed.apiserver.crds import CRDS, is_served
+from testbed.apiserver.kube import Kube
+from testbed.cluster.objects import deployment
+from testbed.conda.programs import program
+from testbed.waiting import eventually, wait_until
 from tests.apiserver.fixtures import needed
-from tests.apiserver.kube import Kube
-from tests.cluster.harness.objects import deployment
-from tests.conda.programs import program
-from tests.waiting import eventually, wait_until
 
 AGENT = {"labels": {"app.kubernetes.io/name": "netqos"}}
 NETQOSD = {"containers": [{"name": "netqosd", "image": "none"}]}

@@ -12,8 +12,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from netqos.rig.processes import run_tool
-from tests.apiserver.launch import write_kubeconfig
-from tests.environment import ROOT
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.environment import ROOT
 
 PRELUDE = """
 import runpy, sys

@@ -10,11 +10,11 @@ import pytest
 from netqos.model.levels import Direction
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from tests.apiserver.kube import Kube
-from tests.kernel.foreign import limit_as_cni
+from testbed.apiserver.kube import Kube
+from testbed.namespaces.foreign import limit_as_cni
+from testbed.rates import about, assert_rates
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node
-from tests.rates import about, assert_rates
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft", "tbf", "ifb", "u32")
 

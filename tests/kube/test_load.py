@@ -13,10 +13,10 @@ import pytest
 from bench.kubefaults import outage, recovery
 from bench.kubenode import KubeNode
 from netqos.rig.daemon import Daemon
-from tests.apiserver.kube import FIRST_ADDRESS, Kube, pods_path
-from tests.apiserver.server import ApiServer
+from testbed.apiserver.kube import FIRST_ADDRESS, Kube, pods_path
+from testbed.apiserver.server import ApiServer
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft")]
 

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from tests.apiserver.client import Document
-from tests.apiserver.kube import Kube
+from testbed.apiserver.client import Document
+from testbed.apiserver.kube import Kube
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, EVENTS, Node, fresh
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

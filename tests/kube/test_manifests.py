@@ -15,12 +15,12 @@ from netqos.cli.daemon import main as netqosd
 from netqos.settings.values import Settings
 from netqos.sources.environment import METRICS_LISTEN, metrics_listen
 from netqos_terway.options import DEFAULT_FOLDER
-from tests.apiserver.client import ApiError, Document
-from tests.apiserver.crds import CRDS, is_served
-from tests.apiserver.kube import CORE, NODES, NODESLOS, Kube, pods_path
-from tests.apiserver.server import ApiServer
-from tests.environment import ROOT
-from tests.kube.manifests import (
+from testbed.apiserver.client import ApiError, Document
+from testbed.apiserver.crds import CRDS, is_served
+from testbed.apiserver.kube import CORE, NODES, NODESLOS, Kube, pods_path
+from testbed.apiserver.server import ApiServer
+from testbed.environment import ROOT
+from testbed.manifests import (
     CHART,
     DAEMONSET,
     RenderFailed,
@@ -30,7 +30,7 @@ from tests.kube.manifests import (
     kustomize,
     with_component,
 )
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 OVERLAYS = {"plain": "netqos-system", "koordinator": "koordinator-system", "restricted": "netqos-system"}
 CHARTS: dict[str, dict[str, Any]] = {

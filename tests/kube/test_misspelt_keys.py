@@ -2,8 +2,8 @@
 
 import pytest
 
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, EVENTS, fresh
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft")]
 

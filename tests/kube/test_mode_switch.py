@@ -11,9 +11,9 @@ from netqos.model.mode import MODE_LABEL
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import netqosctl
 from netqos.rig.traffic import Traffic
-from tests.apiserver.kube import NODES
+from testbed.apiserver.kube import NODES
+from testbed.waiting import wait_until
 from tests.kube.kubenode import fresh
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "tool:iperf3")
 

@@ -9,10 +9,10 @@ from netqos.rig.faults.certificates import make_certificate
 from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
-from tests.apiserver.kube import Kube
-from tests.apiserver.launch import write_kubeconfig
-from tests.kube.manifests import DAEMONSET, by_name, helm, kustomize, with_component
-from tests.waiting import eventually, wait_until
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.manifests import DAEMONSET, by_name, helm, kustomize, with_component
+from testbed.waiting import eventually, wait_until
 
 SLO = {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "40M"}}}}
 

@@ -14,11 +14,11 @@ import pytest
 from netqos.model.levels import Direction
 from netqos.rig.daemon import netqosctl
 from netqos.rig.faults.replies import status
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
+from testbed.rates import at_most
+from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood
 from tests.kube.kubenode import EGRESS, Node, fresh
-from tests.rates import at_most
-from tests.waiting import wait_until
 
 M = 1_000_000
 METRICS = "127.0.0.1:9469"

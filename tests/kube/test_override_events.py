@@ -5,8 +5,8 @@ import json
 import pytest
 
 from netqos.cli.ctl import main
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EVENTS
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

@@ -9,12 +9,12 @@ import pytest
 
 from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.node import Rig
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
+from testbed.rates import about, assert_rates
+from testbed.waiting import wait_until
 from tests.kernel.test_tc_rules import Stream
 from tests.kube.kubenode import Node
-from tests.rates import about, assert_rates
 from tests.system.test_rules import counted, send
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "u32", "clsact"), pytest.mark.serial]
 

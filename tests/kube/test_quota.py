@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.apiserver.client import ApiError
-from tests.apiserver.kube import CORE, pods_path
-from tests.kube.manifests import by_name, helm, kustomize
-from tests.waiting import wait_until
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.kube import CORE, pods_path
+from testbed.manifests import by_name, helm, kustomize
+from testbed.waiting import wait_until
 
 
 def is_admitted(api, namespace, workload):

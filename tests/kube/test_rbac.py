@@ -16,15 +16,16 @@ from netqos.rig.faults.relay import Relay
 from netqos.rig.faults.replies import gone
 from netqos.rig.node import Rig
 from netqos.telemetry.kube_reporter import STATUS_KEY
-from tests.apiserver.client import Document
-from tests.apiserver.fixtures import MakeProxy, install_crd
-from tests.apiserver.kube import CORE, NODES, NODESLOS, Kube
-from tests.apiserver.launch import write_kubeconfig
-from tests.apiserver.programs import Programs
-from tests.apiserver.server import ApiServer
-from tests.apiserver.tokens import claims_of
-from tests.kube.manifests import DAEMONSET, by_name, helm, kustomize, with_component
-from tests.waiting import wait_until
+from testbed.apiserver.client import Document
+from testbed.apiserver.crds import install_crd
+from testbed.apiserver.kube import CORE, NODES, NODESLOS, Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.apiserver.programs import Programs
+from testbed.apiserver.server import ApiServer
+from testbed.apiserver.tokens import claims_of
+from testbed.manifests import DAEMONSET, by_name, helm, kustomize, with_component
+from testbed.waiting import wait_until
+from tests.apiserver.fixtures import MakeProxy
 
 pytestmark = [pytest.mark.kernel("htb", "nft")]
 

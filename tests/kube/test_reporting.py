@@ -8,9 +8,9 @@ import pytest
 
 from netqos.rig.faults.replies import Body, status
 from netqos.telemetry.kube_reporter import STATUS_KEY
-from tests.apiserver.kube import NODES, RBAC, Kube
+from testbed.apiserver.kube import NODES, RBAC, Kube
+from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, EVENTS, Node, fresh
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from netqos.kube.nodes import BANDWIDTH_KEY
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
 from tests.kube.followed import Followed
 from tests.kube.test_faults import EGRESS, change, has_caught_up
 from tests.kube.test_watch_cache import checkpoints_in

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from netqos.rig.faults.replies import Body, NoAnswer, status
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
 from tests.kube.kubenode import EGRESS, Node
 
 pytestmark = pytest.mark.kernel("htb", "nft")

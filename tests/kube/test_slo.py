@@ -13,11 +13,11 @@ import yaml
 from netqos.cli.ctl import main
 from netqos.model.inputs import Percent
 from netqos.model.levels import Level
-from tests.apiserver.client import ApiError
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.kube import NODESLOS, Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.apiserver.server import ApiServer
 from tests.apiserver.fixtures import MakeProxy
-from tests.apiserver.kube import NODESLOS, Kube
-from tests.apiserver.launch import write_kubeconfig
-from tests.apiserver.server import ApiServer
 from tests.kube.conftest import Follow
 
 DOCS = Path(__file__).parents[2] / "docs" / "kubernetes.md"

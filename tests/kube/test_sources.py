@@ -12,10 +12,10 @@ from netqos.kube.qos_class import qos_of_spec
 from netqos.kube.reflector import ReflectorTiming
 from netqos.model.inputs import KubernetesQos, Percent
 from netqos.model.levels import Level
-from tests.apiserver.client import ApiError
-from tests.apiserver.fixtures import CRD_FILE
-from tests.apiserver.kube import Kube
-from tests.apiserver.server import ApiServer
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.crds import CRD_FILE
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.server import ApiServer
 from tests.kube.conftest import Follow
 from tests.kube.followed import Followed
 

@@ -14,11 +14,11 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_stat
 
 from netqos.rig.faults.proxy import FaultProxy
 from netqos.rig.faults.replies import Body, CutBody, HalfBody, HangUp, gone, status
-from tests.apiserver.client import ApiError
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.kube import Kube, pods_path
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.apiserver.server import ApiServer
 from tests.apiserver.fixtures import MakeProxy
-from tests.apiserver.kube import Kube, pods_path
-from tests.apiserver.launch import write_kubeconfig
-from tests.apiserver.server import ApiServer
 from tests.kube.followed import Followed
 
 pytestmark = [pytest.mark.timeout(300, func_only=True)]

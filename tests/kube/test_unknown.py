@@ -8,11 +8,11 @@ import sys
 import pytest
 
 from netqos.rig.faults.replies import status
-from tests.apiserver.kube import Kube
-from tests.apiserver.server import ApiServer
+from testbed.apiserver.kube import Kube
+from testbed.apiserver.server import ApiServer
+from testbed.waiting import wait_until
 from tests.kube.conftest import Follow
 from tests.kube.kubenode import EGRESS, Node, fresh
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

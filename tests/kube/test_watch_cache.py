@@ -13,7 +13,7 @@ from netqos.host.clock import SystemClock
 from netqos.host.state import StateFolder
 from netqos.rig.faults.replies import Body, Silence, gone
 from netqos.sources.checkpoint import KubeCheckpoint
-from tests.apiserver.kube import Kube
+from testbed.apiserver.kube import Kube
 from tests.kube.followed import Followed
 
 pytestmark = pytest.mark.timeout(240)

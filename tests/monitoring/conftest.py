@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import debian
+from testbed import debian
 from tests.apiserver.fixtures import needed
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import yaml
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 FOLDER = ROOT / "daemonset" / "monitoring"
 RULES_FILE = FOLDER / "rules.yaml"

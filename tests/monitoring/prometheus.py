@@ -10,8 +10,8 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 from netqos.rig.node import Rig
+from testbed.waiting import eventually
 from tests.monitoring.files import MONITORS, RULES_FILE
-from tests.waiting import eventually
 
 NODE = "worker-1"
 _PORT = 9090

@@ -16,15 +16,15 @@ from netqos.cli.demo.scenario import build_scenario
 from netqos.cli.demo.stage import build_stage
 from netqos.model.levels import Direction
 from netqos.rig.faults.relay import Relay
-from tests import debian
+from testbed import debian
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects, pod
+from testbed.cluster.plane import Plane
+from testbed.waiting import wait_until
 from tests.apiserver.fixtures import needed
-from tests.apiserver.kube import pods_path
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, pod
-from tests.cluster.harness.plane import Plane
 from tests.monitoring.files import DASHBOARD, FAULTS, RECORDS
 from tests.monitoring.prometheus import NODE, Prometheus
-from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.kernel("veth", "htb", "ifb", "nft", "tool:iperf3"),

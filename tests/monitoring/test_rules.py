@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from tests.environment import ROOT
-from tests.kube.manifests import RenderFailed, by_name, helm
+from testbed.environment import ROOT
+from testbed.manifests import RenderFailed, by_name, helm
 from tests.monitoring.files import ALERTS, DASHBOARD, FAULTS, MONITORS, RULES, RULES_FILE
 from tests.packaging.test_pages import headings
 

@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from netqos.rig.traffic import Traffic
+from testbed.apiserver.kube import Kube
+from testbed.manifests import helm, kustomize
+from testbed.node.cluster import NAMESPACE, Cluster
+from testbed.node.footprint import footprint, wait_as_before
+from testbed.node.pods import Pods
+from testbed.node.programs import NodePrograms
+from testbed.node.realnode import RealNode
 from tests.apiserver.fixtures import needed
-from tests.apiserver.kube import Kube
-from tests.kube.manifests import helm, kustomize
-from tests.node.cluster import NAMESPACE, Cluster
-from tests.node.footprint import footprint, wait_as_before
-from tests.node.pods import Pods
-from tests.node.programs import NodePrograms
-from tests.node.realnode import RealNode
 from tools.image import built_image, previous_image
 
 

@@ -1,4 +1,4 @@
-"""Fixtures for tests that need a real node; see README.md."""
+"""Fixtures for tests that need a real node; see testbed/node/README.md."""
 
 from __future__ import annotations
 
@@ -6,12 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from testbed.node.programs import NodePrograms, find_node_programs
+from testbed.node.realnode import RealNode
+from testbed.node.scene import Scene, warm_up
 from tests.apiserver.fixtures import needed, own_timeout
-from tests.apiserver.kube import Kube
-from tests.node.pods import BURSTABLE, GUARANTEED, Pods
-from tests.node.programs import NodePrograms, find_node_programs
-from tests.node.realnode import RealNode, wait_until
-from tests.node.scene import Scene
 
 FIXTURES = frozenset({"node_programs", "image_archive"})
 SHARED_NODES = frozenset({"realnode", "cluster"})
@@ -42,19 +40,6 @@ def realnode(node_programs: NodePrograms) -> Iterator[RealNode]:
     with RealNode(node_programs) as node:
         warm_up(node)
         yield node
-
-
-def warm_up(node: RealNode) -> None:
-    """Run a few pods, so that the node creates its permanent bridge, QoS cgroups and iptables chains."""
-    for action in ("-A", "-D"):
-        node.node.run(["iptables", "-t", "nat", action, "POSTROUTING", "-j", "ACCEPT"])
-    pods = Pods(node, Kube(node.api, "warm-up", node=node.name))
-    for name, resources in (("guaranteed", GUARANTEED), ("burstable", BURSTABLE), ("best-effort", {})):
-        pods.create(name, resources=resources)
-    for name in ("guaranteed", "burstable", "best-effort"):
-        pods.wait_running(name)
-    pods.close()
-    wait_until(lambda: "/pod" not in str(node.machine.cgroups()), "the cgroups of pods are gone", 20)
 
 
 @pytest.fixture

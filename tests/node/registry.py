@@ -8,11 +8,11 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests import debian
+from testbed import debian
+from testbed.node.podimage import write_image
+from testbed.node.realnode import RealNode, wait_until
+from testbed.node.runtime import REGISTRY_HOSTS
 from tests.apiserver.fixtures import needed
-from tests.node.podimage import write_image
-from tests.node.realnode import RealNode, wait_until
-from tests.node.runtime import REGISTRY_HOSTS
 
 PORT = 5000
 

@@ -7,12 +7,12 @@ import re
 
 import pytest
 
-from tests.node.churn import AddressWatcher, churn
-from tests.node.contention import SENDERS, Contention
-from tests.node.load import TX
-from tests.node.policies import PROPOSAL, PROPOSED
-from tests.node.realnode import wait_until
-from tests.node.scene import Scene
+from testbed.node.churn import AddressWatcher, churn
+from testbed.node.contention import SENDERS, Contention
+from testbed.node.load import TX
+from testbed.node.policies import PROPOSAL, PROPOSED
+from testbed.node.realnode import wait_until
+from testbed.node.scene import Scene
 
 PODS_AT_ONCE, SECONDS = 20, 15.0  # `./dev bench node-pods` churns more pods for longer
 

@@ -8,7 +8,7 @@ import signal
 import pytest
 
 from netqos_tc.model.handles import IFB_NAME
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 
 @pytest.mark.timeout(300)

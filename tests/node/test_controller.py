@@ -10,17 +10,17 @@ import pytest
 from netqos.cluster.model.keys import LOAD_ANNOTATION, MBPS, NAME, STARTUP_TAINT
 from netqos.rig.namespaces import scratch_folder
 from netqos.rig.processes import run_tool
-from tests.apiserver.client import ApiError
-from tests.apiserver.kube import NODES, Kube, pods_path
-from tests.cluster.harness.controllers import WEBHOOKS
-from tests.cluster.harness.objects import pod
-from tests.cluster.harness.plane import POLICIES, PROJECTS
-from tests.environment import ROOT
-from tests.kube.manifests import CHART
-from tests.node.cluster import NAMESPACE, Cluster
-from tests.node.pods import Pods
-from tests.node.realnode import RealNode, wait_until
-from tests.node.service_proxy import apiserver_flags
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.kube import NODES, Kube, pods_path
+from testbed.cluster.controllers import WEBHOOKS
+from testbed.cluster.objects import pod
+from testbed.cluster.plane import POLICIES, PROJECTS
+from testbed.environment import ROOT
+from testbed.manifests import CHART
+from testbed.node.cluster import NAMESPACE, Cluster
+from testbed.node.pods import Pods
+from testbed.node.realnode import RealNode, wait_until
+from testbed.node.service_proxy import apiserver_flags
 
 CONTROLLERS = ("deployment", "replicaset", "endpoint", "endpointslice")
 VALUES = "controller.enabled=true,controller.expander.enabled=true,config.kubernetes.publishLoad=true"
@@ -32,7 +32,7 @@ def own_cluster(node_programs, image_archive):
     with ExitStack() as stack:
         socket = stack.enter_context(scratch_folder("services")) / "proxy.sock"
         node = stack.enter_context(RealNode(node_programs, accounts=True, flags=apiserver_flags(socket)))
-        command = ["env", f"--chdir={ROOT}", sys.executable, "-m", "tests.node.service_proxy", str(socket)]
+        command = ["env", f"--chdir={ROOT}", sys.executable, "-m", "testbed.node.service_proxy", str(socket)]
         proxy = stack.enter_context(node.node.popen(command))
         stack.callback(proxy.kill)
         node.containerd.import_image(image_archive)

@@ -16,12 +16,12 @@ import pytest
 
 from netqos import __version__
 from netqos.model.levels import Direction
-from tests.kube.manifests import helm, is_for_cleanup, kustomize
+from testbed.manifests import helm, is_for_cleanup, kustomize
+from testbed.node.cluster import DAEMONSET, NAMESPACE, Cluster
+from testbed.node.load import Load
+from testbed.node.pods import Pods
+from testbed.node.realnode import wait_until
 from tests.losses import assert_no_loss
-from tests.node.cluster import DAEMONSET, NAMESPACE, Cluster
-from tests.node.load import Load
-from tests.node.pods import Pods
-from tests.node.realnode import wait_until
 
 NET_ADMIN, PERFMON, BPF = 1 << 12, 1 << 38, 1 << 39
 """include/uapi/linux/capability.h"""

@@ -9,12 +9,12 @@ import pytest
 from netqos.model.levels import Direction
 from netqos.rig.checks.numbered import numbered_packets
 from netqos.rig.daemon import NotReachable
-from tests.kube.manifests import helm, is_for_cleanup, kustomize
-from tests.node.cluster import NAMESPACE
-from tests.node.load import Load
+from testbed.manifests import helm, is_for_cleanup, kustomize
+from testbed.node.cluster import NAMESPACE
+from testbed.node.load import Load
+from testbed.rates import about
+from testbed.waiting import wait_until
 from tests.node.test_deployment import BPF, NET_ADMIN, PERFMON, managed_objects, status_of
-from tests.rates import about
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("bpf"), pytest.mark.timeout(600)]
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.node.agent import NET
-from tests.node.contention import CLASS
+from testbed.node.agent import NET
+from testbed.node.contention import CLASS
+from testbed.node.policies import PROPOSAL, UPSTREAM, M
+from testbed.node.realnode import wait_until
+from testbed.node.scene import Scene
 from tests.node.filereader import FileReader
-from tests.node.policies import PROPOSAL, UPSTREAM, M
-from tests.node.realnode import wait_until
-from tests.node.scene import Scene
 from tests.node.test_limits import EGRESS
 
 pytestmark = pytest.mark.timeout(240)

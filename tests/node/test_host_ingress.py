@@ -9,10 +9,10 @@ from dataclasses import replace
 import pytest
 
 from netqos.rig.meter import Meter, Source
-from tests.node.pods import IDLE, SENDING
-from tests.node.realnode import wait_until
+from testbed.node.pods import IDLE, SENDING
+from testbed.node.realnode import wait_until
+from testbed.rates import assert_rates
 from tests.node.registry import PORT, registry_on_wire
-from tests.rates import assert_rates
 from tests.system.edgenode import M, tcp_limit
 from tests.system.flowtable import full_flow_table
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tests.node.contention import CLASS
-from tests.node.load import TX, Load
-from tests.node.pods import SENDING
-from tests.node.policies import PROPOSAL, M
-from tests.node.realnode import wait_until
-from tests.node.scene import Scene
+from testbed.node.contention import CLASS
+from testbed.node.load import TX, Load
+from testbed.node.pods import SENDING
+from testbed.node.policies import PROPOSAL, M
+from testbed.node.realnode import wait_until
+from testbed.node.scene import Scene
+from testbed.rates import about, at_least
 from tests.node.test_limits import EGRESS
-from tests.rates import about, at_least
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -18,8 +18,8 @@ import pytest
 
 from netqos import __version__
 from netqos.rig.namespaces import sweep
-from tests.environment import ROOT
-from tests.node.realnode import wait_until
+from testbed.environment import ROOT
+from testbed.node.realnode import wait_until
 from tests.node.test_killed import descendants, leftovers, running
 from tools.image import build
 

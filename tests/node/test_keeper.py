@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.environment import ROOT
-from tests.node.programs import NodePrograms
-from tests.node.realnode import wait_until
+from testbed.environment import ROOT
+from testbed.node.programs import NodePrograms
+from testbed.node.realnode import wait_until
 from tests.node.test_killed import leftovers
 
 pytestmark = pytest.mark.timeout(240)
@@ -28,7 +28,7 @@ class NodeCli:
     def spawn(self, *arguments: str) -> subprocess.Popen[str]:
         name, _, value = self._state.partition("=")
         return subprocess.Popen(
-            [sys.executable, "-m", "tests.node", *arguments],
+            [sys.executable, "-m", "testbed.node", *arguments],
             cwd=ROOT,
             env={**os.environ, name: value, "NETQOS_NODE_OWNER": str(os.getpid())},
             stdout=subprocess.PIPE,

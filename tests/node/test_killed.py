@@ -13,18 +13,18 @@ from pathlib import Path
 import pytest
 
 from netqos.rig.namespaces import find_orphans, sweep
-from tests.environment import ROOT
-from tests.node.branches import hierarchies, sweep_branches
-from tests.node.programs import NodePrograms
-from tests.node.realnode import wait_until
+from testbed.environment import ROOT
+from testbed.node.branches import hierarchies, sweep_branches
+from testbed.node.programs import NodePrograms
+from testbed.node.realnode import wait_until
 
 _OWNER = """
 import signal
-from tests.apiserver.kube import Kube
-from tests.node.load import RX, TX, Load
-from tests.node.pods import Pods
-from tests.node.programs import find_node_programs
-from tests.node.realnode import RealNode
+from testbed.apiserver.kube import Kube
+from testbed.node.load import RX, TX, Load
+from testbed.node.pods import Pods
+from testbed.node.programs import find_node_programs
+from testbed.node.realnode import RealNode
 
 with RealNode(find_node_programs()) as node:
     pods = Pods(node, Kube(node.api, "held", node=node.name))

@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 
 from netqos.rig.processes import run_tool
-from tests import debian
+from testbed import debian
+from testbed.apiserver.kube import CORE, NODES, Kube
+from testbed.backfill import backfilled
+from testbed.manifests import kustomize
+from testbed.node.cluster import Cluster
+from testbed.node.pods import Pods
+from testbed.node.reachable import SECOND, reachable_node, second_node
+from testbed.node.realnode import wait_until
 from tests.apiserver.fixtures import needed
-from tests.apiserver.kube import CORE, NODES, Kube
-from tests.kube.manifests import kustomize
-from tests.monitoring.backfill import backfilled
-from tests.node.cluster import Cluster
-from tests.node.pods import Pods
-from tests.node.reachable import SECOND, reachable_node, second_node
-from tests.node.realnode import wait_until
 
 BULK = {"koordinator.sh/qosClass": "BE"}
 BYPASSED_PORT = 9472

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from tests.node.agent import Agent
-from tests.node.contention import CLASS, SENDERS, Contention
-from tests.node.load import RX, TX
-from tests.node.pods import BURSTABLE, GUARANTEED, SENDING
-from tests.node.policies import PROPOSAL, PROPOSED, UPSTREAM, UPSTREAMED, M
-from tests.node.realnode import RealNode, wait_until
-from tests.node.scene import Scene
+from testbed.node.agent import Agent
+from testbed.node.contention import CLASS, SENDERS, Contention
+from testbed.node.load import RX, TX
+from testbed.node.pods import BURSTABLE, GUARANTEED, SENDING
+from testbed.node.policies import PROPOSAL, PROPOSED, UPSTREAM, UPSTREAMED, M
+from testbed.node.realnode import RealNode, wait_until
+from testbed.node.scene import Scene
 
 QOS = "koordinator.sh/qosClass"
 

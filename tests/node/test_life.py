@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.apiserver.client import Document
-from tests.kube.manifests import kustomize, with_component
+from testbed.apiserver.client import Document
+from testbed.manifests import kustomize, with_component
+from testbed.node.branches import hierarchies
+from testbed.node.cluster import Cluster
+from testbed.node.podimage import NAME
+from testbed.node.pods import Pods
+from testbed.node.realnode import wait_until
 from tests.losses import assert_no_loss
-from tests.node.branches import hierarchies
-from tests.node.cluster import Cluster
-from tests.node.podimage import NAME
-from tests.node.pods import Pods
-from tests.node.realnode import wait_until
 
 MANIFEST = "/etc/kubernetes/manifests/static.json"
 

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 import pytest
 
 from netqos.model.levels import Direction
-from tests.node.agent import Agent
-from tests.node.load import RX, TX, Load
-from tests.node.pods import Pod
-from tests.node.policies import PROPOSAL, M
-from tests.node.realnode import RealNode, wait_until
-from tests.node.scene import Scene
+from testbed.node.agent import Agent
+from testbed.node.load import RX, TX, Load
+from testbed.node.pods import Pod
+from testbed.node.policies import PROPOSAL, M
+from testbed.node.realnode import RealNode, wait_until
+from testbed.node.scene import Scene
 
 EGRESS, INGRESS = "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth"
 BOTH = "koordinator.sh/networkQOS"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.node.contention import CLASS, Contention
-from tests.node.load import RX, TX, Load
-from tests.node.policies import PROPOSAL, PROPOSED, M
-from tests.node.realnode import wait_until
-from tests.node.scene import Scene
+from testbed.node.contention import CLASS, Contention
+from testbed.node.load import RX, TX, Load
+from testbed.node.policies import PROPOSAL, PROPOSED, M
+from testbed.node.realnode import wait_until
+from testbed.node.scene import Scene
 
 K8S_EGRESS, K8S_INGRESS = "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth"
 

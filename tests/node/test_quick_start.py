@@ -8,9 +8,9 @@ import re
 import pytest
 
 from netqos.rig.faults.relay import Relay
-from tests.environment import ROOT
-from tests.node.cluster import Cluster
-from tests.node.realnode import RealNode
+from testbed.environment import ROOT
+from testbed.node.cluster import Cluster
+from testbed.node.realnode import RealNode
 from tests.release.registry import registry
 from tests.tutorials import Shell
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.environment import ROOT
-from tests.node.programs import NodePrograms
+from testbed.environment import ROOT
+from testbed.node.programs import NodePrograms
 from tests.tutorials import Shell, run_step, steps
 
 TUTORIAL = ROOT / "docs" / "tutorial.md"

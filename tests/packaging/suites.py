@@ -4,7 +4,7 @@ import os
 import subprocess
 import sys
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 _SETTINGS = """
 [pytest]

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 from tests.sizes import MAIN_PATHS
 
 pytestmark = [pytest.mark.xdist_group("collection"), pytest.mark.timeout(300)]

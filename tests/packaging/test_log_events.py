@@ -2,7 +2,7 @@
 
 import re
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 RELEASED = {
     "apply_failed",

@@ -24,6 +24,7 @@ TOP_LEVEL = {
     "README.md",
     "requirements.lock",
     "systemd",
+    "testbed",
     "tests",
     "tools",
 }

@@ -16,7 +16,7 @@ from netqos.model.traffic import Unit
 from netqos.simulation.flows import Demand, Kind
 from netqos.simulation.htb import Member
 from netqos.simulation.link import TickFault, Traffic
-from tests.environment import EXPLORE_FACTOR
+from testbed.environment import EXPLORE_FACTOR
 
 M = 1_000_000
 TX = Unit(Direction.TX, IfName("up0"))

@@ -7,10 +7,10 @@ import json
 import signal
 import socket
 
-from tests import debian
+from testbed import debian
+from testbed.apiserver.launch import Ports, end, start_program
+from testbed.waiting import wait_until
 from tests.apiserver.fixtures import needed
-from tests.apiserver.launch import Ports, end, start_program
-from tests.waiting import wait_until
 
 
 def is_listening(port):

@@ -14,7 +14,7 @@ from urllib.request import Request, urlopen
 import pytest
 import yaml
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 from tests.release.registry import registry
 from tools.release import files
 from tools.release.archive import VERSION_LABEL, open_image

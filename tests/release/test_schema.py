@@ -13,8 +13,8 @@ import yaml
 from netqos.parsing.issues import InvalidConfiguration
 from netqos.runtime.validation import parse_and_validate
 from netqos.settings.loader import parse_documents
-from tests.environment import ROOT
-from tests.kube.manifests import RenderFailed, helm
+from testbed.environment import ROOT
+from testbed.manifests import RenderFailed, helm
 from tools.chart_schema.backends import BUNDLED
 from tools.chart_schema.schema import FILE, generated
 

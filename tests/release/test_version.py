@@ -5,7 +5,7 @@ import re
 import yaml
 
 import netqos
-from tests.environment import ROOT
+from testbed.environment import ROOT
 from tools import image
 from tools.version import VERSION, copies
 

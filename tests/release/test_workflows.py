@@ -3,7 +3,7 @@
 import re
 import subprocess
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 WORKFLOWS = sorted((ROOT / ".github" / "workflows").iterdir())
 

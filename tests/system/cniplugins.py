@@ -5,7 +5,7 @@ import json
 
 from netqos.rig.devices import batch
 from netqos.rig.networks import FAMILIES, NODE, OUTSIDE, UPLINK, WIRE
-from tests.node.programs import CNI_FOLDER
+from testbed.node.programs import CNI_FOLDER
 
 
 @contextlib.contextmanager

@@ -9,8 +9,8 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from tests.kernel.line import MAX_PACKET_BYTES, limit_line
-from tests.rates import about
+from testbed.namespaces.line import MAX_PACKET_BYTES, limit_line
+from testbed.rates import about
 
 M = 1_000_000
 TX, RX = Direction

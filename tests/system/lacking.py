@@ -5,7 +5,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.environment import cache_folder
+from testbed.environment import cache_folder
 
 AZURE_LINUX = ("fib", "socket", "fwd", "dup")
 _SOURCE = Path(__file__).with_suffix(".c")

@@ -15,7 +15,7 @@ from netqos.rig.checks.exchange import Exchange
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.networks import NETWORKS, ROUTED, Network
 from netqos.rig.node import Rig
-from tests.kernel.line import limit_line
+from testbed.namespaces.line import limit_line
 
 M = 1_000_000
 PODS = {"web": Level.L0, "db": Level.L1, "bulk": Level.L2}

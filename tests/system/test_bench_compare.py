@@ -14,7 +14,7 @@ import pytest
 from bench.compare.command import BUILT_IN
 from bench.compare.edge import lack
 from bench.compare.rows import MEASURES
-from tests import features
+from testbed import features
 
 pytestmark = pytest.mark.kernel(
     "veth", "htb", "nft", "nft-fib", "ifb", "clsact", "tbf", "macvlan", "tool:iperf3"

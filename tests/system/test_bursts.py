@@ -10,9 +10,9 @@ from netqos.rig.daemon import document, running, workload
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
-from tests.rates import GSO_BYTES, assert_rates, at_least, at_most
+from testbed.rates import GSO_BYTES, assert_rates, at_least, at_most
+from testbed.waiting import wait_until
 from tests.system.test_packet_rates import RULE, explain
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf")
 

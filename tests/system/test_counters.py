@@ -11,7 +11,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import document, running
 from netqos.rig.node import Rig
 from netqos.server.cache import MAX_AGE_S
-from tests.waiting import eventually
+from testbed.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb")
 

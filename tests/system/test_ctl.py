@@ -14,7 +14,7 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document, running, workload
 from netqos.rig.node import Rig
-from tests.waiting import eventually
+from testbed.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

@@ -19,7 +19,7 @@ from netqos.rig import daemon as daemons
 from netqos.rig.daemon import Daemon, DaemonFailed, replace_text
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
-from tests.waiting import eventually, wait_until
+from testbed.waiting import eventually, wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

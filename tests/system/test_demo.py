@@ -15,7 +15,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from netqos.cli.demo import verdict
-from tests.rates import STALLED
+from testbed.rates import STALLED
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft", "tool:iperf3")
 

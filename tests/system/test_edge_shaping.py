@@ -14,13 +14,13 @@ from netqos.rig.daemon import netqosctl, workload
 from netqos.rig.meter import Meter, Source, tcp_framing, udp_framing
 from netqos.rig.networks import FAMILIES, NETWORKS, OUTSIDE, SERVICES, WIRE
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from tests.kernel.line import MAX_PACKET_BYTES, limit_gso, small_tcp_window
-from tests.node.programs import CNI_FOLDER
-from tests.rates import GSO_BYTES, about, assert_rates, at_least, shares
-from tests.system.bulkflows import BulkFlows
+from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.line import MAX_PACKET_BYTES, limit_gso, small_tcp_window
+from testbed.node.programs import CNI_FOLDER
+from testbed.rates import GSO_BYTES, about, assert_rates, at_least, shares
+from testbed.waiting import wait_until
 from tests.system.cniplugins import subinterfaces
 from tests.system.edgenode import GUARANTEES_BPS, RX, TOTAL_BPS, TX, M, datapaths, edge_node, tcp_limit
-from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.kernel("veth", "tbf", "nft", "tool:iperf3"),

@@ -8,7 +8,7 @@ import pytest
 
 from netqos.rig.daemon import Daemon, DaemonFailed
 from netqos.rig.node import Rig
-from tests.waiting import DEADLINE_S
+from testbed.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

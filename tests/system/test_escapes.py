@@ -13,7 +13,7 @@ from netqos.rig.devices import batch
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
 from netqos.rig.traffic import Datagrams, Traffic, UdpFlood
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-tproxy", "ifb", "tbf", "bpf"), pytest.mark.timeout(240)]
 

@@ -17,11 +17,11 @@ from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
 from netqos.rig.traffic import Datagrams, Traffic
-from tests.environment import ROOT
-from tests.kernel.ebpf.cilium import cilium_node
-from tests.kernel.ebpf_path.node import ifindex
-from tests.kernel.ebpf_path.programs import compiled
-from tests.waiting import wait_until
+from testbed.bpf.node import ifindex
+from testbed.bpf.programs import compiled
+from testbed.environment import ROOT
+from testbed.podnetworks.cilium import cilium_node
+from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge")
 
@@ -224,7 +224,7 @@ def test_filters_add_no_qdisc_return_after_removal_and_go_with_cleanup():
 
 
 def test_ingress_past_the_host_side_device_is_not_shown_as_enforced(tmp_path):
-    programs = compiled(ROOT / "tests/kernel/ebpf/cilium.bpf.c", tmp_path)
+    programs = compiled(ROOT / "testbed/podnetworks/cilium.bpf.c", tmp_path)
     with (
         cilium_node(programs, ("limited",), kind="clsact", host_routing=True) as rig,
         agent_on(rig, "ebpf", rights="+all") as agent,

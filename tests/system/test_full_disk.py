@@ -12,7 +12,7 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document, netqosctl
 from netqos.rig.node import Rig
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

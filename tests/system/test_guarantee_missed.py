@@ -8,7 +8,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import document, running
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
-from tests.waiting import eventually
+from testbed.waiting import eventually
 
 pytestmark = [pytest.mark.kernel("htb", "nft")]
 

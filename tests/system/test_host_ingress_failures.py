@@ -14,10 +14,10 @@ from netqos.rig.daemon import workload
 from netqos.rig.meter import Meter, Source
 from netqos.rig.session import RESPONSE_BYTES, Session
 from netqos.rig.traffic import Traffic
-from tests.rates import assert_rates
+from testbed.rates import assert_rates
+from testbed.waiting import eventually
 from tests.system.edgenode import M, datapaths, edge_node, tcp_limit
 from tests.system.flowtable import full_flow_table
-from tests.waiting import eventually
 
 pytestmark = [
     pytest.mark.kernel("veth", "tbf", "nft", "tool:iperf3"),

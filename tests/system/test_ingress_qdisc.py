@@ -9,11 +9,11 @@ from netqos.rig.daemon import Daemon, document, workload
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
+from testbed.namespaces.foreign import limit_as_calico
+from testbed.rates import about, assert_rates, at_least
+from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood
-from tests.kernel.foreign import limit_as_calico
-from tests.rates import about, assert_rates, at_least
 from tests.system.lacking import environment_without
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "tbf", "u32", "ifb", "clsact", "nft-fib", "nft-egress")
 

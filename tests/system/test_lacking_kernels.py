@@ -14,10 +14,10 @@ from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import Daemon, document, workload
 from netqos.rig.node import Rig
 from netqos_tc import probe_nft
+from testbed.rates import about
+from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood
-from tests.rates import about
 from tests.system.lacking import AZURE_LINUX, environment_without
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "tbf", "u32", "ifb", "clsact", "nft-fib", "nft-socket", "nft-egress")
 

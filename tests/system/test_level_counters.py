@@ -9,8 +9,8 @@ from netqos.cli.kubectl.commands.check.verdicts import judge_level
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import workload
 from netqos.rig.traffic import Datagrams, UdpFlood
+from testbed.waiting import wait_until
 from tests.system.edgenode import M, datapaths, edge_node
-from tests.waiting import wait_until
 
 SENT_BYTES = 20_000
 

@@ -18,8 +18,9 @@ from netqos.rig.checks.exchange import Exchange, run_exchanges, transfer
 from netqos.rig.meter import tcp_framing
 from netqos.rig.probes import between, outward
 from netqos.rig.traffic import Datagrams, Flow, Traffic
-from tests.kernel.line import MAX_PACKET_BYTES
-from tests.rates import assert_rates, shares
+from testbed.namespaces.line import MAX_PACKET_BYTES
+from testbed.rates import assert_rates, shares
+from testbed.waiting import eventually
 from tests.system.networknode import (
     BULK_BYTES,
     CASES,
@@ -35,7 +36,6 @@ from tests.system.networknode import (
     deltas,
     running,
 )
-from tests.waiting import eventually
 
 pytestmark = pytest.mark.kernel(
     "veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "tbf", "tool:iperf3"

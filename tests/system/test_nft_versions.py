@@ -10,10 +10,10 @@ from netqos.cli.doctor import firewall
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document, netqosctl, workload
 from netqos.rig.node import Rig
+from testbed.environment import Unavailable
+from testbed.waiting import wait_until
 from tests import nftversions
 from tests.compat.release import Release
-from tests.environment import Unavailable
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "tbf", "u32", "ifb", "clsact", "nft-fib", "nft-socket", "nft-egress")
 

@@ -13,12 +13,10 @@ from netqos.rig.networks import FAMILIES, NODE, OUTSIDE, WIRE, Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from netqos_tc.diagnostics.checks import POLL_S
-from tests.kernel.line import limit_line
-from tests.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
-from tests.system.bulkflows import BulkFlows
-from tests.system.edgenode import M, datapaths
-from tests.system.eksnode import backend_codes
-from tests.system.ordinarynode import (
+from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.eksnode import backend_codes
+from testbed.namespaces.line import limit_line
+from testbed.namespaces.ordinarynode import (
     NODE_PORT,
     OVERLAY_NODE_PORT,
     add_node_ports,
@@ -26,8 +24,10 @@ from tests.system.ordinarynode import (
     private_address,
     recommended,
 )
-from tests.system.thinflows import DNS, thin_flow
-from tests.waiting import pause, wait_until
+from testbed.namespaces.thinflows import DNS, thin_flow
+from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
+from testbed.waiting import pause, wait_until
+from tests.system.edgenode import M, datapaths
 
 pytestmark = [pytest.mark.kernel("veth", "tbf", "nft", "vxlan"), pytest.mark.serial, pytest.mark.emulable]
 

@@ -17,9 +17,9 @@ from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import entered
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from tests.rates import GSO_BYTES, about, assert_rates
+from testbed.rates import GSO_BYTES, about, assert_rates
+from testbed.waiting import wait_until
 from tests.system.lacking import environment_without
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf")
 BACKENDS = pytest.mark.parametrize("backend", ["tc", "ebpf"])

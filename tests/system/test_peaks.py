@@ -10,7 +10,7 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from tests.waiting import pause, wait_until
+from testbed.waiting import pause, wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "bpf"), pytest.mark.serial]
 

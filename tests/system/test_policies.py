@@ -13,8 +13,8 @@ from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.probes import entered
 from netqos.rig.traffic import TcpFlow, Traffic, arriving
-from tests.rates import GSO_BYTES, assert_rates, at_most
-from tests.waiting import eventually
+from testbed.rates import GSO_BYTES, assert_rates, at_most
+from testbed.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

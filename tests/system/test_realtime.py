@@ -15,7 +15,7 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
-from tests.waiting import DEADLINE_S
+from testbed.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket")
 

@@ -12,7 +12,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import document, netqosctl, replace_text, running
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft")]
 

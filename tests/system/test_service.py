@@ -18,7 +18,7 @@ import pytest
 from netqos.host.cgroups.lookup import Cgroups
 from netqos.rig.daemon import replace_text
 from netqos.rig.processes import run_tool
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]
 SYSTEMD = Path("/lib/systemd/systemd")

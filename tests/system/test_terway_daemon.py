@@ -17,8 +17,8 @@ from netqos.rig import daemon as daemons
 from netqos.rig.daemon import Daemon, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
+from testbed.waiting import eventually
 from tests.unit.netqos_terway import reader
-from tests.waiting import eventually
 
 pytestmark = pytest.mark.kernel("veth", "nft")
 

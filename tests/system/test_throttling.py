@@ -13,7 +13,7 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, document, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "tool:iperf3"), pytest.mark.timeout(240)]
 

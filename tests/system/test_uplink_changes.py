@@ -15,7 +15,7 @@ from netqos.rig.namespaces import Namespace
 from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
 from netqos.rig.node import Rig
 from netqos.rig.probes import outward
-from tests.waiting import DEADLINE_S
+from testbed.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("htb", "nft", "bridge")
 

@@ -8,9 +8,9 @@ from netqos.rig.meter import Meter
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic, arriving
-from tests.kernel.line import limit_line
-from tests.rates import GSO_BYTES, assert_rates, at_least
-from tests.waiting import wait_until
+from testbed.namespaces.line import limit_line
+from testbed.rates import GSO_BYTES, assert_rates, at_least
+from testbed.waiting import wait_until
 
 pytestmark = [
     pytest.mark.kernel("htb", "nft", "ifb", "tbf", "tool:iperf3"),

@@ -10,9 +10,18 @@ import pytest
 
 from netqos.rig.analysis import Series
 from netqos.rig.stalls import Stall, StallWitness
-from tests import rates
-from tests.rates import STALLED, about, assert_rates, assert_unless_stalled, at_least, at_most, judge, shares
-from tests.waiting import wait_until
+from testbed import rates
+from testbed.rates import (
+    STALLED,
+    about,
+    assert_rates,
+    assert_unless_stalled,
+    at_least,
+    at_most,
+    judge,
+    shares,
+)
+from testbed.waiting import wait_until
 
 M = 1_000_000
 LIMIT = {"a": about(10 * M)}

@@ -18,7 +18,7 @@ from netqos.parsing import scalars
 from netqos.settings import validation
 from netqos.settings.schema import BandwidthSection, Config, NodeSection, UplinkSection
 from netqos.settings.sections import LevelsSection, MatchSection, PolicySection, Section
-from tests.environment import ROOT
+from testbed.environment import ROOT
 from tools.chart_schema import backends
 from tools.chart_schema.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of, or_null
 

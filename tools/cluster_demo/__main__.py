@@ -12,13 +12,13 @@ import time
 from pathlib import Path
 
 from netqos.rig.processes import tool_environment
-from tests.apiserver.client import ApiError
-from tests.apiserver.launch import ServerFailed
-from tests.cluster.harness.controllers import Controllers, Replica
-from tests.cluster.harness.objects import Objects
-from tests.cluster.harness.plane import Plane
-from tests.conda.programs import client_folder, program
-from tests.environment import ROOT, Unavailable
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.launch import ServerFailed
+from testbed.cluster.controllers import Controllers, Replica
+from testbed.cluster.objects import Objects
+from testbed.cluster.plane import Plane
+from testbed.conda.programs import client_folder, program
+from testbed.environment import ROOT, Unavailable
 from tools.cluster_demo import admission, placement
 from tools.cluster_demo.terminal import DemoFailed, heading, say
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
-from tests.apiserver.client import Document
-from tests.cluster.harness.objects import Objects, condition, deployment, pod
-from tests.cluster.harness.plane import PROJECTS, QUOTAS, Plane
+from testbed.apiserver.client import Document
+from testbed.cluster.objects import Objects, condition, deployment, pod
+from testbed.cluster.plane import PROJECTS, QUOTAS, Plane
 from tools.cluster_demo.terminal import DemoFailed, heading, quote, say, wait_for
 
 

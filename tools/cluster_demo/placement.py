@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from netqos.cluster.model.keys import MBPS
-from tests.apiserver.client import Document
-from tests.apiserver.kube import NODES, pods_path
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, condition, pod
-from tests.cluster.harness.plane import Plane
-from tests.waiting import eventually
+from testbed.apiserver.client import Document
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects, condition, pod
+from testbed.cluster.plane import Plane
+from testbed.waiting import eventually
 from tools.cluster_demo.racks import NODE_MBPS, RACK_MBPS, RACK_OF, Placement
 from tools.cluster_demo.terminal import DemoFailed, heading, quote, say, wait_for
 

@@ -6,7 +6,7 @@ import sys
 import textwrap
 from collections.abc import Callable
 
-from tests.waiting import eventually
+from testbed.waiting import eventually
 
 _WIDTH = 110
 _DEADLINE_S = 120

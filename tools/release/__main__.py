@@ -6,7 +6,7 @@ import argparse
 import sys
 from pathlib import Path
 
-from tests.environment import ROOT, Unavailable
+from testbed.environment import ROOT, Unavailable
 from tools.release import chart, files
 from tools.release.commands import ReleaseFailed, run, step
 from tools.release.registry import NAME, Destination, parse_address, parse_chart_repository

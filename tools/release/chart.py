@@ -8,8 +8,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.conda.programs import program
-from tests.environment import ROOT
+from testbed.conda.programs import program
+from testbed.environment import ROOT
 from tools.release.commands import ReleaseFailed, run
 from tools.version import VERSION
 

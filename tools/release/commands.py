@@ -10,7 +10,7 @@ import threading
 import time
 from collections.abc import Iterator
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 REMINDER_S = 20
 

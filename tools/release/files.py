@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.environment import ROOT
+from testbed.environment import ROOT
 from tools.image import NAME
 from tools.release.archive import REVISION_LABEL, VERSION_LABEL, open_image
 from tools.release.commands import ReleaseFailed, run, say

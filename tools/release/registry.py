@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.conda.programs import program
+from testbed.conda.programs import program
 from tools.release.commands import run
 from tools.version import VERSION
 

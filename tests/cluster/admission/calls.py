@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.apiserver.client import ApiError
+from testbed.apiserver.client import ApiError
 
 LEVEL = "koordinator.sh/net-qos-class"
 CLASS = "koordinator.sh/qosClass"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.apiserver.kube import pods_path
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.objects import pod
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import refusal
-from tests.cluster.harness.objects import pod
-from tests.waiting import wait_until
 
 EVERYTHING = [{"apiGroups": ["", "apps", "batch"], "resources": ["*"], "verbs": ["*"]}]
 

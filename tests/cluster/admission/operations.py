@@ -8,7 +8,7 @@ from netqos.cluster.admission.size import MAX_ENTRIES
 from netqos.cluster.model.keys import EXPIRES_ANNOTATION
 from netqos.cluster.model.resources import HPAS, PODS
 from netqos.cluster.model.workloads import BUILT_IN_KINDS
-from tests.apiserver.client import APPLY, JSON, MERGE
+from testbed.apiserver.client import APPLY, JSON, MERGE
 from tests.cluster.admission.calls import CLASS, EGRESS, INGRESS, LEVEL, RULES, rule, toleration
 from tests.cluster.quota.sequences import autoscaler, workload
 

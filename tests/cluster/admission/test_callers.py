@@ -12,11 +12,11 @@ from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.settings.values import Settings
-from tests.apiserver.kube import pods_path
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.objects import pod
+from testbed.cluster.plane import QUOTAS
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import refusal
-from tests.cluster.harness.objects import pod
-from tests.cluster.harness.plane import QUOTAS
-from tests.waiting import wait_until
 
 TENANT = "127.0.28.1"
 

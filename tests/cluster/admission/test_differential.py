@@ -13,13 +13,13 @@ import pytest
 from netqos.cluster.manifests.bundle import cluster_objects
 from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.model.keys import MBPS
-from tests.apiserver.client import JSON, ApiError
-from tests.apiserver.kube import pods_path
+from testbed.apiserver.client import JSON, ApiError
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.objects import pod
+from testbed.cluster.plane import NAMESPACE
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import refusal
 from tests.cluster.admission.operations import CONTENTS, KINDS, manifest, requests_on
-from tests.cluster.harness.objects import pod
-from tests.cluster.harness.plane import NAMESPACE
-from tests.waiting import wait_until
 
 BINDINGS = [
     each for each in cluster_objects(Installation()) if each["kind"] == "ValidatingAdmissionPolicyBinding"

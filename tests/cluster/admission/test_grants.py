@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from tests.apiserver.kube import pods_path
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.objects import deployment, deployments_path, pod
+from testbed.cluster.plane import PROJECTS
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import (
     CLASS,
     EGRESS,
@@ -15,9 +18,6 @@ from tests.cluster.admission.calls import (
     rule,
     toleration,
 )
-from tests.cluster.harness.objects import deployment, deployments_path, pod
-from tests.cluster.harness.plane import PROJECTS
-from tests.waiting import wait_until
 
 DENIED = "does not grant"
 BURSTABLE = [{"name": "main", "image": "none", "resources": {"requests": {"cpu": "1"}}}]

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.apiserver.kube import pods_path
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.objects import pod
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import EGRESS_MBPS, HEAVY, INGRESS_MBPS
-from tests.cluster.harness.objects import pod
-from tests.waiting import wait_until
 
 
 def requests_of(created):

@@ -7,12 +7,12 @@ import json
 import pytest
 
 from netqos.koordinator.annotations import parse_annotations
-from tests.apiserver.kube import pods_path
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.declared import start_with_mpi_jobs
+from testbed.cluster.objects import deployment, deployments_path, pod, template
+from testbed.cluster.plane import PROJECTS, QUOTAS
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import EGRESS, HEAVY, LEVEL, RULES, annotated, refusal
-from tests.cluster.harness.declared import start_with_mpi_jobs
-from tests.cluster.harness.objects import deployment, deployments_path, pod, template
-from tests.cluster.harness.plane import PROJECTS, QUOTAS
-from tests.waiting import wait_until
 
 
 def workloads(**fields):

@@ -9,10 +9,10 @@ from netqos.cluster.model.keys import CONGESTED_TAINT, LOAD_ANNOTATION
 from netqos.cluster.model.resources import LEASES
 from netqos.koordinator.load import DirectionLoad, Load, PodLoad, encode_load
 from netqos.model.levels import Level, PerDirection, PerLevel
-from tests.apiserver.kube import NODES
-from tests.cluster.harness.objects import deployment, deployments_path
-from tests.cluster.harness.plane import NAMESPACE
-from tests.waiting import wait_until
+from testbed.apiserver.kube import NODES
+from testbed.cluster.objects import deployment, deployments_path
+from testbed.cluster.plane import NAMESPACE
+from testbed.waiting import wait_until
 
 M = 10**6
 WATERMARK = {"high": 80, "low": 70, "for": "2s", "evict": True}

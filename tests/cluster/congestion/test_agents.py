@@ -13,12 +13,12 @@ from netqos.rig.daemon import Daemon
 from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from tests.apiserver.client import ApiError
-from tests.apiserver.kube import NODES, pods_path
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.agents import agent_kubeconfig, agent_token
+from testbed.cluster.plane import DEADLINE_S, NAMESPACE
+from testbed.waiting import wait_until
 from tests.cluster.congestion.pool import M, Pool
-from tests.cluster.harness.agents import agent_kubeconfig, agent_token
-from tests.cluster.harness.plane import DEADLINE_S, NAMESPACE
-from tests.waiting import wait_until
 
 TOTAL_BPS = 20 * M
 SLO = {

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.apiserver.kube import NODES
+from testbed.apiserver.kube import NODES
+from testbed.cluster.objects import condition
+from testbed.cluster.observing import leaders, metric
+from testbed.cluster.plane import DOMAINS
+from testbed.waiting import pause, wait_until
 from tests.cluster.congestion.pool import WATERMARK, Pool
-from tests.cluster.harness.objects import condition
-from tests.cluster.harness.plane import DOMAINS
-from tests.cluster.runtime.observing import leaders, metric
-from tests.waiting import pause, wait_until
 
 
 @pytest.fixture

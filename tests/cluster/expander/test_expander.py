@@ -5,11 +5,11 @@ from __future__ import annotations
 import grpc
 import pytest
 
-from tests.apiserver.kube import NODES, pods_path
-from tests.cluster.expander.autoscaler import NEW, OLD, authority, best_options, encode_request, encoded
-from tests.cluster.harness.objects import pod
-from tests.cluster.harness.plane import DOMAINS
-from tests.waiting import wait_until
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.autoscaler import NEW, OLD, authority, best_options, encode_request, encoded
+from testbed.cluster.objects import pod
+from testbed.cluster.plane import DOMAINS
+from testbed.waiting import wait_until
 
 CAPACITY_QUOTAS = "/apis/autoscaling.x-k8s.io/v1beta1/capacityquotas"
 VALID = {"status": {"conditions": [{"type": "Valid", "status": "True"}]}}

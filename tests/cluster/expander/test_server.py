@@ -14,8 +14,8 @@ from netqos.cluster.state.context import KeyPair, create_context
 from netqos.cluster.state.options import Address, Options
 from netqos.rig.faults.certificates import make_certificate
 from netqos.settings.values import Settings
-from tests.apiserver.launch import Ports
-from tests.cluster.expander.autoscaler import best_options, encode_request, field
+from testbed.apiserver.launch import Ports
+from testbed.cluster.autoscaler import best_options, encode_request, field
 
 NODE = field(1, field(11, field(1, b"rack") + field(2, b"a")))
 REQUEST = encode_request([("a", 1, []), ("free", 1, [])], {"a": NODE, "free": b""})

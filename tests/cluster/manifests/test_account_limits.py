@@ -7,12 +7,12 @@ from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, NAME, PROTECTED_TAINT, STARTUP_TAINT, TLS_SECRET
 from netqos.cluster.placement.preemption import GATE
-from tests.apiserver.kube import NODES, pods_path
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.controllers import WEBHOOKS
+from testbed.cluster.objects import deployment, deployments_path, pod
+from testbed.cluster.plane import NAMESPACE
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import refusal
-from tests.cluster.harness.controllers import WEBHOOKS
-from tests.cluster.harness.objects import deployment, deployments_path, pod
-from tests.cluster.harness.plane import NAMESPACE
-from tests.waiting import wait_until
 
 DRY = {"dryRun": "All"}
 OWNER = {"apiVersion": "v1", "kind": "Node", "name": "gone", "uid": "1"}

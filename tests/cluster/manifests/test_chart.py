@@ -10,8 +10,8 @@ import yaml
 from netqos.cluster.manifests.bundle import cluster_objects
 from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.runtime.main import main
-from tests.cluster.harness.plane import NAMESPACE
-from tests.kube.manifests import RenderFailed, by_name, helm, kustomize, with_component
+from testbed.cluster.plane import NAMESPACE
+from testbed.manifests import RenderFailed, by_name, helm, kustomize, with_component
 from tools.manifests import COMPONENTS, UNINSTALL, generated_files
 
 MPI_JOB = {"resource": "mpijobs.v2beta1.kubeflow.org", "parts": [{"template": "spec.template"}]}

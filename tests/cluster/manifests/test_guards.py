@@ -5,10 +5,10 @@ import pytest
 from netqos.cluster.manifests.rbac import member_role
 from netqos.cluster.model.keys import GROUP, PROJECT_LABEL, VERSION
 from netqos.cluster.model.kinds import parse_project, parse_quota
-from tests.apiserver.kube import RBAC
+from testbed.apiserver.kube import RBAC
+from testbed.cluster.plane import PROJECTS, QUOTAS
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import refusal
-from tests.cluster.harness.plane import PROJECTS, QUOTAS
-from tests.waiting import wait_until
 
 NAMESPACES = "/api/v1/namespaces"
 EDIT = ["get", "create", "update", "patch", "delete"]

@@ -5,8 +5,8 @@ import pytest
 from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.model.keys import GROUP, NAME
-from tests.cluster.harness.plane import NAMESPACE
-from tests.kube.manifests import RenderFailed, by_name, helm
+from testbed.cluster.plane import NAMESPACE
+from testbed.manifests import RenderFailed, by_name, helm
 
 
 def render(renderer, **controller):

@@ -1,9 +1,9 @@
 """An agent writes the Lease of its own node and no other."""
 
+from testbed.cluster.agents import agent_token
+from testbed.cluster.plane import NAMESPACE
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import refusal
-from tests.cluster.harness.agents import agent_token
-from tests.cluster.harness.plane import NAMESPACE
-from tests.waiting import wait_until
 
 
 def write(api, name, namespace=NAMESPACE):

@@ -10,7 +10,7 @@ from netqos.cluster.manifests.crds import crds
 from netqos.cluster.model.kinds import DomainSpec, PolicySpec, ProjectSpec, QuotaSpec
 from netqos.cluster.runtime.flags import build_parser
 from netqos.cluster.state.metrics import Metrics
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 PAGE = (ROOT / "docs/cluster/reference.md").read_text(encoding="utf-8")
 WORDS = {word for code in re.findall(r"`([^`]+)`", PAGE) for word in re.findall(r"[\w-]+", code)}

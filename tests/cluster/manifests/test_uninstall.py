@@ -17,13 +17,13 @@ from netqos.cluster.model.keys import (
 )
 from netqos.cluster.placement.preemption import GATE
 from netqos.cluster.runtime.main import main
-from tests.apiserver.kube import NODES, pods_path
-from tests.cluster.harness.controllers import LEASE, WEBHOOKS
-from tests.cluster.harness.objects import pod
-from tests.cluster.harness.plane import NAMESPACE
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.controllers import LEASE, WEBHOOKS
+from testbed.cluster.objects import pod
+from testbed.cluster.plane import NAMESPACE
+from testbed.manifests import DAEMONSET
+from testbed.waiting import wait_until
 from tests.cluster.manifests.test_chart import manifests
-from tests.kube.manifests import DAEMONSET
-from tests.waiting import wait_until
 from tools.manifests import UNINSTALL
 
 

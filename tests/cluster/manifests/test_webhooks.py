@@ -5,12 +5,12 @@ import pytest
 from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.model.keys import GROUP, PROJECT_LABEL
-from tests.apiserver.kube import pods_path
-from tests.apiserver.launch import Ports
+from testbed.apiserver.kube import pods_path
+from testbed.apiserver.launch import Ports
+from testbed.cluster.objects import deployment, deployments_path, pod
+from testbed.cluster.plane import NAMESPACE
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import refusal
-from tests.cluster.harness.objects import deployment, deployments_path, pod
-from tests.cluster.harness.plane import NAMESPACE
-from tests.waiting import wait_until
 
 BLOCKED = "failed calling webhook"
 

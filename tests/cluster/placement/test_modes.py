@@ -9,15 +9,15 @@ import pytest
 from netqos.cluster.model.keys import HEAVY_LABEL, MBPS, NAME, STARTUP_TAINT
 from netqos.cluster.placement.modes import AUTOSCALER_STATUS
 from netqos.cluster.runtime.main import main
-from tests.apiserver.client import ApiError
-from tests.apiserver.crds import CRDS
-from tests.apiserver.kube import NODES, pods_path
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.crds import CRDS
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.objects import condition, pod
+from testbed.cluster.observing import metric
+from testbed.cluster.plane import DOMAINS
+from testbed.cluster.quotas import EGRESS, becomes, refusal
 from tests.cluster.congestion.pool import Pool
-from tests.cluster.harness.objects import condition, pod
-from tests.cluster.harness.plane import DOMAINS
 from tests.cluster.placement.test_placement import offer, outcome, rack
-from tests.cluster.quota.support import EGRESS, becomes, refusal
-from tests.cluster.runtime.observing import metric
 
 pytestmark = pytest.mark.timeout(240)
 

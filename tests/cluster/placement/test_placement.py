@@ -8,10 +8,10 @@ import pytest
 
 from netqos.cluster.model.documents import quantity
 from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
-from tests.apiserver.kube import NODES, pods_path
-from tests.cluster.harness.objects import condition, pod
-from tests.cluster.harness.plane import DOMAINS
-from tests.cluster.quota.support import EGRESS, at_once, becomes, creations, refusal, repeats, settled
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.objects import condition, pod
+from testbed.cluster.plane import DOMAINS
+from testbed.cluster.quotas import EGRESS, at_once, becomes, creations, refusal, repeats, settled
 
 pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(240 + 30 * repeats(0))]
 

@@ -4,11 +4,11 @@ import pytest
 
 from netqos.cluster.model.keys import LOAD_ANNOTATION
 from netqos.cluster.model.resources import LEASES
-from tests.apiserver.kube import NODES, NODESLOS
+from testbed.apiserver.kube import NODES, NODESLOS
+from testbed.cluster.objects import condition
+from testbed.cluster.plane import NAMESPACE, POLICIES
+from testbed.waiting import eventually
 from tests.cluster.congestion.pool import Pool
-from tests.cluster.harness.objects import condition
-from tests.cluster.harness.plane import NAMESPACE, POLICIES
-from tests.waiting import eventually
 
 
 def slo(total, **more):

@@ -20,9 +20,9 @@ from netqos.cluster.model.resources import (
     REPLICA_SETS,
     STATEFUL_SETS,
 )
-from tests.apiserver.client import ApiError
-from tests.cluster.harness.objects import deployment, pod, template
-from tests.cluster.quota.support import EGRESS
+from testbed.apiserver.client import ApiError
+from testbed.cluster.objects import deployment, pod, template
+from testbed.cluster.quotas import EGRESS
 
 KINDS = {one.kind: one for one in (DEPLOYMENTS, STATEFUL_SETS, REPLICA_SETS, CRON_JOBS, JOBS, PODS)}
 LIMITS = (50, 100, 200)

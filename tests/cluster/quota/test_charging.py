@@ -6,11 +6,11 @@ import pytest
 
 from netqos.cluster.model.keys import EXPIRES_ANNOTATION, GROUP_ANNOTATION
 from netqos.cluster.model.resources import CRON_JOBS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
-from tests.apiserver.client import ApiError
-from tests.apiserver.kube import pods_path
-from tests.cluster.harness.objects import condition, deployment, deployments_path, pod, template
-from tests.cluster.harness.plane import PROJECTS, QUOTAS
-from tests.cluster.quota.support import EGRESS, attempt, becomes, refusal, settled, tenant
+from testbed.apiserver.client import ApiError
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.objects import condition, deployment, deployments_path, pod, template
+from testbed.cluster.plane import PROJECTS, QUOTAS
+from testbed.cluster.quotas import EGRESS, attempt, becomes, refusal, settled, tenant
 
 pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(240)]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from netqos.cluster.model.keys import EXPIRES_ANNOTATION
-from tests.cluster.harness.declared import start_with_mpi_jobs
-from tests.cluster.harness.objects import pod, template
-from tests.cluster.quota.support import becomes, refusal, tenant
+from testbed.cluster.declared import start_with_mpi_jobs
+from testbed.cluster.objects import pod, template
+from testbed.cluster.quotas import becomes, refusal, tenant
 
 
 @pytest.mark.timeout(240)

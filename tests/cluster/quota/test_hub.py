@@ -7,11 +7,11 @@ from functools import partial
 
 import pytest
 
-from tests.apiserver.kube import pods_path
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, condition, pod
-from tests.cluster.harness.plane import PROJECTS, QUOTAS
-from tests.cluster.quota.support import attempt, becomes, refusal, tenant
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects, condition, pod
+from testbed.cluster.plane import PROJECTS, QUOTAS
+from testbed.cluster.quotas import attempt, becomes, refusal, tenant
 
 pytestmark = pytest.mark.timeout(420)
 

@@ -9,14 +9,14 @@ import time
 from netqos.cli.kubectl.main import main
 from netqos.cluster.model.documents import parse_time
 from netqos.rig.faults.replies import Body, status
-from tests.apiserver.launch import write_kubeconfig
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.cluster.objects import pod
+from testbed.cluster.observing import metric
+from testbed.cluster.quotas import becomes, tenant
+from testbed.conda.programs import program
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import EGRESS, LEVEL, annotated, refusal
-from tests.cluster.harness.objects import pod
 from tests.cluster.quota.sequences import KINDS, requesting, workload
-from tests.cluster.quota.support import becomes, tenant
-from tests.cluster.runtime.observing import metric
-from tests.conda.programs import program
-from tests.waiting import wait_until
 
 
 def test_a_member_keeps_its_view_and_reports_the_outage(

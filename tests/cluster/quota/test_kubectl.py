@@ -10,10 +10,10 @@ import pytest
 from netqos.cluster.model.documents import format_time
 from netqos.cluster.model.keys import EXPIRES_ANNOTATION, PROTECTED_TAINT
 from netqos.cluster.model.resources import CRON_JOBS, LIMIT_RANGES, REPLICA_SETS
-from tests.cluster.harness.objects import deployment, deployments_path, pod
-from tests.cluster.harness.plane import DOMAINS, PROJECTS
+from testbed.cluster.objects import deployment, deployments_path, pod
+from testbed.cluster.plane import DOMAINS, PROJECTS
+from testbed.cluster.quotas import attempt, becomes, refusal, tenant
 from tests.cluster.quota.sequences import limited, workload
-from tests.cluster.quota.support import attempt, becomes, refusal, tenant
 
 pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(300)]
 

@@ -14,11 +14,12 @@ import pytest
 
 from netqos.cluster.ledgers.ledger import RESERVATION_S
 from netqos.cluster.model.documents import quantity
-from tests.apiserver.kube import pods_path
-from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, deployment, deployments_path, pod
-from tests.cluster.harness.plane import PROJECTS, QUOTAS
-from tests.cluster.quota.support import (
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.controllers import Controllers
+from testbed.cluster.objects import Objects, deployment, deployments_path, pod
+from testbed.cluster.observing import leaders, metric
+from testbed.cluster.plane import PROJECTS, QUOTAS
+from testbed.cluster.quotas import (
     at_once,
     becomes,
     creations,
@@ -28,7 +29,6 @@ from tests.cluster.quota.support import (
     tenant,
     wait_ready,
 )
-from tests.cluster.runtime.observing import leaders, metric
 
 pytestmark = pytest.mark.timeout(240 + 30 * repeats(0))
 

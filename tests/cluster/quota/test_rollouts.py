@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cluster.harness.objects import deployment, deployments_path, pod
-from tests.cluster.quota.support import becomes, refusal, tenant
+from testbed.cluster.objects import deployment, deployments_path, pod
+from testbed.cluster.quotas import becomes, refusal, tenant
 
 pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(300)]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from netqos.cluster.model.documents import quantity
+from testbed.cluster.quotas import becomes, repeats, tenant
 from tests.cluster.quota.sequences import Sequence
-from tests.cluster.quota.support import becomes, repeats, tenant
 
 HARD = 1000
 STEPS = 20

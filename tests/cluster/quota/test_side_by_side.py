@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from tests.cluster.harness.objects import deployment, deployments_path
-from tests.cluster.quota.support import at_once, becomes, creations, tenant
-from tests.cluster.runtime.observing import metric
+from testbed.cluster.objects import deployment, deployments_path
+from testbed.cluster.observing import metric
+from testbed.cluster.quotas import at_once, becomes, creations, tenant
 from tests.compat.release import LATEST
 
 

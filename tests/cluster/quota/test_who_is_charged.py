@@ -7,11 +7,11 @@ import pytest
 
 from netqos.cli.kubectl.main import main
 from netqos.cluster.model.keys import GROUP_ANNOTATION, PROTECTED_TAINT
-from tests.apiserver.kube import pods_path
-from tests.cluster.harness.objects import deployment, deployments_path, pod
-from tests.cluster.harness.plane import QUOTAS
-from tests.cluster.quota.support import becomes
-from tests.conda.programs import program
+from testbed.apiserver.kube import pods_path
+from testbed.cluster.objects import deployment, deployments_path, pod
+from testbed.cluster.plane import QUOTAS
+from testbed.cluster.quotas import becomes
+from testbed.conda.programs import program
 
 pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(300)]
 

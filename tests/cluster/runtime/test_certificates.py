@@ -15,11 +15,11 @@ from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.manifests.rbac import controller_rbac
 from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.tls.certificates import create_material, decode_material, host_names, renew_leaf
-from tests.apiserver.client import ApiError
-from tests.cluster.harness.controllers import WEBHOOKS, Replica
-from tests.cluster.harness.plane import NAMESPACE
-from tests.cluster.runtime.observing import metric, project_namespace, reviews
-from tests.waiting import wait_until
+from testbed.apiserver.client import ApiError
+from testbed.cluster.controllers import WEBHOOKS, Replica
+from testbed.cluster.observing import metric, project_namespace, reviews
+from testbed.cluster.plane import NAMESPACE
+from testbed.waiting import wait_until
 
 SECRET = f"/api/v1/namespaces/{NAMESPACE}/secrets/netqos-controller-tls"
 NAMES = host_names(NAMESPACE, "https://127.0.0.1")

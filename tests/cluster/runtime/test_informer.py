@@ -13,10 +13,10 @@ from netqos.cluster.model.resources import CONFIG_MAPS, PROJECTS, Resource
 from netqos.cluster.placement.modes import choose
 from netqos.cluster.state.options import Options
 from netqos.rig.faults.replies import Body, HalfBody, gone, status
-from tests.apiserver.crds import CRDS
-from tests.apiserver.launch import write_kubeconfig
-from tests.cluster.harness.plane import DEADLINE_S
-from tests.waiting import wait_until
+from testbed.apiserver.crds import CRDS
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.cluster.plane import DEADLINE_S
+from testbed.waiting import wait_until
 
 
 async def until(check):

@@ -11,10 +11,10 @@ import pytest
 
 from netqos.cluster.model.keys import MBPS
 from netqos.cluster.runtime.main import main
-from tests.apiserver.kube import NODES
-from tests.cluster.harness.controllers import LEASE, Replica
-from tests.cluster.runtime.observing import is_admitted, leaders, metric, project_namespace
-from tests.waiting import wait_until
+from testbed.apiserver.kube import NODES
+from testbed.cluster.controllers import LEASE, Replica
+from testbed.cluster.observing import is_admitted, leaders, metric, project_namespace
+from testbed.waiting import wait_until
 
 
 def await_offer(objects):

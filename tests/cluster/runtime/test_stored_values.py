@@ -4,11 +4,11 @@ import json
 import re
 
 from netqos.cluster.model.keys import EXPIRES_ANNOTATION, MBPS
-from tests.apiserver.kube import NODES, pods_path
+from testbed.apiserver.kube import NODES, pods_path
+from testbed.cluster.objects import deployment, deployments_path, pod
+from testbed.cluster.plane import DOMAINS, QUOTAS
+from testbed.waiting import wait_until
 from tests.cluster.admission.calls import annotated, refusal
-from tests.cluster.harness.objects import deployment, deployments_path, pod
-from tests.cluster.harness.plane import DOMAINS, QUOTAS
-from tests.waiting import wait_until
 
 TIMES = ["0001-01-01T00:00:00+23:59", "0001-01-01T00:00:00Z", "9999-12-31T23:59:59-23:59", "\x00"]
 MOST = 2**31 - 1

@@ -1,7 +1,7 @@
 import pytest
 
-from tests.kernel.ebpf.cilium import SOURCE
-from tests.kernel.ebpf_path.programs import compiled
+from testbed.bpf.programs import compiled
+from testbed.podnetworks.cilium import SOURCE
 
 
 @pytest.fixture(scope="session")

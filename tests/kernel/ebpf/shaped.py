@@ -14,8 +14,8 @@ from netqos.testing.filehosts import MemoryState
 from netqos.testing.harness import converge, expect_settled
 from netqos_ebpf.backend import EbpfBackend
 from netqos_ebpf.kernel.datapath import Datapath
-from tests.kernel.ebpf_path.node import ifindex
-from tests.kernel.tchost import make_context
+from testbed.bpf.node import ifindex
+from testbed.namespaces.tchost import make_context
 
 REMOTE = REMOTE_PODS.host(REMOTE_POD, 4)
 """The address of a pod on another node, which the rig's wire stands for."""

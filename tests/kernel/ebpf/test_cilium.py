@@ -14,12 +14,12 @@ from netqos.rig.networks import NETWORKS, overlay_bytes
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing.states import M
-from tests.kernel.ebpf.cilium import DENIED_PORT, cilium_node
+from testbed.bpf.node import deliver
+from testbed.bpf.stand_ins import Programs
+from testbed.podnetworks.cilium import DENIED_PORT, cilium_node
+from testbed.rates import about, assert_rates
 from tests.kernel.ebpf.shaped import REMOTE, node, pod, shaped, towards_remote_pod
 from tests.kernel.ebpf.tunnels import TUNNEL, add_wireguard, sent_bytes, tunnel_of
-from tests.kernel.ebpf_path.node import deliver
-from tests.kernel.ebpf_path.stand_ins import Programs
-from tests.rates import about, assert_rates
 
 pytestmark = pytest.mark.kernel("veth", "bpf", "vxlan", "nft")
 

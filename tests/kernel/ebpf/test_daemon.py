@@ -21,9 +21,9 @@ from netqos.rig.processes import run_tool
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.plan.objects import IngressPlace
-from tests import features
-from tests.rates import about, assert_rates, assert_unless_stalled
-from tests.waiting import pause, wait_until
+from testbed import features
+from testbed.rates import about, assert_rates, assert_unless_stalled
+from testbed.waiting import pause, wait_until
 
 pytestmark = [pytest.mark.kernel("veth", "bpf")]
 

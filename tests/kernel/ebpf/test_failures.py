@@ -28,7 +28,7 @@ from netqos_ebpf.kernel.pin_record import PinsUnreachable
 from netqos_ebpf.kernel.values import UNKNOWN_SLOT, Program
 from netqos_ebpf.plan.objects import HookKey
 from netqos_ebpf.plan.slots import CAPACITY
-from tests.kernel.tchost import make_context
+from testbed.namespaces.tchost import make_context
 
 pytestmark = pytest.mark.kernel("veth", "bpf")
 

@@ -13,10 +13,10 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing import states
 from netqos.testing.states import M
+from testbed.rates import GSO_BYTES, about, assert_rates, shares
+from testbed.waiting import wait_until
 from tests.kernel.ebpf.shaped import node, pod, shaped, towards_remote_pod
 from tests.kernel.ebpf.tunnels import MTU, add_wireguard, process_tunnel, route_pods, tunnel_of
-from tests.rates import GSO_BYTES, about, assert_rates, shares
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.kernel("veth", "bpf", "nft"), pytest.mark.serial]
 

@@ -11,9 +11,9 @@ from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing.states import M
+from testbed.bpf.node import deliver
+from testbed.rates import GSO_BYTES, about, assert_rates
 from tests.kernel.ebpf.shaped import node, pod, shaped
-from tests.kernel.ebpf_path.node import deliver
-from tests.rates import GSO_BYTES, about, assert_rates
 
 pytestmark = pytest.mark.kernel("veth", "bpf", "bridge", "nft")
 

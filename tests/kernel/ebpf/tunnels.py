@@ -15,8 +15,8 @@ from pyroute2 import WireGuard
 from netqos.model.inputs import Tunnel
 from netqos.rig.devices import batch
 from netqos.rig.networks import PODS, REMOTE_PODS
+from testbed.bpf.node import ifindex
 from tests.kernel.ebpf.shaped import REMOTE
-from tests.kernel.ebpf_path.node import ifindex
 
 TUNNEL, PORT, MTU = "tunnel0", 51820, 1420
 _TUNSETIFF, _TUN_WITHOUT_HEADER = 0x400454CA, 0x1001

@@ -4,8 +4,8 @@ from netqos.rig.bpffs import private_bpffs
 from netqos.rig.node import Rig
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import FIRST_SLOT, Uplink
-from tests.kernel.ebpf_path.programs import LOOPBACK, compiled, slot
-from tests.kernel.ebpf_path.stand_ins import StandIns
+from testbed.bpf.programs import LOOPBACK, compiled, slot
+from testbed.bpf.stand_ins import StandIns
 
 
 @pytest.fixture(autouse=True)

@@ -11,9 +11,9 @@ from netqos.rig.node import Rig
 from netqos_ebpf.kernel import errors
 from netqos_ebpf.kernel.datapath import Datapath, remove
 from netqos_ebpf.kernel.values import FIRST_SLOT, Mode, Policy, Program, Tunnel, Uplink
-from tests.kernel.ebpf_path.node import attach_all, counted, deliver, ifindex
-from tests.kernel.ebpf_path.programs import slot
-from tests.waiting import wait_until
+from testbed.bpf.node import attach_all, counted, deliver, ifindex
+from testbed.bpf.programs import slot
+from testbed.waiting import wait_until
 
 TX, RX = Direction
 WEB = FIRST_SLOT

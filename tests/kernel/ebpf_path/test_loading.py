@@ -16,9 +16,9 @@ from netqos.rig.processes import run_tool
 from netqos_ebpf.kernel import errors, layout, pins
 from netqos_ebpf.kernel.datapath import OBJECT_FILE, Datapath, remove
 from netqos_ebpf.kernel.values import FIRST_SLOT, SLOTS, Mode, Policy, Program, Slot, Tunnel, Uplink
-from tests.environment import ROOT
-from tests.kernel.ebpf_path.node import attach_all, counted, deliver
-from tests.kernel.ebpf_path.programs import G, M, bands, compiled, slot
+from testbed.bpf.node import attach_all, counted, deliver
+from testbed.bpf.programs import G, M, bands, compiled, slot
+from testbed.environment import ROOT
 
 TX, RX = Direction
 

@@ -6,7 +6,7 @@ import pytest
 
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import FIRST_SLOT, HOST_SLOT, Mode, Policy, SlotRule
-from tests.kernel.ebpf_path.programs import TCP, M, checksum, ethernet, frame, run, slot
+from testbed.bpf.programs import TCP, M, checksum, ethernet, frame, run, slot
 
 TX, RX = Direction
 NODE = "198.18.0.2"

@@ -11,7 +11,7 @@ from netqos.model.levels import Direction
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Protocol
 from netqos_ebpf.kernel import errors
 from netqos_ebpf.kernel.values import FIRST_SLOT, MAX_RULES, Mode, Policy, SlotRule, rules_digest
-from tests.kernel.ebpf_path.programs import PASS, TCP, UDP, M, frame, run, slot
+from testbed.bpf.programs import PASS, TCP, UDP, M, frame, run, slot
 
 TX, RX = Direction
 POD, RULE = FIRST_SLOT, FIRST_SLOT + 1

@@ -18,7 +18,7 @@ from netqos_ebpf.kernel.values import (
     SlotRule,
     Uplink,
 )
-from tests.kernel.ebpf_path.programs import (
+from testbed.bpf.programs import (
     DROP,
     LOOPBACK,
     MS,
@@ -35,7 +35,7 @@ from tests.kernel.ebpf_path.programs import (
     run,
     slot,
 )
-from tests.waiting import wait_until
+from testbed.waiting import wait_until
 
 TX, RX = Direction
 POD, OTHER, THIRD = FIRST_SLOT, FIRST_SLOT + 1, FIRST_SLOT + 2

@@ -28,10 +28,10 @@ from netqos_ebpf.kernel.values import (
     SlotRule,
     Uplink,
 )
-from tests.kernel.ebpf_path.node import add_fq, attach_all, counted, deliver, ifindex
-from tests.kernel.ebpf_path.programs import M, slot
-from tests.rates import GSO_BYTES, Bounds, assert_rates, at_least
-from tests.waiting import wait_until
+from testbed.bpf.node import add_fq, attach_all, counted, deliver, ifindex
+from testbed.bpf.programs import M, slot
+from testbed.rates import GSO_BYTES, Bounds, assert_rates, at_least
+from testbed.waiting import wait_until
 
 TX, RX = Direction
 WEB, API = FIRST_SLOT, FIRST_SLOT + 1

@@ -22,7 +22,7 @@ from netqos_ebpf.kernel.values import (
     SlotRule,
     Uplink,
 )
-from tests.kernel.ebpf_path.programs import (
+from testbed.bpf.programs import (
     DROP,
     LOOPBACK,
     PASS,

@@ -9,7 +9,7 @@ from netqos.cli.kubectl.commands.health import findings_of
 from netqos.model.levels import Level
 from netqos.rig.bpffs import private_bpffs
 from netqos.rig.daemon import Daemon, complete_config, replace_text, workload
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 M = 1_000_000
 LIMIT_BPS = M

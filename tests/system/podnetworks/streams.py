@@ -7,9 +7,9 @@ import threading
 from collections import Counter
 
 from netqos.rig.meter import udp_framing
-from tests.rates import about, assert_rates
+from testbed.rates import about, assert_rates
+from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import LIMIT_BPS
-from tests.waiting import wait_until
 
 _PAYLOAD = bytes(1000)
 _TICK_S = 0.01

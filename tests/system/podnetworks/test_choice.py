@@ -9,9 +9,9 @@ import pytest
 from netqos.cli.kubectl.commands import health
 from netqos.rig.daemon import netqosctl
 from netqos.rig.node import Rig
+from testbed.waiting import wait_until
 from tests.system.lacking import environment_without
 from tests.system.podnetworks.installation import installed, limited
-from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "bpf", "htb", "ifb", "nft-fib")
 

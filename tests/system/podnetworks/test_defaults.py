@@ -11,13 +11,13 @@ from netqos.rig.daemon import workload
 from netqos.rig.meter import Meter, Source, tcp_framing
 from netqos.rig.networks import OUTSIDE, SERVICES
 from netqos.rig.traffic import TcpDownload, TcpFlow
-from tests.features import find
-from tests.rates import assert_rates, at_least, at_most
+from testbed.features import find
+from testbed.podnetworks.catalog import POD_NETWORKS, outside
+from testbed.rates import assert_rates, at_least, at_most
+from testbed.waiting import eventually, wait_until
 from tests.system.lacking import AZURE_LINUX, environment_without
-from tests.system.podnetworks.catalog import POD_NETWORKS, outside
 from tests.system.podnetworks.installation import GUARANTEES_BPS, LIMIT_BPS, installed, limited
 from tests.system.podnetworks.streams import Streams
-from tests.waiting import eventually, wait_until
 
 pytestmark = [pytest.mark.serial, pytest.mark.emulable, pytest.mark.kernel("tool:iperf3")]
 

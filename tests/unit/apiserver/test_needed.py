@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
+from testbed.environment import Unavailable
 from tests.apiserver.fixtures import needed
-from tests.environment import Unavailable
 
 
 def test_available_resource_is_returned() -> None:

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.conda.lockfile import ENVIRONMENTS, LOCK, Package, read_lock, write_lock
-from tests.conda.programs import PROGRAMS, client_folder, installed, program
-from tests.environment import Unavailable, cache_folder
+from testbed.conda.lockfile import ENVIRONMENTS, LOCK, Package, read_lock, write_lock
+from testbed.conda.programs import PROGRAMS, client_folder, installed, program
+from testbed.environment import Unavailable, cache_folder
 
 FILE = "linux-64/hello-1.0-0.tar.bz2"
 

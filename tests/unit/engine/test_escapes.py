@@ -12,7 +12,7 @@ import pytest
 from netqos.engine import escapes
 from netqos.engine.escapes import EscapeState, PodClasses, PodDevice, Reading
 from netqos.model.levels import Direction
-from tests.environment import ROOT
+from testbed.environment import ROOT
 
 M = 1_000_000
 RECORDED = json.loads((ROOT / "tests" / "data" / "escapes.json").read_text())

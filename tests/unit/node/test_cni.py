@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import json
 
-from tests.node.cni import NETWORKS
+from testbed.node.cni import NETWORKS
 
 
 def test_every_network_has_its_masquerade_and_bandwidth_settings() -> None:

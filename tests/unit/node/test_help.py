@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from tests.environment import ROOT
-from tests.node import __main__ as node
+from testbed.environment import ROOT
+from testbed.node import __main__ as node
 
 COMMAND = re.compile(r"^        ([a-z-]+)\) .*;;$", re.MULTILINE)
 

@@ -2,7 +2,7 @@
 
 import subprocess
 
-from tests.node.keeper import kill_children
+from testbed.node.keeper import kill_children
 
 
 def test_a_child_without_a_parent_death_signal_is_killed():

@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from tests.node.runtime import Restarter
+from testbed.node.runtime import Restarter
 
 
 class FakeService:

@@ -18,8 +18,8 @@ from netqos.kube.client import Connection
 from netqos.rig.faults.certificates import make_certificate
 from netqos.sources.kubelet import Kubelet
 from netqos.testing.clock import FakeClock
+from testbed.waiting import wait_until
 from tests.unit.kube.test_pods import pod
-from tests.waiting import wait_until
 
 
 class Server(ThreadingHTTPServer):

@@ -19,9 +19,9 @@ from netqos.cli.output.terminal import Terminal
 from netqos.engine.control.reasons import DecisionContext
 from netqos.model.levels import PerLevel
 from netqos.status.view import StreamItem
+from testbed.waiting import eventually
 from tests.unit.cli.daemon import answering, running
 from tests.unit.status.sample import QUIET, RX_CONTEXT, TX_CONTEXT, M, SampleAgent
-from tests.waiting import eventually
 
 Captured = pytest.CaptureFixture[str]
 

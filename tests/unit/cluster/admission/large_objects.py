@@ -2,8 +2,8 @@
 
 import json
 
+from testbed.cluster.objects import deployment, pod
 from tests.cluster.admission.calls import EGRESS, PROTECTED, RULES
-from tests.cluster.harness.objects import deployment, pod
 
 NETWORK_QOS = "koordinator.sh/networkQOS"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

@@ -12,8 +12,8 @@ from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.kinds import Defaults, ProjectSpec
 from netqos.model.levels import Level
 from netqos.settings.values import Settings
+from testbed.cluster.objects import pod
 from tests.cluster.admission.calls import CLASS, EGRESS, EGRESS_MBPS, LEVEL, PROTECTED, rule, toleration
-from tests.cluster.harness.objects import pod
 
 SETTINGS = Settings()
 BURSTABLE = [{"name": "main", "resources": {"requests": {"cpu": "1"}}}]

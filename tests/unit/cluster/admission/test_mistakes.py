@@ -11,7 +11,7 @@ from netqos.cluster.admission.review import parse_review
 from netqos.cluster.model.resources import Resource
 from netqos.cluster.model.workloads import PartPaths, WorkloadKind
 from netqos.settings.values import Settings
-from tests.cluster.harness.objects import template
+from testbed.cluster.objects import template
 from tests.unit.cluster.admission.test_routes import review
 
 WORKER = {"replicas": 9, "template": template()}

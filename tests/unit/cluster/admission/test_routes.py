@@ -18,8 +18,8 @@ from netqos.cluster.model.records import parse_namespace, parse_node
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.settings.values import Settings
+from testbed.cluster.objects import deployment, pod
 from tests.cluster.admission.calls import EGRESS_MBPS, HEAVY, LEVEL, PROJECT
-from tests.cluster.harness.objects import deployment, pod
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 EXPIRES, PAST = "netqos.koordinator.sh/expires", "2001-01-01T00:00:00Z"

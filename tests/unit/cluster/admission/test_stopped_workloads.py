@@ -9,9 +9,9 @@ import pytest
 from netqos.cluster.admission.own_kinds import judge_own_kind
 from netqos.cluster.model.resources import DAEMON_SETS, NAMESPACES, PODS, PROJECTS, QUOTAS
 from netqos.cluster.model.review import CREATE, UPDATE, Review
+from testbed.cluster.quotas import attempt
 from tests.cluster.admission.calls import rule
 from tests.cluster.quota.sequences import owned_by, workload
-from tests.cluster.quota.support import attempt
 from tests.unit.cluster.quota.simulation import Simulation, merged
 from tests.unit.cluster.quota.steps import create
 

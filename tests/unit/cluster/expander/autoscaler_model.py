@@ -29,7 +29,7 @@ from netqos.cluster.placement.room import MBIT, Rooms
 from netqos.cluster.state.view import View
 from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
-from tests.cluster.expander.autoscaler import encode_request, field
+from testbed.cluster.autoscaler import encode_request, field
 
 NODE_MBPS, NODE_CPUS = 1000, 4
 _SCAN_S, _JOIN_S, _READY_S = 10, 60, 30

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from netqos.cluster.model.placement import Mode
-from tests.cluster.quota.support import repeats
+from testbed.cluster.quotas import repeats
 from tests.unit.cluster.expander.autoscaler_model import NODE_CPUS, Cluster
 
 

@@ -9,7 +9,7 @@ import pytest
 from netqos.cluster.expander.wire import decode_request
 from netqos.errors import Rejected
 from netqos.settings.values import Settings
-from tests.cluster.expander.autoscaler import NEW, OLD, encode_request, field
+from testbed.cluster.autoscaler import NEW, OLD, encode_request, field
 
 NODE = field(1, field(11, field(1, b"rack") + field(2, b"a")))
 

@@ -1,6 +1,6 @@
 """The real webhooks, ledgers and resync of one replica, behind an API server that is a dictionary.
 
-Its client has the methods of tests.apiserver.client.Api that the tests need. Watches have no delay unless a test
+Its client has the methods of testbed.apiserver.client.Api that the tests need. Watches have no delay unless a test
 holds them back. stock_controllers.py creates the pods.
 """
 
@@ -26,7 +26,7 @@ from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.cluster.state.watches import create_informers
 from netqos.settings.values import Settings
-from tests.apiserver.client import ApiError
+from testbed.apiserver.client import ApiError
 
 MANAGER = "system:kube-controller-manager"
 M = 10**6

@@ -12,7 +12,7 @@ import zlib
 
 from netqos.cluster.model.documents import parse_time
 from netqos.cluster.model.resources import PODS, REPLICA_SETS
-from tests.apiserver.client import ApiError
+from testbed.apiserver.client import ApiError
 from tests.cluster.quota.sequences import is_live, owned_by, owner_uid
 from tests.unit.cluster.quota.simulation import MANAGER, merged
 

@@ -8,8 +8,8 @@ import pytest
 
 from netqos.cluster.model.resources import HPAS, PROJECTS, REPLICA_SETS
 from netqos.cluster.state.options import load_settings
+from testbed.cluster.quotas import refusal
 from tests.cluster.quota.sequences import limited, owned_by, workload
-from tests.cluster.quota.support import refusal
 from tests.unit.cluster.quota.simulation import MANAGER, merged
 from tests.unit.cluster.quota.steps import create, delete_pods, limits, path, set_quota
 from tests.unit.cluster.quota.stock_controllers import settle, step

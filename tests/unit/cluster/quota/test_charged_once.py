@@ -9,9 +9,9 @@ import pytest
 
 from netqos.cluster.model.resources import JOBS, QUOTAS
 from netqos.cluster.quota import review
-from tests.apiserver.client import ApiError
+from testbed.apiserver.client import ApiError
+from testbed.cluster.quotas import refusal
 from tests.cluster.quota.sequences import KINDS, Sequence, backup, owned_by, workload
-from tests.cluster.quota.support import refusal
 from tests.unit.cluster.quota.simulation import merged
 from tests.unit.cluster.quota.steps import add_rack, create, limits, path, set_quota
 from tests.unit.cluster.quota.stock_controllers import settle, step

@@ -11,8 +11,8 @@ from netqos.cluster.model.documents import parse_time
 from netqos.cluster.model.placement import Mode, Placement
 from netqos.cluster.model.resources import HPAS, PODS, QUOTAS
 from netqos.cluster.quota import writes
+from testbed.cluster.quotas import EGRESS, attempt, refusal
 from tests.cluster.quota.sequences import KINDS, autoscaler, generated, limited, requesting, workload
-from tests.cluster.quota.support import EGRESS, attempt, refusal
 from tests.unit.cluster.quota.simulation import MANAGER
 from tests.unit.cluster.quota.steps import add_rack, create, limits, path
 from tests.unit.cluster.quota.stock_controllers import settle, step

@@ -10,7 +10,7 @@ from netqos.cluster.model.keys import EXPIRES_ANNOTATION
 from netqos.cluster.model.resources import EVENTS
 from netqos.cluster.quota.expiry_loop import ExpiryLoop
 from netqos.kube.responses import connection_failure
-from tests.cluster.quota.support import refusal
+from testbed.cluster.quotas import refusal
 from tests.unit.cluster.quota.steps import create, path, set_quota
 
 HOUR = 3600

@@ -10,9 +10,9 @@ import pytest
 from netqos.cluster.ledgers.ledger import RESERVATION_S
 from netqos.cluster.model.placement import Mode, Placement
 from netqos.cluster.model.resources import PODS, QUOTAS
-from tests.apiserver.client import ApiError
+from testbed.apiserver.client import ApiError
+from testbed.cluster.quotas import refusal, repeats
 from tests.cluster.quota.sequences import Sequence, generated, workload
-from tests.cluster.quota.support import refusal, repeats
 from tests.unit.cluster.quota.stock_controllers import settle, step
 
 MOST = 1000

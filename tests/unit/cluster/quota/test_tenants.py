@@ -12,8 +12,8 @@ from netqos.cluster.model.resources import JOBS, NAMESPACES, PODS, PROJECTS, QUO
 from netqos.cluster.model.workloads import BUILT_IN_KINDS
 from netqos.cluster.placement.room import Rooms
 from netqos.settings.values import CustomKind, Settings
+from testbed.cluster.quotas import EGRESS, attempt, refusal
 from tests.cluster.quota.sequences import backup, owned_by, workload
-from tests.cluster.quota.support import EGRESS, attempt, refusal
 from tests.unit.cluster.quota.simulation import MANAGER, merged
 from tests.unit.cluster.quota.steps import add_rack, create, delete_pods, limits, path, pods
 from tests.unit.cluster.quota.stock_controllers import settle, step

@@ -9,7 +9,7 @@ from netqos.cluster.quota.resync import Census
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.settings.values import Settings
-from tests.cluster.harness.objects import pod
+from testbed.cluster.objects import pod
 
 
 def test_a_namespace_that_cannot_be_counted_gets_one_event_and_the_others_are_counted(monkeypatch):

@@ -20,7 +20,7 @@ from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.loop.tick import Attachment
 from netqos.settings.values import LoopSettings
 from netqos.testing import states
-from tests.waiting import eventually
+from testbed.waiting import eventually
 
 UNIT = Unit(Direction.TX, IfName("up0"))
 RX_UNIT = Unit(Direction.RX, IfName("netqos-ifb"))

@@ -1,0 +1,1 @@
+"""The control planes, nodes and networks that tests, benchmarks and tools share."""

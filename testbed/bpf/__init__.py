@@ -1,0 +1,1 @@
+"""Run the BPF programs on single packets."""

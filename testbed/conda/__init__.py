@@ -1,0 +1,1 @@
+"""Upstream programs from conda-forge."""

@@ -1,0 +1,65 @@
+"""Servers from Debian, unpacked into the cache folder. Installing their packages would start a service.
+
+`python -m testbed.debian` fetches all of them, for tests that later run without a network.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from testbed.environment import Unavailable, cache_folder
+
+PACKAGES = {"prometheus": "prometheus", "promtool": "prometheus", "docker-registry": "docker-registry"}
+"""The package of each program. They link only to libc."""
+
+OVN_PACKAGES = (
+    *("openvswitch-common", "openvswitch-switch", "ovn-common", "ovn-central", "ovn-host"),
+    *("libevent-2.1-7", "libnuma1", "libunbound8", "libxdp1"),
+)
+"""Open vSwitch and OVN, and the libraries that only they need."""
+
+
+def program(name: str) -> Path:
+    """Return the path of a program in `PACKAGES`. Raises `Unavailable` if apt cannot fetch it."""
+    return unpacked(PACKAGES[name]) / "usr" / "bin" / name
+
+
+def unpacked(package: str) -> Path:
+    """Return the folder with a package's files. Raises `Unavailable` if apt cannot fetch it."""
+    folder = cache_folder() / "debian" / package
+    if not folder.exists():
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
+            files = extract(package, Path(scratch))
+            with contextlib.suppress(OSError):  # another process was faster
+                files.rename(folder)
+    return folder
+
+
+def extract(package: str, scratch: Path) -> Path:
+    """Download a package into an empty folder, and return the folder below it that holds the package's files."""
+    run("apt-get", "download", package, cwd=scratch)
+    (archive,) = scratch.glob("*.deb")
+    run("dpkg-deb", "--extract", str(archive), str(scratch / "unpacked"))
+    return scratch / "unpacked"
+
+
+def run(*command: str, cwd: Path | None = None) -> str:
+    """Return a command's output. Raises `Unavailable` if it fails."""
+    done = subprocess.run(["env", "LC_ALL=C", *command], cwd=cwd, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        output = (done.stderr.strip() or "no output").splitlines()[-1]
+        raise Unavailable(f"`{' '.join(command)}` failed: {output} (are apt's lists fresh? apt-get update)")
+    return done.stdout
+
+
+if __name__ == "__main__":
+    try:
+        for needed in (*PACKAGES.values(), *OVN_PACKAGES):
+            unpacked(needed)
+    except Unavailable as problem:
+        sys.exit(str(problem))

@@ -1,0 +1,1 @@
+"""Lines and shaped nodes in network namespaces."""

@@ -1,0 +1,78 @@
+"""A node whose API server reaches its kubelet and pods, so that `kubectl exec` and `logs` work, and a second node."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from types import SimpleNamespace
+
+from netqos.rig.devices import batch, default_via
+from netqos.rig.faults.relay import Relay
+from netqos.rig.namespaces import scratch_folder
+from netqos.rig.processes import run_tool
+from testbed.environment import ROOT
+from testbed.node.cni import NETWORKS
+from testbed.node.machine import Machine
+from testbed.node.programs import NodePrograms
+from testbed.node.realnode import RealNode, service_rules
+from testbed.node.runtime import Containerd, kubelet
+from testbed.node.service_proxy import apiserver_flags
+
+SECOND = "worker-2"
+
+
+@contextmanager
+def reachable_node(programs: NodePrograms) -> Iterator[RealNode]:
+    """Start a node with service accounts, whose kubelet trusts a client certificate of the API server."""
+    with ExitStack() as stack:
+        folder = stack.enter_context(scratch_folder("reachable"))
+        socket, certificate, key = folder / "proxy.sock", folder / "client.crt", folder / "client.key"
+        request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1"]
+        subject = "/O=system:masters/CN=kube-apiserver"
+        run_tool([*request, "-subj", subject, "-out", str(certificate), "-keyout", str(key)])
+        flags = [
+            *apiserver_flags(socket),
+            "--kubelet-preferred-address-types=InternalIP",
+            f"--kubelet-client-certificate={certificate}",
+            f"--kubelet-client-key={key}",
+        ]
+        node = stack.enter_context(RealNode(programs, accounts=True, flags=flags))
+        command = ["env", f"--chdir={ROOT}", sys.executable, "-m", "testbed.node.service_proxy", str(socket)]
+        proxy = stack.enter_context(node.node.popen(command))
+        stack.callback(proxy.kill)
+        file = node.machine.folder / "kubelet.json"
+        configuration = json.loads(file.read_text(encoding="utf-8"))
+        configuration["authentication"]["x509"] = {"clientCAFile": str(certificate)}
+        file.write_text(json.dumps(configuration), encoding="utf-8")
+        node.kubelet.stop()
+        node.kubelet.launch()
+        yield node
+
+
+@contextmanager
+def second_node(first: RealNode, programs: NodePrograms) -> Iterator[Containerd]:
+    """Turn the wire of a reachable node into the node `worker-2`, without waiting for it. Yield its runtime."""
+    wire, folder = first.wire, first.folder / SECOND
+    folder.mkdir()
+    port = int(first.server.access.url.rpartition(":")[2])
+    batch(wire, [default_via(first.node.address)])
+    wire.set_sysctls({"net/ipv4/ip_forward": 1, "net/ipv4/conf/all/route_localnet": 1})
+    wire.run(["nft", "-f", "-"], text=service_rules(port))
+    with ExitStack() as stack:
+        stack.enter_context(Relay(SimpleNamespace(node=wire, folder=folder), port))
+        machine = Machine(folder, wire, hostname=SECOND)
+        stack.callback(machine.stop)
+        machine.start()
+        containerd = Containerd(machine)
+        containerd.set_network(NETWORKS["ptp"])  # its subnet differs from the first node's
+        containerd.start()
+        containerd.import_image(first.folder / "pod.tar")
+        service = kubelet(
+            machine, programs.kubelet, first.server.access.kubeconfig, node=SECOND, address=wire.address
+        )
+        shutil.copy(first.machine.folder / "kubelet.json", folder)
+        service.launch()
+        yield containerd

@@ -1,0 +1,77 @@
+"""Run a command under another kernel, in an emulated machine that can read but not modify the host's files.
+
+The guest has no external network. Its clock advances one nanosecond per instruction, so its programs see the same
+slow machine however busy the host is. While the guest is idle, its clock follows the host's.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from testbed.environment import Unavailable
+from testbed.vm.kernels import Kernel
+
+_ROOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
+_PASSED_ON = ("PATH", "HOME", "CI", "VIRTUAL_ENV")
+# With address randomization, QEMU would retranslate a program each time it starts.
+_KERNEL_OPTIONS = "console=ttyS0 quiet panic=-1 oops=panic mitigations=off norandmaps init_on_alloc=0"
+
+
+def run(kernel: Kernel, command: Sequence[str], *, is_steady: bool = False) -> int:
+    """Run a command as root in the guest, forwarding its output; return its exit code.
+
+    With `is_steady`, the guest is never idle. Raises `Unavailable`, with the end of the kernel log, if the guest exits
+    before the command does.
+    """
+    with tempfile.TemporaryDirectory(prefix="netqos-vm-") as name:
+        folder = Path(name)
+        _pack(kernel, _job(command, is_steady=is_steady), folder)
+        for port in ("log", "code"):
+            (folder / port).touch()
+        subprocess.run(_qemu(kernel), cwd=folder, stdin=subprocess.DEVNULL, check=False)
+        if code := (folder / "code").read_text(encoding="ascii").strip():
+            return int(code)
+        log = (folder / "log").read_text(encoding="utf-8", errors="replace")
+        raise Unavailable(f"the guest ended before its command; its kernel's log ends with\n{log[-4000:]}")
+
+
+def _pack(kernel: Kernel, job: str, folder: Path) -> None:
+    """Write `initramfs`, with the job and the files that `init` needs to mount the host's file system."""
+    root = folder / "root"
+    for part in ("bin", "modules"):
+        (root / part).mkdir(parents=True)
+    shutil.copy("/bin/busybox", root / "bin")
+    shutil.copy(Path(__file__).with_name("init"), root)
+    for place, module in enumerate(kernel.modules(*_ROOT_MODULES)):
+        shutil.copy(module, root / "modules" / f"{place:02}-{module.name}")
+    (root / "kernel").write_text(str(kernel.folder.resolve()), encoding="utf-8")
+    (root / "job").write_text(job, encoding="utf-8")
+    names = "\n".join(str(one.relative_to(root)) for one in sorted(root.rglob("*")))
+    archive = ["busybox", "cpio", "-o", "-H", "newc", "-F", "../initramfs"]
+    subprocess.run(archive, input=names, cwd=root, text=True, check=True, capture_output=True)
+
+
+def _job(command: Sequence[str], *, is_steady: bool) -> str:
+    variables = [f"{name}={os.environ[name]}" for name in _PASSED_ON if name in os.environ]
+    job = shlex.join(["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/tmp", "NO_COLOR=1", *variables, *command])
+    spin = shlex.join([sys.executable, "-IS", str(Path(__file__).with_name("spin.py"))])
+    return f"{spin} &\n{job}" if is_steady else job
+
+
+def _qemu(kernel: Kernel) -> list[str]:
+    return [
+        *("setpriv", "--pdeathsig", "KILL"),
+        *("qemu-system-x86_64", "-nodefaults", "-no-reboot", "-display", "none", "-m", "2G"),
+        *("-accel", "tcg", "-icount", "shift=0"),
+        *("-cpu", "Nehalem"),  # x86-64-v2, which some Python wheels need and QEMU's default lacks
+        *("-kernel", str(kernel.image), "-initrd", "initramfs", "-append", _KERNEL_OPTIONS),
+        *("-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"),
+        *("-serial", "file:log", "-serial", "stdio", "-serial", "file:code"),
+    ]

@@ -1,0 +1,1 @@
+"""Builders, generators and the cluster demo."""

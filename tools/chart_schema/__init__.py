@@ -1,0 +1,1 @@
+"""Generate the chart's schema."""
