@@ -1,51 +1,121 @@
-"""The README's Kubernetes quick start, with Debian's registry on loopback and a node that lacks the image."""
+"""The README's Kubernetes section, on two real nodes that pull the image from Debian's registry on loopback."""
 
 from __future__ import annotations
 
 import os
 import re
+import sys
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from netqos.rig.faults.relay import Relay
+from netqos.rig.traffic import Traffic
+from testbed.apiserver.kube import CORE, NODES, Kube
 from testbed.environment import ROOT
 from testbed.node.cluster import Cluster
-from testbed.node.realnode import RealNode
+from testbed.node.footprint import footprint
+from testbed.node.pods import Pods
+from testbed.node.reachable import SECOND, reachable_node, second_node
+from testbed.waiting import eventually, wait_until
 from tests.release.registry import registry
 from tests.tutorials import Shell
 
+M = 10**6
+
 
 @pytest.fixture
-def registry_port(tmp_path):
-    with registry(tmp_path) as port:
-        yield port
-
-
-@pytest.mark.timeout(600)
-def test_quick_start_ends_with_levels_enforced(
-    node_programs, image_archive, renderer, *, registry_port, tmp_path
-):
-    section = (ROOT / "README.md").read_text(encoding="utf-8").partition("## Run it in Kubernetes")[2]
-    block = re.search(r"(^    .*\n)+", section, re.MULTILINE)[0]
-    host = f"127.0.0.1:{registry_port}"
-    release, install = block.replace("\\\n", "").replace("registry.example.com", host).splitlines()
-    with RealNode(node_programs, accounts=True) as node, Relay(node, registry_port):
+def site(node_programs, image_archive, renderer, tmp_path):
+    """Provide the two nodes, of which the first is the pool `batch`, and a user's shell."""
+    with ExitStack() as stack:
+        port = stack.enter_context(registry(tmp_path))
+        node = stack.enter_context(reachable_node(node_programs))
+        stack.enter_context(second_node(node, node_programs))
+        stack.enter_context(Relay(node, port))
+        stack.enter_context(Relay(SimpleNamespace(node=node.wire, folder=node.folder / SECOND), port))
         cluster = Cluster(node)
-        environment = {
-            "KUBECONFIG": str(node.server.access.kubeconfig),
-            "PATH": f"{renderer}:{os.environ['PATH']}",
-        }
-        with Shell(HELM_CACHE_HOME=str(tmp_path / "helm"), **environment) as shell:
-            for command in (f"{release} --output {tmp_path / 'dist'}", install):
-                status, output = shell.run(f"{command} --plain-http </dev/null")
-                assert status == 0, output
-        written = sorted(one.suffix or one.name for one in (tmp_path / "dist").iterdir())
-        assert written == [".json", ".tar", ".tgz", ".whl", "SHA256SUMS"]
-        cluster.wait_rolled_out()
-        assert re.fullmatch(rf"{host}/netqos:.+@sha256:\w+", cluster.pod()["spec"]["containers"][0]["image"])
-        directions = cluster.client.get("/v1/status")["directions"]
-        assert [one["not_enforced"] or "" for one in directions.values()] == ["", ""]
-        assert all(
-            level["guarantee_bps"] > 0 for one in directions.values() for level in one["levels"].values()
+        node.api.patch(f"{NODES}/{node.name}", {"metadata": {"labels": {"pool": "batch"}}})
+        wait_until(lambda: len(node.api.get(NODES)["items"]) == 2)
+        shell = Shell(
+            HELM_CACHE_HOME=str(tmp_path / "helm"),
+            KUBECONFIG=str(node.server.access.kubeconfig),
+            PATH=os.pathsep.join((str(renderer), str(Path(sys.executable).parent), os.environ["PATH"])),
         )
-        assert node.node.run(["tc", "class", "show", "dev", node.uplink]).stdout.count("class htb") > 3
+        stack.enter_context(shell)
+
+        def run(command, *, code=0):
+            status, output = shell.run(f"{command} </dev/null")
+            assert status == code, output
+            return output
+
+        yield SimpleNamespace(node=node, cluster=cluster, host=f"127.0.0.1:{port}", run=run)
+
+
+def readme_commands(host):
+    section = (ROOT / "README.md").read_text(encoding="utf-8").partition("## Run it in Kubernetes")[2]
+    text = section.replace("\\\n", "").replace("registry.example.com", host)
+    return re.findall(r"^    ([^#\n]+)", text, re.MULTILINE)
+
+
+def kernel_objects(node):
+    """Take a snapshot. The kernel turns a pod device's txqlen of 0 into 1000 with its first qdisc, for good."""
+    found = footprint(node)
+    links = (re.sub(r"^(ifname=veth.*txqlen=)None", r"\g<1>1000", link) for link in found.links)
+    return replace(found, links=tuple(links), files=(), cgroups=())
+
+
+def start_bulk_pod(site):
+    kube = Kube(site.node.api, "shop", node=site.node.name)
+    site.cluster.wait_for_account(kube.namespace)
+    pods = Pods(site.node, kube)
+    pods.start(
+        "bulk",
+        labels={"koordinator.sh/qosClass": "BE"},
+        annotations={"koordinator.sh/ingress-bandwidth": "2M"},
+    )
+    return pods
+
+
+@pytest.mark.serial
+@pytest.mark.timeout(900)
+def test_install_observing_look_enforce_on_one_pool_check_and_back_out(site, tmp_path):
+    node, cluster, run = site.node, site.cluster, site.run
+    release, install, status, throttled, enforce, check, back_out = readme_commands(site.host)[:7]
+    run(f"{release} --output {tmp_path / 'dist'} --plain-http")
+    written = sorted(path.suffix or path.name for path in (tmp_path / "dist").iterdir())
+    assert written == [".json", ".tar", ".tgz", ".whl", "SHA256SUMS"]
+
+    def ingress():
+        return cluster.client.get("/v1/status")["directions"]["rx"]
+
+    with Traffic(start_bulk_pod(site)) as traffic:
+        flow = traffic.download("bulk")
+        flow.start(rate_bps=10 * M)
+        untouched = kernel_objects(node)
+
+        run(f"{install} --plain-http")
+        run("kubectl netqos status --wait")
+        agents = node.api.get(f"{CORE}/namespaces/netqos-system/pods")["items"]
+        assert re.fullmatch(rf"{site.host}/netqos:.+@sha256:\w+", agents[0]["spec"]["containers"][0]["image"])
+        wait_until(lambda: "/bulk" in run(throttled))
+        assert re.search(r"observing +2 nodes.*/bulk ingress: up to \S+ against 2M", run(status), re.DOTALL)
+        assert kernel_objects(node) == untouched
+
+        run(enforce)
+        run(check)
+        assert all(level["enforced"] and level["guarantee_bps"] for level in ingress()["levels"].values())
+        wait_until(lambda: M < ingress()["levels"]["L2"]["mean_rate_bps"] < 3 * M)
+        assert re.search(rf"observing +1 node \({SECOND}\)", run(status))
+        assert "htb" in node.node.run(["tc", "qdisc", "show"]).stdout
+        assert "htb" not in node.wire.run(["tc", "qdisc", "show"]).stdout
+
+        run(back_out)
+        assert eventually(lambda: kernel_objects(node) == untouched), untouched.differences(
+            kernel_objects(node)
+        )
+        wait_until(lambda: ingress()["levels"]["L2"]["mean_rate_bps"] > 8 * M)
+        assert "observing" in run(check, code=1)
+        flow.check()

@@ -17,7 +17,7 @@ from netqos.rig import daemon as daemons
 from netqos.rig.daemon import Daemon, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
-from testbed.waiting import eventually
+from testbed.waiting import eventually, wait_until
 from tests.unit.netqos_terway import reader
 
 pytestmark = pytest.mark.kernel("veth", "nft")
@@ -187,3 +187,19 @@ def test_backend_is_unavailable_without_net_cls(rig: Rig) -> None:
         assert not (rig.folder / "qos").exists()
     finally:
         daemon.stop()
+
+
+def test_observing_withdraws_the_limits_but_leaves_files_that_it_never_wrote(rig: Rig) -> None:
+    observing, file = document(rig), rig.folder / "qos" / "global_bps_config"
+    observing["node"]["mode"] = "observe"
+    file.parent.mkdir()
+    file.write_text("hw_tx_bps_max=1000000\n")
+    foreign = files(rig)
+    with daemons.running(rig, observing) as daemon:
+        assert files(rig) == foreign
+        file.unlink()
+        daemon.configure(document(rig))
+        wait_until(lambda: file.exists() and (daemon.paths.net / "node").exists())
+        daemon.configure(observing)
+        wait_until(lambda: not file_names(rig))
+        assert (list(daemon.paths.net.glob("*")), rig.node.run(["nft", "list", "tables"]).stdout) == ([], "")
