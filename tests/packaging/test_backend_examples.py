@@ -7,6 +7,7 @@ import inspect
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import textwrap
@@ -18,15 +19,17 @@ import pytest
 from netqos.backend import Backend, BackendContext
 
 PAGE = Path(__file__).parents[2] / "docs" / "writing-a-backend.md"
-FENCE = re.compile(r"^```\w+ (\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+POLICE = Path(__file__).parents[1] / "data" / "police"
+FENCE = re.compile(r'^```\w+ title="(\S+)"\n(.*?)^```$', re.MULTILINE | re.DOTALL)
 
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Write the page's code blocks to the paths that their fences name."""
+    """Write the page's code blocks to the paths that their fences name, beside the second example's files."""
     folder = tmp_path_factory.mktemp("ferry")
     shown = dict(FENCE.findall(PAGE.read_text(encoding="utf-8")))
-    assert len(shown) == 5
+    assert len(shown) == 3
+    shutil.copytree(POLICE, folder, dirs_exist_ok=True)
     for name, text in shown.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text, encoding="utf-8")

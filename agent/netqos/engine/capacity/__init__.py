@@ -1,1 +1,1 @@
-"""Estimate the bottleneck bandwidth beyond an uplink. See docs/capacity.md for its known misses."""
+"""Estimate the bottleneck bandwidth beyond an uplink. See docs/limits.md for its known misses."""
