@@ -5,8 +5,8 @@
  * origin of the last packet to the pod in the same flow. Both hooks see a flow as the pod does, so NAT, Services and
  * tunnels make no difference.
  *
- * These programs also run beside the tc backend. So they share no map with the ebpf backend, and zero every buffer,
- * as the verifier demands without CAP_PERFMON. agent/netqos/host/evidence/counting.py mirrors the maps.
+ * These programs also run beside the tc backend. So they share no map with the ebpf backend, and need no
+ * CAP_PERFMON. agent/netqos/host/evidence/counting.py mirrors the maps.
  */
 
 #include <stdbool.h>
@@ -38,6 +38,15 @@ struct counts {
 	} of[2][IFB]; /* by direction and origin */
 };
 
+/* Without CAP_PERFMON, the verifier of Linux 6.1 refuses a narrow write to a stack slot after a wide one. */
+struct scratch {
+	struct flow flow, reply;
+	struct iphdr ipv4;
+	struct ipv6hdr ipv6;
+	__u32 device, origin;
+	__u8 mac;
+};
+
 #define MAP(name, kind, key_type, value_type, entries, flags) \
 	struct {                                              \
 		__uint(type, kind);                           \
@@ -47,36 +56,38 @@ struct counts {
 		__uint(map_flags, flags);                     \
 	} name SEC(".maps")
 
+MAP(nq_scratch, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct scratch, 1, 0);
 MAP(nq_origins, BPF_MAP_TYPE_HASH, __u32, __u32, DEVICES, BPF_F_NO_PREALLOC);
 MAP(nq_counts, BPF_MAP_TYPE_PERCPU_HASH, __u32, struct counts, DEVICES, BPF_F_NO_PREALLOC);
 MAP(nq_flow_origins, BPF_MAP_TYPE_LRU_HASH, struct flow, __u32, 16384, 0);
 
 /* Read the addresses and ports of a unicast TCP or UDP packet. A bridge floods multicast to pods that it is not for. */
-static __always_inline bool parse(struct __sk_buff *skb, struct flow *flow)
+static __always_inline bool parse(struct __sk_buff *skb, struct scratch *scratch)
 {
+	struct flow *flow = &scratch->flow;
 	__u32 offset = ETH_HLEN;
-	__u8 protocol, mac = 0;
+	__u8 protocol;
 
-	if (bpf_skb_load_bytes(skb, 0, &mac, 1) || mac & 1)
+	if (bpf_skb_load_bytes(skb, 0, &scratch->mac, 1) || scratch->mac & 1)
 		return false;
 	if (skb->protocol == bpf_htons(ETH_P_IP)) {
-		struct iphdr ip = {};
+		struct iphdr *ip = &scratch->ipv4;
 
-		if (bpf_skb_load_bytes(skb, offset, &ip, sizeof(ip)) || ip.frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET))
+		if (bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)) || ip->frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET))
 			return false;
-		flow->source[3] = ip.saddr;
-		flow->destination[3] = ip.daddr;
-		protocol = ip.protocol;
-		offset += ip.ihl * 4;
+		flow->source[3] = ip->saddr;
+		flow->destination[3] = ip->daddr;
+		protocol = ip->protocol;
+		offset += ip->ihl * 4;
 	} else if (skb->protocol == bpf_htons(ETH_P_IPV6)) {
-		struct ipv6hdr ip = {};
+		struct ipv6hdr *ip = &scratch->ipv6;
 
-		if (bpf_skb_load_bytes(skb, offset, &ip, sizeof(ip)))
+		if (bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)))
 			return false;
-		__builtin_memcpy(flow->source, &ip.saddr, sizeof(ip.saddr));
-		__builtin_memcpy(flow->destination, &ip.daddr, sizeof(ip.daddr));
-		protocol = ip.nexthdr;
-		offset += sizeof(ip);
+		__builtin_memcpy(flow->source, &ip->saddr, sizeof(ip->saddr));
+		__builtin_memcpy(flow->destination, &ip->daddr, sizeof(ip->daddr));
+		protocol = ip->nexthdr;
+		offset += sizeof(*ip);
 	} else {
 		return false;
 	}
@@ -92,54 +103,77 @@ static __always_inline __u32 origin_in(void *map, const void *key)
 	return origin ? *origin : UNKNOWN;
 }
 
-static __always_inline void remember(const struct flow *flow, __u32 origin)
+static __always_inline void remember(const struct flow *flow, const __u32 *origin)
 {
-	if (origin_in(&nq_flow_origins, flow) != origin)
-		bpf_map_update_elem(&nq_flow_origins, flow, &origin, BPF_ANY);
+	if (origin_in(&nq_flow_origins, flow) != *origin)
+		bpf_map_update_elem(&nq_flow_origins, flow, origin, BPF_ANY);
 }
 
-static __always_inline int count(struct __sk_buff *skb, enum direction direction, __u32 origin)
+static __always_inline int count(struct __sk_buff *skb, struct scratch *scratch, enum direction direction, __u32 origin)
 {
-	__u32 device = skb->ifindex;
-	struct counts *counts = bpf_map_lookup_elem(&nq_counts, &device);
+	struct counts *counts = bpf_map_lookup_elem(&nq_counts, &scratch->device);
 
-	if (counts) {
-		counts->of[direction][origin % IFB].bytes += skb->len;
-		counts->of[direction][origin % IFB].packets++;
+	/* Without CAP_PERFMON, the verifier also restricts variable offsets into a map's value. */
+#pragma unroll
+	for (__u32 each = UNKNOWN; counts && each < IFB; each++) {
+		counts->of[direction][each].bytes += each == origin ? skb->len : 0;
+		counts->of[direction][each].packets += each == origin;
 	}
 	return TC_ACT_UNSPEC;
+}
+
+/* Return this CPU's buffers, cleared for a packet that entered the node through `entry`. */
+static __always_inline struct scratch *begin(struct __sk_buff *skb, __u32 entry)
+{
+	__u32 zero = 0;
+	struct scratch *scratch = bpf_map_lookup_elem(&nq_scratch, &zero);
+
+	if (scratch) {
+		__builtin_memset(&scratch->flow, 0, sizeof(scratch->flow));
+		scratch->flow.device = entry;
+		scratch->device = skb->ifindex;
+	}
+	return scratch;
 }
 
 /* Egress of a pod's host-side device. */
 SEC("tc") int netqos_count_rx(struct __sk_buff *skb)
 {
-	struct flow flow = { .device = skb->ingress_ifindex }, reply = { .device = skb->ifindex };
-	__u32 origin = origin_in(&nq_origins, &flow.device);
+	struct scratch *scratch = begin(skb, skb->ingress_ifindex);
 	struct bpf_sock *sender = skb->sk;
 
-	if (origin == IFB) /* the packet passes this hook for the second time */
+	if (!scratch)
+		return TC_ACT_UNSPEC;
+
+	struct flow *flow = &scratch->flow, *reply = &scratch->reply;
+
+	scratch->origin = origin_in(&nq_origins, &flow->device);
+	if (scratch->origin == IFB) /* the packet passes this hook for the second time */
 		return TC_ACT_UNSPEC;
 	/* A switch in user space hands over frames through a packet socket, and hides where they came from. */
-	if (sender && sender->family == AF_PACKET && !flow.device)
-		origin = UPLINK;
-	if (!parse(skb, &flow))
-		return count(skb, RX, UNKNOWN);
-	if (origin == POD) /* the sender may never get a reply */
-		remember(&flow, POD);
-	__builtin_memcpy(reply.source, flow.destination, sizeof(reply.source));
-	__builtin_memcpy(reply.destination, flow.source, sizeof(reply.destination));
-	reply.ports[0] = flow.ports[1];
-	reply.ports[1] = flow.ports[0];
-	remember(&reply, origin);
-	return count(skb, RX, origin);
+	if (sender && sender->family == AF_PACKET && !flow->device)
+		scratch->origin = UPLINK;
+	if (!parse(skb, scratch))
+		return count(skb, scratch, RX, UNKNOWN);
+	if (scratch->origin == POD) /* the sender may never get a reply */
+		remember(flow, &scratch->origin);
+	reply->device = scratch->device;
+	__builtin_memcpy(reply->source, flow->destination, sizeof(reply->source));
+	__builtin_memcpy(reply->destination, flow->source, sizeof(reply->destination));
+	reply->ports[0] = flow->ports[1];
+	reply->ports[1] = flow->ports[0];
+	remember(reply, &scratch->origin);
+	return count(skb, scratch, RX, scratch->origin);
 }
 
 /* Ingress of a pod's host-side device. */
 SEC("tc") int netqos_count_tx(struct __sk_buff *skb)
 {
-	struct flow flow = { .device = skb->ifindex };
+	struct scratch *scratch = begin(skb, skb->ifindex);
 
-	return count(skb, TX, parse(skb, &flow) ? origin_in(&nq_flow_origins, &flow) : UNKNOWN);
+	if (!scratch)
+		return TC_ACT_UNSPEC;
+	return count(skb, scratch, TX, parse(skb, scratch) ? origin_in(&nq_flow_origins, &scratch->flow) : UNKNOWN);
 }
 
 char LICENSE[] SEC("license") = "Dual BSD/GPL";
