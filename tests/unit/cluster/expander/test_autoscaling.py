@@ -140,7 +140,7 @@ def test_a_capacity_quota_counts_only_once_the_autoscaler_has_validated_it(quota
     assert cluster.sizes == {"a": nodes}
 
 
-# The limits in docs/cluster/autoscaler.md, each with its workaround.
+# The autoscaling limits in docs/limits.md, each with its workaround.
 
 
 @pytest.mark.parametrize(("cache_s", "nodes"), [(math.inf, 0), (60, 1)])
