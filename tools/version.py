@@ -15,10 +15,10 @@ _IMAGE_TAG = r"\bnetqos:"
 _COPIES = {
     "agent/netqos/__init__.py": r'^__version__ = "',
     "daemonset/Containerfile": rf'{_IMAGE_TAG}|image\.version="',
-    "daemonset/README.md": _IMAGE_TAG,
     "daemonset/base/daemonset.yaml": _IMAGE_TAG,
     "daemonset/chart/Chart.yaml": r"^version: |^appVersion: ",
     "daemonset/components/controller/generated.yaml": _IMAGE_TAG,
+    "docs/chart-values.md": _IMAGE_TAG,
     "docs/cli.md": r"  netqos |\bnetqosd ",
     "docs/openapi.json": r"served by netqosd ",
     "docs/releasing.md": r"\bnetqos[-:]",

@@ -139,7 +139,7 @@ def has_koordinators_schema(cluster):
 
 
 def hand_over(cluster, helm, koordinator):
-    """Follow "Install Koordinator after netqos" in daemonset/README.md."""
+    """Follow "Install Koordinator after netqos" in docs/install/helm.md."""
     flags = ["--take-ownership", *(["--force-conflicts"] if helm == "helm4" else [])]
     cluster.run(helm, "install", "koordinator", koordinator, *flags)
 

@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[2]
 UNIT = ROOT / "systemd/netqosd.service"
 PROGRAM = "/usr/local/bin/netqosd"
 
-# Exposure by `systemd-analyze security` in tenths, as systemd/README.md states it.
+# Exposure by `systemd-analyze security` in tenths, as docs/install/systemd.md states it.
 EXPOSURE = 23
 
 
@@ -84,7 +84,7 @@ def test_exposure_matches_the_documentation(unit: Path) -> None:
     assert kept["CapabilityBoundingSet_CAP_SYS_PTRACE"]
     assert kept["CapabilityBoundingSet_CAP_SYS_ADMIN"]
     assert not kept["CapabilityBoundingSet_CAP_NET_ADMIN"]
-    assert f"an exposure of {EXPOSURE / 10}" in (UNIT.parent / "README.md").read_text()
+    assert f"an exposure of {EXPOSURE / 10}" in (ROOT / "docs/install/systemd.md").read_text()
 
 
 def test_unit_matches_the_daemons_exit_codes() -> None:

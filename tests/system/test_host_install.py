@@ -48,7 +48,8 @@ def blocks(name):
 
 
 def block(containing):
-    (found,) = (one for one in blocks("systemd/README.md") if containing in one)
+    scripts = blocks("docs/install/systemd.md") + blocks("docs/install/remove.md")
+    (found,) = (script for script in scripts if containing in script)
     return found
 
 

@@ -21,7 +21,7 @@ from testbed.apiserver.kube import NODES, pods_path
 from testbed.cluster.controllers import LEASE, WEBHOOKS
 from testbed.cluster.objects import pod
 from testbed.cluster.plane import NAMESPACE
-from testbed.manifests import DAEMONSET
+from testbed.environment import ROOT
 from testbed.waiting import wait_until
 from tests.cluster.manifests.test_chart import manifests
 from tools.manifests import UNINSTALL
@@ -87,7 +87,8 @@ def test_a_wrong_namespace_is_pointed_out(own_controllers, plane, capsys):
 
 def test_the_documented_removal_keeps_the_namespace_and_the_crds(plane):
     (selector,) = re.findall(
-        r"manifests . kubectl delete .* -l '(.*)'", (DAEMONSET / "README.md").read_text(encoding="utf-8")
+        r"manifests . kubectl delete .* -l '(.*)'",
+        (ROOT / "docs/install/remove.md").read_text(encoding="utf-8"),
     )
     command = ["delete", "-f", "-", "--ignore-not-found", "-l", selector, "--dry-run=server", "-o", "name"]
     deleted = plane.kubectl(*command, stdin=manifests().stdout).stdout

@@ -88,7 +88,7 @@ def test_all_problems_are_reported_at_once() -> None:
     assert len(refused.value.problems) == 3
 
 
-@pytest.mark.parametrize("page", ["docs/kubernetes.md", "daemonset/README.md"])
+@pytest.mark.parametrize("page", ["docs/kubernetes.md"])
 def test_documented_examples_are_valid(page: str) -> None:
     text = (Path(__file__).parents[3] / page).read_text(encoding="utf-8")
     (shown,) = [part.partition("```")[0] for part in text.split("```yaml\n") if "kind: NodeSLO" in part]

@@ -1,0 +1,95 @@
+site_name: netqos
+site_description: Network bandwidth guarantees and limits for Kubernetes nodes
+site_dir: build/site
+strict: true
+
+theme:
+  name: material
+  font: false # no requests to a font service
+  features: [content.code.copy, navigation.footer, navigation.tabs, search.highlight]
+
+plugins: [search]
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      # GitHub's anchors, so that a link works there and on the site.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+
+# With `strict`, each warning fails the build.
+validation:
+  absolute_links: warn
+  anchors: warn
+  omitted_files: warn
+  unrecognized_links: warn
+
+not_in_nav: /decisions/0*.md
+
+nav:
+  - Start:
+      - Overview: index.md
+      - fit.md
+      - tutorial.md
+      - cluster/tutorial.md
+      - concepts.md
+  - Install:
+      - Helm: install/helm.md
+      - kustomize: install/kustomize.md
+      - systemd: install/systemd.md
+      - The kubectl plugin: install/plugin.md
+      - The controller: install/controller.md
+      - install/rollout.md
+      - install/upgrade.md
+      - install/remove.md
+  - Tasks:
+      - tasks/limit-a-pod.md
+      - tasks/guarantees.md
+      - tasks/cloud.md
+      - tasks/host-traffic.md
+      - tasks/quotas.md
+      - tasks/placement.md
+      - tasks/monitor.md
+  - Troubleshoot:
+      - troubleshooting.md
+      - alerts.md
+  - Reference:
+      - configuration.md
+      - chart-values.md
+      - annotations.md
+      - packets-and-bursts.md
+      - cli.md
+      - kubectl.md
+      - usage.md
+      - status-api.md
+      - metrics.md
+      - findings.md
+      - operating.md
+      - kubernetes.md
+      - networks.md
+      - nftables.md
+      - terway.md
+      - limits.md
+      - Controller:
+          - cluster/README.md
+          - Resources and flags: cluster/reference.md
+          - cluster/admission.md
+          - cluster/quotas.md
+          - cluster/placement.md
+          - cluster/congestion.md
+          - cluster/autoscaler.md
+          - cluster/security.md
+  - Internals:
+      - architecture.md
+      - datapath.md
+      - ebpf.md
+      - bypass.md
+      - loop.md
+      - capacity.md
+      - decisions/README.md
+      - benchmarks.md
+      - comparison.md
+      - writing-a-backend.md
+      - rig.md
+      - releasing.md
