@@ -21,6 +21,7 @@ from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
+from testbed.namespaces.ruleset import without_flows
 
 _BUSY = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=200 * M, pods=_BUSY)
@@ -94,7 +95,7 @@ def _kernel(rig: Rig) -> list[str]:
         *(["tc", "filter", "show", "dev", device, "egress"] for device in hooks),
         ["nft", "-a", "list", "ruleset"],
     ]
-    return [line for command in commands for line in rig.node.run(command).stdout.splitlines()]
+    return [line for command in commands for line in without_flows(rig.node.run(command).stdout).splitlines()]
 
 
 def _stamps(folders: tuple[Path, ...]) -> dict[Path, tuple[int, int]]:

@@ -14,6 +14,7 @@ from netqos.linux import bpf
 from netqos.rig.faults.bpf import ForeignProgram
 from netqos.rig.node import Rig
 from testbed.features import find
+from testbed.namespaces.ruleset import without_flows
 
 NFT = """
 table inet theirs {
@@ -124,5 +125,5 @@ def seen(rig: Rig) -> frozenset[str]:
     with rig.node.entered():
         for index, device in socket.if_nameindex():
             found |= {f"{device} tcx {hook} {bpf.attached(index, hook)}" for hook in ("ingress", "egress")}
-    ruleset = rig.node.run(["nft", "-s", "list", "ruleset"]).stdout
+    ruleset = without_flows(rig.node.run(["nft", "-s", "list", "ruleset"]).stdout)
     return frozenset(found | {table for table in re.split(r"(?m)^(?=table )", ruleset) if table})

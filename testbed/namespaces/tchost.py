@@ -29,6 +29,7 @@ from netqos_tc.backend import TcBackend
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, ElementKey, QueueKey
 from netqos_tc.model.specs import ClassSpec, ElementSpec
+from testbed.namespaces.ruleset import without_flows
 
 UPLINK_INDEX = 77
 UPLINK = states.uplink(index=UPLINK_INDEX)
@@ -131,7 +132,7 @@ class UplinkHost(Harness):
 
     def foreign(self) -> object:
         devices = self.namespace.run(["tc", "qdisc", "show"]).stdout
-        return devices, self.namespace.run(["nft", "list", "ruleset"]).stdout
+        return devices, without_flows(self.namespace.run(["nft", "list", "ruleset"]).stdout)
 
     def comparable(self, specs: Mapping[Hashable, object]) -> object:
         """Name leaves by the owner of their elements, and drop L0's ceiling, which the control loop adjusts."""

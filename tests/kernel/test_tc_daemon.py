@@ -18,6 +18,7 @@ from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
 from netqos.rig.stalls import StallWitness
 from netqos_tc.model.handles import IFB_NAME as IFB
+from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tcnode import send
 from testbed.waiting import eventually
 
@@ -190,7 +191,9 @@ def test_a_foreign_verdict_in_the_table_is_removed_every_time(rig: Rig, daemon: 
 
     def table() -> list[str]:
         """Rule order is ignored, because a recreated chain is listed last."""
-        return sorted(rig.node.run(["nft", "-s", "list", "table", "inet", "netqos"]).stdout.splitlines())
+        return sorted(
+            without_flows(rig.node.run(["nft", "-s", "list", "table", "inet", "netqos"]).stdout).splitlines()
+        )
 
     before = table()
 

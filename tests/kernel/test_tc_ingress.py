@@ -30,6 +30,7 @@ from netqos_tc.kernel.tc import bpf_classifier
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.specs import ElementSpec, RedirectSpec
+from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tchost import make_backend
 from testbed.namespaces.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
 from testbed.rates import assert_unless_stalled
@@ -81,7 +82,7 @@ def leftovers(node: ShapedNode) -> tuple[str, ...]:
         # Linux 6.1 takes up to a second to work out the state of a new link.
         run(["ip", "-o", "link"]).stdout.replace("state UNKNOWN", "state UP"),
         run(["tc", "qdisc"]).stdout,
-        run(["nft", "list", "ruleset"]).stdout,
+        without_flows(run(["nft", "list", "ruleset"]).stdout),
     ]
     names = re.findall(r"^\d+: ([^:@]+)", shown[0], re.MULTILINE)
     return *shown, *(run(["tc", "filter", "show", "dev", one, "egress"], check=False).stdout for one in names)

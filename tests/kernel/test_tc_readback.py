@@ -29,6 +29,7 @@ from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey
 from netqos_tc.model.specs import ClassSpec
 from netqos_tc.sampler import SETTLED_S, Query
+from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tchost import UPLINK, UPLINK_INDEX, UplinkHost
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
@@ -617,16 +618,16 @@ async def test_a_rule_replaced_under_the_same_comment_is_repaired(
     desired = node(1000 * M, states.pod("prod/web", addresses=("10.88.0.10",), rules=rules))
     await converge(backend, desired)
     assert not backend.plan(desired, await backend.observe())
-    good = host.namespace.run(["nft", "list", "table", "inet", "netqos"]).stdout
+    good = without_flows(host.namespace.run(["nft", "list", "table", "inet", "netqos"]).stdout)
     host.namespace.run(["sh", "-ec", EDITS[what]])
-    assert host.namespace.run(["nft", "list", "table", "inet", "netqos"]).stdout != good
+    assert without_flows(host.namespace.run(["nft", "list", "table", "inet", "netqos"]).stdout) != good
     if not ran:
         backend = host.backend()
     else:
         assert not await backend.is_untouched()
     plan = await converge(backend, desired)
     assert len(plan.operations) == 1
-    assert host.namespace.run(["nft", "list", "table", "inet", "netqos"]).stdout == good
+    assert without_flows(host.namespace.run(["nft", "list", "table", "inet", "netqos"]).stdout) == good
     assert not backend.plan(desired, await backend.observe())
     assert await backend.is_untouched()
     await converge(backend, NOTHING)

@@ -19,6 +19,7 @@ from netqos.rig import daemon as daemons
 from netqos.rig.daemon import Daemon, DaemonFailed, replace_text
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
+from testbed.namespaces.ruleset import without_flows
 from testbed.waiting import eventually, wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
@@ -67,7 +68,7 @@ def classes(rig: Rig, *devices: str) -> str:
 
 
 def table(rig: Rig) -> str:
-    return str(rig.node.run(["nft", "list", "table", "inet", "netqos"]).stdout)
+    return without_flows(rig.node.run(["nft", "list", "table", "inet", "netqos"]).stdout)
 
 
 def files(daemon: Daemon) -> dict[str, tuple[int, int]]:
