@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 
 import pytest
 
+from netqos.linux.bpf import counts_peer_redirects
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import workload
 from netqos.rig.meter import Meter, Source, tcp_framing
@@ -102,6 +103,8 @@ def test_rates_hold_and_status_agrees(case):
     backend = case.backend or network.backend
     has_guarantees = backend == "tc" or find("fq").is_present
     warnings = {*case.warnings, *([] if has_guarantees else ["not-enforced-guarantees"])}
+    if case.network.startswith("cilium") and not counts_peer_redirects():
+        warnings.add("ebpf-ingress-may-bypass")
     with network.node((*LIMITED, *GREEDY)) as node:
         rig, peers = node.rig, dict(zip(LIMITED, node.peers, strict=False))
         workloads = [
