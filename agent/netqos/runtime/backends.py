@@ -78,7 +78,8 @@ class BackendSet:
         self, *, build: BuildBackends, make_runner: Callable[[Backend], BackendRunner], state: StateStore
     ) -> None:
         """`build` creates backends from settings; `make_runner` wraps one in a runner with its own control loop."""
-        self.runners: dict[str, BackendRunner] = {}
+        # Replaced and never changed, because other tasks await while they iterate over it.
+        self.runners: Mapping[str, BackendRunner] = {}
         self.findings: tuple[Finding, ...] = ()
         self.choice = Choice()
         self._chosen_for: tuple[object, ...] = ()
@@ -158,7 +159,9 @@ class BackendSet:
             self._chosen_for = ()
         self._used = tuple(one for one in self._used if one != name)
         self.save()
-        await self.runners.pop(name).close()
+        forgotten = self.runners[name]
+        self.runners = {other: runner for other, runner in self.runners.items() if other != name}
+        await forgotten.close()
 
     async def close(self) -> None:
         """Close every backend."""

@@ -246,7 +246,7 @@ class Reconciler:
         forced: bool,
     ) -> None:
         self._standby.end()
-        for name, runner in list(self.backend_set.runners.items()):
+        for name, runner in self.backend_set.runners.items():
             target = self._target(name, desired, enabled)
             await self._reconcile_if_needed(runner, target, results, forced=forced)
             if target is NOTHING and runner.is_cleaned_up:

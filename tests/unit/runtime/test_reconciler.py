@@ -177,6 +177,14 @@ async def test_cleaned_up_backend_is_dropped(host: Host) -> None:
     assert host.state.documents["backends-used"] == ["other"]
 
 
+async def test_a_backend_can_be_dropped_while_another_task_reads_the_counters(host: Host) -> None:
+    agent = host.start(replace(ON, backends=("fake", "other")))
+    await agent.run()
+    reading = iter(agent.reconciler.backend_set.runners)
+    await agent.reconciler.backend_set.forget(next(reading))
+    assert list(reading) == ["other"]
+
+
 async def test_disabled_backend_enforces_until_its_replacement_is_available(host: Host) -> None:
     await host.start().run()
     host.broken.add("other")
