@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from netqos.engine.control.allocate import shares_bps
 from netqos.engine.control.shared_total import FLOOR_PERCENT, HEADROOM, STEPS
 from netqos.engine.control.state import LoopPolicy
+from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.simulation.flows import Demand, Kind
 from netqos.simulation.htb import Member
@@ -79,10 +80,36 @@ def courses(policy: LoopPolicy, traffic: Traffic, *, end_s: float) -> tuple[Cour
 @given(usual(), st.data())
 def test_no_level_is_worse_off_than_under_static_htb(policy: LoopPolicy, data: st.DataObject) -> None:
     """The tolerance is 1.5% of any second: L0 gets the bandwidth of a pausing level one tick late, once per second."""
-    controlled, static = courses(policy, data.draw(pauses(policy)), end_s=3.0)
+    assert_no_worse(policy, data.draw(pauses(policy)))
+
+
+def assert_no_worse(policy: LoopPolicy, traffic: Traffic) -> None:
+    controlled, static = courses(policy, traffic, end_s=3.0)
     for level in Level:
-        lacking = fluids.lacking(controlled, static, level, within_s=1.0) * 8 / policy.total_bps
-        assert lacking <= WORST_SHARE
+        lacking_bps = fluids.lacking(controlled, static, level, within_s=1.0) * 8
+        unseen_bps = reserved_in_unseen_pauses(policy, traffic) if level is Level.L0 else 0
+        assert lacking_bps <= WORST_SHARE * policy.total_bps + unseen_bps
+
+
+def reserved_in_unseen_pauses(policy: LoopPolicy, traffic: Traffic) -> float:
+    """Return what L0 cannot borrow from levels that pause within every tick: the loop reserves their mean."""
+    reserved_bps = 0.0
+    for level in (Level.L1, Level.L2):
+        (demand,) = traffic.demands[level.name]
+        if demand.every_s is not None and demand.every_s <= TICK_S:
+            duty = demand.on_s / demand.every_s
+            reserved_bps += policy.bands[level].guarantee_bps * duty * (1 - duty)
+    return reserved_bps
+
+
+def test_pauses_shorter_than_a_tick_cost_l0_only_borrowed_bandwidth() -> None:
+    levels = PerLevel(
+        *(Band(guarantee_bps=mbps * M, ceiling_bps=60 * M, enabled=True) for mbps in (15, 0, 45))
+    )
+    pulses = Demand(kind=Kind.UDP, rate_bps=43 * M, every_s=TICK_S, on_s=TICK_S / 2)
+    demands = {"L0": (Demand(),), "L1": (Demand(every_s=TICK_S, on_s=TICK_S / 10),), "L2": (pulses,)}
+    policy = LoopPolicy(total_bps=60 * M, bands=levels, lends=True, headroom=0.0)
+    assert_no_worse(policy, Traffic(members=MEMBERS, demands=demands))
 
 
 @pytest.mark.parametrize(
