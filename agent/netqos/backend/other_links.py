@@ -39,8 +39,8 @@ def find(desired: DesiredState, topology: Topology) -> OtherLinks:
             nics.append(ifindex)
         elif devices[ifindex].kind == "bridge":
             bridges.append(ifindex)
-        # On a node that is itself a container, a NIC is a veth like a pod's.
-        elif ifindex not in _pod_routes(desired, topology):
+        # If the node is a container, a NIC is a veth like a pod's. Only a complete pod list tells them apart.
+        elif desired.complete and ifindex not in _pod_routes(desired, topology):
             nics.append(ifindex)
     return OtherLinks(nics=tuple(nics), bridges=tuple(bridges))
 
