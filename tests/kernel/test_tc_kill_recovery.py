@@ -21,6 +21,7 @@ from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos.testing.harness import converge
 from netqos.testing.states import M
+from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tchost import UPLINK, UPLINK_INDEX, UplinkHost, make_backend
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
@@ -126,9 +127,9 @@ def seen(host: UplinkHost) -> tuple[list[str], str]:
     listed = host.namespace.run(["tc", "qdisc", "show"]).stdout
     lines = sorted(re.sub(r" refcnt \d+", "", line).strip() for line in listed.splitlines())
     names = host.namespace.run(["ip", "-br", "link"]).stdout.splitlines()
-    return [*lines, *sorted(line.split()[0] for line in names)], host.namespace.run(
-        ["nft", "list", "ruleset"]
-    ).stdout
+    return [*lines, *sorted(line.split()[0] for line in names)], without_flows(
+        host.namespace.run(["nft", "list", "ruleset"]).stdout
+    )
 
 
 async def apply_state(host: UplinkHost, desired: DesiredState) -> None:
