@@ -29,6 +29,7 @@ class OtherLinks:
 def find(desired: DesiredState, topology: Topology) -> OtherLinks:
     """Select among the devices through which the node routes to a network."""
     devices, uplinks = topology.devices, frozenset(uplink.index for uplink in desired.uplinks)
+    is_container = any(_is_pair(devices[uplink]) for uplink in uplinks & devices.keys())
     nics, bridges = [], []
     for ifindex in sorted(_routed(desired, topology) & devices.keys()):
         stack = _stack(ifindex, devices)
@@ -40,7 +41,7 @@ def find(desired: DesiredState, topology: Topology) -> OtherLinks:
         elif devices[ifindex].kind == "bridge":
             bridges.append(ifindex)
         # If the node is a container, a NIC is a veth like a pod's. Only a complete pod list tells them apart.
-        elif desired.complete and ifindex not in _pod_routes(desired, topology):
+        elif is_container and desired.complete and ifindex not in _pod_routes(desired, topology):
             nics.append(ifindex)
     return OtherLinks(nics=tuple(nics), bridges=tuple(bridges))
 

@@ -13,7 +13,8 @@ NIC, BRIDGE, NEITHER = OtherLinks(nics=(ROUTED,)), OtherLinks(bridges=(ROUTED,))
 PAIR = {"kind": "veth", "peer_namespace": 1}
 CASES = {
     "a NIC": ({ROUTED: {}}, NIC),
-    "a container's NIC": ({ROUTED: PAIR}, NIC),
+    "a container's NIC": ({ROUTED: PAIR, UPLINK: PAIR}, NIC),
+    "a veth of a machine": ({ROUTED: PAIR}, NEITHER),
     "a bond of other NICs": ({ROUTED: {"kind": "bond"}, SPARE: {"master": ROUTED}}, NIC),
     "a VLAN on another NIC": ({ROUTED: {"kind": "vlan", "lower": SPARE}}, NIC),
     "a VLAN on the uplink": ({ROUTED: {"kind": "vlan", "lower": UPLINK}}, NEITHER),
@@ -44,4 +45,4 @@ def test_the_devices_below_decide(fields, expected):
 
 @pytest.mark.parametrize("network", ["192.168.0.1/32", "fe80::/64", "10.88.0.0/24"])
 def test_a_pods_veth_is_no_nic(network):
-    assert links({ROUTED: PAIR}, network) == NEITHER
+    assert links({ROUTED: PAIR, UPLINK: PAIR}, network) == NEITHER
