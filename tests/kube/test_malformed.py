@@ -102,6 +102,7 @@ def test_invalid_annotation_is_reported_and_counted_once(node: Node, kube: Kube,
     wait_until(lambda: "ceil 11Mbit" in node.classes())
     # The throttled share is absent until its first measurement, which would otherwise show as a change.
     wait_until(lambda: None not in [one["throttled_share"] for one in node.pods()["good"]["limits"].values()])
+    wait_until(lambda: "no device" in node.pods()["good"]["evidence"]["egress"]["detail"])
     good, before = node.pods()["good"], node.classes()
     for number, (name, texts) in enumerate(given.items()):
         labels = {key: text for key, text in texts.items() if key == LABEL}

@@ -208,7 +208,15 @@ def test_component_enables_status_publishing_in_the_daemons_configuration(
     assert data["netqos.yaml"] == (DAEMONSET / "base" / "netqos.yaml").read_text(encoding="utf-8")
     assert yaml.safe_load(data["publish-status.yaml"]) == {"kubernetes": {"publishStatus": True}}
     volumes = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["volumes"]
-    assert {one["name"] for one in volumes} == {"config", "net", "run", "state", "cgroup", "terway-backend"}
+    assert {one["name"] for one in volumes} == {
+        "config",
+        "net",
+        "run",
+        "state",
+        "cgroup",
+        "terway-backend",
+        "bpffs",
+    }
     (config,) = [one["configMap"] for one in volumes if one["name"] == "config"]
     assert config["name"] == "netqos"
     assert config["optional"]  # the items also name the files of components that are not in use

@@ -80,6 +80,9 @@ def test_status_pods_and_explain_report_the_applied_state(rig: Rig, daemon: Daem
         "enforced_by": ["tc"],
         "not_enforced": "",
         "throttled_share": 0.0,
+        "burst_bytes": None,
+        "packet_rate": None,
+        "packet_rate_enforced": False,
     }
     assert pods["web"]["limits"]["ingress"] == {
         "bps": 20 * M,
@@ -87,6 +90,9 @@ def test_status_pods_and_explain_report_the_applied_state(rig: Rig, daemon: Daem
         "enforced_by": ["tc"],
         "not_enforced": "",
         "throttled_share": 0.0,
+        "burst_bytes": None,
+        "packet_rate": None,
+        "packet_rate_enforced": False,
     }
     explained = answer(daemon, rig, "explain", "web")
     verdicts = {(one["what"], one["direction"]): one["enforced"] for one in explained["enforcement"]}
