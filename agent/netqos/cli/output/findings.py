@@ -13,7 +13,7 @@ MAX_PER_CODE = 5
 
 
 def show_findings(screen: Screen, findings: Sequence[Json]) -> None:
-    """Print findings with their hints, the most severe first.
+    """Print findings with their codes and hints, the most severe first.
 
     A node may have hundreds of pods, so only the first few findings of each code are shown, with a count of the rest.
     Findings that differ only in their subject are shown once.
@@ -22,11 +22,12 @@ def show_findings(screen: Screen, findings: Sequence[Json]) -> None:
         return
     screen.line()
     screen.line(Span("findings", "head"))
-    for one in summarized(findings):
-        style = SEVERITY_STYLE[one["severity"]]
-        screen.prose("  ", Span(one["severity"], style), "  ", one["subject"], ": ", one["message"], hang=11)
-        if one["hint"]:
-            screen.prose("           ", Span(f"-> {one['hint']}", "dim"), hang=14)
+    for finding in summarized(findings):
+        severity = Span(finding["severity"], SEVERITY_STYLE[finding["severity"]])
+        code = Span("" if finding["code"] in finding["message"] else f" ({finding['code']})", "dim")
+        screen.prose("  ", severity, "  ", finding["subject"], ": ", finding["message"], code, hang=11)
+        if finding["hint"]:
+            screen.prose("           ", Span(f"-> {finding['hint']}", "dim"), hang=14)
 
 
 def summarized(findings: Sequence[Json]) -> list[Json]:
