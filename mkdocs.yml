@@ -8,6 +8,8 @@ theme:
   font: false # no requests to a font service
   features: [content.code.copy, navigation.footer, navigation.tabs, search.highlight]
 
+extra_css: [site.css]
+
 plugins: [search]
 
 markdown_extensions:

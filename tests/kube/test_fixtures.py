@@ -172,7 +172,7 @@ def test_proxy_injects_responses(kube: Kube, apiserver: ApiServer, make_proxy: M
 
 
 def test_killed_playground_server_leaves_no_folder(apiserver_programs: Programs) -> None:
-    command = [sys.executable, "-m", "tests.apiserver", "serve"]
+    command = [sys.executable, "-m", "testbed.apiserver", "serve"]
     serving = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     assert serving.stdout is not None
     kubeconfig = Path(serving.stdout.readline().strip().partition("=")[2])
