@@ -45,7 +45,7 @@ class Installed:
         }
 
     def start(self, *, timeout_s: float) -> subprocess.Popen[str]:
-        env = {**self.env, "DEADLINE_SECONDS": str(timeout_s)}
+        env = {**self.env, "TIMEOUT_SECONDS": str(timeout_s)}
         command = [sys.executable, str(CHART / "cleanup.py")]
         return subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
