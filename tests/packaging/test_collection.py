@@ -13,6 +13,9 @@ from tests.sizes import MAIN_PATHS
 
 pytestmark = [pytest.mark.xdist_group("collection"), pytest.mark.timeout(300)]
 
+_RUN_BY_ANOTHER_TEST = "tests/data/police/tests/test_police.py"
+"""The test of an example backend, which test_backend_examples.py installs and runs."""
+
 _COLLECT = """
 import json, sys, pytest
 
@@ -38,7 +41,7 @@ def markers(tmp_path_factory):
 def test_every_test_file_is_collected(markers):
     folders = [one for one in ROOT.iterdir() if one.is_dir() and not one.name.startswith(".")]
     files = {str(one.relative_to(ROOT)) for folder in folders for one in folder.rglob("test_*.py")}
-    assert files - {name.partition("::")[0] for name in markers} == set()
+    assert files - {name.partition("::")[0] for name in markers} == {_RUN_BY_ANOTHER_TEST}
 
 
 def test_a_folder_name_does_not_take_unit_tests_out_of_the_default_run(markers):
