@@ -168,6 +168,9 @@ async def test_an_unshaped_direction_is_reported_as_not_enforced() -> None:
         "enforced_by": [],
         "not_enforced": "tc does not shape ingress; terway is unavailable: backend terway: this node has no net_cls",
         "throttled_share": None,
+        "burst_bytes": None,
+        "packet_rate": None,
+        "packet_rate_enforced": False,
     }
 
 
@@ -193,6 +196,9 @@ async def test_pods_are_sorted_and_name_the_source_of_each_limit() -> None:
             "enforced_by": ["tc"],
             "not_enforced": "",
             "throttled_share": None,
+            "burst_bytes": None,
+            "packet_rate": None,
+            "packet_rate_enforced": False,
         },
         "ingress": {
             "bps": 20 * M,
@@ -200,6 +206,9 @@ async def test_pods_are_sorted_and_name_the_source_of_each_limit() -> None:
             "enforced_by": ["tc"],
             "not_enforced": "",
             "throttled_share": None,
+            "burst_bytes": None,
+            "packet_rate": None,
+            "packet_rate_enforced": False,
         },
     }
     assert pods[1]["limits"]["egress"] == {
@@ -208,6 +217,9 @@ async def test_pods_are_sorted_and_name_the_source_of_each_limit() -> None:
         "enforced_by": [],
         "not_enforced": "",
         "throttled_share": None,
+        "burst_bytes": None,
+        "packet_rate": None,
+        "packet_rate_enforced": False,
     }
     assert pods[2]["limits"]["ingress"]["not_enforced"] == "the pod has no IP address or cgroup yet"
     assert (pods[2]["overridden"], pods[2]["findings"][0]["code"]) == (True, "invalid-limit")
