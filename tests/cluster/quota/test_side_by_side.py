@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from collections import Counter
 
+import psutil
 import pytest
 
 from testbed.cluster.objects import deployment, deployments_path
 from testbed.cluster.observing import metric
 from testbed.cluster.quotas import at_once, becomes, creations, tenant
-from tests.compat.release import LATEST
+from tests.compat.release import RELEASES, each_of
 
 
 @pytest.mark.timeout(300)
-def test_an_old_and_a_new_replica_admit_exactly_the_quota(own_controllers, objects, tmp_path, monkeypatch):
-    released = LATEST.unpack(tmp_path)
+@each_of(RELEASES[1:])
+def test_an_old_and_a_new_replica_admit_exactly_the_quota(
+    released, own_controllers, objects, tmp_path, monkeypatch
+):
+    source = released.unpack(tmp_path)["PYTHONPATH"]
     controllers = own_controllers.start("--lease-duration=5s")
     old, new = controllers.replicas
     for leader, restarted in ((new, old), (old, new)):
@@ -22,9 +26,10 @@ def test_an_old_and_a_new_replica_admit_exactly_the_quota(own_controllers, objec
         becomes(lambda leader=leader: metric(leader, "leader"), 1)
         with monkeypatch.context() as patch:
             if restarted is old:
-                patch.setenv("PYTHONPATH", released["PYTHONPATH"])
+                patch.setenv("PYTHONPATH", source)
             controllers.revive()
-        assert ["placement_mode" in one.get("/metrics")[1] for one in (old, new)] == [False, True]
+        paths = [psutil.Process(replica.process.pid).environ().get("PYTHONPATH") for replica in (old, new)]
+        assert [path == source for path in paths] == [True, False]
 
         team = tenant(objects, {"egress": "1300M"})
         objects.api.create(deployments_path(team.namespace), deployment("web", 2, egress="100M"))
