@@ -41,7 +41,8 @@ class KubeNode:
         """Return each address's ceiling in the kernel, retrying until the classes are stable during the read."""
         for _ in range(_TRIES):
             classes = self._classes()
-            elements = dict(_ELEMENT.findall(self._show(_MAP)))
+            # A new agent has no table until it has read its Node.
+            elements = dict(_ELEMENT.findall(self.rig.node.run(_MAP, check=False).stdout))
             if self._classes() == classes:
                 return {address: classes.get(target, "no class") for address, target in elements.items()}
         raise RuntimeError("the classes never stopped changing")
