@@ -134,7 +134,7 @@ def test_forwarded_udp_that_takes_a_guarantee_is_reported(daemon):
         sink.bind(("", NODE_PORT))
         download(flows, rig, rig.pod("web"), rig.wire.address, streams=2)
         flows.start()
-        pause(4)  # shows L0's demand
+        pause(7)  # the monitor takes L0's demand from the six seconds before the flood
         flood.start()
         try:
             wait_until(lambda: ("host-downloads-unshaped", "ingress L0") in findings())

@@ -65,6 +65,7 @@ class DownloadsMonitor:
         self._reported: _Shortage | None = None
         self._proven_s = 0.0
         self._level: Level | None = None
+        self._has_checked = False
         self._configured_s = -math.inf
 
     async def run(self, agent: Agent) -> None:
@@ -75,8 +76,10 @@ class DownloadsMonitor:
 
     def check(self, view: AgentView) -> None:
         """Update the finding."""
-        if (level := configured_level(view)) is not self._level:
-            self._level, self._configured_s, self._reported = level, view.now_s, None
+        level = configured_level(view)
+        if self._has_checked and level is not self._level:  # the seconds under the old setting prove nothing
+            self._configured_s, self._reported = view.now_s, None
+        self._level, self._has_checked = level, True
         is_relevant = Enforcement(view).levels(Direction.RX).by
         self._reported = self._select(view) if is_relevant else None
         self.findings = (_finding(self._reported, view),) if self._reported else ()
