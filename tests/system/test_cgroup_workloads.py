@@ -83,8 +83,8 @@ def is_classified_as(rig: Rig, cgroup: Path, leaf: str) -> bool:
     return sent_from(rig, cgroup) == {leaf}
 
 
-def cgroup_map(rig: Rig) -> str:
-    return rig.node.run(["nft", "-n", "list", "map", "inet", "netqos", "cg2"]).stdout
+def table(rig: Rig) -> str:
+    return rig.node.run(["nft", "-n", "list", "table", "inet", "netqos"]).stdout
 
 
 def wait_for(check: Callable[[], bool]) -> None:
@@ -104,7 +104,7 @@ def test_a_unit_is_matched_by_name_in_any_slice(rig: Rig, tree: Path) -> None:
         service = tree / UNIT
         for _ in range(3):
             service.mkdir()
-            wait_for(lambda: "workload:web" in cgroup_map(rig))
+            wait_for(lambda: "workload:web" in table(rig))
             inode = service.stat().st_ino
             (leaf,) = sent_from(rig, service)
             assert len(leaf) == 4
@@ -117,7 +117,7 @@ def test_a_unit_is_matched_by_name_in_any_slice(rig: Rig, tree: Path) -> None:
             assert service.stat().st_ino != inode
             wait_for(partial(is_classified_as, rig, service, leaf))
             remove_cgroup(service)
-            wait_for(lambda: "workload:web" not in cgroup_map(rig))
+            wait_for(lambda: "workload:web" not in table(rig))
 
 
 def test_a_packet_belongs_to_the_cgroup_in_which_its_socket_was_opened(rig: Rig, tree: Path) -> None:
