@@ -15,16 +15,14 @@ from tests.compat.release import RELEASES, each_of
 
 @pytest.mark.timeout(300)
 @each_of(RELEASES[1:])
-def test_an_old_and_a_new_replica_admit_exactly_the_quota(
-    released, own_controllers, objects, tmp_path, monkeypatch
-):
+def test_an_old_and_a_new_replica_admit_exactly_the_quota(released, own_controllers, objects, tmp_path):
     source = released.unpack(tmp_path)["PYTHONPATH"]
     controllers = own_controllers.start("--lease-duration=5s")
     old, new = controllers.replicas
     for leader, restarted in ((new, old), (old, new)):
         restarted.stop()
         becomes(lambda leader=leader: metric(leader, "leader"), 1)
-        with monkeypatch.context() as patch:
+        with pytest.MonkeyPatch.context() as patch:
             if restarted is old:
                 patch.setenv("PYTHONPATH", source)
             controllers.revive()
