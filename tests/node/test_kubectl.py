@@ -70,11 +70,9 @@ def test_the_commands_reach_the_agents(node_programs, image_archive, renderer, t
         first, other = json.loads(netqos("status", "--wait", "-o", "json"))["nodes"]
         assert (first["egress"]["total_bps"], other["node"]) == (200_000_000, SECOND)
 
-        # The checks mostly wait for their traffic, so they run beside each other and the remaining commands.
-        checks = [
-            pool.submit(check_fails_where_shaping_is_bypassed, node, kube, netqos),
-            pool.submit(check_passes_between_two_nodes, netqos),
-        ]
+        check_passes_between_two_nodes(netqos)  # first: beside the bypass, no egress level counts as enforced
+        # This check mostly waits for its traffic, so it runs beside the remaining commands.
+        bypassed = pool.submit(check_fails_where_shaping_is_bypassed, node, kube, netqos)
         [top] = json.loads(netqos("top", "pods", "bulk", "-o", "json"))["pods"]
         assert (top["name"], top["level"]) == ("bulk", "L2")
         an_override_is_set_and_ended(cluster, bulk, netqos)
@@ -88,8 +86,7 @@ def test_the_commands_reach_the_agents(node_programs, image_archive, renderer, t
             pause_s=1,
         )
         the_bypass_is_in_the_status_and_the_bundle(node, netqos, tmp_path / "bundle.tar.gz")
-        for one in checks:
-            one.result()
+        bypassed.result()
         probes = {"labelSelector": "app.kubernetes.io/name=netqos-check"}
         wait_until(lambda: not node.api.get(f"{CORE}/pods", **probes)["items"], "the pods are gone", 60)
 
