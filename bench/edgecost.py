@@ -102,7 +102,7 @@ def _figures(what: str, turns: Mapping[str, list[float]]) -> Iterator[Figure]:
 @contextlib.contextmanager
 def _nodes(backend: str) -> Iterator[_Nodes]:
     with contextlib.ExitStack() as stack:
-        release_env = unpack(_RELEASE, stack.enter_context(scratch_folder("release")))  # type: ignore[no-untyped-call]
+        release_env = unpack(_RELEASE, stack.enter_context(scratch_folder("release")))
 
         def node(*, is_used: bool = False, env: Mapping[str, str] | None = None) -> Rig:
             rig = stack.enter_context(_rig())

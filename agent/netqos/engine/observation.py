@@ -76,7 +76,8 @@ def step(
         sent_bytes = moved_bytes + (before.sent_bytes if before else 0)
         readings[key] = PodReading(limit_bps, sent_bytes, held=0, has_backlog=rate_bps > limit_bps)
     tx, rx = (
-        _link_use(state.links[each], desired, each, moved[each], elapsed_s=elapsed_s) for each in Direction
+        _link_use(state.links[direction], desired, direction, moved[direction], elapsed_s=elapsed_s)
+        for direction in Direction
     )
     measured = frozenset(moved.tx.pods)
     return Observation(

@@ -253,7 +253,7 @@ class Reconciler:
                 await self.backend_set.forget(name)
                 await self._take_over(desired, enabled, results)
         await self._reconcile_if_needed(self.publisher, desired, results, forced=forced)
-        if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
+        if all(runner.is_working and not runner.has_deferred for runner in self.all_runners().values()):
             self._saved = Completeness.POLICY
 
     async def _stand_by(self, results: dict[str, ApplyResult], *, forced: bool) -> None:

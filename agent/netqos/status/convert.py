@@ -166,7 +166,10 @@ def pod(
         level=level_name(pod_view.level),
         level_source=pod_view.level_source,
         limits={pod_direction(one): _limit(pod_view, enforcement, one) for one in Direction},
-        evidence={pod_direction(each): _evidence(enforcement.view, pod_view.uid, each) for each in Direction},
+        evidence={
+            pod_direction(direction): _evidence(enforcement.view, pod_view.uid, direction)
+            for direction in Direction
+        },
         addresses=list(pod_view.addresses),
         cgroup=pod_view.cgroup,
         host_network=pod_view.host_network,

@@ -242,7 +242,9 @@ def _rates(
 
 
 def _sent(pod: Json | None, direction_key: str, counter: str) -> int | None:
-    found = [one[counter] for one in (pod or {}).get("counters") or () if one["direction"] == direction_key]
+    found = [
+        leaf[counter] for leaf in (pod or {}).get("counters") or () if leaf["direction"] == direction_key
+    ]
     return sum(found) if found else None
 
 

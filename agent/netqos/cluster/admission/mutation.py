@@ -111,12 +111,12 @@ def with_earlier_additions(pod: Json, stored: Json) -> Json:
 
 
 def _with_earlier_requests(pod: Json, stored: Json) -> Json:
-    containers, earlier = (sequence(each, "spec", "containers") for each in (pod, stored))
+    containers, earlier = (sequence(version, "spec", "containers") for version in (pod, stored))
     if not containers or not earlier:
         return pod
     first = mapping(containers[0])
     for kind in ("requests", "limits"):
-        present, before = (mapping(each, "resources", kind) for each in (first, earlier[0]))
+        present, before = (mapping(container, "resources", kind) for container in (first, earlier[0]))
         if lost := {
             name: before[name] for name in (MBPS.tx, MBPS.rx) if name in before and name not in present
         }:

@@ -137,7 +137,7 @@ def _lacking_grants(old: ProjectSpec | None, new: ProjectSpec) -> Iterator[tuple
         return level in claim.levels(Direction.TX) or any(level is each for _, each in claim.rule_levels)
 
     def tolerates(grant: str, pod: Pod) -> bool:
-        needed = {needed_grant(each) for each in pod.constraints.tolerations} - {
+        needed = {needed_grant(toleration) for toleration in pod.constraints.tolerations} - {
             None,
             *new.grants.tolerations,
         }

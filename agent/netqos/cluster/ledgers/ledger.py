@@ -65,7 +65,7 @@ class Reservation:
     subject: str = ""
     """Identifies what a creation creates, which all attempts have in common."""
     series: str = ""
-    """Identifies the owner of a creation with a generated name, if retries cannot be told from further objects."""
+    """Identifies the owner of a creation with a generated name, if retries look like further objects."""
     since_s: float = 0.0
     """When a creation of a `series` was reserved."""
     shared_with: str = ""

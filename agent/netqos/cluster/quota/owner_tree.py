@@ -194,7 +194,7 @@ class OwnerTree:
 
     def _autoscalers_of(self, workload: Workload) -> Iterable[Autoscaler]:
         watched = self._view.autoscalers_by_target.get((self._namespace, workload.kind, workload.name))
-        return [each for each in self._autoscalers.get(workload.uid, watched) if each.scales(workload)]
+        return [hpa for hpa in self._autoscalers.get(workload.uid, watched) if hpa.scales(workload)]
 
     def _counts(self, pod: Pod) -> bool:
         return not pod.is_terminating or pod.deletion_s > self._now_s

@@ -167,7 +167,7 @@ async def _autoscalers(context: Context, workload: Workload) -> list[Autoscaler]
         return []
     documents = await context.home.list(HPAS.path(namespace=workload.namespace), timeout_s=_READ_S)
     found = (parse_autoscaler(document) for document in documents)
-    return [each for each in found if each.scales(workload)]
+    return [hpa for hpa in found if hpa.scales(workload)]
 
 
 async def _read(context: Context, kind: WorkloadKind, namespace: str, name: str) -> Workload | None:

@@ -52,9 +52,9 @@ def origins(reading: DeviceReading) -> dict[int, Origin]:
         path = [link, *(links[index] for index in carriers(link, links) if index in links)]
         # Only the bridge that has its NIC's address stands for it; another internal port leads to the pods.
         nics = {
-            each.index
-            for each in path
-            if is_nic(each) and (link.kind != "openvswitch" or each.mac == link.mac)
+            device.index
+            for device in path
+            if is_nic(device) and (link.kind != "openvswitch" or device.mac == link.mac)
         }
         if nics:
             return Origin.OTHER_NIC if nics.isdisjoint(shaped) else Origin.UPLINK

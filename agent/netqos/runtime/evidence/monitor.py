@@ -163,7 +163,8 @@ class EvidenceMonitor:
         """
         last, found = self._last or reading, {}
         carried = {
-            each: max(0, reading.of_uplinks(each)[0] - last.of_uplinks(each)[0]) for each in _DIRECTIONS
+            direction: max(0, reading.of_uplinks(direction)[0] - last.of_uplinks(direction)[0])
+            for direction in _DIRECTIONS
         }
         runners = self._reconciler.backend_set.runners.values()
         keeps_egress = any(runner.capabilities and runner.capabilities.sees_redirects for runner in runners)
@@ -174,7 +175,9 @@ class EvidenceMonitor:
             if uid in last.devices and not any(leaf.is_inside_pod for leaf in leaves.get(uid, ())):
                 sent_bytes = max(0, reading.of_pod(uid, Direction.TX)[0] - last.of_pod(uid, Direction.TX)[0])
                 lost = {Direction.TX: 0 if keeps_egress else sent_bytes, Direction.RX: skipped_bytes}
-                found[uid] = {each: min(lost[each], carried[each]) for each in _DIRECTIONS}
+                found[uid] = {
+                    direction: min(lost[direction], carried[direction]) for direction in _DIRECTIONS
+                }
         return found
 
     async def _judge(self, desired: DesiredState, skipped: Mapping[PodUid, Mapping[Direction, int]]) -> None:
@@ -210,9 +213,9 @@ class EvidenceMonitor:
         for pod in composition.desired.pods:
             tracks = self._tracks.get(pod.uid)
             if tracks is None or len(tracks) < len(_DIRECTIONS):
-                for each in _DIRECTIONS:
-                    verdicts[pod.uid, each] = report.of_untracked(
-                        pod, each, nics, has_device=tracks is not None
+                for direction in _DIRECTIONS:
+                    verdicts[pod.uid, direction] = report.of_untracked(
+                        pod, direction, nics, has_device=tracks is not None
                     )
             for track in tracks or ():
                 verdicts[pod.uid, track.direction] = report.of_track(track, self._programs.problems, nics)
@@ -240,5 +243,7 @@ def _is_unanswered(uid: PodUid, tracks: list[Track], last: DeviceReading, now: D
         track.moved.class_bytes for track in tracks if track.direction is Direction.RX
     ):
         return False
-    sent, received = (now.of_pod(uid, each)[1] - last.of_pod(uid, each)[1] for each in _DIRECTIONS)
+    sent, received = (
+        now.of_pod(uid, direction)[1] - last.of_pod(uid, direction)[1] for direction in _DIRECTIONS
+    )
     return sent > 2 * received

@@ -65,7 +65,9 @@ def findings(
     if not bypassed:
         return ()
     names = merge_subjects((pod.full_name, track.direction) for pod, track in bypassed)
-    traffic = " and the ".join(f"{each.pod_word} of {names[each]}" for each in Direction if each in names)
+    traffic = " and the ".join(
+        f"{direction.pod_word} of {names[direction]}" for direction in Direction if direction in names
+    )
     subjects = {pod.subject for pod, _track in bypassed}
     finding = warning(
         "shaping-bypassed",
