@@ -87,7 +87,8 @@ def _intended(key: str) -> str | None:
         for known in _KINDS
         if known.startswith(domain)
     }
-    close = difflib.get_close_matches(_letters(name), names, n=1, cutoff=_SIMILARITY)
+    spelt_out = _letters(name).replace("pps", "packetrate")
+    close = difflib.get_close_matches(spelt_out, names, n=1, cutoff=_SIMILARITY)
     return names[close[0]] if close else None
 
 

@@ -103,6 +103,7 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
     return schema.DirectionWire(
         total_bps=desired.total_bps if desired is not None else None,
         total_source=composition.total_sources[direction] if composition is not None else "unknown",
+        baseline_bps=composition.baseline_bps if composition is not None else None,
         room_bps=room_bps(view, direction),
         host_bps=view.rates.host.mean_bps(view.now_s) if direction is Direction.RX else None,
         contention=any(one.decision.contention for one in latest),

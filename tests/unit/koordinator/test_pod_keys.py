@@ -30,6 +30,7 @@ def pod(**metadata):
         ("annotations", "koordinator.sh/networkQoS", "koordinator.sh/networkQOS"),
         ("annotations", "koordinator.sh/qosconfig", "koordinator.sh/qos-config"),
         ("annotations", "qos.projectcalico.org/egressBandwith", "qos.projectcalico.org/egressBandwidth"),
+        ("annotations", "netqos.koordinator.sh/egress-pps", "netqos.koordinator.sh/egress-packet-rate"),
         ("annotations", CLASS, CLASS),
         ("labels", EGRESS, EGRESS),
         ("labels", "koordinator.sh/net-qos-class", "koordinator.sh/net-qos-class"),

@@ -108,6 +108,8 @@ def show_direction(
     contention = [Span(", contention", "warn")] if direction["contention"] else []
     devices = " on " + ", ".join(direction["devices"]) if direction["devices"] else ""
     total = f"total {rate(direction['total_bps'])} ({direction['total_source']}){devices}"
+    if baseline_bps := direction.get("baseline_bps"):  # an older agent lacks the key
+        total += f", baseline {rate(baseline_bps)}"
     screen.prose(
         Span(DIRECTION_NAMES[direction_key], "head"), f"  {total}", *room(direction), *contention, hang=2
     )

@@ -40,7 +40,8 @@ class DirectionWire:
     link capacity `total_bps` that is currently available to the levels; the host's unshaped ingress reduces it.
     `why` describes the contention state, how contention started, and any such reduction, with the rates of the last
     tick; `summary` describes the load of the last second. `host_bps` is the host's unshaped ingress in that second;
-    null for egress, and while the control loop does not measure it.
+    null for egress, and while the control loop does not measure it. `baseline_bps` is the sustained bandwidth to which
+    the total falls when a burst ends; null unless `node.baseline` applies.
     """
 
     total_bps: int | None
@@ -54,6 +55,7 @@ class DirectionWire:
     not_enforced: str
     summary: str
     host_bps: int | None = None
+    baseline_bps: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
