@@ -206,6 +206,18 @@ def test_without_bpf_agreement_is_verified_and_a_bypass_still_warns():
         wait_until(lambda: "claimed-unclassed" in [each["code"] for each in agent.warnings()])
 
 
+def test_a_pod_keeps_its_device_across_a_restart_when_a_neighbour_takes_its_address():
+    with Rig(pods=("free", "forger"), network=NETWORKS["bridge"]) as rig, agent_on(rig, "tc") as agent:
+        free, forger = rig.pods.values()
+        agent.expect(free=SILENT, forger=SILENT)
+        agent.stop()
+        forger.set_sysctls({"net/ipv4/conf/all/arp_ignore": 8})  # so that the traffic still reaches its owner
+        batch(forger, ["addr flush dev eth0", f"addr add {free.address}/32 dev eth0"])
+        agent.start(timeout_s=120)
+        chat(free, rig.wire, rig.wire.address)
+        agent.expect(free=VERIFIED, forger=SILENT)
+
+
 def test_filters_add_no_qdisc_return_after_removal_and_go_with_cleanup():
     with Rig(pods=("bare", "hooked")) as rig:
         bare, hooked = rig.pods.values()

@@ -9,11 +9,13 @@ import sys
 
 import pytest
 
+from netqos.linux import bpf
 from netqos.linux.nftables import Nftables
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import Daemon, document, workload
 from netqos.rig.node import Rig
 from netqos_tc import probe_nft
+from netqos_tc.kernel.tc import bpf_classifier
 from testbed.rates import about
 from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood
@@ -65,6 +67,16 @@ def test_each_probe_gives_both_answers():
 @pytest.mark.kernel("bpf", "cls-bpf")
 def test_the_probe_of_the_bpf_classifier_gives_both_answers():
     assert probed("bpf") == {"bpf": {"no-program"}}
+
+
+@pytest.mark.kernel("bpf")
+def test_the_probe_for_failing_open_gives_both_answers(monkeypatch):
+    """To the verifier of Linux 5.11, bpf_check_mtu is an unknown helper."""
+    assert bpf_classifier.loadable() == (True, True)
+    checking, fallback = bpf_classifier.PROGRAMS
+    check_mtu, unknown = (bpf.INSTRUCTION.pack(0x85, 0, 0, helper) for helper in (163, 9999))
+    monkeypatch.setattr(bpf_classifier, "PROGRAMS", (checking.replace(check_mtu, unknown), fallback))
+    assert bpf_classifier.loadable() == (True, False)
 
 
 def test_cgroup_levels_are_absolute_where_the_kernel_adds_no_depth():

@@ -104,3 +104,7 @@ def test_traffic_that_the_remedy_does_not_cover_is_reported_with_another_step():
     (found,) = findings(after([], level=Level.L1), after(STARVED, level=Level.L1))
     assert (found.subject, found.severity.value) == ("ingress L0", "warning")
     assert "externalTrafficPolicy" in found.hint
+
+
+def test_the_seconds_before_the_first_check_count():
+    assert findings(after(STARVED, level=Level.L1))
