@@ -1,7 +1,7 @@
 """edge-cost: the CPU time that shaping the host's ingress and macvlan pods adds to a 64-byte datagram.
 
-Several nodes take turns, and the sender's CPU time is measured as in `packet-cost`. The nodes run the release before
-these features, this version without them, this version with them, and the same with 50,000 flows in its table.
+Several nodes take turns, and the sender's CPU time is measured as in `packet-cost`. The nodes run the previous
+release and this version without these features, this version with them, and the same with 50,000 flows.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from testbed.features import find
 from testbed.releases import unpack
 
 FLOWS = 50_000
-_RELEASE = "03da3cfd"
+_RELEASE = "a445c34c"
 _VETH, _HOST, _MACVLAN = "web", "job", "direct"
 _TITLES = {_VETH: "veth pod", _HOST: "host-network pod", _MACVLAN: "macvlan pod"}
 _TURNS, _PACKETS, _PORT = 5, 3000, 7400

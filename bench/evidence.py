@@ -13,6 +13,7 @@ import socket
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from bench import crowd
 from bench.figures import Figure, at_most
@@ -32,6 +33,7 @@ from netqos.telemetry.logs import Logs
 
 _ADDRESSES = crowd.addresses(500)
 _LOCAL_PODS = 100
+_BYPASSED_PODS = 200
 _CHECKS = 4
 _ERASE_CLASSES = (
     "table inet other { chain late { type filter hook postrouting priority 50; meta priority set 0; }; }"
@@ -42,11 +44,12 @@ _FIGURES = (
     ("pods that then have a counting program", "pods", 0),
     (f"{_LOCAL_PODS} of them also within the node", "% of a core", 1),
     ("from a bypass of 200 kbit/s to its verdict", "s", 15),
+    (f"the same for the last of {_BYPASSED_PODS} pods at once", "s", 15),
 )
 
 
 def evidence_cost(options: Options) -> list[Figure]:
-    """Measure both backends. Only tc's classes can be erased by a rule, so only tc has the last figure."""
+    """Measure both backends. Only tc's classes can be erased by a rule, so only tc has the last two figures."""
     return [
         Figure(bench="evidence", what=f"{backend}: {what}", unit=unit, runs=values, target=at_most(target))
         for backend in ("tc", "ebpf")
@@ -97,24 +100,35 @@ async def _measure(rig: Rig, config: str, backend: str) -> list[float]:
     figures.append(await percent((wire, _ADDRESSES), (host, _ADDRESSES[:_LOCAL_PODS])))
     if backend == "tc":
         rig.node.run(["nft", _ERASE_CLASSES])
-        figures.append(
-            await _delay_s(monitor, composition, counters, lambda: _send(wire, _ADDRESSES[-1:], packets=1))
-        )
+        for count in (1, _BYPASSED_PODS):
+            _send(wire, _ADDRESSES[:1], packets=1)  # an idle node is not read
+            send = partial(_send, wire, _ADDRESSES[-count:], packets=1)
+            figures.append(await _delay_s(monitor, composition, counters, send, pod_count=count))
     await monitor.close()
     await parts.reconciler.close()
     return figures
 
 
 async def _delay_s(
-    monitor: EvidenceMonitor, composition: Composition, counters: ReadCounters, send: Callable[[], None]
+    monitor: EvidenceMonitor,
+    composition: Composition,
+    counters: ReadCounters,
+    send: Callable[[], None],
+    *,
+    pod_count: int,
 ) -> float:
-    """Start a bypass just after a reading, and return the time until the warning."""
-    send()  # an idle node is not read
+    """Start a bypass just after a reading, and return the time until so many pods have their verdict."""
+
+    def bypassed() -> int:
+        return len(
+            {uid for (uid, _), found in monitor.verdicts.items() if found.verdict is TrafficVerdict.BYPASSED}
+        )
+
     task, before = asyncio.create_task(monitor.run(lambda: composition, counters)), monitor.verdicts
     while monitor.verdicts is before:  # noqa: ASYNC110 - the monitor has no event
         await asyncio.sleep(0.05)
     started_s = time.monotonic()
-    while not monitor.findings and time.monotonic() - started_s < 60:
+    while bypassed() < pod_count and time.monotonic() - started_s < 60:
         send()
         await asyncio.sleep(1442 * 8 / 200_000)
     task.cancel()

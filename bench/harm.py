@@ -34,6 +34,8 @@ WITHOUT = "without netqos"
 LOSS, DELAY, RATE = "% lost", "ms, p95", "% of the capacity"
 BULK_PODS = tuple(f"bulk{index}" for index in range(10))
 _SETTLE_S, _MEASURE_S = 0.7, 1.0
+_FULL_QUEUE_S, _REQUESTS_S = 2.0, 8.0
+"""Behind a full queue, a TCP flow completes ten requests a second. With only twenty, the p95 would be the slowest."""
 
 
 def harm(options):
@@ -93,7 +95,8 @@ def _node(backend):
                 "ten pods and the host download": downloads,
             }
             for load, bulk in loads.items():
-                for name, delays in _measure(bulk, thin, stretch=2)[1].items():
+                _rate_bps, results = _measure(bulk, thin, settle_s=_FULL_QUEUE_S, measure_s=_REQUESTS_S)
+                for name, delays in results.items():
                     yield from _thin_rows(f"{name}; {load}", delays, can_lose=name == "DNS")
 
 
@@ -130,15 +133,15 @@ def _bulk(rig, client, *, address="", **how):
     return partial(BulkFlows.open, client=client, server=rig.wire, address=address or rig.wire.address, **how)
 
 
-def _measure(bulk, thin, *, stretch=1):
+def _measure(bulk, thin, *, settle_s=_SETTLE_S, measure_s=_MEASURE_S):
     """Run bulk and thin flows together. Return the rate of the first bulk flow, and the thin flows' delays."""
     with BulkFlows() as flows:
         first, *_ = [connect(flows) for connect in bulk] or [None]
         flows.start()
-        time.sleep(stretch * _SETTLE_S if bulk else 0)
-        calls = {name: ask(stretch * _MEASURE_S) for name, ask in thin.items()}
+        time.sleep(settle_s if bulk else 0)
+        calls = {name: ask(measure_s) for name, ask in thin.items()}
         start_s, before = time.monotonic(), flows.received()[first]
-        time.sleep(stretch * _MEASURE_S)
+        time.sleep(measure_s)
         rate_bps = 8 * (flows.received()[first] - before) / (time.monotonic() - start_s)
         return rate_bps, {name: call.result() for name, call in calls.items()}
 
