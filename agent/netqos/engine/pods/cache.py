@@ -70,9 +70,10 @@ class PodCache:
         return list(self._finished.values())
 
     def _resolve_pod(self, facts: PodFacts, context: PodContext) -> _Entry:
-        uid, last = facts.uid, context.last_good
+        uid, last, limiters = facts.uid, context.last_good, context.held_of(facts)
         inputs = (
-            *(context.total_bps, context.has_levels, context.overrides.get(uid), context.held_of(facts)),
+            *(context.total_bps, context.has_levels, context.overrides.get(uid)),
+            *(limiters, context.held.bursts_s.get(limiters.tx), context.held.bursts_s.get(limiters.rx)),
             *(last.limits.get(uid), last.rules.get(uid), last.extras.get(uid)),
         )
         cached = self._entries.get(uid)

@@ -17,10 +17,13 @@ _MAX_LISTED = 3
 _EGRESS_LIMITS = (CALICO_BANDWIDTHS.tx, BANDWIDTHS.format(domain="kubernetes.io", word="egress"))
 
 
-def is_trusted(limiter: CniLimiter, limiters: CniLimiters, facts: PodFacts, direction: Direction) -> bool:
+def is_trusted(
+    limiter: CniLimiter, limiters: CniLimiters, facts: PodFacts, direction: Direction, *, may_burst: bool
+) -> bool:
     """Check that a limiter's burst is at most `MAX_BURST_S` of its rate, or at most the burst that the pod asked for.
 
-    The default burst of Calico and of containerd is hundreds of megabytes, which pass unlimited.
+    The default burst of Calico and of containerd is hundreds of megabytes, which pass unlimited. The pod's request
+    counts only if its namespace allows bursts (`may_burst`).
     """
     burst_s = limiters.bursts_s.get(limiter, 0)
     if burst_s <= MAX_BURST_S * _ROUNDING:
@@ -29,7 +32,7 @@ def is_trusted(limiter: CniLimiter, limiters: CniLimiters, facts: PodFacts, dire
         requested_bits = parse_bandwidth(facts.annotations.get(CALICO_BURSTS[direction], "0"))
     except Rejected:
         return False
-    return burst_s * limiters.rates_bps[limiter] <= requested_bits * _ROUNDING
+    return may_burst and burst_s * limiters.rates_bps[limiter] <= requested_bits * _ROUNDING
 
 
 def blocked_findings(limiters: CniLimiters, pods: Sequence[PodFacts]) -> Iterator[Finding]:

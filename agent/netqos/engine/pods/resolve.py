@@ -92,7 +92,7 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     level = choose_level(
         facts, parsed.levels, access, override=override, is_system=_is_system(facts, settings)
     )
-    limits = _limits(facts, parsed, context, override)
+    limits = _limits(facts, parsed, context, override, may_burst=access.rule.burst)
     accepted = _accepted_rules(facts, parsed, context.last_good.rules.get(facts.uid, NO_RULES))
     rules, rule_findings = _allowed(facts, accepted, access) if accepted != NO_RULES else (NO_RULES, ())
     extras = ExtrasResolver(facts, context.last_good.extras.get(facts.uid, {}))
@@ -139,7 +139,12 @@ def _is_system(facts: PodFacts, settings: Settings) -> bool:
 
 
 def _limits(
-    facts: PodFacts, parsed: AnnotationInputs, context: PodContext, override: Override | None
+    facts: PodFacts,
+    parsed: AnnotationInputs,
+    context: PodContext,
+    override: Override | None,
+    *,
+    may_burst: bool,
 ) -> PerDirection[ChosenLimit]:
     last, limiters = context.last_good.limits.get(facts.uid), context.held_of(facts)
 
@@ -153,7 +158,7 @@ def _limits(
             total_bps=context.total_bps[direction],
             last_good=None if last is None else last[direction],
             left=Delegation(
-                limiter if is_trusted(limiter, context.held, facts, direction) else "",
+                limiter if is_trusted(limiter, context.held, facts, direction, may_burst=may_burst) else "",
                 is_switched_off=not context.settings.kubernetes.annotations,
                 rate_bps=context.held.rates_bps.get(limiter),
             ),
