@@ -37,6 +37,9 @@ LOSSLESS_INGRESS_PERCENT = 90
 FIRST_PROBE_S, PROBE_EVERY_S = 20.0, 60.0
 """The time at the baseline until the full total is tried again. The first is short, to undo a mistake soon."""
 
+CREDIT_FACTOR = 1.5
+"""A probe succeeds once the link has carried this multiple of the credits that the lowered total can have saved."""
+
 SHARED_LOSS_RATIO = 0.2
 """Losses are shared if the other namespaces have this fraction of the loss rate of the one with the most reports.
 
@@ -52,12 +55,15 @@ class BaselineState:
     """The state of one direction. `policy.floor_bps` is the baseline.
 
     `limit_bps` is the lowered total, which is suspended while `is_probing`. `since_s` is the time of the last move,
-    or, at the full total, the time since which the rate has been near the baseline.
+    or, at the full total, the time since which the rate has been near the baseline. `stuck_bps` is the rate at
+    which the link was stuck, and `excess_bits` is the traffic above that rate in the current probe.
     """
 
     policy: PathPolicy
     limit_bps: int | None = None
+    stuck_bps: int = 0
     is_probing: bool = False
+    excess_bits: float = 0.0
     since_s: float = 0.0
     hold_s: float = FIRST_PROBE_S
     windows: tuple[Window, ...] = ()
@@ -78,14 +84,16 @@ def step(state: BaselineState, window: Window) -> Outcome:
     if state.is_probing:
         return _evaluate_probe(state, window)
     if window.at_s - state.since_s >= state.hold_s:
-        return replace(state, is_probing=True, hold_s=PROBE_EVERY_S, since_s=window.at_s), Reason.TRY_BURST
+        return replace(state, is_probing=True, excess_bits=0, since_s=window.at_s), Reason.TRY_BURST
     return state, None
 
 
 def wants_losses(state: BaselineState) -> bool:
     """Return whether to count losses in the next window: near the baseline, and after a while only periodically."""
-    if state.limit_bps is not None or not state.windows:
+    if not state.windows:
         return False
+    if state.is_probing:
+        return _is_near(state.windows[-1].sum_bps, state.policy)
     near_s = state.windows[-1].at_s - state.since_s
     return near_s < COUNT_LOSSES_EVERY_S or near_s % COUNT_LOSSES_EVERY_S < COUNT_LOSSES_S
 
@@ -100,22 +108,31 @@ def _detect(state: BaselineState, window: Window) -> Outcome:
     percent = LOSSLESS_INGRESS_PERCENT if policy.arrives and not signals.is_losing else LOSSY_MARGIN_PERCENT
     is_slower = signals.sum_bps < (1 - FLAT) * policy.floor_bps
     limit_bps = (signals.sum_bps if is_slower else policy.floor_bps) * percent // 100
-    return BaselineState(policy=policy, limit_bps=limit_bps, since_s=window.at_s), Reason.AT_BASELINE
+    lowered = BaselineState(
+        policy=policy, limit_bps=limit_bps, stuck_bps=signals.sum_bps, since_s=window.at_s
+    )
+    return lowered, Reason.AT_BASELINE
 
 
 def _evaluate_probe(state: BaselineState, window: Window) -> Outcome:
-    """Return to the baseline as soon as the rate is near it again. A higher rate or a lower demand ends the limit.
+    """Return to the baseline as soon as the link is stuck again. A lasting higher rate or a lower demand ends the limit.
 
-    The first windows are skipped, because the credits that the margin has saved allow a short burst.
+    The margin below the baseline saves credits, so a higher rate proves nothing until those are spent.
     """
     if window.at_s - window.span_s < state.since_s + SETTLE_S:
         return state, None
-    if _is_near(window.sum_bps, state.policy):
-        return replace(state, is_probing=False, since_s=window.at_s, windows=()), Reason.NOT_RAISED
-    if len(state.windows) + 1 < PROBE_WINDOWS:
-        return replace(state, windows=(*state.windows, window)), None
-    reason = Reason.WHOLE if window.sum_bps > state.policy.floor_bps else Reason.BELOW_BASELINE
-    return BaselineState(policy=state.policy), reason
+    policy, windows = state.policy, (*state.windows, window)[-MAX_WINDOWS:]
+    is_faster = window.sum_bps > (1 + FLAT) * max(state.stuck_bps, policy.floor_bps)
+    is_as_before = not is_faster and _is_near(window.sum_bps, policy)
+    if is_as_before or (len(windows) >= MIN_WINDOWS and _is_stuck(windows, policy)):
+        held = replace(state, is_probing=False, hold_s=PROBE_EVERY_S, since_s=window.at_s, windows=())
+        return held, Reason.NOT_RAISED
+    excess_bits = state.excess_bits + (window.sum_bps - state.stuck_bps) * window.span_s
+    saved_bits = (state.stuck_bps - (state.limit_bps or 0)) * state.hold_s
+    if len(windows) < PROBE_WINDOWS or (is_faster and excess_bits < CREDIT_FACTOR * saved_bits):
+        return replace(state, excess_bits=excess_bits, windows=windows), None
+    reason = Reason.WHOLE if window.sum_bps > policy.floor_bps else Reason.BELOW_BASELINE
+    return BaselineState(policy=policy), reason
 
 
 def _is_near(rate_bps: int, policy: PathPolicy) -> bool:

@@ -15,10 +15,11 @@ from tests.unit.engine.given import NODE, SETTINGS, UPLINK, M, composed
 
 BURSTABLE = replace(SETTINGS, baseline=100 * M)
 FULL = BaselineState(policy=baseline_policy(composed(settings=BURSTABLE), Direction.TX))
-LOWERED = replace(FULL, limit_bps=96 * M)
+LOWERED = replace(FULL, limit_bps=96 * M, stuck_bps=100 * M)
 BOTH = {"shop": 1, "jobs": 9}
 APART = {("shop", Level.L1): 400, ("jobs", Level.L2): 3600}
 MIXED = {**APART, ("jobs", Level.L1): 400}
+UNCONGESTED = {"reports": {}, "trading": 1}
 
 
 def window(number, mbit, *, reports=BOTH, packets=APART, trading=0.4):
@@ -84,6 +85,25 @@ def test_saved_credits_do_not_pass_for_a_recovery():
 @pytest.mark.parametrize(("mbit", "reason"), [(900, Reason.WHOLE), (0, Reason.BELOW_BASELINE)])
 def test_a_higher_rate_or_a_lower_demand_restores_the_total(mbit, reason):
     assert moves(LOWERED, [96] * 40 + [mbit] * 200)[1:] == [(22.5, reason, 1000)]
+
+
+@pytest.mark.parametrize("demand_mbit", [107, 130, 200, 900])
+def test_the_total_stays_lowered_behind_a_credit_bucket(demand_mbit):
+    state, credit_mbit, stuck_s = LOWERED, 0, 0
+    for number in range(1, 1200):
+        offered = min(demand_mbit, state.applied_bps // M)
+        mbit = min(offered, 100 + round(2 * credit_mbit))
+        credit_mbit += (100 - mbit) / 2
+        stuck_s += (mbit < offered) / 2
+        state, _reason = step(state, window(number, mbit, **({} if mbit < offered else UNCONGESTED)))
+        assert state.limit_bps is not None
+    assert stuck_s <= 15
+
+
+def test_a_rate_just_above_the_baseline_is_a_recovery_only_without_losses():
+    rates = [96] * 40 + [107] * 100
+    assert moves(LOWERED, rates, **UNCONGESTED)[1:] == [(38.5, Reason.WHOLE, 1000)]
+    assert moves(LOWERED, rates)[1:] == [(24, Reason.NOT_RAISED, 96)]
 
 
 def test_levels_compete_across_uplinks():
