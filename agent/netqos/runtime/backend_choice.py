@@ -35,11 +35,17 @@ class Choice:
     is_provisional: bool = False
 
 
-async def choose(configured: tuple[str, ...], pod_network: str, probe: Probe) -> Choice:
-    """Resolve the list `backends`. `pod_network` names software that forwards pod traffic past nftables, if any."""
+async def choose(configured: tuple[str, ...], pod_network: str, probe: Probe, *, keep: str = "") -> Choice:
+    """Resolve the list `backends`. `pod_network` names software that forwards pod traffic past nftables, if any.
+
+    `auto` stays with the backend `keep`, if that can run.
+    """
     if AUTO_BACKEND not in configured:
         return Choice(names=configured, setting="backends")
-    choice = await _choose_kernel_backend(pod_network, probe)
+    if keep and (await probe(keep)).available:
+        choice = Choice(names=(keep,), reason="it ran before, and the Node and its pods are not known yet")
+    else:
+        choice = await _choose_kernel_backend(pod_network, probe)
     (chosen,) = choice.names
     return replace(
         choice,

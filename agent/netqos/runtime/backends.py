@@ -24,7 +24,7 @@ from netqos.host.state import StateFolder
 from netqos.linux.nftables import Nftables
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
-from netqos.runtime.backend_choice import TC, Choice, choose
+from netqos.runtime.backend_choice import EBPF, TC, Choice, choose
 from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import AUTO_BACKEND, Settings
 from netqos.telemetry.logs import get_logger
@@ -93,18 +93,30 @@ class BackendSet:
         self._options: dict[str, Options] = {}
 
     async def select(
-        self, settings: Settings, *, of_slo: tuple[str, ...] | None, pod_network: str, now_s: float
+        self,
+        settings: Settings,
+        *,
+        of_slo: tuple[str, ...] | None,
+        pod_network: str,
+        may_switch: bool,
+        now_s: float,
     ) -> None:
-        """Update `choice` and the runners. A NodeSLO's backends (`of_slo`) override the configured ones."""
-        chosen_for = (of_slo, settings.backends, settings.backend_options, pod_network)
+        """Update `choice` and the runners. A NodeSLO's backends (`of_slo`) override the configured ones.
+
+        Without `may_switch`, `auto` keeps the backend that ran last.
+        """
+        keep = "" if may_switch else next((name for name in reversed(self._used) if name in {TC, EBPF}), "")
+        chosen_for = (of_slo, settings.backends, settings.backend_options, pod_network, keep)
         async with self._selecting:  # a request for the plan can arrive during a pass
             is_retry_due = self.choice.is_provisional and now_s - self._chosen_s >= REPROBE_S
             if chosen_for == self._chosen_for and not is_retry_due:
                 return
-            if of_slo:
-                choice = Choice(names=of_slo, setting="netQOSPolicy")
+            if named := of_slo or settings.policy.backends:
+                choice = Choice(names=named, setting="netQOSPolicy")
             else:
-                choice = await choose(settings.backends, pod_network, partial(self._probe, settings))
+                choice = await choose(
+                    settings.backends, pod_network, partial(self._probe, settings), keep=keep
+                )
             await self._ensure(settings, choice.names)
             self.choice, self._chosen_for, self._chosen_s = choice, chosen_for, now_s
 
@@ -155,7 +167,8 @@ class BackendSet:
 
     async def forget(self, name: str) -> None:
         """Close and drop a backend that has finished its cleanup. If it is enabled, `select` creates it again."""
-        if name in self.choice.names:
+        # A backend that could clean up can run, so a provisional choice against it is outdated.
+        if name in self.choice.names or self.choice.is_provisional:
             self._chosen_for = ()
         self._used = tuple(one for one in self._used if one != name)
         self.save()

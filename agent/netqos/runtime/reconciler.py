@@ -229,10 +229,15 @@ class Reconciler:
 
     async def _select_backends(self) -> tuple[str, ...]:
         slo = self.inputs.slo.value
+        # An earlier switch would drop the limits of the pods not yet listed, and the Node's label may say observe.
+        may_switch = (
+            self.inputs.delivered.value is Completeness.ALL and self.inputs.mode_label.value is not None
+        )
         await self.backend_set.select(
             self.inputs.settings.value,
             of_slo=slo.backends if slo is not None else None,
             pod_network=self.inputs.node.value.pod_network,
+            may_switch=may_switch,
             now_s=self._clock.monotonic(),
         )
         return self.enabled_backends()

@@ -3,10 +3,12 @@ from dataclasses import replace
 import pytest
 
 from netqos.backend import Capabilities
+from netqos.model.completeness import Completeness
 from netqos.model.inputs import NodePolicy
 from netqos.runtime.backend_choice import choose
 from netqos.runtime.backends import REPROBE_S
 from netqos.settings.values import Settings
+from netqos.testing.fakes import FakeBackend
 from tests.unit.runtime.test_reconciler import NODE, ON, Host
 
 DEFAULT = replace(ON, backends=Settings().backends)
@@ -94,3 +96,38 @@ async def test_a_named_backend_is_not_replaced_even_if_it_cannot_run():
         {"no-backend"},
         "backends",
     )
+
+
+@pytest.mark.parametrize(("source", "unread"), [("delivered", Completeness.POLICY), ("mode_label", None)])
+async def test_a_restart_switches_only_once_the_node_and_its_pods_are_known(source, unread):
+    host = Host()
+    await started(host)
+    agent = host.start(DEFAULT)
+    agent.inputs.node.set(replace(NODE, pod_network="Cilium"))
+    cell = getattr(agent.inputs, source)
+    read = cell.value
+    cell.set(unread)
+    await agent.run()
+    assert shaping(host) == {"tc"}
+    cell.set(read)
+    await agent.run()
+    assert shaping(host) == {"ebpf"}
+
+
+async def test_one_failed_probe_costs_the_preferred_backend_only_one_pass(monkeypatch):
+    host = Host()
+    await started(host, "Cilium")
+
+    async def fail_once(_backend):
+        monkeypatch.undo()
+        return Capabilities(available=False)
+
+    monkeypatch.setattr(FakeBackend, "probe", fail_once)
+    agent = await started(host, "Cilium")
+    await agent.run()
+    assert shaping(host) == {"ebpf"}
+
+
+async def test_netqospolicy_in_the_file_is_named_as_the_setting():
+    settings = replace(ON, backends=("tc",), policy=replace(ON.policy, backends=("tc",)))
+    assert (await started(Host(), "Cilium", settings)).reconciler.choice.setting == "netQOSPolicy"

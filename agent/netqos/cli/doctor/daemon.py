@@ -18,11 +18,10 @@ from netqos.host.network.links import LinkReport
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.health import error
 from netqos.model.levels import Direction, PerDirection, PerLevel
-from netqos.runtime.backend_choice import choose
+from netqos.runtime.backend_choice import EBPF, choose
 from netqos.runtime.backends import NAME, build_backends
 from netqos.settings.values import Settings
 
-EBPF = "ebpf"
 PROBE_TIMEOUT_S = 10.0
 ASSUMED_BPS = 1_000_000_000
 
