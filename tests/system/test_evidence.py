@@ -180,13 +180,14 @@ def test_a_bypass_is_one_warning_and_ends_with_its_cause():
         wait_until(lambda: not is_counted(rig, "free"))
 
 
-def test_another_nic_matters_only_to_workloads_with_a_limit():
+@pytest.mark.parametrize("limits", [{"egress": "1M"}, {"egressPacketRate": 1000}], ids="".join)
+def test_another_nic_matters_only_to_workloads_with_a_limit(limits):
     with Rig(pods=("free", "limited"), host_pods=("hosted",)) as rig:
         ends = f"link add nic2 up type veth peer name far2 netns {rig.wire.path}"
         batch(rig.node, [ends, "addr add 198.19.0.2/24 dev nic2"])
         routes = [f"route add {pod.address} via 198.19.0.2" for pod in rig.pods.values()]
         batch(rig.wire, ["link set far2 up", "addr add 198.19.0.1/24 dev far2", *routes])
-        with agent_on(rig, "tc", limits={"egress": "1M"}) as agent:
+        with agent_on(rig, "tc", limits=limits) as agent:
             for pod in rig.pods.values():
                 chat(pod, rig.wire, "198.19.0.1")
             wait_until(lambda: agent.verdicts()["limited"][0] == "bypassed")

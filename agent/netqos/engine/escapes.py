@@ -76,8 +76,8 @@ class Escape:
             f"{direction.pod_word} of {rate} exceeds the limit of {format_bandwidth(self.limit_bps)}: the pod's "
             f"classes count only {counted}, and the uplinks carry {unattributed} as host-network or unknown traffic",
             hint="look for a proxy on the node (limits.withinNode covers one, with the tc backend), a tunnel, or a "
-            "redirect by eBPF, tc or a flowtable; heavy traffic with the node itself beside as much host traffic looks "
-            "the same",
+            "redirect by eBPF, tc or a flowtable; with Open vSwitch, use the ebpf backend; heavy traffic with the node "
+            "itself beside as much host traffic looks the same",
         )
 
 

@@ -26,6 +26,8 @@ CONFIRMATIONS, CONFIRM_INTERVAL_S = 20, 0.37
 """A bursty level has a queue now and then, so only an unbroken series of misses counts. The odd interval keeps the
 checks from falling into step with periodic traffic."""
 
+_MIN_FRAME_BITS = 8 * 42  # an empty UDP datagram
+
 Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 
 
@@ -75,7 +77,7 @@ class GuaranteeMonitor:
 def missed_levels(view: AgentView, direction: Direction, counters: Counters) -> set[Level]:
     """Return the levels that miss their guarantee on any shaping point of a direction.
 
-    A pod whose limit is below the guarantee, or that has a packet rate, is ignored, because either explains its queue.
+    A pod whose limit or packet rate can keep it below the guarantee is ignored, because that explains its queue.
     """
     units = [one for one in view.loop.reasoned() if one.decision.unit.direction is direction]
     queues = list(_queues(view, direction, counters))
@@ -85,9 +87,11 @@ def missed_levels(view: AgentView, direction: Direction, counters: Counters) -> 
         for pod, leaf in queues:
             guarantee_bps = unit.why.levels[pod.level].guarantees_bps[pod.level]
             is_here = len(units) == 1 or leaf.where.endswith(f" on {unit.decision.unit.device}")
-            is_limited = (
-                0 < (pod.limits[direction].bps or 0) < guarantee_bps or pod.packet_rates[direction].value
+            limits_bps = (
+                pod.limits[direction].bps or 0,
+                (pod.packet_rates[direction].value or 0) * _MIN_FRAME_BITS,
             )
+            is_limited = any(0 < bps < guarantee_bps for bps in limits_bps)
             if is_here and not is_limited and rates_bps[pod.level] < MET_FRACTION * guarantee_bps:
                 missed.add(pod.level)
     return missed

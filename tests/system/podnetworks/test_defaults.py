@@ -132,6 +132,12 @@ def test_the_wrong_backend_is_obeyed_and_reported_as_bypassed(case):
     ):
         assert daemon.start()["backend_reason"] == ""
         with Streams(node.rig, {"web": node.peers[-1]}) as streams:
+            if case.network == "ovn" and not find("tcx").is_present:
+                # The port has no clsact qdisc for the counting programs, and adding one would block OVS's policing.
+                wait_until(lambda: daemon.enforcers(["web"]) == {()})
+                assert daemon.verdicts(["web"]) == {"not-checked"}
+                assert "ebpf" in daemon.problems()["limit-escaped"]["hint"]
+                node.rig.node.run(["tc", "qdisc", "add", "dev", node.rig.pod("web").link, "clsact"])
             wait_until(lambda: daemon.verdicts(["web"]) == {"bypassed"})
             assert daemon.enforcers(["web"]) == {()}
             assert "backends" in daemon.problems()["shaping-bypassed"]["hint"]

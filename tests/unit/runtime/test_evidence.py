@@ -24,7 +24,7 @@ TX, RX = Direction
 SHAPED, LEAKING, IDLE = {"classes": 100, "uplink": 100}, {"uplink": 100}, {"device": 0}
 
 
-def after(*intervals, is_limited=True, can_count=True, has_cni_limiter=False):
+def after(*intervals, is_limited=True, can_count=True, cni_limit=0):
     """Feed intervals, given in frames of 1,514 bytes. The programs count only while the pod is a suspect."""
     track = Track(direction=TX, devices=(7,), is_limited=is_limited, totals=STILL)
     for interval in intervals:
@@ -34,7 +34,7 @@ def after(*intervals, is_limited=True, can_count=True, has_cni_limiter=False):
         track.advance(Totals(*map(sum, zip(track.totals, moved, strict=True))))
         counts = Counts(0, 0, size["uplink"], frames["uplink"], size["nic"], frames["nic"], 0, 0)
         counts = counts if track.check.doubts and can_count else None
-        track.judge(counts, skipped_bytes=0, can_count=can_count, has_cni_limiter=has_cni_limiter)
+        track.judge(counts, skipped_bytes=0, can_count=can_count, cni_limit_bytes=1514 * cni_limit)
     return track
 
 
@@ -54,8 +54,13 @@ CASES = {
     "another NIC": ([{"nic": 100}] * 3, {}, BYPASSED),
     "another NIC, no limit": ([{"nic": 100}] * 5, {"is_limited": False}, NO_TRAFFIC),
     "no programs": ([SHAPED, LEAKING, LEAKING], {"can_count": False}, NOT_CHECKED),
-    "a CNI's drops": ([LEAKING | {"classes": 20}] * 3, {"has_cni_limiter": True}, VERIFIED),
-    "bypassed behind a CNI's limiter": ([LEAKING] * 3, {"has_cni_limiter": True}, BYPASSED),
+    "a CNI's drops": ([LEAKING | {"classes": 20}] * 3, {"cni_limit": 20}, VERIFIED),
+    "nearly all bypassed behind a CNI's limiter": (
+        [LEAKING | {"classes": 1}] * 30,
+        {"cni_limit": 20},
+        BYPASSED,
+    ),
+    "bypassed behind a CNI's limiter": ([LEAKING] * 3, {"cni_limit": 20}, BYPASSED),
 }
 
 

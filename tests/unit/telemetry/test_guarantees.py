@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from netqos.backend import LeafCounters
+from netqos.model.composed import AppliedExtra
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.status.means import RateLog
 from netqos.telemetry.guarantees import CONFIRMATIONS, GuaranteeMonitor, missed_levels
@@ -19,13 +20,17 @@ TX = Direction.TX
 QUEUE = LeafCounters(direction=TX, sent_bytes=1, sent_packets=1, drops=0, backlog_bytes=3000)
 
 
-def measured(l2_bps, *, limit_bps=0):
+def measured(l2_bps, *, limit_bps=0, packet_rate=None):
     """Return a view in which L2, guaranteed 200M, sent this rate for a second. CRUNCH is its pod."""
     snapshot, rates = view(), RateLog()
     rates.add(replace(TICK.decision, elapsed_s=1.0, rates_bps=PerLevel(0, 0, l2_bps)), TICK.policy)
     pods = tuple(
-        replace(one, limits=replace(one.limits, tx=replace(one.limits.tx, bps=limit_bps)))
-        for one in snapshot.composition.pods
+        replace(
+            pod,
+            limits=replace(pod.limits, tx=replace(pod.limits.tx, bps=limit_bps)),
+            packet_rates=replace(pod.packet_rates, tx=AppliedExtra(value=packet_rate)),
+        )
+        for pod in snapshot.composition.pods
     )
     return replace(snapshot, rates=rates, composition=replace(snapshot.composition, pods=pods))
 
@@ -45,6 +50,11 @@ def measured(l2_bps, *, limit_bps=0):
 )
 def test_missed_levels(l2_bps, limit_bps, leaf, missed):
     assert missed_levels(measured(l2_bps, limit_bps=limit_bps), TX, {CRUNCH: (leaf,)}) == missed
+
+
+@pytest.mark.parametrize(("packet_rate", "missed"), [(3000, set()), (1_000_000, {Level.L2})])
+def test_only_a_low_packet_rate_explains_a_queue(packet_rate, missed):
+    assert missed_levels(measured(100 * M, packet_rate=packet_rate), TX, {CRUNCH: (QUEUE,)}) == missed
 
 
 def test_sent_bytes_add_up_the_ticks():

@@ -40,7 +40,7 @@ DEADLINE_S = 60.0
 
 IN_CLUSTER = (
     "it runs in a DaemonSet: use helm uninstall, or with kustomize set onExit: restore "
-    "(see daemonset/README.md)"
+    "(see docs/install/remove.md)"
 )
 
 

@@ -1,4 +1,4 @@
-"""Read the counters of the uplinks and of the pods' own devices, once for all who need them.
+"""Read the counters of the uplinks and of the pods' own devices.
 
 A reading is one netlink dump, and changes nothing in the kernel. A pod's device also carries its traffic within the
 node, and egress that is dropped later. It does not count what `bpf_redirect_peer` delivers.
@@ -76,7 +76,6 @@ class PodTraffic:
         self._checkpoint = PersistedValue[_Saved](store, "pod-devices", TypeAdapter(_Saved), {})
         self._saved = self._checkpoint.load()
         self._lock = asyncio.Lock()
-        self._last: DeviceReading | None = None
         self._links: Mapping[int, Link] = {}
         self._devices: Mapping[PodUid, tuple[int, ...]] = {}
         self._routes = Routes()
@@ -88,12 +87,10 @@ class PodTraffic:
         self._reader.close()
         self._peers.close()
 
-    async def read(self, desired: DesiredState, *, max_age_s: float = 0.0) -> DeviceReading:
-        """Return a new reading, or the last one if it is younger than `max_age_s`. Raises one of `READ_ERRORS`."""
+    async def read(self, desired: DesiredState) -> DeviceReading:
+        """Take a reading. Raises one of `READ_ERRORS`."""
         async with self._lock:
-            if self._last is None or self._monotonic() - self._last.at_s >= max_age_s:
-                self._last = await self._read(desired)
-            return self._last
+            return await self._read(desired)
 
     async def _read(self, desired: DesiredState) -> DeviceReading:
         traffic = await self._reader.traffic()

@@ -115,7 +115,8 @@ class EvidenceMonitor:
             for pod in desired.pods
             if pod.uid in reading.devices
         }
-        await self._judge(desired, await self._skipped_bytes(reading, leaves))
+        elapsed_s = reading.at_s - (self._last or reading).at_s
+        await self._judge(desired, await self._skipped_bytes(reading, leaves), elapsed_s)
         self._publish(composition, reading)
         self.escapes.update(composition, reading, leaves, self._tracks)
         self._last = reading
@@ -136,10 +137,7 @@ class EvidenceMonitor:
             own = [leaf for leaf in leaves.get(pod.uid, ()) if leaf.direction is direction]
             if not own or (desired.directions[direction].levels is None and not pod.is_held(direction)):
                 continue
-            totals, is_limited = (
-                Totals.of(reading.of_pod(pod.uid, direction), own),
-                bool(pod.limits_bps[direction]),
-            )
+            totals, is_limited = Totals.of(reading.of_pod(pod.uid, direction), own), pod.is_limited(direction)
             for track in earlier or ():
                 if (
                     track.direction is direction
@@ -180,7 +178,9 @@ class EvidenceMonitor:
                 }
         return found
 
-    async def _judge(self, desired: DesiredState, skipped: Mapping[PodUid, Mapping[Direction, int]]) -> None:
+    async def _judge(
+        self, desired: DesiredState, skipped: Mapping[PodUid, Mapping[Direction, int]], elapsed_s: float
+    ) -> None:
         programs, limiters = self._programs, self._reconciler.inputs.node.value.held
         lost: set[int] = set()
         for pod in desired.pods:
@@ -192,12 +192,13 @@ class EvidenceMonitor:
             if counts and any(track.is_missed_by(counts[track.direction]) for track in tracks):
                 lost.update(devices)
                 counts = None
+            cni_limit_bps = limiters.rates_bps.get(limiters.of(pod.addresses).tx, 0) if counts else 0
             for track in tracks:
                 track.judge(
                     counts[track.direction] if counts else None,
                     skipped_bytes=skipped_bytes[track.direction] if skipped_bytes else 0,
                     can_count=programs.problems.keys().isdisjoint(devices),
-                    has_cni_limiter=bool(counts) and limiters.of(pod.addresses).tx in limiters.rates_bps,
+                    cni_limit_bytes=cni_limit_bps / 8 * elapsed_s,
                 )
                 self._is_pending |= track.moved is not STILL and track.check.latest is not track.check.verdict
         await programs.detach(lost)

@@ -13,6 +13,8 @@ from netqos.host.evidence.counting import Counts
 from netqos.model.levels import Direction
 
 _FRAME_BYTES: Final = 1514
+_MIN_PASSED: Final = 0.1
+"""A CNI's limiter is taken to pass at least this fraction of the traffic within its rate. It can drop most of a burst."""
 
 
 class Cause(enum.Enum):
@@ -71,9 +73,13 @@ class Track:
         return self.moved.device_bytes >= WINDOW_BYTES and not any(counts)
 
     def judge(
-        self, counts: Counts | None, *, skipped_bytes: int, can_count: bool, has_cni_limiter: bool
+        self, counts: Counts | None, *, skipped_bytes: int, can_count: bool, cni_limit_bytes: float
     ) -> None:
-        """Add the last interval to the check. `skipped_bytes` is remote traffic that the programs cannot recognise."""
+        """Add the last interval to the check.
+
+        `skipped_bytes` is remote traffic that the programs cannot recognise. `cni_limit_bytes` is the egress that a
+        CNI's limiter allowed in the interval, or 0 without one.
+        """
         moved, is_egress = self.moved, self.direction is Direction.TX
         if moved is STILL and not skipped_bytes:
             return
@@ -89,7 +95,7 @@ class Track:
         if counts is not None or skipped_bytes:
             remote_bytes = self._remote_bytes(counts, skipped_bytes)
             # A CNI's egress limiter drops packets between the device and the classes.
-            is_thinned = is_egress and has_cni_limiter and offered_bytes > 0
+            is_thinned = is_egress and 0 < _MIN_PASSED * min(remote_bytes, cni_limit_bytes) <= offered_bytes
             remote = Window(offered_bytes if is_thinned else remote_bytes, offered_bytes)
         # A device counts egress before the classes queue or drop it, and ingress afterwards.
         device = Window(moved.device_bytes, offered_bytes if is_egress else moved.class_bytes)
