@@ -22,6 +22,9 @@
 /* The part of a limit that bare ACKs may use ahead of the pod's data. */
 #define LIMIT_ACK_PART 2
 
+/* The host's downloads get the share of this many pods, so that a storage read loses fewer packets beside a pull. */
+#define DOWNLOADS_WEIGHT 4
+
 /* A packet rate saves up this much, so that it does not space out the packets of a short response. */
 #define PACKET_BURST (10 * MILLISECOND)
 
@@ -155,7 +158,7 @@ static __always_inline bool take_share(const struct packet *packet, struct queue
 
 	if (left > 0 && span >= left)
 		share = queue->share * fraction(left, span) >> FRACTION_SHIFT;
-	if (share > packet->horizon - wait)
+	if (share > (packet->horizon - wait) * (packet->slot == SLOT_DOWNLOADS ? DOWNLOADS_WEIGHT : 1))
 		return false;
 	queue->share = share + time;
 	queue->share_from = packet->now;

@@ -246,3 +246,12 @@ def test_a_full_table_drops_nothing_and_still_learns(host):
     assert offered(host) == {}
     send(host, sender=WORKLOAD, port=3)
     assert receive(host, port=3, repeat=1000).verdict == DROP
+
+
+def test_downloads_have_the_weight_of_four_pods(host):
+    """A greedy slot of the weight w fills w / (w + 1) of the horizon, which is a second."""
+    send(host)
+    start_s = time.monotonic()
+    receive(host, repeat=1000)
+    queued_s = host.lending(0, RX).backlog_ns.l2 / SECOND
+    assert 0.75 - (time.monotonic() - start_s) < queued_s < 0.9
