@@ -87,7 +87,7 @@ class DesiredPod:
             self.limits_bps[direction] is not None or self._has_maximum(direction) for direction in Direction
         )
 
-    def is_limited(self, direction: Direction) -> bool:
+    def has_limit(self, direction: Direction) -> bool:
         """Check for a bandwidth limit or a packet rate."""
         return self.limits_bps[direction] is not None or self.packet_rates[direction] is not None
 
@@ -95,7 +95,7 @@ class DesiredPod:
         """Check for a limit, packet rate, rule maximum or DSCP mark. These apply even with network QoS off."""
         rules = self.rules[direction]
         is_marked = any(rule.dscp is not None for rule in rules)
-        return self.is_limited(direction) or is_marked or self._has_maximum(direction)
+        return self.has_limit(direction) or is_marked or self._has_maximum(direction)
 
     def _has_maximum(self, direction: Direction) -> bool:
         return any(rule.maximum_bps is not None for rule in self.rules[direction])

@@ -10,6 +10,7 @@ from netqos.cli.commands.base import DONE, FAILED, Call
 from netqos.cli.doctor import daemon, firewall, host, network
 from netqos.cli.doctor.check import Check, Host, Verdict, unknown
 from netqos.cli.output.screen import Screen, Span
+from netqos.runtime.backend_choice import EBPF
 from netqos.telemetry.logs import quiet_log
 
 STYLES = {Verdict.OK: "good", Verdict.WARN: "warn", Verdict.FAIL: "bad", Verdict.UNKNOWN: "dim"}
@@ -38,8 +39,8 @@ def examine(call: Call, where: Host) -> list[Check]:
     found, links = network.uplinks(settings)
     chosen, names = daemon.backend_choice(settings, links)
     settings = replace(settings, backends=names)
-    uses_ebpf = daemon.EBPF in settings.backends
-    sees_redirects = settings.backends == (daemon.EBPF,)
+    uses_ebpf = EBPF in settings.backends
+    sees_redirects = settings.backends == (EBPF,)
     steps: list[tuple[str, Callable[[], list[Check]]]] = [
         ("daemon", lambda: daemon.daemon(call.client)),
         ("scheduling", lambda: host.scheduling(call.client.path)),

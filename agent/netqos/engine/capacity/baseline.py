@@ -115,7 +115,7 @@ def _detect(state: BaselineState, window: Window) -> Outcome:
 
 
 def _evaluate_probe(state: BaselineState, window: Window) -> Outcome:
-    """Return to the baseline as soon as the link is stuck again. A lasting higher rate or a lower demand ends the limit.
+    """Return to the baseline when the link is stuck again. A lasting higher rate or a lower demand ends the limit.
 
     The margin below the baseline saves credits, so a higher rate proves nothing until those are spent.
     """

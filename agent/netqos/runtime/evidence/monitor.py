@@ -137,7 +137,7 @@ class EvidenceMonitor:
             own = [leaf for leaf in leaves.get(pod.uid, ()) if leaf.direction is direction]
             if not own or (desired.directions[direction].levels is None and not pod.is_held(direction)):
                 continue
-            totals, is_limited = Totals.of(reading.of_pod(pod.uid, direction), own), pod.is_limited(direction)
+            totals, is_limited = Totals.of(reading.of_pod(pod.uid, direction), own), pod.has_limit(direction)
             for track in earlier or ():
                 if (
                     track.direction is direction

@@ -36,7 +36,7 @@ def of_untracked(pod: DesiredPod, direction: Direction, other_nics: str, *, has_
     if has_device:
         return _not_checked("no backend shapes and counts this traffic", "")
     reason = "it uses the host network" if pod.host_network else "it has no device of its own on the node"
-    return _not_checked(reason, other_nics if pod.is_limited(direction) else "")
+    return _not_checked(reason, other_nics if pod.has_limit(direction) else "")
 
 
 def _not_checked(reason: str, other_nics: str) -> Evidence:

@@ -14,7 +14,7 @@ from netqos.model.levels import Direction
 
 _FRAME_BYTES: Final = 1514
 _MIN_PASSED: Final = 0.1
-"""A CNI's limiter is taken to pass at least this fraction of the traffic within its rate. It can drop most of a burst."""
+"""A CNI's limiter can drop most of a burst, but is taken to pass this fraction of the traffic within its rate."""
 
 
 class Cause(enum.Enum):
