@@ -32,7 +32,7 @@ def find(desired: DesiredState, topology: Topology) -> OtherLinks:
     is_container = any(_is_pair(devices[uplink]) for uplink in uplinks & devices.keys())
     nics, bridges = [], []
     for ifindex in sorted(_routed(desired, topology) & devices.keys()):
-        stack = _stack(ifindex, devices)
+        stack = stack_of(ifindex, devices)
         ends = [device for device in stack.values() if device.kind not in _AGGREGATES and not _lower(device)]
         if not uplinks.isdisjoint(stack) or not all(_is_nic(end) or _is_pair(end) for end in ends):
             continue
@@ -52,7 +52,7 @@ def _routed(desired: DesiredState, topology: Topology) -> set[int]:
     return {*topology.routes.network_devices(), *named}
 
 
-def _stack(top: int, devices: Mapping[int, Device]) -> dict[int, Device]:
+def stack_of(top: int, devices: Mapping[int, Device]) -> dict[int, Device]:
     """Return a device and all those below it."""
     found: dict[int, Device] = {}
     pending = {top}

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from netqos.backend.other_links import stack_of
 from netqos.linux.topology import Device
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.ids import TUNNELS
@@ -38,14 +39,21 @@ NO_EXITS: Final = Exits()
 
 
 def find_exits(desired: DesiredState, devices: Mapping[int, Device]) -> Exits:
-    """Return the uplinks, and the bridges, VLANs and tunnels that may lie above them."""
+    """Return the uplinks, the devices above them, and the tunnels that are bound to no device.
+
+    Another NIC has no drop leaf. If its packets counted, they would use up the rate without slowing their sender.
+    """
     uplinks = {uplink.index for uplink in desired.uplinks}
-    host = uplinks | {devices[index].master for index in uplinks & devices.keys()}
-    host |= {index for index, device in devices.items() if device.kind == "vlan"}
-    host |= {tunnel.index for tunnel in desired.tunnels if tunnel.kind == "tun"}
-    pods = host | {tunnel.index for tunnel in desired.tunnels}
-    pods |= {index for index, device in devices.items() if device.kind in TUNNELS}
-    return Exits(pods=tuple(sorted(pods - {0})), host=tuple(sorted(host - {0})))
+    host = uplinks | {tunnel.index for tunnel in desired.tunnels if tunnel.kind == "tun"}
+    tunnelled = {tunnel.index for tunnel in desired.tunnels}
+    for index, device in devices.items():
+        stack = stack_of(index, devices)
+        if not uplinks.isdisjoint(stack):
+            has_tunnel = any(part.kind in TUNNELS for part in stack.values())
+            (tunnelled if has_tunnel else host).add(index)
+        elif device.kind in TUNNELS and not device.lower:
+            tunnelled.add(index)
+    return Exits(pods=tuple(sorted(host | tunnelled)), host=tuple(sorted(host)))
 
 
 def rule(pod: DesiredPod, direction: Direction, exits: Exits) -> Line | None:
