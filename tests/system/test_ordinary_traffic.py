@@ -3,6 +3,7 @@
 The tests of a backend share one daemon, because a start is expensive in the emulator.
 """
 
+import re
 import socket
 
 import pytest
@@ -155,6 +156,22 @@ def test_the_hosts_uploads_cost_it_no_dns_query(daemon, family):
             assert ask(1.5).result().lost == 0
 
         assert_unless_stalled(check)
+
+
+@on("tc")
+def test_ip_in_ip_is_no_thin_flow(daemon):
+    """Each inner length would count as a flow of its own."""
+    rig = daemon.rig
+
+    def bulk_packets():
+        shown = rig.node.run(["tc", "-s", "class", "show", "dev", rig.uplink, "classid", "4e51:10f"]).stdout
+        return int(re.search(r"(\d+) pkt", shown)[1])
+
+    before = bulk_packets()
+    with rig.node.entered(), socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_IPIP) as sender:
+        for length in range(100, 200):
+            sender.sendto(bytes([0x45, 0, 0, length]).ljust(length), (rig.wire.address, 0))
+    wait_until(lambda: bulk_packets() >= before + 100)
 
 
 @on("tc")

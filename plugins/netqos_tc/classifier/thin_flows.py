@@ -11,6 +11,7 @@ from netqos_tc.model import handles
 
 CHAIN: Final = "thin"
 
+_METERED_PROTOCOLS: Final = (1, 6, 17, 58)  # ICMP, TCP, UDP and ICMPv6
 _FLOWS: Final = {version: f"{ip(version)} daddr . th sport . th dport" for version in (4, 6)}
 SETS: Final = {
     f"{name}{version}": f"typeof {flow}; flags dynamic, timeout; timeout {timeout}; size 65536;"
@@ -32,6 +33,9 @@ def entry_rules() -> Iterator[tuple[str, str]]:
 
 def chain_rules() -> Iterator[tuple[str, str]]:
     """Yield the chain's rules. A flow stays with the uploads until it has been thin for a second, to keep its order."""
+    # In IP-in-IP, GRE or ESP, the place of the ports holds values that can differ within one flow.
+    others = " ".join(f"meta l4proto != {number}" for number in _METERED_PROTOCOLS)
+    yield "no ports", f"{others} accept"
     for version, flow in _FLOWS.items():
         is_fast = f"update @meter{version} {{ {flow} limit rate over {THIN_BYTES_PER_S} bytes/second }}"
         yield f"meter{version}", f"{is_fast} update @bulk{version} {{ {flow} }} accept"
