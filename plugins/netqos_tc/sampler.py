@@ -217,11 +217,12 @@ class TreeSampler:
         self._edge_totals.add(
             EdgeReading(
                 at_s=now_s,
-                mirred=sum(map(redirect.read_action_bytes, self._actions.run())) - local,
+                mirred=sum(map(redirect.read_action_bytes, self._actions.run())),
                 forwarded=forwarded,
                 accepted=self._root.sent_bytes + self._root.backlog_bytes - local,
                 thin=thin,
                 device=received_bytes,
+                beside_total=local,
             )
         )
         self._offered_bytes = self._edge_totals.offered_bytes

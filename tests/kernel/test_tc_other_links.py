@@ -1,5 +1,6 @@
 """Packets that cross no uplink reach the pods without being charged to the total."""
 
+import re
 from collections import Counter
 from dataclasses import replace
 
@@ -49,6 +50,39 @@ async def test_the_limits_follow_a_nic_that_comes_and_goes():
         removed = await node.apply_state(desired)
         assert node.classes(Direction.RX).keys() == original
         assert not any(operation.is_repair for operation in (*added.operations, *removed.operations))
+
+
+def with_packet_rate(node, name):
+    return replace(node.pod(name), packet_rates=PerDirection(tx=None, rx=1000))
+
+
+async def test_a_packet_rate_allows_the_frames_that_the_nic_and_the_pod_can_carry():
+    with shaped_node("plain", "jumbo") as node:
+        add_private_nic(node.rig, ("plain",), jumbo_pods=("jumbo",))
+        await node.apply_state(node.both(*(with_packet_rate(node, name) for name in node.rig.pods)))
+        shown = node.rig.node.run(["tc", "class", "show", "dev", handles.IFB_NAME]).stdout
+        ceilings_kbit = re.findall(r"parent 4e52:f .* ceil (\d+)Kbit", shown)
+        assert sorted(map(int, ceilings_kbit)) == [8 * 1518, 8 * 9018]
+
+
+@pytest.mark.kernel("macvlan")
+async def test_an_incomplete_pod_list_lifts_no_limit():
+    """The NIC is a macvlan device, because only a complete pod list shows that a veth is no pod's."""
+    with shaped_node("web") as node:
+
+        async def table_after(state):
+            await node.apply_state(state)
+            return node.rig.node.run(["nft", "--terse", "list", "table", "inet", handles.TABLE]).stdout
+
+        listed = node.both(with_packet_rate(node, "web"))
+        unlisted = replace(listed, pods=(), complete=False, is_policy_known=True)
+        without_nic = await table_after(listed)
+        batch(node.rig.wire, [f"link add nic link wire0 netns {node.rig.node.path} type macvlan"])
+        batch(node.rig.node, ["link set nic up", "addr add 198.19.0.2/24 dev nic"])
+        assert await table_after(unlisted) == without_nic
+        with_nic = await table_after(listed)
+        assert "keep d" in with_nic
+        assert await table_after(unlisted) == with_nic
 
 
 @pytest.mark.kernel("bridge", "vxlan")

@@ -1,6 +1,5 @@
 """`limits.withinNode` with the tc backend: what is limited, and the life of the limiters."""
 
-import asyncio
 import contextlib
 import selectors
 import socket
@@ -192,15 +191,16 @@ async def test_limiters_follow_the_limits_survive_a_restart_and_leave_nothing(ha
 
 
 @pytest.mark.kernel("bridge")
-async def test_the_port_of_a_silent_pod_on_a_bridge_is_found():
+async def test_the_port_of_a_silent_pod_on_a_bridge_is_found_and_kept_if_it_hides_its_address(monkeypatch):
+    monkeypatch.setattr("netqos.linux.peer_addresses.MAX_AGE_S", 0)
     with shaped_node("web", "peer", network=NETWORKS["bridge"]) as node:
-        batch(node.rig.node, ["neigh flush all"])
         assert "within-node-not-limited" in codes(await node.apply_state(limited(node)))
-        async with asyncio.timeout(20):
-            while "within-node-not-limited" in codes(await node.apply_state(node.desired)):  # noqa: ASYNC110 - ARP
-                await asyncio.sleep(0.01)
+        assert "within-node-not-limited" not in codes(await node.apply_state(node.desired))
+        batch(node.rig.pod("web"), ["addr flush dev eth0"])
+        batch(node.rig.node, ["link add unrelated type veth"])  # so that the node is read again
+        await node.apply_state(node.desired)
         shown = [node.tc("qdisc", "show", "dev", pod.link) for pod in node.rig.pods.values()]
-        assert ["tbf 4e54:" in one for one in shown] == [True, False]
+        assert ["tbf 4e54:" in text for text in shown] == [True, False]
 
 
 async def test_damaged_limiters_are_repaired_and_go_with_their_pod():

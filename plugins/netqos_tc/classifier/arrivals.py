@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from netqos_tc.classifier.matches import ip
 from netqos_tc.model import handles
 from netqos_tc.model.keys import OTHER_NIC_MAPS
-from netqos_tc.model.specs import RuleSpec
+from netqos_tc.model.specs import RuleSpec, TableSpec
 
 CHAIN: Final = "other_nic"
 
@@ -21,6 +22,15 @@ class Arrivals:
     nics: tuple[int, ...] = ()
     bridges: tuple[int, ...] = ()
     kept: tuple[int, ...] = ()
+
+    def keeping_limits_of(self, table: TableSpec) -> Arrivals:
+        """Add no NIC to an existing table and drop no class from it, because unlisted pods would lose their limits."""
+        comments = "\n".join(rule.comment for rule in table.rules)
+        nics = set(map(int, re.findall(r" iif (\d+)$", comments, re.MULTILINE)))
+        kept = {int(minor, 16) for minor in re.findall(r" keep ([0-9a-f]{1,4})$", comments, re.MULTILINE)}
+        return replace(
+            self, nics=tuple(sorted(nics.intersection(self.nics))), kept=tuple(sorted(kept.union(self.kept)))
+        )
 
     def entry_rules(self) -> Iterator[tuple[str, str]]:
         """Yield the comment and text of the rules for `inwards`."""

@@ -21,13 +21,13 @@ RECHECK_S: Final = 2.0
 class BridgePorts:
     """The last known bridge port of each address.
 
-    Ports are read even if all can be redirected while `has_limiters` is set, or `wanted` maps an address to its bridge.
+    Ports are read even if all can be redirected while `has_limiters` is set, or `wanted` has addresses.
     """
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         """Open a socket in the current network namespace."""
         self.has_limiters = False
-        self.wanted: Mapping[str, int] = {}
+        self.wanted: frozenset[str] = frozenset()
         self._peers = PeerAddresses(monotonic)
         self._read_at_s = 0.0
         self._known: Mapping[str, int] = {}
@@ -48,7 +48,13 @@ class BridgePorts:
         behind = await self._peers.read(pairs)
         if (inputs := (ports, behind, routes if ports else None)) != self._inputs:
             self._inputs = inputs
-            self._known = bind_addresses(
+            # A pod must not shed its limiter by hiding its address.
+            kept = {
+                address: port
+                for address, port in self._known.items()
+                if address in self.wanted and port in pairs
+            }
+            self._known = kept | bind_addresses(
                 pairs, routes=routes, earlier=self._known, behind=behind, devices=ports
             )
         return self._known

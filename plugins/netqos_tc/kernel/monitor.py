@@ -10,6 +10,7 @@ import contextlib
 import errno
 import socket
 from collections.abc import Collection, Iterator, Mapping
+from ipaddress import ip_address
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -198,8 +199,9 @@ class TopologyMonitor:
 
 
 def _tracked_address(message: Message) -> str | None:
+    """Return an address as the table's reader spells it, which differs from inet_ntop for `::127.0.0.1`."""
     address = links.decode_address(message.body)
-    return None if address is None or address.startswith("fe80:") else address
+    return None if address is None or address.startswith("fe80:") else str(ip_address(address))
 
 
 class BridgeNetfilter:

@@ -311,6 +311,8 @@ def _table_spec(
     arriving: Arrivals,
 ) -> TableSpec:
     elements = (*placed.elements, *(() if desired.complete else observed.elements))
+    if not desired.complete and isinstance(existing := observed.specs.get(TableKey()), TableSpec):
+        arriving = arriving.keeping_limits_of(existing)
     return classifier_table.table_spec(
         cgroups=features.cgroups,
         cgroup_depths={key.map.depth for key in elements if isinstance(key, ElementKey) and key.map.depth},
@@ -395,7 +397,7 @@ class PlanScope:
     uids: Mapping[str, PodUid] = field(default_factory=dict)
     names: Mapping[str, str] = field(default_factory=dict)
     limiters: Mapping[LimiterKey, PodUid] = field(default_factory=dict)
-    bridged: Mapping[str, int] = field(default_factory=dict)
+    bridged: frozenset[str] = frozenset()
     edge: Edge = field(default_factory=Edge)
 
     @classmethod

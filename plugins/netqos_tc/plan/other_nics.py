@@ -41,13 +41,16 @@ def build(links: OtherLinks, placed: Placement, ifb: TreeParameters, observed: T
     minors = _assign(sorted(limited), observed) if limited else {}
     if not links.nics or len(minors) < len(limited):
         return OtherNics(arrivals=Arrivals(bridges=links.bridges))
-    factory = leaf_factory(replace(ifb, total_bps=None, bands=None, has_long_queues=False), {}, ())
+    unshared = replace(ifb, total_bps=None, bands=None, has_long_queues=False)
+    nic_mtu = max(observed.devices[nic].mtu for nic in links.nics)
     specs: dict[Key, Spec] = {}
     if limited:
         unlimited = params.local_shape(mtu=ifb.mtu)
-        specs[ClassKey(ifb.ifindex, handles.OTHER_NICS)] = class_spec(factory.kind.root, unlimited)
+        specs[ClassKey(ifb.ifindex, handles.OTHER_NICS)] = class_spec(handles.KINDS.rx.root, unlimited)
     for owner, minor in minors.items():
         pod = placed.pods[limited[owner]]
+        own = observed.devices.get(observed.routes.device(next(iter(destinations[limited[owner]]))) or 0)
+        factory = leaf_factory(replace(unshared, uplink_mtu=min(nic_mtu, (own or ifb).mtu)), {}, ())
         leaf, specs[QueueKey(ifb.ifindex, minor)] = factory.member(Member.of(pod, Direction.RX))
         specs[ClassKey(ifb.ifindex, minor)] = replace(leaf, parent=factory.kind.class_id(handles.OTHER_NICS))
         for address in destinations[limited[owner]]:

@@ -46,12 +46,12 @@ class LimiterOptions:
 class Limiters:
     """The desired limiters with their workloads, and a finding for each limit that has none.
 
-    `bridged` gives the bridge of each limited workload's address, whose port must be known.
+    `bridged` has the limited workloads' addresses on a bridge, whose ports must be known.
     """
 
     specs: Mapping[LimiterKey, LimiterSpec] = field(default_factory=dict)
     pods: Mapping[LimiterKey, DesiredPod] = field(default_factory=dict)
-    bridged: Mapping[str, int] = field(default_factory=dict)
+    bridged: frozenset[str] = frozenset()
     findings: tuple[Finding, ...] = ()
 
 
@@ -79,7 +79,7 @@ def build(
             specs[key], pods[key] = replace(spec, owns_hook=device in observed.own_hooks), pod
         findings += (_finding(pod, direction, reason) for reason in reasons[:1])
     return Limiters(
-        specs=specs, pods=pods, bridged=dict(_bridged(placed, observed)), findings=tuple(findings)
+        specs=specs, pods=pods, bridged=frozenset(_bridged(placed, observed)), findings=tuple(findings)
     )
 
 
@@ -88,12 +88,12 @@ def _limits(placed: Placement) -> Iterator[tuple[DesiredPod, Direction, int]]:
         yield from ((pod, direction, bps) for direction in Direction if (bps := pod.limits_bps[direction]))
 
 
-def _bridged(placed: Placement, observed: TcObserved) -> Iterator[tuple[str, int]]:
+def _bridged(placed: Placement, observed: TcObserved) -> Iterator[str]:
     for pod, _direction, _limit_bps in _limits(placed):
         for address in pod.addresses:
             device = _route(address, observed)
             if device in observed.devices and observed.devices[device].kind == "bridge":
-                yield address, device
+                yield address
 
 
 def _devices(pod: DesiredPod, uplinks: frozenset[int], observed: TcObserved) -> frozenset[int] | None:

@@ -23,6 +23,7 @@ class EdgeReading(NamedTuple):
 
     `mirred` and `forwarded` were redirected to the IFB by tc and by the edge table, and `accepted` were sent by the
     IFB's levels or wait there. `thin` passed the edge unshaped, and `device` is all that the uplinks received.
+    `beside_total` is the part of the redirected bytes that crossed no uplink.
     """
 
     at_s: float
@@ -31,6 +32,7 @@ class EdgeReading(NamedTuple):
     accepted: int
     thin: int
     device: int
+    beside_total: int = 0
 
 
 class EdgeTotals:
@@ -46,6 +48,7 @@ class EdgeTotals:
         """Add the traffic since the last reading."""
         last, self._last = self._last or now, now
         redirected = max(0, now.mirred - last.mirred) + max(0, now.forwarded - last.forwarded)
+        redirected = max(0, redirected - max(0, now.beside_total - last.beside_total))
         # nftables counts one set of headers for a GRO packet. HTB counts them all, but not the packets that it drops.
         self.offered_bytes += max(redirected, now.accepted - last.accepted)
         received = max(0, now.device - last.device)

@@ -41,3 +41,10 @@ def test_steady_thin_connections_count_in_full():
 def test_a_recreated_table_does_not_look_like_unshaped_traffic():
     steady = {"forwarded": 1000, "accepted": 1000, "device": 1000}
     assert unshaped(steady, {**steady, "forwarded": -900}, steady) == [0, 0, 0]
+
+
+def test_bytes_that_crossed_no_uplink_are_not_offered_also_if_nftables_redirected_them():
+    totals, start = EdgeTotals(), EdgeReading(0, 0, 0, 0, 0, 0)
+    totals.add(start)
+    totals.add(start._replace(at_s=1, mirred=100, forwarded=900, beside_total=900, accepted=100, device=500))
+    assert totals.offered_bytes == 100
