@@ -19,9 +19,10 @@ _HEADER_BYTES = 66  # Ethernet, IPv4, and TCP with timestamps
 
 
 class BulkFlows:
-    """A context manager for CUBIC connections between namespaces."""
+    """A context manager for TCP connections between namespaces."""
 
-    def __init__(self):
+    def __init__(self, congestion="cubic"):
+        self._congestion = congestion.encode()
         self._stack = contextlib.ExitStack()
         self._ports = itertools.count(6000)
         self._senders, self._receivers, self._counted = [], [], []
@@ -47,7 +48,7 @@ class BulkFlows:
                     near = self._stack.enter_context(socket.create_connection((address, port), timeout=10))
                 far = self._stack.enter_context(listener.accept()[0])
                 sender, receiver = (far, near) if is_download else (near, far)
-                sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"cubic")
+                sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, self._congestion)
                 for end in (sender, receiver):
                     end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
                     end.setblocking(False)

@@ -93,6 +93,14 @@ def test_ingress_limits_hold_on_a_private_nic_with_any_mtu_and_leave_the_total_t
     assert sum(leaf["sent_bytes"] for leaf in counters) > LIMIT_BPS / 8
 
 
+@on("tc")
+@pytest.mark.kernel("bbr")
+def test_bbr_reaches_a_limit_with_jumbo_frames(daemon):
+    rig = daemon.rig
+    with BulkFlows(congestion="bbr") as flows:
+        assert_flows(flows, {download(flows, rig, rig.pod("jumbo"), private_address(4)): near(LIMIT_BPS)})
+
+
 @pytest.mark.parametrize(
     ("family", "port", "is_download"),
     [(4, NODE_PORT, False), (6, NODE_PORT, True), (4, OVERLAY_NODE_PORT, True)],

@@ -305,11 +305,11 @@ def queue_bytes(rate_bps: int) -> float:
 
 
 def _leaf_queue_bytes(band: Band, limit_bps: int | None) -> float:
-    """Mirror the tc backend: under a low ceiling the queue splits GSO packets and holds 20 ms, at least 3 frames."""
+    """Mirror the tc backend: under a low ceiling the queue splits GSO packets and holds 20 ms, or 3 to 5 frames."""
     ceiling_bps = min(band.ceiling_bps, limit_bps or band.ceiling_bps)
     ceiling_bytes = ceiling_bps / 8 * QUEUE_S
     if ceiling_bytes < GSO:
-        return max(ceiling_bytes, 3 * FRAME)
+        return max(ceiling_bytes, min(max(2 * ceiling_bytes // FRAME, 3), 5) * FRAME)
     assured_bps = _assured_bps(band, limit_bps)
     return queue_bytes(assured_bps if limit_bps is None else min(ceiling_bps, 4 * assured_bps))
 

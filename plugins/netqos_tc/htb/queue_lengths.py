@@ -63,10 +63,12 @@ def split_queue_bytes(ceiling_bps: int, *, target_ms: int, mtu: int) -> int | No
     """Return the length of a queue that splits GSO packets; None if a whole one takes at most `target_ms`.
 
     A whole GSO packet takes 0.6 s at 1 Mbit/s, and the ACKs of the opposite direction wait behind it. With fewer
-    than three frames TCP cannot recover from a loss by duplicate ACKs.
+    than three frames TCP cannot recover from a loss by duplicate ACKs. BBR needs five, and reaches 73 percent of the
+    ceiling with three. But five at 1 Mbit/s delay the ACKs so much that the opposite direction loses a fifth.
     """
     target_bytes = bytes_per_s(ceiling_bps) * target_ms // 1000
-    return max(target_bytes, 3 * frame_bytes(mtu)) if target_bytes < gso_bytes(mtu) else None
+    frames = min(max(bytes_per_s(ceiling_bps) * LONG_QUEUE_MS // 1000 // frame_bytes(mtu), 3), 5)
+    return max(target_bytes, frames * frame_bytes(mtu)) if target_bytes < gso_bytes(mtu) else None
 
 
 def split_bytes(mtu: int) -> int:
