@@ -36,7 +36,7 @@ def baseline_finding(direction: Direction, limit_bps: int, policy: PathPolicy) -
     return info(
         "total-lowered",
         direction.value,
-        f"{direction.value} total {format_bandwidth(rounded(limit_bps))} instead of "
+        f"{direction.pod_word} total {format_bandwidth(rounded(limit_bps))} instead of "
         f"{format_bandwidth(policy.total_bps)}: the link is stuck near its baseline of "
         f"{format_bandwidth(policy.floor_bps)}; all guarantees are scaled down in proportion",
         hint="wait for the burst to return, which is probed every minute, or use a larger machine",

@@ -52,6 +52,6 @@ def _cgroup_problem(pod: DesiredPod) -> Finding | None:
             "not-enforced-cgroup",
             subject_of(pod),
             f"not enforced: the ebpf backend identifies sockets by cgroup v2, and {pod.cgroup} has none",
-            hint="boot with systemd.unified_cgroup_hierarchy=1, or use the tc backend",
+            hint="boot with systemd.unified_cgroup_hierarchy=1",
         )
     return depth_finding(subject_of(pod), pod.cgroup, MAX_CGROUP_DEPTH)

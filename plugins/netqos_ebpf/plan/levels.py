@@ -76,7 +76,7 @@ def _within_domains(uplinks: Sequence[DesiredUplink], layout: Layout) -> tuple[D
             "ebpf-too-many-uplinks",
             name,
             f"not shaped: the ebpf backend supports {DOMAINS} uplinks with a total of their own",
-            hint="give the uplinks one shared total in node.bandwidth, or use the tc backend",
+            hint="give the uplinks one shared total in node.bandwidth",
         )
         for name in sorted(excess)
     ]
@@ -137,6 +137,6 @@ def _check_shared_total(direction: Direction, group: Sequence[DesiredUplink], la
                     direction.value,
                     f"guarantees are not enforced while {one.name} is full: it carries {format_bandwidth(own_bps)}, "
                     f"and the levels divide only the shared total of {format_bandwidth(pool_bps)}",
-                    hint="give each uplink its own bandwidth in node.uplinks, or use the tc backend",
+                    hint="give each uplink its own bandwidth in node.uplinks",
                 )
             )

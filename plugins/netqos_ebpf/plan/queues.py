@@ -10,7 +10,8 @@ from netqos.backend.takeover import Obstacle
 from netqos_ebpf.plan.objects import PRESENT, FqLimitsKey, Layout, Observed, QdiscKey
 
 NO_FQ: Final = Obstacle(
-    "this kernel has no fq qdisc", "modprobe sch_fq (CONFIG_NET_SCH_FQ), or use the tc backend"
+    "this kernel has no fq qdisc",
+    "modprobe sch_fq (CONFIG_NET_SCH_FQ); without Cilium or Open vSwitch, the tc backend also works",
 )
 
 

@@ -23,7 +23,7 @@ CAPACITY: Final = SLOTS - FIRST_SLOT
 
 _MAX_OWNER_BYTES: Final = 56  # a slot stores 64, and a rule's owner appends `/tx/63`
 _FULL: Final = f"all {CAPACITY} slots for pods and rules are in use"
-_FULL_HINT: Final = "run fewer pods or rules on this node, or use the tc backend"
+_FULL_HINT: Final = "run fewer pods or rules on this node"
 
 
 def owner_of(pod: DesiredPod) -> str:

@@ -13,6 +13,7 @@ from netqos.cli.output.format import count, milliseconds, rate, span
 from netqos.cli.output.observation import show_observation
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.summary import (
+    ALL_UPLINKS,
     DIRECTION_NAMES,
     bottleneck_summary,
     enforcers,
@@ -140,7 +141,7 @@ def show_path(screen: Screen, path: Json) -> None:
     """Print a device's estimated bottleneck bandwidth, if any, with the reason for the last adjustment."""
     if path["proposed_bps"] is None:
         return
-    auto = ", auto" if path["follows"] else ""
+    auto = ", auto" if path["follows"] and path["device"] != ALL_UPLINKS else ""
     last = f": {path['steps'][-1]['reason_text']}" if path["steps"] else ""
     screen.prose("  ", bottleneck_summary(path), f"{auto}{last}", hang=4)
 

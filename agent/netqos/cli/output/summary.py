@@ -8,6 +8,9 @@ from netqos.cli.client import Json
 from netqos.cli.output.format import count, rate, span
 from netqos.cli.output.screen import Span
 
+ALL_UPLINKS = "*"
+"""The `device` of a path in `/v1/status` whose total follows the baseline."""
+
 DIRECTION_NAMES = {"tx": "egress", "rx": "ingress"}
 
 
@@ -38,10 +41,9 @@ def level_rate_bps(level: Json, *, is_observed: bool) -> int | None:
 
 def bottleneck_summary(path: Json) -> Span:
     """Summarise a bottleneck that is below the device's configured total."""
+    device = "all uplinks" if path["device"] == ALL_UPLINKS else path["device"]
     verb = "estimated bottleneck" if path["limit_bps"] is None else "total lowered to"
-    return Span(
-        f"{path['device']}: {verb} {rate(path['proposed_bps'])} of {rate(path['configured_bps'])}", "warn"
-    )
+    return Span(f"{device}: {verb} {rate(path['proposed_bps'])} of {rate(path['configured_bps'])}", "warn")
 
 
 def room(direction: Json) -> list[Span | str]:

@@ -1,7 +1,9 @@
 """Report flowtables, redirects and BPF programs that may let packets bypass classification or shaping. No I/O.
 
-An unclassified packet keeps priority 0. On egress it uses the `unknown` leaf of L1, never L0. On ingress it is treated
-as node-local and is not shaped. Packets that XDP or the NIC forwards pass no qdisc at all. Programs are not analysed,
+An unclassified packet keeps priority 0. On egress it uses the `unknown` leaf of L1, or inside an overlay the
+host's leaf. On ingress it is treated as node-local and is not shaped.
+
+Packets that XDP or the NIC forwards pass no qdisc at all. Programs are not analysed,
 so their findings only state a possibility. The daemon measures the traffic instead, and leaves the infos to `doctor`.
 """
 
@@ -19,8 +21,8 @@ REDIRECT_CODES = frozenset({"redirect-bypass", "program-may-bypass"})
 
 _MAX_LISTED = 3
 _UNCLASSIFIED = (
-    "packets use the `unknown` leaf of L1 on egress and are not shaped on ingress, "
-    "whatever their pod's level and limit"
+    "packets use the `unknown` leaf of L1 on egress (in an overlay, the host's leaf of L0) "
+    "and are not shaped on ingress, whatever their pod's level and limit"
 )
 _REDIRECTORS = ("cil_", "cilium", "cali_", "calico_")
 """Name prefixes of the programs of CNIs that forward packets in BPF."""

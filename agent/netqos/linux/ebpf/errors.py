@@ -47,7 +47,7 @@ class MapFull(Rejected):
         super().__init__(
             f"all {capacity} entries are in use",
             subject=f"BPF map {map_name}",
-            hint="run fewer pods or rules on this node, or use the tc backend",
+            hint="run fewer pods or rules on this node",
         )
         self.map_name = map_name
 

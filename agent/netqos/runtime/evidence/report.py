@@ -72,7 +72,7 @@ def findings(
     finding = warning(
         "shaping-bypassed",
         subjects.pop() if len(subjects) == 1 else f"{len(subjects)} pods",
-        f"traffic with other machines bypasses shaping, so no level or limit holds for the {traffic}",
+        f"traffic with other machines bypasses shaping, so levels and limits miss some or all of the {traffic}",
         hint="; ".join(_hints({track.cause for _pod, track in bypassed}, choice, other_nics)),
     )
     return (finding,)
@@ -80,7 +80,7 @@ def findings(
 
 def _hints(causes: set[Cause], choice: Choice, other_nics: str) -> Iterator[str]:
     if Cause.OTHER_NIC in causes:
-        yield f"add {other_nics or 'the other NIC'} to node.uplinks"
+        yield f"add {other_nics or 'the other NIC'} to node.uplinks with a bandwidth of its own, or it shares the total"
     if causes != {Cause.OTHER_NIC} and EBPF not in choice.names:
         if choice.setting:
             yield f"`{choice.setting}` selects {', '.join(choice.names)}: remove that setting, or choose ebpf"
