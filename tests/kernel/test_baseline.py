@@ -55,7 +55,7 @@ def test_egress_falls_to_the_baseline_in_one_step_and_recovers():
     with burstable() as (rig, daemon), competing(rig, TX) as meter:
         assert_fall_is_followed(rig, daemon, meter, TX)
         assert applied_bps(daemon, RX) == TOTAL
-        assert "baseline 50M" in run_tool(netqosctl(daemon, ["status"])).stdout
+        assert "baseline 50 Mbit/s" in run_tool(netqosctl(daemon, ["status"])).stdout
         set_line(rig, TX, 2 * TOTAL)
         wait_until(lambda: all(path["limit_bps"] is None for path in status_of(daemon)["paths"]))
         assert_rates(meter, {tuple(PODS): at_least(0.9 * TOTAL)}, within_s=10)

@@ -52,7 +52,7 @@ class NodeCli:
 
     def _is_keeper(self, entry: Path) -> bool:
         try:
-            is_keeper = (entry / "cmdline").read_bytes().endswith(b"\0tests.node\0keep\0")
+            is_keeper = (entry / "cmdline").read_bytes().endswith(b"\0testbed.node\0keep\0")
             # A forked child has the same command line until it calls exec.
             is_keeper = is_keeper and os.getsid(int(entry.name)) == int(entry.name)
             return is_keeper and self._state.encode() in (entry / "environ").read_bytes().split(b"\0")
