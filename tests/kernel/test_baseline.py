@@ -62,7 +62,9 @@ def test_egress_falls_to_the_baseline_in_one_step_and_recovers():
 
 
 @pytest.mark.guarantee
-@pytest.mark.parametrize("backend", ["tc", pytest.param("ebpf", marks=pytest.mark.kernel("bpf"))])
+@pytest.mark.parametrize(
+    "backend", ["tc", pytest.param("ebpf", marks=[pytest.mark.kernel("bpf", "fq"), pytest.mark.emulable])]
+)
 def test_ingress_falls_to_the_baseline(backend):
     with burstable(backend) as (rig, daemon), competing(rig, RX) as meter:
         assert_fall_is_followed(rig, daemon, meter, RX)
