@@ -55,9 +55,9 @@ def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved)
     claimed = set(claims.owners.values())
     pods = {owner: pod for pod in desired.pods if (owner := owner_of(pod.uid)) in claimed}
     allocator = MinorAllocator(observed, keep=not (desired.complete or desired.is_policy_known))
-    minors, ruled = rule_classes.assign(
-        desired, pods, allocator, packet_rates.find_exits(desired, observed.devices)
-    )
+    has_packet_rates = any(pod.packet_rates.tx is not None for pod in pods.values())
+    exits = packet_rates.find_exits(desired, observed.devices) if has_packet_rates else packet_rates.NO_EXITS
+    minors, ruled = rule_classes.assign(desired, pods, allocator, exits)
     moved = {
         minors[owner]
         for owner, pod in pods.items()

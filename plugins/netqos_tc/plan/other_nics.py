@@ -36,7 +36,7 @@ def build(links: OtherLinks, placed: Placement, ifb: TreeParameters, observed: T
     limited = {
         owner_of(placed.pods[leaf].uid): leaf
         for leaf in destinations
-        if placed.pods[leaf].limits_bps.rx or placed.pods[leaf].packet_rates.rx
+        if placed.pods[leaf].has_limit(Direction.RX)
     }
     minors = _assign(sorted(limited), observed) if limited else {}
     if not links.nics or len(minors) < len(limited):
