@@ -37,7 +37,7 @@ class Release:
         return needed("released source", lambda: unpack(self.commit, folder))
 
 
-RELEASES = (Release("cbf69af"), Release("03da3cfd"), Release("a445c34c"))
+RELEASES = (Release("cbf69af"), Release("03da3cfd"), Release("a445c34c"), Release("e739aefa"))
 """Oldest first. The controller, `kubectl netqos` and the ebpf backend came with the second."""
 
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
