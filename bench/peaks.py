@@ -23,12 +23,12 @@ from netqos.rig.daemon import Paths, complete_config
 from netqos.rig.devices import batch
 from netqos.rig.node import Rig
 from netqos.runtime.host_facts import HostFacts
-from netqos.runtime.observer import Observer
+from netqos.runtime.monitors.observer import Observer
+from netqos.runtime.monitors.peaks import PeakMonitor, pauses_s
 from netqos.runtime.wiring import Hooks, make_components
 from netqos.settings.loader import parse_documents
 from netqos.status.means import RateLog
 from netqos.telemetry.logs import Logs
-from netqos.telemetry.peaks import PeakMonitor, pauses_s
 
 _PODS, _READINGS = 110, 10
 _MAC = "02:00:00:00:00:01"

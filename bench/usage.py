@@ -25,10 +25,10 @@ from netqos.host.clock import SystemClock
 from netqos.rig.daemon import Paths, complete_config
 from netqos.rig.node import Rig
 from netqos.runtime.host_facts import HostFacts
+from netqos.runtime.monitors.throttling import INTERVAL_S, ThrottleMonitor
 from netqos.runtime.wiring import Hooks, make_components
 from netqos.settings.loader import parse_documents
 from netqos.telemetry.logs import Logs
-from netqos.telemetry.throttle_monitor import INTERVAL_S, ThrottleMonitor
 from testbed import debian
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.programs import find_programs

@@ -24,7 +24,7 @@ from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
 from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.loop.thread import FastLoop
-from netqos.runtime.observer import Observer
+from netqos.runtime.monitors.observer import Observer
 from netqos.runtime.reconciler import Reconciler
 from netqos.sources.overrides import OverrideStore, make_override
 from netqos.status.means import RateLog

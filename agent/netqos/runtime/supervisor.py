@@ -28,12 +28,17 @@ from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
 from netqos.model.levels import Direction
 from netqos.runtime.checkpoint import CheckpointWriter, open_source, with_searched_folders
-from netqos.runtime.evidence.monitor import EvidenceMonitor
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.kubernetes import make_kube_sources
 from netqos.runtime.loop.priority import RealtimePriority
 from netqos.runtime.loop.streams import Feeds
-from netqos.runtime.observer import Observer
+from netqos.runtime.monitors.allowances import AllowanceMonitor
+from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
+from netqos.runtime.monitors.guarantees import GuaranteeMonitor
+from netqos.runtime.monitors.host_downloads import DownloadsMonitor
+from netqos.runtime.monitors.observer import Observer
+from netqos.runtime.monitors.peaks import PeakMonitor
+from netqos.runtime.monitors.throttling import ThrottleMonitor
 from netqos.runtime.reconciler import PassReport
 from netqos.runtime.status import RunningAgent
 from netqos.runtime.wiring import Components, Hooks, make_components
@@ -45,14 +50,9 @@ from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_ku
 from netqos.sources.last_good import Configuration
 from netqos.status.enforcement import Enforcement
 from netqos.status.means import RateLog
-from netqos.telemetry.allowances import AllowanceMonitor
-from netqos.telemetry.guarantees import GuaranteeMonitor
-from netqos.telemetry.host_downloads import DownloadsMonitor
 from netqos.telemetry.logs import Logs, get_logger
 from netqos.telemetry.override_trail import OverrideTrail
-from netqos.telemetry.peaks import PeakMonitor
 from netqos.telemetry.systemd import Notifier
-from netqos.telemetry.throttle_monitor import ThrottleMonitor
 from netqos.telemetry.transitions import Transitions
 
 SWITCH_INTERVAL_S = 0.0002

@@ -71,7 +71,7 @@ def _reservation(level: Level, why: LevelReason) -> str:
     """Describe the reservation for another level.
 
     One below the guarantee is that level's rate in a recent tick, and is not shown. The loop cannot see whether such a
-    level needs more; `netqos.telemetry.guarantees` checks that.
+    level needs more; `netqos.status.guarantees` checks that.
     """
     kept_bps, guarantee_bps = why.kept_bps[level], why.guarantees_bps[level]
     if kept_bps > guarantee_bps:

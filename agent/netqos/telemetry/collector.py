@@ -22,10 +22,10 @@ from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
 from netqos.status.enforcement import Enforcement, is_without_effect
 from netqos.status.evidence import evidence_of
+from netqos.status.guarantees import missed_levels
 from netqos.status.host_ingress import configured_level, pods_and_downloads
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
 from netqos.telemetry.exposition import Sample
-from netqos.telemetry.guarantees import missed_levels
 from netqos.telemetry.metrics import MAX_PODS
 
 BACKEND_STATES = ("ok", "degraded", "failing", "unavailable", "backing-off", "off")

@@ -9,7 +9,7 @@ from netqos.model.desired import UNSHAPED
 from netqos.model.host_ingress import DOWNLOADS_UID, downloads_level, is_shaped
 from netqos.model.levels import Direction, Level
 from netqos.parsing.issues import InvalidConfiguration
-from netqos.runtime.evidence.escapes import classes_of
+from netqos.runtime.monitors.evidence.escapes import classes_of
 from netqos.settings.loader import parse_documents
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario

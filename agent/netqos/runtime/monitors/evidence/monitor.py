@@ -19,9 +19,9 @@ from netqos.model.evidence import Evidence
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
-from netqos.runtime.evidence import report
-from netqos.runtime.evidence.escapes import Counters, Escapes
-from netqos.runtime.evidence.tracks import STILL, Totals, Track
+from netqos.runtime.monitors.evidence import report
+from netqos.runtime.monitors.evidence.escapes import Counters, Escapes
+from netqos.runtime.monitors.evidence.tracks import STILL, Totals, Track
 from netqos.runtime.reconciler import Reconciler
 
 SHORT_INTERVAL_S: Final = 2.0

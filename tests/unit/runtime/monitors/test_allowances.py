@@ -4,7 +4,7 @@ from itertools import accumulate
 
 import pytest
 
-from netqos.telemetry.allowances import AllowanceMonitor
+from netqos.runtime.monitors.allowances import AllowanceMonitor
 
 
 async def findings_after(name, increases):

@@ -13,8 +13,8 @@ from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import warning
 from netqos.model.levels import Direction
 from netqos.runtime.backend_choice import Choice
-from netqos.runtime.evidence import report
-from netqos.runtime.evidence.tracks import STILL, Totals, Track
+from netqos.runtime.monitors.evidence import report
+from netqos.runtime.monitors.evidence.tracks import STILL, Totals, Track
 from netqos.status.enforcement import Enforcement
 from netqos.status.evidence import count_verdicts, pods_without_echoes
 from tests.unit.status.sample import DESIRED, PODS, TC, composition, view

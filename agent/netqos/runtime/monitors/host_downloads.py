@@ -20,11 +20,12 @@ from netqos.engine.control.state import LoopPolicy
 from netqos.model.health import Finding, info, warning
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth, rounded
+from netqos.runtime.monitors.guarantees import INTERVAL_S
 from netqos.status.enforcement import Enforcement
+from netqos.status.guarantees import MET_FRACTION
 from netqos.status.host_ingress import configured_level
 from netqos.status.means import Mean
 from netqos.status.view import Agent, AgentView
-from netqos.telemetry.guarantees import INTERVAL_S, MET_FRACTION
 
 HISTORY_S: Final = 40.0
 """How far back a check looks: to the seconds before downloads that began several checks ago."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from netqos.engine.throttling import Key
 from netqos.host.clock import Clock
 from netqos.model.levels import Direction
-from netqos.telemetry.throttle_monitor import Counters, ReadCounters
+from netqos.runtime.monitors.throttling import Counters, ReadCounters
 
 WINDOW_S = 120.0
 """How long a peak is kept, and so the longest scrape interval that misses none."""

@@ -8,7 +8,7 @@ import pytest
 from netqos.backend import LeafCounters
 from netqos.model.composed import AppliedLimit
 from netqos.model.levels import Direction, PerDirection
-from netqos.telemetry.throttle_monitor import ThrottleMonitor
+from netqos.runtime.monitors.throttling import ThrottleMonitor
 from tests.unit.status.sample import PODS
 
 NO_LIMIT = AppliedLimit(bps=None, source="none")

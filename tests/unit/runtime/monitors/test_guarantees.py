@@ -10,8 +10,9 @@ import pytest
 from netqos.backend import LeafCounters
 from netqos.model.composed import AppliedExtra
 from netqos.model.levels import Direction, Level, PerLevel
+from netqos.runtime.monitors.guarantees import CONFIRMATIONS, GuaranteeMonitor
+from netqos.status.guarantees import missed_levels
 from netqos.status.means import RateLog
-from netqos.telemetry.guarantees import CONFIRMATIONS, GuaranteeMonitor, missed_levels
 from tests.unit.status.sample import CRUNCH, view
 
 M = 1_000_000

@@ -12,7 +12,7 @@ from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.runtime.backend_choice import EBPF, Choice
-from netqos.runtime.evidence.tracks import Cause, Track
+from netqos.runtime.monitors.evidence.tracks import Cause, Track
 from netqos.status.repeats import merge_subjects
 
 _VERIFIED: Final = Evidence(TrafficVerdict.VERIFIED)

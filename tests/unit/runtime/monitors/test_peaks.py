@@ -7,7 +7,7 @@ import pytest
 
 from netqos.backend import LeafCounters
 from netqos.model.levels import Direction
-from netqos.telemetry.peaks import PeakMonitor
+from netqos.runtime.monitors.peaks import PeakMonitor
 from netqos.testing.clock import FakeClock
 
 KEY = "web", Direction.TX
