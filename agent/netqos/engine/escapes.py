@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from netqos.engine.debounce import Debounce, Streak
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -23,6 +24,7 @@ TOLERANCE = 0.2
 RAISE_AFTER_S = 30.0
 CLEAR_AFTER_S = 12.0
 """A reported escape outlasts a short pause, so that its alert does not start over."""
+_DEBOUNCE = Debounce(raise_s=RAISE_AFTER_S, clear_s=CLEAR_AFTER_S)
 
 _FRAMING = 0.95
 """A class counts the headers of every segment of a GSO packet, and a virtual uplink only those of the packet."""
@@ -82,29 +84,12 @@ class Escape:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Run:
-    """Intervals above the limit from `since_s` to `seen_s`, with the rates at the time when it was reported."""
-
-    since_s: float
-    seen_s: float
-    escape: Escape
-
-    @property
-    def is_reported(self) -> bool:
-        return self.seen_s - self.since_s >= RAISE_AFTER_S
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class EscapeState:
-    """The state that one reading passes to the next."""
+    """The state that one reading passes to the next. `escapes` are those to report."""
 
     last: Reading | None = None
-    runs: Mapping[PodUid, _Run] = field(default_factory=dict)
-
-    @property
-    def escapes(self) -> dict[PodUid, Escape]:
-        """The escapes to report."""
-        return {uid: run.escape for uid, run in self.runs.items() if run.is_reported}
+    streaks: Mapping[PodUid, Streak] = field(default_factory=dict)
+    escapes: Mapping[PodUid, Escape] = field(default_factory=dict)
 
 
 def suspects(state: EscapeState, reading: Reading) -> list[PodUid]:
@@ -123,24 +108,24 @@ def suspects(state: EscapeState, reading: Reading) -> list[PodUid]:
 
 
 def step(state: EscapeState, reading: Reading) -> EscapeState:
-    """Process one reading. An interval without evidence ends a run that has not been reported yet."""
-    runs = {
-        uid: run
-        for uid, run in state.runs.items()
-        if run.is_reported
-        and reading.at_s - run.seen_s < CLEAR_AFTER_S
-        and uid in reading.devices
-        and reading.devices[uid].limit_bps == run.escape.limit_bps
+    """Process one reading. A changed limit ends a pod's escape at once."""
+    last = state.last or reading
+    measured = _measure(last, reading, suspects(state, reading))
+    same_limit = {
+        uid: streak
+        for uid, streak in state.streaks.items()
+        if uid in reading.devices and reading.devices[uid].limit_bps == last.devices[uid].limit_bps
     }
-    if state.last is not None:
-        for uid, escape in _measure(state.last, reading, suspects(state, reading)).items():
-            run = state.runs.get(uid) or _Run(since_s=state.last.at_s, seen_s=reading.at_s, escape=escape)
-            # The reported rates stay until they are clearly outdated: each new text is logged.
-            is_same = run.is_reported and abs(escape.rate_bps / run.escape.rate_bps - 1) < TOLERANCE
-            runs[uid] = _Run(
-                since_s=run.since_s, seen_s=reading.at_s, escape=run.escape if is_same else escape
-            )
-    return EscapeState(last=reading, runs=runs)
+    streaks = _DEBOUNCE.step(
+        same_limit, dict.fromkeys(measured, 1), reading.at_s, span_s=reading.at_s - last.at_s
+    )
+    latest = dict(state.escapes)
+    for uid, escape in measured.items():
+        # The reported rates stay until they are clearly outdated: each new text is logged.
+        if uid not in latest or abs(escape.rate_bps / latest[uid].rate_bps - 1) >= TOLERANCE:
+            latest[uid] = escape
+    escapes = {uid: latest[uid] for uid, streak in streaks.items() if streak.is_raised}
+    return EscapeState(last=reading, streaks=streaks, escapes=escapes)
 
 
 def _measure(before: Reading, now: Reading, uids: list[PodUid]) -> dict[PodUid, Escape]:

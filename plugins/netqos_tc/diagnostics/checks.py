@@ -20,6 +20,7 @@ from typing import Final
 
 from netqos.engine import counter_check
 from netqos.engine.counter_check import CounterCheck, Gap, Reading
+from netqos.engine.debounce import Debounce, Streak
 from netqos.linux import links
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
 from netqos.linux.tc import Counters
@@ -36,6 +37,7 @@ from netqos_tc.plan.desired import PlanScope
 CODE: Final = "direct-packets"
 SHOWN_S: Final = 60.0
 """How long the finding for direct packets stays after the last such packet."""
+_DEBOUNCE: Final = Debounce(clear_s=SHOWN_S)
 
 POLL_S: Final = 2.0
 SUSPECT_PACKETS: Final = 10
@@ -106,32 +108,29 @@ class DirectPackets:
     def __init__(self) -> None:
         """Start without a baseline: packets counted before the first call are not reported."""
         self._counts: dict[int, int] = {}
-        self._increases: dict[int, tuple[float, int]] = {}
+        self._streaks: dict[int, Streak] = {}
 
     def findings(
         self, counts: Mapping[int, int], names: Mapping[int, str], now_s: float
     ) -> tuple[Finding, ...]:
         """Report each device whose count rose within `SHOWN_S`, with the packets since the finding was raised."""
-        self._increases = {
-            ifindex: (last_s, packets)
-            for ifindex, (last_s, packets) in self._increases.items()
-            if now_s - last_s < SHOWN_S and ifindex in counts
+        increases = {
+            ifindex: count - self._counts[ifindex]
+            for ifindex, count in counts.items()
+            if count > self._counts.get(ifindex, count)
         }
-        for ifindex, count in counts.items():
-            before = self._counts.get(ifindex, count)
-            if count > before:
-                _last_s, packets = self._increases.get(ifindex, (now_s, 0))
-                self._increases[ifindex] = (now_s, packets + count - before)
+        existing = {ifindex: streak for ifindex, streak in self._streaks.items() if ifindex in counts}
+        self._streaks = _DEBOUNCE.step(existing, increases, now_s)
         self._counts = dict(counts)
         return tuple(
             error(
                 CODE,
                 names[ifindex],
-                f"{at_least(packets)} packets bypassed every class (direct_packets_stat of the root qdisc)",
+                f"{at_least(streak.total)} packets bypassed every class (direct_packets_stat of the root qdisc)",
                 hint="look for a process with CAP_NET_RAW that sends raw frames with the priority "
                 f"{handles.text(handles.kind_on(ifindex).root)}0",
             )
-            for ifindex, (_last_s, packets) in self._increases.items()
+            for ifindex, streak in self._streaks.items()
         )
 
 

@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from netqos.backend import NftRunner
+from netqos.engine.debounce import Debounce, Streak
 from netqos.errors import NetqosError
 from netqos.linux.netlink import Message, NetlinkSocket, RequestFailed, attributes
 from netqos.model.health import Finding, warning
@@ -46,6 +47,7 @@ SUSPECT_PACKETS: Final = 10
 """Per pod and poll. A pod that has just started or stopped causes a few unclassified packets."""
 RAISE_AFTER_POLLS: Final = 2
 SHOWN_S: Final = 30.0
+_DEBOUNCE: Final = Debounce(raise_hits=RAISE_AFTER_POLLS, clear_s=SHOWN_S)
 
 _EGRESS_CONDITIONS: Final = {
     NO_CLASS: f"meta priority & 0x{handles.RESERVED_MAJORS_MASK:08x} != 0x{handles.RESERVED_MAJORS:08x}",
@@ -236,46 +238,26 @@ def _packets_by_address(message: Message) -> Iterator[tuple[str, int]]:
         yield str(address), nft.read_element_packets(element)
 
 
-@dataclass(slots=True)
-class _Suspect:
-    """One pod and reason: consecutive polls with enough packets, those packets, and when it was last reported."""
-
-    polls: int = 0
-    packets: int = 0
-    reported_s: float | None = None
-
-
 class UnclassifiedPods:
     """Decides when a pod's unclassified packets become a finding, and when that finding ends."""
 
     def __init__(self) -> None:
         """Start without suspects."""
-        self._suspects: dict[tuple[str, str], _Suspect] = {}
+        self._suspects: dict[tuple[str, str], Streak] = {}
 
     def update(self, counts: Iterable[tuple[str, UnclassifiedCount]], now_s: float) -> None:
         """Record one poll. Each count comes with the name of the pod that owns its address."""
         packets = Counter[tuple[str, str]]()
         for pod, count in counts:
             packets[pod, count.reason] += count.packets
-        for key in {*self._suspects, *packets}:
-            self._record(key, packets[key], now_s)
+        hits = {key: total for key, total in packets.items() if total >= SUSPECT_PACKETS}
+        self._suspects = _DEBOUNCE.step(self._suspects, hits, now_s)
 
     def findings(self) -> tuple[Finding, ...]:
         """Return one finding per pod and reason."""
-        reported = sorted(key for key, suspect in self._suspects.items() if suspect.reported_s is not None)
-        return tuple(_finding(pod, reason, self._suspects[pod, reason].packets) for pod, reason in reported)
-
-    def _record(self, key: tuple[str, str], packets: int, now_s: float) -> None:
-        suspect = self._suspects.setdefault(key, _Suspect())
-        if packets >= SUSPECT_PACKETS:
-            suspect.polls += 1
-            suspect.packets += packets
-            if suspect.polls >= RAISE_AFTER_POLLS:
-                suspect.reported_s = now_s
-            return
-        suspect.polls = 0
-        if suspect.reported_s is None or now_s - suspect.reported_s >= SHOWN_S:
-            del self._suspects[key]
+        return tuple(
+            _finding(*key, streak.total) for key, streak in sorted(self._suspects.items()) if streak.is_raised
+        )
 
 
 def pods_by_address(

@@ -48,7 +48,7 @@ class Escapes:
             if escapes.suspects(state, reading):
                 reading = replace(reading, classes=classes_of(pods, leaves, direction))
             self._states[direction] = escapes.step(state, reading)
-        found = {direction: state.escapes for direction, state in self._states.items() if state.runs}
+        found = {direction: state.escapes for direction, state in self._states.items() if state.escapes}
         self.findings = {
             (pod.uid, direction): escaped[pod.uid].finding(pod.subject, direction)
             for direction, escaped in found.items()
