@@ -11,7 +11,7 @@ import gc
 import json
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 
@@ -20,13 +20,13 @@ from bench.figures import Figure, at_most
 from bench.options import Options
 from netqos.host.clock import SystemClock
 from netqos.host.network.pod_traffic import PodTraffic
-from netqos.model.composed import Composition
 from netqos.model.evidence import TrafficVerdict
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Paths, complete_config
 from netqos.rig.node import Rig
+from netqos.runtime.counters import Counters
 from netqos.runtime.host_facts import HostFacts
-from netqos.runtime.monitors.evidence.monitor import LONG_INTERVAL_S, EvidenceMonitor, ReadCounters
+from netqos.runtime.monitors.evidence.monitor import LONG_INTERVAL_S, EvidenceMonitor
 from netqos.runtime.wiring import Hooks, make_components
 from netqos.settings.loader import parse_documents
 from netqos.telemetry.logs import Logs
@@ -73,12 +73,9 @@ async def _measure(rig: Rig, config: str, backend: str) -> list[float]:
     parts = make_components(settings, clock, Hooks())
     await HostFacts(parts.node, settings, clock).read(parts.inputs)
     await parts.reconciler.run_pass()
-    composition, counters = (
-        parts.reconciler.composition,
-        parts.reconciler.backend_set.runners[backend].counters,
-    )
-    assert composition is not None
-    monitor = EvidenceMonitor(parts.reconciler, PodTraffic(clock.monotonic, parts.state), clock.monotonic)
+    counters = Counters(parts.reconciler, PodTraffic(clock.monotonic, parts.state), clock.monotonic)
+    monitor = EvidenceMonitor(clock.monotonic)
+    read = partial(monitor.read, counters, parts.reconciler)
     gc.freeze()  # as the daemon does once it is ready
     with rig.wire.entered():
         wire = socket.socket(type=socket.SOCK_DGRAM)
@@ -91,7 +88,7 @@ async def _measure(rig: Rig, config: str, backend: str) -> list[float]:
                 _send(*load, packets=12)
             await asyncio.sleep(0.1)
             started_s = time.thread_time()
-            await monitor.check(composition, counters)
+            await read()
             used_s.append(time.thread_time() - started_s)
         return 100 * sum(used_s[-_CHECKS:]) / _CHECKS / LONG_INTERVAL_S
 
@@ -101,9 +98,9 @@ async def _measure(rig: Rig, config: str, backend: str) -> list[float]:
     if backend == "tc":
         rig.node.run(["nft", _ERASE_CLASSES])
         for count in (1, _BYPASSED_PODS):
-            _send(wire, _ADDRESSES[:1], packets=1)  # an idle node is not read
+            _send(wire, _ADDRESSES[:1], packets=1)  # an idle node is not evaluated
             send = partial(_send, wire, _ADDRESSES[-count:], packets=1)
-            figures.append(await _delay_s(monitor, composition, counters, send, pod_count=count))
+            figures.append(await _delay_s(monitor, read, send, pod_count=count))
     await monitor.close()
     await parts.reconciler.close()
     return figures
@@ -111,8 +108,7 @@ async def _measure(rig: Rig, config: str, backend: str) -> list[float]:
 
 async def _delay_s(
     monitor: EvidenceMonitor,
-    composition: Composition,
-    counters: ReadCounters,
+    read: Callable[[], Awaitable[float]],
     send: Callable[[], None],
     *,
     pod_count: int,
@@ -124,7 +120,12 @@ async def _delay_s(
             {uid for (uid, _), found in monitor.verdicts.items() if found.verdict is TrafficVerdict.BYPASSED}
         )
 
-    task, before = asyncio.create_task(monitor.run(lambda: composition, counters)), monitor.verdicts
+    async def keep_reading() -> None:
+        while True:
+            pause_s = await read()
+            await asyncio.sleep(pause_s)
+
+    task, before = asyncio.create_task(keep_reading()), monitor.verdicts
     while monitor.verdicts is before:  # noqa: ASYNC110 - the monitor has no event
         await asyncio.sleep(0.05)
     started_s = time.monotonic()

@@ -22,12 +22,11 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Paths, complete_config
 from netqos.rig.devices import batch
 from netqos.rig.node import Rig
+from netqos.runtime.counters import Counters
 from netqos.runtime.host_facts import HostFacts
-from netqos.runtime.monitors.observer import Observer
 from netqos.runtime.monitors.peaks import PeakMonitor, pauses_s
 from netqos.runtime.wiring import Hooks, make_components
 from netqos.settings.loader import parse_documents
-from netqos.status.means import RateLog
 from netqos.telemetry.logs import Logs
 
 _PODS, _READINGS = 110, 10
@@ -54,7 +53,7 @@ def _run(source: str) -> float:
         document = crowd.config(crowd.workloads(_PODS)) | sections
         document["node"]["mode"] = "observe" if source == "observe" else "enforce"
         text = json.dumps(complete_config(rig, Paths(rig.folder), document))
-        return rig.node.fork(lambda: asyncio.run(_measure(rig, text, source))).result(timeout_s=600)
+        return rig.node.fork(lambda: asyncio.run(_measure(rig, text))).result(timeout_s=600)
 
 
 def _add_pods(rig: Rig) -> None:
@@ -85,22 +84,21 @@ def _send_to_all(rig: Rig) -> None:
                 client.connect_ex((address, 9))
 
 
-async def _measure(rig: Rig, config: str, source: str) -> float:
+async def _measure(rig: Rig, config: str) -> float:
     settings, clock = parse_documents([("netqos.yaml", config)]), SystemClock()
     Logs(replace(settings.log, level="warning")).install()
     parts = make_components(settings, clock, Hooks())
-    reconciler, monitor, used_s = parts.reconciler, PeakMonitor(clock), 0.0
+    reconciler, monitor, used_s = parts.reconciler, PeakMonitor(), 0.0
     await HostFacts(parts.node, settings, clock).read(parts.inputs)
     await reconciler.run_pass()
     with closing(PodTraffic(clock.monotonic, parts.state)) as traffic:
-        observer = Observer(traffic, RateLog(), lambda: reconciler.composition.desired)
-        counters = (observer if source == "observe" else reconciler.backend_set.runners[source]).counters
-        await monitor.check(counters)
+        counters = Counters(reconciler, traffic, clock.monotonic)
+        monitor.add(await counters.get(0))
         for _ in range(_READINGS):
             _send_to_all(rig)
             await asyncio.sleep(0.2)
             started_s = time.thread_time()
-            await monitor.check(counters)
+            monitor.add(await counters.get(0))
             used_s += time.thread_time() - started_s
     await reconciler.close()
     assert sum(map(bool, monitor.peaks_bps().values())) == 2 * _PODS

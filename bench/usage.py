@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -22,8 +23,11 @@ from bench.figures import Figure, at_most
 from bench.options import Options
 from netqos.cli.kubectl.commands.recommend.usage import p95_query
 from netqos.host.clock import SystemClock
+from netqos.host.network.pod_traffic import PodTraffic
+from netqos.model.composed import PodView
 from netqos.rig.daemon import Paths, complete_config
 from netqos.rig.node import Rig
+from netqos.runtime.counters import Counters
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.monitors.throttling import INTERVAL_S, ThrottleMonitor
 from netqos.runtime.wiring import Hooks, make_components
@@ -49,7 +53,7 @@ def throttle_cost(options: Options) -> list[Figure]:
         runs = [
             rig.node.fork(lambda: asyncio.run(_read(text))).result(timeout_s=600) for _ in range(options.runs)
         ]
-    quiet_s = ThrottleMonitor(SystemClock()).interval_s(_NODE_PODS)
+    quiet_s = ThrottleMonitor().interval_s(_NODE_PODS)
     return [
         Figure(
             bench="throttle-cost",
@@ -75,18 +79,23 @@ async def _read(config: str) -> list[float]:
     await HostFacts(parts.node, settings, clock).read(parts.inputs)
     await parts.reconciler.run_pass()
     pods, runner = parts.reconciler.composition.pods, parts.reconciler.backend_set.runners["tc"]
-    monitor = ThrottleMonitor(clock)
-    await monitor.check(pods, runner.counters)
+    monitor = ThrottleMonitor()
+    counters = Counters(parts.reconciler, PodTraffic(clock.monotonic, parts.state), clock.monotonic)
+
+    async def check(listed: Sequence[PodView]) -> None:
+        monitor.add(listed, await counters.get(0))
+
+    await check(pods)
     assert len({uid for uid, _ in monitor.state.readings}) == _NODE_PODS
     used_s = [0.0, 0.0, 0.0]
     # A list never equals the tuple before it, so the monitor evaluates the second reading.
     works = (
-        lambda: monitor.check(pods, runner.counters),
-        lambda: monitor.check(list(pods), runner.counters),
+        lambda: check(pods),
+        lambda: check(list(pods)),
         runner.counters,
     )
     for _ in range(_READINGS):
-        await monitor.check(pods, runner.counters)
+        await check(pods)
         for index, work in enumerate(works):
             await asyncio.sleep(0.2)
             started_s = time.thread_time()

@@ -194,6 +194,7 @@ class _LeafDecoder:
             LeafCounters,
             direction=handles.kind_on(found.ifindex).direction,
             where=f"class {handles.text(classid)} on {device}",
+            device=device,
             rule=leaf.rule,
             level=_LEVELS_BY_MINOR.get(handles.minor_of(found.spec.parent)),
             way=partial(self._paths.describe, found, device, leaf.owner, leaf.rule),

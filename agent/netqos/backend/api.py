@@ -1,7 +1,7 @@
 """Protocols between the agent and its enforcement backends.
 
 A backend reads its objects (`observe`), computes the changes (`plan`, a pure function) and makes them (`apply`). The
-agent calls the async methods from one task, never two at once for one backend. `FastPath` is optional: the control
+agent calls the async methods in one event loop, never two at once for one backend. `FastPath` is optional: the control
 loop calls it synchronously from its own thread, so it must never block.
 
 An entry point in the group `netqos.backends` names a factory `create(context: BackendContext) -> Backend`. The factory
@@ -78,6 +78,7 @@ class LeafCounters:
         delays: Grows whenever packets have to wait; 0 if the backend does not count that.
         is_inside_pod: It shapes in the pod's namespace, and so also packets that skip the pod's host-side device.
         level: The level in which the kernel counts this traffic; None if that is unknown.
+        device: The device of the shaping point (`Unit.device`); empty if the counters cover all of them.
     """
 
     direction: Direction
@@ -91,6 +92,7 @@ class LeafCounters:
     delays: int = 0
     is_inside_pod: bool = False
     level: Level | None = None
+    device: str = ""
 
 
 class FastPath(Protocol):

@@ -2,27 +2,26 @@
 
 Any exception from the backend becomes a finding and a delayed retry, so other backends continue. The reconciler calls
 `BackendRunner.is_drifted` at every poll, and `BackendRunner.reconcile` if it returns True.
-`netqos.runtime.convergence` does the writing.
+`netqos.runtime.convergence` does the writing. One lock keeps the backend's async calls from overlapping.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from dataclasses import replace
 
-from netqos.backend import Backend, Capabilities, LeafCounters
+from netqos.backend import Backend, Capabilities
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, Severity, error
-from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, Failure, Operation, Plan, Verb
 from netqos.runtime import retries
 from netqos.runtime.convergence import Convergence
 from netqos.runtime.loop.attach import Policies, attach_loop
 from netqos.runtime.loop.thread import FastLoop
 from netqos.settings.values import LoopSettings
+from netqos.status.reading import Leaves
 from netqos.status.view import BackendView
 from netqos.telemetry.logs import get_logger
 
@@ -40,6 +39,7 @@ class BackendRunner:
     def __init__(self, backend: Backend, loop: FastLoop, policies: Policies, clock: Clock) -> None:
         """`loop` is the backend's own control loop. Set `is_optional` while nothing depends on the backend."""
         self.is_optional = False
+        self.is_writing = False
         self.backend = backend
         self.loop = loop
         self._policies = policies
@@ -49,6 +49,8 @@ class BackendRunner:
         self._result: ApplyResult | None = None
         self._problem: Finding | None = None
         self._must_observe = False
+        self._lock = asyncio.Lock()
+        self._is_closed = False
 
     def needs(self, desired: DesiredState) -> bool:
         """Return whether `desired` has not been applied yet, or a fresh observation was requested."""
@@ -80,8 +82,10 @@ class BackendRunner:
 
     async def probe(self) -> bool:
         """Return whether the backend is available. It is probed until it is, and not again after that."""
+        if self.is_available:
+            return True
         try:
-            async with asyncio.timeout(DEADLINE_S):
+            async with self._lock, asyncio.timeout(DEADLINE_S):
                 return await self._probe()
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._fail("probe", problem)
@@ -117,7 +121,9 @@ class BackendRunner:
         if self._convergence.applied is None:
             return False
         try:
-            async with asyncio.timeout(DEADLINE_S):
+            async with self._lock, asyncio.timeout(DEADLINE_S):
+                if self._is_closed:
+                    return False
                 return self._convergence.pending.is_due() or not await self._convergence.is_untouched()
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._fail("is_untouched", problem)
@@ -128,7 +134,8 @@ class BackendRunner:
         must_observe, self._must_observe = self._must_observe, False
         result = ApplyResult()
         try:
-            async with asyncio.timeout(DEADLINE_S):
+            async with self._lock, asyncio.timeout(DEADLINE_S):
+                self.is_writing = True
                 if await self._probe():
                     result = await self._convergence.run(desired, must_observe=must_observe)
                     deferred = self._convergence.pending.plan.deferred
@@ -136,13 +143,15 @@ class BackendRunner:
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._convergence.forget()
             return self._fail("reconcile", problem)
+        finally:
+            self.is_writing = False
         self._problem = None
         self._result = result
         return result
 
     async def preview(self, desired: DesiredState) -> Plan:
         """Return the plan that `reconcile` would apply, with findings about earlier failures."""
-        async with asyncio.timeout(DEADLINE_S):
+        async with self._lock, asyncio.timeout(DEADLINE_S):
             if not await self._probe():
                 return Plan(backend=self.backend.name, findings=self.findings())
             observed = await self._convergence.observe()
@@ -152,14 +161,14 @@ class BackendRunner:
             deferred = retries.deferred_findings(self.backend.name, plan.deferred)
             return replace(plan, findings=(*plan.findings, *self._unapplied(), *deferred))
 
-    async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """Return the per-pod counters, or nothing if the backend fails to read them."""
+    async def counters(self) -> Leaves | None:
+        """Return the per-pod counters, or None if the backend is closed or fails to read them."""
         try:
-            async with asyncio.timeout(DEADLINE_S):
-                return await self.backend.counters()
+            async with self._lock, asyncio.timeout(DEADLINE_S):
+                return None if self._is_closed else await self.backend.counters()
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._log.warning("counters_failed", problem=str(problem))
-            return {}
+            return None
 
     def view(self) -> BackendView:
         """Return the backend's status."""
@@ -188,10 +197,14 @@ class BackendRunner:
 
     async def close(self) -> None:
         """Stop the control loop and close the backend, leaving the enforcement in place."""
-        self.loop.stop()
-        await self.backend.close()
+        async with self._lock:
+            self._is_closed = True
+            self.loop.stop()
+            await self.backend.close()
 
     async def _probe(self) -> bool:
+        if self._is_closed:  # while the caller waited for the lock; a call would open the sockets again
+            return False
         if not self.is_available:
             self._capabilities = await self.backend.probe()
         return self.is_available

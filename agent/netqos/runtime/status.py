@@ -3,32 +3,33 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import AsyncGenerator, Callable, Mapping
 from dataclasses import replace
 
 import netqos
-from netqos.backend import LeafCounters, Rewriting
+from netqos.backend import Rewriting
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision
-from netqos.engine.throttling import Throttling
 from netqos.errors import Rejected
 from netqos.host.clock import Clock
 from netqos.koordinator.pod_findings import limit_findings
-from netqos.model.composed import Composition, PodView
-from netqos.model.evidence import Evidence
+from netqos.model.composed import Composition
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Override, SourceState
 from netqos.model.levels import Direction
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
+from netqos.runtime.counters import Counters
 from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.loop.thread import FastLoop
-from netqos.runtime.monitors.observer import Observer
+from netqos.runtime.monitors.registry import Monitors
 from netqos.runtime.reconciler import Reconciler
 from netqos.sources.overrides import OverrideStore, make_override
 from netqos.status.means import RateLog
 from netqos.status.override_changes import Action, Author, OverrideChange
+from netqos.status.reading import Reading
 from netqos.status.view import AgentView, LoopView, OverrideRequest, PathView, Round, StreamItem
 from netqos.telemetry.override_trail import OverrideTrail
 
@@ -43,6 +44,8 @@ class RunningAgent:
         self,
         *,
         reconciler: Reconciler,
+        counters: Counters,
+        monitors: Monitors,
         clock: Clock,
         feeds: Feeds,
         rates: RateLog,
@@ -53,12 +56,6 @@ class RunningAgent:
         save_overrides: SaveOverrides,
         are_overrides_persisted: Callable[[], bool] = lambda: True,
         paths: Callable[[], Mapping[Unit, PathView]] = dict,
-        escapes: Callable[[], Escapes] = dict,
-        evidence: Callable[[], Mapping[tuple[PodUid, Direction], Evidence]] = dict,
-        throttling: Callable[[], Throttling] = Throttling,
-        peaks_bps: Callable[[], Mapping[tuple[PodUid, Direction], int]] = dict,
-        allowance_packets: Callable[[], Mapping[tuple[str, str], int]] = dict,
-        observer: Observer | None = None,
     ) -> None:
         """`save_overrides` persists the overrides. The other callables are evaluated for each view."""
         self._reconciler = reconciler
@@ -73,19 +70,16 @@ class RunningAgent:
         self._save_overrides = save_overrides
         self._are_overrides_persisted = are_overrides_persisted
         self._paths = paths
-        self._escapes = escapes
-        self._evidence = evidence
-        self._throttling = throttling
-        self._peaks_bps = peaks_bps
-        self._allowance_packets = allowance_packets
-        self._observer = observer
+        self._counters = counters
+        self._counters_requested_s = -math.inf
+        self._monitors = monitors
         self._started_s = time.monotonic()
 
     def view(self) -> AgentView:
         """Return a snapshot of the daemon's state."""
-        reconciler = self._reconciler
-        runners, escapes = reconciler.all_runners(), self._escapes()
-        observation = self._observer.state if self._observer and reconciler.mode.is_observing else None
+        reconciler, monitors = self._reconciler, self._monitors
+        runners, escapes = reconciler.all_runners(), monitors.evidence.escapes.findings
+        observation = monitors.observer.state if reconciler.mode.is_observing else None
         return AgentView(
             version=netqos.__version__,
             node=reconciler.inputs.node.value.name,
@@ -103,13 +97,13 @@ class RunningAgent:
             are_overrides_persisted=self._are_overrides_persisted(),
             findings=(*reconciler.findings(), *self._extra_findings()),
             paths=self._paths(),
-            peaks_bps=self._peaks_bps,
-            allowance_packets=self._allowance_packets(),
+            peaks_bps=monitors.peaks.peaks_bps,
+            allowance_packets=monitors.allowances.packets,
             rates=self._rates,
             override_changes=tuple(self._trail.changes),
             escapes=escapes,
-            evidence=self._evidence(),
-            throttling=observation.throttling if observation else self._throttling(),
+            evidence=monitors.evidence.verdicts,
+            throttling=observation.throttling if observation else monitors.throttling.state,
             mode=reconciler.mode.mode,
             mode_source=reconciler.mode.source,
             observation=observation,
@@ -136,19 +130,12 @@ class RunningAgent:
         """Return the changes that the next reconcile would make."""
         return await self._reconciler.preview()
 
-    async def counters(self, pod: PodView) -> tuple[LeafCounters, ...]:
-        """Return one pod's kernel counters from all backends."""
-        return (await self.all_counters()).get(pod.uid, ())
-
-    async def all_counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """Return every pod's kernel counters from all backends or, while observing, from its device."""
-        if self._observer is not None and self._reconciler.mode.is_observing:
-            return await self._observer.counters()
-        found: dict[PodUid, tuple[LeafCounters, ...]] = {}
-        for runner in self._reconciler.backend_set.runners.values():
-            for uid, leaves in (await runner.counters()).items():
-                found[uid] = found.get(uid, ()) + leaves
-        return found
+    async def counters(self, max_age_s: float, *, wait: bool = True) -> Reading | None:
+        """Share a reading among frequent requests. A single request sees all packets that were sent before it."""
+        now_s = self._clock.monotonic()
+        if now_s - self._counters_requested_s >= max_age_s:
+            self._counters_requested_s = now_s
+        return await self._counters.get(now_s - self._counters_requested_s, wait=wait)
 
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
         """Validate, save and then apply an override. Raise `Rejected` for an unknown pod or an invalid value."""

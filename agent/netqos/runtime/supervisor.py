@@ -23,22 +23,17 @@ from netqos.host.network.pod_traffic import PodTraffic
 from netqos.host.scheduling import disable_realtime, enable_realtime
 from netqos.linux.reader import NetworkReader
 from netqos.model.composed import EMPTY_COMPOSITION
-from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
 from netqos.model.levels import Direction
 from netqos.runtime.checkpoint import CheckpointWriter, open_source, with_searched_folders
+from netqos.runtime.counters import Counters
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.kubernetes import make_kube_sources
 from netqos.runtime.loop.priority import RealtimePriority
 from netqos.runtime.loop.streams import Feeds
-from netqos.runtime.monitors.allowances import AllowanceMonitor
-from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
-from netqos.runtime.monitors.guarantees import GuaranteeMonitor
-from netqos.runtime.monitors.host_downloads import DownloadsMonitor
-from netqos.runtime.monitors.observer import Observer
-from netqos.runtime.monitors.peaks import PeakMonitor
-from netqos.runtime.monitors.throttling import ThrottleMonitor
+from netqos.runtime.monitors.base import Sources
+from netqos.runtime.monitors.registry import Monitors
 from netqos.runtime.reconciler import PassReport
 from netqos.runtime.status import RunningAgent
 from netqos.runtime.wiring import Components, Hooks, make_components
@@ -50,6 +45,7 @@ from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_ku
 from netqos.sources.last_good import Configuration
 from netqos.status.enforcement import Enforcement
 from netqos.status.means import RateLog
+from netqos.status.reading import Leaves
 from netqos.telemetry.logs import Logs, get_logger
 from netqos.telemetry.override_trail import OverrideTrail
 from netqos.telemetry.systemd import Notifier
@@ -118,19 +114,14 @@ class Supervisor:
         self._activity = ""
         self._feeds = Feeds()
         self._rates = RateLog()
-        self._guarantees = GuaranteeMonitor()
-        self._downloads = DownloadsMonitor()
         self._priority = RealtimePriority(
             enable=enable_realtime, disable=disable_realtime, on_first_attempt=self._log_scheduling
         )
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
         self._traffic = PodTraffic(clock.monotonic, self._parts.state)
-        self._evidence = EvidenceMonitor(self._parts.reconciler, self._traffic, clock.monotonic)
-        self._peaks = PeakMonitor(clock)
-        self._allowances = AllowanceMonitor()
-        self._throttling = ThrottleMonitor(clock)
-        self._observer = Observer(self._traffic, self._rates, self._observed_state)
+        self._counters = Counters(self._parts.reconciler, self._traffic, clock.monotonic)
+        self._monitors = Monitors(clock, self._rates)
         self._kube = make_kube_sources(self._parts, self._host, settings)
         self._checkpoints = CheckpointWriter(
             self._parts, self._kube, config=source.path, documents=first.value.documents
@@ -149,12 +140,8 @@ class Supervisor:
             save_overrides=self._parts.checkpoints.overrides.save,
             are_overrides_persisted=self._parts.checkpoints.overrides.is_kept,
             paths=self._parts.capacity.views,
-            escapes=lambda: self._evidence.escapes.findings,
-            evidence=lambda: self._evidence.verdicts,
-            observer=self._observer,
-            peaks_bps=self._peaks.peaks_bps,
-            allowance_packets=lambda: self._allowances.packets,
-            throttling=lambda: self._throttling.state,
+            counters=self._counters,
+            monitors=self._monitors,
         )
 
     async def run(self) -> None:
@@ -185,19 +172,11 @@ class Supervisor:
         tasks.create_task(self._host.run(parts.inputs, self._refresh_host), name="host")
         tasks.create_task(self._follow_configuration(), name="configuration")
         tasks.create_task(self._checkpoints.run(), name="memory")
-        tasks.create_task(self._guarantees.run(self._agent), name="guarantees")
-        tasks.create_task(self._downloads.run(self._agent), name="downloads")
-        reconciler, counters = parts.reconciler, self._agent.all_counters
-        tasks.create_task(self._observer.run(), name="observer")
+        sources = Sources(
+            counters=self._counters, reconciler=parts.reconciler, view=self._agent.view, clock=clock
+        )
+        tasks.create_task(self._monitors.run(sources), name="monitors")
         tasks.create_task(self._estimate_capacity(), name="path")
-        tasks.create_task(self._peaks.run(self._agent.all_counters), name="peaks")
-        tasks.create_task(self._allowances.run(lambda: parts.inputs.node.value.uplinks), name="allowances")
-        tasks.create_task(
-            self._evidence.run(lambda: reconciler.enforced_composition, counters), name="evidence"
-        )
-        tasks.create_task(
-            self._throttling.run(lambda: reconciler.enforced_composition, counters), name="throttling"
-        )
         tasks.create_task(
             serve_status(self._listener, self._agent, clock, recorder=parts.recorder), name="status"
         )
@@ -233,14 +212,6 @@ class Supervisor:
         parts = make_components(first.value.settings, clock, hooks)
         return parts
 
-    def _observed_state(self) -> DesiredState | None:
-        reconciler = self._parts.reconciler
-        return (
-            reconciler.composition.desired
-            if reconciler.composition and reconciler.mode.is_observing
-            else None
-        )
-
     def _log_scheduling(self, problem: str) -> None:
         """Log whether the control loop got real-time scheduling. Called once, from a loop's thread."""
         event = "loop_among_other_programs" if problem else "loop_before_other_programs"
@@ -263,12 +234,17 @@ class Supervisor:
 
     async def _estimate_capacity(self) -> None:
         reconciler, capacity = self._parts.reconciler, self._parts.capacity
+
+        async def leaves() -> Leaves:
+            reading = await self._counters.get(0)  # local drops must not be older than the loss reports
+            return reading.leaves if reading else {}
+
         with closing(NetworkReader()) as links:
             await capacity.run(
                 lambda: (
                     reconciler.unlimited_composition if reconciler.mode.is_enforcing else EMPTY_COMPOSITION
                 ),
-                self._agent.all_counters,
+                leaves,
                 links.traffic,
             )
 
@@ -324,7 +300,7 @@ class Supervisor:
                 for finding in runner.findings()
             ),
             *(finding for pod in pods for finding in pod.findings),
-            *self._evidence.escapes.findings.values(),
+            *self._monitors.evidence.escapes.findings.values(),
         )
 
     async def _feed_watchdog(self, interval_s: float) -> None:
@@ -348,13 +324,8 @@ class Supervisor:
         metrics = (self._metrics_finding,) if self._metrics_finding is not None else ()
         kube = self._kube.findings() if self._kube is not None else ()
         paths, state = self._parts.capacity.findings(), self._parts.state.findings
-        missed = (
-            *self._guarantees.findings(),
-            *self._allowances.findings.values(),
-            *self._downloads.findings,
-            *self._evidence.findings,
-        )
-        return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths, *missed)
+        monitors = self._monitors.findings()
+        return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths, *monitors)
 
     def _resolve_auto(self, snapshot: Snapshot[Configuration]) -> Snapshot[Configuration]:
         """Resolve `kubernetes.enable: auto` in a snapshot."""
@@ -365,7 +336,7 @@ class Supervisor:
         reconciler = self._parts.reconciler
         if self._kube is not None:
             self._kube.stop()
-        await self._evidence.close()
+        await self._monitors.close()
         try:
             if self._stop.is_set() and self._snapshot.value.settings.on_exit is OnExit.RESTORE:
                 await reconciler.restore()

@@ -18,7 +18,7 @@ from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.recording.format import Header, RoundWriter, header_line
 from netqos.server import requests
-from netqos.server.cache import CachedRead
+from netqos.server.cache import MAX_AGE_S, CachedRead
 from netqos.server.http import Endpoint, HttpError, Request, Response, Router
 from netqos.server.openapi import document
 from netqos.server.routes import ROUTES, Route
@@ -27,6 +27,7 @@ from netqos.status.counter_deltas import CounterReading, LastReadings
 from netqos.status.decisions import TickEncoder, decision, rate_point
 from netqos.status.enforcement import Enforcement
 from netqos.status.host_ingress import configured_level, downloads_view
+from netqos.status.reading import Reading
 from netqos.status.view import Agent, AgentView, Moment
 from netqos.telemetry.metrics import Recorder
 
@@ -51,7 +52,6 @@ class StatusApi:
         self._recorder = recorder
         self._clock = clock
         self._plan_cache = CachedRead(agent.plan, clock)
-        self._counters_cache = CachedRead(agent.all_counters, clock)
         self._last_readings = LastReadings()
         self._tick_encoder = TickEncoder(clock)
         self._open_streams = 0
@@ -85,6 +85,10 @@ class StatusApi:
             self._recorder.rejected("invalid-override")
         return error
 
+    async def _reading(self, max_age_s: float) -> Reading:
+        """Read the counters. If that fails, the rest of a response is still useful."""
+        return await self._agent.counters(max_age_s) or Reading(at_s=self._clock.monotonic(), leaves={})
+
     async def _status(self, _request: Request, _params: Params) -> Response:
         return _json(responses.status(self._agent.view(), Moment.now(self._clock)))
 
@@ -92,8 +96,8 @@ class StatusApi:
         return _json(responses.node(self._agent.view()))
 
     async def _pods(self, _request: Request, params: Params) -> Response:
-        read = await self._counters_cache.get() if params.get("counters") == "true" else None
-        counters, at_s = (None, None) if read is None else (read.result, read.at_s)
+        read = await self._reading(MAX_AGE_S) if params.get("counters") == "true" else None
+        counters, at_s = (None, None) if read is None else (read.leaves, read.at_s)
         view = self._agent.view()
         enforcement = Enforcement(view)
         pods = sorted(view.composition.pods if view.composition is not None else (), key=_sort_key)
@@ -107,7 +111,7 @@ class StatusApi:
         return await _json_list(head, (convert.pod(pod, enforcement, counters) for pod in pods))
 
     async def _pod(self, _request: Request, params: Params) -> Response:
-        counters = (await self._counters_cache.get()).result
+        counters = (await self._reading(MAX_AGE_S)).leaves
         view = self._agent.view()
         return _json(convert.pod(requests.pod_by_uid(view, params["uid"]), Enforcement(view), counters))
 
@@ -118,7 +122,7 @@ class StatusApi:
         return await self._explain_pod(_explained(self._agent.view(), params["pod"], requests.pod_by_name))
 
     async def _explain_pod(self, requested: PodView) -> Response:
-        counters = await self._agent.counters(requested)
+        counters = (await self._reading(0)).leaves.get(requested.uid, ())
         view = self._agent.view()
         # The pod may have changed or been deleted while its counters were read.
         pod = _explained(view, requested.uid, requests.pod_by_uid)

@@ -13,7 +13,7 @@ from netqos.errors import NetqosError
 from netqos.host.clock import Clock
 from netqos.model.health import Finding, error
 from netqos.server.app import HttpServer
-from netqos.server.cache import CachedRead
+from netqos.server.cache import MAX_AGE_S
 from netqos.server.connection import Limits
 from netqos.server.http import HttpError, Request, Response, Router
 from netqos.status.view import Agent, AgentView, Moment
@@ -94,7 +94,6 @@ class MetricsApi:
         self._agent = agent
         self._recorder = recorder
         self._clock = clock
-        self._counters = CachedRead(agent.all_counters, clock)
         self._guard = CounterGuard()
         self._scraping = asyncio.Lock()
 
@@ -109,9 +108,10 @@ class MetricsApi:
     async def _metrics(self, request: Request, _params: Mapping[str, str]) -> Response:
         try:
             async with asyncio.timeout(COUNTERS_TIMEOUT_S):
-                counters = (await self._counters.get()).result
+                reading = await self._agent.counters(MAX_AGE_S, wait=False)
         except (TimeoutError, NetqosError):
-            counters = {}
+            reading = None
+        counters = reading.leaves if reading else {}
         view = self._agent.view()
         samples = self._guard.apply(measure(view, counters, Moment.now(self._clock)), view)
         accept = request.headers.get("accept", "")

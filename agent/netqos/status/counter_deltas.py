@@ -12,6 +12,7 @@ from typing import Final
 
 from netqos.backend import LeafCounters
 from netqos.model.ids import PodUid
+from netqos.status.reading import increase
 
 MAX_PODS: Final = 256
 """The number of pods tracked. The least recently explained one is evicted."""
@@ -32,11 +33,7 @@ class CounterReading:
     def find(self, now: LeafCounters) -> LeafCounters | None:
         """Return this reading's value of the counter `now`, or None if it was missing or has been reset since."""
         earlier = next((counter for counter in self.counters if counter.where == now.where), None)
-        is_older = earlier is not None and (earlier.sent_packets, earlier.drops) <= (
-            now.sent_packets,
-            now.drops,
-        )
-        return earlier if is_older else None
+        return earlier if earlier is not None and increase(earlier, now) is not None else None
 
 
 class LastReadings:

@@ -6,13 +6,13 @@ The pods' leaf qdiscs, which take about 10 ms to read at 500 pods, show whose pa
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 from netqos.backend import LeafCounters
 from netqos.model.composed import PodView
-from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
 from netqos.status.host_ingress import pods_and_downloads
+from netqos.status.reading import Leaves
 from netqos.status.view import AgentView
 
 MET_FRACTION = 0.9
@@ -20,10 +20,8 @@ MET_FRACTION = 0.9
 
 _MIN_FRAME_BITS = 8 * 42  # an empty UDP datagram
 
-Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 
-
-def missed_levels(view: AgentView, direction: Direction, counters: Counters) -> set[Level]:
+def missed_levels(view: AgentView, direction: Direction, counters: Leaves) -> set[Level]:
     """Return the levels that miss their guarantee on any shaping point of a direction.
 
     A pod whose limit or packet rate can keep it below the guarantee is ignored, because that explains its queue.
@@ -35,7 +33,7 @@ def missed_levels(view: AgentView, direction: Direction, counters: Counters) -> 
         rates_bps = view.rates.around(unit.decision).rates_bps
         for pod, leaf in queues:
             guarantee_bps = unit.why.levels[pod.level].guarantees_bps[pod.level]
-            is_here = len(units) == 1 or leaf.where.endswith(f" on {unit.decision.unit.device}")
+            is_here = len(units) == 1 or leaf.device == unit.decision.unit.device
             limits_bps = (
                 pod.limits[direction].bps or 0,
                 (pod.packet_rates[direction].value or 0) * _MIN_FRAME_BITS,
@@ -47,7 +45,7 @@ def missed_levels(view: AgentView, direction: Direction, counters: Counters) -> 
 
 
 def _queues(
-    view: AgentView, direction: Direction, counters: Counters
+    view: AgentView, direction: Direction, counters: Leaves
 ) -> Iterator[tuple[PodView, LeafCounters]]:
     """Yield the leaves with a backlog, except those of rules, which have their own limits and levels."""
     for pod in pods_and_downloads(view):

@@ -9,14 +9,14 @@ from collections.abc import AsyncGenerator, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
-from netqos.backend import Capabilities, LeafCounters
+from netqos.backend import Capabilities
 from netqos.engine.capacity.state import LimitChange, Shortfall
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, explain_as_applied
 from netqos.engine.control.rounds import Taken
 from netqos.engine.observation import Observation
 from netqos.engine.throttling import Throttling
 from netqos.host.clock import Clock
-from netqos.model.composed import Composition, PodView
+from netqos.model.composed import Composition
 from netqos.model.evidence import Evidence
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
@@ -27,6 +27,7 @@ from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Decision, Unit, Written
 from netqos.status.means import RateLog
 from netqos.status.override_changes import Author, OverrideChange
+from netqos.status.reading import Reading
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -255,12 +256,11 @@ class Agent(Protocol):
         """Compute each backend's changes for the next reconcile without applying them."""
         ...
 
-    async def counters(self, pod: PodView) -> tuple[LeafCounters, ...]:
-        """Read one pod's counters from the kernel."""
-        ...
+    async def counters(self, max_age_s: float, *, wait: bool = True) -> Reading | None:
+        """Read the pods' counters, unless a caller did so within `max_age_s`. Return None if the read fails.
 
-    async def all_counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """Read the counters of all pods from all backends."""
+        Without `wait`, return the last reading while a backend is writing.
+        """
         ...
 
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from netqos.backend import LeafCounters
 from netqos.engine.observation import Observation
 from netqos.model.composed import PodView
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_UID
-from netqos.model.ids import PodUid
 from netqos.model.inputs import Freshness
 from netqos.model.levels import Direction, Level
 from netqos.model.mode import Mode
@@ -24,6 +23,7 @@ from netqos.status.enforcement import Enforcement, is_without_effect
 from netqos.status.evidence import evidence_of
 from netqos.status.guarantees import missed_levels
 from netqos.status.host_ingress import configured_level, pods_and_downloads
+from netqos.status.reading import Leaves
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
 from netqos.telemetry.exposition import Sample
 from netqos.telemetry.metrics import MAX_PODS
@@ -31,10 +31,8 @@ from netqos.telemetry.metrics import MAX_PODS
 BACKEND_STATES = ("ok", "degraded", "failing", "unavailable", "backing-off", "off")
 UNSHAPED = math.inf
 
-Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 
-
-def measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sample]:
+def measure(view: AgentView, counters: Leaves, moment: Moment) -> Iterator[Sample]:
     """Yield every series that is derived from the snapshot and the pods' counters."""
     samples = _measure(view, counters, moment)
     if view.mode is Mode.OBSERVE:
@@ -43,7 +41,7 @@ def measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sam
     return samples
 
 
-def _measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sample]:
+def _measure(view: AgentView, counters: Leaves, moment: Moment) -> Iterator[Sample]:
     pods = sorted(view.composition.pods if view.composition is not None else (), key=_sort_key)
     yield from _node(view, moment)
     for direction in Direction:
@@ -94,7 +92,7 @@ def _node(view: AgentView, moment: Moment) -> Iterator[Sample]:
         yield Sample("netqos_level_pods", (level.name,), by_level[level])
 
 
-def _direction(view: AgentView, direction: Direction, counters: Counters) -> Iterator[Sample]:
+def _direction(view: AgentView, direction: Direction, counters: Leaves) -> Iterator[Sample]:
     decisions = [one.decision for one in view.loop.reasoned() if one.decision.unit.direction is direction]
     contention_s = sum(one for unit, one in view.loop.contention_s.items() if unit.direction is direction)
     composition, direction_label = view.composition, direction.value
@@ -132,7 +130,7 @@ def _level(
     yield Sample("netqos_level_backlogged", labels, any(one.backlogged[level] for one in decisions))
 
 
-def _backlog(pods: Iterable[PodView], counters: Counters, direction: Direction) -> Counter[Level]:
+def _backlog(pods: Iterable[PodView], counters: Leaves, direction: Direction) -> Counter[Level]:
     backlog_bytes: Counter[Level] = Counter()
     for pod in pods:
         for counter in counters.get(pod.uid, ()):
@@ -141,7 +139,7 @@ def _backlog(pods: Iterable[PodView], counters: Counters, direction: Direction) 
     return backlog_bytes
 
 
-def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[Sample]:
+def _pods(view: AgentView, pods: list[PodView], counters: Leaves) -> Iterator[Sample]:
     enforcement, peaks_bps = Enforcement(view), view.peaks_bps()
     for pod in pods:
         labels = (pod.uid, pod.namespace, pod.name)

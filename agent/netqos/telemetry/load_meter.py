@@ -5,18 +5,14 @@ from __future__ import annotations
 import math
 from collections import Counter, deque
 from collections.abc import Mapping, Sequence
-from itertools import pairwise
 
-from netqos.backend import LeafCounters
 from netqos.engine.observation import LinkUse, Observation
 from netqos.koordinator.load import IDLE_FACTOR, MAX_PODS, DirectionLoad, Load, PodLoad
 from netqos.model.composed import Composition
-from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.status.means import Mean
+from netqos.status.reading import Key, PodCounters, Reading
 from netqos.status.view import AgentView
-
-_SentBytes = Mapping[tuple[PodUid, Direction], int]
 
 
 class LoadMeter:
@@ -24,18 +20,18 @@ class LoadMeter:
 
     def __init__(self, interval_s: float) -> None:
         self._interval_s = interval_s
-        self._readings: deque[tuple[float, _SentBytes]] = deque()
+        self._last: Reading | None = None
+        self._steps: deque[tuple[float, Mapping[Key, PodCounters]]] = deque()
         self._observed: deque[tuple[float, PerDirection[LinkUse]]] = deque()
 
-    def add_counters(self, counters: Mapping[PodUid, Sequence[LeafCounters]], now_s: float) -> None:
-        """Add a reading of the pods' counters. Keep the newest one that is a whole interval old, and all later ones."""
-        sent: Counter[tuple[PodUid, Direction]] = Counter()
-        for uid, leaves in counters.items():
-            for leaf in leaves:
-                sent[uid, leaf.direction] += leaf.sent_bytes
-        self._readings.append((now_s, sent))
-        while len(self._readings) > 2 and now_s - self._readings[1][0] >= self._interval_s:
-            self._readings.popleft()
+    def add_counters(self, reading: Reading) -> None:
+        """Add the seconds and the increases since the last reading. Keep the fewest steps that cover the interval."""
+        steps = self._steps
+        if self._last is not None:
+            steps.append((reading.at_s - self._last.at_s, reading.since(self._last)))
+            while sum(seconds for seconds, _ in steps) - steps[0][0] >= self._interval_s:
+                steps.popleft()
+        self._last = reading
 
     def measure(self, view: AgentView, composition: Composition) -> Load:
         """Build the report. Its period is the interval while a direction is above half of its total, else longer."""
@@ -113,10 +109,9 @@ class LoadMeter:
         ranked = sorted((one for one in loads if one.rate_bps), key=lambda one: (-one.rate_bps, one.uid))
         return tuple(ranked[:MAX_PODS])
 
-    def _rate_bps(self, key: tuple[PodUid, Direction]) -> int:
-        """Sum the increases between readings. A counter that went back was recreated, and its interval is skipped."""
-        known = [(at_s, sent[key]) for at_s, sent in self._readings if key in sent]
-        steps = [(b[0] - a[0], b[1] - a[1]) for a, b in pairwise(known) if b[1] >= a[1]]
+    def _rate_bps(self, key: Key) -> int:
+        """Return a pod's mean rate over the steps in which its increase is known."""
+        steps = [(seconds, moved[key].sent_bytes) for seconds, moved in self._steps if key in moved]
         seconds = sum(step[0] for step in steps)
         return round(8 * sum(step[1] for step in steps) / seconds) if seconds > 0 else 0
 

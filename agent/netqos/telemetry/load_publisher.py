@@ -89,7 +89,8 @@ class LoadPublisher:
             return
         if now_s - self._counted_s >= self._interval_s / 2:
             self._counted_s = now_s
-            self._meter.add_counters(await agent.all_counters(), self._clock.monotonic())
+            if reading := await agent.counters(0):
+                self._meter.add_counters(reading)
         load = self._meter.measure(view, composition)
         if (
             not is_due(load, self._written, now_s - self._written_s)

@@ -13,6 +13,7 @@ from netqos.runtime.monitors.evidence.escapes import classes_of
 from netqos.settings.loader import parse_documents
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
+from netqos.status.reading import Reading
 from netqos.testing import states
 from tests.unit.engine.given import NODE, M, composed, pod, workload
 
@@ -75,7 +76,7 @@ def test_neither_the_downloads_nor_a_host_network_workload_hide_an_escape_throug
     leaf = LeafCounters(direction=Direction.RX, sent_bytes=9, sent_packets=1, drops=0, backlog_bytes=0)
     web, proxy = states.pod("web", Level.L1, addresses=("10.0.0.1",)), states.pod("proxy", Level.L1)
     counters = dict.fromkeys((DOWNLOADS_UID, web.uid, proxy.uid), (leaf,))
-    assert list(classes_of([web, proxy], counters, Direction.RX)) == [web.uid]
+    assert list(classes_of([web, proxy], Reading(at_s=0, leaves=counters), Direction.RX)) == [web.uid]
 
 
 @pytest.mark.parametrize(("value", "l0_mbit"), [("off", 400), ("l1", 700)])

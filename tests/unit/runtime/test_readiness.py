@@ -6,36 +6,21 @@ import pytest
 
 from netqos.kube.nodes import ParsedNode
 from netqos.model.completeness import Completeness, with_completeness
-from netqos.runtime.loop.streams import Feeds
-from netqos.runtime.status import RunningAgent
 from netqos.sources.informers import KubeInputs
-from netqos.status.means import RateLog
-from netqos.telemetry.logs import get_logger
-from netqos.telemetry.override_trail import OverrideTrail
 from netqos.testing import states
 from tests.unit.runtime.test_reconciler import WEB, Host
 
 
-async def waiting_daemon():
+async def waiting_daemon(agent_of):
     """Return a daemon that has run one pass without its sources, and the agent that serves its status."""
     daemon = Host().start(pods=())
     daemon.inputs.delivered.set(Completeness.NONE)
     await daemon.run()
-    return daemon, RunningAgent(
-        reconciler=daemon.reconciler,
-        clock=daemon.host.clock,
-        feeds=Feeds(),
-        rates=RateLog(),
-        trail=OverrideTrail(get_logger("test"), None),
-        sources=dict,
-        waited_for=dict,
-        extra_findings=tuple,
-        save_overrides=lambda _overrides: None,
-    )
+    return daemon, agent_of(daemon)
 
 
-async def test_not_ready_while_the_first_complete_pass_is_being_applied(monkeypatch):
-    daemon, agent = await waiting_daemon()
+async def test_not_ready_while_the_first_complete_pass_is_being_applied(monkeypatch, agent_of):
+    daemon, agent = await waiting_daemon(agent_of)
     seen = {}
     for name, runner in daemon.reconciler.all_runners().items():
 
@@ -51,15 +36,15 @@ async def test_not_ready_while_the_first_complete_pass_is_being_applied(monkeypa
     assert agent.view().ready
 
 
-async def test_a_preview_does_not_make_it_ready():
-    daemon, agent = await waiting_daemon()
+async def test_a_preview_does_not_make_it_ready(agent_of):
+    daemon, agent = await waiting_daemon(agent_of)
     daemon.inputs.delivered.set(Completeness.ALL)
     await agent.plan()
     assert not agent.view().ready
 
 
-async def test_a_saved_policy_allows_deletions_but_is_not_readiness():
-    daemon, agent = await waiting_daemon()
+async def test_a_saved_policy_allows_deletions_but_is_not_readiness(agent_of):
+    daemon, agent = await waiting_daemon(agent_of)
     daemon.inputs.delivered.set(Completeness.PODS)
     await daemon.run()
     assert daemon.reconciler.completeness is Completeness.ALL

@@ -233,7 +233,7 @@ async def test_pod_counters_are_read_once_for_all_pods() -> None:
     assert reply["counters_at_s"] == CLOCK.monotonic()
     assert pods[3]["counters"][0]["sent_bytes"] == 123_456_789
     assert pods[1]["counters"] == []
-    assert agent.calls == ["all_counters"]
+    assert agent.calls == ["counters"]
 
 
 async def test_a_thousand_pods_are_listed() -> None:

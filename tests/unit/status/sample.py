@@ -26,6 +26,7 @@ from netqos.model.traffic import Decision, Unit, UnitSample
 from netqos.sources.overrides import make_override
 from netqos.status.means import RateLog
 from netqos.status.override_changes import Author, OverrideChange
+from netqos.status.reading import Reading
 from netqos.status.view import (
     AgentView,
     BackendView,
@@ -508,13 +509,9 @@ class SampleAgent:
         await self._called("plan")
         return PLAN
 
-    async def counters(self, pod: PodView) -> tuple[LeafCounters, ...]:
+    async def counters(self, max_age_s: float, *, wait: bool = True) -> Reading:
         await self._called("counters")
-        return COUNTERS.get(pod.uid, ())
-
-    async def all_counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        await self._called("all_counters")
-        return COUNTERS
+        return Reading(at_s=self.clock.monotonic(), leaves=COUNTERS)
 
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
         await self._called("set_override")

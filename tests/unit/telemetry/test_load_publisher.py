@@ -16,6 +16,7 @@ from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.traffic import Decision, Unit
 from netqos.status.means import RateLog
+from netqos.status.reading import Reading
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.load_publisher import is_due
 from tests.unit.status.sample import TX_CONTEXT
@@ -86,7 +87,7 @@ def test_the_five_busiest_pods_and_the_findings_are_reported():
             ]
             for uid, size in sent.items()
         }
-        meter.add_counters(leaves, at_s)
+        meter.add_counters(Reading(at_s=at_s, leaves=leaves))
     load = measure(meter, RateLog(), pods=pods, findings=(finding, info("b", "node", "text")))
     assert [(one.uid, one.rate_bps) for one in load.directions.tx.pods] == [
         (str(n), n * 8000) for n in (6, 5, 4, 3, 2)

@@ -341,7 +341,7 @@ async def test_hostile_label_values_are_escaped() -> None:
 
 async def test_counters_that_cannot_be_read_do_not_stop_a_scrape() -> None:
     class Broken(SampleAgent):
-        async def all_counters(self):  # type: ignore[no-untyped-def]
+        async def counters(self, max_age_s, *, wait):
             raise Retryable("busy")
 
     async with served(Broken()) as (port, _):

@@ -22,6 +22,7 @@ from netqos.linux.topology import Routes
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
+from netqos.model.traffic import counter_increase
 
 LOOKUP_INTERVAL_S = 60.0
 """How often the devices are looked up while no pod or link comes or goes."""
@@ -55,6 +56,18 @@ class DeviceReading:
     def of_uplinks(self, direction: Direction) -> tuple[int, int]:
         """Return the bytes and packets of all uplinks."""
         return self._sum(self.uplinks, is_sent=direction is Direction.TX)
+
+    def since(
+        self, earlier: Mapping[int, LinkTraffic], indexes: Iterable[int], *, is_sent: bool
+    ) -> tuple[int, int]:
+        """Return the bytes and packets that these links have sent or received since an earlier `traffic`."""
+        total_bytes = total_packets = 0
+        for index in indexes:
+            old_bytes, old_packets = earlier[index][is_sent] if index in earlier else (0, 0)
+            link_bytes, link_packets = self.traffic[index][is_sent]
+            total_bytes += counter_increase(old_bytes, link_bytes)
+            total_packets += counter_increase(old_packets, link_packets)
+        return total_bytes, total_packets
 
     def _sum(self, indexes: Iterable[int], *, is_sent: bool) -> tuple[int, int]:
         total_bytes = total_packets = 0

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from netqos.linux.ethtool import read_statistics
 from netqos.model.health import Finding, warning
-from netqos.model.inputs import UplinkFacts
+from netqos.runtime.monitors.base import Monitor, Sources
 
 INTERVAL_S = 10.0
 READINGS, WARN_AT, CLEAR_AT = 6, 4, 2
@@ -32,35 +32,40 @@ Key = tuple[str, str]
 """An uplink and an allowance."""
 
 
-class AllowanceMonitor:
+class AllowanceMonitor(Monitor):
     """Keeps `packets` and `findings` up to date."""
 
     def __init__(self, read: Callable[[str], Mapping[str, int]] = read_statistics) -> None:
         """`read` returns a device's statistics. It may block, because ENA asks the hardware."""
-        self.packets: Mapping[Key, int] = {}
-        self.findings: Mapping[Key, Finding] = {}
+        super().__init__()
         self._read = read
+
+    def reset(self) -> None:
+        """Forget the counters."""
+        self.packets: Mapping[Key, int] = {}
+        self.findings = ()
         self._rises: Mapping[Key, tuple[bool, ...]] = {}
         self._misses: Mapping[str, int] = {}
 
-    async def run(self, uplinks: Callable[[], Iterable[UplinkFacts]]) -> None:
-        """Read until cancelled."""
-        while True:
-            await asyncio.sleep(INTERVAL_S)
-            await self.check([uplink.name for uplink in uplinks() if uplink.present])
+    async def check(self, sources: Sources) -> float:
+        """Read the uplinks."""
+        await self.update(
+            uplink.name for uplink in sources.reconciler.inputs.node.value.uplinks if uplink.present
+        )
+        return INTERVAL_S
 
-    async def check(self, devices: Iterable[str]) -> None:
-        """Take one reading."""
+    async def update(self, devices: Iterable[str]) -> None:
+        """Take one reading of these devices."""
         before, self.packets = self.packets, await self._read_packets(devices)
         self._rises = {
             key: (*self._rises.get(key, ()), count > before.get(key, count))[-READINGS:]
             for key, count in self.packets.items()
         }
-        self.findings = {
-            key: _finding(*key)
+        self.findings = tuple(
+            _finding(*key)
             for key, rises in self._rises.items()
-            if sum(rises) >= WARN_AT or (key in self.findings and sum(rises) > CLEAR_AT)
-        }
+            if sum(rises) >= WARN_AT or (sum(rises) > CLEAR_AT and _finding(*key) in self.findings)
+        )
 
     async def _read_packets(self, devices: Iterable[str]) -> dict[Key, int]:
         packets: dict[Key, int] = {}

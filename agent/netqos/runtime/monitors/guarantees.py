@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
-
-from netqos.errors import NetqosError
+from netqos.engine.debounce import Debounce, Streak
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction, Level
+from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.status.guarantees import MET_FRACTION, missed_levels
-from netqos.status.view import Agent
 
 INTERVAL_S = 10.0
 CONFIRMATIONS, CONFIRM_INTERVAL_S = 20, 0.37
@@ -16,44 +14,40 @@ CONFIRMATIONS, CONFIRM_INTERVAL_S = 20, 0.37
 checks from falling into step with periodic traffic."""
 
 
-class GuaranteeMonitor:
+_DEBOUNCE = Debounce(raise_hits=CONFIRMATIONS)
+
+
+class GuaranteeMonitor(Monitor):
     """Reports the levels that keep missing their guarantee."""
 
-    def __init__(self) -> None:
-        """Start without a miss."""
-        self._misses: dict[tuple[Direction, Level], int] = {}
+    def reset(self) -> None:
+        """Forget the misses."""
+        self.findings = ()
+        self._misses: dict[tuple[Direction, Level], Streak] = {}
 
-    async def run(self, agent: Agent) -> None:
-        """Check the guarantees until cancelled."""
-        while True:
-            is_unsure = any(count < CONFIRMATIONS for count in self._misses.values())
-            await asyncio.sleep(CONFIRM_INTERVAL_S if is_unsure else INTERVAL_S)
-            await self.check(agent)
-
-    async def check(self, agent: Agent) -> None:
+    async def check(self, sources: Sources) -> float:
         """Count one more miss for each level that misses its guarantee now, and reset the others."""
-        view = agent.view()
-        has_traffic = any(any(view.rates.around(one.decision).rates_bps) for one in view.loop.reasoned())
-        try:
-            counters = await agent.all_counters() if has_traffic or self._misses else {}
-        except NetqosError:  # the backend's own findings report it
-            counters = {}
-        self._misses = {
-            (direction, level): self._misses.get((direction, level), 0) + 1
-            for direction in Direction
-            for level in sorted(missed_levels(view, direction, counters), key=lambda one: one.value)
-        }
-
-    def findings(self) -> tuple[Finding, ...]:
-        """Return a warning for each confirmed miss."""
-        return tuple(
-            warning(
-                "guarantee-missed",
-                f"{direction.pod_word} {level.name}",
-                f"its pods have queued packets, but it gets less than {MET_FRACTION:.0%} of its guarantee",
-                hint="check that the link carries the total, and look for pause frames (ethtool -S) and a CPU "
-                "saturated by softirqs",
-            )
-            for (direction, level), count in self._misses.items()
-            if count >= CONFIRMATIONS
+        view = sources.view()
+        has_traffic = any(
+            any(view.rates.around(decision).rates_bps) for decision in view.loop.decisions.values()
         )
+        # Each confirmation needs a reading of its own.
+        reading = await sources.counters.get(CONFIRM_INTERVAL_S / 2) if has_traffic or self._misses else None
+        missed = {
+            (direction, level): 1
+            for direction in Direction
+            for level in sorted(missed_levels(view, direction, reading.leaves if reading else {}), key=str)
+        }
+        self._misses = _DEBOUNCE.step(self._misses, missed, view.now_s)
+        self.findings = tuple(_finding(*key) for key, streak in self._misses.items() if streak.is_raised)
+        return INTERVAL_S if len(self.findings) == len(self._misses) else CONFIRM_INTERVAL_S
+
+
+def _finding(direction: Direction, level: Level) -> Finding:
+    return warning(
+        "guarantee-missed",
+        f"{direction.pod_word} {level.name}",
+        f"its pods have queued packets, but it gets less than {MET_FRACTION:.0%} of its guarantee",
+        hint="check that the link carries the total, and look for pause frames (ethtool -S) and a CPU "
+        "saturated by softirqs",
+    )

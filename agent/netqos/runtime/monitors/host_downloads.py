@@ -8,7 +8,6 @@ finding is only a notice.
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -20,12 +19,13 @@ from netqos.engine.control.state import LoopPolicy
 from netqos.model.health import Finding, info, warning
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth, rounded
+from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.guarantees import INTERVAL_S
 from netqos.status.enforcement import Enforcement
 from netqos.status.guarantees import MET_FRACTION
 from netqos.status.host_ingress import configured_level
 from netqos.status.means import Mean
-from netqos.status.view import Agent, AgentView
+from netqos.status.view import AgentView
 
 HISTORY_S: Final = 40.0
 """How far back a check looks: to the seconds before downloads that began several checks ago."""
@@ -57,25 +57,24 @@ class _Shortage:
     is_proven: bool
 
 
-class DownloadsMonitor:
+class DownloadsMonitor(Monitor):
     """Suggests `node.hostIngress`, or names the traffic that it does not cover. `findings` has at most one entry."""
 
-    def __init__(self) -> None:
-        """Start without a finding."""
-        self.findings: tuple[Finding, ...] = ()
+    def reset(self) -> None:
+        """Forget the finding."""
+        self.findings = ()
         self._reported: _Shortage | None = None
         self._proven_s = 0.0
         self._level: Level | None = None
         self._has_checked = False
         self._configured_s = -math.inf
 
-    async def run(self, agent: Agent) -> None:
-        """Check until cancelled."""
-        while True:
-            await asyncio.sleep(INTERVAL_S)
-            self.check(agent.view())
+    async def check(self, sources: Sources) -> float:
+        """Check the last `HISTORY_S`."""
+        self.update(sources.view())
+        return INTERVAL_S
 
-    def check(self, view: AgentView) -> None:
+    def update(self, view: AgentView) -> None:
         """Update the finding."""
         level = configured_level(view)
         if self._has_checked and level is not self._level:  # the seconds under the old setting prove nothing

@@ -12,8 +12,8 @@ async def findings_after(name, increases):
     monitor = AllowanceMonitor(lambda _: {f"{name}_allowance_exceeded": next(counts), "tx_timeout": 1})
     found = []
     for _ in range(len(increases) + 1):
-        await monitor.check(["eth0"])
-        found.append(monitor.findings.get(("eth0", name)))
+        await monitor.update(["eth0"])
+        found.append(next(iter(monitor.findings), None))
     assert monitor.packets == {("eth0", name): 5000 + sum(increases)}
     return found
 
@@ -35,5 +35,5 @@ async def test_other_drivers_are_rarely_read():
     reads = []
     monitor = AllowanceMonitor(lambda device: reads.append(device) or {"rx_packets": 1})
     for _ in range(61):
-        await monitor.check(["eth0"])
+        await monitor.update(["eth0"])
     assert (len(reads), monitor.packets) == (2, {})

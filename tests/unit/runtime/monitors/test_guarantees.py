@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
@@ -13,6 +12,8 @@ from netqos.model.levels import Direction, Level, PerLevel
 from netqos.runtime.monitors.guarantees import CONFIRMATIONS, GuaranteeMonitor
 from netqos.status.guarantees import missed_levels
 from netqos.status.means import RateLog
+from netqos.testing.clock import FakeClock
+from tests.unit.runtime.monitors.sources import sources
 from tests.unit.status.sample import CRUNCH, view
 
 M = 1_000_000
@@ -74,8 +75,8 @@ async def test_only_an_unbroken_series_of_misses_is_a_finding():
             async def all_counters(queue=queue):
                 return {CRUNCH: (replace(QUEUE, backlog_bytes=queue),)}
 
-            await monitor.check(SimpleNamespace(view=lambda: snapshot, all_counters=all_counters))
-        return [(one.code, one.subject) for one in monitor.findings()]
+            await monitor.check(sources(FakeClock(), all_counters, view=snapshot))
+        return [(one.code, one.subject) for one in monitor.findings]
 
     almost = [3000] * (CONFIRMATIONS - 1)
     assert await findings_after(*almost, 0, *almost) == []

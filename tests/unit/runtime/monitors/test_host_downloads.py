@@ -43,7 +43,7 @@ def after(seconds, *, level=None, is_queued=False, **changes):
 def findings(*views):
     monitor = DownloadsMonitor()
     for one in views:
-        monitor.check(one)
+        monitor.update(one)
     return monitor.findings
 
 

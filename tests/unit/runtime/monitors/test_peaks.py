@@ -1,6 +1,5 @@
 """The pods' one-second peaks, on a fake clock."""
 
-import asyncio
 import random
 
 import pytest
@@ -9,6 +8,7 @@ from netqos.backend import LeafCounters
 from netqos.model.levels import Direction
 from netqos.runtime.monitors.peaks import PeakMonitor
 from netqos.testing.clock import FakeClock
+from tests.unit.runtime.monitors.sources import sources
 
 KEY = "web", Direction.TX
 
@@ -21,14 +21,14 @@ def leaf(sent_bytes, where="class"):
 
 async def peak_after(*readings):
     clock, remaining = FakeClock(), iter(readings)
-    monitor = PeakMonitor(clock)
+    monitor = PeakMonitor()
 
     async def counters():
         return {"web": next(remaining)}
 
     for _ in readings:
         clock.advance(1)
-        await monitor.check(counters)
+        await monitor.check(sources(clock, counters))
     return monitor.peaks_bps().get(KEY, 0)
 
 
@@ -46,21 +46,15 @@ async def test_first_reset_and_replaced_counters_are_no_burst():
 async def test_a_periodic_burst_is_seen_whole_at_any_size(monkeypatch, pods, readings):
     """4 MB at 30 Mbit/s every 20 s, for half an hour. Each burst starts midway between two whole seconds."""
     clock, peaks = FakeClock(), []
-    monitor, start_s, idle = PeakMonitor(clock), clock.monotonic(), dict.fromkeys(range(pods - 1), ())
+    monitor, start_s, idle = PeakMonitor(), clock.monotonic(), dict.fromkeys(range(pods - 1), ())
 
     async def counters():
         bursts, phase_s = divmod(clock.monotonic() - start_s + 0.5, 20)
-        if bursts >= 90:
-            raise EOFError
         peaks.append(monitor.peaks_bps().get(KEY, 0))
         return {**idle, "web": (leaf(round(bursts * 4e6 + min(4e6, phase_s * 30e6 / 8))),)}
 
-    async def sleep(seconds):
-        clock.advance(seconds)
-
-    monkeypatch.setattr(asyncio, "sleep", sleep)
     monkeypatch.setattr(random, "uniform", random.Random(1).uniform)
-    with pytest.raises(EOFError):
-        await monitor.run(counters)
+    while clock.monotonic() - start_s < 1800:
+        clock.advance(await monitor.check(sources(clock, counters)))
     assert max(peaks) == pytest.approx(30e6, rel=0.1)
     assert len(peaks) == pytest.approx(readings, rel=0.05)

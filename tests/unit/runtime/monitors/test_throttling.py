@@ -9,6 +9,7 @@ from netqos.backend import LeafCounters
 from netqos.model.composed import AppliedLimit
 from netqos.model.levels import Direction, PerDirection
 from netqos.runtime.monitors.throttling import ThrottleMonitor
+from tests.unit.runtime.monitors.sources import sources
 from tests.unit.status.sample import PODS
 
 NO_LIMIT = AppliedLimit(bps=None, source="none")
@@ -25,19 +26,19 @@ class Node:
         self.leaf = LeafCounters(
             direction=Direction.TX, sent_bytes=0, sent_packets=0, drops=0, backlog_bytes=0
         )
-        self.monitor = ThrottleMonitor(SimpleNamespace(monotonic=lambda: self.now_s))
+        self.monitor, self.clock = ThrottleMonitor(), SimpleNamespace(monotonic=lambda: self.now_s)
 
     async def counters(self):
         self.reads += 1
         return {LIMITED.uid: (self.leaf,) * self.leaves}
 
-    async def run(self, seconds, pods=(LIMITED,), **growth):
+    async def run(self, seconds, pods=(LIMITED,), epoch=0, **growth):
         for _ in range(seconds):
             self.now_s += 1
             self.leaf = replace(
                 self.leaf, **{key: getattr(self.leaf, key) + by for key, by in growth.items()}
             )
-            await self.monitor.check(pods, self.counters)
+            await self.monitor.check(sources(self.clock, self.counters, pods=pods, epoch=epoch))
         return self.monitor.state
 
 
@@ -86,3 +87,9 @@ async def test_a_large_node_is_read_every_second_only_after_packets_were_held():
     assert node.monitor.interval_s(500) == 1
     await node.run(1)
     assert node.monitor.interval_s(500) == 10
+
+
+async def test_the_counters_of_another_backend_are_no_increase():
+    node = Node()
+    await node.run(2)
+    assert (await node.run(1, epoch=1, sent_bytes=10**6, drops=9)).pods[KEY].total_s == 0

@@ -6,9 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from netqos.backend import LeafCounters
 from netqos.engine import escapes
-from netqos.engine.escapes import EscapeState, PodClasses, PodDevice, Reading
+from netqos.engine.escapes import EscapeState, PodClasses, PodDevice
 from netqos.host.network.pod_traffic import DeviceReading
 from netqos.model.composed import Composition
 from netqos.model.desired import DesiredPod
@@ -16,11 +15,11 @@ from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.runtime.monitors.evidence.tracks import Track
+from netqos.status.reading import Reading
 
 MIN_INTERVAL_S: Final = 8.0
 """An escape must show in every interval, and a shorter one would catch more of a sender's pauses."""
 
-Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 Tracks = Mapping[PodUid, Sequence[Track]]
 
 
@@ -33,20 +32,20 @@ class Escapes:
         self._states = dict.fromkeys(Direction, EscapeState())
 
     def update(
-        self, composition: Composition, devices: DeviceReading, leaves: Counters, tracks: Tracks
+        self, composition: Composition, devices: DeviceReading, classes: Reading, tracks: Tracks
     ) -> None:
         """Process a reading, unless the last one is too recent."""
         last, pods = self._states[Direction.TX].last, composition.desired.pods
         if last is not None and devices.at_s - last.at_s < MIN_INTERVAL_S:
             return
         for direction, state in self._states.items():
-            reading = Reading(
+            reading = escapes.Reading(
                 at_s=devices.at_s,
                 uplink_bytes=devices.of_uplinks(direction)[0],
                 devices=_limited_devices(pods, tracks, direction),
             )
             if escapes.suspects(state, reading):
-                reading = replace(reading, classes=classes_of(pods, leaves, direction))
+                reading = replace(reading, classes=classes_of(pods, classes, direction))
             self._states[direction] = escapes.step(state, reading)
         found = {direction: state.escapes for direction, state in self._states.items() if state.escapes}
         self.findings = {
@@ -75,17 +74,14 @@ def _limited_devices(
 
 
 def classes_of(
-    pods: Sequence[DesiredPod], counters: Counters, direction: Direction
+    pods: Sequence[DesiredPod], classes: Reading, direction: Direction
 ) -> dict[PodUid, PodClasses]:
     """Sum the counters of each pod that has addresses.
 
     The host's downloads and host-network workloads are left out, because either may be a proxy that relays for a pod.
     """
-    found = {}
-    for pod in pods:
-        leaves = [leaf for leaf in counters.get(pod.uid, ()) if leaf.direction is direction]
-        if leaves and pod.addresses:
-            found[pod.uid] = PodClasses(
-                sum(leaf.sent_bytes for leaf in leaves), sum(leaf.drops for leaf in leaves)
-            )
-    return found
+    return {
+        pod.uid: PodClasses(sums.sent_bytes, sums.drops)
+        for pod in pods
+        if pod.addresses and (sums := classes.of(pod.uid, direction))
+    }

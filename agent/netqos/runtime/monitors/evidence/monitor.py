@@ -2,27 +2,29 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final
 
 from netqos.engine.evidence import WINDOW_BYTES
 from netqos.host.evidence.counting import CountingPrograms
 from netqos.host.evidence.origins import Origin, origins
 from netqos.host.evidence.skipped import SkippedIngress
-from netqos.host.network.pod_traffic import DeviceReading, PodTraffic
+from netqos.host.network.pod_traffic import DeviceReading
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.composed import Composition
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.evidence import Evidence
-from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
+from netqos.runtime.backend_choice import Choice
+from netqos.runtime.counters import Counters
+from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.evidence import report
-from netqos.runtime.monitors.evidence.escapes import Counters, Escapes
+from netqos.runtime.monitors.evidence.escapes import Escapes
 from netqos.runtime.monitors.evidence.tracks import STILL, Totals, Track
 from netqos.runtime.reconciler import Reconciler
+from netqos.status.reading import Leaves, Reading
 
 SHORT_INTERVAL_S: Final = 2.0
 LONG_INTERVAL_S: Final = 8.0
@@ -32,28 +34,25 @@ _PODS_PER_S: Final = 15
 _POLL_S: Final = 1.0
 _DIRECTIONS: Final = tuple(Direction)
 
-ReadCounters = Callable[[], Awaitable[Counters]]
 
-
-class EvidenceMonitor:
+class EvidenceMonitor(Monitor):
     """Keeps the verdicts, the warning for the bypassed pods (`findings`) and `escapes` up to date."""
 
-    def __init__(self, reconciler: Reconciler, traffic: PodTraffic, monotonic: Callable[[], float]) -> None:
+    def __init__(self, monotonic: Callable[[], float]) -> None:
         """Open the netlink sockets in the current network namespace."""
-        self._reconciler = reconciler
-        self._traffic = traffic
-        self._monotonic = monotonic
+        super().__init__()
         self._programs = CountingPrograms(monotonic)
         self._skipped = SkippedIngress()
         self._origins: Mapping[int, Origin] = {}
-        self._setup: object = None
+        self._epoch = 0
+        self._due_s: float | None = None
         self._is_pending = False
         self._hurried = 0
-        self._reset()
 
-    def _reset(self) -> None:
+    def reset(self) -> None:
+        """Forget the verdicts."""
         self.verdicts: Mapping[tuple[PodUid, Direction], Evidence] = {}
-        self.findings: tuple[Finding, ...] = ()
+        self.findings = ()
         self.escapes = Escapes()
         self._tracks: dict[PodUid, list[Track]] = {}
         self._last: DeviceReading | None = None
@@ -65,20 +64,20 @@ class EvidenceMonitor:
         """The devices whose packets pass the counting programs."""
         return self._programs.attached
 
-    async def run(self, get_composition: Callable[[], Composition | None], counters: ReadCounters) -> None:
-        """Check until cancelled. While there is no composition, nothing of the check is in the kernel."""
+    async def check(self, sources: Sources) -> float:
+        """Take a reading if one is due. Unless the agent enforces, nothing of the check stays in the kernel."""
+        now_s = sources.clock.monotonic()
         with contextlib.suppress(*READ_ERRORS):
-            await self._programs.remove_leftovers()
-        due_s = 0.0
-        while True:
-            await asyncio.sleep(_POLL_S)
-            with contextlib.suppress(*READ_ERRORS):  # the next interval is then longer
-                if (composition := get_composition()) is None:
-                    self._reset()
-                    await self._programs.unload()
-                elif (now_s := self._monotonic()) >= due_s:
-                    due_s = now_s + LONG_INTERVAL_S
-                    due_s = now_s + await self.check(composition, counters)
+            if self._due_s is None:
+                self._due_s = now_s
+                await self._programs.remove_leftovers()
+            elif sources.reconciler.enforced_composition is None:
+                self.reset()
+                await self._programs.unload()
+            elif now_s >= self._due_s:
+                self._due_s = now_s + LONG_INTERVAL_S  # in case the reading fails
+                self._due_s = now_s + await self.read(sources.counters, sources.reconciler)
+        return _POLL_S
 
     async def close(self) -> None:
         """Remove the counting programs, and close the sockets."""
@@ -87,38 +86,41 @@ class EvidenceMonitor:
         self._programs.close()
         self._skipped.close()
 
-    async def check(self, composition: Composition, counters: ReadCounters) -> float:
+    async def read(self, counters: Counters, reconciler: Reconciler) -> float:
         """Take one reading and update the results. Return the seconds until the next is due."""
-        reading = await self._traffic.read(composition.desired)
-        inputs = (self._reconciler.passes, reading.traffic, reading.devices)
+        classes = await counters.get(0, with_devices=True)
+        composition = reconciler.enforced_composition
+        if classes is None or classes.devices is None or composition is None:
+            return SHORT_INTERVAL_S
+        if (
+            classes.epoch != self._epoch
+        ):  # a verdict holds only for the backends and uplinks that it was reached with
+            self._epoch = classes.epoch
+            self.reset()
+        reading = classes.devices
+        inputs = (reading.traffic, reading.devices, classes.leaves, composition)
         if inputs != self._inputs or self._is_pending or self.escapes.findings:  # or else the node is idle
-            await self._update(composition, reading, await counters() if reading.devices else {})
+            await self._update(reconciler, composition, reading, classes)
             self._inputs = inputs
         return self._interval_s(len(reading.devices))
 
-    async def _update(self, composition: Composition, reading: DeviceReading, leaves: Counters) -> None:
+    async def _update(
+        self, reconciler: Reconciler, composition: Composition, reading: DeviceReading, classes: Reading
+    ) -> None:
         desired = composition.desired
-        # A verdict holds only for the backends and uplinks under which it was reached.
-        setup = (
-            self._reconciler.choice.names,
-            self._reconciler.inputs.settings.value.backend_options,
-            reading.uplinks,
-        )
-        if setup != self._setup:
-            self._setup = setup
-            self._reset()
         if self._last is None or self._last.links is not reading.links:
             self._origins = origins(reading)
         self._is_pending = self._last is None
         self._tracks = {
-            pod.uid: list(self._advance(pod, desired, reading, leaves))
+            pod.uid: list(self._advance(pod, desired, reading, classes))
             for pod in desired.pods
             if pod.uid in reading.devices
         }
         elapsed_s = reading.at_s - (self._last or reading).at_s
-        await self._judge(desired, await self._skipped_bytes(reading, leaves), elapsed_s)
-        self._publish(composition, reading)
-        self.escapes.update(composition, reading, leaves, self._tracks)
+        skipped = await self._skipped_bytes(reconciler, reading, classes.leaves)
+        await self._judge(reconciler, desired, skipped, elapsed_s)
+        self._publish(composition, reading, reconciler.choice)
+        self.escapes.update(composition, reading, classes, self._tracks)
         self._last = reading
         await self._watch_suspects()
 
@@ -129,15 +131,16 @@ class EvidenceMonitor:
         return SHORT_INTERVAL_S if self._hurried else usual_s
 
     def _advance(
-        self, pod: DesiredPod, desired: DesiredState, reading: DeviceReading, leaves: Counters
+        self, pod: DesiredPod, desired: DesiredState, reading: DeviceReading, classes: Reading
     ) -> Iterator[Track]:
         """Yield a track for each direction in which the pod should be shaped and has a class."""
         devices, earlier = reading.devices[pod.uid], self._tracks.get(pod.uid)
         for direction in _DIRECTIONS:
-            own = [leaf for leaf in leaves.get(pod.uid, ()) if leaf.direction is direction]
-            if not own or (desired.directions[direction].levels is None and not pod.is_held(direction)):
+            own = classes.of(pod.uid, direction)
+            if own is None or (desired.directions[direction].levels is None and not pod.is_held(direction)):
                 continue
-            totals, is_limited = Totals.of(reading.of_pod(pod.uid, direction), own), pod.has_limit(direction)
+            totals = Totals(*reading.of_pod(pod.uid, direction), own.sent_bytes, own.drops, own.backlog_bytes)
+            is_limited = pod.has_limit(direction)
             for track in earlier or ():
                 if (
                     track.direction is direction
@@ -153,7 +156,7 @@ class EvidenceMonitor:
             yield track
 
     async def _skipped_bytes(
-        self, reading: DeviceReading, leaves: Counters
+        self, reconciler: Reconciler, reading: DeviceReading, leaves: Leaves
     ) -> dict[PodUid, dict[Direction, int]]:
         """Estimate the remote traffic that the backend loses to `bpf_redirect_peer`, at most what the uplinks carried.
 
@@ -164,7 +167,7 @@ class EvidenceMonitor:
             direction: max(0, reading.of_uplinks(direction)[0] - last.of_uplinks(direction)[0])
             for direction in _DIRECTIONS
         }
-        runners = self._reconciler.backend_set.runners.values()
+        runners = reconciler.backend_set.runners.values()
         keeps_egress = any(runner.capabilities and runner.capabilities.sees_redirects for runner in runners)
         unanswered = {
             uid for uid, tracks in self._tracks.items() if _is_unanswered(uid, tracks, last, reading)
@@ -179,9 +182,13 @@ class EvidenceMonitor:
         return found
 
     async def _judge(
-        self, desired: DesiredState, skipped: Mapping[PodUid, Mapping[Direction, int]], elapsed_s: float
+        self,
+        reconciler: Reconciler,
+        desired: DesiredState,
+        skipped: Mapping[PodUid, Mapping[Direction, int]],
+        elapsed_s: float,
     ) -> None:
-        programs, limiters = self._programs, self._reconciler.inputs.node.value.held
+        programs, limiters = self._programs, reconciler.inputs.node.value.held
         lost: set[int] = set()
         for pod in desired.pods:
             tracks, skipped_bytes = self._tracks.get(pod.uid), skipped.get(pod.uid)
@@ -209,7 +216,7 @@ class EvidenceMonitor:
         self._is_pending |= bool(suspects - self._programs.attached - self._programs.problems.keys())
         await self._programs.watch(suspects, self._origins)
 
-    def _publish(self, composition: Composition, reading: DeviceReading) -> None:
+    def _publish(self, composition: Composition, reading: DeviceReading, choice: Choice) -> None:
         nics, verdicts = self._other_nics(reading), {}
         for pod in composition.desired.pods:
             tracks = self._tracks.get(pod.uid)
@@ -221,7 +228,7 @@ class EvidenceMonitor:
             for track in tracks or ():
                 verdicts[pod.uid, track.direction] = report.of_track(track, self._programs.problems, nics)
         self.verdicts = verdicts
-        self.findings = report.findings(self._tracks, composition.pods, self._reconciler.choice, nics)
+        self.findings = report.findings(self._tracks, composition.pods, choice, nics)
 
     def _other_nics(self, reading: DeviceReading) -> str:
         """Name the NICs that are no uplinks, and have carried more than a trickle in some interval."""

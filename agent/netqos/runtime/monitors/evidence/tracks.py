@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from netqos.backend import LeafCounters
 from netqos.engine.evidence import WINDOW_BYTES, Check, Window, step
 from netqos.host.evidence.counting import Counts
 from netqos.model.levels import Direction
@@ -33,16 +31,6 @@ class Totals(NamedTuple):
     class_bytes: int = 0
     drops: int = 0
     backlog_bytes: int = 0
-
-    @classmethod
-    def of(cls, device: tuple[int, int], leaves: Iterable[LeafCounters]) -> Totals:
-        """Sum the counters of one direction."""
-        sent_bytes = drops = backlog_bytes = 0
-        for leaf in leaves:
-            sent_bytes += leaf.sent_bytes
-            drops += leaf.drops
-            backlog_bytes += leaf.backlog_bytes
-        return cls(*device, sent_bytes, drops, backlog_bytes)
 
 
 STILL: Final = Totals()

@@ -1,0 +1,107 @@
+"""Read the pods' counters for the monitors, the servers and the load report, which share the readings."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+
+from netqos.backend import LeafCounters
+from netqos.host.network.pod_traffic import DeviceReading, PodTraffic
+from netqos.linux.links import LinkTraffic
+from netqos.linux.reader import READ_ERRORS
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
+from netqos.runtime.reconciler import Reconciler
+from netqos.status.reading import Leaves, Reading
+
+
+class Counters:
+    """Reads the backends' counters or, while the agent observes, those of the pods' devices."""
+
+    def __init__(self, reconciler: Reconciler, traffic: PodTraffic, monotonic: Callable[[], float]) -> None:
+        """The caller closes `traffic`."""
+        self._reconciler = reconciler
+        self._traffic = traffic
+        self._monotonic = monotonic
+        self._lock = asyncio.Lock()
+        self._last: Reading | None = None
+        self._setup: object = None
+        self._epoch = 0
+        self._baseline: Mapping[int, LinkTraffic] | None = None
+
+    async def get(self, max_age_s: float, *, with_devices: bool = False, wait: bool = True) -> Reading | None:
+        """Return a reading that began less than `max_age_s` before this call, or None if the read fails.
+
+        A read waits for a backend that is writing. Without `wait`, the last reading is returned then, however old.
+        """
+        oldest_s = self._monotonic() - max_age_s
+        is_writing = any(runner.is_writing for runner in self._reconciler.backend_set.runners.values())
+        if is_writing and not wait and self._last is not None:
+            return self._last
+        async with self._lock:
+            epoch, last = self._current_epoch(), self._last
+            is_recent = last is not None and last.epoch == epoch and last.at_s - last.took_s > oldest_s
+            has_devices = last is not None and last.devices is not None
+            if not is_recent or (with_devices and not has_devices):
+                self._last = await self._read(epoch, with_devices=with_devices)
+            return self._last
+
+    async def devices(self) -> DeviceReading | None:
+        """Read only the devices. Return None before the first composition, and if the read fails."""
+        composition = self._reconciler.composition
+        try:
+            return await self._traffic.read(composition.desired) if composition is not None else None
+        except READ_ERRORS:
+            return None
+
+    def _current_epoch(self) -> int:
+        reconciler = self._reconciler
+        uplinks = reconciler.composition.desired.uplinks if reconciler.composition is not None else ()
+        backends = (reconciler.choice.names, *reconciler.backend_set.runners.values())
+        setup = (reconciler.mode.is_observing, backends, {uplink.index for uplink in uplinks})
+        if setup != self._setup:
+            self._setup, self._epoch = setup, self._epoch + 1
+        return self._epoch
+
+    async def _read(self, epoch: int, *, with_devices: bool) -> Reading | None:
+        started_s = self._monotonic()
+        if self._reconciler.mode.is_observing:
+            devices = await self.devices()
+            at_s = self._monotonic()
+            leaves = self._of_devices(devices) if devices else None
+        else:
+            self._baseline = None
+            # The backends come first, because waiting for one must not separate the two parts.
+            leaves, at_s = await self._of_backends(), self._monotonic()
+            devices = await self.devices() if with_devices else None
+        if leaves is None or epoch != self._current_epoch():
+            return None
+        return Reading(at_s=at_s, took_s=at_s - started_s, epoch=epoch, leaves=leaves, devices=devices)
+
+    async def _of_backends(self) -> Leaves | None:
+        """Merge the backends' counters. A backend that fails does not hide those of another."""
+        results = [await runner.counters() for runner in self._reconciler.backend_set.runners.values()]
+        merged: dict[PodUid, tuple[LeafCounters, ...]] = {}
+        for result in filter(None, results):
+            for uid, leaves in result.items():
+                merged[uid] = merged.get(uid, ()) + leaves
+        return None if None in results and not merged else merged
+
+    def _of_devices(self, reading: DeviceReading) -> Leaves:
+        """Count from the start of the observation, or earlier traffic would look like a burst."""
+        baseline = self._baseline = self._baseline or reading.traffic
+
+        def leaf(indexes: tuple[int, ...], direction: Direction) -> LeafCounters:
+            sent_bytes, sent_packets = reading.since(baseline, indexes, is_sent=direction is Direction.RX)
+            return LeafCounters(
+                direction=direction,
+                sent_bytes=sent_bytes,
+                sent_packets=sent_packets,
+                drops=0,
+                backlog_bytes=0,
+                where="device " + ", ".join(reading.links[index].name for index in indexes),
+            )
+
+        return {
+            uid: (leaf(own, Direction.TX), leaf(own, Direction.RX)) for uid, own in reading.devices.items()
+        }

@@ -1,0 +1,86 @@
+"""List the daemon's monitors and run them. A monitor that fails becomes a finding, and shaping continues."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, TypeVar
+
+from netqos.host.clock import Clock
+from netqos.model.health import Finding, warning
+from netqos.runtime.monitors.allowances import AllowanceMonitor
+from netqos.runtime.monitors.base import Monitor, Sources
+from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
+from netqos.runtime.monitors.guarantees import GuaranteeMonitor
+from netqos.runtime.monitors.host_downloads import DownloadsMonitor
+from netqos.runtime.monitors.observer import Observer
+from netqos.runtime.monitors.peaks import PeakMonitor
+from netqos.runtime.monitors.throttling import ThrottleMonitor
+from netqos.status.means import RateLog
+from netqos.telemetry.logs import get_logger
+
+RETRY_S: Final = 10.0
+SHOWN_S: Final = 60.0
+"""How long a failure stays reported. The first checks after a reset compare nothing, so they prove little."""
+
+M = TypeVar("M", bound=Monitor)
+
+
+class Monitors:
+    """All monitors. A new one needs only a line in the constructor."""
+
+    def __init__(self, clock: Clock, rates: RateLog) -> None:
+        """Create the monitors in the current network namespace."""
+        self._by_name: dict[str, Monitor] = {}
+        self._failures: dict[str, Finding] = {}
+        self._add("guarantees", GuaranteeMonitor())
+        self.allowances = self._add("allowances", AllowanceMonitor())
+        self._add("downloads", DownloadsMonitor())
+        self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
+        self.observer = self._add("observer", Observer(rates))
+        self.peaks = self._add("peaks", PeakMonitor())
+        self.throttling = self._add("throttling", ThrottleMonitor())
+
+    def findings(self) -> tuple[Finding, ...]:
+        """Return the monitors' findings and failures."""
+        found = (finding for monitor in self._by_name.values() for finding in monitor.findings)
+        return (*found, *self._failures.values())
+
+    async def run(self, sources: Sources) -> None:
+        """Run every monitor from the first reconcile until cancelled."""
+        await sources.reconciler.first_pass.wait()
+        async with asyncio.TaskGroup() as tasks:
+            for name, monitor in self._by_name.items():
+                tasks.create_task(self._run(name, monitor, sources), name=name)
+
+    async def close(self) -> None:
+        """Close every monitor."""
+        for monitor in self._by_name.values():
+            await monitor.close()
+
+    def _add(self, name: str, monitor: M) -> M:
+        self._by_name[name] = monitor
+        return monitor
+
+    async def _run(self, name: str, monitor: Monitor, sources: Sources) -> None:
+        failed_s = 0.0
+        while True:
+            try:
+                pause_s = await monitor.check(sources)
+            except Exception as problem:  # noqa: BLE001 - a monitor must not end the daemon
+                if name not in self._failures:
+                    get_logger("netqos.daemon").exception("monitor-failed", monitor=name)
+                    self._failures[name] = _failure(name, problem)
+                monitor.reset()
+                pause_s, failed_s = RETRY_S, sources.clock.monotonic()
+            if sources.clock.monotonic() - failed_s >= SHOWN_S:
+                self._failures.pop(name, None)
+            await asyncio.sleep(pause_s)
+
+
+def _failure(name: str, problem: Exception) -> Finding:
+    return warning(
+        "monitor-failed",
+        f"monitor {name}",
+        f"{type(problem).__name__}: {problem}; its findings and metrics may be missing, but shaping continues",
+        hint="report this as a bug, with the traceback from the daemon's log",
+    )

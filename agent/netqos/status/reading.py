@@ -1,0 +1,92 @@
+"""One reading of the pods' counters, and the increases between two. `netqos.runtime.counters` takes them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from netqos.backend import LeafCounters
+from netqos.host.network.pod_traffic import DeviceReading
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
+
+Key = tuple[PodUid, Direction]
+Leaves = Mapping[PodUid, tuple[LeafCounters, ...]]
+
+
+class PodCounters(NamedTuple):
+    """The sums over a pod's leaves in one direction, or their increases. `backlog_bytes` is always the current one."""
+
+    sent_bytes: int = 0
+    sent_packets: int = 0
+    drops: int = 0
+    delays: int = 0
+    backlog_bytes: int = 0
+
+
+_ZERO: Final = PodCounters()
+
+
+@dataclass(frozen=True, kw_only=True)
+class Reading:
+    """The counters at the monotonic time `at_s`, or up to `took_s` earlier.
+
+    `epoch` changes with the mode, the backends and the uplinks. `devices` was read right after `leaves`, on request.
+    """
+
+    at_s: float
+    leaves: Leaves
+    took_s: float = 0.0
+    epoch: int = 0
+    devices: DeviceReading | None = None
+
+    def of(self, uid: PodUid, direction: Direction) -> PodCounters | None:
+        """Return a pod's sums, or None if it has no leaf in that direction."""
+        return self._sums.get((uid, direction))
+
+    def since(self, earlier: Reading) -> dict[Key, PodCounters]:
+        """Return the increases of the leaves that both readings have, and nothing across two epochs.
+
+        A leaf that is new or was recreated is left out, because the time in which it counted is unknown.
+        """
+        increases: dict[Key, PodCounters] = {}
+        if earlier.epoch != self.epoch:
+            return increases
+        for uid, leaves in self.leaves.items():
+            before = {(leaf.where, leaf.direction, leaf.rule): leaf for leaf in earlier.leaves.get(uid, ())}
+            for leaf in leaves:
+                old = before.get((leaf.where, leaf.direction, leaf.rule))
+                if old is not None and (moved := increase(old, leaf)) is not None:
+                    _add(increases, (uid, leaf.direction), moved)
+        return increases
+
+    @cached_property
+    def _sums(self) -> dict[Key, PodCounters]:
+        sums: dict[Key, PodCounters] = {}
+        for uid, leaves in self.leaves.items():
+            for leaf in leaves:
+                counters = PodCounters(
+                    leaf.sent_bytes, leaf.sent_packets, leaf.drops, leaf.delays, leaf.backlog_bytes
+                )
+                _add(sums, (uid, leaf.direction), counters)
+        return sums
+
+
+def increase(old: LeafCounters, new: LeafCounters) -> PodCounters | None:
+    """Return a leaf's increase, or None if a counter fell, which means that the leaf was recreated."""
+    if old is new and not new.backlog_bytes:  # tc returns the same object for an idle leaf
+        return _ZERO
+    moved = PodCounters(
+        new.sent_bytes - old.sent_bytes,
+        new.sent_packets - old.sent_packets,
+        new.drops - old.drops,
+        new.delays - old.delays,
+        new.backlog_bytes,
+    )
+    return moved if min(moved) >= 0 else None
+
+
+def _add(sums: dict[Key, PodCounters], key: Key, counters: PodCounters) -> None:
+    sums[key] = PodCounters(*map(int.__add__, sums[key], counters)) if key in sums else counters
