@@ -36,6 +36,11 @@ class InstanceLock:
             self._socket.close()
             self.findings = (_report_holder(_holder(name)),)
 
+    @property
+    def is_held(self) -> bool:
+        """Whether this process has the lock, and so a descriptor."""
+        return not self.findings
+
     def fileno(self) -> int:
         """Return a descriptor that is readable when another process has checked the lock."""
         return self._socket.fileno()

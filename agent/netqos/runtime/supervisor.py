@@ -147,7 +147,8 @@ class Supervisor:
     async def run(self) -> None:
         """Run until asked to stop. A failed task's exception propagates."""
         self._handle_signals()
-        self._loop.add_reader(self._lock.fileno(), self._lock.answer)
+        if self._lock.is_held:
+            self._loop.add_reader(self._lock.fileno(), self._lock.answer)
         await self._host.read(self._parts.inputs)
         if self._kube is not None:
             self._kube.start(self._parts.inputs)
@@ -159,7 +160,7 @@ class Supervisor:
         except* _Stop:
             pass
         except* Exception:
-            self._log.exception("failed")  # the log is closed before the interpreter reports it
+            self._log.exception("failed")  # before the shutdown, which can take long or fail too
             raise
         finally:
             await self._shut_down()
@@ -346,6 +347,7 @@ class Supervisor:
         await reconciler.close()
         self._traffic.close()
         self._listener.close()
-        self._loop.remove_reader(self._lock.fileno())
+        if self._lock.is_held:
+            self._loop.remove_reader(self._lock.fileno())
         self._lock.close()
         self._log.info("stopped")

@@ -49,6 +49,7 @@ class Logs:
         self._descriptor = descriptor
         self._prefix = syslog_prefix if _is_journal(descriptor) else None
         self._threshold = 0
+        self._is_closed = False
         self._render: Render = render_json
         self.apply(settings)
 
@@ -78,12 +79,25 @@ class Logs:
         )
         logging.basicConfig(handlers=[_LibraryHandler()], level=logging.WARNING, force=True)
         logging.captureWarnings(capture=True)
-        sys.excepthook = _log_uncaught
+        sys.excepthook = self._log_uncaught
         threading.excepthook = _log_thread_uncaught
 
     def close(self, deadline_s: float = 1.0) -> None:
-        """Flush for at most `deadline_s` seconds. Later lines are dropped."""
+        """Flush for at most `deadline_s` seconds. Later lines are dropped, except an uncaught exception."""
+        self._is_closed = True
         self._writer.close(deadline_s)
+
+    def _log_uncaught(
+        self, kind: type[BaseException], error: BaseException, trace: TracebackType | None
+    ) -> None:
+        if issubclass(kind, KeyboardInterrupt):
+            return
+        # The interpreter calls this after every `finally`, and so usually after `close`.
+        if self._is_closed:
+            self._writer = LineWriter(self._descriptor, report=self._report_dropped)
+        get_logger("netqos").critical("uncaught-exception", exc_info=(kind, error, trace))
+        if self._is_closed:
+            self.close()
 
     def _filter(self, _logger: object, method: str, event: EventDict) -> EventDict:
         level = "error" if method == "exception" else method
@@ -137,12 +151,6 @@ class _LibraryHandler(logging.Handler):
 def _add_logger_name(logger: Any, _method: str, event: EventDict) -> EventDict:
     event["logger"] = getattr(logger, "name", "netqos")
     return event
-
-
-def _log_uncaught(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
-    if issubclass(kind, KeyboardInterrupt):
-        return
-    get_logger("netqos").critical("uncaught-exception", exc_info=(kind, error, trace))
 
 
 def _log_thread_uncaught(args: threading.ExceptHookArgs) -> None:
