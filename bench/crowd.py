@@ -1,7 +1,7 @@
-"""Simulate hundreds of workloads as addresses on a single pod's interface.
+"""Simulate hundreds of workloads in one pod's namespace; a namespace for each would take half a minute to build.
 
-netqosd does the same work as for separate pods (a class per direction, map elements, a limit). A namespace and device
-for each would take half a minute to build.
+With `add_devices`, netqosd does the same work as for separate pods. With `add_addresses` they share one veth, which
+leaves out the cost of their redirects and verdicts.
 """
 
 from __future__ import annotations

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Any
 
+from bench import crowd
 from bench.cost import resident_mib
 from bench.figures import Figure, at_most
 from bench.kubenode import EGRESS, cluster
@@ -24,8 +25,10 @@ from testbed.apiserver.server import ApiServer
 PODS = 500
 SAMPLES = 100
 
+_ADDRESSES = crowd.addresses(PODS + SAMPLES)
+"""Each has a veth from the start, also those of the pods that are added later."""
 _CEIL = re.compile(r"ceil (\w+)")
-_ADDRESS = re.compile(r"\b10\.88\.\d+\.\d+\b")
+_ADDRESS = re.compile(r"\b10\.77\.\d+\.\d+\b")
 _WAIT_S = 5.0
 
 
@@ -66,10 +69,12 @@ def kube_latency(options: Options) -> list[Figure]:
     del options
     with ExitStack() as stack:
         server, kube = stack.enter_context(cluster())
-        rig = stack.enter_context(Rig(pods=("web",)))
+        rig = stack.enter_context(Rig(pods=(crowd.NAME,)))
         stack.enter_context(Relay(rig, int(server.access.url.rpartition(":")[2])))
         say(f"kube-latency: {PODS} pods")
-        kube.create_pods(PODS, annotations={EGRESS: "10M"})
+        crowd.add_devices(rig, len(_ADDRESSES))
+        for number, address in enumerate(_ADDRESSES[:PODS]):
+            kube.create_pod(f"pod-{number}", ips=[address], annotations={EGRESS: "10M"})
         daemon = Daemon(rig, _document(kube, server))
         started_s = _cold_start(rig, daemon)
         try:
@@ -114,7 +119,7 @@ def _latencies(rig: Rig, kube: Kube) -> Iterator[Figure]:
         kube.create_pod(f"new-{number}", phase=None)
 
     def report(number: int) -> str:
-        address = f"10.88.9.{number + 1}"
+        address = _ADDRESSES[PODS + number]
         kube.report_pod(f"new-{number}", ips=[address], phase="Running")
         return address
 

@@ -51,7 +51,7 @@ def loop_cost(options: Options) -> list[Figure]:
 
 def _measure(count: int) -> tuple[_Cost, _Cost]:
     with Rig(pods=(*_PODS, crowd.NAME)) as rig:
-        crowd.add_addresses(rig, count)
+        crowd.add_devices(rig, count)
         document = _CASE.config(rig)
         document["workloads"] += crowd.workloads(count)
         with running(rig, document) as daemon:

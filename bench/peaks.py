@@ -20,7 +20,6 @@ from netqos.host.clock import SystemClock
 from netqos.host.network.pod_traffic import PodTraffic
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Paths, complete_config
-from netqos.rig.devices import batch
 from netqos.rig.node import Rig
 from netqos.runtime.counters import Counters
 from netqos.runtime.host_facts import HostFacts
@@ -30,7 +29,6 @@ from netqos.settings.loader import parse_documents
 from netqos.telemetry.logs import Logs
 
 _PODS, _READINGS = 110, 10
-_MAC = "02:00:00:00:00:01"
 
 
 def peak_cost(options: Options) -> list[Figure]:
@@ -49,30 +47,11 @@ def peak_cost(options: Options) -> list[Figure]:
 
 def _run(source: str) -> float:
     with backend_sections("ebpf" if source == "ebpf" else "tc") as sections, Rig(pods=(crowd.NAME,)) as rig:
-        _add_pods(rig)
+        crowd.add_devices(rig, _PODS)
         document = crowd.config(crowd.workloads(_PODS)) | sections
         document["node"]["mode"] = "observe" if source == "observe" else "enforce"
         text = json.dumps(complete_config(rig, Paths(rig.folder), document))
         return rig.node.fork(lambda: asyncio.run(_measure(rig, text))).result(timeout_s=600)
-
-
-def _add_pods(rig: Rig) -> None:
-    """Give each address of the crowd a veth pair that carries both of its directions."""
-    crowd.add_addresses(rig, _PODS)
-    pod, outside, inside = rig.pod(crowd.NAME), [], []
-    for number, address in enumerate(crowd.addresses(_PODS), start=1):
-        outside += [
-            f"link add many{number} address {_MAC} up type veth peer name end{number} address {_MAC} netns {pod.path}",
-            f"route add {address} dev many{number}",
-            f"neigh add {address} lladdr {_MAC} dev many{number}",
-        ]
-        inside += [
-            f"link set end{number} up arp off",
-            f"rule add from {address} table {number}",
-            f"route add default dev end{number} table {number}",
-        ]
-    batch(rig.node, outside)
-    batch(pod, inside)
 
 
 def _send_to_all(rig: Rig) -> None:

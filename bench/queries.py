@@ -49,7 +49,7 @@ def _run(count: int) -> dict[str, list[float]]:
     say(f"queries: {count} workloads")
     document = crowd.config(crowd.workloads(count, limit=lambda index: f"{20 + index % 7}M"))
     with Rig(pods=(crowd.NAME,)) as rig:
-        crowd.add_addresses(rig, count)
+        crowd.add_devices(rig, count)
         with running(rig, {**document, "metrics": {"listen": f"127.0.0.1:{PORT}"}}) as daemon:
 
             def scrape(accept: str = "text/plain") -> None:
