@@ -269,13 +269,15 @@ class Supervisor:
         recorder = self._parts.recorder
         recorder.reconciled(took_s=report.took_s, event_to_applied_s=report.event_to_applied_s)
         enforcement = Enforcement(self._agent.view())
-        self._rates.set_unenforced(one for one in Direction if not enforcement.levels(one).by)
+        self._rates.set_unenforced(
+            direction for direction in Direction if not enforcement.levels(direction).by
+        )
         self._agent.record_expiries()
-        findings = self._all_findings()
-        if findings != self._last_findings:
-            self._last_findings = findings
-            recorder.observe_findings(findings)
-            self._transitions.observe_findings(findings, self._parts.clock.monotonic())
+        findings = enforcement.findings
+        if findings.reported != self._last_findings:
+            self._last_findings = findings.reported
+            recorder.observe_findings(findings.all)
+            self._transitions.observe_findings(findings.all, self._parts.clock.monotonic())
         self._transitions.observe_sources(self._sources(), self._parts.clock.monotonic())
         if self._kube is not None and self._parts.reconciler.composition is not None:
             self._kube.report(self._parts.reconciler.composition, self._parts.reconciler.mode.mode)
@@ -288,21 +290,6 @@ class Supervisor:
             self._is_frozen = True
             gc.collect()
             gc.freeze()
-
-    def _all_findings(self) -> tuple[Finding, ...]:
-        composition = self._parts.reconciler.composition
-        pods = composition.pods if composition is not None else ()
-        return (
-            *self._parts.reconciler.findings(),
-            *self._extra_findings(),
-            *(
-                finding
-                for runner in self._parts.reconciler.all_runners().values()
-                for finding in runner.findings()
-            ),
-            *(finding for pod in pods for finding in pod.findings),
-            *self._monitors.evidence.escapes.findings.values(),
-        )
 
     async def _feed_watchdog(self, interval_s: float) -> None:
         """Notify systemd's watchdog as long as neither the control loop nor the reconciler has stalled."""

@@ -10,15 +10,16 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from netqos.backend.coverage import DOWNLOADS_NOT_SHAPED, INGRESS_PARTLY_COVERED
 from netqos.model.composed import PodView
 from netqos.model.desired import DesiredDirection
 from netqos.model.evidence import TrafficVerdict
+from netqos.model.finding_codes import Scope, effect_of
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID
 from netqos.model.levels import Direction, Level
 from netqos.model.mode import Mode
 from netqos.status.evidence import evidence_of
+from netqos.status.findings import Findings
 from netqos.status.host_ingress import configured_level
 from netqos.status.view import AgentView, BackendView
 
@@ -26,25 +27,7 @@ WORKING_STATES = ("ok", "degraded")
 _STATE_CAUSES = {"backing-off": {"repair-backoff"}, "failing": {"backend-failed", "not-applied"}}
 """Codes of the findings that explain a backend state."""
 
-_NO_GUARANTEES = "not-enforced-guarantees"
-"""The code by which a backend reports that a direction has limits and ceilings, but no guarantees."""
-
-_HIDDEN_LEVELS = "tunnel-hides-levels"
-"""The code by which a backend reports that pods' egress through a tunnel counts as L0."""
-
-_UNSEEN_REDIRECTS = "ebpf-ingress-may-bypass"
-"""The code by which a backend reports a possible bypass that this kernel's counters would not show."""
-
-_NODE_WIDE_CODES = frozenset(
-    {
-        "class-set-by-others",
-        "terway-not-verified",
-        "within-node-ignored",
-        "within-node-pods-only",
-        _HIDDEN_LEVELS,
-    }
-)
-"""Codes of node-wide findings that can affect any pod's packets."""
+_MANY_PODS = frozenset({Scope.PODS_BELOW_L0, Scope.UNVERIFIED_PODS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,12 +47,14 @@ class Enforcement:
     def __init__(self, view: AgentView) -> None:
         """Index the backends' findings by subject, so that each per-pod query is cheap."""
         self.view = view
-        self._by_subject: dict[str, list[tuple[str, Finding]]] = defaultdict(list)
-        for backend in view.backends.values():
-            for finding in backend.findings:
-                self._by_subject[finding.subject].append((backend.name, finding))
-        self._hidden_levels = _messages(view, _HIDDEN_LEVELS)
-        self._unseen_redirects = _messages(view, _UNSEEN_REDIRECTS)
+        self.findings = Findings(view)
+        self._by_subject = self.findings.by_subject
+        self._about_many_pods = [
+            (backend.name, finding)
+            for backend in view.backends.values()
+            for finding in backend.findings
+            if effect_of(finding.code).scope in _MANY_PODS
+        ]
         self._blocked = {direction: self._find_blocked(direction) for direction in Direction}
 
     def levels(self, direction: Direction) -> Verdict:
@@ -86,7 +71,7 @@ class Enforcement:
         denials = {
             name: f"{name}: {finding.message}"
             for name, finding in self._by_subject.get(direction.value, ())
-            if finding.code == _NO_GUARANTEES and name in verdict.by
+            if effect_of(finding.code).scope is Scope.GUARANTEES and name in verdict.by
         }
         names = tuple(name for name in verdict.by if name not in denials)
         return Verdict(by=names, obstacle="" if names else verdict.obstacle or "; ".join(denials.values()))
@@ -110,7 +95,8 @@ class Enforcement:
         } | {
             name: f"{name}: {finding.message}"
             for name, finding in self._by_subject.get(DOWNLOADS_SUBJECT, ())
-            if finding.code == DOWNLOADS_NOT_SHAPED or _denies(finding, Direction.RX, "level")
+            if (effect := effect_of(finding.code)).denies("level", Direction.RX)
+            and effect.scope not in _MANY_PODS
         }
         names = tuple(name for name in verdict.by if name not in denials)
         return Verdict(by=names, obstacle="" if names else "; ".join(denials.values()) or verdict.obstacle)
@@ -161,17 +147,6 @@ class Enforcement:
             )
         return self._pod_verdict(pod, direction, capable, "rules")
 
-    def findings(self, pod: PodView) -> tuple[Finding, ...]:
-        """Return the backends' findings about a pod, followed by those that can affect every pod."""
-        backends = self.view.backends.values()
-        node_wide = (
-            finding
-            for backend in backends
-            for finding in backend.findings
-            if finding.code in _NODE_WIDE_CODES
-        )
-        return (*(finding for _, finding in self._pod_findings(pod)), *node_wide)
-
     def _find_blocked(self, direction: Direction) -> dict[str, str]:
         """Map each backend that cannot enforce a direction to the reason.
 
@@ -190,7 +165,7 @@ class Enforcement:
             for name, finding in self._by_subject.get(device, ()):
                 if finding.severity is Severity.ERROR:
                     errors[name].setdefault(device, f"{device}: {finding.message}")
-                    if finding.code == "not-enforced":
+                    if effect_of(finding.code).is_unapplied:
                         unapplied.add(name)
         return {
             name: "; ".join(by_device.values())
@@ -205,14 +180,6 @@ class Enforcement:
     def _uses_separate_device(self, name: str, direction: Direction) -> bool:
         capabilities = self.view.backends[name].capabilities
         return capabilities is not None and direction in capabilities.apart
-
-    def _pod_findings(self, pod: PodView) -> list[tuple[str, Finding]]:
-        if pod.uid == DOWNLOADS_UID:
-            return self._by_subject.get(DOWNLOADS_SUBJECT, [])
-        subjects = dict.fromkeys(
-            (f"pod {pod.full_name}", f"workload {pod.full_name}", pod.full_name, pod.uid)
-        )
-        return [entry for subject in subjects for entry in self._by_subject.get(subject, ())]
 
     def _shapers(self, direction: Direction) -> list[BackendView]:
         backends = self.view.backends.values()
@@ -254,18 +221,15 @@ class Enforcement:
             return Verdict(obstacle="no uplink is known")
         if not pod.addresses and pod.cgroup is None:
             return Verdict(obstacle="the pod has no IP address or cgroup yet")
-        denials = {
-            name: finding.message
-            for name, finding in self._pod_findings(pod)
-            if _denies(finding, direction, feature)
-        }
-        if (feature, direction) == ("level", Direction.TX) and pod.level is not Level.L0:
-            denials = self._hidden_levels | denials
         evidence = evidence_of(self.view, pod.uid, direction)
-        if evidence.verdict is TrafficVerdict.BYPASSED:
-            denials = dict.fromkeys(capable, evidence.detail) | denials
-        elif direction is Direction.RX and pod.addresses and evidence.verdict is not TrafficVerdict.VERIFIED:
-            denials = self._unseen_redirects | denials
+        denials = (
+            dict.fromkeys(capable, evidence.detail) if evidence.verdict is TrafficVerdict.BYPASSED else {}
+        )
+        for name, finding in (*self._about_many_pods, *self.findings.naming(pod)):
+            if effect_of(finding.code).denies(feature, direction) and _includes(
+                finding, pod, evidence.verdict
+            ):
+                denials[name] = finding.message
         names = tuple(name for name in capable if name not in denials)
         if names:
             return Verdict(by=names)
@@ -273,25 +237,15 @@ class Enforcement:
         return Verdict(obstacle="; ".join(reasons)) if reasons else self._direction_verdict(direction)
 
 
-def is_without_effect(finding: Finding) -> bool:
-    """Check whether a finding only describes traffic that is left unshaped by design, as an L0 host-network pod's is.
-
-    Such a finding belongs in the pod's `explain`, and not among the node's findings.
-    """
-    return finding.severity is Severity.INFO and finding.code in {
-        "not-enforced-ingress",
-        INGRESS_PARTLY_COVERED,
-    }
-
-
-def _messages(view: AgentView, code: str) -> dict[str, str]:
-    """Return the message of each backend that has a finding with this code."""
-    return {
-        backend.name: finding.message
-        for backend in view.backends.values()
-        for finding in backend.findings
-        if finding.code == code
-    }
+def _includes(finding: Finding, pod: PodView, verdict: TrafficVerdict) -> bool:
+    """Check whether a finding about this pod, or about many, applies to it."""
+    scope = effect_of(finding.code).scope
+    if scope not in _MANY_PODS:
+        return True
+    if scope is Scope.PODS_BELOW_L0:
+        return pod.level is not Level.L0
+    # A suspicion counts until the pod's traffic decides. A host-network pod has no device that could be skipped.
+    return bool(pod.addresses) and verdict not in {TrafficVerdict.VERIFIED, TrafficVerdict.BYPASSED}
 
 
 def _state_cause(backend: BackendView) -> str:
@@ -300,23 +254,6 @@ def _state_cause(backend: BackendView) -> str:
     errors = (finding for finding in backend.findings if finding.severity is Severity.ERROR)
     first = next((finding for finding in errors if codes is None or finding.code in codes), None)
     return f": {first.subject}: {first.message}" if first is not None else ""
-
-
-def _denies(finding: Finding, direction: Direction, feature: str) -> bool:
-    """Check whether a finding about a pod says that `feature` is not enforced in `direction`.
-
-    The code's suffixes narrow its scope: `not-enforced-rules` covers only rules, `not-enforced-egress` only egress,
-    and `not-enforced-rules-egress` only egress rules. `pending` and any other `not-enforced` code cover the whole
-    pod.
-    """
-    _, marker, suffix = finding.code.rpartition("not-enforced")
-    if not marker:
-        return finding.code == "pending"
-    scopes = set(filter(None, suffix.split("-")))
-    directions, features = scopes & {"egress", "ingress"}, scopes & {"level", "limit", "rules"}
-    if scopes - directions - features:
-        return True
-    return (not directions or direction.pod_word in directions) and (not features or feature in features)
 
 
 def _levels_obstacle(desired: DesiredDirection, *, enabled: bool) -> str:

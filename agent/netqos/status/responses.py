@@ -2,33 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping
-from itertools import filterfalse
+from collections.abc import Callable
 
-from netqos.backend import LeafCounters
 from netqos.engine.control import reason_text
 from netqos.engine.control.reasons import ExplainedDecision
-from netqos.model.composed import Composition, PodView
+from netqos.model.composed import PodView
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding
 from netqos.model.host_ingress import DOWNLOADS_UID, is_shaped
-from netqos.model.ids import PodUid
 from netqos.model.inputs import SourceState
 from netqos.model.levels import Direction, Level
-from netqos.parsing.issues import REJECTIONS
 from netqos.status import convert, decisions, evidence, host_ingress, observation, schema, summaries
 from netqos.status.counter_deltas import CounterReading
-from netqos.status.enforcement import Enforcement, Verdict, is_without_effect
-from netqos.status.pod_findings import summarize
+from netqos.status.enforcement import Enforcement, Verdict
+from netqos.status.findings import Findings
+from netqos.status.reading import Leaves
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
-
-Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 
 
 def status(view: AgentView, moment: Moment) -> schema.StatusWire:
     """Build the response to `GET /v1/status`."""
     composition = view.composition
-    bypassed = evidence.bypassed_subjects(view)
+    findings = Findings(view)
     return schema.StatusWire(
         version=view.version,
         node=view.node,
@@ -42,17 +37,17 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         uptime_s=moment.age_s(view.started_s) or 0.0,
         pods=len(composition.pods) if composition is not None else 0,
         evidence=evidence.count_verdicts(view),
-        rejected=_count_rejections(composition),
+        rejected=schema.RejectedWire(inputs=sum(findings.rejections), pods=len(findings.rejections)),
         overrides=len(view.overrides),
         scope=_scope(view),
         directions=directions(view),
         host_downloads=_host_downloads(view),
         sources={name: _source(one, moment) for name, one in view.sources.items()},
         backend_reason=view.backend_reason,
-        backends={name: _backend(backend, moment, bypassed) for name, backend in view.backends.items()},
+        backends={name: _backend(backend, moment, findings) for name, backend in view.backends.items()},
         loop=_loop(view, moment),
         paths=convert.uplink_paths(view, moment),
-        findings=convert.findings((*view.findings, *summarize(evidence.pods_without_echoes(view)))),
+        findings=convert.findings(findings.of_node),
     )
 
 
@@ -168,19 +163,13 @@ def _contention_text(one: ExplainedDecision) -> str:
     return "; ".join(filter(None, parts))
 
 
-def _count_rejections(composition: Composition | None) -> schema.RejectedWire:
-    pods = composition.pods if composition is not None else ()
-    counts = [sum(one.code in REJECTIONS for one in pod.findings) for pod in pods if pod.findings]
-    return schema.RejectedWire(inputs=sum(counts), pods=sum(1 for count in counts if count))
-
-
 def _source(state: SourceState, moment: Moment) -> schema.SourceWire:
     return schema.SourceWire(
         state=state.freshness.value, age_s=source_age_s(state, moment), detail=state.detail
     )
 
 
-def _backend(backend: BackendView, moment: Moment, bypassed: Container[str]) -> schema.BackendWire:
+def _backend(backend: BackendView, moment: Moment, findings: Findings) -> schema.BackendWire:
     capabilities = backend.capabilities
     return schema.BackendWire(
         state=backend.state,
@@ -197,9 +186,7 @@ def _backend(backend: BackendView, moment: Moment, bypassed: Container[str]) -> 
         repairs=backend.repairs,
         pending={reason: backend.pending.get(reason, 0) for reason in PENDING_REASONS},
         modes={convert.node_direction(direction): mode for direction, mode in backend.modes.items()},
-        findings=convert.findings(
-            filterfalse(is_without_effect, evidence.without_echoes(backend.findings, bypassed))
-        ),
+        findings=convert.findings(findings.of_backend(backend)),
     )
 
 
@@ -219,7 +206,7 @@ def _loop(view: AgentView, moment: Moment) -> schema.LoopWire:
 def explain(
     view: AgentView,
     pod: PodView,
-    counters: Counters,
+    counters: Leaves,
     moment: Moment,
     *,
     previous: CounterReading | None = None,
@@ -255,7 +242,7 @@ def explain(
             for one in counters.get(pod.uid, ())
             if one.way is not None
         ],
-        findings=convert.findings(_all_findings(pod, desired, enforcement)),
+        findings=convert.findings(enforcement.findings.about(pod, _ingress_gaps(pod, desired, enforcement))),
     )
 
 
@@ -266,17 +253,6 @@ def _desired_pod(view: AgentView, pod: PodView) -> DesiredPod | None:
 
 def _directions(pod: PodView) -> tuple[Direction, ...]:
     return (Direction.RX,) if pod.uid == DOWNLOADS_UID else tuple(Direction)
-
-
-def _all_findings(pod: PodView, desired: DesiredPod | None, enforcement: Enforcement) -> Iterable[Finding]:
-    return dict.fromkeys(
-        (
-            *evidence.warnings_about(enforcement.view, pod.uid),
-            *pod.findings,
-            *_ingress_gaps(pod, desired, enforcement),
-            *enforcement.findings(pod),
-        )
-    )
 
 
 def _ingress_gaps(pod: PodView, desired: DesiredPod | None, enforcement: Enforcement) -> list[Finding]:

@@ -19,8 +19,9 @@ from netqos.model.levels import Direction, Level
 from netqos.model.mode import Mode
 from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
-from netqos.status.enforcement import Enforcement, is_without_effect
+from netqos.status.enforcement import Enforcement
 from netqos.status.evidence import evidence_of
+from netqos.status.findings import Findings
 from netqos.status.guarantees import missed_levels
 from netqos.status.host_ingress import configured_level, pods_and_downloads
 from netqos.status.reading import Leaves
@@ -59,18 +60,9 @@ def _measure(view: AgentView, counters: Leaves, moment: Moment) -> Iterator[Samp
     yield from _sources(view, moment)
     for backend in view.backends.values():
         yield from _backend(backend, moment)
-    yield from _findings(all_findings(view))
+    yield from _findings(Findings(view).all)
     yield Sample("netqos_ticks", (), view.loop.ticks)
     yield Sample("netqos_tick_writes", (), view.loop.writes)
-
-
-def all_findings(view: AgentView) -> tuple[Finding, ...]:
-    """Return the findings of the node, its pods and its backends, without duplicates."""
-    pods = view.composition.pods if view.composition is not None else ()
-    pod_findings = (finding for pod in pods for finding in pod.findings)
-    backend_findings = (finding for backend in view.backends.values() for finding in backend.findings)
-    findings = dict.fromkeys((*view.findings, *pod_findings, *backend_findings))
-    return tuple(one for one in findings if not is_without_effect(one))
 
 
 def _sort_key(pod: PodView) -> tuple[str, str]:

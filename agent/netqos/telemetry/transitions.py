@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from netqos.kube.events import TokenBucket
+from netqos.model.finding_codes import effect_of
 from netqos.model.health import Finding, Severity
 from netqos.model.inputs import Freshness, SourceState
 from netqos.parsing.issues import REJECTIONS
@@ -16,12 +17,6 @@ BURST, EVERY_S = 100, 0.2
 
 REPEAT_INTERVAL_S = 10.0
 """Minimum interval between lines about a source that stays unavailable while its error changes."""
-
-LOGGED_ELSEWHERE = frozenset(
-    {"source-away", "source-missing", "state-not-kept", "state-set-aside", "metrics-not-served"}
-    | {"not-applied", "repair-backoff"}
-)
-"""Codes of findings that are already logged where they occur, or as a source's state."""
 
 
 class Log(Protocol):
@@ -99,7 +94,7 @@ class Transitions:
 
 
 def _is_loggable(finding: Finding) -> bool:
-    return finding.severity is not Severity.INFO and finding.code not in LOGGED_ELSEWHERE
+    return finding.severity is not Severity.INFO and not effect_of(finding.code).is_logged_elsewhere
 
 
 def _key(finding: Finding) -> tuple[str, ...]:

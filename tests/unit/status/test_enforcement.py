@@ -148,7 +148,7 @@ def test_a_finding_code_denies_only_its_scope(code: str, level: bool, limit: boo
     ]
     assert outcome == [level, limit, rules]
     assert enforcement.limit(WEB, TX) == BY_TC
-    assert enforcement.findings(CRUNCH) == (finding,)
+    assert enforcement.findings.about(CRUNCH) == (*CRUNCH.findings, finding)
 
 
 def test_a_node_wide_finding_is_listed_for_every_pod_but_denies_nothing() -> None:
@@ -157,7 +157,8 @@ def test_a_node_wide_finding_is_listed_for_every_pod_but_denies_nothing() -> Non
     )
     pod_finding = warning("not-enforced-egress", "pod web", "not enforced: its egress; no")
     enforcement = Enforcement(with_tc(finding, pod_finding))
-    assert (enforcement.findings(WEB), enforcement.findings(CRUNCH)) == ((pod_finding, finding), (finding,))
+    assert enforcement.findings.about(WEB) == (pod_finding, finding)
+    assert enforcement.findings.about(CRUNCH) == (*CRUNCH.findings, finding)
     assert enforcement.levels(TX) == enforcement.level(CRUNCH, TX) == BY_TC
 
 
@@ -213,10 +214,10 @@ def test_a_tunnel_that_hides_levels_denies_only_the_egress_level_of_lower_levels
     assert (
         enforcement.level(WEB, TX) == enforcement.level(CRUNCH, RX) == enforcement.limit(CRUNCH, TX) == BY_TC
     )
-    assert finding in enforcement.findings(CRUNCH)
+    assert finding in enforcement.findings.about(CRUNCH)
 
 
 @pytest.mark.parametrize("code", ["within-node-pods-only", "within-node-ignored"])
 def test_a_pod_shows_the_findings_that_narrow_limits_within_the_node(code: str) -> None:
     finding = info(code, "backend tc", "traffic with the host is not limited")
-    assert finding in Enforcement(with_tc(finding)).findings(CRUNCH)
+    assert finding in Enforcement(with_tc(finding)).findings.about(CRUNCH)

@@ -12,8 +12,9 @@ from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Level
 from netqos.status import responses
 from netqos.status.enforcement import Enforcement, Verdict
+from netqos.status.findings import Findings
 from netqos.status.view import Moment
-from netqos.telemetry.collector import all_findings, measure
+from netqos.telemetry.collector import measure
 from netqos.testing import states
 from tests.compat import clients
 from tests.unit.cli.daemon import running
@@ -112,7 +113,7 @@ def test_explain_names_the_gaps_of_a_shaped_host_workload(level, limit_bps, find
 
 def test_partial_coverage_is_no_finding_of_the_node():
     gap = coverage.ingress_partly_covered(DESIRED.pods[0], "a tunnel")
-    assert gap not in all_findings(with_downloads(tc=replace(ABLE, findings=(gap,))))
+    assert gap not in Findings(with_downloads(tc=replace(ABLE, findings=(gap,)))).all
 
 
 @pytest.mark.parametrize("line", ["status", "explain batch/crunch"])

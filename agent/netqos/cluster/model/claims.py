@@ -72,7 +72,11 @@ class Claim:
                 split[self.level] -= bps
                 split[level] += bps
         limit_bps = self.limit_bps[direction]
-        return whole | (split & Counter(dict.fromkeys(Level, limit_bps))) if limit_bps else +split
+        if not limit_bps:
+            return +split  # without the levels that have nothing left
+        # The rules' levels apply only on a node that leaves the limit to the CNI, so take the larger of both cases.
+        by_level = {level: max(whole[level], min(split[level], limit_bps)) for level in split}
+        return +Counter(by_level)
 
     def _may_use_rule_levels(self, direction: Direction) -> bool:
         """Return whether a node can apply a rule's `qos-class`, which it does unless it enforces a limit itself."""

@@ -16,7 +16,8 @@ from netqos.runtime.backend_choice import Choice
 from netqos.runtime.monitors.evidence import report
 from netqos.runtime.monitors.evidence.tracks import STILL, Totals, Track
 from netqos.status.enforcement import Enforcement
-from netqos.status.evidence import count_verdicts, pods_without_echoes
+from netqos.status.evidence import count_verdicts
+from netqos.status.findings import Findings
 from tests.unit.status.sample import DESIRED, PODS, TC, composition, view
 
 BYPASSED, VERIFIED, NO_TRAFFIC, NOT_CHECKED = TrafficVerdict
@@ -88,7 +89,7 @@ def test_two_hundred_bypassed_pods_are_one_short_warning_that_names_the_setting(
     evidence = {(pod.uid, TX): Evidence(BYPASSED) for pod in pods}
     snapshot = view(composition=composition(DESIRED, pods), evidence=evidence)
     assert count_verdicts(snapshot)["bypassed"] == 200
-    assert not any(pod.findings for pod in pods_without_echoes(snapshot))
+    assert not any(pod.findings for pod in Findings(snapshot).pods)
 
 
 @pytest.mark.parametrize("verdict", TrafficVerdict)
