@@ -64,6 +64,20 @@ groups:
             The {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} limit of
             {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on {{ $labels.instance }} is not enforced.
           runbook_url: docs/alerts.md#netqoslimitnotenforced
+      - alert: NetqosShapingBypassed
+        expr: |
+          count by (instance, direction) (
+            netqos_pod_evidence{verdict="bypassed"} unless on (instance, uid, direction) netqos_pod_limit_enforced
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The traffic of pods without a limit bypasses their level.
+          description: >-
+            The {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} of {{ $value }} of the pods on
+            {{ $labels.instance }} bypasses shaping.
+          runbook_url: docs/alerts.md#netqosshapingbypassed
       - alert: NetqosLimitEscaped
         expr: max by (instance, namespace, pod, direction) (netqos_pod_limit_escaped) == 1
         for: 5m

@@ -36,6 +36,17 @@
   fires: 22m
   labels: {instance: a, namespace: shop, pod: web, direction: tx}
   description: The egress limit of shop/web on a is not enforced.
+- alert: NetqosShapingBypassed
+  series:
+    netqos_pod_evidence{job="netqos", instance="a", uid="1", namespace="shop", pod="job-1", direction="tx", verdict="bypassed"}: _x10 1x5 stale
+    netqos_pod_evidence{job="netqos", instance="a", uid="2", namespace="shop", pod="job-2", direction="tx", verdict="bypassed"}: _x15 1x15
+    netqos_pod_evidence{job="netqos", instance="a", uid="3", namespace="shop", pod="web", direction="tx", verdict="verified"}: 1x30
+    netqos_pod_evidence{job="netqos", instance="a", uid="4", namespace="shop", pod="limited", direction="tx", verdict="bypassed"}: 1x30
+    netqos_pod_limit_enforced{job="netqos", instance="a", uid="4", namespace="shop", pod="limited", direction="tx"}: "0x30"
+  silent: 19m
+  fires: 22m
+  labels: {instance: a, direction: tx}
+  description: The egress of 1 of the pods on a bypasses shaping.
 - alert: NetqosLimitEscaped
   series:
     netqos_pod_limit_escaped{job="netqos", instance="a", uid="1", namespace="shop", pod="web", direction="tx"}: _x10 1x20

@@ -14,6 +14,7 @@ from netqos.cli.demo.driver import play
 from netqos.cli.demo.policy import default_policy
 from netqos.cli.demo.scenario import build_scenario
 from netqos.cli.demo.stage import build_stage
+from netqos.model.evidence import TrafficVerdict
 from netqos.model.levels import Direction
 from netqos.rig.faults.relay import Relay
 from testbed import debian
@@ -133,6 +134,8 @@ def test_the_faults_use_series_that_the_programs_export(demo):
         if series.startswith("netqos_finding{"):
             continue  # exists only during its fault; tests/system/podnetworks/test_choice.py scrapes it
         labels = dict(re.findall(r'(\w+)="([^"]*)"', series))
+        if labels.get("verdict") == TrafficVerdict.BYPASSED.value:
+            labels["verdict"] = TrafficVerdict.VERIFIED.value  # the demo has no bypass
         matchers = [
             f'{key}!=""' if key in NAMED_BY_USERS else f"{key}={json.dumps(value)}"
             for key, value in labels.items()

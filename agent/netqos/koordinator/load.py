@@ -54,7 +54,7 @@ class DirectionLoad:
 class Load:
     """A node's report. Its rates cover the last `window_s`, and the next one is due within `period_s`.
 
-    `findings` counts the node's and its pods' findings by severity, and `codes` names the first `MAX_CODES` of each
+    `findings` counts the findings of the agent's status by severity, and `codes` names the first `MAX_CODES` of each
     severity. The report of an older agent has no codes.
     """
 
@@ -64,6 +64,7 @@ class Load:
     findings: Mapping[str, int] = field(default_factory=dict)
     codes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     mode: Mode = Mode.ENFORCE
+    bypassed_pods: int = 0
 
 
 def encode_load(load: Load) -> str:
@@ -75,6 +76,7 @@ def encode_load(load: Load) -> str:
         **{direction.pod_word: _encode_direction(load.directions[direction]) for direction in Direction},
         "findings": {severity: load.findings.get(severity, 0) for severity in SEVERITIES},
         **({"codes": {key: one[:MAX_CODES] for key, one in load.codes.items()}} if load.codes else {}),
+        **({"bypassed": load.bypassed_pods} if load.bypassed_pods else {}),
     }
     return json.dumps(document, separators=(",", ":"))
 
@@ -95,6 +97,7 @@ def decode_load(text: str) -> Load | None:
             ),
             findings={severity: _number(findings.get(severity, 0)) for severity in SEVERITIES},
             codes={key: tuple(map(str, codes[key][:MAX_CODES])) for key in SEVERITIES if key in codes},
+            bypassed_pods=_number(document.get("bypassed", 0)),
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         return None

@@ -22,7 +22,7 @@ from netqos.kube.responses import read_object
 from netqos.model.composed import Composition
 from netqos.model.health import Finding, error, warning
 from netqos.model.inputs import Freshness, SourceState, Toggle
-from netqos.model.mode import Mode, ModeLabel
+from netqos.model.mode import ModeLabel
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.reconciler import Inputs
 from netqos.runtime.wiring import Components
@@ -43,6 +43,7 @@ from netqos.sources.informers import (
     undelivered,
     with_saved_ages,
 )
+from netqos.status.view import AgentView
 from netqos.telemetry.kube_reporter import STATUS_INTERVAL_S, Reporter, status_text
 from netqos.telemetry.load_publisher import LoadPublisher
 from netqos.telemetry.logs import get_logger
@@ -201,13 +202,13 @@ class KubeSources:
             *(self.load.findings if self.load is not None else ()),
         )
 
-    def report(self, composition: Composition, mode: Mode = Mode.ENFORCE) -> None:
+    def report(self, composition: Composition, view: AgentView) -> None:
         """Schedule Events for rejected annotations and, if enabled, the Node's status annotation. Does not block."""
         self._reporter.set_pods(composition.pods)
         now_s = self._clock.monotonic()
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
             self._publish_at_s = now_s + STATUS_INTERVAL_S
-            self._reporter.annotate(status_text(composition, mode))
+            self._reporter.annotate(status_text(view, composition))
 
     def send_event(self, event: PodEvent) -> None:
         """Queue an Event. Does not block."""

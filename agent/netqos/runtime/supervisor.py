@@ -280,7 +280,7 @@ class Supervisor:
             self._transitions.observe_findings(findings.all, self._parts.clock.monotonic())
         self._transitions.observe_sources(self._sources(), self._parts.clock.monotonic())
         if self._kube is not None and self._parts.reconciler.composition is not None:
-            self._kube.report(self._parts.reconciler.composition, self._parts.reconciler.mode.mode)
+            self._kube.report(self._parts.reconciler.composition, enforcement.view)
         if self._activity != self._parts.reconciler.mode.activity:
             self._activity = self._parts.reconciler.mode.activity
             self._notifier.ready(self._activity)

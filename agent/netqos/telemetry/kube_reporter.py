@@ -21,6 +21,8 @@ from netqos.model.health import Finding, Severity, warning
 from netqos.model.levels import Direction, Level
 from netqos.model.mode import Mode
 from netqos.model.quantities import format_bandwidth
+from netqos.status.findings import Findings
+from netqos.status.view import AgentView
 
 STATUS_KEY = "netqos.koordinator.sh/status"
 
@@ -236,23 +238,23 @@ def _events_not_sent(path: str, detail: str) -> Finding:
     )
 
 
-def status_text(composition: Composition, mode: Mode = Mode.ENFORCE) -> str:
+def status_text(view: AgentView, composition: Composition) -> str:
     """Build the status annotation: deterministic JSON, with bandwidths as quantities in bits per second."""
+    findings = Findings(view)
+    codes = dict.fromkeys(
+        code
+        for severity in (Severity.ERROR, Severity.WARNING)
+        for code in sorted(finding.code for finding in findings.summary if finding.severity is severity)
+    )
     document = {
         "enabled": composition.desired.enabled,
-        **({"mode": mode.value} if mode is Mode.OBSERVE else {}),
+        **({"mode": view.mode.value} if view.mode is Mode.OBSERVE else {}),
         **{direction.value: _direction(composition, direction) for direction in Direction},
         "pods": len(composition.pods),
-        "rejected": sum(1 for pod in composition.pods if any(_is_problem(one) for one in pod.findings)),
-        "findings": sorted({one.code for one in composition.findings if _is_problem(one)})[
-            :_MAX_STATUS_FINDINGS
-        ],
+        "rejected": len(findings.rejections),
+        "findings": list(codes)[:_MAX_STATUS_FINDINGS],
     }
     return json.dumps(document, separators=(",", ":"))
-
-
-def _is_problem(finding: Finding) -> bool:
-    return finding.severity is not Severity.INFO
 
 
 def _direction(composition: Composition, direction: Direction) -> dict[str, object]:

@@ -9,7 +9,10 @@ from collections.abc import Mapping, Sequence
 from netqos.engine.observation import LinkUse, Observation
 from netqos.koordinator.load import IDLE_FACTOR, MAX_PODS, DirectionLoad, Load, PodLoad
 from netqos.model.composed import Composition
+from netqos.model.evidence import TrafficVerdict
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.status.evidence import count_verdicts
+from netqos.status.findings import Findings
 from netqos.status.means import Mean
 from netqos.status.reading import Key, PodCounters, Reading
 from netqos.status.view import AgentView
@@ -64,24 +67,23 @@ class LoadMeter:
             one.total_bps and one.rates_bps and 2 * sum(one.rates_bps) > one.total_bps
             for one in (directions.tx, directions.rx)
         )
-        findings = {
-            *view.findings,
-            *(one for backend in view.backends.values() for one in backend.findings),
-            *(one for pod in composition.pods for one in pod.findings),
-        }
+        findings = Findings(view)
+        # The plugin asks one node for the text of each code, so the codes include those that only a pod lists.
+        named = (*findings.summary, *(finding for pod in findings.pods for finding in pod.findings))
         window_s = math.ceil(self._interval_s)
         return Load(
             period_s=window_s if is_busy else IDLE_FACTOR * window_s,
             window_s=window_s,
             mode=view.mode,
             directions=directions,
-            findings=Counter(one.severity.name.lower() for one in findings),
+            findings=Counter(finding.severity.value for finding in findings.summary),
             codes={
-                severity.name.lower(): tuple(
-                    sorted({one.code for one in findings if one.severity is severity})
+                severity.value: tuple(
+                    sorted({finding.code for finding in named if finding.severity is severity})
                 )
-                for severity in {one.severity for one in findings}
+                for severity in {finding.severity for finding in named}
             },
+            bypassed_pods=count_verdicts(view)[TrafficVerdict.BYPASSED.value],
         )
 
     def _add_observation(self, observation: Observation | None) -> None:

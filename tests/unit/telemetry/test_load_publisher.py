@@ -19,7 +19,7 @@ from netqos.status.means import RateLog
 from netqos.status.reading import Reading
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.load_publisher import is_due
-from tests.unit.status.sample import TX_CONTEXT
+from tests.unit.status.sample import PODS, TX_CONTEXT
 
 M = 10**6
 
@@ -35,6 +35,8 @@ def measure(meter, rates, *, pods=(), findings=(), observation=None):
             rates=rates,
             findings=findings,
             backends={},
+            composition=composition,
+            evidence={},
             observation=observation,
             mode=Mode.OBSERVE if observation else Mode.ENFORCE,
         ),
@@ -72,7 +74,7 @@ def test_levels_are_the_last_minutes_mean_summed_over_the_uplinks():
 def test_the_five_busiest_pods_and_the_findings_are_reported():
     meter, finding = LoadMeter(60), warning("a", "pod", "text")
     pods = [
-        SimpleNamespace(uid=str(n), namespace="a" if n < 7 else "", level=Level.L2, findings=(finding,))
+        replace(PODS[0], uid=str(n), namespace="a" if n < 7 else "", level=Level.L2, findings=(finding,))
         for n in range(8)
     ]
     for at_s in (0, 30, 60, 90, 120):
@@ -88,7 +90,7 @@ def test_the_five_busiest_pods_and_the_findings_are_reported():
             for uid, size in sent.items()
         }
         meter.add_counters(Reading(at_s=at_s, leaves=leaves))
-    load = measure(meter, RateLog(), pods=pods, findings=(finding, info("b", "node", "text")))
+    load = measure(meter, RateLog(), pods=pods, findings=(info("b", "node", "text"),))
     assert [(one.uid, one.rate_bps) for one in load.directions.tx.pods] == [
         (str(n), n * 8000) for n in (6, 5, 4, 3, 2)
     ]

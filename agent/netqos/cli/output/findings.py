@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from netqos.cli.client import Json
 from netqos.cli.output.screen import Screen, Span
+from netqos.model.finding_codes import Basis, effect_of
 from netqos.status.repeats import merge_subjects
 
 SEVERITY_STYLE = {"error": "bad", "warning": "warn", "info": "dim"}
@@ -31,27 +32,33 @@ def show_findings(screen: Screen, findings: Sequence[Json]) -> None:
 
 
 def summarized(findings: Sequence[Json]) -> list[Json]:
-    """Merge repeated findings, keep a few of each code, and sort them by severity."""
-    severities = list(SEVERITY_STYLE)
-    return sorted(_truncate(findings), key=lambda found: severities.index(found["severity"]))
+    """Merge repeated findings, keep a few of each code, and sort them by `text_order`."""
+    return sorted(_truncate(findings), key=text_order)
+
+
+def text_order(finding: Json) -> tuple[int, Basis]:
+    """Sort by severity, and then with problems that the traffic has shown before guesses."""
+    return list(SEVERITY_STYLE).index(finding["severity"]), effect_of(finding["code"]).basis
 
 
 def _truncate(findings: Sequence[Json]) -> Iterator[Json]:
     kinds: dict[tuple[str, str], list[Json]] = {}
     merged = merge_subjects(
-        (one["subject"], tuple((key, one[key]) for key in ("severity", "code", "message", "hint")))
-        for one in findings
+        (finding["subject"], tuple((key, finding[key]) for key in ("severity", "code", "message", "hint")))
+        for finding in findings
     )
     for fields, subjects in merged.items():
-        one = {**dict(fields), "subject": subjects}
-        kinds.setdefault((one["severity"], one["code"]), []).append(one)
-    for found in kinds.values():
+        finding = {**dict(fields), "subject": subjects}
+        kinds.setdefault((finding["severity"], finding["code"]), []).append(finding)
+    for (_severity, code), found in kinds.items():
+        first = found[0]
+        if effect_of(code).basis is Basis.GUESS and len(found) > 1:
+            yield {**first, "message": f"{first['message']}; --json has {len(found) - 1} more of this kind"}
+            continue
         yield from found[:MAX_PER_CODE]
-        more = len(found) - MAX_PER_CODE
-        if more > 0:
-            code = found[0]["code"]
+        if (more := len(found) - MAX_PER_CODE) > 0:
             message = f"of this kind ({code}); --json has them all" if code else "like these"
-            yield {**found[0], "subject": f"{more} more", "message": message, "hint": ""}
+            yield {**first, "subject": f"{more} more", "message": message, "hint": ""}
 
 
 def joined(parts: Sequence[Span | str], separator: str = ", ") -> list[Span | str]:

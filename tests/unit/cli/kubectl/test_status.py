@@ -42,7 +42,7 @@ def cluster(monkeypatch):
             raise Unreachable("timeout")
         direction = {"total_bps": 1, "levels": {}, "contention": False, "host_bps": None}
         base = {"ready": True, "enabled": True, "findings": [], "backends": {}, "pods": []}
-        base |= {"mode": "enforce", "observation": None}
+        base |= {"mode": "enforce", "observation": None, "evidence": {}}
         return {**base, "directions": {"tx": direction, "rx": direction}, **given, "command": command}
 
     monkeypatch.setattr(Kubectl, "context", lambda _: Context())
@@ -105,3 +105,9 @@ def test_observing_nodes_are_healthy_and_the_most_affected_are_described(cluster
     lines = [line.split() for line in capsys.readouterr().out.splitlines() if line]
     assert [words[-1] for words in lines[1:6]] == ["observing"] * 4 + ["ok"]
     assert [words[1] for words in lines if words[0] == "if"] == ["d", "c", "b"]
+
+
+def test_bypassed_pods_are_counted_but_fail_no_wait(cluster, capsys):
+    cluster.update(a={"evidence": {"bypassed": 3}}, b={"evidence": {"bypassed": 1}}, c={})
+    assert main(["status", "--wait", "--ask-all"]) == 0
+    assert "health 4 pods bypassed on 2 nodes (a, b)" in " ".join(capsys.readouterr().out.split())

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready
 from netqos.cli.kubectl.commands.version import describe, versions_of
-from netqos.cli.output.findings import SEVERITY_STYLE
+from netqos.cli.output.findings import SEVERITY_STYLE, text_order
 from netqos.cli.output.format import count, cut_middle
 from netqos.cli.output.observation import show_observation
 from netqos.cli.output.screen import Screen, Span
@@ -119,24 +119,32 @@ def show(screen: Screen, answer: Json) -> None:
         "observing": _nodes(observing) if observing else "",
         "QoS off": _nodes(answer["qos_off"]) if answer["qos_off"] else "",
         "controller": ": ".join(filter(None, (controller["state"], controller["detail"]))),
-        "health": "; ".join(answer["problems"]) or "ok",
+        "health": _health(answer),
     }
     screen.line()
     for label, line in lines.items():
         if line:
             screen.prose(Span(f"{label:<12}", "head"), line, hang=12)
     _show_observations(screen, answer["observations"], len(observing))
-    for one in answer["findings"]:
+    for finding in sorted(answer["findings"], key=text_order):
         screen.line()
-        severity = Span(one["severity"], SEVERITY_STYLE[one["severity"]])
-        screen.prose(severity, " ", Span(one["code"], "head"), f" on {_nodes(one['nodes'])}", hang=4)
-        if one["message"]:
-            screen.prose(f"  {one['subject']}: {one['message']}", hang=4)
-        if one["hint"]:
-            screen.prose("  ", Span(f"-> {one['hint']}", "dim"), hang=5)
+        severity = Span(finding["severity"], SEVERITY_STYLE[finding["severity"]])
+        screen.prose(severity, " ", Span(finding["code"], "head"), f" on {_nodes(finding['nodes'])}", hang=4)
+        if finding["message"]:
+            screen.prose(f"  {finding['subject']}: {finding['message']}", hang=4)
+        if finding["hint"]:
+            screen.prose("  ", Span(f"-> {finding['hint']}", "dim"), hang=5)
     for reason, nodes in answer["details_missing"].items():
         screen.line()
         screen.prose(Span(f"no details from {_nodes(nodes)}: {reason}", "warn"), hang=2)
+
+
+def _health(answer: Json) -> str:
+    """List the problems and count the bypassed pods. Those fail no `--wait`, because a tenant could cause one."""
+    parts = list(answer["problems"])
+    if bypassed := {row["node"]: row["bypassed_pods"] for row in answer["nodes"] if row.get("bypassed_pods")}:
+        parts.append(f"{count(sum(bypassed.values()), 'pod')} bypassed on {_nodes(list(bypassed))}")
+    return "; ".join(parts) or "ok"
 
 
 def _show_observations(screen: Screen, observations: Mapping[str, Json], observing: int) -> None:

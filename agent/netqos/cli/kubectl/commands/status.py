@@ -24,6 +24,7 @@ from netqos.cli.output.summary import level_rate_bps
 from netqos.cluster.model.documents import parse_time, text
 from netqos.cluster.model.resources import LEASES, NODES
 from netqos.koordinator.load import LOAD_KEY, SEVERITIES, decode_load
+from netqos.model.finding_codes import effect_of
 from netqos.model.levels import Direction, Level, PerLevel
 
 DIRECTIONS = {"egress": "tx", "ingress": "rx"}
@@ -58,9 +59,8 @@ def _wait(session: Session, read: Callable[[], Json]) -> Json:
         try:
             answer = read()
         except Problem as problem:
-            is_passing = isinstance(problem, Unreachable | NotFound) or bool(
-                said
-            )  # else a wrong context, say
+            # Any other error on the first attempt, such as a wrong context, will not go away.
+            is_passing = isinstance(problem, Unreachable | NotFound) or bool(said)
             if isinstance(problem, Forbidden) or not is_passing or time.monotonic() >= end_s:
                 raise
             awaited = problem.message
@@ -104,6 +104,8 @@ def collect(
         if not isinstance(result, Problem):
             details[node] = result
             rows.setdefault(node, result["row"])
+            # A Lease can be minutes old, and the counts must match the findings that are listed.
+            rows[node] |= {key: result["row"][key] for key in ("findings", "bypassed_pods")}
         elif node in rows:
             missing.setdefault(_without_names(result, agents.get(node)), []).append(node)
         else:
@@ -167,7 +169,12 @@ def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
         raise Problem(_NO_AGENT)
     status, pods = kubectl.ask(agents[node], "status"), kubectl.ask(agents[node], "pods")
     with expect_schema():
-        findings = [*health.findings_of(status), *(one for pod in pods["pods"] for one in pod["findings"])]
+        of_pods = (finding for pod in pods["pods"] for finding in pod["findings"])
+        # Status has an echo already, unless it repeats `shaping-bypassed`.
+        findings = [
+            *health.findings_of(status),
+            *(finding for finding in of_pods if not effect_of(finding["code"]).is_echo),
+        ]
         return {
             "row": from_agent(status),
             "ready": status["ready"],
@@ -205,7 +212,13 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
             "host_bps": one.host_bps,
             "contention": one.is_contended,
         }
-    return {**row, "findings": dict(load.findings), "codes": dict(load.codes), "mode": load.mode.value}
+    return {
+        **row,
+        "findings": dict(load.findings),
+        "codes": dict(load.codes),
+        "mode": load.mode.value,
+        "bypassed_pods": load.bypassed_pods,
+    }
 
 
 def _by_level(amounts: PerLevel[int] | None) -> dict[str, int | None]:
@@ -234,6 +247,7 @@ def from_agent(status: Json) -> Json:
     return {
         **row,
         "mode": status["mode"],
+        "bypassed_pods": status["evidence"].get("bypassed", 0),
         "findings": {severity: counts[severity] for severity in SEVERITIES},
     }
 
