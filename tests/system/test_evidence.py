@@ -22,6 +22,7 @@ from testbed.bpf.programs import compiled
 from testbed.environment import ROOT
 from testbed.podnetworks.cilium import cilium_node
 from testbed.waiting import wait_until
+from tests.system.test_bypass_diagnostics import send_direct_packets
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge")
 
@@ -195,6 +196,15 @@ def test_another_nic_matters_only_to_workloads_with_a_limit(limits):
             assert agent.verdicts()["hosted"] == UNCHECKED
             named = ["nic2" in entry["detail"] for entry in agent.pod("hosted")["evidence"].values()]
             assert named == [True, False]
+
+
+def test_direct_packets_do_not_deny_the_limit_of_a_pod_that_is_verified_afterwards():
+    with Rig(pods=("busy", "silent")) as rig, agent_on(rig, "tc") as agent:
+        rig.node.call(send_direct_packets, rig.uplink)
+        wait_until(lambda: "direct-packets" in [finding["code"] for finding in agent.warnings()])
+        chat(rig.pod("busy"), rig.wire, rig.wire.address)
+        agent.expect(busy=VERIFIED, silent=SILENT)
+        assert [agent.pod(name)["limits"]["egress"]["enforced_by"] for name in rig.pods] == [["tc"], []]
 
 
 def test_without_bpf_agreement_is_verified_and_a_bypass_still_warns():

@@ -6,6 +6,7 @@ suspect: the rest may be traffic within the node, so its remote traffic must be 
 
 from __future__ import annotations
 
+import math
 from typing import Final, NamedTuple
 
 from netqos.model.evidence import TrafficVerdict
@@ -19,6 +20,9 @@ MIN_SHARE: Final = 0.8
 CLEARING_WINDOWS: Final = 3
 """A pod stays a suspect for this many agreeing windows, so that its programs do not keep coming and going."""
 
+RECURRENCE_S: Final = 300.0
+"""A bypass that returns within this time stays reported until it has been absent for as long, so that it can alert."""
+
 
 class Window(NamedTuple):
     """The bytes that a pod moved, and those that its classes account for."""
@@ -31,6 +35,7 @@ class Check(NamedTuple):
     """The state of one pod and direction. A verdict stays while the pod is silent.
 
     `latest` is the last window's result. `doubts` counts the agreeing windows that a suspect still needs.
+    `verified_s` and `bypassed_s` are the times at which a window last confirmed that verdict.
     """
 
     verdict: TrafficVerdict = TrafficVerdict.NO_TRAFFIC
@@ -38,11 +43,21 @@ class Check(NamedTuple):
     doubts: int = 0
     device: Window = Window()
     remote: Window = Window()
+    verified_s: float = -math.inf
+    bypassed_s: float = -math.inf
+    is_recurring: bool = False
+
+    @property
+    def reported(self) -> TrafficVerdict:
+        """The verdict to show."""
+        return TrafficVerdict.BYPASSED if self.is_recurring else self.verdict
 
 
-def step(check: Check, device: Window, remote: Window | None, *, can_count: bool = True) -> Check:
+def step(
+    check: Check, device: Window, remote: Window | None, now_s: float, *, can_count: bool = True
+) -> Check:
     """Add one interval of all traffic on the pod's device, and of its remote traffic if that was counted."""
-    verdict, latest, doubts = check.verdict, check.latest, check.doubts
+    doubts = check.doubts
     device, agrees = _extend(check.device, device)
     if agrees is not None:
         doubts = max(0, doubts - 1) if agrees else CLEARING_WINDOWS
@@ -51,16 +66,31 @@ def step(check: Check, device: Window, remote: Window | None, *, can_count: bool
         result = _result(is_shaped=is_shaped, otherwise=TrafficVerdict.BYPASSED)
     else:
         result = _result(is_shaped=agrees, otherwise=None if can_count else TrafficVerdict.NOT_CHECKED)
-    if can_count and verdict is TrafficVerdict.NOT_CHECKED:
-        verdict = latest = TrafficVerdict.NO_TRAFFIC
+    if can_count and check.verdict is TrafficVerdict.NOT_CHECKED:
+        check = check._replace(verdict=TrafficVerdict.NO_TRAFFIC, latest=TrafficVerdict.NO_TRAFFIC)
     if result is not None:
         # A burst between two reads can spoil one window, so only a first agreement needs no second opinion.
-        is_first_agreement = agrees and (verdict, result) == (
-            TrafficVerdict.NO_TRAFFIC,
-            TrafficVerdict.VERIFIED,
+        is_repeated = result is check.latest
+        is_first_agreement = (
+            agrees and check.verdict is TrafficVerdict.NO_TRAFFIC and result is TrafficVerdict.VERIFIED
         )
-        verdict, latest = result if result is latest or is_first_agreement else verdict, result
-    return Check(verdict, latest, doubts, device, remote or Window())
+        if is_repeated or is_first_agreement:
+            check = _confirm(check, result, now_s)
+    return check._replace(
+        latest=result or check.latest, doubts=doubts, device=device, remote=remote or Window()
+    )
+
+
+def _confirm(check: Check, verdict: TrafficVerdict, now_s: float) -> Check:
+    is_bypassed = verdict is TrafficVerdict.BYPASSED
+    is_onset = is_bypassed and check.verdict is not TrafficVerdict.BYPASSED
+    had_recent_bypass = now_s - check.bypassed_s < RECURRENCE_S
+    return check._replace(
+        verdict=verdict,
+        verified_s=now_s if verdict is TrafficVerdict.VERIFIED else check.verified_s,
+        bypassed_s=now_s if is_bypassed else check.bypassed_s,
+        is_recurring=had_recent_bypass and (is_onset or check.is_recurring),
+    )
 
 
 def _extend(window: Window, interval: Window) -> tuple[Window, bool | None]:

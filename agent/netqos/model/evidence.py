@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import math
 from typing import NamedTuple
 
 
@@ -16,7 +17,11 @@ class TrafficVerdict(enum.Enum):
 
 
 class Evidence(NamedTuple):
-    """The verdict for one pod and direction. `detail` describes a bypass, or says why nothing is checked."""
+    """The verdict for one pod and direction. `detail` describes a bypass, or says why nothing is checked.
+
+    `verified_s` is the monotonic time at which traffic last confirmed the verdict `VERIFIED`.
+    """
 
     verdict: TrafficVerdict
     detail: str = ""
+    verified_s: float = -math.inf

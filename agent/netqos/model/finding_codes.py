@@ -36,6 +36,7 @@ class Effect:
 
     Attributes:
         is_unapplied: As an error about one uplink, it denies enforcement on all: status shows values that it lacks.
+        yields_to_verdict: As an error about an uplink, it spares the limits of a pod that has been verified since.
         is_node_wide: It can affect any pod's packets, so every `explain` lists it.
         is_by_design: As an info, it describes traffic that is meant to be unshaped, and only `explain` lists it.
         is_logged_elsewhere: It is logged where it occurs, or as a source's state.
@@ -47,6 +48,7 @@ class Effect:
     scope: Scope = Scope.SUBJECT
     basis: Basis = Basis.STATE
     is_unapplied: bool = False
+    yields_to_verdict: bool = False
     is_node_wide: bool = False
     is_by_design: bool = False
     is_logged_elsewhere: bool = False
@@ -73,7 +75,7 @@ _EFFECTS: Final = {
     "program-may-bypass": Effect(basis=Basis.GUESS),
     "xdp-may-bypass": Effect(basis=Basis.GUESS),
     SHAPING_BYPASSED: Effect(basis=Basis.TRAFFIC),
-    "direct-packets": Effect(basis=Basis.TRAFFIC),
+    "direct-packets": Effect(basis=Basis.TRAFFIC, yields_to_verdict=True),
     "guarantee-missed": Effect(basis=Basis.TRAFFIC),
     "unclassed-past-the-stack": Effect(basis=Basis.TRAFFIC),
     "counters-disagree": Effect(basis=Basis.TRAFFIC),

@@ -8,6 +8,7 @@ Any exception from the backend becomes a finding and a delayed retry, so other b
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from dataclasses import replace
 
 from netqos.backend import Backend, Capabilities
@@ -51,6 +52,8 @@ class BackendRunner:
         self._must_observe = False
         self._lock = asyncio.Lock()
         self._is_closed = False
+        self._clock = clock
+        self._raised_s: Mapping[tuple[str, str], float] = {}
 
     def needs(self, desired: DesiredState) -> bool:
         """Return whether `desired` has not been applied yet, or a fresh observation was requested."""
@@ -147,6 +150,8 @@ class BackendRunner:
             self.is_writing = False
         self._problem = None
         self._result = result
+        raised = ((finding.code, finding.subject) for finding in self._convergence.pending.plan.findings)
+        self._raised_s = {key: self._raised_s.get(key, self._clock.monotonic()) for key in raised}
         return result
 
     async def preview(self, desired: DesiredState) -> Plan:
@@ -184,6 +189,7 @@ class BackendRunner:
             repairs=stats.repairs,
             pending=pending.counts,
             modes=pending.plan.modes,
+            raised_s=self._raised_s,
         )
 
     def findings(self) -> tuple[Finding, ...]:

@@ -264,7 +264,7 @@ def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) ->
 
 
 def _evidence(view: AgentView, uid: PodUid, direction: Direction) -> schema.EvidenceWire:
-    verdict, detail = evidence_of(view, uid, direction)
+    verdict, detail, _verified_s = evidence_of(view, uid, direction)
     return schema.EvidenceWire(verdict=verdict.value, detail=detail)
 
 

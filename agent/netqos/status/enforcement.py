@@ -6,6 +6,7 @@ never read here.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -111,7 +112,7 @@ class Enforcement:
             return Verdict(obstacle=escape.message)
         capable = [
             backend.name
-            for backend in self._shapers(direction)
+            for backend in self._shapers(direction, pod)
             if backend.capabilities and backend.capabilities.limits
         ]
         return self._pod_verdict(pod, direction, capable, "limit")
@@ -120,7 +121,7 @@ class Enforcement:
         """Check whether a pod's packet rate is enforced. The verdict is empty if the pod has none."""
         if not pod.packet_rates[direction].value:
             return Verdict()
-        shapers = self._shapers(direction)
+        shapers = self._shapers(direction, pod)
         capable = [
             backend.name for backend in shapers if backend.capabilities and backend.capabilities.packet_rates
         ]
@@ -139,7 +140,7 @@ class Enforcement:
 
     def rules(self, pod: PodView, direction: Direction) -> Verdict:
         """Check whether a pod's rules are enforced."""
-        shapers = self._shapers(direction)
+        shapers = self._shapers(direction, pod)
         capable = [backend.name for backend in shapers if backend.capabilities and backend.capabilities.rules]
         if shapers and not capable:
             return Verdict(
@@ -147,8 +148,8 @@ class Enforcement:
             )
         return self._pod_verdict(pod, direction, capable, "rules")
 
-    def _find_blocked(self, direction: Direction) -> dict[str, str]:
-        """Map each backend that cannot enforce a direction to the reason.
+    def _find_blocked(self, direction: Direction, verified_s: float = -math.inf) -> dict[str, str]:
+        """Map each backend that cannot enforce a direction, for a pod verified at that time, to the reason.
 
         An error about the direction blocks it on all devices. An error about a device blocks it only if every uplink
         has one, because an uplink that was never taken over leaves the others enforced. The exception is an unapplied
@@ -163,7 +164,9 @@ class Enforcement:
         unapplied = set()
         for device in (direction.value, *sorted(uplinks)):
             for name, finding in self._by_subject.get(device, ()):
-                if finding.severity is Severity.ERROR:
+                raised_s = self.view.backends[name].raised_s.get((finding.code, device), math.inf)
+                is_outweighed = effect_of(finding.code).yields_to_verdict and verified_s > raised_s
+                if finding.severity is Severity.ERROR and not is_outweighed:
                     errors[name].setdefault(device, f"{device}: {finding.message}")
                     if effect_of(finding.code).is_unapplied:
                         unapplied.add(name)
@@ -181,14 +184,15 @@ class Enforcement:
         capabilities = self.view.backends[name].capabilities
         return capabilities is not None and direction in capabilities.apart
 
-    def _shapers(self, direction: Direction) -> list[BackendView]:
+    def _shapers(self, direction: Direction, pod: PodView | None = None) -> list[BackendView]:
+        blocked = self._blocked[direction]
+        if blocked and pod is not None:
+            blocked = self._find_blocked(direction, evidence_of(self.view, pod.uid, direction).verified_s)
         backends = self.view.backends.values()
         return [
             backend
             for backend in backends
-            if backend.state in WORKING_STATES
-            and _shapes(backend, direction)
-            and backend.name not in self._blocked[direction]
+            if backend.state in WORKING_STATES and _shapes(backend, direction) and backend.name not in blocked
         ]
 
     def _direction_verdict(self, direction: Direction) -> Verdict:

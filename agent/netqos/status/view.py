@@ -91,7 +91,8 @@ class BackendView:
     waiting, as the findings describe, and the rest is applied.
 
     `operations` counts writes since startup by (verb, `ok` or `error`), and `repairs` the reconciles that repaired
-    drift. `pending` counts the differences between desired and observed state by `PENDING_REASONS`.
+    drift. `pending` counts the differences between desired and observed state by `PENDING_REASONS`. `raised_s` is
+    the monotonic time at which each finding of the plan appeared, by code and subject.
     """
 
     name: str
@@ -104,6 +105,7 @@ class BackendView:
     repairs: int = 0
     pending: Mapping[str, int] = field(default_factory=dict)
     modes: Mapping[Direction, str] = field(default_factory=dict)
+    raised_s: Mapping[tuple[str, str], float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ from netqos.host.evidence.origins import Origin, origins
 from netqos.host.network.pod_traffic import DeviceReading
 from netqos.linux.links import IFF_LOOPBACK, Link
 from netqos.model.evidence import Evidence, TrafficVerdict
-from netqos.model.health import warning
+from netqos.model.health import error, warning
 from netqos.model.levels import Direction
 from netqos.runtime.backend_choice import Choice
 from netqos.runtime.monitors.evidence import report
@@ -26,16 +26,16 @@ SHAPED, LEAKING, IDLE = {"classes": 100, "uplink": 100}, {"uplink": 100}, {"devi
 
 
 def after(*intervals, is_limited=True, can_count=True, cni_limit=0):
-    """Feed intervals, given in frames of 1,514 bytes. The programs count only while the pod is a suspect."""
+    """Feed intervals of 4 s, in frames of 1,514 bytes. The programs count only while the pod is a suspect."""
     track = Track(direction=TX, devices=(7,), is_limited=is_limited, totals=STILL)
-    for interval in intervals:
+    for step, interval in enumerate(intervals):
         frames = {"device": 100, "classes": 0, "drops": 0, "backlog": 0, "uplink": 0, "nic": 0} | interval
         size = {name: 1514 * number for name, number in frames.items()}
         moved = (size["device"], frames["device"], size["classes"], frames["drops"], size["backlog"])
         track.advance(Totals(*map(sum, zip(track.totals, moved, strict=True))))
         counts = Counts(0, 0, size["uplink"], frames["uplink"], size["nic"], frames["nic"], 0, 0)
         counts = counts if track.check.doubts and can_count else None
-        track.judge(counts, skipped_bytes=0, can_count=can_count, cni_limit_bytes=1514 * cni_limit)
+        track.judge(counts, 4 * step, skipped_bytes=0, can_count=can_count, cni_limit_bytes=1514 * cni_limit)
     return track
 
 
@@ -67,13 +67,32 @@ CASES = {
 
 @pytest.mark.parametrize(("intervals", "options", "verdict"), CASES.values(), ids=CASES)
 def test_verdicts(intervals, options, verdict):
-    assert after(*intervals, **options).check.verdict is verdict
+    assert after(*intervals, **options).check.reported is verdict
 
 
 def test_a_pod_needs_the_programs_only_until_its_counters_agree():
     assert not after(SHAPED, SHAPED).check.doubts
     assert after({}, SHAPED, IDLE, IDLE, IDLE).check.doubts
     assert not after({}, *[SHAPED] * CLEARING_WINDOWS).check.doubts
+
+
+def test_a_bypass_that_recurs_stays_reported_until_it_has_ended_for_five_minutes():
+    cycle = [LEAKING] * 3 + [SHAPED] * 57  # four minutes
+    intervals = cycle * 5 + [SHAPED] * 20
+    shown = [report.of_track(after(*intervals[:end]), {}, "").verdict for end in range(len(intervals) + 1)]
+    assert set(shown[len(cycle) + 3 : 5 * len(cycle)]) == {BYPASSED}
+    assert shown[len(cycle)] is shown[-1] is VERIFIED
+
+
+@pytest.mark.parametrize(
+    ("code", "raised_s", "by"),
+    [("direct-packets", 3, ("tc",)), ("direct-packets", 5, ()), ("not-enforced", 3, ())],
+)
+def test_a_later_verdict_outweighs_direct_packets_but_no_unapplied_change(code, raised_s, by):
+    backend = replace(TC, findings=(error(code, "up0", ""),), raised_s={(code, "up0"): raised_s})
+    evidence = {(PODS[0].uid, TX): report.of_track(after(SHAPED, SHAPED, IDLE), {}, "")}
+    enforcement = Enforcement(view(backends={"tc": backend}, evidence=evidence))
+    assert (enforcement.limit(PODS[0], TX).by, enforcement.levels(TX).by) == (by, ())
 
 
 def test_two_hundred_bypassed_pods_are_one_short_warning_that_names_the_setting():

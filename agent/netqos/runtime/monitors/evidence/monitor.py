@@ -116,9 +116,9 @@ class EvidenceMonitor(Monitor):
             for pod in desired.pods
             if pod.uid in reading.devices
         }
-        elapsed_s = reading.at_s - (self._last or reading).at_s
+
         skipped = await self._skipped_bytes(reconciler, reading, classes.leaves)
-        await self._judge(reconciler, desired, skipped, elapsed_s)
+        await self._judge(reconciler, desired, skipped, reading.at_s)
         self._publish(composition, reading, reconciler.choice)
         self.escapes.update(composition, reading, classes, self._tracks)
         self._last = reading
@@ -186,9 +186,10 @@ class EvidenceMonitor(Monitor):
         reconciler: Reconciler,
         desired: DesiredState,
         skipped: Mapping[PodUid, Mapping[Direction, int]],
-        elapsed_s: float,
+        now_s: float,
     ) -> None:
         programs, limiters = self._programs, reconciler.inputs.node.value.held
+        elapsed_s = now_s - self._last.at_s if self._last else 0.0
         lost: set[int] = set()
         for pod in desired.pods:
             tracks, skipped_bytes = self._tracks.get(pod.uid), skipped.get(pod.uid)
@@ -203,6 +204,7 @@ class EvidenceMonitor(Monitor):
             for track in tracks:
                 track.judge(
                     counts[track.direction] if counts else None,
+                    now_s,
                     skipped_bytes=skipped_bytes[track.direction] if skipped_bytes else 0,
                     can_count=programs.problems.keys().isdisjoint(devices),
                     cni_limit_bytes=cni_limit_bps / 8 * elapsed_s,

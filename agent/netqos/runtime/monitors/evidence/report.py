@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from netqos.engine.evidence import RECURRENCE_S
 from netqos.model.composed import PodView
 from netqos.model.desired import DesiredPod
 from netqos.model.evidence import Evidence, TrafficVerdict
@@ -15,20 +16,28 @@ from netqos.runtime.backend_choice import EBPF, Choice
 from netqos.runtime.monitors.evidence.tracks import Cause, Track
 from netqos.status.repeats import merge_subjects
 
-_VERIFIED: Final = Evidence(TrafficVerdict.VERIFIED)
 _NO_TRAFFIC: Final = Evidence(TrafficVerdict.NO_TRAFFIC)
 
 
 def of_track(track: Track, problems: Mapping[int, str], other_nics: str) -> Evidence:
     """Describe a verdict. `problems` says why a device has no counting program."""
-    verdict = track.check.verdict
+    verdict = track.check.reported
     if verdict is TrafficVerdict.BYPASSED:
-        return Evidence(verdict, f"its traffic with other machines {_path(track.cause, other_nics)}")
+        repeats = (
+            f"; this recurs, so it stays reported for {RECURRENCE_S / 60:g} minutes"
+            if track.check.is_recurring
+            else ""
+        )
+        return Evidence(verdict, f"its traffic with other machines {_path(track.cause, other_nics)}{repeats}")
     if verdict is TrafficVerdict.NOT_CHECKED:
         reason = "its device carries more than its classes count, which may be traffic within the node"
         reasons = dict.fromkeys((reason, *(problems[index] for index in track.devices if index in problems)))
         return _not_checked("; ".join(reasons), other_nics if track.is_limited else "")
-    return _VERIFIED if verdict is TrafficVerdict.VERIFIED else _NO_TRAFFIC
+    return (
+        Evidence(verdict, verified_s=track.check.verified_s)
+        if verdict is TrafficVerdict.VERIFIED
+        else _NO_TRAFFIC
+    )
 
 
 def of_untracked(pod: DesiredPod, direction: Direction, other_nics: str, *, has_device: bool) -> Evidence:
@@ -60,7 +69,7 @@ def findings(
         (pod, track)
         for pod in pods
         for track in tracks.get(pod.uid, ())
-        if track.check.verdict is TrafficVerdict.BYPASSED
+        if track.check.reported is TrafficVerdict.BYPASSED
     ]
     if not bypassed:
         return ()

@@ -61,7 +61,13 @@ class Track:
         return self.moved.device_bytes >= WINDOW_BYTES and not any(counts)
 
     def judge(
-        self, counts: Counts | None, *, skipped_bytes: int, can_count: bool, cni_limit_bytes: float
+        self,
+        counts: Counts | None,
+        now_s: float,
+        *,
+        skipped_bytes: int,
+        can_count: bool,
+        cni_limit_bytes: float,
     ) -> None:
         """Add the last interval to the check.
 
@@ -87,7 +93,7 @@ class Track:
             remote = Window(offered_bytes if is_thinned else remote_bytes, offered_bytes)
         # A device counts egress before the classes queue or drop it, and ingress afterwards.
         device = Window(moved.device_bytes, offered_bytes if is_egress else moved.class_bytes)
-        self.check = step(self.check, device, remote, can_count=can_count)
+        self.check = step(self.check, device, remote, now_s, can_count=can_count)
 
     def _remote_bytes(self, counts: Counts | None, skipped_bytes: int) -> int:
         """Sum the traffic that should have been shaped, and note its main path. Levels apply only on uplinks."""
