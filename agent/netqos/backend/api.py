@@ -78,7 +78,7 @@ class LeafCounters:
         delays: Grows whenever packets have to wait; 0 if the backend does not count that.
         is_inside_pod: It shapes in the pod's namespace, and so also packets that skip the pod's host-side device.
         level: The level in which the kernel counts this traffic; None if that is unknown.
-        device: The device of the shaping point (`Unit.device`); empty if the counters cover all of them.
+        device: The device of the shaping point (`Unit.device`), which `guarantee-missed` needs with several uplinks.
     """
 
     direction: Direction

@@ -8,13 +8,15 @@ import pytest
 
 from netqos.backend import LeafCounters
 from netqos.model.composed import AppliedExtra
+from netqos.model.health import warning
 from netqos.model.levels import Direction, Level, PerLevel
+from netqos.model.traffic import UnitSample
 from netqos.runtime.monitors.guarantees import CONFIRMATIONS, GuaranteeMonitor
 from netqos.status.guarantees import missed_levels
 from netqos.status.means import RateLog
 from netqos.testing.clock import FakeClock
 from tests.unit.runtime.monitors.sources import sources
-from tests.unit.status.sample import CRUNCH, view
+from tests.unit.status.sample import CRUNCH, TC, view
 
 M = 1_000_000
 TX = Direction.TX
@@ -57,6 +59,31 @@ def test_missed_levels(l2_bps, limit_bps, leaf, missed):
 @pytest.mark.parametrize(("packet_rate", "missed"), [(3000, set()), (1_000_000, {Level.L2})])
 def test_only_a_low_packet_rate_explains_a_queue(packet_rate, missed):
     assert missed_levels(measured(100 * M, packet_rate=packet_rate), TX, {CRUNCH: (QUEUE,)}) == missed
+
+
+@pytest.mark.parametrize(
+    ("l2_bps", "queued_ticks", "policed", "missed"),
+    [
+        (100 * M, 10, "rx", {Level.L2}),
+        (185 * M, 10, "rx", set()),
+        (100 * M, 7, "rx", set()),
+        (100 * M, 10, "tx", set()),
+    ],
+    ids=["starved", "met", "pauses", "police mode"],
+)
+def test_a_levels_own_backlog_counts_where_the_pods_have_none(l2_bps, queued_ticks, policed, missed):
+    rates, unit = RateLog(), TICK.decision.unit
+    for back in reversed(range(10)):
+        queued = PerLevel(False, False, back < queued_ticks)
+        changes = {"at_s": TICK.decision.at_s - back / 10, "elapsed_s": 0.1, "backlogged": queued}
+        rates.add(replace(TICK.decision, rates_bps=PerLevel(0, 0, l2_bps), **changes), TICK.policy)
+    sample = UnitSample(
+        unit=unit, taken_at_s=0, level_bytes=PerLevel(0, 0, 0), backlogged=True, level_backlogged=queued
+    )
+    loop = replace(view().loop, newest={unit: replace(TICK, state=replace(TICK.state, base=sample))})
+    backend = replace(TC, name="ebpf", findings=(warning("not-enforced-guarantees", policed, ""),))
+    snapshot = view(rates=rates, loop=loop, backends={"ebpf": backend})
+    assert missed_levels(snapshot, TX, {CRUNCH: (replace(QUEUE, backlog_bytes=0),)}) == missed
 
 
 def test_sent_bytes_add_up_the_ticks():
