@@ -2,31 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import NamedTuple
 
 import prometheus_client
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.exposition import choose_encoder
-from prometheus_client.openmetrics import exposition as openmetrics
 from prometheus_client.registry import Collector
+from prometheus_client.utils import floatToGoString
 
 from netqos.telemetry.metrics import METRICS, Metric, Recorder
 
 _PROCESS = prometheus_client.ProcessCollector(registry=None)
 _EOF = b"# EOF\n"
-
-_CACHED = frozenset(
-    {
-        "netqos_pod_info",
-        "netqos_pod_owner_info",
-        "netqos_pod_limit_bits_per_second",
-        "netqos_pod_limit_enforced",
-    }
-)
-"""The large families that traffic does not change. They are encoded again only if a label or a value differs."""
+_number: Callable[[float], str] = floatToGoString
 
 
 class Sample(NamedTuple):
@@ -48,39 +40,39 @@ def render(samples: Iterable[Sample], recorder: Recorder, accept: str) -> tuple[
         if metric.name in recorded:
             parts.append(_encode_family(recorded[metric.name], accept))
         else:
-            encode = _encode_samples_cached if metric.name in _CACHED else _encode_samples
-            parts.append(encode(metric, tuple(measured[metric.name]), accept))
-    encoder, content_type = _negotiate(accept)
+            parts.append(_encode_samples(metric, measured[metric.name], accept))
+    encoder, content_type = choose_encoder(accept)
     return b"".join((*parts, encoder(_PROCESS))), content_type
 
 
-def _negotiate(accept: str) -> tuple[Callable[[Collector], bytes], str]:
-    """Choose the library's encoder and the content type.
+def _encode_samples(metric: Metric, samples: Iterable[Sample], accept: str) -> bytes:
+    header, line = _template(metric, accept)
+    lines = (line.format(_number(sample.value), *map(_escape, sample.labels)) for sample in samples)
+    return (header + "".join(lines)).encode()
 
-    With the default escaping, the OpenMetrics encoder copies each sample's name character by character, which doubles
-    its time. No name here needs escaping, so `allow-utf-8` gives the same bytes.
+
+@lru_cache(maxsize=4 * len(METRICS))  # for a few kinds of scraper
+def _template(metric: Metric, accept: str) -> tuple[str, str]:
+    """Return a family's header, and a format for a sample's value and labels, both from the library's encoder.
+
+    That encoder checks and sorts the label names of every sample, which would be most of a scrape's time.
     """
-    encoder, content_type = choose_encoder(accept)
-    escaping = content_type.partition("escaping=")[2]
-    if content_type.startswith("application/openmetrics-text") and escaping in {"", openmetrics.UNDERSCORES}:
-        encoder = partial(openmetrics.generate_latest, escaping=openmetrics.ALLOWUTF8)
-    return encoder, content_type
-
-
-def _encode_samples(metric: Metric, samples: tuple[Sample, ...], accept: str) -> bytes:
     family_type = GaugeMetricFamily if metric.kind == "gauge" else CounterMetricFamily
     family = family_type(metric.name, metric.help, labels=metric.labels)
-    for sample in samples:
-        family.add_metric(sample.labels, float(sample.value))
-    return _encode_family(family, accept)
+    family.add_metric([f"<{place}>" for place, _name in enumerate(metric.labels, 1)], 0)
+    *header, sample = _encode_family(family, accept).decode().splitlines(keepends=True)
+    series = sample.rpartition(" ")[0].replace("{", "{{").replace("}", "}}")
+    return "".join(header), re.sub(r"<(\d+)>", r"{\1}", series) + " {0}\n"
 
 
-_encode_samples_cached = lru_cache(maxsize=2 * len(_CACHED))(_encode_samples)  # for two kinds of scraper
+@lru_cache(maxsize=4096)
+def _escape(value: str) -> str:
+    return value.replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")
 
 
 def _encode_family(family: prometheus_client.Metric, accept: str) -> bytes:
     """Encode a family without the line that ends an OpenMetrics response."""
-    encoder, _ = _negotiate(accept)
+    encoder, _ = choose_encoder(accept)
     return encoder(_OneFamily(family)).removesuffix(_EOF)
 
 
