@@ -12,14 +12,13 @@ from typing import Final
 from pyroute2.netlink import rtnl
 
 from netqos.linux import bpf, monitor
-from netqos.linux.links import IFF_LOOPBACK, Link
+from netqos.linux.links import Link, as_device
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
 from netqos.linux.peer_addresses import PeerAddresses
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.routes import TABLE_MAIN
-from netqos.linux.topology import Device
 from netqos_ebpf import fq
-from netqos_ebpf.plan.objects import PAIR_KINDS, Network
+from netqos_ebpf.plan.objects import Network
 
 _GROUPS: Final = (rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_TC, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV6_ROUTE)
 _TABLE_OFFSET: Final = 4  # in struct rtmsg
@@ -65,7 +64,7 @@ class NetworkCache:
         """Return the network, with the peers of the pods whose namespaces are in the folder `pod_namespaces`."""
         if self.is_stale() or self._network is None:
             links = await self._reader.links()
-            devices = {ifindex: _device(link) for ifindex, link in links.items()}
+            devices = {ifindex: as_device(link) for ifindex, link in links.items()}
             peers = await self._peers(links.values(), Path(pod_namespaces)) if pod_namespaces else {}
             self._network = Network(
                 devices=devices,
@@ -117,14 +116,3 @@ def _needing_addresses(network: Network) -> dict[int, int]:
         if (ifindex not in routed and one.master not in bridges)
         or (network.peers and ifindex not in network.peers)
     }
-
-
-def _device(link: Link) -> Device:
-    return Device(
-        name=link.name,
-        kind=link.kind,
-        is_loopback=bool(link.flags & IFF_LOOPBACK),
-        master=link.master,
-        lower=link.lower,
-        peer_namespace=link.peer_namespace if link.kind in PAIR_KINDS else None,
-    )

@@ -8,6 +8,10 @@ from pathlib import Path
 from typing import cast
 
 from netqos.backend import StateStore
+from netqos.linux.link_kinds import (
+    OVERLAY_KINDS,
+    POD_KINDS,
+)
 from netqos_ebpf import foreign_fq
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pins
@@ -20,8 +24,6 @@ from netqos_ebpf.plan.objects import (
     DATAPATH,
     DOWNLOADS,
     OTHER_LAYOUTS,
-    OVERLAY_KINDS,
-    PAIR_KINDS,
     AddressKey,
     CgroupKey,
     DeviceKey,
@@ -75,7 +77,7 @@ async def read(
     ports = {
         one.master: ifindex
         for ifindex, one in network.devices.items()
-        if one.master and one.kind in PAIR_KINDS
+        if one.master and one.kind in POD_KINDS
     }
     entries = {*overlays, *ports.values(), *(key.ifindex for key in specs if isinstance(key, UplinkKey))}
     return Observed(

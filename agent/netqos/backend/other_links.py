@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final
 
+from netqos.linux import link_kinds
+from netqos.linux.link_kinds import (
+    MASTER_KINDS,
+    POD_KINDS,
+)
 from netqos.linux.topology import Device, Topology
 from netqos.model.desired import DesiredState
-
-_AGGREGATES: Final = frozenset({"bridge", "bond", "team"})
-_NIC_KINDS: Final = frozenset({"", "ipoib", "vlan", "macvlan", "ipvlan"})
-"""Hardware, and subinterfaces whose lower device is in another namespace."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +33,7 @@ def find(desired: DesiredState, topology: Topology) -> OtherLinks:
     nics, bridges = [], []
     for ifindex in sorted(_routed(desired, topology) & devices.keys()):
         stack = stack_of(ifindex, devices)
-        ends = [device for device in stack.values() if device.kind not in _AGGREGATES and not _lower(device)]
+        ends = [device for device in stack.values() if device.kind not in MASTER_KINDS and not _lower(device)]
         if not uplinks.isdisjoint(stack) or not all(_is_nic(end) or _is_pair(end) for end in ends):
             continue
         if any(map(_is_nic, ends)):
@@ -53,23 +53,26 @@ def _routed(desired: DesiredState, topology: Topology) -> set[int]:
 
 
 def stack_of(top: int, devices: Mapping[int, Device]) -> dict[int, Device]:
-    """Return a device and all those below it."""
+    """Return a device and all those whose wire it uses.
+
+    These are more than the devices whose qdiscs its packets pass: an InfiniBand partition skips that of its parent.
+    """
     found: dict[int, Device] = {}
     pending = {top}
     while pending:
         ifindex = pending.pop()
         found[ifindex] = device = devices.get(ifindex, Device(name="", kind="unknown"))
         ports = (port for port, other in devices.items() if other.master == ifindex)
-        pending |= {*(ports if device.kind in _AGGREGATES else ()), _lower(device)} - {0} - found.keys()
+        pending |= {*(ports if device.kind in MASTER_KINDS else ()), _lower(device)} - {0} - found.keys()
     return found
 
 
 def _lower(device: Device) -> int:
-    return 0 if device.kind in {"veth", "netkit"} else device.lower  # these report their peer instead
+    return 0 if device.kind in POD_KINDS else device.lower  # these report their peer instead
 
 
 def _is_nic(device: Device) -> bool:
-    return device.kind in _NIC_KINDS and not device.is_loopback
+    return link_kinds.is_nic(device.kind, device.lower) and not device.is_loopback
 
 
 def _is_pair(device: Device) -> bool:

@@ -408,7 +408,7 @@ MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "netqos.host.places": {
         "BUNDLES": "netqos.host.network.stacking:BOND_KINDS",
-        "PARTS_OF_A_NIC": "netqos.host.network.stacking:SUBINTERFACE_KINDS",
+        "PARTS_OF_A_NIC": "netqos.linux.link_kinds:SUBINTERFACE_KINDS",
         "Place": "netqos.host.network.stacking:ShapingPoint",
         "STANDS_ON_ANOTHER": "netqos.host.network.stacking:STACKED_KINDS",
         "places": "netqos.host.network.stacking:shaping_points",
@@ -436,6 +436,8 @@ MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "netqos.model.addresses": {"plain": "netqos.model.ids:canonical_address"},
     "netqos.model.fleeting": {"N": "netqos.deprecated.removed:T", "P": "netqos.deprecated.removed:T"},
+    "netqos.model.ids": {"TUNNELS": "netqos.linux.link_kinds:KERNEL_TUNNELS"},
+    "netqos.model.links": {"TUNNELS": "netqos.linux.link_kinds:KERNEL_TUNNELS"},
     "netqos.model.inputs": {
         "Held": "netqos.model.inputs:CniLimiter",
         "HeldLimits": "netqos.model.inputs:CniLimiters",

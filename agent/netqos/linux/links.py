@@ -16,6 +16,9 @@ from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.ifstatsmsg import ifstatsmsg
 
+from netqos.linux.link_kinds import (
+    POD_KINDS,
+)
 from netqos.linux.netlink import Request, attribute, attributes, nested, text
 from netqos.linux.topology import Device
 
@@ -162,20 +165,22 @@ def decode_link(body: bytes) -> Link:
 
 def decode_devices(bodies: Iterable[bytes], *, filtered: frozenset[int] = frozenset()) -> dict[int, Device]:
     """Decode links by ifindex. `filtered` lists the IP versions for which every bridge calls the netfilter hooks."""
-    return {
-        link.index: Device(
-            name=text(link.name.encode(errors="surrogateescape")),  # findings must be valid UTF-8
-            kind=link.kind,
-            is_loopback=bool(link.flags & IFF_LOOPBACK),
-            master=link.master,
-            lower=link.lower,
-            mtu=link.mtu,
-            mac=link.mac,
-            peer_namespace=link.peer_namespace if link.kind in {"veth", "netkit"} else None,
-            filtered=link.filtered | filtered if link.kind == "bridge" else frozenset(),
-        )
-        for link in map(decode_link, bodies)
-    }
+    return {link.index: as_device(link, filtered=filtered) for link in map(decode_link, bodies)}
+
+
+def as_device(link: Link, *, filtered: frozenset[int] = frozenset()) -> Device:
+    """Keep the fields of a link that a backend's plan depends on."""
+    return Device(
+        name=text(link.name.encode(errors="surrogateescape")),  # findings must be valid UTF-8
+        kind=link.kind,
+        is_loopback=bool(link.flags & IFF_LOOPBACK),
+        master=link.master,
+        lower=link.lower,
+        mtu=link.mtu,
+        mac=link.mac,
+        peer_namespace=link.peer_namespace if link.kind in POD_KINDS else None,
+        filtered=link.filtered | filtered if link.kind == "bridge" else frozenset(),
+    )
 
 
 def decode_traffic(body: bytes) -> LinkTraffic:

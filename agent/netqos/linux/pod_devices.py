@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from itertools import chain
-from typing import Final, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
+from netqos.linux.link_kinds import (
+    POD_KINDS,
+)
 from netqos.linux.topology import Routes
-
-POD_KINDS: Final = frozenset({"veth", "netkit"})
-"""The link kinds that connect pods to the host."""
 
 _Pod = TypeVar("_Pod")
 _Claims = set[tuple[_Pod, int]]

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, Protocol
 
-from netqos.model.ids import TUNNELS
-
-_OUTBOUND_KINDS: Final = TUNNELS | {"", "vlan", "bond", "team"}
-"""Kinds of bridge ports that lead out of the node. A physical device has the empty kind."""
+from netqos.linux import link_kinds
+from netqos.linux.link_kinds import (
+    KERNEL_TUNNELS,
+)
 
 _BITS: Final = {4: 32, 6: 128}
 _LINK_LOCAL: Final = 0xFE80 << 112
@@ -118,8 +118,10 @@ def exits(device: int, devices: Mapping[int, Device], *, uplinks: frozenset[int]
         return frozenset({device})
     ports = {
         ifindex
-        for ifindex, one in devices.items()
-        if one.master == device and one.kind not in _OUTBOUND_KINDS
+        for ifindex, port in devices.items()
+        if port.master == device
+        and port.kind not in KERNEL_TUNNELS
+        and not link_kinds.leads_out(port.kind, port.lower)
     }
     return frozenset(ports - uplinks)
 

@@ -23,15 +23,6 @@ RUNTIME_UNITS: Final = (
 """The systemd units that run a container runtime and no kubelet."""
 
 
-TUNNELS: Final = frozenset(
-    {
-        *("vxlan", "geneve", "bareudp", "gtp", "wireguard", "xfrm", "vti", "vti6", "ipip", "sit", "ip6tnl"),
-        *("gre", "gretap", "erspan", "ip6gre", "ip6gretap", "ip6erspan"),
-    }
-)
-"""Link kinds (IFLA_INFO_KIND) that encapsulate packets for another node."""
-
-
 def canonical_address(text: str) -> str:
     """Return the canonical form of an IP address, with IPv4-mapped addresses as IPv4. Other text is unchanged."""
     try:

@@ -10,22 +10,23 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
-from typing import Final, cast
+from typing import cast
 
 from netqos.backend.identity import subject_of
-from netqos.linux import pod_devices
+from netqos.linux import link_kinds, pod_devices
+from netqos.linux.link_kinds import (
+    KERNEL_TUNNELS,
+    OVS,
+    POD_KINDS,
+    SIBLING_KINDS,
+)
 from netqos.linux.topology import Device, exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
-from netqos.model.ids import TUNNELS, WORKLOAD_PREFIX
+from netqos.model.ids import WORKLOAD_PREFIX
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Slot
-from netqos_ebpf.plan.objects import PAIR_KINDS, AddressKey, DeviceKey, Layout, Network, Observed, SlotKey
-
-SIBLING_KINDS: Final = frozenset({"macvlan", "macvtap", "ipvlan", "ipvtap"})
-_NIC_KINDS: Final = frozenset({"", "vlan", "bond", "team"})
-_GATEWAY_KINDS: Final = PAIR_KINDS | {"openvswitch"}
-"""The kinds of a device such as cilium_host or ovn-k8s-mp0, behind which the CNI forwards by itself."""
+from netqos_ebpf.plan.objects import AddressKey, DeviceKey, Layout, Network, Observed, SlotKey
 
 
 @dataclass(slots=True)
@@ -82,7 +83,7 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout) -> Locatio
             found.add(slot, devices, gateway=None if is_exclusive else routed)
             if any(network.devices[one].kind == "netkit" for one in devices):
                 problems.insert(0, _on_netkit(pod))
-            elif not devices and device.kind in PAIR_KINDS:
+            elif not devices and device.kind in POD_KINDS:
                 problems.append(no_ingress(pod, f"no pod device behind {device.name} has {address}", desired))
         layout.findings += problems[:1]
     return found
@@ -91,7 +92,7 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout) -> Locatio
 def _leads_to_sibling(device: Device, pod: DesiredPod) -> bool:
     """Check a route's device. A workload behind a NIC may be a machine that the node routes for, but a pod cannot."""
     return device.kind in SIBLING_KINDS or (
-        device.kind in _NIC_KINDS and not pod.uid.startswith(WORKLOAD_PREFIX)
+        link_kinds.leads_out(device.kind, device.lower) and not pod.uid.startswith(WORKLOAD_PREFIX)
     )
 
 
@@ -104,7 +105,8 @@ def pod_pairs(network: Network, uplinks: Collection[int]) -> dict[int, int]:
 
 
 def _is_gateway(device: Device) -> bool:
-    return device.kind in _GATEWAY_KINDS and device.peer_namespace is None
+    # Behind a device such as cilium_host or ovn-k8s-mp0, the CNI forwards by itself.
+    return (device.kind in POD_KINDS or device.kind == OVS) and device.peer_namespace is None
 
 
 def _behind_gateways(pairs: dict[int, int], observed: Observed, layout: Layout) -> dict[int, tuple[int, ...]]:
@@ -142,7 +144,7 @@ def _unreachable(
     device = network.devices.get(routed)
     if device is None:
         return no_ingress(pod, f"{address} has no route in the main table", desired)
-    if device.is_loopback or device.kind in TUNNELS:
+    if device.is_loopback or device.kind in KERNEL_TUNNELS:
         return no_ingress(pod, f"{address} is routed through {device.name}", desired)
     return None
 

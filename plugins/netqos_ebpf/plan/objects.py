@@ -19,10 +19,6 @@ from netqos.model.plan import ObservedState
 from netqos.model.traffic import Unit
 from netqos_ebpf.kernel.values import Mode, Program, Slot, SlotRule
 
-PAIR_KINDS: Final = frozenset({"veth", "netkit"})
-OVERLAY_KINDS: Final = frozenset({"vxlan", "geneve", "ipip"})
-"""The tunnels whose inner headers the uplink's program can read."""
-
 ROOT_HANDLE: Final = 0x4E530000
 FQ_LIMIT: Final = 20_000
 FQ_FLOW_LIMIT: Final = 10_000

@@ -12,11 +12,14 @@ from typing import cast
 
 from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
+from netqos.linux.link_kinds import (
+    OVERLAY_KINDS,
+)
 from netqos.model.desired import DesiredState
 from netqos.model.health import warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Program, Tunnel, Uplink
-from netqos_ebpf.plan.objects import OVERLAY_KINDS, PRESENT, HookKey, Layout, Observed, UplinkKey
+from netqos_ebpf.plan.objects import PRESENT, HookKey, Layout, Observed, UplinkKey
 from netqos_ebpf.plan.options import Options
 from netqos_ebpf.plan.queues import QueuePlanner
 

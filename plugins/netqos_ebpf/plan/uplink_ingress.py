@@ -11,13 +11,16 @@ from dataclasses import replace
 from typing import cast
 
 from netqos.backend.identity import subject_of
+from netqos.linux.link_kinds import (
+    SIBLING_KINDS,
+)
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, downloads_level
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Mode, Program, Slot, Uplink
-from netqos_ebpf.plan.locations import SIBLING_KINDS, Locations
+from netqos_ebpf.plan.locations import Locations
 from netqos_ebpf.plan.objects import (
     DOWNLOADS,
     PRESENT,

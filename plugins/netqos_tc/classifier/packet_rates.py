@@ -12,9 +12,11 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from netqos.backend.other_links import stack_of
+from netqos.linux.link_kinds import (
+    KERNEL_TUNNELS,
+)
 from netqos.linux.topology import Device
 from netqos.model.desired import DesiredPod, DesiredState
-from netqos.model.ids import TUNNELS
 from netqos.model.levels import Direction
 from netqos_tc.classifier import matches
 from netqos_tc.classifier.matches import Line
@@ -49,9 +51,9 @@ def find_exits(desired: DesiredState, devices: Mapping[int, Device]) -> Exits:
     for index, device in devices.items():
         stack = stack_of(index, devices)
         if not uplinks.isdisjoint(stack):
-            has_tunnel = any(part.kind in TUNNELS for part in stack.values())
+            has_tunnel = any(part.kind in KERNEL_TUNNELS for part in stack.values())
             (tunnelled if has_tunnel else host).add(index)
-        elif device.kind in TUNNELS and not device.lower:
+        elif device.kind in KERNEL_TUNNELS and not device.lower:
             tunnelled.add(index)
     return Exits(pods=tuple(sorted(host | tunnelled)), host=tuple(sorted(host)))
 

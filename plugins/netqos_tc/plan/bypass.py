@@ -11,6 +11,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
+from netqos.linux.link_kinds import (
+    SIBLING_KINDS,
+)
 from netqos.linux.topology import Routes
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, warning
@@ -22,9 +25,6 @@ CODE: Final = "not-enforced-bypass"
 
 PARTIAL_CODE: Final = "address-bypasses"
 """Affects only the addresses that the finding names."""
-
-_SIBLING_KINDS: Final = frozenset({"macvlan", "macvtap", "ipvlan", "ipvtap"})
-"""A host device of these kinds reaches its siblings on the same parent without passing the host's stack."""
 
 
 def findings(
@@ -51,7 +51,7 @@ def without_redundant(others: Iterable[Finding], found: Iterable[Finding]) -> It
 def leads_past_the_stack(device: int, uplinks: frozenset[int], observed: TcObserved) -> bool:
     """Check whether a route's device is an uplink or a subinterface of one."""
     known = observed.devices.get(device)
-    return device in uplinks or (known is not None and known.kind in _SIBLING_KINDS)
+    return device in uplinks or (known is not None and known.kind in SIBLING_KINDS)
 
 
 def _reasons(

@@ -16,6 +16,11 @@ from typing import Final
 
 from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
+from netqos.linux.link_kinds import (
+    KNOWN_FLOW_KINDS,
+    OVERLAY_KINDS,
+    POD_KINDS,
+)
 from netqos.linux.topology import exits
 from netqos.model import host_ingress
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
@@ -32,11 +37,6 @@ from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import EdgeSpec
 from netqos_tc.plan import bypass
 
-_OVERLAY_KINDS: Final = frozenset({"vxlan", "geneve", "ipip"})
-_KNOWN_TUNNEL_KINDS: Final = frozenset({"wireguard", "tun"})
-"""The tunnels whose outer packets the table does not mistake for a workload's UDP flow."""
-
-_POD_DEVICE_KINDS: Final = frozenset({"veth", "netkit", "bridge"})
 _KERNEL_HINT: Final = (
     "use Linux 5.16 or newer with CONFIG_NETFILTER_EGRESS, CONFIG_NFT_FWD_NETDEV and CONFIG_NFT_DUP_NETDEV"
 )
@@ -88,7 +88,7 @@ def build(
     if has_ingress:
         traffic = replace(traffic, pod_devices=_without_clsact(desired, observed, placed))
     findings = [] if has_ingress else list(without_ifb(desired))
-    if opaque := [one.name for one in desired.tunnels if one.kind not in _KNOWN_TUNNEL_KINDS]:
+    if opaque := [tunnel.name for tunnel in desired.tunnels if tunnel.kind not in KNOWN_FLOW_KINDS]:
         traffic = replace(traffic, has_udp=False)
         uncovered = f"UDP, which cannot be distinguished from the outer packets of the tunnel {opaque[0]}"
         hosted = (placed.pods[minor] for minor in members if minor in placed.pods)
@@ -173,7 +173,7 @@ def _without_clsact(desired: DesiredState, observed: TcObserved, placed: Placeme
 
 def _is_pod_device(device: int, uplinks: frozenset[int], observed: TcObserved) -> bool:
     known = observed.devices.get(device)
-    return known is not None and known.kind in _POD_DEVICE_KINDS and device not in uplinks
+    return known is not None and (known.kind in POD_KINDS or known.kind == "bridge") and device not in uplinks
 
 
 def _host_members(desired: DesiredState, placed: Placement) -> dict[int, Member]:
@@ -229,7 +229,7 @@ def _devices(desired: DesiredState, observed: TcObserved) -> list[HookedDevice]:
     overlays = {
         index: device.name
         for index, device in observed.devices.items()
-        if device.kind in _OVERLAY_KINDS and index not in other_nics
+        if device.kind in OVERLAY_KINDS and index not in other_nics
     }
     tunnels = overlays | {one.index: one.name for one in desired.tunnels}
     uplinks = {one.index: one.name for one in desired.uplinks if one.index > 0}

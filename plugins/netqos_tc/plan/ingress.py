@@ -12,10 +12,12 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.backend import other_links
+from netqos.linux.link_kinds import (
+    KERNEL_TUNNELS,
+)
 from netqos.linux.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
-from netqos.model.ids import TUNNELS
 from netqos.model.levels import Direction, Level
 from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.placement import Placement
@@ -133,7 +135,7 @@ def _why_not_local(device: int, uplinks: frozenset[int], observed: TcObserved) -
         return f"is routed through the uplink {name}"
     if known is not None and known.is_loopback:
         return f"is routed through {name}"
-    if known is not None and known.kind in TUNNELS:
+    if known is not None and known.kind in KERNEL_TUNNELS:
         return f"is routed through the tunnel {name}"
     return ""
 

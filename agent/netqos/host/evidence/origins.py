@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import enum
-from typing import Final
 
 from netqos.host.network.device_kinds import is_external
 from netqos.host.network.pod_traffic import DeviceReading
 from netqos.host.network.stacking import carriers
 from netqos.host.network.tunnels import makes_new_packets
+from netqos.linux import link_kinds
+from netqos.linux.link_kinds import (
+    KERNEL_TUNNELS,
+    OVS,
+    SWITCH_KINDS,
+)
 from netqos.linux.links import Link
-from netqos.model.ids import TUNNELS
-
-_NIC_KINDS: Final = frozenset({"", "vlan", "bond", "team"})
-_SWITCH_KINDS: Final = frozenset({"bridge", "openvswitch"})
 
 
 class Origin(enum.IntEnum):
@@ -41,20 +42,20 @@ def origins(reading: DeviceReading) -> dict[int, Origin]:
         if link.kind == "veth":
             leads_out = link.peer_namespace is not None and link.index in networks
             return link.index in reading.uplinks or (has_veth_nics and leads_out and is_external(link))
-        return link.index in reading.uplinks or (link.kind in _NIC_KINDS and is_external(link))
+        return link.index in reading.uplinks or (
+            link_kinds.leads_out(link.kind, link.lower) and is_external(link)
+        )
 
     def origin(link: Link) -> Origin:
         if link.kind == "ifb":
             return Origin.IFB
-        is_tunnel = link.kind in TUNNELS or makes_new_packets(link)
-        if not (is_tunnel or link.kind in _SWITCH_KINDS or is_nic(link)):
+        is_tunnel = link.kind in KERNEL_TUNNELS or makes_new_packets(link)
+        if not (is_tunnel or link.kind in SWITCH_KINDS or is_nic(link)):
             return Origin.UNKNOWN
         path = [link, *(links[index] for index in carriers(link, links) if index in links)]
         # Only the bridge that has its NIC's address stands for it; another internal port leads to the pods.
         nics = {
-            device.index
-            for device in path
-            if is_nic(device) and (link.kind != "openvswitch" or device.mac == link.mac)
+            device.index for device in path if is_nic(device) and (link.kind != OVS or device.mac == link.mac)
         }
         if nics:
             return Origin.OTHER_NIC if nics.isdisjoint(shaped) else Origin.UPLINK

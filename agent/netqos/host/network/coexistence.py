@@ -16,9 +16,12 @@ from dataclasses import dataclass, field, replace
 from netqos.host.blocking import run_blocking
 from netqos.linux import bpf, tc
 from netqos.linux.bpf import Program
+from netqos.linux.link_kinds import (
+    POD_KINDS,
+)
 from netqos.linux.links import Link
 from netqos.linux.peer_addresses import PeerAddresses
-from netqos.linux.pod_devices import POD_KINDS, bind_addresses, pod_pairs
+from netqos.linux.pod_devices import bind_addresses, pod_pairs
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.tc import Filter, Flowtable, Qdisc
 
@@ -192,7 +195,7 @@ class CoexistenceScanner:
     async def _with_plugin_rate(self, qdisc: Qdisc, link: Link) -> Qdisc:
         """Fill in the rate of the HTB qdisc that the CNI bandwidth plugin creates since its version 1.6."""
         is_plugin_htb = (qdisc.kind, qdisc.handle, qdisc.parent) == ("htb", _PLUGIN_HTB_HANDLE, tc.ROOT)
-        if not is_plugin_htb or link.kind not in POD_KINDS | {"ifb"}:
+        if not is_plugin_htb or (link.kind not in POD_KINDS and link.kind != "ifb"):
             return qdisc
         rates = await self._reader.class_rates(link.index)
         rate_bps, burst_s = rates.get(_PLUGIN_SHAPED_CLASS, (0, 0))

@@ -6,7 +6,13 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from netqos.host.network.stacking import OVS, TUNNELS, carriers
+from netqos.host.network.stacking import carriers
+from netqos.linux.link_kinds import (
+    HARDWARE_KINDS,
+    INTERNAL_KINDS,
+    OVS,
+    TUNNELS,
+)
 from netqos.linux.links import IFF_LOOPBACK, IFF_UP, Link
 
 _CNI_NAME = re.compile(
@@ -23,9 +29,9 @@ _PARAVIRTUAL_DRIVERS = frozenset({"vmxnet3", "hv_netvsc", "virtio_net", "vif", "
 
 def is_external(link: Link) -> bool:
     """Check that a device is neither loopback, dummy, IFB, a tunnel nor a CNI's own device."""
-    if link.flags & IFF_LOOPBACK or link.kind in TUNNELS or link.kind in {"dummy", "ifb"}:
+    if link.flags & IFF_LOOPBACK or link.kind in TUNNELS or link.kind in INTERNAL_KINDS:
         return False
-    return not link.kind or _CNI_NAME.fullmatch(link.name) is None
+    return link.kind in HARDWARE_KINDS or _CNI_NAME.fullmatch(link.name) is None
 
 
 def is_paravirtual(link: Link, known: Mapping[int, Link], driver: Callable[[str], str]) -> bool:
@@ -33,7 +39,7 @@ def is_paravirtual(link: Link, known: Mapping[int, Link], driver: Callable[[str]
     if driver(link.name) in _PARAVIRTUAL_DRIVERS:
         return True
     below = [known[index] for index in carriers(link, known) if index in known]
-    nics = [other for other in below if not other.kind and not _is_paired_vf(other, known)]
+    nics = [other for other in below if other.kind in HARDWARE_KINDS and not _is_paired_vf(other, known)]
     return bool(nics) and all(driver(nic.name) in _PARAVIRTUAL_DRIVERS for nic in nics)
 
 

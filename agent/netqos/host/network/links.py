@@ -21,8 +21,13 @@ from netqos.host.blocking import run_blocking
 from netqos.host.network import device_kinds, tunnels
 from netqos.host.network.device_kinds import is_external
 from netqos.host.network.policy_routing import PolicyRoutes
-from netqos.host.network.stacking import BOND_KINDS, OVS, carriers, lower_device, shaping_points, switch_nics
+from netqos.host.network.stacking import carriers, lower_device, shaping_points, switch_nics
 from netqos.host.network.uplinks import Candidate, Selection, is_nic, select, unshaped_nics
+from netqos.linux.link_kinds import (
+    BOND_KINDS,
+    MASTER_KINDS,
+    OVS,
+)
 from netqos.linux.links import Link, decode_link, link_index
 from netqos.linux.monitor import Rule, Subscription, byte_is, byte_is_not, is_type
 from netqos.linux.reader import READ_ERRORS, NetworkReader
@@ -250,7 +255,7 @@ def _with_related(start: Iterable[Link], links: Mapping[int, Link]) -> dict[int,
     for _ in range(_MAX_STACK_DEPTH):
         related = [lower_device(link) for link in frontier]
         related += [link.master for link in frontier if link.slave_kind in BOND_KINDS]
-        masters = {link.index for link in frontier if link.kind in BOND_KINDS or link.kind == "bridge"}
+        masters = {link.index for link in frontier if link.kind in MASTER_KINDS}
         related += [link.index for link in links.values() if link.master in masters]
         related += [nic.index for link in frontier for nic in switch_nics(link, links)]
         frontier = [link for link in _existing(related, links) if link.index not in known]

@@ -23,18 +23,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from netqos.linux.link_kinds import (
+    BOND_KINDS,
+    OVS,
+    STACKED_KINDS,
+    TUNNELS,
+    WORKLOAD_PORT_KINDS,
+)
 from netqos.linux.links import Link
-from netqos.model import ids
-
-OVS = "openvswitch"
-BOND_KINDS = frozenset({"bond", "team"})
-SUBINTERFACE_KINDS = frozenset({"vlan", "macvlan", "ipvlan", "macvtap", "ipvtap", "macsec"})
-TUNNELS = ids.TUNNELS | {"tun"}
-STACKED_KINDS = SUBINTERFACE_KINDS | TUNNELS
-"""Kinds that their `lower` device carries. For a veth, `lower` is the peer instead."""
-
-_INTERNAL_PORTS = frozenset({"veth", "tun", "vxlan", "geneve", "ifb", "dummy"})
-"""Kinds of bridge ports that connect to local or remote workloads."""
 
 _MAX_DEPTH = 8
 
@@ -130,7 +126,7 @@ def _next_lower(link: Link, defaults: Iterable[Link], known: Mapping[int, Link])
 
 
 def _is_external(port: Link) -> bool:
-    return port.kind not in _INTERNAL_PORTS
+    return port.kind not in WORKLOAD_PORT_KINDS
 
 
 def _find_overlap(places: Iterable[int], known: Mapping[int, Link]) -> tuple[int, int, int] | None:

@@ -9,18 +9,18 @@ Routes are not consulted, because a CNI may select the tunnel by a mark or redir
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
+from netqos.linux.link_kinds import (
+    NEW_PACKET_KINDS,
+)
 from netqos.linux.links import IFF_UP, Link
 from netqos.model.ids import IfName
 from netqos.model.inputs import Tunnel, UplinkFacts
 
-_KINDS: Final = frozenset({"wireguard", "amneziawg", "ovpn", "ovpn-dco", "tun"})
-
 
 def makes_new_packets(link: Link) -> bool:
     """Check a device's kind. A tun device with a MAC address is a tap, which usually leads to a virtual machine."""
-    return link.kind in _KINDS and not link.mac
+    return link.kind in NEW_PACKET_KINDS and not link.mac
 
 
 def find(links: Iterable[Link], uplinks: Iterable[UplinkFacts]) -> tuple[Tunnel, ...]:

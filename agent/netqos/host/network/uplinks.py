@@ -10,16 +10,21 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
-from netqos.host.network.stacking import BOND_KINDS, OVS, SUBINTERFACE_KINDS, TUNNELS
+from netqos.linux import link_kinds
+from netqos.linux.link_kinds import (
+    BOND_KINDS,
+    NOMINAL_SPEED,
+    OVS,
+    SUBINTERFACE_KINDS,
+    SWITCH_KINDS,
+    TUNNELS,
+)
 from netqos.linux.links import IFF_LOOPBACK, Link
 from netqos.linux.routes import DefaultRoute
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NO_LIMITS, UplinkFacts
 from netqos.model.levels import PerDirection
-
-NOMINAL_SPEED = frozenset({"veth", "bridge"})
-"""Kinds whose reported speed is not their capacity: a veth reports 10000, a bridge the speed of its fastest port."""
 
 PRESET_MBIT = {"tun": frozenset({10, 10_000})}
 """The speeds that a kind reports until one is set (tun: 10, in later kernels 10000; drivers/net/tun.c)."""
@@ -112,8 +117,8 @@ def unshaped_nics(links: Iterable[Link], shaped: Container[int]) -> tuple[Findin
 
 
 def is_nic(link: Link) -> bool:
-    """Check whether a link is hardware, which the kernel shows by reporting no kind."""
-    return not link.kind and not link.flags & IFF_LOOPBACK
+    """Check whether a link is hardware, or stands for hardware in another namespace."""
+    return link_kinds.is_nic(link.kind, link.lower) and not link.flags & IFF_LOOPBACK
 
 
 def _reject_unusable(candidates: Iterable[Candidate]) -> tuple[list[Candidate], list[Finding]]:
@@ -213,7 +218,7 @@ def _kind_finding(candidate: Candidate) -> Finding | None:
             f"the uplink is a member of a {link.slave_kind}; the other members are not shaped with it",
             hint=f"set node.uplinks to the {link.slave_kind} instead",
         )
-    if link.kind in {"bridge", OVS}:
+    if link.kind in SWITCH_KINDS:
         return warning(
             "uplink-is-bridge",
             link.name,
