@@ -65,7 +65,8 @@ def dump_classes(ifindex: int, parent: int = 0) -> Request:
 
 def dump_filters(ifindex: int, parent: int) -> Request:
     """Request all filters attached to `parent`, such as one of `tc.HOOKS`."""
-    return request(rtnl.RTM_GETTFILTER, netlink.DUMP, ifindex, parent=parent)
+    # Every pod's device is polled, which would flush the cache of `request`.
+    return Request(rtnl.RTM_GETTFILTER, netlink.DUMP, tc.TCMSG.pack(0, ifindex, 0, parent, 0))
 
 
 def make_clsact(ifindex: int) -> Request:
