@@ -1,0 +1,46 @@
+"""A monitor that fails is reset, reported and tried again."""
+
+import asyncio
+
+import pytest
+
+from netqos.model.health import warning
+from netqos.runtime.monitors.base import Monitor
+from tests.unit.runtime.monitors.sources import sources
+from tests.unit.runtime.test_reconciler import Host
+
+
+class FailsOnce(Monitor):
+    checks = 0
+
+    def reset(self):
+        self.findings = ()
+
+    async def check(self, _sources):
+        self.checks += 1
+        if self.checks == 2:
+            raise KeyError("bug")
+        self.findings = (warning("result", "node", ""),)
+        return 50
+
+
+async def test_a_failure_drops_the_results_and_is_reported_for_a_minute(agent_of, monkeypatch):
+    daemon, seen = Host().start(), []
+    agent_of(daemon)
+    monitors, clock = daemon.monitors, daemon.host.clock
+
+    async def sleep(seconds):
+        seen.append(([finding.code for finding in monitors.findings()], seconds))
+        clock.advance(seconds)
+        if len(seen) == 4:
+            raise EOFError
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    with pytest.raises(EOFError):
+        await monitors._run("new", monitors._add("new", FailsOnce()), sources(clock, None))
+    assert seen == [
+        (["result"], 50),
+        (["monitor-failed"], 10),
+        (["result", "monitor-failed"], 50),
+        (["result"], 50),
+    ]
