@@ -21,7 +21,7 @@ from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Operation, Plan
 from netqos_tc import probe
-from netqos_tc.counters import DropTotals, LeafCounterReader
+from netqos_tc.counters import DropTotals, LeafCounterReader, QueueDrops
 from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.diagnostics.checks import BypassDetector, CounterChecks
 from netqos_tc.diagnostics.edge_matches import EdgeMatches
@@ -139,6 +139,7 @@ class TcBackend:
         self._ownership = Ownership()
         self._leaf_counters: LeafCounterReader | None = None
         self._drops = DropTotals()
+        self._queue_drops = QueueDrops()
         self._saved_roots = SavedRoots(context.state)
         self._net_classes = NetClsHierarchy.find(Path(context.cgroup_root))
         self._net_classes_seen = NetClsSnapshot()
@@ -293,7 +294,7 @@ class TcBackend:
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Read the counters of every pod's leaf and rule classes, on each device."""
         if self._leaf_counters is None:
-            self._leaf_counters = LeafCounterReader(self._observed, self._scope)
+            self._leaf_counters = LeafCounterReader(self._observed, self._scope, self._queue_drops)
         return await self._leaf_counters.read(self._open().route, self._open().netfilter, self._drops)
 
     async def close(self) -> None:

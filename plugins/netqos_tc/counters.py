@@ -84,10 +84,22 @@ class DropTotals:
         return [total for *_, total in self._last.values()]
 
 
+class QueueDrops:
+    """Reads the drops of the leaf qdiscs. It depends on no observation, so its decoded messages outlive a plan."""
+
+    def __init__(self) -> None:
+        """Start without a reading."""
+        self._qdiscs = DumpDecoder(_read_queue)
+
+    async def read(self, route: NetlinkSocket) -> Mapping[_ClassKey, int]:
+        """Return the drops by each qdisc's parent."""
+        return dict(filter(None, self._qdiscs.decode(await route.dump(dump_qdiscs()))))
+
+
 class LeafCounterReader:
     """Reads the counters of the pod leaves in one observation."""
 
-    def __init__(self, observed: TcObserved, scope: PlanScope) -> None:
+    def __init__(self, observed: TcObserved, scope: PlanScope, queues: QueueDrops) -> None:
         """`scope` belongs to the plan for this observation."""
         uplinks, uids = scope.uplinks, scope.uids
         self._limiters = scope.limiters
@@ -104,7 +116,7 @@ class LeafCounterReader:
         }
         self._classes = DumpDecoder(_LeafDecoder(leaves, observed.names, PacketPaths(observed, uplinks)))
         self._has_packet_rates = any(map(pod_rules.has_packet_rate, observed.specs.values()))
-        self._qdiscs = DumpDecoder(_read_queue)
+        self._queues = queues
         self._has_dropping_queue = bool(scope.limiters) or any(
             isinstance(spec, LeafQueueSpec) and spec.kind in _DROPPING_KINDS
             for spec in observed.specs.values()
@@ -114,7 +126,7 @@ class LeafCounterReader:
         self, route: NetlinkSocket, netfilter: NetlinkSocket, totals: DropTotals
     ) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Return each pod's counters, in the kernel's order."""
-        queue_drops = await self._read_queue_drops(route) if self._has_dropping_queue else {}
+        queue_drops = await self._queues.read(route) if self._has_dropping_queue else {}
         dumped = [one for ifindex in self._devices for one in await route.dump(htb.dump_classes(ifindex))]
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
         leaves = {(uid, key): one for uid, key, one in filter(None, self._classes.decode(dumped))}
@@ -144,9 +156,6 @@ class LeafCounterReader:
             found[uid, key.direction] = found.get((uid, key.direction), 0) + drops
         return found
 
-    async def _read_queue_drops(self, route: NetlinkSocket) -> Mapping[_ClassKey, int]:
-        return dict(filter(None, self._qdiscs.decode(await route.dump(dump_qdiscs()))))
-
 
 async def _read_packet_rate_drops(netfilter: NetlinkSocket) -> dict[RulesKey, int]:
     """Return the packets above each chain's packet rate. The edge table has its own copy of some chains."""
@@ -172,7 +181,7 @@ class _LeafDecoder:
     def __call__(self, message: Message) -> tuple[PodUid, _ClassKey, LeafCounters] | None:
         header = message.body[: tc.TCMSG.size]  # the device, the classid and the parent
         if header not in self._described:
-            self._described[header] = self._describe(htb.read_class(message))
+            self._described[header] = self._describe(message)
         if (described := self._described[header]) is None:
             return None
         (uid, key, make), stats = described, htb.read_counters(message)
@@ -185,21 +194,28 @@ class _LeafDecoder:
         )
         return uid, key, counters
 
-    def _describe(self, found: HtbClass) -> tuple[PodUid, _ClassKey, partial[LeafCounters]] | None:
-        leaf = self._leaves.get(found.minor)
+    def _describe(self, message: Message) -> tuple[PodUid, _ClassKey, partial[LeafCounters]] | None:
+        """Decode only the header: this runs for every class after each plan, and the next write waits for it."""
+        _family, ifindex, handle, parent, _info = tc.TCMSG.unpack_from(message.body)
+        minor = handles.minor_of(handle)
+        leaf = self._leaves.get(minor)
         if leaf is None:
             return None
-        classid, device = handles.class_id(found.minor, found.ifindex), self._devices[found.ifindex]
+        classid, device = handles.class_id(minor, ifindex), self._devices[ifindex]
         make = partial(
             LeafCounters,
-            direction=handles.kind_on(found.ifindex).direction,
+            direction=handles.kind_on(ifindex).direction,
             where=f"class {handles.text(classid)} on {device}",
             device=device,
             rule=leaf.rule,
-            level=_LEVELS_BY_MINOR.get(handles.minor_of(found.spec.parent)),
-            way=partial(self._paths.describe, found, device, leaf.owner, leaf.rule),
+            level=_LEVELS_BY_MINOR.get(handles.minor_of(parent)),
+            way=partial(_packet_path, self._paths, message, device, leaf),
         )
-        return leaf.uid, (found.ifindex, classid), make
+        return leaf.uid, (ifindex, classid), make
+
+
+def _packet_path(paths: PacketPaths, message: Message, device: str, leaf: _Leaf) -> PacketWay:
+    return paths.describe(htb.read_class(message), device, leaf.owner, leaf.rule)
 
 
 def _read_queue(message: Message) -> tuple[_ClassKey, int] | None:

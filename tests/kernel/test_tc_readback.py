@@ -24,6 +24,7 @@ from netqos.testing.states import G, M
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.reader import Inventory, Reader
+from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey
@@ -633,3 +634,18 @@ async def test_a_rule_replaced_under_the_same_comment_is_repaired(
     await converge(backend, NOTHING)
     assert not backend.plan(NOTHING, await backend.observe())
     assert host.state.documents == {}
+
+
+async def test_counters_after_a_plan_decode_only_the_leaves_statistics(host: UplinkHost) -> None:
+    """The next write waits for this read."""
+    backend = host.backend()
+    await converge(backend, DESIRED)
+    backend.plan(DESIRED, await backend.observe())
+    before = await backend.counters()
+    backend.plan(DESIRED, await backend.observe())
+    with (
+        mock.patch.object(htb, "read_class", wraps=htb.read_class) as classes,
+        mock.patch.object(htb, "read_counters", wraps=htb.read_counters) as statistics,
+    ):
+        assert await backend.counters() == before != {}
+    assert (classes.call_count, statistics.call_count) == (0, sum(map(len, before.values())))
