@@ -16,9 +16,7 @@ from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.ifstatsmsg import ifstatsmsg
 
-from netqos.linux.link_kinds import (
-    POD_KINDS,
-)
+from netqos.linux.link_kinds import POD_KINDS
 from netqos.linux.netlink import Request, attribute, attributes, nested, text
 from netqos.linux.topology import Device
 

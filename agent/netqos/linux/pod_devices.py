@@ -11,9 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from itertools import chain
 from typing import Protocol, TypeVar
 
-from netqos.linux.link_kinds import (
-    POD_KINDS,
-)
+from netqos.linux.link_kinds import POD_KINDS
 from netqos.linux.topology import Routes
 
 _Pod = TypeVar("_Pod")

@@ -13,9 +13,7 @@ from functools import lru_cache
 from typing import Final, Protocol
 
 from netqos.linux import link_kinds
-from netqos.linux.link_kinds import (
-    KERNEL_TUNNELS,
-)
+from netqos.linux.link_kinds import KERNEL_TUNNELS
 
 _BITS: Final = {4: 32, 6: 128}
 _LINK_LOCAL: Final = 0xFE80 << 112

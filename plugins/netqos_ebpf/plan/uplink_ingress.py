@@ -11,9 +11,7 @@ from dataclasses import replace
 from typing import cast
 
 from netqos.backend.identity import subject_of
-from netqos.linux.link_kinds import (
-    SIBLING_KINDS,
-)
+from netqos.linux.link_kinds import SIBLING_KINDS
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, downloads_level

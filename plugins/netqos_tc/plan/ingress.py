@@ -12,9 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.backend import other_links
-from netqos.linux.link_kinds import (
-    KERNEL_TUNNELS,
-)
+from netqos.linux.link_kinds import KERNEL_TUNNELS
 from netqos.linux.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning

@@ -9,11 +9,7 @@ from netqos.host.network.pod_traffic import DeviceReading
 from netqos.host.network.stacking import carriers
 from netqos.host.network.tunnels import makes_new_packets
 from netqos.linux import link_kinds
-from netqos.linux.link_kinds import (
-    KERNEL_TUNNELS,
-    OVS,
-    SWITCH_KINDS,
-)
+from netqos.linux.link_kinds import KERNEL_TUNNELS, OVS, SWITCH_KINDS
 from netqos.linux.links import Link
 
 

@@ -12,9 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from netqos.host.network.coexistence import AttachedFilter, Device, ScanResult
-from netqos.linux.link_kinds import (
-    POD_KINDS,
-)
+from netqos.linux.link_kinds import POD_KINDS
 from netqos.linux.tc import Flowtable
 from netqos.model.health import Finding, Severity, info, warning
 

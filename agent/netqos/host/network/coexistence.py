@@ -16,9 +16,7 @@ from dataclasses import dataclass, field, replace
 from netqos.host.blocking import run_blocking
 from netqos.linux import bpf, tc
 from netqos.linux.bpf import Program
-from netqos.linux.link_kinds import (
-    POD_KINDS,
-)
+from netqos.linux.link_kinds import POD_KINDS
 from netqos.linux.links import Link
 from netqos.linux.peer_addresses import PeerAddresses
 from netqos.linux.pod_devices import bind_addresses, pod_pairs

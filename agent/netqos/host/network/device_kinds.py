@@ -7,12 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
 from netqos.host.network.stacking import carriers
-from netqos.linux.link_kinds import (
-    HARDWARE_KINDS,
-    INTERNAL_KINDS,
-    OVS,
-    TUNNELS,
-)
+from netqos.linux.link_kinds import HARDWARE_KINDS, INTERNAL_KINDS, OVS, TUNNELS
 from netqos.linux.links import IFF_LOOPBACK, IFF_UP, Link
 
 _CNI_NAME = re.compile(

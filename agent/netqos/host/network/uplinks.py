@@ -11,14 +11,7 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
 from netqos.linux import link_kinds
-from netqos.linux.link_kinds import (
-    BOND_KINDS,
-    NOMINAL_SPEED,
-    OVS,
-    SUBINTERFACE_KINDS,
-    SWITCH_KINDS,
-    TUNNELS,
-)
+from netqos.linux.link_kinds import BOND_KINDS, NOMINAL_SPEED, OVS, SUBINTERFACE_KINDS, SWITCH_KINDS, TUNNELS
 from netqos.linux.links import IFF_LOOPBACK, Link
 from netqos.linux.routes import DefaultRoute
 from netqos.model.health import Finding, error, info, warning
