@@ -65,7 +65,7 @@ from bench.queries import queries
 from bench.reachable import node_reachable
 from bench.repair import repair
 from bench.restart import kill9, second_start
-from bench.service import service
+from bench.service.cases import service
 from bench.shaping import local, shaping_cost
 from bench.streams import streams
 from bench.together import together

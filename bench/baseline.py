@@ -1,4 +1,4 @@
-"""Baselines without the agent: a static HTB tree, and a single FIFO.
+"""Baselines without the agent: a static HTB tree, CAKE, and a single FIFO.
 
 The static tree has the shape and leaf parameters of netqos's datapath (one leaf per workload, byte-limited queues),
 but its ceilings never change.
@@ -98,6 +98,18 @@ def install_plain(rig: Rig, *, total_bps: int, direction: Direction = Direction.
         f"qdisc add dev {device} parent 1:1 handle 2: pfifo limit 1000",
     ]
     _batch(rig, device, lines)
+
+
+def install_cake(rig: Rig, *, total_bps: int) -> None:
+    """Shape both directions of the uplink with CAKE, which shares the total equally among the pods."""
+    cake, ifb = f"root cake bandwidth {total_bps}bit besteffort", _add_ifb(rig, [rig.uplink], hook="ingress")
+    batch(
+        rig,
+        [
+            f"qdisc add dev {rig.uplink} {cake} dual-srchost",
+            f"qdisc add dev {ifb} {cake} dual-dsthost ingress",
+        ],
+    )
 
 
 def direct_device(rig: Rig, direction: Direction) -> str:

@@ -40,6 +40,7 @@ _PROBES = {
     ),
     "htb": ("NET_SCH_HTB", _HTB),
     "tbf": ("NET_SCH_TBF", f"{_VETH} && tc qdisc add dev probe0 root tbf rate 1mbit burst 10k latency 50ms"),
+    "cake": ("NET_SCH_CAKE", f"{_VETH} && tc qdisc add dev probe0 root cake"),
     "fq": ("NET_SCH_FQ", f"{_VETH} && tc qdisc add dev probe0 root fq"),
     "fq_codel": ("NET_SCH_FQ_CODEL", f"{_VETH} && tc qdisc add dev probe0 root fq_codel"),
     "prio": ("NET_SCH_PRIO", f"{_VETH} && tc qdisc add dev probe0 root prio"),

@@ -1,0 +1,62 @@
+"""The cases of the benchmark, and their targets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import product
+
+from bench.figures import Figure, Target, at_least, at_most
+from bench.options import Options, congestions, say
+from bench.service import latency, settings
+from bench.service.shapers import BACKENDS, CAKE, STATIC, UNSHAPED, missing
+from bench.shapers import M
+
+Quantity = tuple[str, str]
+"""A name and a unit."""
+
+
+@dataclass(frozen=True, slots=True)
+class Case:
+    """A load, the shaper that it runs under, and the function that measures it once under that shaper."""
+
+    load: str
+    shaper: str
+    measure: Callable[[str], Mapping[Quantity, float]]
+    targets: Mapping[Quantity, Target] = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        return f"{self.load}, {self.shaper}"
+
+
+def service(options: Options) -> list[Figure]:
+    """Measure Redis beside each batch load, without shaping, with static HTB, with CAKE and with netqos."""
+    if skipped := missing():
+        say(f"this kernel cannot run {' or '.join(skipped)}; use ./dev vm --steady python -m bench service")
+    figures: list[Figure] = []
+    for case in options.chosen(case for case in _cases() if case.shaper not in skipped):
+        say(str(case))
+        runs = [case.measure(case.shaper) for _ in range(options.runs)]
+        figures += (
+            Figure(
+                bench="service",
+                what=f"{case}: {name}",
+                unit=unit,
+                runs=tuple(run[name, unit] for run in runs),
+                target=case.targets.get((name, unit)) if case.shaper in BACKENDS else None,
+            )
+            for name, unit in runs[0]
+        )
+    return figures
+
+
+def _cases() -> Iterator[Case]:
+    for line_bps, congestion in product((200 * M, 1000 * M), congestions()):
+        for load, shaper in product(latency.loads(line_bps, congestion), (UNSHAPED, STATIC, CAKE, *BACKENDS)):
+            use_percent = 78 if congestion == "bbr" and load.job.object_bytes else 85
+            targets = {latency.ADDED: at_most(5), latency.USE: at_least(use_percent)}
+            yield Case(str(load), shaper, partial(latency.beside, load), targets)
+    for shaper in (UNSHAPED, STATIC, *BACKENDS):
+        yield Case("beside small packets", shaper, settings.beside_small_packets)
+        yield Case("1 MB at a limit of 10M", shaper, settings.large_response)

@@ -1,0 +1,71 @@
+"""The shapers that Redis runs under. Each shapes both directions to one total, with the default guarantees."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from bench import baseline
+from bench.shapers import running
+from netqos.model.desired import Band
+from netqos.model.levels import Direction, Level, PerLevel
+from netqos.rig.bpffs import backend_sections
+from netqos.rig.daemon import workload
+from netqos.rig.node import Rig
+from testbed.features import find
+
+UNSHAPED, STATIC, CAKE, TC, EBPF = "no shaping", "static HTB", "CAKE", "netqos tc", "netqos ebpf"
+BACKENDS = {TC: "tc", EBPF: "ebpf"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setup:
+    """The total, and the pods' levels and egress limits. Only netqos has `level_settings`, and a burst on a limit."""
+
+    total_bps: int
+    levels: Mapping[str, Level]
+    limits_bps: Mapping[str, int] = field(default_factory=dict)
+    level_settings: Mapping[str, object] = field(default_factory=dict)
+
+
+def missing() -> list[str]:
+    """Return the shapers whose qdisc this kernel lacks. Without fq, ebpf would only police."""
+    return [shaper for shaper, qdisc in ((CAKE, "cake"), (EBPF, "fq")) if not find(qdisc).is_present]
+
+
+@contextmanager
+def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
+    """Shape the rig's node."""
+    if shaper in BACKENDS:
+        with backend_sections(BACKENDS[shaper]) as sections, running(rig, _config(rig, setup) | sections):
+            yield
+        return
+    if shaper == STATIC:
+        _install_static(rig, setup)
+    elif shaper == CAKE:
+        baseline.install_cake(rig, total_bps=setup.total_bps)
+    yield
+
+
+def _config(rig: Rig, setup: Setup) -> dict[str, object]:
+    limits = {name: {"egress": bps, "egressBurst": "2M"} for name, bps in setup.limits_bps.items()}
+    return {
+        "node": {"bandwidth": {"tx": setup.total_bps, "rx": setup.total_bps}},
+        "policy": {"enable": True, "levels": setup.level_settings},
+        "workloads": [
+            workload(rig, name, level, limits=limits.get(name, {})) for name, level in setup.levels.items()
+        ],
+    }
+
+
+def _install_static(rig: Rig, setup: Setup) -> None:
+    bands = PerLevel(40, 30, 30).map(
+        lambda percent: Band(guarantee_bps=setup.total_bps * percent // 100, ceiling_bps=setup.total_bps)
+    )
+    for direction in Direction:
+        limits_bps = setup.limits_bps if direction is Direction.TX else {}
+        leaves = {
+            rig.pod(name).address: (level, limits_bps.get(name)) for name, level in setup.levels.items()
+        }
+        baseline.install_on_uplink(rig, leaves, total_bps=setup.total_bps, bands=bands, direction=direction)

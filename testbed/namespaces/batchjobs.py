@@ -1,0 +1,105 @@
+"""The traffic of batch jobs: long transfers, or objects that are fetched over a new connection each.
+
+No payload is copied, so that hundreds of flows leave the CPU to the shaper, also in the emulator.
+"""
+
+import contextlib
+import itertools
+import os
+import select
+import socket
+import struct
+import time
+from typing import NamedTuple
+
+from netqos.rig.processes import Call
+
+_CHUNK_BYTES = 1 << 18
+_ENDLESS_BYTES = 1 << 50
+_MAX_S = 300
+_PAUSE_S = 0.002
+"""Waking up for each packet would saturate an emulated CPU. The socket buffers outlast this pause."""
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+
+
+class Job(NamedTuple):
+    """`flows` connections at a time. With `object_bytes`, each ends after that many, and another takes its place."""
+
+    flows: int
+    congestion: str = "cubic"
+    object_bytes: int | None = None
+    is_upload: bool = False
+
+
+@contextlib.contextmanager
+def batch_job(job, pods, peer):
+    """Run the job between the pods, which share its flows, and a peer outside the node."""
+    ends = [(pod, peer) if job.is_upload else (peer, pod) for pod in pods]
+    call = Call(lambda: _Transfers(job, ends).run())
+    try:
+        yield
+    finally:
+        call.kill()
+
+
+class _Transfers:
+    """Both ends of all connections. The receiver connects, and the sender starts once it has accepted."""
+
+    def __init__(self, job, ends):
+        self._job, self._poll, self._handlers = job, select.epoll(), {}
+        self._sink = bytearray(16 * _CHUNK_BYTES)
+        self._source = os.memfd_create("payload")
+        os.write(self._source, bytes(_CHUNK_BYTES))
+        routes = [(receiver, self._listen(sender)) for sender, receiver in ends]
+        for receiver, address in itertools.islice(itertools.cycle(routes), job.flows):
+            self._connect(receiver, address)
+
+    def run(self):
+        end_s = time.monotonic() + _MAX_S
+        while time.monotonic() < end_s:
+            time.sleep(_PAUSE_S)
+            for descriptor, _ in self._poll.poll(1):
+                with contextlib.suppress(BlockingIOError):
+                    self._handlers[descriptor]()
+
+    def _watch(self, connection, events, handler):
+        connection.setblocking(False)
+        self._handlers[connection.fileno()] = handler
+        self._poll.register(connection, events)
+
+    def _listen(self, sender):
+        with sender.entered():
+            listener = socket.create_server((sender.address, 0), backlog=1024)
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, self._job.congestion.encode())
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 4 * _CHUNK_BYTES)
+
+        def accept():
+            while True:
+                self._serve(listener.accept()[0])
+
+        self._watch(listener, select.EPOLLIN, accept)
+        return listener.getsockname()
+
+    def _serve(self, connection):
+        left_bytes = self._job.object_bytes or _ENDLESS_BYTES
+
+        def send():
+            nonlocal left_bytes
+            while left_bytes:
+                left_bytes -= os.sendfile(connection.fileno(), self._source, 0, min(left_bytes, _CHUNK_BYTES))
+            connection.close()
+
+        self._watch(connection, select.EPOLLOUT, send)
+
+    def _connect(self, receiver, address):
+        with receiver.entered():
+            connection = socket.socket()
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+
+        def receive():
+            if not connection.recv_into(self._sink, 0, socket.MSG_TRUNC):
+                connection.close()
+                self._connect(receiver, address)
+
+        self._watch(connection, select.EPOLLIN, receive)
+        connection.connect_ex(address)
