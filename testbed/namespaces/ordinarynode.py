@@ -17,11 +17,11 @@ class ContainedDaemon(Daemon):
 
     def __init__(self, rig, document, container):
         super().__init__(rig, document)
-        self.rig, self._container = rig, container
+        self.rig, self.container = rig, container
 
     @property
     def command(self):
-        return self._container.joining(["setpriv", "--bounding-set=-sys_nice", *super().command])
+        return self.container.joining(["setpriv", "--bounding-set=-sys_nice", *super().command])
 
 
 @contextlib.contextmanager

@@ -93,9 +93,10 @@ class ShapedNode:
             return {one.minor: one for one in pool.submit(asyncio.run, self.reader.classes(ifindex)).result()}
 
     def packets(self, direction: Direction = Direction.TX) -> dict[int, int]:
-        """Return the packets sent by each class, omitting idle classes. `HOST` includes the host's thin flows."""
+        """Return the packets sent by each class, omitting idle classes. The host's leaves include their thin flows."""
         counts = {minor: one.counters.sent_packets for minor, one in self.classes(direction).items()}
-        counts[handles.HOST] = counts.get(handles.HOST, 0) + counts.pop(handles.HOST_THIN, 0)
+        for leaf, thin in handles.THIN_LEAVES.items():
+            counts[leaf] = counts.get(leaf, 0) + counts.pop(thin, 0)
         return {minor: count for minor, count in counts.items() if count}
 
     def sent_bytes(self, direction: Direction = Direction.TX) -> dict[int, int]:

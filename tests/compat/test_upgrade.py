@@ -22,10 +22,10 @@ M = 1_000_000
 NLMSGHDR = struct.Struct("=IHHII")
 NLM_F_REQUEST_AND_ACK = 5
 NOT_COMPARED = re.compile(
-    r"class tbf |class htb 4e5[12]:(1|10|10d|10f) |qdisc .* 4e51:10d |chain (thin|other_nic) "
+    r"class tbf |class htb 4e5[12]:(1|10|10[c-f]) |qdisc .* 4e51:10[cd] |chain (thin|other_nic) "
 )
-"""A tbf's implicit class; the total and L0, which the control loop adjusts; and what 0.3.0 adds, whose leaf for thin
-flows takes half of the host's rate.
+"""A tbf's implicit class; the total and L0, which the control loop adjusts; and the later leaves for
+thin flows, which take half of the rate of the host's leaves.
 """
 
 shapes = pytest.mark.kernel("htb", "tbf", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
@@ -66,14 +66,23 @@ def restore_state(daemon, released):
     overrides.write_text(json.dumps(stored))
 
 
+def describe_qdisc(qdisc):
+    """Give a queue's length in whole frames, because an upgrade adds room for small packets after the last one."""
+    options = {key: value for key, value in qdisc["options"].items() if key != "direct_packets_stat"}
+    if "limit" in options:
+        options["limit"] //= 1514
+    return f"qdisc {qdisc['kind']} {qdisc['handle']} {qdisc['dev']} parent {qdisc.get('parent')} {options}"
+
+
 def kernel_objects(rig):
     """List the tc objects and the nft table's handle, chains and elements. An upgrade declares its maps again."""
-    commands = [["tc", "qdisc", "show"]]
+    commands = []
     for device in json.loads((FIRST.fixtures / "links.json").read_text()):
         commands += [["tc", kind, "show", "dev", device] for kind in ("class", "filter")]
         commands.append(["tc", "filter", "show", "dev", device, "egress"])
     text = "".join(rig.node.run(command).stdout for command in commands)
-    lines = re.sub(r" (leaf|direct_packets_stat) \S+", "", text).splitlines()
+    lines = re.sub(r" leaf \S+", "", text).splitlines()
+    lines += map(describe_qdisc, json.loads(rig.node.run(["tc", "-json", "-raw", "qdisc", "show"]).stdout))
     table = rig.node.run(["nft", "--handle", "list", "table", "inet", "netqos"]).stdout
     lines += re.findall(r'(?:table|chain) .*|\S+ comment "\S+" : [^,}]*\w', table)
     return {line for line in lines if not NOT_COMPARED.match(line)}

@@ -11,6 +11,9 @@ from netqos_tc.model import handles
 
 CHAIN: Final = "thin"
 
+_LEAVES: Final = {"": handles.HOST, "critical ": handles.CRITICAL}
+"""The leaves whose flows are measured, by the prefix of their rules' comments."""
+
 _METERED_PROTOCOLS: Final = (1, 6, 17, 58)  # ICMP, TCP, UDP and ICMPv6
 _FLOWS: Final = {version: f"{ip(version)} daddr . th sport . th dport" for version in (4, 6)}
 SETS: Final = {
@@ -26,9 +29,9 @@ def entry_rules() -> Iterator[tuple[str, str]]:
 
     UDP without a process's socket is a tunnel's. It keeps the host's class, by which `netqos_tc_restore` knows it.
     """
-    is_host = f"meta priority {handles.text(handles.class_id(handles.HOST))}"
-    yield "thin", f"{is_host} meta l4proto != udp goto {CHAIN}"
-    yield "thin udp", f"{is_host} meta skuid >= 0 goto {CHAIN}"
+    for prefix, minor in _LEAVES.items():
+        yield f"{prefix}thin", f"meta priority {_classid(minor)} meta l4proto != udp goto {CHAIN}"
+        yield f"{prefix}thin udp", f"meta priority {_classid(minor)} meta skuid >= 0 goto {CHAIN}"
 
 
 def chain_rules() -> Iterator[tuple[str, str]]:
@@ -40,4 +43,12 @@ def chain_rules() -> Iterator[tuple[str, str]]:
         is_fast = f"update @meter{version} {{ {flow} limit rate over {THIN_BYTES_PER_S} bytes/second }}"
         yield f"meter{version}", f"{is_fast} update @bulk{version} {{ {flow} }} accept"
         yield f"bulk{version}", f"{flow} @bulk{version} accept"
-    yield "slow", f"meta priority set {handles.text(handles.class_id(handles.HOST_THIN))}"
+    for prefix, minor in _LEAVES.items():
+        yield (
+            f"{prefix}slow",
+            f"meta priority {_classid(minor)} meta priority set {_classid(handles.THIN_LEAVES[minor])}",
+        )
+
+
+def _classid(minor: int) -> str:
+    return handles.text(handles.class_id(minor))

@@ -112,7 +112,7 @@ class TreeParameters:
         if self.codel_ms is not None:
             return _fq_codel(rate_bps, target_ms=self.codel_ms, mtu=self.mtu)
         target_ms = self.queue_ms or queue_lengths.QUEUE_MS
-        return self._split_queue(ceiling_bps, target_ms=target_ms) or _bfifo(
+        return self._split_queue(ceiling_bps, target_ms=target_ms) or self._bfifo(
             queue_lengths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu)
         )
 
@@ -128,23 +128,22 @@ class TreeParameters:
             rate_bps = queue_lengths.limited_queue_bps(rate_bps, ceiling_bps=ceiling_bps)
         if level is Level.L0 or self._is_queue_configured or not self.has_long_queues:
             return self.queue(rate_bps, ceiling_bps=ceiling_bps)
-        return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or _bfifo(
+        return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or self._bfifo(
             queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, mtu=self.mtu)
         )
+
+    def _bfifo(self, limit: int) -> LeafQueueSpec:
+        return LeafQueueSpec(limit=queue_lengths.with_small_packet_room(limit, mtu=self.mtu))
 
     def _split_queue(self, ceiling_bps: int, *, target_ms: int) -> LeafQueueSpec | None:
         limit = queue_lengths.split_queue_bytes(ceiling_bps, target_ms=target_ms, mtu=self.mtu)
         if limit is None or not self.has_tbf:
             return None
-        return LeafQueueSpec(kind=TBF, limit=limit, split_bytes=queue_lengths.split_bytes(self.mtu))
+        return replace(self._bfifo(limit), kind=TBF, split_bytes=queue_lengths.split_bytes(self.mtu))
 
     @property
     def _is_queue_configured(self) -> bool:
         return self.queue_ms is not None or self.codel_ms is not None
-
-
-def _bfifo(limit: int) -> LeafQueueSpec:
-    return LeafQueueSpec(limit=limit)
 
 
 def _fq_codel(rate_bps: int, *, target_ms: int, mtu: int) -> LeafQueueSpec:

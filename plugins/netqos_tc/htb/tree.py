@@ -127,13 +127,10 @@ class _TreeBuilder:
         """Add an uplink's host and critical leaves, and the control leaf with its filters."""
         l0_bps = self._parameters.ceiling_bps(Level.L0)
         rate_bps = self._factory.rates[Level.L0].host_bps
-        rates_bps = {
-            handles.HOST: rate_bps // 2,
-            handles.HOST_THIN: rate_bps // 2,
-            handles.CRITICAL: rate_bps,
-        }
-        for minor, leaf_bps in rates_bps.items():
-            host = params.leaf_shape(Level.L0, leaf_bps, l0_bps, mtu=self._mtu)
+        host = params.leaf_shape(
+            Level.L0, rate_bps // 2, l0_bps, mtu=self._mtu
+        )  # the other half is for thin flows
+        for minor in handles.HOST_LEAVES:
             self._put_leaf(specs, minor, Level.L0, host, prio=0, weight=params.HOST_WEIGHT)
             self._put_queue(specs, minor, Level.L0)
         control = params.control_shape(self._parameters.capacity_bps, mtu=self._mtu)

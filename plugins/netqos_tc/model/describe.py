@@ -52,6 +52,7 @@ _FIXED_LABELS = {
     handles.DROP: "packets above a packet rate",
     handles.CRITICAL: "critical units",
     handles.HOST: "host",
+    handles.CRITICAL_THIN: "thin flows of critical units",
     handles.HOST_THIN: "thin flows of the host",
     handles.OTHER_NICS: "other NICs",
     **dict.fromkeys(handles.DOWNLOADS.values(), DOWNLOADS_SUBJECT),

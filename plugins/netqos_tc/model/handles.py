@@ -66,14 +66,20 @@ OTHER_NICS: Final = 0xF
 OTHER_NIC_LEAVES: Final = range(0x200, 0x1000)
 """An unlimited class beside the total on the IFB, and below it the pods' limits for NICs that are no uplinks."""
 
+CRITICAL_THIN: Final = 0x10C
+"""Leaf under L0 for the critical services' thin flows. In `HOST_THIN`, their connections would count as downloads."""
+
 HOST_THIN: Final = 0x10D
-"""Leaf under L0 for the host's thin flows."""
+"""Leaf under L0 for the host's other thin flows."""
 
 CRITICAL: Final = 0x10E
 """Leaf under L0 for the services that keep the node reachable: sshd, kubelet, the container runtime, netqosd."""
 
 HOST: Final = 0x10F
 """Leaf under L0 for all other traffic that the host sends."""
+
+THIN_LEAVES: Final = {CRITICAL: CRITICAL_THIN, HOST: HOST_THIN}
+HOST_LEAVES: Final = (*THIN_LEAVES, *THIN_LEAVES.values())
 
 UNKNOWN: Final = 0x11F
 """Leaf under L1 for unclassified traffic. It is HTB's default on uplinks, which cannot be changed in place."""
@@ -84,7 +90,7 @@ FROM_OTHER_NIC: Final = RESERVED_MAJORS | UNKNOWN
 DOWNLOADS: Final = {Level.L1: 0x11E, Level.L2: 0x12E}
 """The IFB's leaf for the host's downloads. Each level has its own minor, because HTB cannot move a class."""
 
-FIXED_LEVELS: Final = {CRITICAL: Level.L0, HOST: Level.L0, HOST_THIN: Level.L0, UNKNOWN: Level.L1} | {
+FIXED_LEVELS: Final = {**dict.fromkeys(HOST_LEAVES, Level.L0), UNKNOWN: Level.L1} | {
     minor: level for level, minor in DOWNLOADS.items()
 }
 L0: Final = LEVELS[Level.L0]
@@ -131,7 +137,7 @@ KINDS: Final = PerDirection(
         direction=Direction.TX,
         major=MAJOR,
         default_minor=UNKNOWN,
-        fixed=frozenset({*INNER, CONTROL, CRITICAL, HOST, HOST_THIN, UNKNOWN}),
+        fixed=frozenset({*INNER, CONTROL, *HOST_LEAVES, UNKNOWN}),
     ),
     rx=TreeKind(
         direction=Direction.RX,

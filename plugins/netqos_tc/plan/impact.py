@@ -48,9 +48,7 @@ from netqos_tc.plan import findings
 INGRESS = "rx"
 """The finding subject for the whole ingress direction."""
 
-NODE_LEAVES: Final = frozenset(
-    {handles.CONTROL, handles.CRITICAL, handles.HOST, handles.HOST_THIN, handles.UNKNOWN, handles.LOCAL}
-)
+NODE_LEAVES: Final = frozenset({handles.CONTROL, *handles.HOST_LEAVES, handles.UNKNOWN, handles.LOCAL})
 """The leaves that carry the host's traffic, its probes of workloads (`LOCAL`), and unclassified packets."""
 
 _DROP: Final = 0  # NF_DROP

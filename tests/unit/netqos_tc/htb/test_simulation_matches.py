@@ -11,6 +11,7 @@ from netqos.simulation.htb import Tree as FluidTree
 from netqos.testing.states import M, bands
 from netqos_tc.htb import params
 from netqos_tc.htb.leaves import Member, TreeParameters
+from netqos_tc.htb.queue_lengths import with_small_packet_room
 from netqos_tc.htb.tree import build_tree
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, QueueKey
@@ -64,7 +65,10 @@ def test_classes_and_queues_match(total: int, count: int) -> None:
             queue = specs[QueueKey(IFINDEX, minor)]
             assert isinstance(queue, LeafQueueSpec)
             assert (one.prio, one.quantum) == (spec.prio, spec.quantum)
-            assert fluid.limits[minor - handles.FIRST_POD] == pytest.approx(queue.limit, abs=1)
+            assert (
+                with_small_packet_room(round(fluid.limits[minor - handles.FIRST_POD]), mtu=1500)
+                == queue.limit
+            )
 
 
 @pytest.mark.parametrize(

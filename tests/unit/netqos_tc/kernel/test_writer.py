@@ -274,7 +274,7 @@ async def test_a_leaf_is_skipped_if_its_level_class_was_rejected() -> None:
     operations, minors = plan()
     host = Host(route=FakeSocket(lambda one: errno.ENOMEM if is_class(one, 0x10) else 0))
     result = await host.apply(operations)
-    under = [handles.HOST, handles.HOST_THIN, handles.CRITICAL, minors["prod/web"]]
+    under = [*handles.HOST_LEAVES, minors["prod/web"]]
     lost: list[Key] = [key for minor in under for key in (ClassKey(2, minor), QueueKey(2, minor))]
     element = ElementKey(ElementMap.TX4, "10.88.0.10")
     assert failed_keys(result) == {
