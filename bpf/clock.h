@@ -6,6 +6,9 @@
 
 #define ONCE(field) (*(volatile typeof(field) *)&(field))
 
+/* The verifier checks a global function once, not on every path that leads to it. Linux 5.10 passes it only scalars. */
+#define VERIFIED_ONCE __noinline
+
 #define MILLISECOND 1000000LL
 #define SECOND (1000 * MILLISECOND)
 

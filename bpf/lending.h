@@ -84,7 +84,7 @@ static __always_inline __s64 begin_epoch(struct point *point, __s64 now)
 }
 
 /* A level yields to all that the levels above it use, and to the guaranteed use of those below. */
-static __always_inline void lend(struct point *point, const struct policy *policy, __s64 now)
+static __always_inline void set_rates(struct point *point, const struct policy *policy, __s64 headroom, __s64 now)
 {
 	__s64 elapsed = begin_epoch(point, now);
 	__s64 *use = point->use;
@@ -99,7 +99,7 @@ static __always_inline void lend(struct point *point, const struct policy *polic
 	for (int i = 0; i < LEVELS; i++)
 		use[i] = average(use[i], level_rate(point, i, policy->horizon, now, elapsed), weight);
 
-	total = policy->total - point->host_use;
+	total = policy->total - point->host_use - headroom;
 	kept1 = min(use[1], policy->guarantee[1]);
 	kept2 = min(use[2], policy->guarantee[2]);
 	left[0] = total - kept1 - kept2;
@@ -110,4 +110,16 @@ static __always_inline void lend(struct point *point, const struct policy *polic
 		point->rate[i] = clamp(left[i], policy->guarantee[i], policy->ceiling[i]);
 		ONCE(point->cost[i]) = cost_of(point->rate[i]);
 	}
+}
+
+/* Recompute a point's rates, and return 0. */
+VERIFIED_ONCE int lend(__u32 point_index, __s64 now)
+{
+	const struct headroom *headroom = element(&nq_headroom, point_index);
+	const struct policy *policy = element(&nq_policies, point_index);
+	struct point *point = element(&nq_points, point_index);
+
+	if (headroom && policy && point)
+		set_rates(point, policy, now < headroom->expires ? headroom->rate : 0, now);
+	return 0;
 }

@@ -48,6 +48,13 @@ static __always_inline __u32 index_of(__u32 number, enum direction direction)
 	return number * 2 + direction;
 }
 
+/* Return a level's number as an array index. Older verifiers forget a bound that the compiler checks on a copy. */
+static __always_inline __u64 level_index(__u64 level)
+{
+	asm volatile("if %0 <= %1 goto +1; %0 = %1" : "+r"(level) : "i"(LEVELS - 1));
+	return level;
+}
+
 /* Written by user space. Settings and state are separate maps, so that a write never resets a clock. */
 
 struct policy {
@@ -58,6 +65,12 @@ struct policy {
 	__s64 ceiling[LEVELS];
 	__u64 protected_cost; /* the express budget of SLOT_CRITICAL and of SLOT_CONTROL */
 	__u64 requested[10];  /* user space only: the values before rounding */
+};
+
+/* The part of a total that is not lent. It expires, so that a daemon that was killed leaves none behind. */
+struct headroom {
+	__s64 rate;
+	__s64 expires;
 };
 
 struct slot {
@@ -143,11 +156,18 @@ struct owner {
 
 /* Written by the programs. The padding keeps data that different CPUs write in different cache lines. */
 
+/* A leaky bucket. */
+struct bucket {
+	__s64 bytes;
+	__s64 updated;
+};
+
 struct level {
 	__s64 clock;
 	__s64 booked;  /* all the time ever added to the clock */
-	__s64 express; /* the budget for all packets that skip the queue */
-	__u64 padding[13];
+	__s64 express; /* the budget for the ACKs and small packets that skip the queue */
+	struct bucket light; /* the data of all light pods */
+	__u64 padding[11];
 };
 
 /* A shaping point: one direction of one domain. */
@@ -186,7 +206,9 @@ struct queue {
 	__s64 limit_acks;
 	__s64 minimum;
 	__s64 packets; /* clock of the pod's packet rate */
-	__u64 padding[5];
+	__s64 alone;   /* what the level's clock would be without the other pods */
+	struct bucket light;
+	__u64 padding[2];
 };
 
 /* A connection of the host, with the addresses and ports that it has on the wire. */
@@ -231,6 +253,7 @@ struct totals {
 
 /* By index_of(domain, direction). */
 MAP(nq_policies, BPF_MAP_TYPE_ARRAY, __u32, struct policy, DOMAINS * 2, 0);
+MAP(nq_headroom, BPF_MAP_TYPE_ARRAY, __u32, struct headroom, DOMAINS * 2, 0);
 MAP(nq_points, BPF_MAP_TYPE_ARRAY, __u32, struct point, DOMAINS * 2, 0);
 MAP(nq_totals, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct totals, DOMAINS * 2, 0);
 

@@ -5,6 +5,7 @@
 #include <linux/pkt_cls.h>
 
 #include "lending.h"
+#include "light.h"
 #include "thin.h"
 
 /* Equal to TCX_NEXT: the other programs and filters on the hook still run. */
@@ -44,13 +45,6 @@ struct packet {
 	__s64 now;
 	__s64 horizon;
 };
-
-/* Return a level's number as an array index. Older verifiers forget a bound that the compiler checks on a copy. */
-static __always_inline __u64 level_index(__u64 level)
-{
-	asm volatile("if %0 <= %1 goto +1; %0 = %1" : "+r"(level) : "i"(LEVELS - 1));
-	return level;
-}
 
 /* Return a slot's settings. A rule's slot stands for its pod in the other direction, and a deleted slot is unknown. */
 static __always_inline struct slot *resolve(__u32 *number, enum direction direction)
@@ -123,6 +117,8 @@ static __always_inline bool is_protected(const struct packet *packet, const stru
 {
 	if (packet->slot != SLOT_CONTROL && packet->slot != SLOT_CRITICAL)
 		return false;
+	if (packet->is_within_minimum) /* a thin flow, which has spent this budget already */
+		return true;
 	if (packet->slot == SLOT_CRITICAL && !packet->is_ack && ONCE(queue->last) > packet->now)
 		return false;
 	return spend(&queue->minimum, packet->now, packet->horizon, time_of(packet->bytes, policy->protected_cost));
@@ -145,49 +141,70 @@ static __always_inline bool is_express(const struct packet *packet, struct level
 	return spend(&level->express, now, packet->horizon, time * EXPRESS_PART);
 }
 
-/* Add a packet to its slot's part of the level's backlog, unless that part exceeds the room that is left.
+/* Add a packet to its slot's part of the level's backlog, unless that part exceeds `max_share`. */
+VERIFIED_ONCE int take_share(__u32 queue_index, __s64 now, __s64 wait, __s64 time, __s64 max_share)
+{
+	struct queue *queue = element(&nq_queues, queue_index);
+	__s64 left, span, share = 0;
+
+	if (!queue)
+		return true;
+	left = queue->share_until - now;
+	span = queue->share_until - queue->share_from;
+	if (left > 0 && span >= left)
+		share = queue->share * fraction(left, span) >> FRACTION_SHIFT;
+	if (share > max_share)
+		return false;
+	queue->share = share + time;
+	queue->share_from = now;
+	queue->share_until = now + wait + time;
+	return true;
+}
+
+/* Return the largest part of the level's backlog that the packet's slot may have: the room that is left.
  *
  * One greedy slot fills half of the horizon, and n of them fill n / (n + 1) in equal parts. So a flood cannot keep
  * the other slots of its level out.
  */
-static __always_inline bool take_share(const struct packet *packet, struct queue *queue, __s64 wait, __s64 time)
+static __always_inline __s64 max_share(const struct packet *packet, __s64 wait)
 {
-	__s64 left = queue->share_until - packet->now;
-	__s64 span = queue->share_until - queue->share_from;
-	__s64 share = 0;
-
-	if (left > 0 && span >= left)
-		share = queue->share * fraction(left, span) >> FRACTION_SHIFT;
-	if (share > (packet->horizon - wait) * (packet->slot == SLOT_DOWNLOADS ? DOWNLOADS_WEIGHT : 1))
-		return false;
-	queue->share = share + time;
-	queue->share_from = packet->now;
-	queue->share_until = packet->now + wait + time;
-	return true;
+	return (packet->horizon - wait) * (packet->slot == SLOT_DOWNLOADS ? DOWNLOADS_WEIGHT : 1);
 }
 
-/* Charge the packet to its level and return how long the level delays it, or return DROP. `sharer` is the queue whose
- * share of the level it uses.
+/* Charge the packet to its level and return how long the level delays it, or return DROP. `sharer_index` is the queue
+ * whose share of the level it uses.
  */
-static __always_inline __s64 enter_level(const struct packet *packet, const struct policy *policy, struct point *point,
-					 __u32 number, struct queue *queue, struct queue *sharer)
+static __always_inline __s64 enter_level(const struct packet *packet, const struct policy *policy, __u32 point_index,
+					 __u32 number, struct queue *queue, __u32 sharer_index)
 {
-	struct level *level = &point->levels[level_index(number)];
-	__s64 now = packet->now, wait, time;
+	struct point *point = element(&nq_points, point_index);
+	struct queue *sharer = element(&nq_queues, sharer_index);
+	struct level *level;
+	__s64 now = packet->now, wait, own_wait, time;
 	__u64 cost;
 
+	if (!point || !sharer)
+		return 0;
 	if (now >= ONCE(point->due))
-		lend(point, policy, now);
+		lend(point_index, now);
+	level = &point->levels[level_index(number)];
 	cost = ONCE(point->cost[level_index(number)]);
 	time = time_of(packet->bytes + packet->added_bytes, cost);
 	wait = max(ONCE(level->clock) - now, 0);
+	own_wait = clamp(ONCE(sharer->alone) - now, 0, wait);
+	if (wait && (is_protected(packet, policy, queue) ||
+		     (wait <= 2 * packet->horizon && is_express(packet, level, queue, cost))))
+		wait = 0;
 	if (wait) {
-		if (is_protected(packet, policy, queue) ||
-		    (wait <= 2 * packet->horizon && is_express(packet, level, queue, cost)))
-			wait = 0;
-		else if (!take_share(packet, sharer, wait, time))
+		bool overtakes = !packet->is_ack && is_light(point_index, number, sharer_index, packet->bytes, now) &&
+				 own_wait < wait;
+
+		if (!take_share(sharer_index, now, wait, time, overtakes ? MAX_DEBT : max_share(packet, wait)))
 			return DROP;
+		if (overtakes)
+			wait = own_wait;
 	}
+	ONCE(sharer->alone) = now + own_wait + time;
 	book(&level->clock, now, time);
 	__sync_fetch_and_add(&level->booked, time);
 	return wait;
@@ -198,7 +215,8 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 				   const struct slot *slot, __u32 level, struct queue *queue)
 {
 	const struct slot *pod = NULL;
-	struct queue *pod_queue = queue, *sharer = queue;
+	struct queue *pod_queue = queue;
+	__u32 sharer_index = index_of(packet->slot, point_index & 1);
 	struct allowance allowance = {};
 	__s64 wait, other;
 
@@ -220,7 +238,7 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 			return DROP;
 		wait = max(wait, other);
 		if (pod->level == level) /* or a pod would get one more share of its level with every rule */
-			sharer = pod_queue;
+			sharer_index = index;
 		find_allowance(&allowance, pod, index, packet->segments);
 	} else {
 		find_allowance(&allowance, slot, index_of(packet->slot, point_index & 1), packet->segments);
@@ -232,9 +250,7 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 		wait = max(wait, other);
 	}
 	if (policy->total && !packet->skips_level) {
-		struct point *point = element(&nq_points, point_index);
-
-		other = point ? enter_level(packet, policy, point, level, queue, sharer) : 0;
+		other = enter_level(packet, policy, point_index, level, queue, sharer_index);
 		if (other == DROP)
 			return DROP;
 		wait = max(wait, other);
@@ -315,7 +331,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		packet->now = bpf_ktime_get_ns();
 		packet->horizon = policy->horizon;
 		packet->segments = segments;
-		if (direction == TX && packet->slot == SLOT_HOST && !packet->is_ack)
+		if (direction == TX && (packet->slot == SLOT_HOST || packet->slot == SLOT_CRITICAL) && !packet->is_ack)
 			packet->is_within_minimum = packet->may_overtake =
 				is_thin_flow(skb, policy, &queue->minimum, packet->now);
 		wait = admit(packet, policy, point_index, slot, level, queue);

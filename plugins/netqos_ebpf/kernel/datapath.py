@@ -187,6 +187,12 @@ class Datapath:
         value = b"" if policy is None else layout.encode_policy(policy, direction)
         self._maps["nq_policies"].set(_domain_key(domain, direction), value)
 
+    def set_headroom(self, domain: int, headroom_bps: int, *, lifetime_s: float) -> None:
+        """Lend this much less of a domain's ingress total for a time. An earlier release's programs lend it all."""
+        if "nq_headroom" in self._maps:
+            value = layout.HEADROOM.pack(headroom_bps // 8, time.monotonic_ns() + round(lifetime_s * 1e9))
+            self._maps["nq_headroom"].set(_domain_key(domain, Direction.RX), value)
+
     def slots(self) -> dict[int, Slot]:
         """Return the slots of pods and rules."""
         found = {}

@@ -39,6 +39,7 @@ TOTALS: Final = struct.Struct("=15Qqq")
 RULE_SET: Final = struct.Struct(f"=QQ16s{4 * MAX_RULES}s")
 MATCH_KEY: Final = struct.Struct("=IHH16s")
 SIBLING: Final = struct.Struct("=H?x")
+HEADROOM: Final = struct.Struct("=qq")
 _POLICY: Final = struct.Struct("=10Q10Q")
 _SLOT: Final = struct.Struct("=QqQHBB???xQQ")
 _EXTRAS: Final = struct.Struct("=QqqQQ")
@@ -49,6 +50,7 @@ _OWNER_BYTES: Final = 64
 
 MAPS: Final = {
     "nq_policies": MapShape(ARRAY, 4, _POLICY.size, DOMAINS * 2),
+    "nq_headroom": MapShape(ARRAY, 4, HEADROOM.size, DOMAINS * 2),
     "nq_points": MapShape(ARRAY, 4, _POINT.size, DOMAINS * 2),
     "nq_totals": MapShape(PERCPU_ARRAY, 4, TOTALS.size, DOMAINS * 2),
     "nq_slots": MapShape(ARRAY, 4, _SLOT.size, SLOTS * 2),
@@ -68,7 +70,7 @@ MAPS: Final = {
     "nq_owners": MapShape(HASH, 4, _OWNER_BYTES, SLOTS),
 }
 
-ADDED_MAPS: Final = frozenset({"nq_siblings", "nq_flows", "nq_extras", "nq_senders"})
+ADDED_MAPS: Final = frozenset({"nq_siblings", "nq_flows", "nq_extras", "nq_senders", "nq_headroom"})
 """The maps that the first release of this layout lacks. Its pins are complete without them."""
 
 IPV4_MAPPED: Final = bytes(10) + b"\xff\xff"

@@ -185,6 +185,19 @@ def test_levels_borrow_what_the_others_leave(path, busy, ceilings):
     wait_until(lambda: path.lending(0, TX).ceiling_bps == PerLevel(100 * M, 100 * M, 100 * M))
 
 
+def test_headroom_lowers_only_what_is_lent_and_expires(path):
+    levels(path, 100 * M, RX, Mode.HOLD)
+
+    def ceilings_mbps():
+        send(path, direction=RX)
+        return tuple(round(rate / (10 * M)) * 10 for rate in path.lending(0, RX).ceiling_bps)
+
+    path.set_headroom(0, 60 * M, lifetime_s=600)
+    wait_until(lambda: ceilings_mbps() == (50, 40, 40))
+    path.set_headroom(0, 60 * M, lifetime_s=0.01)
+    wait_until(lambda: ceilings_mbps() == (100, 100, 100))
+
+
 def test_level_keeps_its_ceiling_and_one_without_a_guarantee_still_moves(path):
     chosen = replace(bands(100 * M, (100, 0, 0)), l2=Band(guarantee_bps=0, ceiling_bps=M))
     path.set_policy(0, TX, Policy(mode=Mode.EDT, total_bps=100 * M, levels=chosen, horizon_ns=SECOND))
