@@ -148,6 +148,7 @@ loop:
   enterBacklogged: 90%                   # or at this one if packets are queued,
   leave: 85%                             # and ends after staying below this one
   hold: 1s                               # for this long
+  ingressHeadroom: 20%                   # the most ingress left unused to keep services fast beside downloads
 
 # The API server as a source.
 kubernetes:

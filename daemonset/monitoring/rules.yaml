@@ -7,7 +7,10 @@ groups:
         expr: 8 * sum by (instance, direction, level) (rate(netqos_level_sent_bytes_total[5m]))
       - record: instance_direction:netqos_utilization:ratio_rate5m
         expr: |
-          sum by (instance, direction) (instance_direction_level:netqos_level_sent_bits:rate5m)
+          sum by (instance, direction) (
+            instance_direction_level:netqos_level_sent_bits:rate5m
+              or max by (instance, direction) (avg_over_time(netqos_headroom_bits_per_second[5m]))
+          )
             / (max by (instance, direction) (netqos_total_bits_per_second) > 0)
       - record: instance_direction:netqos_contention:avg5m
         expr: max by (instance, direction) (avg_over_time(netqos_contention[5m]))

@@ -21,7 +21,7 @@ from netqos_ebpf import counters, fq, probe, reader
 from netqos_ebpf.fastpath import LendingMonitor
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pin_record
-from netqos_ebpf.kernel.values import DOWNLOADS_SLOT
+from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Mode
 from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
@@ -124,7 +124,14 @@ class EbpfBackend:
             for unit, domain in self._layout.domains.items()
             if (policy := policies.get((domain, unit.direction))) and policy.levels is not None
         }
-        return LendingMonitor(self._handle, domains, self._context.monotonic) if domains else None
+        policed = [
+            unit for unit, domain in domains.items() if policies[domain, unit.direction].mode is Mode.POLICE
+        ]
+        return (
+            LendingMonitor(self._handle, domains, self._context.monotonic, policed=policed)
+            if domains
+            else None
+        )
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Read the counters of every pod, of each rule that has a slot, and of the host's downloads."""

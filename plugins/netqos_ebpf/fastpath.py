@@ -1,4 +1,4 @@
-"""Show the levels' rates and live ceilings through the control loop. The kernel lends, so nothing is written."""
+"""The control loop's access to the levels. The kernel lends, so the loop writes only the ingress headroom."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from netqos.model.traffic import Glance, Unit, UnitSample, Written
 from netqos_ebpf.handle import DatapathHandle
 
 PACE_S: Final = 0.1
+_HEADROOM_LIFETIME_S: Final = 2.0
 _BACKLOG_NS: Final = 1_000_000
 """A level whose virtual queue is longer than one lending period counts as backlogged."""
 _REASON: Final = "lent by the kernel every millisecond"
@@ -37,28 +38,36 @@ class HostBytes:
 
 
 class LendingMonitor:
-    """A `Rewriting` fast path whose applied ceilings are those that the kernel computed."""
+    """A `Rewriting` and `Withholding` fast path whose applied ceilings are those that the kernel computed."""
 
     lends = True
 
     def __init__(
-        self, handle: DatapathHandle, domains: Mapping[Unit, int], monotonic: Callable[[], float]
+        self,
+        handle: DatapathHandle,
+        domains: Mapping[Unit, int],
+        monotonic: Callable[[], float],
+        *,
+        policed: Collection[Unit] = (),
     ) -> None:
-        """`domains` gives the domain of each shaping point."""
+        """`domains` gives the domain of each shaping point. Those in `policed` have no queue, and get no headroom."""
         self._handle = handle
         self._domains = dict(domains)
         self._monotonic = monotonic
         self._ceilings_bps: dict[Unit, PerLevel[int]] = {}
         self._host_bytes = {unit: HostBytes() for unit in domains if unit.direction is Direction.RX}
+        self._headroom_bps = {unit: 0 for unit in self._host_bytes if unit not in policed}
+        self._is_backlogged: dict[Unit, bool] = {}
 
     @property
     def units(self) -> tuple[Unit, ...]:
         """One shaping point for each direction of each domain with levels."""
         return tuple(self._domains)
 
-    def pace_s(self, unit: Unit) -> float:  # noqa: ARG002 - the same for every unit
-        """Return the interval of the samples, which only feed status and the capacity estimate."""
-        return PACE_S
+    def pace_s(self, unit: Unit) -> float:
+        """Return the interval of the samples. Only the headroom of busy ingress needs the loop's full speed."""
+        is_busy = unit in self._headroom_bps and (self._headroom_bps[unit] or self._is_backlogged.get(unit))
+        return 0.0 if is_busy else PACE_S
 
     def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:  # noqa: ARG002 - deprecated
         """Return an empty tuple."""
@@ -79,6 +88,15 @@ class LendingMonitor:
     def adjust(self, unit: Unit, ceilings_bps: PerLevel[int], **_shares: object) -> int:  # noqa: ARG002
         """Write nothing."""
         return 0
+
+    def withhold(self, unit: Unit, headroom_bps: int) -> int:
+        """Write the headroom, or renew it before it expires, and return the number of writes."""
+        if not headroom_bps and not self._headroom_bps[unit]:
+            return 0
+        with self._handle.opened() as datapath:
+            datapath.set_headroom(self._domains[unit], headroom_bps, lifetime_s=_HEADROOM_LIFETIME_S)
+        self._headroom_bps[unit] = headroom_bps
+        return 1
 
     def written(self, unit: Unit) -> PerLevel[Written] | None:
         """Return the ceilings of the last sample."""
@@ -101,6 +119,8 @@ class LendingMonitor:
             raise Retryable(f"the {unit.direction.pod_word} levels of {unit.device} are gone")
         self._ceilings_bps[unit] = lending.ceiling_bps
         backlogged = lending.backlog_ns.map(lambda backlog_ns: backlog_ns > _BACKLOG_NS)
+        self._is_backlogged[unit] = any(backlogged)
+        arrived_bytes = sum(level.bytes + level.dropped_bytes for level in counters)
         return UnitSample(
             unit=unit,
             taken_at_s=taken_at_s,
@@ -110,5 +130,6 @@ class LendingMonitor:
             # The loop uses only the difference of these two, which the kernel has already taken.
             device_bytes=host_bytes,
             offered_bytes=None if host_bytes is None else 0,
-            dropped=sum(one.drops for one in counters),
+            dropped=sum(level.drops for level in counters),
+            arrived_bytes=arrived_bytes if unit in self._headroom_bps else None,
         )

@@ -19,7 +19,7 @@ from netqos_tc.sampler import Query, TreeSampler, existing_trees
 
 
 class TcFastPath:
-    """Implements `netqos.backend.FastPath`. `port` identifies its writes in the kernel's events."""
+    """Implements `netqos.backend.Withholding`. `port` identifies its writes in the kernel's events."""
 
     def __init__(
         self,
@@ -94,8 +94,17 @@ class TcFastPath:
             desired = desired.with_share(bytes_per_s(room_bps), guarantees_bps.map(bytes_per_s), ceilings)
         elif room_bps is not None and desired.has_room:
             desired = desired.with_room(bytes_per_s(room_bps))
-        desired = desired.with_ceiling(ceilings.l0)
-        written = self._written[unit].classes
+        return self._write(
+            unit, desired.with_ceiling(ceilings.l0).with_headroom(self._written[unit].headroom)
+        )
+
+    def withhold(self, unit: Unit, headroom_bps: int) -> int:
+        """Lower the rate of the total class by the headroom, and return the number of writes."""
+        desired = self._written[unit].with_headroom(bytes_per_s(headroom_bps))
+        return 0 if desired is self._written[unit] else self._write(unit, desired)
+
+    def _write(self, unit: Unit, desired: AdjustableClasses) -> int:
+        tree, written = self._trees[unit], self._written[unit].classes
         changed = {minor: spec for minor, spec in desired.classes.items() if spec != written[minor]}
         # Shrink levels, then write the total, then grow levels, so that the guarantees never exceed the total.
         order = sorted(

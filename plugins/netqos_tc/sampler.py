@@ -25,6 +25,7 @@ from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Unit, UnitSample
 from netqos_tc.classifier import edge_table
 from netqos_tc.htb.adjustable import AdjustableClasses
+from netqos_tc.kernel.dropped_bytes import DroppedBytes, with_segment_headers
 from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.nftables.edge_traffic import ETHERNET_BYTES, EdgeReading, EdgeTotals
 from netqos_tc.kernel.tc import htb, redirect
@@ -151,10 +152,12 @@ class TreeSampler:
         counters = [nft.get_counter(name, nft.EDGE) for name in edge_table.COUNTERS]
         self._edge_counters = None if netfilter is None else Query(netfilter, counters, optional=True)
         self._edge_totals = EdgeTotals()
+        self._dropped = DroppedBytes(tree.planned.mtu)
 
     def sample(self, written: AdjustableClasses) -> UnitSample:
         """Read the counters. Also raises `Retryable`, within `CHECK_S`, if a class differs from `written`."""
         now_s = self._monotonic() if self._is_still_idle() else self._read_tree(written)
+        arrived_bytes = self._read_arrived_bytes() if self._tree.receivers else None
         device_bytes = None
         if self._tree.receivers and now_s >= self._window_end_s:
             self._window_end_s = now_s + DEVICE_WINDOW_S
@@ -171,6 +174,7 @@ class TreeSampler:
             device_bytes=device_bytes,
             offered_bytes=self._offered_bytes if self._tree.receivers else None,
             dropped=max(0, self._root.drops - self._local.drops),
+            arrived_bytes=arrived_bytes,
         )
 
     def ceilings(self) -> PerLevel[int]:
@@ -196,6 +200,18 @@ class TreeSampler:
             self._check_classes(replies[:count], written, now_s)
             self._check_due_s = now_s + CHECK_S
         return now_s
+
+    def _read_arrived_bytes(self) -> int:
+        """Return the bytes that the levels sent, hold or dropped. Only new drops cost a read."""
+        if self._dropped.is_outdated(self._root):
+            redirected = sum(map(redirect.read_action_bytes, self._actions.run()))
+            replies = self._edge_counters.run() if self._edge_counters is not None else []
+            if len(replies) == len(edge_table.COUNTERS):
+                forwarded, _thin = map(nft.read_counter, replies)
+                redirected += with_segment_headers(*forwarded, mtu=self._tree.planned.mtu)
+            self._dropped.add(self._root, redirected)
+        queued = self._root.backlog_bytes - self._local.backlog_bytes
+        return sum(self._level_bytes) + queued + self._dropped.total
 
     def _bytes_beside_total(self) -> int:
         """Read the bytes that reached the IFB without crossing an uplink."""

@@ -53,6 +53,18 @@ def test_utilization_sums_the_levels_and_omits_an_unknown_capacity(promtool, tmp
     run_promtool(promtool, tmp_path, series, promql_expr_test=checks)
 
 
+def test_utilization_counts_the_headroom_as_used(promtool, tmp_path):
+    series = {
+        'netqos_level_sent_bytes_total{instance="a", direction="rx", level="L2"}': "0+6000x10",
+        'netqos_headroom_bits_per_second{instance="a", direction="rx"}': "200x10",
+        'netqos_total_bits_per_second{instance="a", direction="rx", source="file"}': "1000x10",
+    }
+    name = "instance_direction:netqos_utilization:ratio_rate5m"
+    expected = [{"labels": name + '{instance="a", direction="rx"}', "value": 1}]
+    checks = [{"expr": name, "eval_time": "10m", "exp_samples": expected}]
+    run_promtool(promtool, tmp_path, series, promql_expr_test=checks)
+
+
 def test_every_alert_has_a_fault_and_a_runbook():
     assert {one["alert"] for one in FAULTS} == set(ALERTS)
     for name, rule in ALERTS.items():

@@ -134,6 +134,10 @@ _FORMS = {
         {"anyOf": [_LIMIT, _POSITIVE_PERCENT]},
         f"a percentage above 0% up to 100%; {_BANDWIDTH}; or 0 for no ceiling",
     ),
+    "headroom": (
+        {"anyOf": [{"const": 0}, text(r"0|0?50(\.0{1,6})?%|0?[0-4]?\d(\.\d{1,6})?%")]},
+        "a percentage from 0% to 50%, or 0",
+    ),
     "share": (_POSITIVE_PERCENT, "a percentage above 0% up to 100%"),
     "dns_name": (
         text(scalars._DNS_NAME.pattern, "number", minimum=0, maxLength=253),

@@ -13,6 +13,7 @@ from netqos.backend.api import (
     PacketWay,
     Rewriting,
     StateStore,
+    Withholding,
 )
 
 __all__ = [
@@ -28,4 +29,5 @@ __all__ = [
     "PacketWay",
     "Rewriting",
     "StateStore",
+    "Withholding",
 ]

@@ -169,6 +169,18 @@ class Rewriting(FastPath, Protocol):
         ...
 
 
+@runtime_checkable
+class Withholding(FastPath, Protocol):
+    """A fast path that can lend less than a unit's total. Its samples of such a unit have `arrived_bytes`."""
+
+    def withhold(self, unit: Unit, headroom_bps: int) -> int:
+        """Let no level borrow this part of the total, and return the number of writes. Guarantees stay whole.
+
+        The loop calls this after each decision for such a unit, and with 0 before it closes the fast path.
+        """
+        ...
+
+
 class Backend(Protocol):
     """A mechanism that enforces a desired state."""
 

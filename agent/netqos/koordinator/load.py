@@ -6,7 +6,7 @@ Bandwidths are bits per second, and rates are means over the report's window.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -40,6 +40,7 @@ class DirectionLoad:
     """One direction. `total_bps` is None if the capacity is unknown, and `rates_bps` if nothing was measured.
 
     `host_bps` is the host's unshaped ingress. An older agent reports neither that nor the guarantees.
+    `headroom_bps` is the ingress capacity that the agent did not lend.
     """
 
     total_bps: int | None = None
@@ -48,6 +49,15 @@ class DirectionLoad:
     pods: tuple[PodLoad, ...] = ()
     guarantees_bps: PerLevel[int] | None = None
     host_bps: int | None = None
+    headroom_bps: int = 0
+
+    def demand_bps(self, levels: Collection[Level]) -> int:
+        """Return the rate of these levels. The headroom counts for the level that borrows most, which it slows."""
+        if self.rates_bps is None:
+            return 0
+        rates, guarantees = self.rates_bps, self.guarantees_bps or PerLevel(0, 0, 0)
+        borrower = max(Level, key=lambda level: rates[level] - guarantees[level])
+        return sum(rates[level] for level in levels) + (self.headroom_bps if borrower in levels else 0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,7 +114,11 @@ def decode_load(text: str) -> Load | None:
 
 
 def _encode_direction(load: DirectionLoad) -> dict[str, object]:
-    optional = {"guarantees": _encode_levels(load.guarantees_bps), "host": load.host_bps}
+    optional = {
+        "guarantees": _encode_levels(load.guarantees_bps),
+        "host": load.host_bps,
+        "headroom": load.headroom_bps or None,
+    }
     return {
         "total": load.total_bps,
         "levels": _encode_levels(load.rates_bps),
@@ -123,6 +137,7 @@ def _decode_direction(document: Any) -> DirectionLoad:
         rates_bps=_decode_levels(document.get("levels")),
         guarantees_bps=_decode_levels(document.get("guarantees")),
         host_bps=None if host is None else _number(host),
+        headroom_bps=_number(document.get("headroom", 0)),
         is_contended=document.get("contended") is True,
         pods=tuple(
             PodLoad(uid=str(pod["uid"]), level=Level[pod["level"].upper()], rate_bps=_number(pod["rate"]))

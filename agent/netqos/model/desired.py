@@ -33,12 +33,14 @@ class DesiredDirection:
     """The node's capacity and levels in one direction.
 
     `levels` is None if network QoS is off or the total is unknown. `is_narrowed` is set if the total was lowered
-    below the configured one because of a bottleneck outside the node.
+    below the configured one because of a bottleneck outside the node. `cut_bps` is the amount by which the capacity
+    estimator lowered it.
     """
 
     total_bps: int | None
     levels: PerLevel[Band] | None
     is_narrowed: bool = False
+    cut_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,7 +114,8 @@ class DesiredState:
     `missing_uplinks` names configured devices that do not exist; it explains an empty `uplinks`. `routing` gives the
     egress devices for each source address. With `limits_within_node`, traffic that stays on the node also counts
     towards the pods' limits, but towards no level. `host_ingress` is the configured level of the host's downloads;
-    `netqos.model.host_ingress` says when it applies.
+    `netqos.model.host_ingress` says when it applies. `is_ingress_overloaded` means that downloads have lately needed
+    much headroom, so a backend should slow their senders by delay rather than by drops.
     """
 
     enabled: bool
@@ -127,6 +130,7 @@ class DesiredState:
     tunnels: tuple[Tunnel, ...] = ()
     limits_within_node: bool = False
     host_ingress: Level | None = None
+    is_ingress_overloaded: bool = False
 
     @property
     def is_idle(self) -> bool:

@@ -35,6 +35,9 @@ class UnitSample:
     lowers the total to leave capacity for the rest (`netqos.engine.control.host_traffic`). A backend needs to read
     these two counters only once per `DEVICE_WINDOW_S`; in between it repeats `offered_bytes` and omits
     `device_bytes`.
+
+    `arrived_bytes` counts the levels' ingress on arrival, including dropped and queued packets, with the same
+    overhead as `level_bytes`. Only a `netqos.backend.Withholding` fast path sets it, and then in every sample.
     """
 
     unit: Unit
@@ -45,6 +48,7 @@ class UnitSample:
     device_bytes: int | None = None
     offered_bytes: int | None = None
     dropped: int = 0
+    arrived_bytes: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +65,9 @@ class Decision:
     """The result of one tick for one shaping point. If `changed` is False, ceilings and `room_bps` are unchanged.
 
     `room_bps` is the capacity left for shaped traffic, or None if the total is fixed. `guarantees_bps` are the
-    levels' guarantees within this point's share of a shared total, or None if it has its own total.
+    levels' guarantees within this point's share of a shared total, or None if it has its own total. `headroom_bps` is
+    the part of `room_bps` that no level may borrow (`netqos.engine.control.headroom`). Only its start and end
+    count as a change.
     """
 
     unit: Unit
@@ -74,6 +80,7 @@ class Decision:
     changed: bool
     room_bps: int | None = None
     guarantees_bps: PerLevel[int] | None = None
+    headroom_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

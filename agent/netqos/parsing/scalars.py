@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import re
 from collections.abc import Callable
@@ -200,6 +201,19 @@ def share(value: object) -> float:
             f"{format_value(value)} is not a threshold; allowed: above 0% up to 100%", hint="write it as 95%"
         )
     return float(percent.value / 100)
+
+
+def headroom(value: object) -> float:
+    """Parse a percentage up to 50%, or a plain 0, into a fraction of 1."""
+    if str(value) == "0":
+        return 0.0
+    with contextlib.suppress(Rejected):
+        if (percent := parse_percent(value).value) <= 50:
+            return float(percent / 100)
+    raise Rejected(
+        f"{format_value(value)} is not a valid headroom; allowed: 0% to 50%",
+        hint="write it as 20%, or 0 for none",
+    )
 
 
 def dns_name(value: object) -> str:

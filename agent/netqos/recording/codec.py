@@ -1,8 +1,8 @@
 """Convert frozen values to JSON trees and back without loss.
 
 A dataclass becomes the list of its field values, an enum member its name, and a mapping a list of pairs. A tree
-carries no field names, so it can only be decoded with the same schema (see `schema_of`). Floats are exact, because
-Python's JSON encoder writes the shortest text that reads back as the same value.
+carries no field names, so it can only be decoded with the same schema (see `schema_of`), apart from `ADDED_FIELDS`.
+Floats are exact, because Python's JSON encoder writes the shortest text that reads back as the same value.
 """
 
 from __future__ import annotations
@@ -20,6 +20,14 @@ from netqos.model.texts import format_value
 
 T = TypeVar("T")
 Unpack = Callable[[object], Any]
+
+ADDED_FIELDS: Mapping[str, tuple[str, ...]] = {
+    "Decision": ("headroom_bps: int",),
+    "LoopPolicy": ("max_headroom_bps: int",),
+    "UnitSample": ("arrived_bytes: int | None",),
+    "UnitState": ("headroom: HeadroomState",),
+}
+"""The last fields of each type, which recordings before 0.4.0 lack. Their defaults give those releases' decisions."""
 
 _SCALARS: Mapping[Any, tuple[str, Callable[[object], bool]]] = {
     bool: ("true or false", lambda tree: type(tree) is bool),
@@ -115,15 +123,16 @@ def _record(kind: type, args: tuple[Any, ...]) -> Unpack:
     type_arguments = dict(zip(getattr(kind, "__parameters__", ()), args, strict=True))
     hints = get_type_hints(kind)
     parts = [(name, _unpacker(type_arguments.get(hints[name], hints[name]))) for name in _field_names(kind)]
+    lengths = {len(parts), len(parts) - len(ADDED_FIELDS.get(kind.__name__, ()))}
 
     def unpack_one(tree: object) -> object:
-        if not isinstance(tree, list) or len(tree) != len(parts):
+        if not isinstance(tree, list) or len(tree) not in lengths:
             actual = f"{len(tree)} values" if isinstance(tree, list) else format_value(tree)
             names = ", ".join(name for name, _ in parts)
             raise Rejected(f"expected the {len(parts)} fields of {kind.__name__} ({names}), got {actual}")
         values: dict[str, object] = {}
         try:
-            for (name, unpack_part), item in zip(parts, tree, strict=True):
+            for (name, unpack_part), item in zip(parts, tree, strict=False):
                 values[name] = unpack_part(item)
         except Rejected as problem:
             field = parts[len(values)][0]

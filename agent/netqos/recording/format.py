@@ -13,12 +13,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 import netqos
+from netqos.engine.control.headroom import HeadroomState
 from netqos.engine.control.rounds import Steering, Taken
 from netqos.engine.control.state import LoopPolicy
 from netqos.errors import Rejected
 from netqos.model.texts import format_value
 from netqos.model.traffic import Decision, Unit, UnitSample
-from netqos.recording.codec import pack, schema_of, unpack
+from netqos.recording.codec import ADDED_FIELDS, pack, schema_of, unpack
 
 DAMAGED_HINT = "the file was changed or is damaged; make another recording"
 MAX_LISTED = 5
@@ -37,6 +38,15 @@ _DECISIONS = tuple[Decision, ...]
 def recording_schema() -> dict[str, list[str]]:
     """Return the schema of all recorded values."""
     return {**schema_of(Taken), **schema_of(Steering)}
+
+
+def _first_schema() -> dict[str, list[str]]:
+    """Return the schema of the recordings before 0.4.0."""
+    return {
+        name: [field for field in fields if field not in ADDED_FIELDS.get(name, ())]
+        for name, fields in recording_schema().items()
+        if name != HeadroomState.__name__
+    }
 
 
 def schema_differences(found: object) -> list[str]:
@@ -203,7 +213,7 @@ class RoundReader:
                 f"unsupported recording version {actual}; only version {VERSION} is supported",
                 hint=version_hint(entry),
             )
-        if entry.get("forms") != recording_schema():
+        if entry.get("forms") not in (recording_schema(), _first_schema()):
             messages = "; ".join(schema_differences(entry.get("forms")))
             message = f"the recording's schema differs from this version's: {messages}"
             raise Rejected(message, hint=version_hint(entry))

@@ -55,7 +55,7 @@ HISTORY = (
     Parameter(name="device", description="only this device"),
     Parameter(
         name="changes",
-        description="`true`: only decisions that changed a ceiling or `room_bps`, or started or ended contention",
+        description="`true`: only changes of a ceiling or `room_bps`, and the start or end of contention or headroom",
         values=("true", "false"),
     ),
 )

@@ -63,6 +63,7 @@ def assemble(config: Config) -> Settings:
             contended_interval_s=loop.contended_interval,
             enter=loop.enter,
             enter_backlogged=loop.enter_backlogged,
+            ingress_headroom=loop.ingress_headroom,
             leave=loop.leave,
             hold_s=loop.hold,
         ),

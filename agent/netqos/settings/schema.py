@@ -21,6 +21,7 @@ from netqos.settings.sections import (
     EntryPoint,
     Exit,
     Flag,
+    Headroom,
     Hold,
     HostIngress,
     Interval,
@@ -161,6 +162,10 @@ class LoopSection(Section):
     leave: Share = Field(default=_LOOP.leave, description="Contention ends below this utilisation.")
     hold: Hold = Field(
         default=_LOOP.hold_s, description="How long utilisation must stay below `leave`, up to 1m."
+    )
+    ingress_headroom: Headroom = Field(
+        default=_LOOP.ingress_headroom,
+        description="The largest part of the ingress total left unused beside downloads, up to 50%; 0 for none.",
     )
 
 

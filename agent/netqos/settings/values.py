@@ -57,7 +57,10 @@ class WorkloadSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoopSettings:
-    """The control loop's intervals, its contention thresholds, and the hold-down time for leaving contention."""
+    """The control loop's intervals, its contention thresholds, and the hold-down time for leaving contention.
+
+    `ingress_headroom` is the largest fraction of the ingress total that the loop may leave unused; 0 for none.
+    """
 
     interval_s: float = 0.05
     contended_interval_s: float = 0.02
@@ -65,6 +68,7 @@ class LoopSettings:
     enter_backlogged: float = 0.90
     leave: float = 0.85
     hold_s: float = 1.0
+    ingress_headroom: float = 0.2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -39,6 +39,7 @@ def decision(
         elapsed_s=round(decided.elapsed_s, 6),
         contention=decided.contention,
         room_bps=decided.room_bps,
+        headroom_bps=decided.headroom_bps,
         rates_bps=by_level(decided.rates_bps),
         ceilings_bps=by_level(decided.ceilings_bps),
         backlogged=by_level(decided.backlogged),

@@ -25,13 +25,13 @@ MIN_WINDOW_S = 0.8
 """A mean covers the fewest buckets that reach this length."""
 
 MAX_BUCKETS = 4200
-"""Per unit, at 144 bytes each: 35 minutes, a little more than the history of decisions can cover."""
+"""Per unit, at 152 bytes each: 35 minutes, a little more than the history of decisions can cover."""
 
 MAX_UNITS = 16
 MAX_QUEUED = 4096
 
 # A bucket is its seconds, followed by each value of `Mean` multiplied by seconds.
-_WIDTH = 17
+_WIDTH = 18
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,6 +40,7 @@ class Mean:
 
     `backlog`, `contention` and `unenforced` (no backend enforced the levels) are fractions of the window. `room_bps`
     is the capacity available to the levels, and `host_bps` the reserve for the host's unshaped ingress.
+    `headroom_bps` is the part of the room that was not lent.
     """
 
     at_s: float
@@ -52,6 +53,7 @@ class Mean:
     room_bps: int
     unenforced: float = 0.0
     host_bps: int = 0
+    headroom_bps: int = 0
 
     @property
     def backlogged(self) -> PerLevel[bool]:
@@ -79,6 +81,7 @@ def combine(means: Sequence[Mean]) -> Mean:
             one.room_bps,
             one.unenforced,
             one.host_bps,
+            one.headroom_bps,
         )
         sums = [total + value * one.window_s for total, value in zip(sums, values, strict=True)]
     return _mean(means[-1].at_s, sums)
@@ -102,7 +105,14 @@ def _values(
     host_bps: int = 0,
 ) -> tuple[float, ...]:
     levels = (*decision.rates_bps, *decision.ceilings_bps, *guarantees, *decision.backlogged)
-    return (*levels, decision.contention, decision.room_bps or total_bps, is_unenforced, host_bps)
+    return (
+        *levels,
+        decision.contention,
+        decision.room_bps or total_bps,
+        is_unenforced,
+        host_bps,
+        decision.headroom_bps,
+    )
 
 
 def _mean(at_s: float, sums: Sequence[float]) -> Mean:
@@ -118,6 +128,7 @@ def _mean(at_s: float, sums: Sequence[float]) -> Mean:
         room_bps=round(values[13]),
         unenforced=values[14],
         host_bps=round(values[15]),
+        headroom_bps=round(values[16]),
     )
 
 

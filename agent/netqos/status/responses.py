@@ -100,6 +100,7 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
         total_source=composition.total_sources[direction] if composition is not None else "unknown",
         baseline_bps=composition.baseline_bps if composition is not None else None,
         room_bps=room_bps(view, direction),
+        headroom_bps=sum(explained.decision.headroom_bps for explained in latest),
         host_bps=view.rates.host.mean_bps(view.now_s) if direction is Direction.RX else None,
         contention=any(one.decision.contention for one in latest),
         why=_per_device(latest, _contention_text),

@@ -36,14 +36,14 @@ def describe_decision(why: Reasons, mean: Mean) -> str:
 def describe_direction(why: Reasons, mean: Mean) -> str:
     """Describe the load and, if it is less than the total, the available capacity."""
     load = describe_load(why.contention, mean)
-    if why.room is None or why.room.bps >= why.room.total_bps:
+    if why.room is None or not why.room.is_reduced:
         return load
     return f"{load}; {reason_text.describe_room(why.room)}"
 
 
 def describe_load(why: ContentionReason, mean: Mean) -> str:
     """Describe the load, such as `contention for 3s: 970M of 1G used, 97% (1s mean), threshold 95%`."""
-    used_bps, total_bps = sum(mean.rates_bps), mean.room_bps or why.total_bps
+    used_bps, total_bps = sum(mean.rates_bps), (mean.room_bps - mean.headroom_bps) or why.total_bps
     if used_bps <= total_bps * (1 + BURST_ALLOWANCE):
         used_bps = min(used_bps, total_bps)
     averaged = replace(why, used_bps=used_bps, total_bps=total_bps)

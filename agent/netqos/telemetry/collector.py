@@ -92,6 +92,11 @@ def _direction(view: AgentView, direction: Direction, counters: Leaves) -> Itera
     source = composition.total_sources[direction] if composition is not None else "unknown"
     yield Sample("netqos_total_bits_per_second", (direction_label, source), total_bps or 0)
     yield Sample("netqos_room_bits_per_second", (direction_label,), room_bps(view, direction) or 0)
+    yield Sample(
+        "netqos_headroom_bits_per_second",
+        (direction_label,),
+        sum(decision.headroom_bps for decision in decisions),
+    )
     yield Sample("netqos_contention", (direction_label,), any(one.contention for one in decisions))
     yield Sample("netqos_contention_seconds", (direction_label,), contention_s)
     enforced = bool(Enforcement(view).levels(direction).by)

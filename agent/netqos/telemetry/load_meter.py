@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter, deque
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from netqos.engine.observation import LinkUse, Observation
 from netqos.koordinator.load import IDLE_FACTOR, MAX_PODS, DirectionLoad, Load, PodLoad
@@ -13,7 +14,7 @@ from netqos.model.evidence import TrafficVerdict
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.status.evidence import count_verdicts
 from netqos.status.findings import Findings
-from netqos.status.means import Mean
+from netqos.status.means import Mean, combine
 from netqos.status.reading import Key, PodCounters, Reading
 from netqos.status.view import AgentView
 
@@ -55,10 +56,11 @@ class LoadMeter:
                 guarantees_bps=None if bands is None else bands.map(lambda band: band.guarantee_bps),
                 host_bps=host_bps if direction is Direction.RX else None,
                 total_bps=total_bps,
-                rates_bps=PerLevel(*(sum(rates[one] for rates, _ in means) for one in Level))
+                rates_bps=PerLevel(*(sum(mean.rates_bps[level] for mean in means) for level in Level))
                 if means
                 else None,
-                is_contended=any(contention > 0.5 for _, contention in means),
+                is_contended=any(mean.contention > 0.5 for mean in means),
+                headroom_bps=sum(mean.headroom_bps for mean in means),
                 pods=self._busiest_pods(composition, direction),
             )
 
@@ -118,11 +120,8 @@ class LoadMeter:
         return round(8 * sum(step[1] for step in steps) / seconds) if seconds > 0 else 0
 
 
-def _average(means: Sequence[Mean], start_s: float) -> tuple[PerLevel[int], float]:
-    """Return the time-weighted rates since `start_s`, and the share of that time spent in contention."""
-    weighted = [(max(min(one.window_s, one.at_s - start_s), 1e-9), one) for one in means]
-    seconds = sum(weight for weight, _ in weighted)
-    rates = (
-        round(sum(weight * one.rates_bps[level] for weight, one in weighted) / seconds) for level in Level
+def _average(means: Sequence[Mean], start_s: float) -> Mean:
+    """Return the time-weighted mean since `start_s`."""
+    return combine(
+        [replace(mean, window_s=max(min(mean.window_s, mean.at_s - start_s), 1e-9)) for mean in means]
     )
-    return PerLevel(*rates), sum(weight * one.contention for weight, one in weighted) / seconds

@@ -83,6 +83,11 @@ METRICS: tuple[Metric, ...] = (
         "direction",
     ),
     _gauge(
+        "headroom_bits_per_second",
+        "Ingress capacity that is currently not lent, so that the queue outside the node drains.",
+        "direction",
+    ),
+    _gauge(
         "path_bits_per_second",
         "Estimated bottleneck bandwidth beyond a device; 0 if no bottleneck was detected.",
         "device",

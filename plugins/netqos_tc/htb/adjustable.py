@@ -2,7 +2,8 @@
 
 The loop adjusts L0's ceiling in every tree. On the IFB it also adjusts the total and L0's rate: traffic to the host
 uses the link but bypasses the IFB, so it is subtracted from the total and charged to L0
-(`netqos.engine.control.host_traffic`). On uplinks that share one capacity it adjusts all four classes
+(`netqos.engine.control.host_traffic`). The total's rate is then below its ceiling by the headroom
+(`netqos.engine.control.headroom`). On uplinks that share one capacity it adjusts all four classes
 (`netqos.engine.control.shared_total`).
 """
 
@@ -54,6 +55,18 @@ class AdjustableClasses:
             levels=replace(self.levels, l0=_reshaped(l0, rate, l0.ceil, mtu=self.mtu)),
         )
 
+    @property
+    def headroom(self) -> int:
+        """The bytes per second of the total that no level can borrow."""
+        return self.total.ceil - self.total.rate
+
+    def with_headroom(self, headroom: int) -> AdjustableClasses:
+        """Lend `headroom` bytes per second less. A class lends only up to its rate, so the ceiling keeps the room."""
+        if headroom == self.headroom:
+            return self
+        rate = self.total.ceil - min(headroom, self.total.ceil // 2)  # the loop never takes more
+        return replace(self, total=_reshaped(self.total, rate, self.total.ceil, mtu=self.mtu))
+
     def with_share(self, total: int, rates: PerLevel[int], ceils: PerLevel[int]) -> AdjustableClasses:
         """Apply one uplink's share of a shared capacity, in bytes per second, capped at the planned values."""
         min_rate = params.least_rate()
@@ -85,6 +98,8 @@ class AdjustableClasses:
             # A capacity that has just been raised looks like room. L0 must not pay for the new rates of L1 and L2.
             if l0 is not None and l0.rate > adopted.levels.l0.rate:
                 adopted = self.with_room(max(total.ceil, l0.rate + self.l1_l2_rate))
+            if total.ceil // 2 <= total.rate < total.ceil == adopted.total.ceil:
+                adopted = adopted.with_headroom(total.ceil - total.rate)
         if l0 is not None and adopted.levels.l0.rate <= l0.ceil <= adopted.levels.l0.ceil:
             adopted = adopted.with_ceiling(l0.ceil)
         return adopted

@@ -206,7 +206,7 @@ def build(
         queue_ms=options.queue_ms,
         codel_ms=options.codel_ms,
         has_tbf=has_tbf,
-        has_long_queues=desired.directions.rx.is_narrowed,
+        has_long_queues=desired.directions.rx.is_narrowed or desired.is_ingress_overloaded,
     )
     destinations = placed.destinations
     members = {

@@ -86,8 +86,9 @@ def utilisation_in(
             continue
         total_bps = view.total_bps(node)[direction] or 0
         totals_bps.append(total_bps)
-        if (rates := report.load.directions[direction].rates_bps) and current_report(view, name, now_s):
-            rates_bps.append(min(total_bps, sum(rates[level] for level in levels)))
+        load = report.load.directions[direction]
+        if load.rates_bps and current_report(view, name, now_s):
+            rates_bps.append(min(total_bps, load.demand_bps(levels)))
     if not rates_bps:
         return None
     rates_bps += (

@@ -195,10 +195,12 @@ def _limit_direction(
         scale_bands(configured, total_bps),
         {level for limit in node_wide for level in limit.reserved},
     )
+    is_estimate = all(limit.is_estimate for limit in by_device.values())
     return DesiredDirection(
         total_bps=total_bps,
         levels=bands and reserve_guarantees(bands, reserved, total_bps=total_bps),
         is_narrowed=total_bps < configured.total_bps,
+        cut_bps=configured.total_bps - total_bps if is_estimate else 0,
     )
 
 

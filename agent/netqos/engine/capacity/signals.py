@@ -74,7 +74,7 @@ RECOVERED_DEFICIT, MIN_RECOVERY = 0.3, 0.03
 class Tick:
     """One tick of the control loop: the mean rates over `elapsed_s`, and whether there was a backlog at its end.
 
-    `beside_bps` is the reserve for host traffic, which uses the same path.
+    `beside_bps` is the reserve for host traffic, which uses the same path, plus the ingress headroom.
     """
 
     elapsed_s: float

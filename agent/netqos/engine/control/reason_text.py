@@ -38,7 +38,7 @@ def describe_decision(why: Reasons) -> str:
         if why.levels[level].term not in INDEPENDENT_TERMS or _backend_override(why.levels[level])
     ]
     listed = [level for level in Level if level in lowered or (level is Level.L0 and is_contention(why))]
-    rooms = [describe_room(why.room)] if why.room is not None and why.room.bps < why.room.total_bps else []
+    rooms = [describe_room(why.room)] if why.room is not None and why.room.is_reduced else []
     return "; ".join(
         [
             describe_contention(why.contention),
@@ -85,6 +85,13 @@ def describe_onset(why: ContentionReason) -> str:
 
 def describe_room(why: RoomReason) -> str:
     """Describe how much of the total is available to the unit, and what uses the remainder."""
+    if not why.headroom_bps:
+        return _describe_other_traffic(why)
+    headroom = f"{format_rate(why.headroom_bps)} of headroom is not lent, to drain the queue outside the node"
+    return f"{_describe_other_traffic(why)}; {headroom}" if why.bps < why.total_bps else headroom
+
+
+def _describe_other_traffic(why: RoomReason) -> str:
     available = f"{format_rate(why.bps)} of {format_rate(why.total_bps)} available"
     if why.share is RoomCause.OF_UPLINKS:
         return f"{available}: the uplinks share the total by demand"

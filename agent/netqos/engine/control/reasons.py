@@ -85,6 +85,12 @@ class RoomReason:
     bps: int
     total_bps: int
     beside_bps: int = 0
+    headroom_bps: int = 0
+
+    @property
+    def is_reduced(self) -> bool:
+        """Whether the levels get less than the total."""
+        return self.bps - self.headroom_bps < self.total_bps
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -160,7 +166,7 @@ def _contention(context: DecisionContext, policy: LoopPolicy) -> ContentionReaso
     return ContentionReason(
         cause=cause,
         used_bps=sum(decision.rates_bps),
-        total_bps=policy.total_bps,
+        total_bps=policy.total_bps - decision.headroom_bps,
         threshold=threshold,
         waiting=tuple(level for level in Level if decision.backlogged[level]),
         hold_s=policy.hold_s,
@@ -172,7 +178,7 @@ def _contention(context: DecisionContext, policy: LoopPolicy) -> ContentionReaso
 
 def _cause(context: DecisionContext, policy: LoopPolicy) -> tuple[Cause, float]:
     decision = context.decision
-    load = sum(decision.rates_bps) / policy.total_bps
+    load = sum(decision.rates_bps) / (policy.total_bps - decision.headroom_bps)
     if not decision.contention:
         return Cause.BELOW, policy.enter_backlogged if any(decision.backlogged) else policy.enter
     if load >= policy.enter:
@@ -190,7 +196,11 @@ def _room(context: DecisionContext) -> RoomReason | None:
         return RoomReason(share=RoomCause.OF_UPLINKS, bps=decision.room_bps, total_bps=policy.total_bps)
     host_bps = context.state.room.kept_bps
     return RoomReason(
-        share=RoomCause.BESIDE_NODE, bps=decision.room_bps, total_bps=policy.total_bps, beside_bps=host_bps
+        share=RoomCause.BESIDE_NODE,
+        bps=decision.room_bps,
+        total_bps=policy.total_bps,
+        beside_bps=host_bps,
+        headroom_bps=decision.headroom_bps,
     )
 
 

@@ -1,21 +1,23 @@
 """Policy and state of one unit (one direction of one device) in the control loop.
 
 Rates are bits per second and times are seconds on the monotonic clock. Recordings store these dataclasses, so their
-names, fields and annotations must not change.
+names, fields and annotations must not change. A new field goes last, with a default (`netqos.recording.codec`).
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from netqos.engine.control.headroom import HeadroomState
 from netqos.engine.control.host_traffic import RoomState
 from netqos.model.desired import Band, DesiredDirection, DesiredState
-from netqos.model.levels import PerLevel
+from netqos.model.levels import Direction, PerLevel
 from netqos.model.traffic import Unit, UnitSample
 from netqos.settings.values import LoopSettings
 
 ZERO_RATES = PerLevel(0, 0, 0)
 NO_HOST_TRAFFIC = RoomState()
+NO_HEADROOM = HeadroomState()
 
 HEADROOM = 0.1
 """The fraction added to a level's measured rate when the backend cannot lend."""
@@ -30,6 +32,7 @@ class LoopPolicy:
       total.
     - `is_shared`: the total and the bands belong to several uplinks together (`netqos.engine.control.shared_total`).
       `most_bps` is then this uplink's own capacity, or None if it can carry the whole total.
+    - `max_headroom_bps`: the limit of the ingress headroom (`netqos.engine.control.headroom`).
     """
 
     total_bps: int
@@ -42,6 +45,7 @@ class LoopPolicy:
     hold_s: float = 1.0
     is_shared: bool = False
     most_bps: int | None = None
+    max_headroom_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +76,7 @@ class UnitState:
     - `ceilings_bps`, `room_bps`, `guarantees_bps`: the last decision; None before the first.
     - `wanted_bps`: the last allocation before damping, unchanged since `wanted_since_s`.
     - `peak`: the value to which a raised L0 ceiling is lowered next.
-    - `room`: the measurement of host traffic.
+    - `room`: the measurement of host traffic. `headroom`: the control of the arrivals.
     """
 
     base: UnitSample | None = None
@@ -89,6 +93,7 @@ class UnitState:
     room: RoomState = NO_HOST_TRAFFIC
     room_bps: int | None = None
     guarantees_bps: PerLevel[int] | None = None
+    headroom: HeadroomState = NO_HEADROOM
 
 
 def initial_state(*, total_bps: int = 0, room_bps: int | None = None) -> UnitState:
@@ -108,8 +113,10 @@ def with_applied_values(
     The next decision counts as a change only if it differs from these values, or if they are None. The policy may
     have changed meanwhile, so earlier allocations are not used for damping.
     """
-    room = replace(state.room, base=None)
-    return replace(state, policy=None, ceilings_bps=ceilings_bps, room_bps=room_bps, room=room)
+    room, headroom = replace(state.room, base=None), replace(state.headroom, base=None)
+    return replace(
+        state, policy=None, ceilings_bps=ceilings_bps, room_bps=room_bps, room=room, headroom=headroom
+    )
 
 
 def tick_interval_s(state: UnitState, loop: LoopSettings) -> float:
@@ -142,7 +149,15 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
         hold_s=loop.hold_s,
         is_shared=pool_bps is not None,
         most_bps=None if pool_bps is None else most_bps,
+        max_headroom_bps=_max_headroom_bps(unit, loop, total_bps=total_bps, cut_bps=direction.cut_bps),
     )
+
+
+def _max_headroom_bps(unit: Unit, loop: LoopSettings, *, total_bps: int, cut_bps: int) -> int:
+    """Return a unit's limit for headroom. The capacity estimator's cut counts against it, so the two never add up."""
+    if unit.direction is not Direction.RX:
+        return 0
+    return max(0, round((total_bps + cut_bps) * loop.ingress_headroom) - cut_bps)
 
 
 def scale_bands(direction: DesiredDirection, total_bps: int | None) -> PerLevel[Band] | None:

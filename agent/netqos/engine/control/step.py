@@ -2,7 +2,8 @@
 
 A step turns byte counters into rates, detects contention with two thresholds and a hold-down time, allocates the
 ceilings (`netqos.engine.control.allocate`) within the capacity that host traffic leaves
-(`netqos.engine.control.host_traffic`), and damps the result.
+(`netqos.engine.control.host_traffic`), and damps the result. It also sets the ingress headroom
+(`netqos.engine.control.headroom`).
 
 Damping keeps measurement noise from causing a kernel write at every tick. Ceilings rise at once, but a small
 decrease waits until the allocation has been steady for the hold-down time. With a backend that lends, too high an L0
@@ -15,7 +16,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from netqos.engine.control import host_traffic
+from netqos.engine.control import headroom, host_traffic
 from netqos.engine.control.allocate import allocate, allocate_lending, configured_ceilings, needs_bps
 from netqos.engine.control.host_traffic import RoomState
 from netqos.engine.control.state import LoopPolicy, Onset, Peak, UnitState
@@ -142,9 +143,11 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
         backlogged=backlogged,
         contention=after.contention,
         ceilings_bps=after.ceilings_bps,
-        changed=applied_values(after) != applied_values(state),
+        changed=applied_values(after) != applied_values(state)
+        or bool(after.headroom.bps) != bool(state.headroom.bps),
         room_bps=after.room_bps,
         guarantees_bps=after.guarantees_bps,
+        headroom_bps=after.headroom.bps,
     )
 
 
@@ -159,8 +162,16 @@ def _next_state(
 ) -> UnitState:
     """Compute the next state. Needs and ceilings from a different policy are not comparable and are dropped."""
     now_s, is_same_policy = sample.taken_at_s, _is_same_policy(state.policy, policy)
+    withheld = headroom.update(
+        state.headroom,
+        sample,
+        room_bps=policy.total_bps,
+        host_bps=host.kept_bps,
+        bands=policy.bands,
+        max_bps=policy.max_headroom_bps,
+    )
     contention, onset, calm_since_s = _detect_contention(
-        state, policy, now_s, rates=rates, backlogged=backlogged
+        state, policy, now_s, rates=rates, backlogged=backlogged, usable_bps=policy.total_bps - withheld.bps
     )
     newest = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=policy.headroom)
     needs = (*state.needs[1 - NEED_HISTORY_TICKS :], newest) if is_same_policy else (newest,)
@@ -186,6 +197,7 @@ def _next_state(
         room=host,
         room_bps=policy.total_bps if policy.is_shared or sample.offered_bytes is not None else None,
         guarantees_bps=policy.bands.map(lambda band: band.guarantee_bps) if policy.is_shared else None,
+        headroom=withheld,
     )
 
 
@@ -224,16 +236,20 @@ def _backlogged(sample: UnitSample, rates: PerLevel[int], policy: LoopPolicy) ->
 
 
 def _detect_contention(
-    state: UnitState, policy: LoopPolicy, now_s: float, *, rates: PerLevel[int], backlogged: PerLevel[bool]
+    state: UnitState,
+    policy: LoopPolicy,
+    now_s: float,
+    *,
+    rates: PerLevel[int],
+    backlogged: PerLevel[bool],
+    usable_bps: int,
 ) -> tuple[bool, Onset | None, float | None]:
     """Return contention, its onset and the start of low load. Contention starts at once and ends after a hold."""
     used_bps = rates.l0 + rates.l1 + rates.l2
-    load = used_bps / policy.total_bps
+    load = used_bps / usable_bps
     if load >= policy.enter or (load > policy.enter_backlogged and any(backlogged)):
         by_backlog = load < policy.enter
-        onset = state.onset or Onset(
-            at_s=now_s, used_bps=used_bps, total_bps=policy.total_bps, waited=by_backlog
-        )
+        onset = state.onset or Onset(at_s=now_s, used_bps=used_bps, total_bps=usable_bps, waited=by_backlog)
         return True, onset, None
     if not state.contention or load >= policy.leave:
         return state.contention, state.onset, None
@@ -275,6 +291,7 @@ def _restart_counting(state: UnitState, sample: UnitSample) -> UnitState:
         state,
         base=sample,
         room=replace(state.room, base=None),
+        headroom=replace(state.headroom, base=None),
         calm_since_s=None if state.calm_since_s is None else min(state.calm_since_s, now_s),
         wanted_since_s=min(state.wanted_since_s, now_s),
         peak=state.peak and Peak(min(state.peak.since_s, now_s), state.peak.bps),

@@ -47,6 +47,8 @@ class FastLoop:
         last callback runs when no unit is left to control.
         """
         self.settings = settings
+        self.has_bystanders = False
+        """Whether ingress headroom would help a pod (`netqos.engine.bystanders`). Any thread may set it."""
         self._on_lost = on_lost
         self._on_tick = on_tick
         self._on_idle = on_idle
@@ -60,7 +62,7 @@ class FastLoop:
         self._thread = threading.Thread(target=self._run, name=f"netqos-loop-{name}", daemon=True)
 
     def stop(self) -> None:
-        """Stop the thread and close the fast path, leaving the current ceilings applied."""
+        """Stop the thread and close the fast path, leaving the current ceilings applied but no headroom."""
         self._stopping = True
         self.detach()
         self._wakeup.set()
@@ -139,7 +141,7 @@ class FastLoop:
         with self._lock:
             started_s, due_s = time.monotonic(), self._controller.next_s
             try:
-                decided = self._controller.tick(started_s, self.settings)
+                decided = self._controller.tick(started_s, self.settings, has_bystanders=self.has_bystanders)
             except (NetqosError, OSError) as problem:
                 self._release()
                 self._on_lost(str(problem))

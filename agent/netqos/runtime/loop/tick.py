@@ -6,11 +6,12 @@ propagate.
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from netqos.backend import FastPath
+from netqos.backend import FastPath, Withholding
 from netqos.engine.control.reasons import DecisionContext, decision_contexts
 from netqos.engine.control.rounds import Steering, Taken, decide
 from netqos.engine.control.state import (
@@ -20,6 +21,7 @@ from netqos.engine.control.state import (
     tick_interval_s,
     with_applied_values,
 )
+from netqos.errors import NetqosError
 from netqos.model.traffic import Unit
 from netqos.settings.values import LoopSettings
 
@@ -80,6 +82,8 @@ class Controller:
         self.attachment: Attachment | None = None
         self.newest: dict[Unit, DecisionContext] = {}
         self.writes = 0
+        self._withholding: Withholding | None = None
+        self._without_headroom: Mapping[Unit, LoopPolicy] = {}
         self._state = Steering(states={})
         self._schedule = Schedule({}, 0.0)
 
@@ -94,25 +98,40 @@ class Controller:
         states = {unit: self._resume(path, unit, policy) for unit, policy in policies.items()}
         self._state = Steering(states=states, sharing=self._state.sharing)
         self._schedule = Schedule(policies, now_s)
+        self._withholding = path if isinstance(path, Withholding) else None
+        self._without_headroom = {
+            unit: replace(policy, max_headroom_bps=0) for unit, policy in policies.items()
+        }
         self.attachment = attachment
 
     def detach(self) -> None:
-        """Close the fast path and stop scheduling ticks."""
+        """Give the headroom back, close the fast path and stop scheduling ticks."""
         if self.attachment is not None:
+            for context in self.newest.values():
+                with contextlib.suppress(NetqosError, OSError):  # the shaping point may be gone
+                    self._withhold(context, 0)
             self.attachment.path.close()
         self.attachment = None
         self._schedule = Schedule({}, 0.0)
         self.newest.clear()
 
-    def tick(self, now_s: float, settings: LoopSettings) -> tuple[DecisionContext, ...] | None:
-        """Run one tick and return its decisions, or None if no unit is due."""
+    def tick(
+        self, now_s: float, settings: LoopSettings, *, has_bystanders: bool = False
+    ) -> tuple[DecisionContext, ...] | None:
+        """Run one tick and return its decisions, or None if no unit is due. Headroom is taken only for bystanders."""
         attachment, due = self.attachment, self._schedule.due(now_s)
         if attachment is None or not due:
             return None
-        decided = self._run_round(attachment, due)
+        policies = attachment.policies if has_bystanders else self._without_headroom
+        decided = self._run_round(attachment.path, policies, due)
         intervals_s = {unit: self._interval_s(attachment.path, unit, settings) for unit in due}
         self._schedule.advance(intervals_s, now_s)
         return decided
+
+    def _withhold(self, context: DecisionContext, headroom_bps: int) -> None:
+        sample = context.state.base
+        if self._withholding is not None and sample is not None and sample.arrived_bytes is not None:
+            self.writes += self._withholding.withhold(sample.unit, headroom_bps)
 
     def _interval_s(self, path: FastPath, unit: Unit, settings: LoopSettings) -> float:
         return max(path.pace_s(unit), tick_interval_s(self._state.states[unit], settings))
@@ -125,8 +144,9 @@ class Controller:
         )
         return with_applied_values(previous, path.current_ceilings(unit), room_bps)
 
-    def _run_round(self, attachment: Attachment, units: Sequence[Unit]) -> tuple[DecisionContext, ...]:
-        path, policies = attachment.path, attachment.policies
+    def _run_round(
+        self, path: FastPath, policies: Mapping[Unit, LoopPolicy], units: Sequence[Unit]
+    ) -> tuple[DecisionContext, ...]:
         before, samples = self._state, path.sample(units)
         after, decisions = decide(before, samples, policies)
         self._state = after
@@ -141,6 +161,7 @@ class Controller:
                     room_bps=decision.room_bps,
                     guarantees_bps=decision.guarantees_bps,
                 )
+            self._withhold(context, decision.headroom_bps)
         if (listener := self.on_sample) is not None:
             listener(
                 Taken(before=before, after=after, samples=samples, policies=policies, decisions=decisions)

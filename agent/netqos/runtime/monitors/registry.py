@@ -9,10 +9,12 @@ from netqos.host.clock import Clock
 from netqos.model.health import Finding, warning
 from netqos.runtime.monitors.allowances import AllowanceMonitor
 from netqos.runtime.monitors.base import Monitor, Sources
+from netqos.runtime.monitors.bystanders import BystanderMonitor
 from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
 from netqos.runtime.monitors.guarantees import GuaranteeMonitor
 from netqos.runtime.monitors.host_downloads import DownloadsMonitor
 from netqos.runtime.monitors.observer import Observer
+from netqos.runtime.monitors.overload import OverloadMonitor
 from netqos.runtime.monitors.peaks import PeakMonitor
 from netqos.runtime.monitors.throttling import ThrottleMonitor
 from netqos.status.means import RateLog
@@ -34,9 +36,11 @@ class Monitors:
         self._failures: dict[str, Finding] = {}
         self._add("guarantees", GuaranteeMonitor())
         self.allowances = self._add("allowances", AllowanceMonitor())
+        self._add("bystanders", BystanderMonitor())
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.observer = self._add("observer", Observer(rates))
+        self._add("overload", OverloadMonitor())
         self.peaks = self._add("peaks", PeakMonitor())
         self.throttling = self._add("throttling", ThrottleMonitor())
 

@@ -132,7 +132,7 @@ class DecisionWire:
     available to the device, or null if it is never adjusted. `reason` names the term that determined L0's ceiling,
     `reason_text` describes the decision, and `why` holds the figures. In the stream, `missed` counts the lines that a
     slow reader missed just before this one; elsewhere it is 0. All of these describe the one tick; `summary` describes
-    the decision for people, with the rates in `mean`.
+    the decision for people, with the rates in `mean`. `headroom_bps` is the part of `room_bps` that is not lent.
     """
 
     device: str
@@ -152,6 +152,7 @@ class DecisionWire:
     missed: int = 0
     mean: MeanWire
     summary: str
+    headroom_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -41,7 +41,8 @@ class DirectionWire:
     `why` describes the contention state, how contention started, and any such reduction, with the rates of the last
     tick; `summary` describes the load of the last second. `host_bps` is the host's unshaped ingress in that second;
     null for egress, and while the control loop does not measure it. `baseline_bps` is the sustained bandwidth to which
-    the total falls when a burst ends; null unless `node.baseline` applies.
+    the total falls when a burst ends; null unless `node.baseline` applies. `headroom_bps` is the part of `room_bps`
+    that is not lent, so that the queue outside the node drains; 0 for egress.
     """
 
     total_bps: int | None
@@ -56,6 +57,7 @@ class DirectionWire:
     summary: str
     host_bps: int | None = None
     baseline_bps: int | None = None
+    headroom_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,7 +17,7 @@ from netqos.cluster.model.resources import JOBS, REPLICA_SETS
 from netqos.cluster.model.selectors import Constraints, Taint, Toleration
 from netqos.cluster.model.workloads import parse_workload
 from netqos.cluster.state.view import View
-from netqos.koordinator.load import DirectionLoad, Load, PodLoad
+from netqos.koordinator.load import DirectionLoad, Load, PodLoad, decode_load, encode_load
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import MODE_LABEL, Mode
 from netqos.settings.values import Settings
@@ -124,6 +124,14 @@ def test_utilisation_counts_the_listed_levels_of_current_reports(cluster):
         for one in ("hot", "bounded", "unbounded", "stale", "future")
     ]
     assert [one and one.percent for one in found] == [60, 50, 30, None, None]
+
+
+@pytest.mark.parametrize(("mbps", "percent"), [(PerLevel(0, 0, 80), 100), (PerLevel(80, 0, 0), 0)])
+def test_headroom_counts_for_the_level_that_it_slows(cluster, mbps, percent):
+    ingress = DirectionLoad(total_bps=100 * M, rates_bps=mbps.map(lambda rate: rate * M), headroom_bps=20 * M)
+    text = encode_load(Load(period_s=60, directions=PerDirection(tx=DirectionLoad(), rx=ingress)))
+    cluster.view.loads.put("hot", NodeLoad(name="hot", renewed_s=NOW_S, load=decode_load(text)))
+    assert utilisation(cluster.view, cluster.area("hot"), NOW_S).percent == percent
 
 
 def test_areas_follow_labels_and_specs(cluster):

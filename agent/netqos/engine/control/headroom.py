@@ -1,0 +1,149 @@
+"""Lend less of the ingress total while more than the total keeps arriving (see docs/loop.md).
+
+Shaping limits what is delivered. More arrives, by the shaper's own drops and by every slow start, and keeps the queue
+outside the node full. The headroom grows quickly while that lasts, and shrinks slowly otherwise.
+
+Rates are bits per second. A load is the arriving rate as a fraction of the room: the total less host traffic.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from netqos.model.desired import Band
+from netqos.model.levels import Level, PerLevel
+from netqos.model.traffic import UnitSample
+
+MIN_WINDOW_S, MIN_WINDOW_BYTES = 0.015, 400_000
+"""A window spans six GSO packets, also on a slow line."""
+
+AVERAGING_S = 0.15
+
+FULL_WINDOWS, FULL_LOAD, FULL_MEAN_LOAD = 3, 1.003, 0.9
+"""The line is full from this many windows in a row above this load, at this mean load.
+
+A calm download exceeds the room in single windows, and senders that catch up after a pause have a low mean.
+"""
+
+GROWTH, DECAY = 0.02, 0.001
+"""The change in one window, as a fraction of the room. So the line is full in about one window of twenty."""
+
+IDLE_LOAD = 0.5
+"""Below this mean load, all headroom is given back."""
+
+FAST_LINE, FAST_LINE_S = 1.2, 1.0
+"""A full line pins arrivals just above the total. This multiple shows a faster one, and stops growth this long."""
+
+MIN_LENT = 0.02
+"""The fraction of the room that is always lent. An HTB root that is slower than the guarantees in use runs up a debt
+of tokens, and then lends nothing for up to a minute.
+"""
+
+FLOOD_LOAD, FLOOD_S = 0.99, 2.0
+"""Headroom is useless if the mean load stays this high for this long, although nearly all of it is taken."""
+
+MIN_BACKOFF_S, MAX_BACKOFF_S = 5.0, 20.0
+"""A longer pause would let a tenant turn the headroom off with a rare flood."""
+
+_NO_RATES = PerLevel(0, 0, 0)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HeadroomState:
+    """The headroom `bps`, taken under the limit `max_bps`.
+
+    `base` starts the current window. `mean_load` and the delivered `mean_rates_bps` cover about `AVERAGING_S`.
+    `flooded_s` is the time for which the headroom has been useless. It does not grow before `paused_until_s`, and
+    `backoff_s` was the pause after the last flood.
+    """
+
+    bps: int = 0
+    max_bps: int = 0
+    base: UnitSample | None = None
+    mean_load: float = 0.0
+    mean_rates_bps: PerLevel[int] = _NO_RATES
+    full_windows: int = 0
+    flooded_s: float = 0.0
+    paused_until_s: float = 0.0
+    backoff_s: float = 0.0
+
+
+def update(
+    state: HeadroomState,
+    sample: UnitSample,
+    *,
+    room_bps: int,
+    host_bps: int,
+    bands: PerLevel[Band],
+    max_bps: int,
+) -> HeadroomState:
+    """Process one sample.
+
+    A new limit, which follows from every new total, starts without headroom. So headroom in use proves that the path
+    carries the current total, and cannot hide a slow path from the capacity estimator.
+    """
+    if max_bps != state.max_bps:
+        state = HeadroomState(max_bps=max_bps, paused_until_s=state.paused_until_s, backoff_s=state.backoff_s)
+    base, now_s = state.base, sample.taken_at_s
+    if not max_bps or sample.arrived_bytes is None:
+        return state
+    if state.bps > room_bps // 2:  # host traffic has shrunk the room within this window
+        state = replace(state, bps=room_bps // 2)
+    if base is None or base.arrived_bytes is None:
+        return replace(state, base=sample)
+    window_s = now_s - base.taken_at_s
+    if window_s < max(MIN_WINDOW_S, 8 * MIN_WINDOW_BYTES / room_bps):
+        return state
+    load = 8 * max(0, sample.arrived_bytes - base.arrived_bytes) / window_s / room_bps
+    state = _add_window(state, base, sample, load)
+    if load * room_bps + host_bps >= FAST_LINE * (room_bps + host_bps):
+        state = replace(state, paused_until_s=max(state.paused_until_s, now_s + FAST_LINE_S))
+    limit_bps = min(max_bps, room_bps // 2, _lent_bps(state.mean_rates_bps, bands, room_bps))
+    is_useless = (
+        state.bps > 0 and state.bps >= limit_bps - GROWTH * room_bps and state.mean_load >= FLOOD_LOAD
+    )
+    flooded_s = state.flooded_s + window_s if is_useless else 0.0
+    if flooded_s >= FLOOD_S:
+        return _back_off(state, now_s)
+    return replace(
+        state, bps=max(0, min(_desired_bps(state, room_bps, now_s), limit_bps)), flooded_s=flooded_s
+    )
+
+
+def _add_window(state: HeadroomState, base: UnitSample, sample: UnitSample, load: float) -> HeadroomState:
+    window_s = sample.taken_at_s - base.taken_at_s
+    weight = min(1.0, window_s / AVERAGING_S)
+
+    def mean_bps(level: Level) -> int:
+        rate_bps = 8 * (sample.level_bytes[level] - base.level_bytes[level]) / window_s
+        return round(weight * rate_bps + (1 - weight) * state.mean_rates_bps[level])
+
+    return replace(
+        state,
+        base=sample,
+        mean_load=weight * load + (1 - weight) * state.mean_load,
+        mean_rates_bps=PerLevel(*map(mean_bps, Level)),
+        full_windows=state.full_windows + 1 if load > FULL_LOAD else 0,
+    )
+
+
+def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) -> int:
+    """Return the part of the room that can be taken, because no level uses it within its guarantee."""
+    guaranteed_bps = sum(min(rates_bps[level], bands[level].guarantee_bps) for level in Level)
+    return round((1 - MIN_LENT) * room_bps) - guaranteed_bps
+
+
+def _desired_bps(state: HeadroomState, room_bps: int, now_s: float) -> int:
+    if state.mean_load < IDLE_LOAD:
+        return 0
+    is_full = state.full_windows >= FULL_WINDOWS and state.mean_load >= FULL_MEAN_LOAD
+    return state.bps + round(room_bps * (GROWTH if is_full and now_s >= state.paused_until_s else -DECAY))
+
+
+def _back_off(state: HeadroomState, now_s: float) -> HeadroomState:
+    """Give the headroom back and pause. The pause doubles while one flood lasts."""
+    is_same_flood = now_s - state.paused_until_s < MAX_BACKOFF_S
+    backoff_s = (
+        min(max(2 * state.backoff_s, MIN_BACKOFF_S), MAX_BACKOFF_S) if is_same_flood else MIN_BACKOFF_S
+    )
+    return replace(state, bps=0, flooded_s=0.0, paused_until_s=now_s + backoff_s, backoff_s=backoff_s)

@@ -1,0 +1,42 @@
+"""Count the bytes that the IFB's tree drops, of which a qdisc counts only the packets. No I/O."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from netqos.linux import tc
+from netqos_tc.htb.queue_lengths import gso_bytes
+from netqos_tc.kernel.nftables.edge_traffic import ETHERNET_BYTES
+
+_IP_TCP_BYTES: Final = 52  # IPv4, and TCP with timestamps
+
+
+def with_segment_headers(size: int, packets: int, *, mtu: int) -> int:
+    """Estimate HTB's count for an nft counter, which has no Ethernet headers, and a GRO packet's others only once."""
+    payload = size - _IP_TCP_BYTES * packets
+    segments = max(packets, payload // (mtu - _IP_TCP_BYTES))
+    return payload + segments * (ETHERNET_BYTES + _IP_TCP_BYTES)
+
+
+class DroppedBytes:
+    """`total` grows by the bytes that were redirected to the IFB, and that its root qdisc neither sent nor holds."""
+
+    def __init__(self, mtu: int) -> None:
+        """Start without a reading."""
+        self.total = 0
+        self._packet_bytes = gso_bytes(mtu)
+        self._drops: int | None = None
+        self._missing_bytes = 0
+
+    def is_outdated(self, root: tc.Counters) -> bool:
+        """Check whether packets were dropped since the last reading."""
+        return root.drops != self._drops
+
+    def add(self, root: tc.Counters, redirected_bytes: int) -> None:
+        """Add a reading. A packet that arrived between its two parts counts as dropped until the next one."""
+        missing_bytes = redirected_bytes - root.sent_bytes - root.backlog_bytes
+        if self._drops is not None:
+            # These bounds keep a counter that has restarted from looking like traffic.
+            max_bytes = (max(0, root.drops - self._drops) + 1) * self._packet_bytes
+            self.total += min(max(missing_bytes - self._missing_bytes, -self._packet_bytes), max_bytes)
+        self._drops, self._missing_bytes = root.drops, missing_bytes

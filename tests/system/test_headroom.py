@@ -1,0 +1,181 @@
+"""Ingress headroom with the default policy, behind a line that has its own queue of 20 ms."""
+
+import contextlib
+import json
+import re
+import statistics
+import time
+
+import pytest
+
+from bench.line import add_line
+from netqos.model.levels import Level
+from netqos.rig import devices
+from netqos.rig.daemon import workload
+from netqos.rig.networks import Network
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, UdpFlood
+from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.ordinarynode import recommended
+from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
+from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
+from testbed.waiting import pause, wait_until
+from tests.system.edgenode import M, datapaths
+
+pytestmark = [pytest.mark.kernel("veth", "tbf", "bridge", "u32"), pytest.mark.serial, pytest.mark.emulable]
+
+LINE_BPS, TOTAL_BPS = 100 * M, 98 * M
+LEVELS = {"service": Level.L1, "db": Level.L0, "batch1": Level.L2, "batch2": Level.L2}
+DOWNLOADS, FETCHES = Job(64), Job(16, object_bytes=M)
+on_tc = pytest.mark.parametrize("datapath", datapaths("tc"))
+on_both = pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
+
+
+@contextlib.contextmanager
+def node(datapath, *, line_bps=LINE_BPS, has_service=True):
+    with Rig(tuple(LEVELS), network=Network(hop=True)) as rig:
+        add_line(rig, line_bps)
+        workloads = [workload(rig, name, level) for name, level in LEVELS.items()]
+        with (
+            thin_flow(rig.wire, rig.pod("service"), rig.pod("service").address, HEARTBEAT) as ask,
+            recommended(rig, datapath, workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS) as daemon,
+        ):
+            if has_service:
+                ask(120)
+            yield daemon
+
+
+def downloading(rig, job=DOWNLOADS):
+    return batch_job(job, [rig.pod("batch1"), rig.pod("batch2")], rig.wire)
+
+
+def ingress(daemon):
+    return daemon.client.get("/v1/status")["directions"]["rx"]
+
+
+def sampled(read, seconds):
+    values, end_s = [], time.monotonic() + seconds
+    while time.monotonic() < end_s:
+        values.append(read())
+        pause(0.1)
+    return values
+
+
+def line_queue_ms(rig):
+    def read():
+        shown = rig.hop.run(["tc", "-json", "-s", "qdisc", "show", "dev", devices.NEAR, "root"]).stdout
+        return 8000 * json.loads(shown)[0]["backlog"] / LINE_BPS
+
+    return statistics.median(sampled(read, 2))
+
+
+def assert_line_drains(rig):
+    def check():
+        assert line_queue_ms(rig) < 5
+
+    pause(3)
+    assert_unless_stalled(check)
+
+
+def root_rate(rig):
+    shown = rig.node.run(["tc", "class", "show", "dev", "netqos-ifb", "classid", "4e52:1"]).stdout
+    return re.search(r"rate (\S+)", shown)[1]
+
+
+@on_both
+def test_the_lines_queue_drains_beside_downloads_and_fetches(datapath):
+    with node(datapath) as daemon:
+        for job in (DOWNLOADS, FETCHES):
+            with downloading(daemon.rig, job):
+                assert_line_drains(daemon.rig)
+        decisions = daemon.client.get("/v1/history")["decisions"]
+        taken = max(decisions, key=lambda decision: decision["headroom_bps"])
+        assert 0 < taken["headroom_bps"] <= 0.2 * TOTAL_BPS
+        assert taken["contention"]
+        assert "headroom" in taken["summary"]
+        assert ingress(daemon)["total_bps"] == TOTAL_BPS
+        wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
+
+
+@on_tc
+@pytest.mark.kernel("bbr")
+def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath):
+    with node(datapath) as daemon, downloading(daemon.rig, Job(16, "bbr")):
+        assert_line_drains(daemon.rig)
+
+
+@on_tc
+def test_the_lines_queue_drains_beside_the_hosts_downloads(datapath):
+    with node(datapath) as daemon, batch_job(Job(32), [daemon.rig.node], daemon.rig.wire):
+        assert_line_drains(daemon.rig)
+
+
+@on_tc
+def test_batch_work_alone_keeps_the_whole_total(datapath):
+    with node(datapath, has_service=False) as daemon, downloading(daemon.rig):
+        assert not any(sampled(lambda: ingress(daemon)["headroom_bps"], 3))
+        assert line_queue_ms(daemon.rig) > 10
+
+
+@on_tc
+@pytest.mark.kernel("bbr")
+@pytest.mark.parametrize(("congestion", "line_bps"), [("cubic", LINE_BPS), ("bbr", 10 * LINE_BPS)])
+def test_one_steady_download_loses_next_to_nothing(datapath, congestion, line_bps):
+    with node(datapath, line_bps=line_bps) as daemon, downloading(daemon.rig, Job(1, congestion)):
+        pause(2)
+
+        def check():
+            assert statistics.mean(sampled(lambda: ingress(daemon)["headroom_bps"], 3)) < 0.03 * TOTAL_BPS
+
+        assert_unless_stalled(check)
+
+
+@on_tc
+def test_headroom_takes_no_guarantee(datapath):
+    with node(datapath) as daemon, BulkFlows() as flows:
+        rig = daemon.rig
+        db, batch = (
+            flows.open(rig.pod(name), rig.wire, rig.wire.address, streams=32, is_download=True)
+            for name in ("db", "batch1")
+        )
+        flows.start()
+        wait_until(lambda: ingress(daemon)["headroom_bps"])
+        shares = {db: 0.4, batch: 0.3}
+        expected = {
+            port: at_least(0.95 * share * TOTAL_BPS, burst_bytes=GSO_BYTES) for port, share in shares.items()
+        }
+        assert_rates(flows.received, expected, within_s=5, windows=2, window_s=2)
+
+
+@on_tc
+def test_headroom_is_given_back_during_a_flood(datapath):
+    with node(datapath) as daemon:
+        rig = daemon.rig
+        flood = UdpFlood(rig.wire, (rig.pod("batch1").address, 9), Datagrams(rate_bps=130 * M))
+        flood.start()
+        try:
+            wait_until(lambda: ingress(daemon)["headroom_bps"] > 0.15 * TOTAL_BPS)
+            wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
+            assert not any(sampled(lambda: ingress(daemon)["headroom_bps"], 3))
+            assert ingress(daemon)["contention"]
+        finally:
+            flood.stop()
+
+
+@on_tc
+def test_headroom_is_no_drift_and_ends_with_the_daemon_or_its_successor(datapath):
+    with node(datapath) as daemon:
+        rig, whole = daemon.rig, root_rate(daemon.rig)
+        with downloading(rig):
+            wait_until(lambda: ingress(daemon)["headroom_bps"] > 0.04 * TOTAL_BPS)
+            pause(1)
+            assert daemon.client.get("/v1/status")["backends"]["tc"]["repairs"] == 0
+            assert daemon.stop() == 0
+            assert root_rate(rig) == whole
+            daemon.start()
+            wait_until(lambda: ingress(daemon)["headroom_bps"] > 0.04 * TOTAL_BPS)
+            daemon.kill()
+        assert root_rate(rig) != whole
+        daemon.start()
+        wait_until(lambda: root_rate(rig) == whole)

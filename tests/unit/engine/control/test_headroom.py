@@ -1,0 +1,139 @@
+"""The control of ingress arrivals, against senders that are a function of the delivered rate."""
+
+import itertools
+from dataclasses import replace
+
+import pytest
+
+from netqos.engine.capacity.limits import limit_desired_state
+from netqos.engine.capacity.state import AppliedTotal
+from netqos.engine.control.headroom import update
+from netqos.engine.control.reason_text import describe_decision
+from netqos.engine.control.reasons import DecisionContext, derive_reasons
+from netqos.engine.control.state import initial_state, loop_policy
+from netqos.engine.control.step import step
+from netqos.model.desired import NOTHING, Band, DesiredDirection
+from netqos.model.levels import Direction, PerDirection, PerLevel
+from netqos.model.traffic import Unit, UnitSample
+from netqos.settings.values import LoopSettings, Settings
+
+M = 10**6
+TOTAL, TICK_S, LINE = 1000 * M, 0.02, 1.02
+UNIT = Unit(Direction.RX, "netqos-ifb")
+LEVELS = DesiredDirection(
+    total_bps=TOTAL,
+    levels=PerLevel(400, 300, 300).map(lambda mbps: Band(guarantee_bps=mbps * M, ceiling_bps=TOTAL)),
+)
+DESIRED = replace(NOTHING, directions=PerDirection(tx=LEVELS, rx=LEVELS))
+
+
+def policy_of(desired=DESIRED, unit=UNIT, **settings):
+    return loop_policy(desired, unit, LoopSettings(**settings), lends=True)
+
+
+class Node:
+    """L2 is greedy, and L0 and L1 receive the fixed fractions `others` of the total."""
+
+    def __init__(self, others=(0, 0)):
+        self.policy, self.state, self._others = policy_of(), initial_state(), others
+        self._sample = UnitSample(
+            unit=UNIT,
+            taken_at_s=0.0,
+            level_bytes=PerLevel(0, 0, 0),
+            backlogged=True,
+            offered_bytes=0,
+            arrived_bytes=0,
+        )
+
+    def run(self, seconds, arriving):
+        """Return each tick's headroom. It, and the argument and result of `arriving`, are fractions of the total."""
+        return [self._tick(arriving) for _ in range(round(seconds / TICK_S))]
+
+    def _tick(self, arriving):
+        last, size = self._sample, TOTAL * TICK_S / 8
+        delivered = (self.policy.total_bps - self.state.headroom.bps) / TOTAL
+        shares = zip(last.level_bytes, (*self._others, delivered - sum(self._others)), strict=True)
+        self._sample = replace(
+            last,
+            taken_at_s=last.taken_at_s + TICK_S,
+            level_bytes=PerLevel(*(count + round(share * size) for count, share in shares)),
+            arrived_bytes=last.arrived_bytes + round(arriving(delivered) * size),
+        )
+        self.state, self.decision = step(self.state, self._sample, self.policy)
+        return self.state.headroom.bps / TOTAL
+
+
+def losing(excess):
+    return lambda delivered: min(LINE, delivered + excess)
+
+
+@pytest.mark.parametrize("excess", [0.03, 0.1, 0.16])
+def test_headroom_settles_at_the_excess_within_a_second_and_is_given_back(excess):
+    node = Node()
+    node.run(1, losing(excess))
+    # Arrivals may exceed the total by 0.3%, and then by three windows of decay, before a step of 2%.
+    assert all(excess - 0.007 < taken < excess + 0.018 for taken in node.run(10, losing(excess)))
+    assert node.run(4, losing(0))[-1] == 0
+
+
+def test_a_link_with_headroom_stays_in_contention_and_says_why():
+    node = Node()
+    node.run(5, losing(0.16))
+    why = derive_reasons(DecisionContext(node.decision, node.policy, node.state))
+    assert node.decision.contention
+    assert node.decision.room_bps == TOTAL
+    assert why.contention.used_bps == pytest.approx(why.contention.total_bps, rel=0.03)
+    assert "headroom" in describe_decision(why)
+
+
+@pytest.mark.parametrize(
+    "loads",
+    [(1.1, 0.9), (1.02, 1.02, 0.96), (0.3, 1.02, 1.02, 1.02), (1.6, 1.4, 1.5, 0.9, 0.9)],
+    ids=["GSO packets", "sawtooth", "catching up", "faster line"],
+)
+def test_arrivals_that_fill_no_line_cost_nothing(loads):
+    pattern = itertools.cycle(loads)
+    assert max(Node().run(5, lambda _: next(pattern))) == 0
+
+
+@pytest.mark.parametrize(("others", "limit"), [((0, 0), 0.2), ((0.3, 0.3), 0.08), ((0.4, 0.3), 0)])
+def test_headroom_stays_within_its_limit_and_what_is_lent(others, limit):
+    assert Node(others).run(2, lambda _: LINE)[-1] == pytest.approx(limit, abs=0.001)
+
+
+def test_headroom_shrinks_at_once_with_the_room():
+    node = Node()
+    node.run(2, lambda _: LINE)
+    held = node.state.headroom
+    after = update(
+        held, held.base, room_bps=100 * M, host_bps=900 * M, bands=LEVELS.levels, max_bps=held.max_bps
+    )
+    assert (held.bps, after.bps) == (200 * M, 50 * M)
+
+
+def test_a_flood_gets_the_headroom_back_for_ever_longer():
+    taken = Node().run(90, lambda _: LINE)
+    pauses_s = [
+        round(len(list(ticks)) * TICK_S) for is_taken, ticks in itertools.groupby(taken, bool) if not is_taken
+    ]
+    assert pauses_s[1:5] == [5, 10, 20, 20]
+
+
+@pytest.mark.parametrize(("is_estimate", "lowest_mbps"), [(True, 800), (False, 760)])
+def test_headroom_does_not_add_to_the_estimators_cut(is_estimate, lowest_mbps):
+    node = Node()
+    node.run(2, losing(0.1))
+    limits = {UNIT: AppliedTotal(950 * M, is_estimate=is_estimate)}
+    node.policy = policy_of(limit_desired_state(DESIRED, limits, Settings()))
+    taken = node.run(2, lambda _: LINE)
+    assert taken[0] == 0
+    assert 950 - 1000 * max(taken) == pytest.approx(lowest_mbps)
+
+
+@pytest.mark.parametrize(
+    "policy", [policy_of(ingress_headroom=0), policy_of(unit=Unit(Direction.TX, "eth0"))]
+)
+def test_none_is_taken_if_it_is_off_or_for_egress(policy):
+    node = Node()
+    node.policy = policy
+    assert max(node.run(2, losing(0.1))) == 0
