@@ -72,6 +72,8 @@ async def serve(config: Path) -> None:
     logs.install()
     try:
         await Supervisor(source=source, snapshots=snapshots, first=first, logs=logs, clock=clock).run()
+    except ExceptionGroup:  # a task has failed, and `run` has logged the traceback
+        raise SystemExit(1) from None
     finally:
         logs.close()
 
