@@ -52,13 +52,13 @@ def gso_bytes(mtu: int) -> int:
 
 
 def with_small_packet_room(limit: int, *, mtu: int) -> int:
-    """Round a queue's length up to one byte less than a whole number of full-size frames.
+    """Lengthen a queue so that three quarters of a frame remain after its last full-size frame.
 
     Bulk flows fill a queue with such frames, and only the remainder is left for a DNS query. With a remainder of 32
-    bytes, ten uploads cost 5 to 12 percent of the queries.
+    bytes, ten uploads cost 5 to 12 percent of the queries. A larger one would admit another nearly full frame.
     """
     frame = mtu + _ETHERNET_HEADER
-    return (limit // frame + 1) * frame - 1
+    return max(limit, limit // frame * frame + frame * 3 // 4)
 
 
 def limited_queue_bps(guaranteed_bps: int, *, ceiling_bps: int) -> int:

@@ -170,7 +170,7 @@ def test_a_kernel_without_fq_codel_falls_back_to_bfifo_with_a_finding(
 
 @pytest.mark.parametrize(
     ("has_long_queues", "queue_ms", "limit"),
-    [(False, None, 151_399), (False, 30, 225_585), (True, None, 1_500_373), (True, 30, 225_585)],
+    [(False, None, 151_021), (False, 30, 225_207), (True, None, 1_500_000), (True, 30, 225_207)],
 )
 def test_behind_an_overflowing_link_l2_queues_longer_unless_a_time_is_configured(
     has_long_queues: bool, queue_ms: int | None, limit: int
@@ -178,18 +178,18 @@ def test_behind_an_overflowing_link_l2_queues_longer_unless_a_time_is_configured
     """L2 queues 40 ms at its ceiling instead of 20 ms at its guarantee. L0 and the fixed leaves do not change."""
     found = planted(None, handles.IFB_INDEX, queue_ms, has_long_queues=has_long_queues)
     assert found[MINOR].limit == limit
-    assert found[0x1002] == LeafQueueSpec(kind="tbf", limit=4 * 1514 - 1, split_bytes=2277)
-    assert found[handles.UNKNOWN].limit == (225_585 if queue_ms else 151_399)
+    assert found[0x1002] == LeafQueueSpec(kind="tbf", limit=5677, split_bytes=2277)
+    assert found[handles.UNKNOWN].limit == (225_207 if queue_ms else 151_021)
 
 
 @pytest.mark.parametrize(
     ("limit_bps", "level_ceiling_bps", "has_tbf", "kind", "limit"),
     [
-        (M, 300 * M, True, "tbf", 6055),
-        (10 * M, 300 * M, True, "tbf", 25_737),
-        (None, 10 * M, True, "tbf", 25_737),
-        (28 * M, 300 * M, True, "bfifo", 71_157),
-        (M, 300 * M, False, "bfifo", 71_157),
+        (M, 300 * M, True, "tbf", 5677),
+        (10 * M, 300 * M, True, "tbf", 25_359),
+        (None, 10 * M, True, "tbf", 25_359),
+        (28 * M, 300 * M, True, "bfifo", 70_779),
+        (M, 300 * M, False, "bfifo", 70_779),
     ],
 )
 def test_a_leaf_splits_gso_packets_under_any_low_ceiling(
