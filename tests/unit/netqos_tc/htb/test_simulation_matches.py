@@ -66,8 +66,7 @@ def test_classes_and_queues_match(total: int, count: int) -> None:
             assert isinstance(queue, LeafQueueSpec)
             assert (one.prio, one.quantum) == (spec.prio, spec.quantum)
             assert (
-                with_small_packet_room(round(fluid.limits[minor - handles.FIRST_POD]), mtu=1500)
-                == queue.limit
+                with_small_packet_room(int(fluid.limits[minor - handles.FIRST_POD]), mtu=1500) == queue.limit
             )
 
 
