@@ -209,14 +209,16 @@ class TreeSampler:
             if len(replies) == len(edge_table.COUNTERS):
                 forwarded, _thin = map(nft.read_counter, replies)
                 redirected += with_segment_headers(*forwarded, mtu=self._tree.planned.mtu)
-            self._dropped.add(self._root, redirected)
+            self._dropped.add(self._root, redirected, other_nic_bytes=self._other_nic_bytes())
         queued = self._root.backlog_bytes - self._local.backlog_bytes
         return sum(self._level_bytes) + queued + self._dropped.total
 
     def _bytes_beside_total(self) -> int:
         """Read the bytes that reached the IFB without crossing an uplink."""
-        from_other_nics = sum(map(htb.read_sent_bytes, self._other_nics.run()))
-        return self._local.sent_bytes + self._local.backlog_bytes + from_other_nics
+        return self._local.sent_bytes + self._local.backlog_bytes + self._other_nic_bytes()
+
+    def _other_nic_bytes(self) -> int:
+        return sum(map(htb.read_sent_bytes, self._other_nics.run()))
 
     def _read_offered_bytes(self) -> None:
         """Read the bytes redirected to the IFB, unless no packet has reached it since the last time."""

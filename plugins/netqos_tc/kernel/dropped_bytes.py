@@ -26,17 +26,18 @@ class DroppedBytes:
         self.total = 0
         self._packet_bytes = gso_bytes(mtu)
         self._drops: int | None = None
-        self._missing_bytes = 0
+        self._missing_bytes = self._other_nic_bytes = 0
 
     def is_outdated(self, root: tc.Counters) -> bool:
         """Check whether packets were dropped since the last reading."""
         return root.drops != self._drops
 
-    def add(self, root: tc.Counters, redirected_bytes: int) -> None:
+    def add(self, root: tc.Counters, redirected_bytes: int, *, other_nic_bytes: int) -> None:
         """Add a reading. A packet that arrived between its two parts counts as dropped until the next one."""
         missing_bytes = redirected_bytes - root.sent_bytes - root.backlog_bytes
-        if self._drops is not None:
+        # The drops of a limit on another NIC have crossed no uplink, and cannot be told from the others.
+        if self._drops is not None and other_nic_bytes == self._other_nic_bytes:
             # These bounds keep a counter that has restarted from looking like traffic.
             max_bytes = (max(0, root.drops - self._drops) + 1) * self._packet_bytes
             self.total += min(max(missing_bytes - self._missing_bytes, -self._packet_bytes), max_bytes)
-        self._drops, self._missing_bytes = root.drops, missing_bytes
+        self._drops, self._missing_bytes, self._other_nic_bytes = root.drops, missing_bytes, other_nic_bytes

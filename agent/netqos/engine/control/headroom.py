@@ -25,8 +25,11 @@ FULL_WINDOWS, FULL_LOAD, FULL_MEAN_LOAD = 3, 1.003, 0.9
 A calm download exceeds the room in single windows, and senders that catch up after a pause have a low mean.
 """
 
-GROWTH, DECAY = 0.02, 0.001
-"""The change in one window, as a fraction of the room. So the line is full in about one window of twenty."""
+GROWTH, DECAY_PER_S = 0.02, 0.05
+"""The growth in a full window, and the decay otherwise, as fractions of the room.
+
+The decay goes by time, because the start of a steady download would otherwise cost a slow line for many seconds.
+"""
 
 IDLE_LOAD = 0.5
 """Below this mean load, all headroom is given back."""
@@ -106,7 +109,9 @@ def update(
     if flooded_s >= FLOOD_S:
         return _back_off(state, now_s)
     return replace(
-        state, bps=max(0, min(_desired_bps(state, room_bps, now_s), limit_bps)), flooded_s=flooded_s
+        state,
+        bps=max(0, min(_desired_bps(state, room_bps, now_s=now_s, window_s=window_s), limit_bps)),
+        flooded_s=flooded_s,
     )
 
 
@@ -133,11 +138,12 @@ def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) ->
     return round((1 - MIN_LENT) * room_bps) - guaranteed_bps
 
 
-def _desired_bps(state: HeadroomState, room_bps: int, now_s: float) -> int:
+def _desired_bps(state: HeadroomState, room_bps: int, *, now_s: float, window_s: float) -> int:
     if state.mean_load < IDLE_LOAD:
         return 0
     is_full = state.full_windows >= FULL_WINDOWS and state.mean_load >= FULL_MEAN_LOAD
-    return state.bps + round(room_bps * (GROWTH if is_full and now_s >= state.paused_until_s else -DECAY))
+    change = GROWTH if is_full and now_s >= state.paused_until_s else -DECAY_PER_S * window_s
+    return state.bps + round(change * room_bps)
 
 
 def _back_off(state: HeadroomState, now_s: float) -> HeadroomState:
