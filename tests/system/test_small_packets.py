@@ -5,7 +5,7 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.node import Rig
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.batchjobs import Job, batch_job
 from testbed.namespaces.ordinarynode import recommended
 from testbed.namespaces.thinflows import DNS, thin_flow
 from testbed.rates import assert_unless_stalled
@@ -13,6 +13,8 @@ from testbed.waiting import pause
 from tests.system.edgenode import M, datapaths
 
 pytestmark = [pytest.mark.serial, pytest.mark.emulable]
+
+UPLOADS = Job(10, is_upload=True)
 
 
 @pytest.fixture(scope="module")
@@ -27,9 +29,7 @@ def daemon(request):
 
 
 def queries_beside_uploads(rig, sender):
-    with thin_flow(sender, rig.wire, rig.wire.address, DNS) as ask, BulkFlows() as flows:
-        flows.open(sender, rig.wire, rig.wire.address, streams=10)
-        flows.start()
+    with thin_flow(sender, rig.wire, rig.wire.address, DNS) as ask, batch_job(UPLOADS, [sender], rig.wire):
         pause(1)
         return ask(3).result()
 
