@@ -127,9 +127,8 @@ class _TreeBuilder:
         """Add an uplink's host and critical leaves, and the control leaf with its filters."""
         l0_bps = self._parameters.ceiling_bps(Level.L0)
         rate_bps = self._factory.rates[Level.L0].host_bps
-        host = params.leaf_shape(
-            Level.L0, rate_bps // 2, l0_bps, mtu=self._mtu
-        )  # the other half is for thin flows
+        # Each of the two leaves shares its rate with its leaf for thin flows.
+        host = params.leaf_shape(Level.L0, rate_bps // 2, l0_bps, mtu=self._mtu)
         for minor in handles.HOST_LEAVES:
             self._put_leaf(specs, minor, Level.L0, host, prio=0, weight=params.HOST_WEIGHT)
             self._put_queue(specs, minor, Level.L0)

@@ -35,7 +35,7 @@ class DroppedBytes:
     def add(self, root: tc.Counters, redirected_bytes: int, *, other_nic_bytes: int) -> None:
         """Add a reading. A packet that arrived between its two parts counts as dropped until the next one."""
         missing_bytes = redirected_bytes - root.sent_bytes - root.backlog_bytes
-        # The drops of a limit on another NIC have crossed no uplink, and cannot be told from the others.
+        # The drops of a limit on another NIC have crossed no uplink, but the root qdisc counts them too.
         if self._drops is not None and other_nic_bytes == self._other_nic_bytes:
             # These bounds keep a counter that has restarted from looking like traffic.
             max_bytes = (max(0, root.drops - self._drops) + 1) * self._packet_bytes
