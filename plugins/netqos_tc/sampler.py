@@ -25,9 +25,10 @@ from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Unit, UnitSample
 from netqos_tc.classifier import edge_table
 from netqos_tc.htb.adjustable import AdjustableClasses
+from netqos_tc.htb.params import ETHERNET_BYTES
 from netqos_tc.kernel.dropped_bytes import DroppedBytes, with_segment_headers
 from netqos_tc.kernel.nftables import nft
-from netqos_tc.kernel.nftables.edge_traffic import ETHERNET_BYTES, EdgeReading, EdgeTotals
+from netqos_tc.kernel.nftables.edge_traffic import EdgeReading, EdgeTotals
 from netqos_tc.kernel.tc import htb, redirect
 from netqos_tc.model import handles
 
@@ -229,6 +230,7 @@ class TreeSampler:
 
     def _read_with_edge(self, counters: Query, received_bytes: int, now_s: float) -> int:
         """Read the bytes that tc and the edge table redirected, and return the device bytes to report."""
+        # At the ingress hook, nftables counts a packet without its Ethernet header.
         counts = [size + ETHERNET_BYTES * packets for size, packets in map(nft.read_counter, counters.run())]
         forwarded, thin = counts if len(counts) == len(edge_table.COUNTERS) else (0, 0)
         local = self._bytes_beside_total()

@@ -20,6 +20,7 @@ TICK_NS: Final = 64
 """One scheduler tick is 2**6 ns on every kernel (PSCHED_SHIFT in include/net/pkt_sched.h)."""
 
 MAX_TICKS: Final = 2**32 - 1
+ETHERNET_BYTES: Final = 14
 FRAME_HEADER: Final = 18
 """An Ethernet header with one VLAN tag. HTB counts it, but not the preamble, gap or checksum."""
 

@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Final
 
 from netqos.model.quantities import bytes_per_s
-from netqos_tc.htb.params import FLOOR_BPS, FRAME_HEADER, frame_bytes
+from netqos_tc.htb.params import ETHERNET_BYTES, FLOOR_BPS, FRAME_HEADER, frame_bytes
 
 UNKNOWN_QUEUE_BPS: Final = 10**9
 """The rate that queues are sized for when the link capacity is unknown."""
@@ -29,7 +29,6 @@ FAIR_FLOWS: Final = 64
 """The fq_codel flows per leaf. 64 take 4.4 KiB; the default of 1024 would take 70 KiB per workload."""
 
 _MEGA: Final = 1_000_000
-_ETHERNET_HEADER: Final = 14
 _GSO_PAYLOAD: Final = 64 * 1024
 _SEGMENT_HEADERS: Final = 72
 """IPv6 and TCP headers with timestamps; IPv4 and UDP headers are smaller."""
@@ -57,7 +56,7 @@ def with_small_packet_room(limit: int, *, mtu: int) -> int:
     Bulk flows fill a queue with such frames, and only the remainder is left for a DNS query. With a remainder of 32
     bytes, ten uploads cost 5 to 12 percent of the queries. A larger one would admit another nearly full frame.
     """
-    frame = mtu + _ETHERNET_HEADER
+    frame = mtu + ETHERNET_BYTES
     return max(limit, limit // frame * frame + frame * 3 // 4)
 
 

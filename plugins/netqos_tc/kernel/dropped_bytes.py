@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from netqos.linux import tc
+from netqos_tc.htb.params import ETHERNET_BYTES
 from netqos_tc.htb.queue_lengths import gso_bytes
-from netqos_tc.kernel.nftables.edge_traffic import ETHERNET_BYTES
 
 _IP_TCP_BYTES: Final = 52  # IPv4, and TCP with timestamps
 

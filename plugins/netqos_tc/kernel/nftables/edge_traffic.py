@@ -7,9 +7,6 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-ETHERNET_BYTES: Final = 14
-"""At the ingress hook, nftables counts a packet without its Ethernet header."""
-
 THIN_AVERAGE_S: Final = 2.0
 """The time over which the bytes of the host's thin connections are spread.
 
