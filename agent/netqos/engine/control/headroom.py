@@ -35,7 +35,10 @@ IDLE_LOAD = 0.5
 """Below this mean load, all headroom is given back."""
 
 FAST_LINE, FAST_LINE_S = 1.2, 1.0
-"""A full line pins arrivals just above the total. This multiple shows a faster one, and stops growth this long."""
+"""A full line pins arrivals just above the total. This multiple shows a faster one, and stops growth this long.
+
+It counts only after a full window, because a line that is limited by a token bucket bursts after every lull.
+"""
 
 MIN_LENT = 0.02
 """The fraction of the room that is always lent. An HTB root that is slower than the guarantees in use runs up a debt
@@ -70,6 +73,10 @@ class HeadroomState:
     paused_until_s: float = 0.0
     backoff_s: float = 0.0
 
+    def mean_excess_bps(self, room_bps: int) -> int:
+        """Return the rate that arrives but is not delivered, which the shaper drops if it lasts."""
+        return round(self.mean_load * room_bps) - sum(self.mean_rates_bps)
+
 
 def update(
     state: HeadroomState,
@@ -99,7 +106,7 @@ def update(
         return state
     load = 8 * max(0, sample.arrived_bytes - base.arrived_bytes) / window_s / room_bps
     state = _add_window(state, base, sample, load)
-    if load * room_bps + host_bps >= FAST_LINE * (room_bps + host_bps):
+    if state.full_windows > 1 and load * room_bps + host_bps >= FAST_LINE * (room_bps + host_bps):
         state = replace(state, paused_until_s=max(state.paused_until_s, now_s + FAST_LINE_S))
     limit_bps = min(max_bps, room_bps // 2, _lent_bps(state.mean_rates_bps, bands, room_bps))
     is_useless = (

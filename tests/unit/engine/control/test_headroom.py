@@ -96,6 +96,11 @@ def test_arrivals_that_fill_no_line_cost_nothing(loads):
     assert max(Node().run(5, lambda _: next(pattern))) == 0
 
 
+def test_a_lines_burst_after_a_lull_does_not_pass_for_a_faster_line():
+    pattern = itertools.cycle((0.8, 1.25, *[LINE] * 10))
+    assert Node().run(1, lambda _: next(pattern))[-1] > 0.15
+
+
 @pytest.mark.parametrize(("others", "limit"), [((0, 0), 0.2), ((0.3, 0.3), 0.08), ((0.4, 0.3), 0)])
 def test_headroom_stays_within_its_limit_and_what_is_lent(others, limit):
     assert Node(others).run(2, lambda _: LINE)[-1] == pytest.approx(limit, abs=0.001)
