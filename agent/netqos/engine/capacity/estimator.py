@@ -156,9 +156,10 @@ def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) 
         return None
     percent = MARGIN_PERCENT if is_plateau else STARVED_MARGIN_PERCENT
     target = target_bps(signals, applied, policy, percent=percent, helped_bps=state.helped_bps)
-    return (
-        None if target is None else Probe(applied_bps=target, before=signals, loss_share=signals.loss_share)
-    )
+    # A new total starts without headroom, so a cut that is smaller than the headroom would let more arrive.
+    if target is None or applied - target <= state.windows[-1].headroom_bps:
+        return None
+    return Probe(applied_bps=target, before=signals, loss_share=signals.loss_share)
 
 
 def _record_change(before: PathState, change: Change, at_s: float, policy: PathPolicy) -> Outcome:

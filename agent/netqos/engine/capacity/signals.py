@@ -74,13 +74,15 @@ RECOVERED_DEFICIT, MIN_RECOVERY = 0.3, 0.03
 class Tick:
     """One tick of the control loop: the mean rates over `elapsed_s`, and whether there was a backlog at its end.
 
-    `beside_bps` is the reserve for host traffic, which uses the same path, plus the ingress headroom.
+    `beside_bps` is the reserve for host traffic, which uses the same path, plus the ingress headroom that waiting
+    packets would have used. `headroom_bps` is the whole headroom.
     """
 
     elapsed_s: float
     rates_bps: PerLevel[int]
     waits: bool
     beside_bps: int = 0
+    headroom_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +104,7 @@ class Losses:
 class Window:
     """The traffic of one unit over about half a second.
 
-    `waiting` is the fraction of the time with a backlog, and `beside_bps` the mean reserve for host traffic.
+    `waiting` is the fraction of the time with a backlog. `beside_bps` and `headroom_bps` are the ticks' means.
     `sum_variance` is the variance of the ticks' total rates, `level_variance` the sum of the levels' variances.
     `losses` is None if losses were not counted.
     """
@@ -112,6 +114,7 @@ class Window:
     rates_bps: PerLevel[int]
     waiting: float
     beside_bps: int = 0
+    headroom_bps: int = 0
     sum_variance: float = 0.0
     level_variance: float = 0.0
     losses: Losses | None = None
@@ -137,6 +140,7 @@ def make_window(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None
         rates_bps=PerLevel(*map(mean, Level)),
         waiting=sum(tick.elapsed_s for tick in ticks if tick.waits) / span_s,
         beside_bps=round(sum(tick.beside_bps * tick.elapsed_s for tick in ticks) / span_s),
+        headroom_bps=round(sum(tick.headroom_bps * tick.elapsed_s for tick in ticks) / span_s),
         sum_variance=variance([sum(tick.rates_bps) for tick in ticks]),
         level_variance=sum(variance([tick.rates_bps[level] for tick in ticks]) for level in Level),
         losses=losses,
@@ -151,6 +155,7 @@ def add_ticks(by_unit: Iterable[Sequence[Tick]]) -> list[Tick]:
             rates_bps=PerLevel(*(sum(tick.rates_bps[level] for tick in ticks) for level in Level)),
             waits=any(tick.waits for tick in ticks),
             beside_bps=sum(tick.beside_bps for tick in ticks),
+            headroom_bps=sum(tick.headroom_bps for tick in ticks),
         )
         for ticks in zip(*filter(None, by_unit), strict=False)
     ]

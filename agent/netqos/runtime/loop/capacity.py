@@ -289,4 +289,5 @@ def _tick(context: DecisionContext, sample: UnitSample) -> Tick:
         waits=waits,
         # Waiting packets would have used the headroom, so it is no sign of a slow path.
         beside_bps=host_bps + (decision.headroom_bps if waits else 0),
+        headroom_bps=decision.headroom_bps,
     )

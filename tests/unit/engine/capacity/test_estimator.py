@@ -101,6 +101,16 @@ def test_a_needless_retransmission_of_a_quiet_level_starts_no_probe(reports, rea
     assert [reason for reason, _ in steps] == reasons
 
 
+@pytest.mark.parametrize(("headroom_mbps", "reason"), [(2, Reason.TRY_LOWER), (30, None)])
+def test_no_probe_replaces_headroom_with_a_smaller_cut(headroom_mbps, reason):
+    service_beside_fetches: Row = ((0, 5, 195 - headroom_mbps), 1.0, (0, 9, 0), (0, 300, 0))
+    state, taken = PathState(), {"headroom_bps": headroom_mbps * M, "beside_bps": headroom_mbps * M}
+    for number in range(1, 7):
+        current = replace(window(service_beside_fetches, 100 + number * WINDOW_S), **taken)
+        state, change = estimator.step(state, current, replace(FIXED, arrives=True))
+    assert (change and change.reason) is reason
+
+
 def test_heavy_loss_is_reported_even_near_the_total() -> None:
     steps, states = run_estimator(INGRESS_194, FIXED)
     assert steps == [(Reason.TRY_LOWER, 186), (Reason.NOT_PROVEN, 200)]
