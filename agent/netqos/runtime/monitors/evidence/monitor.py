@@ -92,9 +92,8 @@ class EvidenceMonitor(Monitor):
         composition = reconciler.enforced_composition
         if classes is None or classes.devices is None or composition is None:
             return SHORT_INTERVAL_S
-        if (
-            classes.epoch != self._epoch
-        ):  # a verdict holds only for the backends and uplinks that it was reached with
+        # A verdict holds only for the backends and uplinks that it was reached with.
+        if classes.epoch != self._epoch:
             self._epoch = classes.epoch
             self.reset()
         reading = classes.devices
