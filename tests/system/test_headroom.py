@@ -98,10 +98,11 @@ def test_the_lines_queue_drains_beside_downloads_and_fetches(datapath):
         wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
 
 
-@on_tc
+@on_both
 @pytest.mark.kernel("bbr")
-def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath):
-    with node(datapath) as daemon, downloading(daemon.rig, Job(16, "bbr")):
+@pytest.mark.parametrize("flows", [16, 128])
+def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath, flows):
+    with node(datapath) as daemon, downloading(daemon.rig, Job(flows, "bbr")):
         assert_line_drains(daemon.rig)
 
 

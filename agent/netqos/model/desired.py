@@ -114,8 +114,8 @@ class DesiredState:
     `missing_uplinks` names configured devices that do not exist; it explains an empty `uplinks`. `routing` gives the
     egress devices for each source address. With `limits_within_node`, traffic that stays on the node also counts
     towards the pods' limits, but towards no level. `host_ingress` is the configured level of the host's downloads;
-    `netqos.model.host_ingress` says when it applies. `is_ingress_overloaded` means that downloads have lately needed
-    much headroom, so a backend should slow their senders by delay rather than by drops.
+    `netqos.model.host_ingress` says when it applies. `is_ingress_overloaded` means that downloads have lately kept
+    losing packets although headroom was taken, so a backend should slow their senders by delay rather than by drops.
     """
 
     enabled: bool

@@ -120,7 +120,7 @@ def split_index(key: bytes) -> tuple[int, Direction]:
     return index // 2, _DIRECTIONS[index % 2]
 
 
-def horizon_ns(policy: Policy) -> int:
+def effective_horizon_ns(policy: Policy) -> int:
     """Return the longest wait in a level. The default grows on slow links, and shrinks on fast ones."""
     if policy.horizon_ns is not None:
         return check_range("the horizon in nanoseconds", policy.horizon_ns, _MS, _SECOND)
@@ -155,7 +155,7 @@ def encode_policy(policy: Policy, direction: Direction) -> bytes:
     requested = [rate for band in bands for rate in (band.guarantee_bps, band.ceiling_bps)] or [0] * 6
     enabled = sum(band.enabled << position for position, band in enumerate(bands))
     return _POLICY.pack(
-        *(_MODES.index(policy.mode), horizon_ns(policy), *rates),
+        *(_MODES.index(policy.mode), effective_horizon_ns(policy), *rates),
         *(total_bps, policy.horizon_ns or 0, len(bands), enabled, *requested),
     )
 

@@ -7,6 +7,7 @@ one together.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from netqos.backend.takeover import Obstacle
@@ -17,6 +18,7 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth
 from netqos.model.traffic import Unit
+from netqos_ebpf.kernel.layout import effective_horizon_ns
 from netqos_ebpf.kernel.values import DOMAINS, Mode, Policy, Program, Uplink
 from netqos_ebpf.plan.objects import PRESENT, HookKey, Layout, PolicyKey, UplinkKey
 from netqos_ebpf.plan.options import Options
@@ -123,7 +125,11 @@ def _policy(
     horizon_ns = None if mode is Mode.POLICE else horizon_ns
     if bands is None:
         return Policy(mode=mode, horizon_ns=horizon_ns)
-    return Policy(mode=mode, total_bps=total_bps, levels=bands, horizon_ns=horizon_ns)
+    policy = Policy(mode=mode, total_bps=total_bps, levels=bands, horizon_ns=horizon_ns)
+    if mode is Mode.HOLD and desired.is_ingress_overloaded and horizon_ns is None:
+        # Only ACKs wait in this mode, so the longer horizon costs fq little memory.
+        return replace(policy, horizon_ns=2 * effective_horizon_ns(policy))
+    return policy
 
 
 def _check_shared_total(direction: Direction, group: Sequence[DesiredUplink], layout: Layout) -> None:

@@ -1,19 +1,22 @@
-"""Ask for long ingress queues while downloads need much headroom.
+"""Ask for long ingress queues while headroom alone costs too much, because the senders keep losing packets.
 
 BBR ignores drops, and hundreds of CUBIC flows cause many. A queue that holds their windows slows them by delay
-instead, and they then need far less headroom.
+instead, and they then need far less headroom. Short CUBIC transfers are better off without it: they lose little, and
+a long queue lets their slow starts arrive in larger bursts.
 """
 
 from __future__ import annotations
 
-import math
-
+from netqos.engine.control.reasons import DecisionContext
 from netqos.runtime.monitors.base import Monitor, Sources
 
 INTERVAL_S = 0.25
 
-OVERLOADED_FRACTION = 0.5
-"""The overload begins at this fraction of the headroom's limit."""
+HEAVY_DROPS = 0.5
+"""Drops are heavy above this fraction of the headroom's limit."""
+
+CONFIRMATIONS = 4
+"""The overload begins after this many checks in a row, because the start of any job causes heavy drops."""
 
 HOLD_S = 60.0
 """It ends after this long without any headroom. Each change rewrites the queue of every pod in L1 and L2."""
@@ -24,15 +27,25 @@ class OverloadMonitor(Monitor):
 
     def reset(self) -> None:
         """End the overload at the next check."""
-        self._until_s = -math.inf
+        self._heavy_checks = 0
+        self._until_s = 0.0
 
     async def check(self, sources: Sources) -> float:
         """Check the control loops' latest decisions."""
         now_s = sources.clock.monotonic()
-        fraction = 0.0 if now_s < self._until_s else OVERLOADED_FRACTION
-        for runner in sources.reconciler.backend_set.runners.values():
-            for context in runner.loop.view().newest.values():
-                if context.decision.headroom_bps > fraction * context.policy.max_headroom_bps:
-                    self._until_s = now_s + HOLD_S
+        with_headroom = [
+            context
+            for runner in sources.reconciler.backend_set.runners.values()
+            for context in runner.loop.view().newest.values()
+            if context.decision.headroom_bps
+        ]
+        self._heavy_checks = self._heavy_checks + 1 if any(map(_has_heavy_drops, with_headroom)) else 0
+        if self._heavy_checks >= CONFIRMATIONS or (with_headroom and now_s < self._until_s):
+            self._until_s = now_s + HOLD_S
         sources.reconciler.inputs.is_ingress_overloaded.set(now_s < self._until_s)
         return INTERVAL_S
+
+
+def _has_heavy_drops(context: DecisionContext) -> bool:
+    excess_bps = context.state.headroom.mean_excess_bps(context.decision.room_bps or context.policy.total_bps)
+    return excess_bps > HEAVY_DROPS * context.policy.max_headroom_bps

@@ -16,6 +16,7 @@ from netqos.model.plan import Verb
 from netqos.model.rules import IpMatch, Rule
 from netqos.testing import states
 from netqos.testing.states import M
+from netqos_ebpf.kernel.layout import effective_horizon_ns
 from netqos_ebpf.kernel.values import Mode, Program, Tunnel
 from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
@@ -77,6 +78,17 @@ def test_with_fq_everything_is_enforced():
     assert (made.modes, made.findings) == ({TX: Mode.EDT, RX: Mode.HOLD}, [])
     assert [key for key in made.specs if isinstance(key, QdiscKey)] == [QdiscKey(UPLINK)]
     assert made.pods[made.specs[DeviceKey(12)]].name == "batch/crunch"
+
+
+@pytest.mark.parametrize(
+    ("given", "factor"),
+    [({}, 2), ({"horizon": "30ms"}, 1), ({"ingress": "edt"}, 1), ({"ingress": "police"}, 1)],
+)
+def test_overloaded_ingress_lengthens_only_the_default_horizon_of_hold(given, factor):
+    calm, overloaded = (layout(replace(NODE, is_ingress_overloaded=flag), **given) for flag in (False, True))
+    tx, rx = PolicyKey(0, TX), PolicyKey(0, RX)
+    assert effective_horizon_ns(overloaded.specs[rx]) == factor * effective_horizon_ns(calm.specs[rx])
+    assert overloaded.specs[tx] == calm.specs[tx]
 
 
 @pytest.mark.parametrize(
