@@ -70,6 +70,21 @@ class BulkFlows:
         """Send on all connections."""
         self._stack.callback(Call(self._pump).kill)
 
+    def start_bursts(self, size, *, every_s):
+        """Send `size` bytes on all connections at once, again and again."""
+        for sender in self._senders:
+            sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * size)
+        self._stack.callback(Call(lambda: self._burst(bytes(size), every_s)).kill)
+
+    def _burst(self, message, every_s):
+        while True:
+            for sender, receiver in zip(self._senders, self._receivers, strict=True):
+                with contextlib.suppress(BlockingIOError):
+                    receiver.recv(2 * len(message))
+                with contextlib.suppress(BlockingIOError):
+                    sender.send(message)
+            time.sleep(every_s)
+
     def _pump(self):
         while True:
             time.sleep(_PAUSE_S)
