@@ -107,7 +107,7 @@ def _shortages(means: Sequence[Mean], policy: LoopPolicy) -> Iterator[_Shortage]
     """Yield the active levels under their guarantees, for each run of seconds in which downloads filled the link."""
     for start in range(len(means) - _MEANS + 1):
         earlier, during, later = means[:start], means[start : start + _MEANS], means[start + _MEANS :]
-        load_bps = median(sum(one.rates_bps) + one.host_bps for one in during)
+        load_bps = median(sum(mean.rates_bps) + mean.host_bps + mean.headroom_bps for mean in during)
         if load_bps < _FULL * policy.total_bps or not all(_is_downloading(one, policy) for one in during):
             continue
         quiet = (_quiet_seconds(earlier[::-1], policy), _quiet_seconds(later, policy))

@@ -23,7 +23,7 @@ def beside_downloads(*l0_mbit, link_mbit=100):
     return [(one, link_mbit - one) for one in l0_mbit]
 
 
-def after(seconds, *, level=None, is_queued=False, **changes):
+def after(seconds, *, level=None, is_queued=False, headroom_mbit=0, **changes):
     """Return the view after these seconds, each with the Mbit/s of L0 and of the host."""
     rates = RateLog()
     for at_s, (l0, host) in enumerate(seconds, 1):
@@ -34,6 +34,7 @@ def after(seconds, *, level=None, is_queued=False, **changes):
             rates_bps=PerLevel(round(l0 * M), 0, 0),
             ceilings_bps=PerLevel((l0 if is_queued else 60) * M, 60 * M, 60 * M),
             backlogged=PerLevel(is_queued, False, False),
+            headroom_bps=headroom_mbit * M,
         )
         rates.add(decision, POLICY, round(host * M))
     loop = replace(view().loop, newest={RX_UNIT: replace(RX_CONTEXT, policy=POLICY)})
@@ -76,6 +77,11 @@ def test_only_a_level_with_demand_is_reported(seconds, severity):
 def test_a_queue_at_the_lowered_ceiling_shows_demand():
     steady = beside_downloads(*[20] * 7)
     assert (len(findings(after(steady))), len(findings(after(steady, is_queued=True)))) == (0, 1)
+
+
+def test_headroom_counts_towards_a_full_link():
+    seconds = alone(*[40] * 6) + beside_downloads(*[20] * 7, link_mbit=80)
+    assert (len(findings(after(seconds))), len(findings(after(seconds, headroom_mbit=20)))) == (0, 1)
 
 
 def test_the_finding_gives_the_figures_and_a_step_that_works_here():
