@@ -49,11 +49,11 @@ def bulk_receivers(receivers: Mapping[PodUid, Receiver], bands: PerLevel[Band]) 
     rates = {level: [pod.rate_bps for pod in receivers.values() if pod.level is level] for level in Level}
 
     def is_full(level: Level) -> bool:
-        # A lower level borrows only what the higher ones leave, which therefore only a ceiling can hold back.
+        # A lower level borrows only what this one leaves. If it does, only this level's ceiling can be in the way.
         lower = (other for other in Level if other.value > level.value)
-        is_content = any(sum(rates[other]) > EXCEEDED * bands[other].guarantee_bps for other in lower)
+        is_lending = any(sum(rates[other]) > EXCEEDED * bands[other].guarantee_bps for other in lower)
         return sum(rates[level]) >= REACHED * (
-            bands[level].ceiling_bps if is_content else bands[level].guarantee_bps
+            bands[level].ceiling_bps if is_lending else bands[level].guarantee_bps
         )
 
     bulk_bps = {level: BULK_SHARE * max(rates[level], default=0) for level in Level if is_full(level)}

@@ -19,7 +19,7 @@ ZERO_RATES = PerLevel(0, 0, 0)
 NO_HOST_TRAFFIC = RoomState()
 NO_HEADROOM = HeadroomState()
 
-HEADROOM = 0.1
+DEMAND_MARGIN = 0.1
 """The fraction added to a level's measured rate when the backend cannot lend."""
 
 
@@ -28,8 +28,8 @@ class LoopPolicy:
     """A unit's capacity, its levels' guarantees and ceilings, and the loop's thresholds.
 
     - `lends`: the backend lends unused bandwidth itself, as HTB does, so the loop adjusts only L0's ceiling.
-    - `headroom` is a fraction of the measured rate; `enter`, `enter_backlogged` and `leave` are fractions of the
-      total.
+    - `headroom` is the margin that is added to a measured rate, as a fraction. Recordings fix its name.
+    - `enter`, `enter_backlogged` and `leave` are fractions of the total.
     - `is_shared`: the total and the bands belong to several uplinks together (`netqos.engine.control.shared_total`).
       `most_bps` is then this uplink's own capacity, or None if it can carry the whole total.
     - `max_headroom_bps`: the limit of the ingress headroom (`netqos.engine.control.headroom`).
@@ -142,7 +142,7 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
         total_bps=total_bps,
         bands=bands,
         lends=lends,
-        headroom=0.0 if lends else HEADROOM,
+        headroom=0.0 if lends else DEMAND_MARGIN,
         enter=loop.enter,
         enter_backlogged=loop.enter_backlogged,
         leave=loop.leave,
@@ -154,7 +154,7 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
 
 
 def _max_headroom_bps(unit: Unit, loop: LoopSettings, *, total_bps: int, cut_bps: int) -> int:
-    """Return a unit's limit for headroom. The capacity estimator's cut counts against it, so the two never add up."""
+    """Return a unit's limit for headroom. Together with the capacity estimator's cut, it stays within the setting."""
     if unit.direction is not Direction.RX:
         return 0
     return max(0, round((total_bps + cut_bps) * loop.ingress_headroom) - cut_bps)

@@ -125,7 +125,7 @@ def test_a_flood_gets_the_headroom_back_for_ever_longer():
 
 
 @pytest.mark.parametrize(("is_estimate", "lowest_mbps"), [(True, 800), (False, 760)])
-def test_headroom_does_not_add_to_the_estimators_cut(is_estimate, lowest_mbps):
+def test_headroom_and_the_estimators_cut_together_stay_within_the_limit(is_estimate, lowest_mbps):
     node = Node()
     node.run(2, losing(0.1))
     limits = {UNIT: AppliedTotal(950 * M, is_estimate=is_estimate)}
