@@ -112,7 +112,7 @@ def test_the_lines_queue_drains_beside_the_hosts_downloads(datapath):
         assert_line_drains(daemon.rig)
 
 
-@on_tc
+@on_both
 def test_batch_work_alone_keeps_the_whole_total(datapath):
     with node(datapath, has_service=False) as daemon, downloading(daemon.rig):
         assert not any(sampled(lambda: ingress(daemon)["headroom_bps"], 3))
@@ -132,7 +132,7 @@ def test_one_steady_download_loses_next_to_nothing(datapath, congestion, line_bp
         assert_unless_stalled(check)
 
 
-@on_tc
+@on_both
 def test_headroom_takes_no_guarantee(datapath):
     with node(datapath) as daemon, BulkFlows() as flows:
         rig = daemon.rig
@@ -149,7 +149,7 @@ def test_headroom_takes_no_guarantee(datapath):
         assert_rates(flows.received, expected, within_s=5, windows=2, window_s=2)
 
 
-@on_tc
+@on_both
 def test_headroom_is_given_back_during_a_flood(datapath):
     with node(datapath) as daemon:
         rig = daemon.rig

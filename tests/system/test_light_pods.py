@@ -38,12 +38,12 @@ def upload(flows, rig, pod, streams=1):
     return flows.open(rig.pod(pod), rig.wire, rig.wire.address, streams=streams)
 
 
-def assert_median_below(rig, exchange, seconds):
+def assert_p90_below(rig, exchange, seconds):
     service = rig.pod("service")
 
     def check():
         with thin_flow(rig.wire, service, service.address, exchange) as ask:
-            assert ask(2).result().percentile_s(50) < seconds
+            assert ask(4).result().percentile_s(90) < seconds
 
     assert_unless_stalled(check)
 
@@ -54,7 +54,7 @@ def test_a_response_of_128_kib_does_not_wait_behind_a_greedy_pod(rig):
         upload(flows, rig, "greedy", streams=8)
         flows.start()
         pause(1)
-        assert_median_below(rig, LARGE_RESPONSE, 0.03)
+        assert_p90_below(rig, LARGE_RESPONSE, 0.03)
 
 
 def test_fifty_pods_that_burst_at_once_take_no_guarantee_and_delay_no_small_packets(rig):
@@ -67,5 +67,5 @@ def test_fifty_pods_that_burst_at_once_take_no_guarantee_and_delay_no_small_pack
         bursts.start_bursts(MESSAGE_BYTES, every_s=2)
         guarantee = at_least(0.95 * 0.3 * TOTAL_BPS, burst_bytes=GSO_BYTES)
         assert_rates(steady.received, {batch: guarantee}, windows=4, window_s=1)
-        assert_median_below(rig, HEARTBEAT, 0.005)
+        assert_p90_below(rig, HEARTBEAT, 0.005)
         assert all(bursts.received()[port] >= MESSAGE_BYTES for port in ports)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+import pytest
+
 from netqos.backend import LeafCounters
 from netqos.engine.capacity.limits import Limits
 from netqos.engine.capacity.state import AppliedTotal, Reason
@@ -49,15 +51,16 @@ class Harness:
             limits=self.limits, settings=self.settings, clock=self.clock, counter=lambda: None
         )
 
-    async def pass_time(self, seconds: float, rates: PerLevel[int], *, waits: bool) -> None:
+    async def pass_time(self, seconds: float, rates: PerLevel[int], *, waits: bool, headroom_bps=0) -> None:
         for _ in range(round(seconds * 2)):
             for _ in range(10):
-                self.capacity.tick((ground(rates.map(lambda one: one * M), waits=waits),))
+                rates_bps = rates.map(lambda mbps: mbps * M)
+                self.capacity.tick((ground(rates_bps, waits=waits, headroom_bps=headroom_bps),))
             self.clock.advance(0.5)
             await self.capacity.process_window(COMPOSED, no_counters)
 
 
-def ground(rates_bps: PerLevel[int], *, waits: bool) -> DecisionContext:
+def ground(rates_bps: PerLevel[int], *, waits: bool, headroom_bps=0) -> DecisionContext:
     levels = NODE.directions.tx.levels
     assert levels is not None
     sample = UnitSample(unit=UNIT, taken_at_s=0.0, level_bytes=PerLevel(0, 0, 0), backlogged=waits)
@@ -70,6 +73,7 @@ def ground(rates_bps: PerLevel[int], *, waits: bool) -> DecisionContext:
         contention=False,
         ceilings_bps=levels.map(lambda band: band.ceiling_bps),
         changed=False,
+        headroom_bps=headroom_bps,
     )
     policy = LoopPolicy(total_bps=1000 * M, bands=levels, lends=True, headroom=0.0)
     return DecisionContext(decision, policy, UnitState(base=sample))
@@ -91,6 +95,14 @@ async def test_a_lightly_loaded_path_gets_no_limit() -> None:
         {},
         (),
     )
+
+
+@pytest.mark.parametrize(("headroom_mbps", "is_probed"), [(0, False), (150, True)])
+async def test_headroom_counts_as_traffic_at_the_limit(headroom_mbps, is_probed):
+    harness = Harness(limits={UNIT: AppliedTotal(784 * M)})
+    await harness.pass_time(40, PerLevel(0, 0, 634), waits=True, headroom_bps=headroom_mbps * M)
+    (view,) = harness.capacity.views().values()
+    assert bool(view.steps) is is_probed
 
 
 async def test_a_limit_is_probed_confirmed_persisted_and_reported() -> None:
