@@ -53,8 +53,8 @@ class ContentionWire:
     `cause` is `below` (no contention), `sum` (usage is above the threshold), `waiting` (there is a backlog and usage
     is above the lower threshold), `between` (usage is still above the exit threshold) or `calm` (usage has been below
     it for `calm_s` of the hold-down time `hold_s`). `threshold` is the one that applies, as a fraction of
-    `total_bps`. Contention started `since_s` ago at a usage of `onset_bps`, with a backlog if `onset_waiting` is
-    true.
+    `total_bps`, which leaves out the ingress headroom. Contention started `since_s` ago at a usage of `onset_bps`, with
+    a backlog if `onset_waiting` is true.
     """
 
     cause: str
