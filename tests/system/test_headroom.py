@@ -157,7 +157,8 @@ def test_headroom_is_given_back_during_a_flood(datapath):
         flood.start()
         try:
             wait_until(lambda: ingress(daemon)["headroom_bps"] > 0.15 * TOTAL_BPS)
-            wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
+            # With ebpf, the loop also pauses for a moment while the overload changes the horizon.
+            wait_until(lambda: not any(sampled(lambda: ingress(daemon)["headroom_bps"], 0.5)))
             assert not any(sampled(lambda: ingress(daemon)["headroom_bps"], 3))
             assert ingress(daemon)["contention"]
         finally:
