@@ -50,18 +50,16 @@ def open_source(config: Path, clock: Clock) -> ConfigSource:
 
 
 def load_saved_documents(config: Path, environ: Mapping[str, str] = os.environ) -> Documents:
-    """Return the texts accepted before the restart. Empty if the files are valid or nothing was saved."""
+    """Return the texts accepted before the restart. Empty if the files are valid or nothing valid was saved."""
     documents = _read_or_empty(config)
-    try:
-        if documents:
-            parse_and_validate(documents)
-            return ()
-    except Rejected:
-        pass
+    if documents and _is_valid(documents):
+        return ()
     for folder in _state_folder_candidates(documents, environ):
         state = StateFolder(folder)
         if state.load(OWNER) == str(config.absolute()):
-            return AgentCheckpoints(state).configuration.load()
+            saved = AgentCheckpoints(state).configuration.load()
+            # After a rollback, they may have keys of the newer release.
+            return saved if _is_valid(saved) else ()
     return ()
 
 
@@ -76,7 +74,7 @@ def with_searched_folders(
     """Return `problem` extended by the folders in which no saved configuration was found."""
     folders = ", ".join(map(str, _state_folder_candidates(_read_or_empty(config), environ)))
     note = (
-        f"no saved configuration was found in {folders} (a file that is broken before its "
+        f"no valid saved configuration was found in {folders} (a file that is broken before its "
         "`paths.state` hides the state folder)"
     )
     return Rejected(
@@ -85,6 +83,14 @@ def with_searched_folders(
         hint=problem.hint,
         problems=(*(problem.problems or (str(problem),)), note),
     )
+
+
+def _is_valid(documents: Documents) -> bool:
+    try:
+        parse_and_validate(documents)
+    except Rejected:
+        return False
+    return True
 
 
 def _read_or_empty(config: Path) -> Documents:

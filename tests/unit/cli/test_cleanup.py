@@ -211,6 +211,16 @@ def test_an_invalid_configuration_falls_back_to_the_last_good_one(
     )
 
 
+def test_a_newer_releases_key_in_the_file_and_the_saved_configuration_exits_5(run_cleanup, tmp_path):
+    config, state = tmp_path / "netqos.yaml", StateFolder(tmp_path / "state")
+    text = f"paths: {{state: {tmp_path / 'state'}}}\nloop: {{futureKey: 1}}\n"
+    config.write_text(text, encoding="utf-8")
+    AgentCheckpoints(state).configuration.save(((str(config), text),))
+    save_config_path(state, config)
+    code, _, err = run_cleanup([])
+    assert (code, "futureKey" in err) == (5, True)
+
+
 def test_no_daemon_can_start_during_cleanup(run_cleanup: Cleanup, tmp_path: Path) -> None:
     refused = []
 
