@@ -87,7 +87,7 @@ def describe_room(why: RoomReason) -> str:
     """Describe how much of the total is available to the unit, and what uses the remainder."""
     if not why.headroom_bps:
         return _describe_other_traffic(why)
-    headroom = f"{format_rate(why.headroom_bps)} of headroom is not lent, to drain the queue outside the node"
+    headroom = f"{format_rate(why.headroom_bps)} stays unused as headroom, to keep other pods fast"
     return f"{_describe_other_traffic(why)}; {headroom}" if why.bps < why.total_bps else headroom
 
 
