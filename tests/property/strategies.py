@@ -44,5 +44,5 @@ def flags() -> st.SearchStrategy[PerLevel[bool]]:
     return st.builds(PerLevel, st.booleans(), st.booleans(), st.booleans())
 
 
-def margins() -> st.SearchStrategy[float]:
+def headrooms() -> st.SearchStrategy[float]:
     return st.sampled_from((0.0, 0.05, 0.1, 0.25))

@@ -19,12 +19,12 @@ class Situation:
     bands: PerLevel[Band]
     rates: PerLevel[int]
     backlogged: PerLevel[bool]
-    margin: float
+    headroom: float
 
     @property
     def needs(self) -> PerLevel[int]:
         return needs_bps(
-            bands=self.bands, rates_bps=self.rates, backlogged=self.backlogged, margin=self.margin
+            bands=self.bands, rates_bps=self.rates, backlogged=self.backlogged, headroom=self.headroom
         )
 
     @property
@@ -43,7 +43,7 @@ def situations(draw: st.DrawFn) -> Situation:
         draw(strategies.bands(total)),
         draw(strategies.rates(total)),
         draw(strategies.flags()),
-        draw(strategies.margins()),
+        draw(strategies.headrooms()),
     )
 
 

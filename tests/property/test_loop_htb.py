@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.engine.control.allocate import shares_bps
-from netqos.engine.control.shared_total import DEMAND_MARGIN, FLOOR_PERCENT, STEPS
+from netqos.engine.control.shared_total import FLOOR_PERCENT, HEADROOM, STEPS
 from netqos.engine.control.state import LoopPolicy
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
@@ -234,7 +234,7 @@ def test_uplinks_of_one_total_give_each_level_what_one_link_would(
     needs = PerLevel(*(sum(wanted(one, level, shared) for one in traffics) for level in Level))
     allocated = shares_bps(total_bps=shared.total_bps, bands=shared.bands, needs=needs)
     slack_bps = shared.total_bps * (FLOOR_PERCENT / 100 + 2 / STEPS)
-    reserve_bps = sum(DEMAND_MARGIN * rate for one in traffics for rate in steady_bps(one))
+    reserve_bps = sum(HEADROOM * rate for one in traffics for rate in steady_bps(one))
     for level in Level:
         sent = sum(unit.sent[level] - before[level] for unit, before in zip(units, middle, strict=True))
         rate_bps = sent * 8 / (units[0].now_s - began_s)

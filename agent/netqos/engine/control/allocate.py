@@ -1,6 +1,6 @@
 """The allocation algorithm: compute the levels' ceilings from their guarantees and needs (see docs/loop.md).
 
-All amounts are integers in bits per second, so equal input gives identical output. The margin is the only
+All amounts are integers in bits per second, so equal input gives identical output. The headroom is the only
 fraction, and its product is rounded before further use.
 """
 
@@ -43,13 +43,13 @@ def configured_ceilings(bands: PerLevel[Band]) -> PerLevel[int]:
 
 
 def needs_bps(
-    *, bands: PerLevel[Band], rates_bps: PerLevel[int], backlogged: PerLevel[bool], margin: float
+    *, bands: PerLevel[Band], rates_bps: PerLevel[int], backlogged: PerLevel[bool], headroom: float
 ) -> PerLevel[int]:
-    """Estimate each level's demand: its ceiling if it is backlogged, else its rate plus a margin, up to its ceiling."""
+    """Estimate each level's demand: its ceiling if it is backlogged, else its rate plus headroom, up to its ceiling."""
     return PerLevel(
-        _need_bps(bands.l0.ceiling_bps, rates_bps.l0, margin, is_backlogged=backlogged.l0),
-        _need_bps(bands.l1.ceiling_bps, rates_bps.l1, margin, is_backlogged=backlogged.l1),
-        _need_bps(bands.l2.ceiling_bps, rates_bps.l2, margin, is_backlogged=backlogged.l2),
+        _need_bps(bands.l0.ceiling_bps, rates_bps.l0, headroom, is_backlogged=backlogged.l0),
+        _need_bps(bands.l1.ceiling_bps, rates_bps.l1, headroom, is_backlogged=backlogged.l1),
+        _need_bps(bands.l2.ceiling_bps, rates_bps.l2, headroom, is_backlogged=backlogged.l2),
     )
 
 
@@ -64,8 +64,8 @@ def l0_floor_bps(band: Band) -> int:
     return _clamp(L0_FLOOR_BPS, band)
 
 
-def _need_bps(ceiling_bps: int, rate_bps: int, margin: float, *, is_backlogged: bool) -> int:
-    wanted_bps = rate_bps + round(rate_bps * margin) if margin else rate_bps
+def _need_bps(ceiling_bps: int, rate_bps: int, headroom: float, *, is_backlogged: bool) -> int:
+    wanted_bps = rate_bps + round(rate_bps * headroom) if headroom else rate_bps
     return ceiling_bps if is_backlogged or wanted_bps > ceiling_bps else wanted_bps
 
 

@@ -236,7 +236,7 @@ def _reserved_for_others(context: DecisionContext, policy: LoopPolicy) -> PerLev
     """Return, for each level, the bandwidth that the allocation reserves for the other two."""
     decision, bands = context.decision, policy.bands
     needs = needs_bps(
-        bands=bands, rates_bps=decision.rates_bps, backlogged=decision.backlogged, margin=policy.headroom
+        bands=bands, rates_bps=decision.rates_bps, backlogged=decision.backlogged, headroom=policy.headroom
     )
     for_l0 = needs
     if policy.lends:

@@ -24,7 +24,7 @@ from netqos.model.traffic import Unit, UnitSample
 FLOOR_PERCENT = 5
 """Every uplink's minimum share, which lets traffic start on an idle uplink."""
 
-DEMAND_MARGIN = 0.1
+HEADROOM = 0.1
 """The fraction added to a measured rate, because uplinks cannot borrow from each other."""
 
 FULL = 0.95
@@ -239,7 +239,7 @@ def _update_need(need: Need, sample: UnitSample | None, policy: LoopPolicy, shar
     backlogged = _backlogged_levels(
         sample, rates, policy if share is None else _policy_for_share(policy, share)
     )
-    now = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, margin=DEMAND_MARGIN)
+    now = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=HEADROOM)
     recent = (*need.recent, now)[-NEED_HISTORY_TICKS:]
     highest = PerLevel(*(max(need[level] for need in recent) for level in Level))
     step_bps = max(1, policy.total_bps // STEPS)
@@ -254,7 +254,7 @@ def _hold_rebounds(need: Need, wanted: PerLevel[int], rates: PerLevel[int]) -> N
     kept, fell_s, held_s = list(need.kept), list(need.fell_s), list(need.held_s)
     for index, (old, new, rate) in enumerate(zip(need.kept, wanted, rates, strict=True)):
         if new > old:
-            is_same = rate + round(rate * DEMAND_MARGIN) <= old
+            is_same = rate + round(rate * HEADROOM) <= old
             held_s[index] = now_s if is_same and _is_within_hold(fell_s[index], now_s) else None
             kept[index] = new
         elif new < old and not _is_within_hold(held_s[index], now_s):

@@ -19,7 +19,7 @@ ZERO_RATES = PerLevel(0, 0, 0)
 NO_HOST_TRAFFIC = RoomState()
 NO_HEADROOM = HeadroomState()
 
-DEMAND_MARGIN = 0.1
+HEADROOM = 0.1
 """The fraction added to a level's measured rate when the backend cannot lend."""
 
 
@@ -142,7 +142,7 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
         total_bps=total_bps,
         bands=bands,
         lends=lends,
-        headroom=0.0 if lends else DEMAND_MARGIN,
+        headroom=0.0 if lends else HEADROOM,
         enter=loop.enter,
         enter_backlogged=loop.enter_backlogged,
         leave=loop.leave,

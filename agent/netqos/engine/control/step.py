@@ -105,12 +105,12 @@ def peak_hold(
     return _defer_small_decrease(old, peak.bps, band, policy), Peak(now_s)
 
 
-def step_bps(total_bps: int, margin: float) -> int:
+def step_bps(total_bps: int, headroom: float) -> int:
     """Return the size of a small change.
 
-    It grows with the margin, so that demand that varies by 1% of the total in either direction changes no ceiling.
+    It grows with the headroom, so that demand that varies by 1% of the total in either direction changes no ceiling.
     """
-    return round(total_bps * MIN_STEP * (1 + 2 * margin))
+    return round(total_bps * MIN_STEP * (1 + 2 * headroom))
 
 
 def _defer_small_decrease(old: int, new: int, band: Band, policy: LoopPolicy) -> int:
@@ -173,7 +173,7 @@ def _next_state(
     contention, onset, calm_since_s = _detect_contention(
         state, policy, now_s, rates=rates, backlogged=backlogged, usable_bps=policy.total_bps - withheld.bps
     )
-    newest = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, margin=policy.headroom)
+    newest = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=policy.headroom)
     needs = (*state.needs[1 - NEED_HISTORY_TICKS :], newest) if is_same_policy else (newest,)
     desired = _allocated(needs, policy) if contention else configured_ceilings(policy.bands)
     since_s = state.wanted_since_s if desired == state.wanted_bps else now_s

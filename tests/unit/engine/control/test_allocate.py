@@ -38,7 +38,7 @@ def per_level(values: tuple[int, int, int]) -> PerLevel[int]:
 def contended(
     rates: tuple[int, int, int],
     waiting: str = "",
-    margin: float = 0.0,
+    headroom: float = 0.0,
     *,
     bands: PerLevel[Band] = BANDS,
     total: int = 1000,
@@ -47,20 +47,20 @@ def contended(
         bands=bands,
         rates_bps=per_level(rates),
         backlogged=PerLevel(*(digit in waiting for digit in "012")),
-        margin=margin,
+        headroom=headroom,
     )
     return allocate(total_bps=total * M, bands=bands, needs=needs)
 
 
-@pytest.mark.parametrize(("rates", "waiting", "without_margin", "with_margin"), CONTENDED)
+@pytest.mark.parametrize(("rates", "waiting", "without_headroom", "with_headroom"), CONTENDED)
 def test_worked_examples(
     rates: tuple[int, int, int],
     waiting: str,
-    without_margin: tuple[int, int, int],
-    with_margin: tuple[int, int, int],
+    without_headroom: tuple[int, int, int],
+    with_headroom: tuple[int, int, int],
 ) -> None:
-    assert contended(rates, waiting, 0.0) == per_level(without_margin)
-    assert contended(rates, waiting, 0.1) == per_level(with_margin)
+    assert contended(rates, waiting, 0.0) == per_level(without_headroom)
+    assert contended(rates, waiting, 0.1) == per_level(with_headroom)
 
 
 def test_outside_contention_the_configured_ceilings_apply() -> None:
@@ -91,14 +91,14 @@ def test_l0s_floor_is_capped_by_its_configured_ceiling() -> None:
     assert contended((1, 60, 39), "012", bands=bands, total=100).l0 == 3 * M
 
 
-def test_the_margin_is_rounded_exactly() -> None:
+def test_headroom_is_rounded_exactly() -> None:
     # 300 * 0.1 is 30.000000000000004 in binary
     bands = BANDS.map(lambda _: Band(guarantee_bps=3 * 10**14, ceiling_bps=10**15))
     needs = needs_bps(
         bands=bands,
         rates_bps=PerLevel(300, 300, 300),
         backlogged=PerLevel(False, False, False),
-        margin=0.1,
+        headroom=0.1,
     )
     allocation = allocate(total_bps=10**15, bands=bands, needs=needs)
     assert allocation.l0 == 10**15 - 330 - 330

@@ -106,7 +106,7 @@ def test_the_terms_reproduce_the_allocation(data: st.DataObject) -> None:
         total_bps=total_bps,
         bands=bands,
         lends=lends,
-        headroom=0.0 if lends else data.draw(strategies.margins()),
+        headroom=0.0 if lends else data.draw(strategies.headrooms()),
     )
     unit = Unit(policy)
     for _ in range(data.draw(st.integers(1, 8))):
