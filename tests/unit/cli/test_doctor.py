@@ -319,6 +319,14 @@ def test_backend_probe_results(
     assert [one.verdict.value for one in found if one.name == "backend fake"] == wanted
 
 
+def test_a_probe_that_runs_out_of_time_names_the_daemons_deadline(monkeypatch):
+    fake = Probed()
+    fake.answer = TimeoutError()
+    monkeypatch.setattr(daemon, "all_backends", lambda _settings: ([fake], []))
+    (found,) = daemon.backends(Settings(backends=("fake",)), LinkReport())
+    assert (found.verdict.value, found.text) == ("fail", "no response within 20 s")
+
+
 def test_findings_are_converted_to_checks() -> None:
     found = from_findings("backend tc", [info("a", "backend tc", "m"), error("b", "eth0", "n", hint="h")])
     assert [(one.verdict.value, one.text, one.hint) for one in found] == [

@@ -20,9 +20,9 @@ from netqos.model.health import error
 from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.runtime.backend_choice import EBPF, choose
 from netqos.runtime.backends import NAME, build_backends
+from netqos.runtime.runner import DEADLINE_S
 from netqos.settings.values import Settings
 
-PROBE_TIMEOUT_S = 10.0
 ASSUMED_BPS = 1_000_000_000
 
 
@@ -86,9 +86,9 @@ def backend_choice(settings: Settings, links: LinkReport) -> tuple[list[Check], 
         created, findings = build_backends(settings, [name])
         for backend in created:
             try:
-                return await asyncio.wait_for(backend.probe(), PROBE_TIMEOUT_S)
+                return await asyncio.wait_for(backend.probe(), DEADLINE_S)
             except Exception as problem:  # noqa: BLE001 - isolates the plugin, so that the other checks run
-                findings.append(error("backend-failed", f"backend {name}", str(problem)))
+                findings.append(error("backend-failed", f"backend {name}", _describe(problem)))
             finally:
                 await backend.close()
         return Capabilities(available=False, findings=tuple(findings))
@@ -108,6 +108,12 @@ def backends(settings: Settings, links: LinkReport) -> list[Check]:
     return checks
 
 
+def _describe(problem: Exception) -> str:
+    if isinstance(problem, TimeoutError):
+        return f"no response within {DEADLINE_S:g} s"
+    return str(problem) if isinstance(problem, NetqosError) else f"{type(problem).__name__}: {problem}"
+
+
 async def _probe(backend: Backend, desired: DesiredState, configured: Collection[str]) -> list[Check]:
     """Report a backend's capabilities and the obstacles to it, also if it is not configured.
 
@@ -118,7 +124,7 @@ async def _probe(backend: Backend, desired: DesiredState, configured: Collection
     is_relevant = is_used or EBPF not in {backend.name, *configured}
     modes: Mapping[Direction, str] = {}
     try:
-        async with asyncio.timeout(PROBE_TIMEOUT_S):
+        async with asyncio.timeout(DEADLINE_S):
             capabilities = await backend.probe()
             found = list(capabilities.findings)
             if capabilities.available and is_relevant:
@@ -133,7 +139,7 @@ async def _probe(backend: Backend, desired: DesiredState, configured: Collection
         )
     except Exception as problem:  # noqa: BLE001 - isolates the plugin, so that the other checks run
         verdict = fail if is_relevant else warn
-        return [verdict(name, f"{type(problem).__name__}: {problem}", "see docs/writing-a-backend.md")]
+        return [verdict(name, _describe(problem), "see docs/writing-a-backend.md")]
     finally:
         await backend.close()
     if not capabilities.available and not is_used:
