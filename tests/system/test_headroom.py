@@ -101,7 +101,9 @@ def test_the_lines_queue_drains_beside_downloads_and_fetches(datapath):
 @on_both
 @pytest.mark.kernel("bbr")
 @pytest.mark.parametrize("flows", [16, 128])
-def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath, flows):
+def test_the_lines_queue_drains_beside_senders_that_ignore_drops(request, datapath, flows):
+    if (datapath, flows) == ("tc", 128):
+        request.applymarker(pytest.mark.xfail(reason="their windows exceed the long queues (docs/limits.md)"))
     with node(datapath) as daemon, downloading(daemon.rig, Job(flows, "bbr")):
         assert_line_drains(daemon.rig)
 
