@@ -34,8 +34,21 @@ The decay goes by time, because the start of a steady download would otherwise c
 IDLE_LOAD = 0.5
 """Below this mean load, all headroom is given back."""
 
-FAST_LINE, FAST_LINE_S = 1.2, 1.0
-"""A full line pins arrivals just above the total. This multiple shows a faster one, and stops growth this long.
+QUEUE_SIGN, QUEUE_SIGN_S = 0.1, 60.0
+"""A line that stays full until this fraction of the room is taken has a standing queue, which counts this long."""
+
+LULL, LULL_S = 0.05, 1.0
+"""Arrivals this far below the lent rate show senders that burst, which counts this long.
+
+Without either sign, headroom is only a trial, and ends as soon as arrivals fall. A few steady downloads exceed the
+room by their drops too, but their windows are too small to queue anywhere.
+"""
+
+RETRY_S = 1.0
+"""Headroom does not grow for this long after a trial, or after a sign of a faster line."""
+
+FAST_LINE = 1.2
+"""A full line pins arrivals just above the total. This multiple shows a faster one.
 
 It counts only after a full window, because a line that is limited by a token bucket bursts after every lull.
 """
@@ -45,8 +58,11 @@ MIN_LENT = 0.02
 of tokens, and then lends nothing for up to a minute.
 """
 
-FLOOD_LOAD, FLOOD_S = 0.99, 2.0
-"""Headroom is useless if the mean load stays this high for this long, although nearly all of it is taken."""
+FLOOD_LOAD, FLOOD_S = 0.99, 3.0
+"""Headroom is useless if the mean load stays this high for this long, although nearly all of it is taken.
+
+The long queues of an overload need up to 2 s to slow BBR.
+"""
 
 MIN_BACKOFF_S, MAX_BACKOFF_S = 5.0, 20.0
 """A longer pause would let a tenant turn the headroom off with a rare flood."""
@@ -59,8 +75,8 @@ class HeadroomState:
     """The headroom `bps`, taken under the limit `max_bps`.
 
     `base` starts the current window. `mean_load` and the delivered `mean_rates_bps` cover about `AVERAGING_S`.
-    `flooded_s` is the time for which the headroom has been useless. It does not grow before `paused_until_s`, and
-    `backoff_s` was the pause after the last flood.
+    The headroom is no trial before `needed_until_s`, and `flooded_s` is the time for which it has been useless. It does
+    not grow before `paused_until_s`, and `backoff_s` was the pause after the last flood.
     """
 
     bps: int = 0
@@ -69,6 +85,7 @@ class HeadroomState:
     mean_load: float = 0.0
     mean_rates_bps: PerLevel[int] = _NO_RATES
     full_windows: int = 0
+    needed_until_s: float = 0.0
     flooded_s: float = 0.0
     paused_until_s: float = 0.0
     backoff_s: float = 0.0
@@ -107,8 +124,13 @@ def update(
     load = 8 * max(0, sample.arrived_bytes - base.arrived_bytes) / window_s / room_bps
     state = _add_window(state, base, sample, load)
     if state.full_windows > 1 and load * room_bps + host_bps >= FAST_LINE * (room_bps + host_bps):
-        state = replace(state, paused_until_s=max(state.paused_until_s, now_s + FAST_LINE_S))
+        state = _pause(state, now_s)
     limit_bps = min(max_bps, room_bps // 2, _lent_bps(state.mean_rates_bps, bands, room_bps))
+    state = _note_need(state, load, room_bps, now_s)
+    # Under a limit that rules out the sign of a queue, every trial would fail.
+    is_trial = now_s >= state.needed_until_s and limit_bps > QUEUE_SIGN * room_bps
+    if is_trial and state.bps and max(load, state.mean_load) < FULL_LOAD:
+        return replace(_pause(state, now_s), bps=0, flooded_s=0.0)
     is_useless = (
         state.bps > 0 and state.bps >= limit_bps - GROWTH * room_bps and state.mean_load >= FLOOD_LOAD
     )
@@ -137,6 +159,19 @@ def _add_window(state: HeadroomState, base: UnitSample, sample: UnitSample, load
         mean_rates_bps=PerLevel(*map(mean_bps, Level)),
         full_windows=state.full_windows + 1 if load > FULL_LOAD else 0,
     )
+
+
+def _note_need(state: HeadroomState, load: float, room_bps: int, now_s: float) -> HeadroomState:
+    taken = state.bps / room_bps
+    if taken >= QUEUE_SIGN:
+        return replace(state, needed_until_s=now_s + QUEUE_SIGN_S)
+    if min(load, state.mean_load) < 1 - taken - LULL:
+        return replace(state, needed_until_s=max(state.needed_until_s, now_s + LULL_S))
+    return state
+
+
+def _pause(state: HeadroomState, now_s: float) -> HeadroomState:
+    return replace(state, paused_until_s=max(state.paused_until_s, now_s + RETRY_S))
 
 
 def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) -> int:

@@ -1,6 +1,7 @@
 """The control of ingress arrivals, against senders that are a function of the delivered rate."""
 
 import itertools
+import statistics
 from dataclasses import replace
 
 import pytest
@@ -68,12 +69,24 @@ def losing(excess):
 
 
 @pytest.mark.parametrize("excess", [0.03, 0.1, 0.16])
-def test_headroom_settles_at_the_excess_within_a_second_and_is_given_back(excess):
+def test_headroom_drains_a_queue_settles_at_the_excess_and_is_given_back(excess):
     node = Node()
-    node.run(1, losing(excess))
+    node.run(1, lambda _: LINE)
+    node.run(4, losing(excess))
     # Arrivals may exceed the total by 0.3%, and then by three windows of decay, before a step of 2%.
     assert all(excess - 0.007 < taken < excess + 0.018 for taken in node.run(10, losing(excess)))
     assert node.run(4, losing(0))[-1] == 0
+
+
+def test_steady_downloads_that_queue_nowhere_cost_only_brief_trials():
+    taken = Node().run(10, lambda delivered: delivered + 0.04)
+    assert 0 < statistics.mean(taken) < 0.015
+
+
+def test_senders_that_burst_keep_a_small_headroom():
+    pattern = itertools.cycle((-0.1, *[0.04] * 9))
+    taken = Node().run(10, lambda delivered: delivered + next(pattern))
+    assert min(taken[50:]) > 0.02
 
 
 def test_a_link_with_headroom_stays_in_contention_and_says_why():
