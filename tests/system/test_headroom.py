@@ -101,9 +101,7 @@ def test_the_lines_queue_drains_beside_downloads_and_fetches(datapath):
 @on_both
 @pytest.mark.kernel("bbr")
 @pytest.mark.parametrize("flows", [16, 128])
-def test_the_lines_queue_drains_beside_senders_that_ignore_drops(request, datapath, flows):
-    if (datapath, flows) == ("tc", 128):
-        request.applymarker(pytest.mark.xfail(reason="their windows exceed the long queues (docs/limits.md)"))
+def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath, flows):
     with node(datapath) as daemon, downloading(daemon.rig, Job(flows, "bbr")):
         assert_line_drains(daemon.rig)
 
@@ -123,9 +121,13 @@ def test_batch_work_alone_keeps_the_whole_total(datapath):
 
 @on_tc
 @pytest.mark.kernel("bbr")
-@pytest.mark.parametrize(("congestion", "line_bps"), [("cubic", LINE_BPS), ("bbr", 10 * LINE_BPS)])
-def test_one_steady_download_loses_next_to_nothing(datapath, congestion, line_bps):
-    with node(datapath, line_bps=line_bps) as daemon, downloading(daemon.rig, Job(1, congestion)):
+@pytest.mark.parametrize(
+    ("job", "line_bps"),
+    [(Job(1), LINE_BPS), (Job(1, "bbr"), 10 * LINE_BPS), (Job(8), 10 * LINE_BPS)],
+    ids=["cubic", "bbr on a faster line", "eight on a faster line"],
+)
+def test_a_few_steady_downloads_lose_next_to_nothing(datapath, job, line_bps):
+    with node(datapath, line_bps=line_bps) as daemon, downloading(daemon.rig, job):
         pause(2)
 
         def check():

@@ -14,6 +14,9 @@ from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.routing import RoutedRule
 from netqos.model.rules import Rule
 
+MAX_OVERLOADING_PODS = 4
+"""Further pods change no queue."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Band:
@@ -114,8 +117,11 @@ class DesiredState:
     `missing_uplinks` names configured devices that do not exist; it explains an empty `uplinks`. `routing` gives the
     egress devices for each source address. With `limits_within_node`, traffic that stays on the node also counts
     towards the pods' limits, but towards no level. `host_ingress` is the configured level of the host's downloads;
-    `netqos.model.host_ingress` says when it applies. `is_ingress_overloaded` means that downloads have lately kept
-    losing packets although headroom was taken, so a backend should slow their senders by delay rather than by drops.
+    `netqos.model.host_ingress` says when it applies.
+
+    `overloading_pods` is 0 unless downloads have lately kept losing packets although headroom was taken. A backend
+    should then slow their senders by delay rather than by drops. It counts the bulk receivers, up to
+    `MAX_OVERLOADING_PODS`.
     """
 
     enabled: bool
@@ -130,7 +136,7 @@ class DesiredState:
     tunnels: tuple[Tunnel, ...] = ()
     limits_within_node: bool = False
     host_ingress: Level | None = None
-    is_ingress_overloaded: bool = False
+    overloading_pods: int = 0
 
     @property
     def is_idle(self) -> bool:

@@ -48,7 +48,7 @@ class Inputs:
 
     `pods`, `slo` and `bandwidth_annotation` come from Kubernetes, and `delivered` says which of them have arrived
     since start-up. `path_limits` replace link capacities for which a lower bottleneck bandwidth was measured.
-    `is_ingress_overloaded` is as in `DesiredState`.
+    `overloading_pods` is as in `DesiredState`.
     """
 
     wake: Wake
@@ -62,7 +62,7 @@ class Inputs:
     delivered: Cell[Completeness]
     mode_label: Cell[ModeLabel | None]
     path_limits: Cell[Limits]
-    is_ingress_overloaded: Cell[bool]
+    overloading_pods: Cell[int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -351,7 +351,7 @@ class Reconciler:
         cells = (
             *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods, inputs.baseline_label),
             *(inputs.node, inputs.bandwidth_annotation, inputs.delivered, inputs.path_limits),
-            inputs.is_ingress_overloaded,
+            inputs.overloading_pods,
         )
         values = (overrides, *(cell.value for cell in cells))
         if self.composition is not None and _are_same(values, self._composed_from):
@@ -371,8 +371,8 @@ class Reconciler:
             memo=self._pod_cache,
         )
         self.unlimited_composition, self.last_good = composed, composed.last_good
-        if inputs.is_ingress_overloaded.value:
-            composed = replace(composed, desired=replace(composed.desired, is_ingress_overloaded=True))
+        if count := inputs.overloading_pods.value:
+            composed = replace(composed, desired=replace(composed.desired, overloading_pods=count))
         self.composition = limit_composition(composed, inputs.path_limits.value, inputs.settings.value)
         self._composed_from = values
         return self.composition

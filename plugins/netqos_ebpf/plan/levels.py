@@ -126,7 +126,7 @@ def _policy(
     if bands is None:
         return Policy(mode=mode, horizon_ns=horizon_ns)
     policy = Policy(mode=mode, total_bps=total_bps, levels=bands, horizon_ns=horizon_ns)
-    if mode is Mode.HOLD and desired.is_ingress_overloaded and horizon_ns is None:
+    if mode is Mode.HOLD and desired.overloading_pods and horizon_ns is None:
         # This mode delays the pods' ACKs and not their data, so the longer horizon costs fq little memory.
         return replace(policy, horizon_ns=2 * effective_horizon_ns(policy))
     return policy

@@ -47,7 +47,7 @@ class TreeParameters:
     - `queue_ms`, `codel_ms`: as in `netqos_tc.model.options.Options`.
     - `filters`: the kernel has cls_u32.
     - `parts`: the number of uplinks that share `total_bps` and `bands`.
-    - `has_long_queues`: L1 and L2 get long queues (`queue_lengths.long_queue_bytes`).
+    - `long_queue_ms`: if set, L1 and L2 get long queues (`queue_lengths.long_queue_bytes`).
     - `has_tbf`: the kernel has sch_tbf, which leaves with a low ceiling use to split GSO packets.
     - `uplink_mtu`: the MTU on the wire, where it may be below the device's `mtu`.
     """
@@ -60,7 +60,7 @@ class TreeParameters:
     filters: bool = True
     parts: int = 1
     codel_ms: int | None = None
-    has_long_queues: bool = False
+    long_queue_ms: int | None = None
     has_tbf: bool = True
     uplink_mtu: int | None = None
 
@@ -126,10 +126,10 @@ class TreeParameters:
         ceiling_bps = self.capped_bps(level, limit_bps)
         if limit_bps is not None:
             rate_bps = queue_lengths.limited_queue_bps(rate_bps, ceiling_bps=ceiling_bps)
-        if level is Level.L0 or self._is_queue_configured or not self.has_long_queues:
+        if level is Level.L0 or self._is_queue_configured or self.long_queue_ms is None:
             return self.queue(rate_bps, ceiling_bps=ceiling_bps)
         return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or self._bfifo(
-            queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, mtu=self.mtu)
+            queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, target_ms=self.long_queue_ms, mtu=self.mtu)
         )
 
     def _bfifo(self, limit: int) -> LeafQueueSpec:

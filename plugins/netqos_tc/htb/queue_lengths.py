@@ -117,17 +117,17 @@ def queue_bytes(rate_bps: int, *, target_ms: int, mtu: int) -> int:
 
 
 @lru_cache(maxsize=8192)
-def long_queue_bytes(rate_bps: int, ceiling_bps: int, *, mtu: int) -> int:
+def long_queue_bytes(rate_bps: int, ceiling_bps: int, *, target_ms: int, mtu: int) -> int:
     """Return the ingress queue length of an L1 or L2 leaf while an upstream queue overflows.
 
-    It is 40 ms of the ceiling, at most 400 ms of `rate_bps` and 8 MiB, and never shorter than the usual queue.
+    It is `target_ms` of the ceiling, at most 400 ms of `rate_bps` and 8 MiB, and never shorter than the usual queue.
 
     BBR v1 ignores loss but keeps at most two bandwidth-delay products in flight. If they fit in this queue, the
     sender follows the leaf's rate; if not, retransmissions keep the upstream queue full. Against sixteen L2 flows,
     L0 got 2 percent of its guarantee with the usual queue and all of it with this one. It is not the default
     because the ACKs of the workload's uploads wait in it too.
     """
-    target_bytes = bytes_per_s(ceiling_bps) * LONG_QUEUE_MS // 1000
+    target_bytes = bytes_per_s(ceiling_bps) * target_ms // 1000
     max_bytes = min(bytes_per_s(rate_bps) * _MAX_LONG_QUEUE_MS // 1000, _MAX_LONG_QUEUE)
     return max(min(target_bytes, max_bytes), queue_bytes(rate_bps, target_ms=QUEUE_MS, mtu=mtu))
 

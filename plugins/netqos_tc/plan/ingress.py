@@ -14,11 +14,12 @@ from typing import Final
 from netqos.backend import other_links
 from netqos.linux.link_kinds import KERNEL_TUNNELS
 from netqos.linux.topology import exits
-from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.desired import MAX_OVERLOADING_PODS, DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction, Level
 from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.placement import Placement
+from netqos_tc.htb.queue_lengths import LONG_QUEUE_MS
 from netqos_tc.htb.rule_classes import chains_of
 from netqos_tc.htb.tree import Tree, build_tree
 from netqos_tc.model import handles
@@ -206,7 +207,7 @@ def build(
         queue_ms=options.queue_ms,
         codel_ms=options.codel_ms,
         has_tbf=has_tbf,
-        has_long_queues=desired.directions.rx.is_narrowed or desired.is_ingress_overloaded,
+        long_queue_ms=_long_queue_ms(desired),
     )
     destinations = placed.destinations
     members = {
@@ -314,3 +315,13 @@ def _uncertain_finding(one: _Unshaped) -> Finding:
         f"its ingress may not be shaped: {one.reason}, and the pod's port is not known yet",
         hint="check its verdict with `netqosctl explain`; a port is found by the address in the namespace behind it",
     )
+
+
+def _long_queue_ms(desired: DesiredState) -> int | None:
+    """Return the length of the long queues, or None if there are none.
+
+    Each pod has its own queue, and a job's windows need the same space however few pods it runs in.
+    """
+    if desired.overloading_pods:
+        return LONG_QUEUE_MS * MAX_OVERLOADING_PODS // desired.overloading_pods
+    return LONG_QUEUE_MS if desired.directions.rx.is_narrowed else None

@@ -41,7 +41,7 @@ def build(links: OtherLinks, placed: Placement, ifb: TreeParameters, observed: T
     minors = _assign(sorted(limited), observed) if limited else {}
     if not links.nics or len(minors) < len(limited):
         return OtherNics(arrivals=Arrivals(bridges=links.bridges))
-    unshared = replace(ifb, total_bps=None, bands=None, has_long_queues=False)
+    unshared = replace(ifb, total_bps=None, bands=None, long_queue_ms=None)
     nic_mtu = max(observed.devices[nic].mtu for nic in links.nics)
     specs: dict[Key, Spec] = {}
     if limited:

@@ -26,6 +26,10 @@ class BystanderMonitor(Monitor):
         self._state = Bystanders()
         self._last: Reading | None = None
 
+    def count_bulk_receivers(self) -> int:
+        """Return the number of pods that have filled the ingress in the last few seconds."""
+        return len(self._state.bulk_at_s)
+
     async def check(self, sources: Sources) -> float:
         """Take a reading if one is due."""
         composition = sources.reconciler.enforced_composition

@@ -7,7 +7,10 @@ a long queue lets their slow starts arrive in larger bursts.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from netqos.engine.control.reasons import DecisionContext
+from netqos.model.desired import MAX_OVERLOADING_PODS
 from netqos.runtime.monitors.base import Monitor, Sources
 
 INTERVAL_S = 0.25
@@ -23,12 +26,18 @@ HOLD_S = 60.0
 
 
 class OverloadMonitor(Monitor):
-    """Keeps the reconciler's input `is_ingress_overloaded` up to date."""
+    """Keeps the reconciler's input `overloading_pods` up to date."""
+
+    def __init__(self, count_bulk_receivers: Callable[[], int]) -> None:
+        """Start without an overload."""
+        super().__init__()
+        self._count_bulk_receivers = count_bulk_receivers
 
     def reset(self) -> None:
         """End the overload at the next check."""
         self._heavy_checks = 0
         self._until_s = 0.0
+        self._pods = 0
 
     async def check(self, sources: Sources) -> float:
         """Check the control loops' latest decisions."""
@@ -40,9 +49,13 @@ class OverloadMonitor(Monitor):
             if context.decision.headroom_bps
         ]
         self._heavy_checks = self._heavy_checks + 1 if any(map(_has_heavy_drops, with_headroom)) else 0
-        if self._heavy_checks >= CONFIRMATIONS or (with_headroom and now_s < self._until_s):
+        is_confirmed = self._heavy_checks >= CONFIRMATIONS
+        if is_confirmed or (with_headroom and now_s < self._until_s):
             self._until_s = now_s + HOLD_S
-        sources.reconciler.inputs.is_ingress_overloaded.set(now_s < self._until_s)
+            # The count falls only under heavy drops, so that pods that come and go do not keep rewriting the queues.
+            at_least = 1 if is_confirmed else self._pods
+            self._pods = min(max(self._count_bulk_receivers(), at_least), MAX_OVERLOADING_PODS)
+        sources.reconciler.inputs.overloading_pods.set(self._pods if now_s < self._until_s else 0)
         return INTERVAL_S
 
 

@@ -36,11 +36,11 @@ class Monitors:
         self._failures: dict[str, Finding] = {}
         self._add("guarantees", GuaranteeMonitor())
         self.allowances = self._add("allowances", AllowanceMonitor())
-        self._add("bystanders", BystanderMonitor())
+        bystanders = self._add("bystanders", BystanderMonitor())
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.observer = self._add("observer", Observer(rates))
-        self._add("overload", OverloadMonitor())
+        self._add("overload", OverloadMonitor(bystanders.count_bulk_receivers))
         self.peaks = self._add("peaks", PeakMonitor())
         self.throttling = self._add("throttling", ThrottleMonitor())
 

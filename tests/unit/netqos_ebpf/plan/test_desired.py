@@ -85,7 +85,7 @@ def test_with_fq_everything_is_enforced():
     [({}, 2), ({"horizon": "30ms"}, 1), ({"ingress": "edt"}, 1), ({"ingress": "police"}, 1)],
 )
 def test_overloaded_ingress_lengthens_only_the_default_horizon_of_hold(given, factor):
-    calm, overloaded = (layout(replace(NODE, is_ingress_overloaded=flag), **given) for flag in (False, True))
+    calm, overloaded = (layout(replace(NODE, overloading_pods=count), **given) for count in (0, 1))
     tx, rx = PolicyKey(0, TX), PolicyKey(0, RX)
     assert effective_horizon_ns(overloaded.specs[rx]) == factor * effective_horizon_ns(calm.specs[rx])
     assert overloaded.specs[tx] == calm.specs[tx]

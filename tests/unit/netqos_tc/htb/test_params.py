@@ -144,7 +144,7 @@ def test_queue(rate_bps: int, limit: int) -> None:
 )
 def test_long_queue(rate_bps: int, ceiling_bps: int, limit: int) -> None:
     """The length is 40 ms of the ceiling, at most 400 ms of the rate and 8 MiB, and at least the default."""
-    assert queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, mtu=1500) == limit
+    assert queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, target_ms=40, mtu=1500) == limit
 
 
 @given(rates, mtus, st.integers(1, 1000))

@@ -15,21 +15,25 @@ from tests.unit.engine.control.test_headroom import UNIT, Node, losing
 
 class MonitoredNode:
     def __init__(self):
-        self._node, self._clock, self._monitor = Node(), FakeClock(), OverloadMonitor()
-        self._is_overloaded = Cell(value=False, wake=Wake())
+        self._node, self._clock, self.bulk_receivers = Node(), FakeClock(), 0
+        self._monitor = OverloadMonitor(lambda: self.bulk_receivers)
+        self._pods = Cell(value=0, wake=Wake())
         runner = SimpleNamespace(loop=SimpleNamespace(view=self._view))
         reconciler = SimpleNamespace(
             backend_set=SimpleNamespace(runners={"tc": runner}),
-            inputs=SimpleNamespace(is_ingress_overloaded=self._is_overloaded),
+            inputs=SimpleNamespace(overloading_pods=self._pods),
         )
         self._sources = Sources(counters=None, reconciler=reconciler, view=None, clock=self._clock)
 
     async def is_overloaded_after(self, seconds, arriving):
+        return await self.pods_after(seconds, arriving) > 0
+
+    async def pods_after(self, seconds, arriving):
         for _ in range(round(seconds / INTERVAL_S)):
             self._node.run(INTERVAL_S, arriving)
             self._clock.advance(INTERVAL_S)
             await self._monitor.check(self._sources)
-        return self._is_overloaded.value
+        return self._pods.value
 
     def _view(self):
         node = self._node
@@ -53,3 +57,10 @@ async def test_long_queues_end_a_minute_after_the_last_headroom():
     assert await node.is_overloaded_after(70, losing(0.03))
     assert await node.is_overloaded_after(55, losing(0))
     assert not await node.is_overloaded_after(10, losing(0))
+
+
+async def test_the_count_of_pods_rises_at_once_and_falls_only_under_heavy_drops():
+    node = MonitoredNode()
+    for receivers, dropped, counted in [(2, 0.15, 2), (9, 0.03, 4), (1, 0.03, 4), (1, 0.15, 1)]:
+        node.bulk_receivers = receivers
+        assert await node.pods_after(2, losing(dropped)) == counted

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import struct
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -117,7 +118,7 @@ def test_a_qdisc_is_changed_in_place_unless_its_kind_or_flow_count_differs() -> 
 
 
 def planted(
-    codel_ms: int | None, ifindex: int, queue_ms: int | None = None, *, has_long_queues: bool = False
+    codel_ms: int | None, ifindex: int, queue_ms: int | None = None, *, long_queue_ms: int | None = None
 ) -> dict[int, LeafQueueSpec]:
     band = Band(guarantee_bps=60 * M, ceiling_bps=300 * M, enabled=True)
     parameters = TreeParameters(
@@ -127,7 +128,7 @@ def planted(
         bands=PerLevel(band, band, band),
         queue_ms=queue_ms,
         codel_ms=codel_ms,
-        has_long_queues=has_long_queues,
+        long_queue_ms=long_queue_ms,
     )
     members = {MINOR: Member(level=Level.L2, limit_bps=None), 0x1002: Member(level=Level.L0, limit_bps=M)}
     specs = build_tree(parameters, members, {}).specs
@@ -169,14 +170,14 @@ def test_a_kernel_without_fq_codel_falls_back_to_bfifo_with_a_finding(
 
 
 @pytest.mark.parametrize(
-    ("has_long_queues", "queue_ms", "limit"),
-    [(False, None, 151_021), (False, 30, 225_207), (True, None, 1_500_000), (True, 30, 225_207)],
+    ("long_queue_ms", "queue_ms", "limit"),
+    [(None, None, 151_021), (None, 30, 225_207), (40, None, 1_500_000), (40, 30, 225_207)],
 )
 def test_behind_an_overflowing_link_l2_queues_longer_unless_a_time_is_configured(
-    has_long_queues: bool, queue_ms: int | None, limit: int
+    long_queue_ms: int | None, queue_ms: int | None, limit: int
 ) -> None:
     """L2 queues 40 ms at its ceiling instead of 20 ms at its guarantee. L0 and the fixed leaves do not change."""
-    found = planted(None, handles.IFB_INDEX, queue_ms, has_long_queues=has_long_queues)
+    found = planted(None, handles.IFB_INDEX, queue_ms, long_queue_ms=long_queue_ms)
     assert found[MINOR].limit == limit
     assert found[0x1002] == LeafQueueSpec(kind="tbf", limit=5677, split_bytes=2277)
     assert found[handles.UNKNOWN].limit == (225_207 if queue_ms else 151_021)
@@ -201,3 +202,17 @@ def test_a_leaf_splits_gso_packets_under_any_low_ceiling(
     )
     queue = parameters.workload_queue(Level.L1, limit_bps)
     assert (queue.kind, queue.limit) == (kind, limit)
+
+
+def test_the_pods_of_an_overload_share_one_queue_length():
+    def pod_queue(overloading_pods):
+        pod = states.pod("ns/job", Level.L2, addresses=["10.1.0.7"], cgroup=None)
+        desired = replace(states.node([pod]), overloading_pods=overloading_pods)
+        specs = plan_desired.build_layout(desired, TcObserved(), Options(), KernelFeatures()).specs
+        return next(
+            spec.limit
+            for key, spec in specs.items()
+            if is_queue(key, spec) and key.ifindex == handles.IFB_INDEX and key.minor >= handles.FIRST_POD
+        )
+
+    assert pod_queue(2) == pytest.approx(2 * pod_queue(4), rel=0.01)
