@@ -86,18 +86,19 @@ class History:
         burst=None,
         mode=None,
         is_exported=False,
+        cluster=None,
     ):
         """Add a pod of `owner` (kind, name) that ran between two ages in `days`; None means that it still runs.
 
         `egress` and `ingress` give bits per second, and `throttled` the share in egress, by the age in seconds. A
         direction that is None has no counters. `limit` is the egress limit's (source, bits per second).
         `burst` is the one-second peak in egress, and `mode` that of the pod's agent; an older agent has neither.
-        `is_exported` gives the labels of a scrape without honor_labels.
+        `is_exported` gives the labels of a scrape without honor_labels, and `cluster` an external label.
         """
         last_s = -3600 if days[1] is None else round(days[1] * DAY_S)
         span = self._now_s, range(round(days[0] * DAY_S), last_s, -self._scrape_s)
         pod = {
-            "uid": str(uuid.uuid5(uuid.NAMESPACE_URL, f"{namespace}/{name}")),
+            "uid": str(uuid.uuid5(uuid.NAMESPACE_URL, f"{cluster or ''}{namespace}/{name}")),
             "namespace": namespace,
             "pod": name,
         }
@@ -123,6 +124,8 @@ class History:
             labels = {**pod, "direction": "tx", "source": limit[0]}
             series.append(("netqos_pod_limit_bits_per_second", labels, _gauge(span, limit[1])))
         target = {"job": "netqos", "instance": f"node-of-{name}"}
+        if cluster:
+            target["cluster"] = cluster
         if is_exported:
             target |= {"namespace": "netqos-system", "pod": "netqos-abcde"}
         self._write(b"".join(_series(*parts, target) for parts in series))

@@ -159,9 +159,9 @@ def test_a_week_of_use_gives_limits_and_commands_that_apply_them(
     assert "kubectl" not in recommend("-n", shop, "-o", "patch")[1]
 
 
-def add_service(objects, history, namespace, name, **more):
+def add_service(objects, history, namespace, name, *, annotations=None, **more):
     """Add an L1 service that sends 4 MB every 20 s, and receives only the acknowledgements."""
-    objects.api.create(deployments_path(namespace), deployment(name, 0))
+    objects.api.create(deployments_path(namespace), deployment(name, 0, annotations=annotations))
     rates = {"egress": steady(1.7 * M), "ingress": steady(20_000)}
     history.pod(namespace, name, ("Deployment", name), level="L1", **rates, **more)
 
@@ -183,11 +183,42 @@ def test_a_service_keeps_its_bursts_and_withheld_advice_is_explained(recommend, 
     }
     _, script, notes = recommend("-n", shop, "-o", "patch")
     [command] = script.splitlines()
-    assert '{"koordinator.sh/egress-bandwidth":"36M"}' in command
+    assert '{"koordinator.sh/egress-bandwidth":"36M","netqos.koordinator.sh/egress-burst":"4.5M"}' in command
     for word in ("observe mode", "netqos_pod_peak_bits_per_second", "--window=30m"):
         assert word in notes
     assert egress("--window=30m")["young"] == ("enforce", 36 * M)
     assert recommend("-n", shop, "-o", "wide")[1].splitlines()[1].endswith("observe")
+
+
+def test_a_larger_burst_stays_and_a_limit_of_the_cni_says_what_it_may_cost(recommend, objects, history):
+    shop = objects.namespace()
+    for name, annotations in (
+        ("large", {"netqos.koordinator.sh/egress-burst": "9M"}),
+        ("cni", {"kubernetes.io/egress-bandwidth": "100M"}),
+    ):
+        add_service(objects, history, shop, name, annotations=annotations, burst=30 * M, days=(0.1, None))
+    _, script, notes = recommend("-n", shop, "--window=1h", "-o", "patch")
+    assert ["egress-burst" in line for line in script.splitlines()] == [True, False]
+    assert "deployment/cni egress: a CNI that enforces this limit ignores the burst" in notes
+    assert "lower, burst 4.5 MB" in recommend("-n", shop, "--window=1h")[1]
+
+
+def test_a_matcher_selects_one_cluster_of_a_shared_prometheus(recommend, objects, history):
+    shop = objects.namespace()
+    objects.api.create(deployments_path(shop), deployment("web", 0))
+    for cluster, bps, mode in (("prod", 2 * M, "enforce"), ("staging", 40 * M, "observe")):
+        owner = "Deployment", "web"
+        history.pod(shop, "web", owner, egress=steady(bps), days=(0.1, None), mode=mode, cluster=cluster)
+
+    def measured(*matchers):
+        flags = [f"--prometheus-match={matcher}" for matcher in matchers]
+        [workload] = json.loads(recommend("-n", shop, "--window=1h", "-o", "json", *flags)[1])["workloads"]
+        return workload["mode"], workload["egress"]["peak_bps"]
+
+    assert measured("cluster=prod") == measured('cluster!="staging"', "job=~net.*") == ("enforce", 2 * M)
+    assert measured("cluster=staging") == ("observe", 40 * M)
+    code, _, err = recommend("-n", shop, "--prometheus-match=cluster=x} or vector(1) #\\")
+    assert (code, "--prometheus-match" in err) == (4, True)
 
 
 def test_all_namespaces_leaves_out_the_system_and_the_agents(recommend, objects, history):
@@ -269,6 +300,8 @@ def test_missing_metrics_and_a_wrong_url_are_explained_without_the_password(reco
         "--window=99d",
         "--prometheus=localhost:9090",
         "--prometheus=a/b/c",
+        "--prometheus-match=prod",
+        "--prometheus-match=cluster=prod,region=eu",
         "--prometheus-header=no colon",
         "--prometheus-header=A: b\nC: d",
         "--prometheus-token-file=needs-a-url",

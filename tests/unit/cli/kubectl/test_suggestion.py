@@ -5,8 +5,10 @@ import uuid
 
 import pytest
 
+from netqos.cli.kubectl.commands.recommend import bursts
 from netqos.cli.kubectl.commands.recommend.suggestion import suggest
 from netqos.cli.kubectl.commands.recommend.usage import BATCH_RATES, RATE_S, PodUse, Use, batches, combined
+from netqos.settings.values import NamespaceRule, Settings
 
 M, DAY_S = 1_000_000, 86_400
 
@@ -72,6 +74,43 @@ def test_a_suggestion_needs_a_day_or_half_of_the_window(periods, window_s, bps):
 def test_a_busy_pod_sets_the_p95_only_if_it_ran_long_enough(samples, p95):
     use = Use([PodUse(M, M, 100 - samples), PodUse(9 * M, 9 * M, samples)])
     assert (use.p95_bps, use.peak_bps) == (p95, 9 * M)
+
+
+def measured(mean_bps, burst_bps):
+    use = Use([PodUse(mean_bps, mean_bps, 1)], periods=set(range(24)))
+    use.add_bursts((hour, burst_bps) for hour in range(24))
+    return use
+
+
+@pytest.mark.parametrize(
+    ("settings", "burst_bytes", "words"),
+    [
+        (Settings(), 260_000, []),
+        (Settings(namespaces=(NamespaceRule(match=("sh*",), burst=False),)), None, ["forbids", "654 ms"]),
+        (Settings(backends=("terway",)), None, ["terway", "654 ms"]),
+    ],
+)
+def test_a_services_limit_comes_with_a_burst_or_with_its_cost(settings, burst_bytes, words):
+    use = measured(1_700_000, 1_700_000)  # 200 kB once a second, with headers
+    limit = suggest(use, None, 7 * DAY_S, keeps_bursts=True)
+    found = bursts.with_burst(limit, use, ruled_out=bursts.obstacle(settings, "shop"), is_cni_limit=False)
+    assert (found.bps, found.burst_bytes) == (2_600_000, burst_bytes)
+    assert [word for word in words if word in found.reason] == words
+    assert bool(found.reason) == bool(words)
+
+
+@pytest.mark.parametrize(
+    ("burst_mbps", "limit", "expected"),
+    [
+        (12, None, (None, "keep")),
+        (12, 100 * M, (100 * M, "keep")),
+        (12, 10 * M, (18 * M, "raise")),
+        (90, None, (18 * M, "set")),
+    ],
+)
+def test_the_acks_of_an_upload_give_no_ingress_limit(burst_mbps, limit, expected):
+    ingress, egress = measured(12 * M, burst_mbps * M), measured(500 * M, 500 * M)
+    assert suggest(ingress, limit, 7 * DAY_S, keeps_bursts=False, opposite=egress)[:2] == expected
 
 
 def test_jobs_within_one_hour_count_as_one_hour_of_data():

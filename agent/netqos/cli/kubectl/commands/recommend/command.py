@@ -16,11 +16,12 @@ from netqos.cli.kubectl.access.client import Forbidden, name_of
 from netqos.cli.kubectl.command import Command
 from netqos.cli.kubectl.commands.charged import read_installation, read_view
 from netqos.cli.kubectl.commands.recommend import credentials, patches
-from netqos.cli.kubectl.commands.recommend.prometheus import Prometheus, address
+from netqos.cli.kubectl.commands.recommend.prometheus import Prometheus, address, matcher
 from netqos.cli.kubectl.commands.recommend.usage import read_usage
 from netqos.cli.kubectl.commands.recommend.workloads import Advice, advise, freed
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
+from netqos.cli.output.format import size
 from netqos.cli.output.screen import Column, Line, Screen, Span
 from netqos.cluster.model.keys import EXEMPT_NAMESPACES
 from netqos.cluster.model.kinds import parse_project, parse_quota
@@ -52,6 +53,14 @@ def _add_arguments(parser: argparse.ArgumentParser) -> None:
         type=address,
         help="a URL, or NAMESPACE/SERVICE[:PORT] (default: the Service prometheus-operated or prometheus-server)",
     )
+    parser.add_argument(
+        "--prometheus-match",
+        metavar="LABEL=VALUE",
+        type=matcher,
+        action="append",
+        default=[],
+        help="read only these series, such as cluster=prod; also !=, =~ and !~; can be repeated",
+    )
     credentials.add_arguments(parser)
     parser.add_argument("--window", metavar="TIME", type=_window, default="7d", help="default: 7d")
 
@@ -71,18 +80,24 @@ def run(session: Session) -> int:
     prometheus = Prometheus(kubectl, arguments.prometheus, credentials.load(arguments))
     with ThreadPoolExecutor(1) as pool:
         reading = pool.submit(_read_cluster, session, namespace)
-        usage = read_usage(prometheus, namespace, arguments.window)  # in this thread, which Ctrl-C interrupts
+        # In this thread, which Ctrl-C interrupts.
+        usage = read_usage(prometheus, namespace, arguments.window, arguments.prometheus_match)
         view, settings, exempt = reading.result()
     if not usage:
         raise NotFound(
             f"Prometheus has no netqos_pod_owner_info for {f'namespace {namespace}' if namespace else 'any pod'}",
             hint="check that it scrapes agents of version 0.2.0 or later"
+            + (
+                ", and that their series have the labels of --prometheus-match"
+                if arguments.prometheus_match
+                else ""
+            )
             + ("; -A covers all namespaces" if namespace else ""),
         )
     if not namespace:
         system = {*exempt, *EXEMPT_NAMESPACES, *settings.system_namespaces}
         usage = {owner: use for owner, use in usage.items() if owner.namespace not in system}
-    advice = list(advise(view, usage, arguments.window, time.time()))
+    advice = list(advise(view, usage, settings, window_s=arguments.window, now_s=time.time()))
     if arguments.output == "patch":
         lines = list(patches.script(kubectl, advice, namespace, settings))
         session.screen.out.writelines(f"{line}\n" for line in lines or ["# no limit needs to change"])
@@ -145,6 +160,7 @@ def _describe(advice: Advice, window_s: int) -> Json:
             "burst_bps": use.burst_bps,
             "limit_bps": advice.limits_bps[direction],
             "suggested_bps": advice.suggestions[direction].bps,
+            "suggested_burst_bytes": advice.suggestions[direction].burst_bytes,
             "advice": advice.suggestions[direction].verdict,
             "reason": advice.suggestions[direction].reason,
             "throttled": use.throttled_s > 0,
@@ -185,6 +201,8 @@ def _name(workload: Json, session: Session) -> str:
 def _row(workload: Json, word: str, session: Session) -> Line:
     one = workload[word]
     advice = "no data" if one["advice"] == "too little data" else one["advice"]
+    if burst_bytes := one["suggested_burst_bytes"]:
+        advice += f", burst {size(burst_bytes)}"
     return [
         _name(workload, session),
         word,

@@ -9,15 +9,17 @@ from functools import cache
 
 from netqos.cli.client import Json
 from netqos.cli.kubectl.access.client import Kubectl
+from netqos.cli.kubectl.commands.recommend.suggestion import Suggestion
 from netqos.cli.kubectl.commands.recommend.workloads import Advice
 from netqos.cli.output.format import safe
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import mapping, text
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import JOBS, PODS, Resource
-from netqos.koordinator.annotations import CNI_ANNOTATIONS
+from netqos.errors import Rejected
+from netqos.koordinator.annotations import BURSTS, CNI_ANNOTATIONS
 from netqos.model.levels import Direction
-from netqos.model.quantities import format_bandwidth
+from netqos.model.quantities import format_bandwidth, parse_burst
 from netqos.settings.values import Settings
 
 _KEPT_FLAGS = ("--kubeconfig=", "--context=", "--cluster=", "--server=")
@@ -66,9 +68,19 @@ def _annotations(template: Json, advice: Advice, settings: Settings) -> dict[str
     for direction, bps in advice.changes.items():
         keys = [key for key in _quantity_keys(direction) if key in existing] or _quantity_keys(direction)[:1]
         changed |= dict.fromkeys(keys, format_bandwidth(bps))
+        burst_bytes = advice.suggestions[direction].burst_bytes
+        if burst_bytes and burst_bytes > _burst_bytes(existing.get(BURSTS[direction])):
+            changed[BURSTS[direction]] = format_bandwidth(burst_bytes)
     patched = {**template, "metadata": {**metadata, "annotations": {**existing, **changed}}}
     limits_bps = claim_of(patched, advice.owner.namespace, settings).limit_bps
     return changed if all(limits_bps[key] == bps for key, bps in advice.changes.items()) else None
+
+
+def _burst_bytes(annotation: object) -> int:
+    try:
+        return parse_burst(annotation)
+    except Rejected:  # the agent ignores it too
+        return 0
 
 
 def _quantity_keys(direction: Direction) -> list[str]:
@@ -76,7 +88,12 @@ def _quantity_keys(direction: Direction) -> list[str]:
     return [f"koordinator.sh/{word}-bandwidth", *sorted(key for key in CNI_ANNOTATIONS if f"/{word}" in key)]
 
 
+def _describe(suggestion: Suggestion) -> str:
+    burst = f" with a burst of {format_bandwidth(suggestion.burst_bytes)}" if suggestion.burst_bytes else ""
+    return format_bandwidth(suggestion.bps or 0) + burst
+
+
 def _comment(advice: Advice, instruction: str) -> str:
     namespace, kind, name = advice.owner
-    limits = ", ".join(f"{key.pod_word} {format_bandwidth(bps)}" for key, bps in advice.changes.items())
+    limits = ", ".join(f"{key.pod_word} {_describe(advice.suggestions[key])}" for key in advice.changes)
     return safe(f"# {kind} {namespace}/{name}: {limits}; {instruction}")

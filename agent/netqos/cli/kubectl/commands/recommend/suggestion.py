@@ -16,27 +16,40 @@ MIN_OBSERVED_S = 24 * 3600
 TOLERANCE = 0.1
 """A limit this close to the result stays, because a change restarts the pods."""
 
+ACK_SHARE = 0.06
+"""One ACK for every full-size segment is 4.4% of the data's rate with IPv4, and 5.7% with IPv6."""
+
 _WINDOWS_S = {"1d": 86_400, "12h": 43_200, "6h": 21_600, "2h": 7200, "1h": 3600, "30m": 1800, "10m": 600}
 _NO_BURSTS = (
     "an L0 or L1 limit is neither set nor lowered without enough one-second peaks, because means hide bursts; "
     "agents export netqos_pod_peak_bits_per_second from version 0.3.0"
 )
+_ONLY_ACKS = "this may be only the ACKs of the other direction, which a limit here would slow"
 
 Verdict = Literal["set", "raise", "lower", "keep", "too little data"]
 
 
 class Suggestion(NamedTuple):
-    """The suggested limit of each pod, how it compares with today's, and why a change is withheld."""
+    """The suggested limit of each pod, how it compares with today's, and why a change is withheld or what it costs."""
 
     bps: int | None
     verdict: Verdict
     reason: str = ""
+    burst_bytes: int | None = None
+
+    @property
+    def is_change(self) -> bool:
+        """Whether the limit differs from today's."""
+        return self.verdict in {"set", "raise", "lower"}
 
 
-def suggest(use: Use, limit_bps: int | None, window_s: int, *, keeps_bursts: bool) -> Suggestion:
+def suggest(
+    use: Use, limit_bps: int | None, window_s: int, *, keeps_bursts: bool, opposite: Use | None = None
+) -> Suggestion:
     """Suggest a limit. It needs a day of data, or half of a window that is shorter than two days.
 
-    With `keeps_bursts`, the limit leaves room for the workload's regular one-second peaks.
+    With `keeps_bursts`, the limit leaves room for the workload's regular one-second peaks. `opposite` is the use
+    in the other direction.
     """
     p95_bps, peak_bps, needed_s = use.p95_bps, use.peak_bps, min(MIN_OBSERVED_S, window_s / 2)
     if p95_bps is None or peak_bps is None or use.observed_s(window_s) < needed_s:
@@ -44,7 +57,7 @@ def suggest(use: Use, limit_bps: int | None, window_s: int, *, keeps_bursts: boo
     if keeps_bursts:
         peak_bps = max(peak_bps, use.burst_bps or 0)
     needed_bps = max(ABOVE_P95 * p95_bps, ABOVE_PEAK * peak_bps)
-    bps = _round_up(max(needed_bps, MIN_LIMIT_BPS))
+    bps = round_up(max(needed_bps, MIN_LIMIT_BPS))
     if limit_bps and bps >= (1 - TOLERANCE) * limit_bps:
         return (
             Suggestion(bps, "raise") if bps > (1 + TOLERANCE) * limit_bps else Suggestion(limit_bps, "keep")
@@ -55,7 +68,18 @@ def suggest(use: Use, limit_bps: int | None, window_s: int, *, keeps_bursts: boo
         return Suggestion(limit_bps, "keep", _NO_BURSTS)
     if not limit_bps and needed_bps < MIN_LIMIT_BPS:
         return Suggestion(None, "keep", "a nearly idle direction gets no first limit")
+    if opposite is not None and _is_only_acks(use, opposite):
+        return Suggestion(limit_bps, "keep", _ONLY_ACKS)
     return Suggestion(bps, "lower" if limit_bps else "set")
+
+
+def _is_only_acks(use: Use, opposite: Use) -> bool:
+    pairs = (
+        (use.p95_bps, opposite.p95_bps),
+        (use.peak_bps, opposite.peak_bps),
+        (use.burst_bps, opposite.burst_bps),
+    )
+    return bool(opposite.peak_bps) and all((own or 0) <= ACK_SHARE * (other or 0) for own, other in pairs)
 
 
 def _explain_lack(use: Use, window_s: int, needed_s: float) -> str:
@@ -72,7 +96,7 @@ def _explain_lack(use: Use, window_s: int, needed_s: float) -> str:
     return f"about {span(observed_s)} of data, and {span(needed_s)} needed; {advice}"
 
 
-def _round_up(bps: float) -> int:
+def round_up(amount: float) -> int:
     """Round up to two significant digits."""
-    unit: int = 10 ** (len(str(round(bps))) - 2)
-    return math.ceil(round(bps) / unit) * unit
+    unit: int = 10 ** (len(str(round(amount))) - 2)
+    return math.ceil(round(amount) / unit) * unit

@@ -10,7 +10,7 @@ import json
 import math
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
@@ -146,8 +146,13 @@ def batches(uids: Collection[str], window_s: int) -> list[str]:
     return [f"({'|'.join(starts[index::count])}).*" for index in range(count)]
 
 
-def read_usage(prometheus: Prometheus, namespace: str, window_s: int) -> dict[Owner, dict[Direction, Use]]:
-    """Return the use of every owner that had a pod within the window. An empty namespace means all."""
+def read_usage(
+    prometheus: Prometheus, namespace: str, window_s: int, matchers: Sequence[str] = ()
+) -> dict[Owner, dict[Direction, Use]]:
+    """Return the use of every owner that had a pod within the window.
+
+    An empty namespace means all. `matchers` select one cluster's series.
+    """
     match = f"={json.dumps(namespace)}" if namespace else '!=""'
     # Without honor_labels, `namespace` is the agent's own. Pods are matched by uid, so `exported_pod` is not needed.
     scopes = {
@@ -155,10 +160,13 @@ def read_usage(prometheus: Prometheus, namespace: str, window_s: int) -> dict[Ow
         "exported_namespace": f"exported_namespace{match}",
     }
     uses: dict[Owner, list[dict[Direction, Use]]] = defaultdict(list)
-    for label, scope in scopes.items():
+    for label, in_namespace in scopes.items():
+        scope = ", ".join([in_namespace, *matchers])
         samples = f"count_over_time(netqos_pod_owner_info{{{scope}}}[{window_s}s])"
         if pods := prometheus.query(f"sum by (uid, {label}, owner_kind, owner_name) ({samples})"):
-            for pod, use in zip(pods, _read_pods(prometheus, pods, scope, window_s), strict=True):
+            for pod, use in zip(
+                pods, _read_pods(prometheus, pods, scope, window_s, matchers=matchers), strict=True
+            ):
                 owner = Owner(*(pod.labels.get(key, "") for key in (label, "owner_kind", "owner_name")))
                 uses[owner].append(use)
     return {
@@ -168,12 +176,12 @@ def read_usage(prometheus: Prometheus, namespace: str, window_s: int) -> dict[Ow
 
 
 def _read_pods(
-    prometheus: Prometheus, pods: list[Series], scope: str, window_s: int
+    prometheus: Prometheus, pods: list[Series], scope: str, window_s: int, *, matchers: Sequence[str]
 ) -> Iterator[dict[Direction, Use]]:
     """Yield the use of each pod, in order."""
     limit = f'max by (uid, direction) (netqos_pod_limit_bits_per_second{{{scope}, source!="override"}})'
     limits = {_key(series): round(series.values[0]) for series in prometheus.query(limit)}
-    running, uids = _read_running(prometheus, scope), list(map(_uid, pods))
+    running, uids = _read_running(prometheus, scope, matchers), list(map(_uid, pods))
     scopes = [f"{scope}, uid=~{json.dumps(batch)}" for batch in batches(uids, window_s)]
     # The window ends by Prometheus's clock, because the user's can be wrong.
     read = partial(_read_batch, prometheus, window_s=window_s, end_s=math.floor(pods[0].times_s[0]))
@@ -197,10 +205,11 @@ def _read_pods(
         yield {direction: use_of(pod, direction) for direction in Direction}
 
 
-def _read_running(prometheus: Prometheus, scope: str) -> dict[str, tuple[str, Mode]]:
+def _read_running(prometheus: Prometheus, scope: str, matchers: Sequence[str]) -> dict[str, tuple[str, Mode]]:
     """Return each running pod's level and its agent's mode, by uid. An older agent has no mode, and enforces."""
     pods = f"netqos_pod_info{{{scope}}}"
-    observed = prometheus.query(f'{pods} and on (job, instance) (netqos_mode{{mode="observe"}} == 1)')
+    observing = ", ".join(['mode="observe"', *matchers])
+    observed = prometheus.query(f"{pods} and on (job, instance) (netqos_mode{{{observing}}} == 1)")
     modes = dict.fromkeys(map(_uid, observed), Mode.OBSERVE)
     return {
         _uid(pod): (pod.labels.get("level", ""), modes.get(_uid(pod), Mode.ENFORCE))

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from netqos.cli.client import Json
+from netqos.cli.kubectl.commands.recommend import bursts
 from netqos.cli.kubectl.commands.recommend.suggestion import Suggestion, suggest
 from netqos.cli.kubectl.commands.recommend.usage import Owner, Use, combined
 from netqos.cluster.model.claims import Claim
@@ -18,6 +19,7 @@ from netqos.cluster.quota.charges import ALL, Charge, share
 from netqos.cluster.quota.owner_tree import OwnerTree
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction, Level, PerDirection
+from netqos.settings.values import Settings
 
 Usage = Mapping[Owner, Mapping[Direction, Use]]
 
@@ -44,10 +46,10 @@ class Advice:
     @property
     def changes(self) -> dict[Direction, int]:
         """The suggested limits that differ from today's."""
-        return {key: one.bps for key, one in self.suggestions.items() if one.bps and one.verdict != "keep"}
+        return {key: one.bps for key, one in self.suggestions.items() if one.bps and one.is_change}
 
 
-def advise(view: View, usage: Usage, window_s: int, now_s: float) -> Iterator[Advice]:
+def advise(view: View, usage: Usage, settings: Settings, *, window_s: int, now_s: float) -> Iterator[Advice]:
     """Yield the advice for each workload that exists and has had a pod within the window."""
     by_namespace = defaultdict(list)
     for owner in usage:
@@ -55,6 +57,7 @@ def advise(view: View, usage: Usage, window_s: int, now_s: float) -> Iterator[Ad
     for namespace, measured in sorted(by_namespace.items()):
         tree = _tree(view, namespace, now_s)
         records, tops = _index(tree)
+        no_bursts = bursts.obstacle(settings, namespace)
         sources = defaultdict(list)
         for owner in measured:
             if top := tops.get(owner) or tops.get(_cron_job(owner)):
@@ -66,10 +69,15 @@ def advise(view: View, usage: Usage, window_s: int, now_s: float) -> Iterator[Ad
                 one: max([uses[one].limit_bps, *(claim.limit_bps[one] for claim in claims)]) or None
                 for one in Direction
             }
-            suggestions = {
-                direction: suggest(use, limits[direction], window_s, keeps_bursts=not _is_batch(claims, use))
-                for direction, use in uses.items()
-            }
+            suggestions = {}
+            for direction, use in uses.items():
+                is_service = not _is_batch(claims, use)
+                opposite = uses[Direction.RX if direction is Direction.TX else Direction.TX]
+                found = suggest(use, limits[direction], window_s, keeps_bursts=is_service, opposite=opposite)
+                if is_service:
+                    is_cni_limit = any(claim.is_cni_limit[direction] for claim in claims)
+                    found = bursts.with_burst(found, use, ruled_out=no_bursts, is_cni_limit=is_cni_limit)
+                suggestions[direction] = found
             yield Advice(
                 owner=top, records=records[top], uses=uses, limits_bps=limits, suggestions=suggestions
             )
