@@ -9,7 +9,7 @@ from netqos.backend import StateStore
 from netqos.backend.saved_roots import document_name
 from netqos.linux.netlink import NetlinkSocket
 from netqos_ebpf import fq
-from netqos_ebpf.plan.objects import FQ_FLOW_LIMIT, FQ_LIMIT
+from netqos_ebpf.plan.objects import Queues
 
 
 def is_raised(state: StateStore, device: str) -> bool:
@@ -20,22 +20,30 @@ def is_raised(state: StateStore, device: str) -> bool:
 async def raise_limits(route: NetlinkSocket, state: StateStore, ifindex: int, device: str) -> None:
     """Save the limits and raise those that are too low. Raises `Retryable`."""
     queues = (await fq.read(route)).get(ifindex)
-    if queues is not None and queues.is_foreign_fq and not queues.has_limits:
-        state.save(_document(device), {"limit": queues.limit, "flow_limit": queues.flow_limit})
-        limit, flow_limit = max(queues.limit or 0, FQ_LIMIT), max(queues.flow_limit or 0, FQ_FLOW_LIMIT)
-        await fq.set_limits(route, ifindex, limit=limit, flow_limit=flow_limit)
+    if queues is not None and queues.is_foreign_fq and not queues.is_ready:
+        state.save(_document(device), _original(state, device, queues)._asdict())
+        await fq.set_limits(route, ifindex, fq.Limits(*map(max, _current(queues), fq.Limits())))
 
 
 async def restore_limits(route: NetlinkSocket, state: StateStore, ifindex: int, device: str) -> None:
     """Restore the saved limits, unless the qdisc has been replaced since. Raises `Retryable`."""
     queues = (await fq.read(route)).get(ifindex)
-    is_as_raised = queues is not None and queues.is_foreign_fq and queues.has_limits
-    match state.load(_document(device)):
-        case {"limit": int(limit), "flow_limit": int(flow_limit)} if is_as_raised:
-            await fq.set_limits(route, ifindex, limit=limit, flow_limit=flow_limit)
-        case _:
-            pass
+    if queues is not None and queues.is_foreign_fq and queues.has_limits:
+        await fq.set_limits(route, ifindex, _original(state, device, queues))
     state.delete(_document(device))
+
+
+def _current(queues: Queues) -> fq.Limits:
+    return fq.Limits(queues.limit or 0, queues.flow_limit or 0, queues.orphan_mask or 0)
+
+
+def _original(state: StateStore, device: str, queues: Queues) -> fq.Limits:
+    """Return the saved limits while the qdisc is the one that was raised. Releases before 0.4.0 saved no mask."""
+    saved = state.load(_document(device))
+    if not queues.has_limits or not isinstance(saved, dict):
+        return _current(queues)
+    known = {key: saved[key] for key in fq.Limits._fields if isinstance(saved.get(key), int)}
+    return _current(queues)._replace(**known)
 
 
 def _document(device: str) -> str:

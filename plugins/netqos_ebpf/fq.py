@@ -6,7 +6,7 @@ import errno
 import struct
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from netqos.errors import Retryable
 from netqos.linux import netlink
@@ -14,11 +14,19 @@ from netqos.linux.links import u32
 from netqos.linux.netlink import KernelError, NetlinkSocket, Request, attributes
 from netqos.linux.qdiscs import dump_qdiscs, make_qdisc, read_qdiscs, root_of
 from netqos.linux.tc import CLSACT, ROOT, Qdisc
-from netqos_ebpf.plan.objects import FQ_FLOW_LIMIT, FQ_LIMIT, ROOT_HANDLE, Queues
+from netqos_ebpf.plan.objects import FQ_FLOW_LIMIT, FQ_LIMIT, FQ_ORPHAN_MASK, ROOT_HANDLE, Queues
 
 _LOOPBACK: Final = 1
-_LIMIT, _FLOW_LIMIT, _BUCKETS_LOG = 1, 2, 8  # TCA_FQ_* in include/uapi/linux/pkt_sched.h
+_LIMIT, _FLOW_LIMIT, _BUCKETS_LOG, _ORPHAN_MASK = 1, 2, 8, 10  # TCA_FQ_* in include/uapi/linux/pkt_sched.h
 _U32_ATTRIBUTE: Final = struct.Struct("=HHI")
+
+
+class Limits(NamedTuple):
+    """The parameters of fq that netqos sets."""
+
+    limit: int = FQ_LIMIT
+    flow_limit: int = FQ_FLOW_LIMIT
+    orphan_mask: int = FQ_ORPHAN_MASK
 
 
 async def is_supported(route: NetlinkSocket) -> bool:
@@ -48,6 +56,7 @@ def queues_of(qdiscs: Sequence[Qdisc]) -> Queues | None:
         root=root,
         flow_limit=min(u32(one.get(_FLOW_LIMIT)) for one in options),
         limit=min(u32(one.get(_LIMIT)) for one in options),
+        orphan_mask=min(u32(one.get(_ORPHAN_MASK)) for one in options),
     )
 
 
@@ -56,27 +65,24 @@ async def install(route: NetlinkSocket, ifindex: int, *, per_queue: bool) -> Non
     mq = make_qdisc(ifindex, parent=ROOT, handle=ROOT_HANDLE, kind="mq", options=b"")
     if per_queue and await route.write([mq]) == [None]:  # the kernel refuses mq on a device with one queue
         leaves = _leaves(read_qdiscs(await route.dump(dump_qdiscs())).get(ifindex, ()))
-        requests = [_make_fq(ifindex, parent=one.parent, handle=0) for one in leaves]
+        requests = [_make_fq(ifindex, Limits(), parent=one.parent, handle=0) for one in leaves]
     else:
-        requests = [_make_fq(ifindex, parent=ROOT, handle=ROOT_HANDLE)]
+        requests = [_make_fq(ifindex, Limits(), parent=ROOT, handle=ROOT_HANDLE)]
     raise_first(await route.write(requests))
 
 
-async def set_limits(route: NetlinkSocket, ifindex: int, *, limit: int, flow_limit: int) -> None:
+async def set_limits(route: NetlinkSocket, ifindex: int, limits: Limits) -> None:
     """Change the limits of each queue's fq in place, which keeps its other parameters. Raises `Retryable`."""
     queues = _queue_qdiscs(read_qdiscs(await route.dump(dump_qdiscs())).get(ifindex, ()))
     requests = [
-        _make_fq(ifindex, parent=one.parent, handle=one.handle, limit=limit, flow_limit=flow_limit)
-        for one in queues
-        if one.kind == "fq"
+        _make_fq(ifindex, limits, parent=one.parent, handle=one.handle) for one in queues if one.kind == "fq"
     ]
     raise_first(await route.write(requests))
 
 
-def _make_fq(
-    ifindex: int, *, parent: int, handle: int, limit: int = FQ_LIMIT, flow_limit: int = FQ_FLOW_LIMIT
-) -> Request:
-    options = _U32_ATTRIBUTE.pack(8, _LIMIT, limit) + _U32_ATTRIBUTE.pack(8, _FLOW_LIMIT, flow_limit)
+def _make_fq(ifindex: int, limits: Limits, *, parent: int, handle: int) -> Request:
+    values = {_LIMIT: limits.limit, _FLOW_LIMIT: limits.flow_limit, _ORPHAN_MASK: limits.orphan_mask}
+    options = b"".join(_U32_ATTRIBUTE.pack(8, attribute, value) for attribute, value in values.items())
     return make_qdisc(ifindex, parent=parent, handle=handle, kind="fq", options=options)
 
 

@@ -51,12 +51,12 @@ async def read(
     if pins.is_on_bpffs(handle.root) and (versions := pins.other_layouts(handle.root)):
         specs[OTHER_LAYOUTS] = f"map layout {', '.join(map(str, versions))}"
     specs |= {
-        QdiscKey(ifindex): queues.has_limits
+        QdiscKey(ifindex): queues.is_ready
         for ifindex, queues in network.queues.items()
         if queues.root.owner == "ebpf"
     }
     specs |= {
-        FqLimitsKey(ifindex): queues.has_limits
+        FqLimitsKey(ifindex): queues.is_ready
         for ifindex, queues in network.queues.items()
         if queues.is_foreign_fq and foreign_fq.is_raised(state, network.device_name(ifindex))
     }

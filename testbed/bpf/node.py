@@ -32,9 +32,8 @@ def attach_all(rig, datapath):
 
 
 def add_fq(rig, device):
-    rig.node.run(
-        ["tc", "qdisc", "replace", "dev", device, "root", "fq", "limit", "20000", "flow_limit", "10000"]
-    )
+    limits = ["limit", "20000", "flow_limit", "10000", "orphan_mask", "65535"]
+    rig.node.run(["tc", "qdisc", "replace", "dev", device, "root", "fq", *limits])
 
 
 def counted(datapath, number, direction=Direction.TX):

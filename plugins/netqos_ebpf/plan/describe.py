@@ -11,6 +11,7 @@ from netqos_ebpf.kernel.values import Policy, Slot, Tunnel, Uplink
 from netqos_ebpf.plan.objects import (
     FQ_FLOW_LIMIT,
     FQ_LIMIT,
+    FQ_ORPHAN_MASK,
     AddressKey,
     CgroupKey,
     DatapathKey,
@@ -95,7 +96,7 @@ def _spec(key: Key, spec: object) -> str:
     if isinstance(key, HookKey):
         return f"first on the {key.program.hook} hook"
     if isinstance(key, QdiscKey | FqLimitsKey):
-        return f"limit {FQ_LIMIT}, flow_limit {FQ_FLOW_LIMIT} on each queue"
+        return f"limit {FQ_LIMIT}, flow_limit {FQ_FLOW_LIMIT}, orphan_mask {FQ_ORPHAN_MASK} on each queue"
     return "loaded" if isinstance(key, DatapathKey) else spec.name if isinstance(spec, Level) else str(spec)
 
 

@@ -24,6 +24,11 @@ FQ_LIMIT: Final = 20_000
 FQ_FLOW_LIMIT: Final = 10_000
 """Packets per flow. Stamped packets wait in fq, and with its default of 100 a UDP sender gets a third of its rate."""
 
+FQ_ORPHAN_MASK: Final = 0xFFFF
+"""fq tells the pods' flows apart by these bits of their hash. A packet waits for the next departure of the flows that
+share them, so with the default of 1023, one connection in five waits behind a job with 256 flows.
+"""
+
 
 @dataclass(frozen=True, slots=True)
 class DatapathKey:
@@ -140,6 +145,7 @@ class Queues:
     root: Root
     flow_limit: int | None = None
     limit: int | None = None
+    orphan_mask: int | None = None
 
     @property
     def is_foreign_fq(self) -> bool:
@@ -150,6 +156,11 @@ class Queues:
     def has_limits(self) -> bool:
         """Whether every queue has fq with limits that are large enough."""
         return (self.flow_limit or 0) >= FQ_FLOW_LIMIT and (self.limit or 0) >= FQ_LIMIT
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether every queue has fq with large enough limits, and keeps enough flows apart."""
+        return self.has_limits and (self.orphan_mask or 0) >= FQ_ORPHAN_MASK
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

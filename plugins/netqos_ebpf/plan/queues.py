@@ -40,7 +40,7 @@ class QueuePlanner:
         """
         queues, name = self.observed.network.queues.get(ifindex), self.observed.network.device_name(ifindex)
         if queues is not None and queues.is_foreign_fq and "fq" not in self.takeover:
-            if not queues.has_limits or FqLimitsKey(ifindex) in self.observed.specs:
+            if not queues.is_ready or FqLimitsKey(ifindex) in self.observed.specs:
                 self.layout.add(FqLimitsKey(ifindex), PRESENT)
             return
         if queues is not None:

@@ -83,10 +83,29 @@ async def test_only_the_limits_of_ciliums_fq_change_so_that_neither_undoes_the_o
         plan = await converge(backend, NODE)
         assert (plan.modes[Direction.TX], plan.findings) == ("edt", ())
         raised = [
-            one.replace("limit 10000p flow_limit 100p", "limit 20000p flow_limit 10000p") for one in before
+            line.replace("limit 10000p flow_limit 100p", "limit 20000p flow_limit 10000p").replace(
+                "orphan_mask 1023", "orphan_mask 65535"
+            )
+            for line in before
         ]
         assert queues(host) == raised != before
         assert not reconcile_as_cilium(host)
         await expect_settled(backend, NODE)
+        await converge(await started(host), NOTHING)
+        assert queues(host) == before
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+async def test_limits_that_an_earlier_release_raised_are_restored(is_upgraded):
+    with contextlib.closing(Host(queues=2)) as host:
+        reconcile_as_cilium(host)
+        before = queues(host)
+        for qdisc in json.loads(host.tc("-json qdisc show dev up0")):
+            if qdisc["kind"] == "fq":
+                host.tc(f"qdisc change dev up0 parent {qdisc['parent']} fq limit 20000 flow_limit 10000")
+        host.state.save("fq-limits-root-up0", {"limit": 10000, "flow_limit": 100})
+        if is_upgraded:
+            await converge(await started(host), NODE)
+            assert sum("orphan_mask 65535" in line for line in queues(host)) == 2
         await converge(await started(host), NOTHING)
         assert queues(host) == before
