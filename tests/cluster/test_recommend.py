@@ -193,7 +193,7 @@ def test_a_service_keeps_its_bursts_and_withheld_advice_is_explained(recommend, 
 def test_a_larger_burst_stays_and_a_limit_of_the_cni_says_what_it_may_cost(recommend, objects, history):
     shop = objects.namespace()
     for name, annotations in (
-        ("large", {"netqos.koordinator.sh/egress-burst": "9M"}),
+        ("large", {"netqos.koordinator.sh/egress-burst": "9M", "koordinator.sh/egress-bandwidth": "100M"}),
         ("cni", {"kubernetes.io/egress-bandwidth": "100M"}),
     ):
         add_service(objects, history, shop, name, annotations=annotations, burst=30 * M, days=(0.1, None))
@@ -215,7 +215,7 @@ def test_a_matcher_selects_one_cluster_of_a_shared_prometheus(recommend, objects
         [workload] = json.loads(recommend("-n", shop, "--window=1h", "-o", "json", *flags)[1])["workloads"]
         return workload["mode"], workload["egress"]["peak_bps"]
 
-    assert measured("cluster=prod") == measured('cluster!="staging"', "job=~net.*") == ("enforce", 2 * M)
+    assert measured("cluster=prod") == measured('cluster!="staging"', r'job=~"net\\w+"') == ("enforce", 2 * M)
     assert measured("cluster=staging") == ("observe", 40 * M)
     code, _, err = recommend("-n", shop, "--prometheus-match=cluster=x} or vector(1) #\\")
     assert (code, "--prometheus-match" in err) == (4, True)
@@ -301,6 +301,7 @@ def test_missing_metrics_and_a_wrong_url_are_explained_without_the_password(reco
         "--prometheus=localhost:9090",
         "--prometheus=a/b/c",
         "--prometheus-match=prod",
+        "--prometheus-match=cluster!='staging'",
         "--prometheus-match=cluster=prod,region=eu",
         "--prometheus-header=no colon",
         "--prometheus-header=A: b\nC: d",

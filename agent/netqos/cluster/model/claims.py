@@ -39,7 +39,7 @@ class Claim:
     `minimum_bps` holds only the minimums that `policy.namespaces` allows, and at most the limit, as on a node.
     `class_minimums` repeats those of rules that have a `qos-class`, and `rule_levels` lists all such classes.
     `is_cni_limit` marks a limit that a node may leave to its CNI. `has_class_level` is set if the Kubernetes QoS
-    class chose the level.
+    class chose the level. No quota counts `burst_bytes`.
     """
 
     level: Level = Level.L1
@@ -49,6 +49,7 @@ class Claim:
     rule_levels: frozenset[tuple[Direction, Level]] = frozenset()
     is_cni_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
     has_class_level: bool = field(default=False, compare=False)
+    burst_bytes: PerDirection[int] = field(default=NOTHING, compare=False)
     group: str = ""
     sets_level: bool = False
     sets_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
@@ -165,6 +166,7 @@ def _claim(inputs: _Inputs) -> Claim:
             lambda limit: limit.applied.source.removeprefix("annotation ") in CNI_ANNOTATIONS
         ),
         has_class_level=pod.level.source == KUBERNETES_CLASS,
+        burst_bytes=pod.bursts.map(lambda burst: burst.value or 0),
         group=inputs.group,
         sets_level=NET_QOS_CLASS in facts.annotations or QOS_CLASS in facts.labels,
         sets_limit=parsed.limits.map(bool),

@@ -93,10 +93,20 @@ def measured(mean_bps, burst_bps):
 def test_a_services_limit_comes_with_a_burst_or_with_its_cost(settings, burst_bytes, words):
     use = measured(1_700_000, 1_700_000)  # 200 kB once a second, with headers
     limit = suggest(use, None, 7 * DAY_S, keeps_bursts=True)
-    found = bursts.with_burst(limit, use, ruled_out=bursts.obstacle(settings, "shop"), is_cni_limit=False)
+    found = bursts.with_burst(
+        limit, use, current_bytes=0, ruled_out=bursts.obstacle(settings, "shop"), is_cni_limit=False
+    )
     assert (found.bps, found.burst_bytes) == (2_600_000, burst_bytes)
     assert [word for word in words if word in found.reason] == words
     assert bool(found.reason) == bool(words)
+
+
+@pytest.mark.parametrize(("current_bytes", "has_note"), [(0, True), (250_000, False)])
+def test_a_limit_that_stays_names_its_missing_burst(current_bytes, has_note):
+    use = measured(1_700_000, 1_700_000)
+    limit = suggest(use, 2_600_000, 7 * DAY_S, keeps_bursts=True)
+    found = bursts.with_burst(limit, use, current_bytes=current_bytes, ruled_out="", is_cni_limit=False)
+    assert (found.verdict, found.burst_bytes, "260k" in found.reason) == ("keep", None, has_note)
 
 
 @pytest.mark.parametrize(
@@ -105,7 +115,7 @@ def test_a_services_limit_comes_with_a_burst_or_with_its_cost(settings, burst_by
         (12, None, (None, "keep")),
         (12, 100 * M, (100 * M, "keep")),
         (12, 10 * M, (18 * M, "raise")),
-        (90, None, (18 * M, "set")),
+        (90, None, (None, "keep")),
     ],
 )
 def test_the_acks_of_an_upload_give_no_ingress_limit(burst_mbps, limit, expected):

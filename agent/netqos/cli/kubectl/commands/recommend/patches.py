@@ -16,10 +16,9 @@ from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import mapping, text
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import JOBS, PODS, Resource
-from netqos.errors import Rejected
 from netqos.koordinator.annotations import BURSTS, CNI_ANNOTATIONS
 from netqos.model.levels import Direction
-from netqos.model.quantities import format_bandwidth, parse_burst
+from netqos.model.quantities import format_bandwidth
 from netqos.settings.values import Settings
 
 _KEPT_FLAGS = ("--kubeconfig=", "--context=", "--cluster=", "--server=")
@@ -68,19 +67,11 @@ def _annotations(template: Json, advice: Advice, settings: Settings) -> dict[str
     for direction, bps in advice.changes.items():
         keys = [key for key in _quantity_keys(direction) if key in existing] or _quantity_keys(direction)[:1]
         changed |= dict.fromkeys(keys, format_bandwidth(bps))
-        burst_bytes = advice.suggestions[direction].burst_bytes
-        if burst_bytes and burst_bytes > _burst_bytes(existing.get(BURSTS[direction])):
+        if burst_bytes := advice.suggestions[direction].burst_bytes:
             changed[BURSTS[direction]] = format_bandwidth(burst_bytes)
     patched = {**template, "metadata": {**metadata, "annotations": {**existing, **changed}}}
     limits_bps = claim_of(patched, advice.owner.namespace, settings).limit_bps
     return changed if all(limits_bps[key] == bps for key, bps in advice.changes.items()) else None
-
-
-def _burst_bytes(annotation: object) -> int:
-    try:
-        return parse_burst(annotation)
-    except Rejected:  # the agent ignores it too
-        return 0
 
 
 def _quantity_keys(direction: Direction) -> list[str]:

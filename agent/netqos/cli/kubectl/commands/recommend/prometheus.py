@@ -31,7 +31,7 @@ _USUAL_NAMES = ("prometheus-operated", "prometheus-server")
 """The Services of the Prometheus Operator and of the community's chart."""
 
 _SERVICE = re.compile(r"([a-z0-9][-a-z0-9]*)/([a-z0-9][-a-z0-9]*)(?::([-a-z0-9]+))?")
-_MATCHER = re.compile(r'([A-Za-z_][A-Za-z0-9_]*) *(=~|!~|!=|=) *(?:"([^"]*)"|([^",=]*))')
+_MATCHER = re.compile(r'([A-Za-z_][A-Za-z0-9_]*) *(=~|!~|!=|=) *("(?:[^"\\]|\\["\\])*"|[^"\',=]*)')
 _TIMED_OUT = re.compile("time(d )?out|deadline exceeded|error trying to reach service", re.IGNORECASE)
 _HINT = "give --prometheus URL or --prometheus NAMESPACE/SERVICE[:PORT]"
 
@@ -46,14 +46,15 @@ def address(value: str) -> str:
 
 
 def matcher(value: str) -> str:
-    """Turn LABEL=VALUE into a label matcher of PromQL, in which the value stays text. Quotes around it are optional."""
+    """Turn LABEL=VALUE into a label matcher of PromQL, in which the value stays text. Double quotes are optional."""
     found = _MATCHER.fullmatch(value)
     if found is None:
         raise argparse.ArgumentTypeError(
             f"{value!r} is no label matcher; give one for each flag, such as cluster=prod or cluster=~eu-.*"
         )
-    label, operator, quoted, bare = found.groups()
-    return f"{label}{operator}{json.dumps(bare if quoted is None else quoted, ensure_ascii=False)}"
+    label, operator, given = found.groups()
+    content = json.loads(given, strict=False) if given.startswith('"') else given
+    return f"{label}{operator}{json.dumps(content, ensure_ascii=False)}"
 
 
 class Series(NamedTuple):

@@ -68,17 +68,15 @@ def suggest(
         return Suggestion(limit_bps, "keep", _NO_BURSTS)
     if not limit_bps and needed_bps < MIN_LIMIT_BPS:
         return Suggestion(None, "keep", "a nearly idle direction gets no first limit")
-    if opposite is not None and _is_only_acks(use, opposite):
+    if opposite is not None and _is_only_acks(use, opposite, keeps_bursts=keeps_bursts):
         return Suggestion(limit_bps, "keep", _ONLY_ACKS)
     return Suggestion(bps, "lower" if limit_bps else "set")
 
 
-def _is_only_acks(use: Use, opposite: Use) -> bool:
-    pairs = (
-        (use.p95_bps, opposite.p95_bps),
-        (use.peak_bps, opposite.peak_bps),
-        (use.burst_bps, opposite.burst_bps),
-    )
+def _is_only_acks(use: Use, opposite: Use, *, keeps_bursts: bool) -> bool:
+    pairs = [(use.p95_bps, opposite.p95_bps), (use.peak_bps, opposite.peak_bps)]
+    if keeps_bursts:
+        pairs.append((use.burst_bps, opposite.burst_bps))
     return bool(opposite.peak_bps) and all((own or 0) <= ACK_SHARE * (other or 0) for own, other in pairs)
 
 

@@ -75,8 +75,13 @@ def advise(view: View, usage: Usage, settings: Settings, *, window_s: int, now_s
                 opposite = uses[Direction.RX if direction is Direction.TX else Direction.TX]
                 found = suggest(use, limits[direction], window_s, keeps_bursts=is_service, opposite=opposite)
                 if is_service:
-                    is_cni_limit = any(claim.is_cni_limit[direction] for claim in claims)
-                    found = bursts.with_burst(found, use, ruled_out=no_bursts, is_cni_limit=is_cni_limit)
+                    found = bursts.with_burst(
+                        found,
+                        use,
+                        current_bytes=min((claim.burst_bytes[direction] for claim in claims), default=0),
+                        ruled_out=no_bursts,
+                        is_cni_limit=any(claim.is_cni_limit[direction] for claim in claims),
+                    )
                 suggestions[direction] = found
             yield Advice(
                 owner=top, records=records[top], uses=uses, limits_bps=limits, suggestions=suggestions
