@@ -66,6 +66,13 @@ def bulk_receivers(receivers: Mapping[PodUid, Receiver], bands: PerLevel[Band]) 
     return busy | limited
 
 
+def count_job_pods(receivers: Mapping[PodUid, Receiver]) -> int:
+    """Count the pods of L1 and L2 that receive a real part of what the busiest of them does."""
+    rates = [pod.rate_bps for pod in receivers.values() if pod.level is not Level.L0]
+    threshold_bps = BULK_SHARE * max(rates, default=0)
+    return sum(rate_bps >= threshold_bps for rate_bps in rates)
+
+
 def step(state: Bystanders, now_s: float, *, active: Set[PodUid], bulk: Set[PodUid]) -> Bystanders:
     """Add an interval. A pod counts only from the next one, because the start of a download looks light too."""
     bulk_at_s = {uid: at_s for uid, at_s in state.bulk_at_s.items() if now_s - at_s < BULK_TAIL_S}

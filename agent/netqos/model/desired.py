@@ -15,7 +15,7 @@ from netqos.model.routing import RoutedRule
 from netqos.model.rules import Rule
 
 MAX_OVERLOADING_PODS = 4
-"""Further pods change no queue."""
+"""The highest `DesiredState.overloading_pods`. From this many pods on, each gets the shortest long queue."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,7 +120,7 @@ class DesiredState:
     `netqos.model.host_ingress` says when it applies.
 
     `overloading_pods` is 0 unless downloads have lately kept losing packets although headroom was taken. A backend
-    should then slow their senders by delay rather than by drops. It counts the bulk receivers, up to
+    should then slow their senders by delay rather than by drops. It counts the busiest pods of L1 and L2, up to
     `MAX_OVERLOADING_PODS`.
     """
 

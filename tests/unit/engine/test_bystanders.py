@@ -1,6 +1,6 @@
 import pytest
 
-from netqos.engine.bystanders import Bystanders, Receiver, bulk_receivers, step
+from netqos.engine.bystanders import Bystanders, Receiver, bulk_receivers, count_job_pods, step
 from netqos.model.desired import Band
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Level, PerLevel
@@ -45,3 +45,8 @@ def test_the_start_and_end_of_a_download_and_the_host_make_no_bystander():
     assert not any(
         presence((0, ["job", DOWNLOADS_UID], []), (1, [], ["job"]), (11, ["job"], []), (21, [], []))
     )
+
+
+def test_a_jobs_pods_leave_out_l0_and_pods_at_a_low_limit():
+    pods = [(L2, 25), (L1, 30), (L0, 40), (L2, 1, 1), (L2, 1, 1)]
+    assert count_job_pods({number: Receiver(*pod) for number, pod in enumerate(pods)}) == 2

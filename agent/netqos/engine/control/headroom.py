@@ -34,7 +34,7 @@ The decay goes by time, because the start of a steady download would otherwise c
 IDLE_LOAD = 0.5
 """Below this mean load, all headroom is given back."""
 
-QUEUE_SIGN, QUEUE_SIGN_S = 0.1, 60.0
+QUEUE_SIGN, QUEUE_SIGN_S = 0.09, 60.0
 """A line that stays full until this fraction of the room is taken has a standing queue, which counts this long."""
 
 LULL, LULL_S = 0.05, 1.0
@@ -43,6 +43,9 @@ LULL, LULL_S = 0.05, 1.0
 Without either sign, headroom is only a trial, and ends as soon as arrivals fall. A few steady downloads exceed the
 room by their drops too, but their windows are too small to queue anywhere.
 """
+
+MIN_TRIAL_BPS = 50_000_000
+"""On a slower line even a few windows queue, and one long window drains that queue before the sign is reached."""
 
 RETRY_S = 1.0
 """Headroom does not grow for this long after a trial, or after a sign of a faster line."""
@@ -76,7 +79,7 @@ class HeadroomState:
 
     `base` starts the current window. `mean_load` and the delivered `mean_rates_bps` cover about `AVERAGING_S`.
     The headroom is no trial before `needed_until_s`, and `flooded_s` is the time for which it has been useless. It does
-    not grow before `paused_until_s`, and `backoff_s` was the pause after the last flood.
+    not grow before `retry_at_s`, nor before `paused_until_s`, which ends the pause of `backoff_s` after a flood.
     """
 
     bps: int = 0
@@ -87,6 +90,7 @@ class HeadroomState:
     full_windows: int = 0
     needed_until_s: float = 0.0
     flooded_s: float = 0.0
+    retry_at_s: float = 0.0
     paused_until_s: float = 0.0
     backoff_s: float = 0.0
 
@@ -124,13 +128,15 @@ def update(
     load = 8 * max(0, sample.arrived_bytes - base.arrived_bytes) / window_s / room_bps
     state = _add_window(state, base, sample, load)
     if state.full_windows > 1 and load * room_bps + host_bps >= FAST_LINE * (room_bps + host_bps):
-        state = _pause(state, now_s)
+        state = replace(state, retry_at_s=now_s + RETRY_S)
     limit_bps = min(max_bps, room_bps // 2, _lent_bps(state.mean_rates_bps, bands, room_bps))
     state = _note_need(state, load, room_bps, now_s)
     # Under a limit that rules out the sign of a queue, every trial would fail.
-    is_trial = now_s >= state.needed_until_s and limit_bps > QUEUE_SIGN * room_bps
+    is_trial = (
+        now_s >= state.needed_until_s and limit_bps > QUEUE_SIGN * room_bps and room_bps >= MIN_TRIAL_BPS
+    )
     if is_trial and state.bps and max(load, state.mean_load) < FULL_LOAD:
-        return replace(_pause(state, now_s), bps=0, flooded_s=0.0)
+        return replace(state, bps=0, flooded_s=0.0, retry_at_s=now_s + RETRY_S)
     is_useless = (
         state.bps > 0 and state.bps >= limit_bps - GROWTH * room_bps and state.mean_load >= FLOOD_LOAD
     )
@@ -170,10 +176,6 @@ def _note_need(state: HeadroomState, load: float, room_bps: int, now_s: float) -
     return state
 
 
-def _pause(state: HeadroomState, now_s: float) -> HeadroomState:
-    return replace(state, paused_until_s=max(state.paused_until_s, now_s + RETRY_S))
-
-
 def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) -> int:
     """Return the part of the room that can be taken, because no level uses it within its guarantee."""
     guaranteed_bps = sum(min(rates_bps[level], bands[level].guarantee_bps) for level in Level)
@@ -184,7 +186,11 @@ def _desired_bps(state: HeadroomState, room_bps: int, *, now_s: float, window_s:
     if state.mean_load < IDLE_LOAD:
         return 0
     is_full = state.full_windows >= FULL_WINDOWS and state.mean_load >= FULL_MEAN_LOAD
-    change = GROWTH if is_full and now_s >= state.paused_until_s else -DECAY_PER_S * window_s
+    change = (
+        GROWTH
+        if is_full and now_s >= max(state.retry_at_s, state.paused_until_s)
+        else -DECAY_PER_S * window_s
+    )
     return state.bps + round(change * room_bps)
 
 

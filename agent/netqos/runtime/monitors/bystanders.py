@@ -19,16 +19,13 @@ PODS_PER_S = 50
 
 
 class BystanderMonitor(Monitor):
-    """Keeps `FastLoop.has_bystanders` up to date."""
+    """Keeps `FastLoop.has_bystanders` up to date, and `job_pods`, the number of pods that last filled the ingress."""
 
     def reset(self) -> None:
         """Forget the pods' traffic."""
         self._state = Bystanders()
         self._last: Reading | None = None
-
-    def count_bulk_receivers(self) -> int:
-        """Return the number of pods that have filled the ingress in the last few seconds."""
-        return len(self._state.bulk_at_s)
+        self.job_pods = 0
 
     async def check(self, sources: Sources) -> float:
         """Take a reading if one is due."""
@@ -60,6 +57,8 @@ class BystanderMonitor(Monitor):
             return
         receivers = _receivers(last, reading, desired)
         bulk = bystanders.bulk_receivers(receivers, bands) if is_contended else set()
+        if bulk:
+            self.job_pods = bystanders.count_job_pods(receivers)
         self._state = bystanders.step(self._state, reading.at_s, active=receivers.keys(), bulk=bulk)
 
 

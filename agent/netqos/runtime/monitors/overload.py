@@ -28,10 +28,10 @@ HOLD_S = 60.0
 class OverloadMonitor(Monitor):
     """Keeps the reconciler's input `overloading_pods` up to date."""
 
-    def __init__(self, count_bulk_receivers: Callable[[], int]) -> None:
+    def __init__(self, count_job_pods: Callable[[], int]) -> None:
         """Start without an overload."""
         super().__init__()
-        self._count_bulk_receivers = count_bulk_receivers
+        self._count_job_pods = count_job_pods
 
     def reset(self) -> None:
         """End the overload at the next check."""
@@ -54,7 +54,7 @@ class OverloadMonitor(Monitor):
             self._until_s = now_s + HOLD_S
             # The count falls only under heavy drops, so that pods that come and go do not keep rewriting the queues.
             at_least = 1 if is_confirmed else self._pods
-            self._pods = min(max(self._count_bulk_receivers(), at_least), MAX_OVERLOADING_PODS)
+            self._pods = min(max(self._count_job_pods(), at_least), MAX_OVERLOADING_PODS)
         sources.reconciler.inputs.overloading_pods.set(self._pods if now_s < self._until_s else 0)
         return INTERVAL_S
 

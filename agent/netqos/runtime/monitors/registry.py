@@ -40,7 +40,7 @@ class Monitors:
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.observer = self._add("observer", Observer(rates))
-        self._add("overload", OverloadMonitor(bystanders.count_bulk_receivers))
+        self._add("overload", OverloadMonitor(lambda: bystanders.job_pods))
         self.peaks = self._add("peaks", PeakMonitor())
         self.throttling = self._add("throttling", ThrottleMonitor())
 

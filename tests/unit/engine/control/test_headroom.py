@@ -78,8 +78,11 @@ def test_headroom_drains_a_queue_settles_at_the_excess_and_is_given_back(excess)
     assert node.run(4, losing(0))[-1] == 0
 
 
-def test_steady_downloads_that_queue_nowhere_cost_only_brief_trials():
-    taken = Node().run(10, lambda delivered: delivered + 0.04)
+@pytest.mark.parametrize("limit", [0.1, 0.2])
+def test_steady_downloads_that_queue_nowhere_cost_only_brief_trials(limit):
+    node = Node()
+    node.policy = replace(node.policy, max_headroom_bps=round(limit * TOTAL))
+    taken = node.run(10, lambda delivered: delivered + 0.04)
     assert 0 < statistics.mean(taken) < 0.015
 
 
@@ -135,6 +138,14 @@ def test_a_flood_gets_the_headroom_back_for_ever_longer():
         round(len(list(ticks)) * TICK_S) for is_taken, ticks in itertools.groupby(taken, bool) if not is_taken
     ]
     assert pauses_s[1:5] == [5, 10, 20, 20]
+
+
+def test_trials_between_two_floods_do_not_prolong_the_pause():
+    node = Node()
+    node.run(25, lambda _: LINE)
+    node.run(130, lambda delivered: delivered + 0.04)
+    node.run(6, lambda _: LINE)
+    assert node.state.headroom.backoff_s == 5
 
 
 @pytest.mark.parametrize(("is_estimate", "lowest_mbps"), [(True, 800), (False, 760)])

@@ -15,8 +15,8 @@ from tests.unit.engine.control.test_headroom import UNIT, Node, losing
 
 class MonitoredNode:
     def __init__(self):
-        self._node, self._clock, self.bulk_receivers = Node(), FakeClock(), 0
-        self._monitor = OverloadMonitor(lambda: self.bulk_receivers)
+        self._node, self._clock, self.job_pods = Node(), FakeClock(), 0
+        self._monitor = OverloadMonitor(lambda: self.job_pods)
         self._pods = Cell(value=0, wake=Wake())
         runner = SimpleNamespace(loop=SimpleNamespace(view=self._view))
         reconciler = SimpleNamespace(
@@ -62,5 +62,5 @@ async def test_long_queues_end_a_minute_after_the_last_headroom():
 async def test_the_count_of_pods_rises_at_once_and_falls_only_under_heavy_drops():
     node = MonitoredNode()
     for receivers, dropped, counted in [(2, 0.15, 2), (9, 0.03, 4), (1, 0.03, 4), (1, 0.15, 1)]:
-        node.bulk_receivers = receivers
+        node.job_pods = receivers
         assert await node.pods_after(2, losing(dropped)) == counted
