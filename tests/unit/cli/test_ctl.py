@@ -205,6 +205,14 @@ def test_pods_filters_by_level_and_prints_names(ctl: Callable[..., Run]) -> None
     assert ctl("pods", "--names", "--level", "L2")[1] == "batch/crunch\nprod/hostile\n"
 
 
+def test_pods_notes_a_packet_rate_and_marks_one_that_is_not_enforced(ctl, monkeypatch):
+    pod = json.loads(ctl("pods", "--json")[1])["pods"][0]
+    pod["limits"]["egress"] |= {"packet_rate": 3000, "packet_rate_enforced": True}
+    pod["limits"]["ingress"] |= {"packet_rate": 500, "packet_rate_enforced": False}
+    monkeypatch.setattr("netqos.cli.commands.pods.measure", lambda _: [(pod, {"tx": None, "rx": None})])
+    assert "packets/s out 3k, packets/s in 500 !" in " ".join(ctl("pods")[1].split())
+
+
 def test_limit_prints_the_override_and_its_duration(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     words = (
         "limit",

@@ -11,7 +11,7 @@ from netqos.cli.output.evidence import verdict_notes
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Column, Span
 from netqos.cli.output.summary import full_name
-from netqos.cli.output.top import POD_RATES, Reading, limit_cell, listed_pods, pod_rates
+from netqos.cli.output.top import POD_RATES, Reading, limit_cell, listed_pods, packet_limit_cell, pod_rates
 
 MEASURE_S = 1.0
 
@@ -66,6 +66,10 @@ def _row(pod: Json, rates: Rates) -> list[Span | str]:
 
 def _notes(pod: Json) -> list[str]:
     notes = verdict_notes(pod)
+    for direction, word in (("egress", "out"), ("ingress", "in")):
+        limit = pod["limits"][direction]
+        if limit.get("packet_rate"):
+            notes.append(f"packets/s {word} {packet_limit_cell(limit).text}")
     if pod["overridden"]:
         notes.append("override")
     if pod["host_network"]:

@@ -206,9 +206,7 @@ def _pods(screen: Screen, rated: list[Rated], limit: int, *, in_packets: bool) -
     if not rated:
         return
     columns = (*POD_PACKET_RATES, *PODS[len(POD_RATES) :]) if in_packets else PODS
-    rows = [
-        _pod(pod, rates, _packet_limit_cell if in_packets else limit_cell) for pod, rates in rated[:limit]
-    ]
+    rows = [_pod(pod, rates, packet_limit_cell if in_packets else limit_cell) for pod, rates in rated[:limit]]
     lines, is_incomplete = _table(screen, columns, rows, spare=PODS_SPARE, indent=0)
     yield Part(BUSY_POD, "pods", lines[:2], is_incomplete)
     for number, line in enumerate(lines[2:], 2):
@@ -253,7 +251,8 @@ def limit_cell(limit: Json) -> Span:
     return _marked_limit(limit["bps"], is_enforced=bool(limit["enforced_by"]))
 
 
-def _packet_limit_cell(limit: Json) -> Span:
+def packet_limit_cell(limit: Json) -> Span:
+    """Format a packet rate in the same way."""
     return _marked_limit(limit.get("packet_rate"), is_enforced=bool(limit.get("packet_rate_enforced")))
 
 
