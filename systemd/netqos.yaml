@@ -30,7 +30,7 @@ node:
   #bandwidth: {tx: 10G, rx: 10G}
 
   # The bandwidth that a burstable cloud machine sustains, or `auto` for the Node's label
-  # karpenter.k8s.aws/instance-network-bandwidth. The total falls to it while the link is stuck there.
+  # instance-network-bandwidth of Karpenter or EKS. The total falls to it while the link is stuck there.
   #baseline: 750M
 
   # `enforce`, or `observe` to change nothing and only show what enforcement would do. The Node's label

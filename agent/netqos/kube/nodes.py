@@ -9,7 +9,7 @@ from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.kube.client import Connection
 from netqos.kube.responses import RequestFailed, read_page
 from netqos.model.health import Finding
-from netqos.model.inputs import BASELINE_LABEL, NodePolicy
+from netqos.model.inputs import BASELINE_LABELS, NodePolicy
 from netqos.model.mode import MODE_LABEL
 from netqos.model.texts import MAX_ANNOTATION_LENGTH
 
@@ -96,9 +96,10 @@ def parse_node(document: object) -> tuple[str, ParsedNode | None] | None:
         return None
     text = annotations.get(BANDWIDTH_KEY) if isinstance(annotations, Mapping) else None
     bandwidth = text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None
+    baselines = (_label(metadata, key) for key in BASELINE_LABELS)
     return uid, ParsedNode(
         bandwidth=bandwidth,
-        baseline=_label(metadata, BASELINE_LABEL),
+        baseline=next((value for value in baselines if value is not None), None),
         mode=_label(metadata, MODE_LABEL),
         uid=uid,
     )

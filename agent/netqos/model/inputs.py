@@ -250,8 +250,11 @@ class Tunnel:
         return self.kind == "wireguard"
 
 
-BASELINE_LABEL = "karpenter.k8s.aws/instance-network-bandwidth"
-"""The Node's label with the sustained bandwidth in Mbit/s. `NodeFacts.baseline_label` is its unparsed value."""
+BASELINE_LABELS = (
+    "karpenter.k8s.aws/instance-network-bandwidth",
+    "eks.amazonaws.com/instance-network-bandwidth",
+)
+"""The Node's labels with the sustained bandwidth in Mbit/s. `NodeFacts.baseline_label` is the first one's value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

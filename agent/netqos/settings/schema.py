@@ -110,7 +110,8 @@ class NodeSection(Section):
         default=None,
         description=(
             "The bandwidth that a burstable machine sustains: `750M`, or `auto` for the Node's label "
-            "`karpenter.k8s.aws/instance-network-bandwidth`. The total falls to it while the link is stuck there."
+            "`instance-network-bandwidth` of `karpenter.k8s.aws` or `eks.amazonaws.com`. "
+            "The total falls to it while the link is stuck there."
         ),
     )
     mode: Annotated[Mode, parsed_by(parse_mode)] = Field(

@@ -7,7 +7,7 @@ import re
 from netqos.engine.node.totals import MIN_TOTAL_BPS
 from netqos.model.desired import DesiredDirection
 from netqos.model.health import Finding, info, warning
-from netqos.model.inputs import BASELINE_LABEL, NodeFacts
+from netqos.model.inputs import BASELINE_LABELS, NodeFacts
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.quantities import format_bandwidth
 from netqos.model.texts import format_value
@@ -16,7 +16,11 @@ from netqos.settings.values import Settings
 MAX_BASELINE_PERCENT = 95
 """A baseline counts only below this share of the total. The estimator trims any total by a smaller difference."""
 
+FAR_ABOVE = 1.5
+"""A label of this many times the total shows a total that was meant for a smaller machine."""
+
 _MBIT = 1_000_000
+_LABEL = f"the Node's label {' or '.join(BASELINE_LABELS)}"
 
 
 def can_burst(direction: DesiredDirection, baseline_bps: int) -> bool:
@@ -35,7 +39,10 @@ def resolve_baseline(
     if bps is None:
         return None, (() if settings.baseline is None else (_unknown(node),))
     if not any(can_burst(directions[direction], bps) for direction in Direction):
-        return None, ((_too_high(node, bps),) if isinstance(settings.baseline, int) else ())
+        if isinstance(settings.baseline, int):
+            return None, (_too_high(node, bps),)
+        total_bps = max(directions[direction].total_bps or 0 for direction in Direction)
+        return None, ((_far_above(node, bps, total_bps),) if bps >= FAR_ABOVE * total_bps else ())
     return (None, (_not_enabled(node, bps),)) if settings.baseline is None else (bps, ())
 
 
@@ -55,7 +62,7 @@ def _unknown(node: NodeFacts) -> Finding:
     return (info if label is None else warning)(
         "baseline-not-used",
         f"node {node.name}",
-        f"node.baseline is auto, but no baseline applies: the Node's label {BASELINE_LABEL} {problem}",
+        f"node.baseline is auto, but no baseline applies: {_LABEL} {problem}",
         hint="set the label, or set node.baseline to a bandwidth such as 750M",
     )
 
@@ -69,11 +76,21 @@ def _too_high(node: NodeFacts, bps: int) -> Finding:
     )
 
 
+def _far_above(node: NodeFacts, bps: int, total_bps: int) -> Finding:
+    return info(
+        "baseline-not-used",
+        f"node {node.name}",
+        f"{_LABEL} says that this machine sustains {format_bandwidth(bps)}, but the total is only "
+        f"{format_bandwidth(total_bps)}",
+        hint="raise the total, unless it is meant to leave the rest unused",
+    )
+
+
 def _not_enabled(node: NodeFacts, bps: int) -> Finding:
     return info(
         "baseline-not-used",
         f"node {node.name}",
-        f"the label {BASELINE_LABEL} gives a baseline of {format_bandwidth(bps)}, which is below the total: "
+        f"{_LABEL} gives a baseline of {format_bandwidth(bps)}, which is below the total: "
         "guarantees do not hold once the burst ends",
         hint="set node.baseline: auto",
     )

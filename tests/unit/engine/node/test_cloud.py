@@ -54,6 +54,8 @@ def test_a_shared_total_is_not_capped_at_a_paravirtual_speed():
         (None, "1000", None, False),
         ("auto", "750", 750 * M, False),
         ("auto", "1000", None, False),
+        (None, "12500", None, True),
+        ("auto", "12500", None, True),
         ("auto", None, None, True),
         *(("auto", label, None, True) for label in ("", "0", "9", "750M", "²")),
         (100 * M, "750", 100 * M, False),
@@ -78,6 +80,7 @@ def test_other_values_are_rejected(text):
         parse_documents([("netqos.yaml", f"node: {{baseline: {text}}}")])
 
 
-def test_the_label_is_read_from_the_node():
-    labels = {"karpenter.k8s.aws/instance-network-bandwidth": "750"}
+@pytest.mark.parametrize("prefix", ["karpenter.k8s.aws", "eks.amazonaws.com"])
+def test_the_label_is_read_from_the_node(prefix):
+    labels = {f"{prefix}/instance-network-bandwidth": "750"}
     assert parse_node({"metadata": {"uid": "n", "labels": labels}})[1].baseline == "750"
