@@ -70,11 +70,11 @@ def line_queue_ms(rig):
     return statistics.median(sampled(read, 2))
 
 
-def assert_line_drains(rig):
+def assert_line_drains(rig, *, after_s=3):
     def check():
         assert line_queue_ms(rig) < 5
 
-    pause(3)
+    pause(after_s)
     assert_unless_stalled(check)
 
 
@@ -103,7 +103,8 @@ def test_the_lines_queue_drains_beside_downloads_and_fetches(datapath):
 @pytest.mark.parametrize("flows", [16, 128])
 def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath, flows):
     with node(datapath) as daemon, downloading(daemon.rig, Job(flows, "bbr")):
-        assert_line_drains(daemon.rig)
+        # The line stays full while the long queues absorb the windows, 3 MB at a fifth of the total.
+        assert_line_drains(daemon.rig, after_s=6 if flows > 100 else 3)
 
 
 @on_tc

@@ -14,7 +14,7 @@ from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.routing import RoutedRule
 from netqos.model.rules import Rule
 
-MAX_OVERLOADING_PODS = 4
+MAX_OVERLOADING_PODS = 8
 """The highest `DesiredState.overloading_pods`. From this many pods on, each gets the shortest long queue."""
 
 

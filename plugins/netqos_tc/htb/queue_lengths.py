@@ -120,7 +120,8 @@ def queue_bytes(rate_bps: int, *, target_ms: int, mtu: int) -> int:
 def long_queue_bytes(rate_bps: int, ceiling_bps: int, *, target_ms: int, mtu: int) -> int:
     """Return the ingress queue length of an L1 or L2 leaf while an upstream queue overflows.
 
-    It is `target_ms` of the ceiling, at most 400 ms of `rate_bps` and 8 MiB, and never shorter than the usual queue.
+    It is `target_ms` of the ceiling, and never shorter than the usual queue. It is at most 8 MiB, and takes at most
+    400 ms at `rate_bps`, or four times `target_ms` if that is more.
 
     BBR v1 ignores loss but keeps at most two bandwidth-delay products in flight. If they fit in this queue, the
     sender follows the leaf's rate; if not, retransmissions keep the upstream queue full. Against sixteen L2 flows,
@@ -128,7 +129,7 @@ def long_queue_bytes(rate_bps: int, ceiling_bps: int, *, target_ms: int, mtu: in
     because the ACKs of the workload's uploads wait in it too.
     """
     target_bytes = bytes_per_s(ceiling_bps) * target_ms // 1000
-    max_bytes = min(bytes_per_s(rate_bps) * _MAX_LONG_QUEUE_MS // 1000, _MAX_LONG_QUEUE)
+    max_bytes = min(bytes_per_s(rate_bps) * max(_MAX_LONG_QUEUE_MS, 4 * target_ms) // 1000, _MAX_LONG_QUEUE)
     return max(min(target_bytes, max_bytes), queue_bytes(rate_bps, target_ms=QUEUE_MS, mtu=mtu))
 
 

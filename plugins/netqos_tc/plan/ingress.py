@@ -320,8 +320,9 @@ def _uncertain_finding(one: _Unshaped) -> Finding:
 def _long_queue_ms(desired: DesiredState) -> int | None:
     """Return the length of the long queues, or None if there are none.
 
-    Each pod has its own queue, and a job's windows need the same space however few pods it runs in.
+    Each pod has its own queue, and a job's windows need the same space however few pods it runs in. BBR needs
+    about 130 ms of its rate, and six packets for each flow. A single pod gets half, which bounds its own delay.
     """
     if desired.overloading_pods:
-        return LONG_QUEUE_MS * MAX_OVERLOADING_PODS // desired.overloading_pods
+        return LONG_QUEUE_MS * MAX_OVERLOADING_PODS // max(desired.overloading_pods, 2)
     return LONG_QUEUE_MS if desired.directions.rx.is_narrowed else None

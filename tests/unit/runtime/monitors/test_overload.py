@@ -61,6 +61,6 @@ async def test_long_queues_end_a_minute_after_the_last_headroom():
 
 async def test_the_count_of_pods_rises_at_once_and_falls_only_under_heavy_drops():
     node = MonitoredNode()
-    for receivers, dropped, counted in [(2, 0.15, 2), (9, 0.03, 4), (1, 0.03, 4), (1, 0.15, 1)]:
+    for receivers, dropped, counted in [(2, 0.15, 2), (9, 0.03, 8), (1, 0.03, 8), (1, 0.15, 1)]:
         node.job_pods = receivers
         assert await node.pods_after(2, losing(dropped)) == counted
