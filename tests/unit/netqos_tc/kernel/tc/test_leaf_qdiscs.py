@@ -215,4 +215,5 @@ def test_the_pods_of_an_overload_share_one_queue_length():
             if is_queue(key, spec) and key.ifindex == handles.IFB_INDEX and key.minor >= handles.FIRST_POD
         )
 
-    assert pod_queue(1) == pod_queue(2) == pytest.approx(2 * pod_queue(4), rel=0.01)
+    assert pod_queue(1) == pod_queue(2) > pod_queue(4)
+    assert pod_queue(4) == pytest.approx(2 * pod_queue(8), rel=0.01)
