@@ -107,6 +107,25 @@ def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath, flows
         assert_line_drains(daemon.rig, after_s=6 if flows > 100 else 3)
 
 
+@pytest.mark.parametrize("datapath", datapaths("ebpf"))
+@pytest.mark.kernel("bbr")
+def test_a_services_connections_wait_for_no_held_acks_of_a_job(datapath):
+    """With fq's default of 1024 flows, one connection in five shares a flow with the job."""
+    with node(datapath, line_bps=2 * LINE_BPS) as daemon, downloading(daemon.rig, Job(256, "bbr")):
+        rig, service = daemon.rig, daemon.rig.pod("service")
+
+        def longest_s():
+            with thin_flow(rig.wire, service, service.address, HEARTBEAT._replace(gap_s=0.01)) as ask:
+                return max(ask(0.03).result().seconds)
+
+        def check():
+            delays_s = [longest_s() for _ in range(50)]
+            assert sum(delay_s > 0.025 for delay_s in delays_s) <= 2, sorted(delays_s)[-12:]
+
+        pause(2)
+        assert_unless_stalled(check)
+
+
 @on_tc
 def test_the_lines_queue_drains_beside_the_hosts_downloads(datapath):
     with node(datapath) as daemon, batch_job(Job(32), [daemon.rig.node], daemon.rig.wire):

@@ -9,7 +9,6 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from testbed.namespaces.batchjobs import Job, batch_job
 from testbed.namespaces.bulkflows import BulkFlows
 from testbed.namespaces.ordinarynode import recommended
 from testbed.namespaces.thinflows import HEARTBEAT, Exchange, thin_flow
@@ -56,22 +55,6 @@ def test_a_response_of_128_kib_does_not_wait_behind_a_greedy_pod(rig):
         flows.start()
         pause(1)
         assert_p90_below(rig, LARGE_RESPONSE, 0.03)
-
-
-def test_a_services_connections_share_no_flow_of_fq_with_a_job(rig):
-    """With fq's default of 1024 flows, about 20 of the 50 connections wait behind the job's packets."""
-    service, exchange = rig.pod("service"), HEARTBEAT._replace(gap_s=0)
-
-    def median_s():
-        with thin_flow(rig.wire, service, service.address, exchange) as ask:
-            return ask(0.05).result().percentile_s(50)
-
-    def check():
-        assert sum(median_s() > 0.01 for _ in range(50)) <= 3
-
-    with batch_job(Job(512, is_upload=True), [rig.pod("batch")], rig.wire):
-        pause(2)
-        assert_unless_stalled(check)
 
 
 def test_fifty_pods_that_burst_at_once_take_no_guarantee_and_delay_no_small_packets(rig):
