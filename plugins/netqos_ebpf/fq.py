@@ -54,9 +54,9 @@ def queues_of(qdiscs: Sequence[Qdisc]) -> Queues | None:
     options = [attributes(one.options) for one in leaves]
     return Queues(
         root=root,
-        flow_limit=min(u32(one.get(_FLOW_LIMIT)) for one in options),
-        limit=min(u32(one.get(_LIMIT)) for one in options),
-        orphan_mask=min(u32(one.get(_ORPHAN_MASK)) for one in options),
+        flow_limit=min(u32(values.get(_FLOW_LIMIT)) for values in options),
+        limit=min(u32(values.get(_LIMIT)) for values in options),
+        orphan_mask=min(u32(values.get(_ORPHAN_MASK)) for values in options),
     )
 
 
@@ -65,7 +65,7 @@ async def install(route: NetlinkSocket, ifindex: int, *, per_queue: bool) -> Non
     mq = make_qdisc(ifindex, parent=ROOT, handle=ROOT_HANDLE, kind="mq", options=b"")
     if per_queue and await route.write([mq]) == [None]:  # the kernel refuses mq on a device with one queue
         leaves = _leaves(read_qdiscs(await route.dump(dump_qdiscs())).get(ifindex, ()))
-        requests = [_make_fq(ifindex, Limits(), parent=one.parent, handle=0) for one in leaves]
+        requests = [_make_fq(ifindex, Limits(), parent=leaf.parent, handle=0) for leaf in leaves]
     else:
         requests = [_make_fq(ifindex, Limits(), parent=ROOT, handle=ROOT_HANDLE)]
     raise_first(await route.write(requests))
@@ -75,7 +75,9 @@ async def set_limits(route: NetlinkSocket, ifindex: int, limits: Limits) -> None
     """Change the limits of each queue's fq in place, which keeps its other parameters. Raises `Retryable`."""
     queues = _queue_qdiscs(read_qdiscs(await route.dump(dump_qdiscs())).get(ifindex, ()))
     requests = [
-        _make_fq(ifindex, limits, parent=one.parent, handle=one.handle) for one in queues if one.kind == "fq"
+        _make_fq(ifindex, limits, parent=qdisc.parent, handle=qdisc.handle)
+        for qdisc in queues
+        if qdisc.kind == "fq"
     ]
     raise_first(await route.write(requests))
 
