@@ -70,11 +70,11 @@ def line_queue_ms(rig):
     return statistics.median(sampled(read, 2))
 
 
-def assert_line_drains(rig, *, after_s=3):
+def assert_line_drains(rig):
     def check():
         assert line_queue_ms(rig) < 5
 
-    pause(after_s)
+    pause(3)
     assert_unless_stalled(check)
 
 
@@ -100,11 +100,18 @@ def test_the_lines_queue_drains_beside_downloads_and_fetches(datapath):
 
 @on_both
 @pytest.mark.kernel("bbr")
-@pytest.mark.parametrize("flows", [16, 128])
-def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath, flows):
-    with node(datapath) as daemon, downloading(daemon.rig, Job(flows, "bbr")):
-        # The line stays full while the long queues absorb the windows, 3 MB at a fifth of the total.
-        assert_line_drains(daemon.rig, after_s=6 if flows > 100 else 3)
+def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath):
+    with node(datapath) as daemon, downloading(daemon.rig, Job(16, "bbr")):
+        assert_line_drains(daemon.rig)
+
+
+@on_both
+@pytest.mark.kernel("bbr")
+def test_long_queues_drain_the_line_where_headroom_alone_cannot(datapath):
+    """BBR remembers its highest rate for ten round trips. In the long queues these take up to 4 s."""
+    with node(datapath) as daemon, downloading(daemon.rig, Job(128, "bbr")):
+        pause(3)
+        wait_until(lambda: line_queue_ms(daemon.rig) < 5, timeout_s=7)
 
 
 @pytest.mark.parametrize("datapath", datapaths("ebpf"))

@@ -34,7 +34,11 @@ _SEGMENT_HEADERS: Final = 72
 """IPv6 and TCP headers with timestamps; IPv4 and UDP headers are smaller."""
 
 LONG_QUEUE_MS: Final = 40
+OVERLOAD_QUEUES_MS: Final = 320
+"""The queues of an overloading job's pods, together."""
 _MAX_LONG_QUEUE_MS: Final = 400
+_MAX_STRETCH: Final = 4
+"""A long queue may take this multiple of its target while its leaf gets only the guarantee."""
 _MAX_LONG_QUEUE: Final = 8 * 1024 * 1024
 _CODEL_INTERVAL_MS: Final = 100
 
@@ -129,7 +133,8 @@ def long_queue_bytes(rate_bps: int, ceiling_bps: int, *, target_ms: int, mtu: in
     because the ACKs of the workload's uploads wait in it too.
     """
     target_bytes = bytes_per_s(ceiling_bps) * target_ms // 1000
-    max_bytes = min(bytes_per_s(rate_bps) * max(_MAX_LONG_QUEUE_MS, 4 * target_ms) // 1000, _MAX_LONG_QUEUE)
+    max_ms = max(_MAX_LONG_QUEUE_MS, _MAX_STRETCH * target_ms)
+    max_bytes = min(bytes_per_s(rate_bps) * max_ms // 1000, _MAX_LONG_QUEUE)
     return max(min(target_bytes, max_bytes), queue_bytes(rate_bps, target_ms=QUEUE_MS, mtu=mtu))
 
 

@@ -14,12 +14,12 @@ from typing import Final
 from netqos.backend import other_links
 from netqos.linux.link_kinds import KERNEL_TUNNELS
 from netqos.linux.topology import exits
-from netqos.model.desired import MAX_OVERLOADING_PODS, DesiredPod, DesiredState
+from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction, Level
 from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.placement import Placement
-from netqos_tc.htb.queue_lengths import LONG_QUEUE_MS
+from netqos_tc.htb.queue_lengths import LONG_QUEUE_MS, OVERLOAD_QUEUES_MS
 from netqos_tc.htb.rule_classes import chains_of
 from netqos_tc.htb.tree import Tree, build_tree
 from netqos_tc.model import handles
@@ -324,5 +324,5 @@ def _long_queue_ms(desired: DesiredState) -> int | None:
     about 130 ms of its rate, and six packets for each flow. A single pod gets half, which bounds its own delay.
     """
     if desired.overloading_pods:
-        return LONG_QUEUE_MS * MAX_OVERLOADING_PODS // max(desired.overloading_pods, 2)
+        return OVERLOAD_QUEUES_MS // max(desired.overloading_pods, 2)
     return LONG_QUEUE_MS if desired.directions.rx.is_narrowed else None
