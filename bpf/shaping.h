@@ -29,6 +29,9 @@
 /* A packet rate saves up this much, so that it does not space out the packets of a short response. */
 #define PACKET_BURST (10 * MILLISECOND)
 
+/* A shorter wait for a pod's limit only spaces out its packets, and does not count as a hit. */
+#define MIN_LIMIT_WAIT MILLISECOND
+
 /* A timestamp this far ahead is a time of day, left over from receiving the packet. */
 #define OTHER_CLOCK (365 * 86400 * SECOND)
 
@@ -210,6 +213,19 @@ static __always_inline __s64 enter_level(const struct packet *packet, const stru
 	return wait;
 }
 
+/* Count a packet that its pod's limit or packet rate drops, or delays by `own_wait` and for longer than its level. */
+VERIFIED_ONCE int count_limit_hit(__u32 queue_index, __s64 own_wait, __s64 level_wait, __u64 mode)
+{
+	struct queue *queue;
+
+	if (own_wait != DROP && (own_wait <= level_wait + MIN_LIMIT_WAIT || mode == MODE_POLICE))
+		return 0;
+	queue = element(&nq_queues, queue_index);
+	if (queue)
+		queue->limit_hits++;
+	return 0;
+}
+
 /* Charge the packet to all its clocks and return its delay, or return DROP and charge none. */
 static __always_inline __s64 admit(struct packet *packet, const struct policy *policy, __u32 point_index,
 				   const struct slot *slot, __u32 level, struct queue *queue)
@@ -217,50 +233,45 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 	const struct slot *pod = NULL;
 	struct queue *pod_queue = queue;
 	__u32 sharer_index = index_of(packet->slot, point_index & 1);
+	__u32 pod_index = index_of(slot->parent ?: packet->slot, point_index & 1);
 	struct allowance allowance = {};
-	__s64 wait, other;
+	__s64 rule_wait = 0, own_wait, level_wait = 0;
 
-	wait = limit_wait(packet, slot, queue, false);
-	if (wait == DROP)
-		return DROP;
+	if (slot->parent) {
+		rule_wait = limit_wait(packet, slot, queue, false);
+		if (rule_wait == DROP)
+			return DROP;
+		pod = element(&nq_slots, pod_index);
+		pod_queue = element(&nq_queues, pod_index);
+		if (!pod || !pod_queue)
+			return 0;
+		if (pod->level == level) /* or a pod would get one more share of its level with every rule */
+			sharer_index = pod_index;
+	}
 	if (slot->minimum_cost)
 		packet->is_within_minimum = spend(&queue->minimum, packet->now, packet->horizon,
 						  time_of(packet->bytes, slot->minimum_cost));
-	if (slot->parent) {
-		__u32 index = index_of(slot->parent, point_index & 1);
+	own_wait = limit_wait(packet, pod ?: slot, pod_queue, pod && packet->is_within_minimum);
+	find_allowance(&allowance, pod ?: slot, pod_index, packet->segments);
+	if (allowance.packet_time && own_wait != DROP) {
+		__s64 wait = ONCE(pod_queue->packets) - packet->now;
 
-		pod = element(&nq_slots, index);
-		pod_queue = element(&nq_queues, index);
-		if (!pod || !pod_queue)
-			return 0;
-		other = limit_wait(packet, pod, pod_queue, packet->is_within_minimum);
-		if (other == DROP)
-			return DROP;
-		wait = max(wait, other);
-		if (pod->level == level) /* or a pod would get one more share of its level with every rule */
-			sharer_index = index;
-		find_allowance(&allowance, pod, index, packet->segments);
-	} else {
-		find_allowance(&allowance, slot, index_of(packet->slot, point_index & 1), packet->segments);
+		own_wait = wait > max(allowance.packet_horizon, packet->horizon) ? DROP : max(own_wait, wait);
 	}
-	if (allowance.packet_time) {
-		other = ONCE(pod_queue->packets) - packet->now;
-		if (other > max(allowance.packet_horizon, packet->horizon))
+	if (own_wait != DROP && policy->total && !packet->skips_level) {
+		level_wait = enter_level(packet, policy, point_index, level, queue, sharer_index);
+		if (level_wait == DROP)
 			return DROP;
-		wait = max(wait, other);
 	}
-	if (policy->total && !packet->skips_level) {
-		other = enter_level(packet, policy, point_index, level, queue, sharer_index);
-		if (other == DROP)
-			return DROP;
-		wait = max(wait, other);
-	}
+	count_limit_hit(pod_index, own_wait, level_wait, policy->mode);
+	if (own_wait == DROP)
+		return DROP;
 	if (pod) /* a rule's maximum has no burst */
 		charge_limit(packet, slot, queue, 0);
 	charge_limit(packet, pod ?: slot, pod_queue, allowance.burst);
 	if (allowance.packet_time)
 		book(&pod_queue->packets, packet->now - PACKET_BURST, allowance.packet_time);
-	return wait;
+	return max(max(rule_wait, own_wait), level_wait);
 }
 
 /* Return the packet's departure time, or 0 for now. A slot's data keeps its order; ACKs and control frames need not. */

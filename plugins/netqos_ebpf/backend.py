@@ -21,7 +21,7 @@ from netqos_ebpf import counters, fq, probe, reader
 from netqos_ebpf.fastpath import LendingMonitor
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pin_record
-from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Mode
+from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Mode
 from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
@@ -138,7 +138,10 @@ class EbpfBackend:
         datapath, slots = self._handle.current(), (*self._layout.pods, *self._layout.rule_slots)
         if datapath is None:
             return {}
-        found = datapath.counters(max(slots, default=DOWNLOADS_SLOT))
+        last_slot = max(slots, default=DOWNLOADS_SLOT)
+        found = datapath.counters(last_slot)
+        for key, hits in datapath.limit_hits(last_slot).items():
+            found[key] = replace(found.get(key, Counters()), limit_hits=hits)
         layout, observed = self._layout, self._observed
         return counters.by_pod(found, layout, observed) | counters.downloads(found, layout, observed)
 

@@ -72,6 +72,7 @@ def _leaf(
         drops=one.drops,
         backlog_bytes=0,
         delays=one.delayed,
+        limit_hits=one.limit_hits,
         where=f"slot {number} {direction.pod_word}",
         level=level,
         rule=rule,

@@ -102,7 +102,7 @@ class LeafCounterReader:
     def __init__(self, observed: TcObserved, scope: PlanScope, queues: QueueDrops) -> None:
         """`scope` belongs to the plan for this observation."""
         uplinks, uids = scope.uplinks, scope.uids
-        self._limiters = scope.limiters
+        self._limiters, self._limited = scope.limiters, scope.limited
         self._devices = observed.names
         leaves = {
             minor: _Leaf(uids.get(owner_in(name), PodUid(owner_in(name))), owner_in(name), item_in(name))
@@ -132,19 +132,28 @@ class LeafCounterReader:
         leaves = {(uid, key): one for uid, key, one in filter(None, self._classes.decode(dumped))}
         in_limiters = self._limiter_drops(queue_drops)
         above_rate = await _read_packet_rate_drops(netfilter) if self._has_packet_rates else {}
+        rate_drops = {
+            (uid, key): above_rate.pop(RulesKey(leaf.direction, handles.minor_of(key[1])), 0)
+            for (uid, key), leaf in leaves.items()
+            if above_rate
+        }
         all_drops = totals.update(
             {
                 (uid, key): (
                     one.drops,
                     queue_drops.get(key, 0),
                     in_limiters.pop((uid, one.direction), 0) if in_limiters and one.rule is None else 0,
-                    above_rate.pop(RulesKey(one.direction, handles.minor_of(key[1])), 0) if above_rate else 0,
+                    rate_drops.get((uid, key), 0),
                 )
                 for (uid, key), one in leaves.items()
             }
         )
-        for ((uid, _), counted), drops in zip(leaves.items(), all_drops, strict=True):
-            counters = counted if drops == counted.drops else replace(counted, drops=drops)
+        for ((uid, key), counted), drops in zip(leaves.items(), all_drops, strict=True):
+            # HTB counts an overlimit when a class runs out of its own ceiling. A rule's may be its maximum.
+            is_limited = counted.delays and counted.rule is None and (uid, counted.direction) in self._limited
+            hits = (counted.delays if is_limited else 0) + rate_drops.get((uid, key), 0)
+            is_complete = drops == counted.drops and not hits
+            counters = counted if is_complete else replace(counted, drops=drops, limit_hits=hits)
             by_pod[uid] = (*by_pod.get(uid, ()), counters)
         return by_pod
 

@@ -1,7 +1,9 @@
 """Pods at their limit are reported as throttled, and a pod below it is not, on both backends."""
 
+import contextlib
 import json
 import re
+import socket
 import subprocess
 import sys
 import urllib.request
@@ -13,7 +15,11 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, document, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from testbed.waiting import wait_until
+from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.ordinarynode import recommended
+from testbed.namespaces.thinflows import Exchange, thin_flow
+from testbed.waiting import pause, wait_until
+from tests.system.edgenode import M, datapaths
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "tool:iperf3"), pytest.mark.timeout(240)]
 
@@ -31,6 +37,11 @@ def throttled_seconds(rig):
         }
 
 
+def top(daemon, *flags):
+    ctl = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket)]
+    return subprocess.check_output([*ctl, "top", "--count=1", "--throttled", *flags], text=True)
+
+
 @pytest.mark.parametrize("backend", ["tc", "ebpf"])
 def test_only_the_pods_at_their_limit_are_throttled(backend):
     pods = ("content", "download", "flood")
@@ -46,13 +57,37 @@ def test_only_the_pods_at_their_limit_are_throttled(backend):
         seconds = throttled_seconds(rig)
         assert (len(seconds), {key for key, value in seconds.items() if value}) == (6, expected)
 
-        def top(*flags):
-            ctl = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket)]
-            return subprocess.check_output([*ctl, "top", "--count=1", "--throttled", *flags], text=True)
-
-        rows = re.findall(r"^(\w+) +L2 .* \d+% (in|out) ", top("--sort-by=name"), re.MULTILINE)
+        rows = re.findall(r"^(\w+) +L2 .* \d+% (in|out) ", top(daemon, "--sort-by=name"), re.MULTILINE)
         assert rows == [("download", "in"), ("flood", "out")]
-        found = json.loads(top("--json"))["throttling"]
+        found = json.loads(top(daemon, "--json"))["throttling"]
         assert found.keys() == {"workload:download", "workload:flood"}
         assert found["workload:flood"]["tx"]["drops"] > 0
         daemon.stop()
+
+
+@pytest.mark.emulable
+@pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
+def test_a_pod_that_waits_for_its_own_limits_is_listed_and_one_that_waits_for_its_level_is_not(datapath):
+    limits = {
+        "bursts": (Level.L1, {"egress": "3800k"}),
+        "spared": (Level.L1, {"egress": "3800k", "egressBurst": "250k"}),
+        "packets": (Level.L1, {"egressPacketRate": 200}),
+        "level1": (Level.L2, {"egress": "200M", "egressPacketRate": "100k"}),
+        "level2": (Level.L2, {"egress": "200M"}),
+    }
+    responses = Exchange(socket.SOCK_STREAM, 100, 200_000, 0.6)
+    with Rig(pods=tuple(limits)) as rig, Traffic(rig) as traffic, contextlib.ExitStack() as stack:
+        workloads = [workload(rig, name, level, limits=own) for name, (level, own) in limits.items()]
+        daemon = stack.enter_context(recommended(rig, datapath, workloads, tx_bps=40 * M, rx_bps=40 * M))
+        for pod in map(rig.pod, ("bursts", "spared")):
+            stack.enter_context(thin_flow(rig.wire, pod, pod.address, responses))(60)
+        traffic.udp("packets", Datagrams(rate_bps=5 * M, segments=1)).start()
+        stack.enter_context(
+            batch_job(Job(4, is_upload=True), [rig.pod("level1"), rig.pod("level2")], rig.wire)
+        )
+        pause(8)
+        egress = {pod["name"]: pod["limits"]["egress"] for pod in daemon.client.get("/v1/pods")["pods"]}
+        assert 0.15 < egress["bursts"]["waiting_share"] < 0.6
+        assert (egress["bursts"]["throttled_share"], egress["packets"]["throttled_share"]) == (0, None)
+        rows = re.findall(r"^(\w+) +L[12] .* \d+% out ", top(daemon, "--sort-by=name"), re.MULTILINE)
+        assert rows == ["bursts", "packets"]

@@ -2,6 +2,9 @@
 
 The time between two readings counts if the pod moved at least `FULL_FRACTION` of its limit and had packets delayed
 or dropped. The first condition excludes a pod that waits only because its level is short of bandwidth.
+
+That misses a pod that waits in short bursts, or for its packet rate. Its *waiting* time is estimated from the packets
+that its own limits held.
 """
 
 from __future__ import annotations
@@ -18,16 +21,27 @@ FULL_FRACTION = 0.9
 WINDOW_S = 60.0
 """The period of a pod's throttled share."""
 
+MIN_WAITING_S = 0.01
+"""A shorter wait between two readings is ignored."""
+
+_GSO_BYTES, _GSO_SEGMENTS = 65_536, 45
+
 Key = tuple[PodUid, Direction]
 
 
 class PodReading(NamedTuple):
-    """A limited pod's counters in one direction. `held` grows whenever packets are delayed or dropped."""
+    """A limited pod's counters in one direction. `held` grows whenever packets are delayed or dropped.
+
+    `limit_hits` counts only those that the pod's own limits held. Either `limit_bps` or `packet_rate` can be 0.
+    """
 
     limit_bps: int
     sent_bytes: int
     held: int
     has_backlog: bool
+    packet_rate: int = 0
+    sent_packets: int = 0
+    limit_hits: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,26 +72,45 @@ class Throttling:
     held_s: float = float("-inf")
     readings: Mapping[Key, PodReading] = field(default_factory=dict)
     pods: Mapping[Key, Throttled] = field(default_factory=dict)
+    waiting: Mapping[Key, Throttled] = field(default_factory=dict)
 
     def share(self, key: Key) -> float | None:
         """Return a pod's throttled share, or None if it has no limit or no counters."""
-        return self.pods[key].share(self.at_s) if key in self.readings else None
+        has_limit = key in self.readings and self.readings[key].limit_bps
+        return self.pods[key].share(self.at_s) if has_limit else None
+
+    def waiting_share(self, key: Key) -> float | None:
+        """Return the share in which a pod waited for its own limits, or None if it has none or no counters."""
+        return self.waiting[key].share(self.at_s) if key in self.waiting else None
 
 
 def step(
     state: Throttling, readings: Mapping[Key, PodReading], existing: frozenset[PodUid], at_s: float
 ) -> Throttling:
     """Add the readings of the limited pods. A pod keeps its total while it exists, also without a limit."""
-    pods = {key: one for key, one in state.pods.items() if key[0] in existing}
-    held_s = state.held_s
+    pods = {key: throttled for key, throttled in state.pods.items() if key[0] in existing}
+    waiting = {key: state.waiting.get(key) or Throttled(at_s) for key in readings}
+    held_s, elapsed_s = state.held_s, at_s - state.at_s
     for key, now in readings.items():
-        if key not in pods:
+        if now.limit_bps and key not in pods:
             pods[key] = Throttled(at_s)
         before = state.readings.get(key)
-        if before is not None and (now.held > before.held or now.has_backlog):
-            held_s = at_s
-            if 8 * (now.sent_bytes - before.sent_bytes) >= FULL_FRACTION * now.limit_bps * (
-                at_s - state.at_s
-            ):
-                pods[key] = pods[key].extended(state.at_s, at_s)
-    return Throttling(at_s=at_s, held_s=held_s, readings=readings, pods=pods)
+        if before is None or not (now.held > before.held or now.has_backlog):
+            continue
+        held_s = at_s
+        if 0 < FULL_FRACTION * now.limit_bps * elapsed_s <= 8 * (now.sent_bytes - before.sent_bytes):
+            pods[key] = pods[key].extended(state.at_s, at_s)
+        if (waiting_s := min(_waiting_s(before, now), elapsed_s)) >= MIN_WAITING_S:
+            waiting[key] = waiting[key].extended(at_s - waiting_s, at_s)
+    return Throttling(at_s=at_s, held_s=held_s, readings=readings, pods=pods, waiting=waiting)
+
+
+def _waiting_s(before: PodReading, now: PodReading) -> float:
+    """Return the time that the pod's traffic takes at its limits. Each hit stands for at most one GSO packet."""
+    hits = now.limit_hits - before.limit_hits
+    held_bytes = min(now.sent_bytes - before.sent_bytes, hits * _GSO_BYTES)
+    held_packets = min(now.sent_packets - before.sent_packets, hits * _GSO_SEGMENTS)
+    return max(
+        8 * held_bytes / now.limit_bps if now.limit_bps else 0.0,
+        held_packets / now.packet_rate if now.packet_rate else 0.0,
+    )

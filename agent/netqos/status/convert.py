@@ -251,11 +251,13 @@ def _rule(number: int, rule: Rule, direction: Direction, not_enforced: str) -> s
 
 def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) -> schema.LimitWire:
     limit, verdict = pod_view.limits[direction], enforcement.limit(pod_view, direction)
+    view, key = enforcement.view, (pod_view.uid, direction)
     return schema.LimitWire(
         packet_rate=pod_view.packet_rates[direction].value,
         packet_rate_enforced=bool(enforcement.packet_rate(pod_view, direction).by),
         burst_bytes=pod_view.bursts[direction].value,
-        throttled_share=enforcement.view.throttling.share((pod_view.uid, direction)),
+        throttled_share=view.throttling.share(key),
+        waiting_share=None if view.observation else view.throttling.waiting_share(key),
         bps=limit.bps,
         source=limit.source,
         enforced_by=list(verdict.by),

@@ -24,6 +24,7 @@ class PodCounters(NamedTuple):
     drops: int = 0
     delays: int = 0
     backlog_bytes: int = 0
+    limit_hits: int = 0
 
 
 _ZERO: Final = PodCounters()
@@ -68,7 +69,12 @@ class Reading:
         for uid, leaves in self.leaves.items():
             for leaf in leaves:
                 counters = PodCounters(
-                    leaf.sent_bytes, leaf.sent_packets, leaf.drops, leaf.delays, leaf.backlog_bytes
+                    leaf.sent_bytes,
+                    leaf.sent_packets,
+                    leaf.drops,
+                    leaf.delays,
+                    leaf.backlog_bytes,
+                    leaf.limit_hits,
                 )
                 _add(sums, (uid, leaf.direction), counters)
         return sums
@@ -84,6 +90,7 @@ def increase(old: LeafCounters, new: LeafCounters) -> PodCounters | None:
         new.drops - old.drops,
         new.delays - old.delays,
         new.backlog_bytes,
+        max(0, new.limit_hits - old.limit_hits),  # it can restart with a new limit
     )
     return moved if min(moved) >= 0 else None
 

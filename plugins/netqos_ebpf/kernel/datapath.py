@@ -264,6 +264,14 @@ class Datapath:
             if value != zero
         }
 
+    def limit_hits(self, last_slot: int = SLOTS - 1) -> dict[tuple[int, Direction], int]:
+        """Return how many packets each pod's own limit or packet rate has delayed or dropped, if any."""
+        return {
+            layout.split_index(key): hits
+            for key, value in self._maps["nq_queues"].items(len(Direction) * (last_slot + 1))
+            if (hits := layout.QUEUE.unpack(value)[0])
+        }
+
     def level_counters(self, domain: int, direction: Direction) -> PerLevel[Counters]:
         """Return the counters of a domain's levels."""
         fields = layout.sum_cpus(layout.TOTALS, self._read("nq_totals", _domain_key(domain, direction)))

@@ -35,6 +35,8 @@ LAYOUT_VERSION: Final = 1
 U32: Final = struct.Struct("=I")
 U64: Final = struct.Struct("=Q")
 COUNTERS: Final = struct.Struct("=5Q")
+QUEUE: Final = struct.Struct("=112xQ8x")
+"""Of a `struct queue`, user space reads only `limit_hits`."""
 TOTALS: Final = struct.Struct("=15Qqq")
 RULE_SET: Final = struct.Struct(f"=QQ16s{4 * MAX_RULES}s")
 MATCH_KEY: Final = struct.Struct("=IHH16s")
@@ -55,7 +57,7 @@ MAPS: Final = {
     "nq_totals": MapShape(PERCPU_ARRAY, 4, TOTALS.size, DOMAINS * 2),
     "nq_slots": MapShape(ARRAY, 4, _SLOT.size, SLOTS * 2),
     "nq_extras": MapShape(ARRAY, 4, _EXTRAS.size, SLOTS * 2),
-    "nq_queues": MapShape(ARRAY, 4, 128, SLOTS * 2),
+    "nq_queues": MapShape(ARRAY, 4, QUEUE.size, SLOTS * 2),
     "nq_counters": MapShape(PERCPU_ARRAY, 4, COUNTERS.size, SLOTS * 2),
     "nq_rule_ids": MapShape(ARRAY, 4, 4, SLOTS * 2),
     "nq_uplinks": MapShape(HASH, 4, _UPLINK.size, 64),

@@ -131,13 +131,17 @@ class SlotRule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counters:
-    """Traffic since a slot or domain was created. Packets are segments, and bytes include all their headers."""
+    """Traffic since a slot or domain was created. Packets are segments, and bytes include all their headers.
+
+    `limit_hits` is kept apart from the others in the kernel, and comes from `Datapath.limit_hits`.
+    """
 
     bytes: int = 0
     packets: int = 0
     drops: int = 0
     dropped_bytes: int = 0
     delayed: int = 0
+    limit_hits: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

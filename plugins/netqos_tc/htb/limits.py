@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from netqos.model.desired import DesiredPod
+from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos_tc.htb import params
 from netqos_tc.htb.params import Shape
@@ -35,6 +37,18 @@ class Extras(NamedTuple):
 
 
 NO_EXTRAS = Extras()
+
+
+def limited_below_level(desired: DesiredState) -> Iterator[tuple[PodUid, Direction]]:
+    """Yield each workload and direction whose ceiling comes from its limit or packet rate, and not from its level."""
+    mtu = min((uplink.mtu for uplink in desired.uplinks), default=0)
+    for direction in Direction:
+        bands, total_bps = desired.directions[direction].levels, desired.directions[direction].total_bps
+        for pod in desired.pods:
+            own_bps, _burst = Extras.of(pod, direction).apply(pod.limits_bps[direction], mtu=mtu)
+            level_bps = bands[pod.level].ceiling_bps if bands else total_bps
+            if own_bps and (level_bps is None or own_bps < level_bps):
+                yield pod.uid, direction
 
 
 def with_burst(shape: Shape, burst_bytes: int) -> Shape:

@@ -25,6 +25,7 @@ from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import placement, queue_lengths, rule_classes
 from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.htb.leaves import Member, TreeParameters
+from netqos_tc.htb.limits import limited_below_level
 from netqos_tc.htb.placement import Placement
 from netqos_tc.htb.tree import Tree, build_tree
 from netqos_tc.model import handles
@@ -385,7 +386,8 @@ class PlanScope:
 
     `devices` holds those whose root qdiscs are watched: the uplinks, the tunnels, the IFB and the limiters' devices.
     `pod_devices` holds the devices through which workloads are reached. `uids` and `names` are keyed by owner.
-    `bridged` is as in `within_node.Limiters`.
+    `bridged` is as in `within_node.Limiters`. In the directions of `limited`, a pod's leaf has a lower ceiling than its
+    level.
     """
 
     is_shaping: bool = False
@@ -398,6 +400,7 @@ class PlanScope:
     names: Mapping[str, str] = field(default_factory=dict)
     limiters: Mapping[LimiterKey, PodUid] = field(default_factory=dict)
     bridged: frozenset[str] = frozenset()
+    limited: frozenset[tuple[PodUid, Direction]] = frozenset()
     edge: Edge = field(default_factory=Edge)
 
     @classmethod
@@ -417,6 +420,7 @@ class PlanScope:
             names={owner_of(pod.uid): pod.name for pod in desired.pods},
             limiters={key: pod.uid for key, pod in layout.limiters.pods.items()},
             bridged=layout.limiters.bridged,
+            limited=frozenset(limited_below_level(desired)),
             edge=layout.edge,
         )
 

@@ -60,3 +60,19 @@ def test_burst_waits_in_its_level(path):
     start_ns = time.monotonic_ns()
     send(path, repeat=4000)
     assert undelayed(path) <= 10 + 2000 * seconds_since(start_ns)
+
+
+@pytest.mark.parametrize(
+    ("own", "is_hit"),
+    [({"limit_bps": both(M)}, True), ({"packet_rate": both(100)}, True), ({}, False)],
+    ids=["limit", "packet rate", "neither"],
+)
+@pytest.mark.parametrize("has_rule", [False, True])
+def test_only_a_pods_own_limits_count_as_hits(path, own, is_hit, has_rule):
+    path.set_policy(0, TX, Policy(mode=Mode.EDT))
+    path.set_slot(POD, replace(slot(), **own))
+    if has_rule:
+        path.set_slot(OTHER, replace(slot(limit_bps=5 * M), parent=POD, direction=TX))
+        path.set_rules(POD, TX, [SlotRule(matches=(), slot=OTHER)])
+    send(path, repeat=5000)
+    assert list(path.limit_hits()) == ([(POD, TX)] if is_hit else [])

@@ -33,6 +33,12 @@ def measures_throttling(pods: Iterable[Json]) -> bool:
     return all("throttled_share" in pod["limits"]["egress"] for pod in pods)
 
 
+def held_share(limit: Json) -> float | None:
+    """Return the share of the last minute in which a pod's own limits held it back: for whole seconds, or in bursts."""
+    shares = (limit["throttled_share"], limit["waiting_share"])
+    return max((share for share in shares if share is not None), default=None)
+
+
 def throttled_cell(egress: float | None, ingress: float | None) -> Span:
     """Format the larger of a pod's throttled shares with its direction: `85% out`."""
     if egress is None and ingress is None:

@@ -11,7 +11,7 @@ from netqos.cli.output.fit import Part, line_width
 from netqos.cli.output.format import rate, size
 from netqos.cli.output.screen import Column, Line, Screen, Span, can_show, prose_lines, table_lines
 from netqos.cli.output.summary import DIRECTION_NAMES, bottleneck_summary, full_name, headline, room
-from netqos.cli.output.throttling import Figures, throttled_cell
+from netqos.cli.output.throttling import Figures, held_share, throttled_cell
 
 Rated = tuple[Json, dict[str, float | None]]
 """A pod, and its rates by direction."""
@@ -197,7 +197,7 @@ def select_pods(before: Reading | None, now: Reading, *, sort_by: str, only_thro
 
 
 def _figures(pod: Json, rates: dict[str, float | None]) -> Figures:
-    throttled = max(one["throttled_share"] or 0 for one in pod["limits"].values())
+    throttled = max(held_share(limit) or 0 for limit in pod["limits"].values())
     drops = sum(one["drops"] for one in pod["counters"] or ())
     return Figures(full_name(pod), rates["tx"], rates["rx"], throttled, drops)
 
@@ -273,7 +273,7 @@ def _pod(pod: Json, rates: dict[str, float | None], format_limit: Callable[[Json
         format_limit(pod["limits"]["egress"]),
         short(rates["rx"]),
         format_limit(pod["limits"]["ingress"]),
-        throttled_cell(*(pod["limits"][word]["throttled_share"] for word in ("egress", "ingress"))),
+        throttled_cell(*(held_share(pod["limits"][side]) for side in ("egress", "ingress"))),
         Span(str(drops), "warn" if drops else ""),
         size(backlog),
     ]

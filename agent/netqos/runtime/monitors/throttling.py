@@ -42,7 +42,7 @@ class ThrottleMonitor(Monitor):
         """Take one reading."""
         composition = sources.reconciler.enforced_composition
         pods = composition.pods if composition is not None else ()
-        if not any(pod.limits.tx.bps or pod.limits.rx.bps for pod in pods):
+        if not any(_is_limited(pod, direction) for pod in pods for direction in _DIRECTIONS):
             self.add(pods, Reading(at_s=sources.clock.monotonic(), leaves={}))
         elif reading := await sources.counters.get(_MAX_AGE_S):
             self.add(pods, reading)
@@ -58,10 +58,20 @@ class ThrottleMonitor(Monitor):
         self._pods, self._last = pods, reading
         limited = {
             (pod.uid, direction): PodReading(
-                limit_bps, sums.sent_bytes, sums.delays + sums.drops, sums.backlog_bytes > 0
+                limit_bps=pod.limits[direction].bps or 0,
+                sent_bytes=sums.sent_bytes,
+                held=sums.delays + sums.drops,
+                has_backlog=sums.backlog_bytes > 0,
+                packet_rate=pod.packet_rates[direction].value or 0,
+                sent_packets=sums.sent_packets,
+                limit_hits=sums.limit_hits,
             )
             for pod in pods
             for direction in _DIRECTIONS
-            if (limit_bps := pod.limits[direction].bps) and (sums := reading.of(pod.uid, direction))
+            if _is_limited(pod, direction) and (sums := reading.of(pod.uid, direction))
         }
         self.state = throttling.step(self.state, limited, frozenset(pod.uid for pod in pods), reading.at_s)
+
+
+def _is_limited(pod: PodView, direction: Direction) -> bool:
+    return bool(pod.limits[direction].bps or pod.packet_rates[direction].value)

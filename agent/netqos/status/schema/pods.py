@@ -16,6 +16,8 @@ class LimitWire:
 
     `throttled_share` is the share of the last minute in which the limit held the pod back; null without a limit or
     without counters. While the agent observes, it is the share in which the pod was above the limit.
+    `waiting_share` estimates the share in which packets waited for the limit or the packet rate, which also covers
+    short bursts; null without either, and while the agent observes.
     `packet_rate` is the pod's limit in packets per second, and `burst_bytes` its burst.
     """
 
@@ -27,6 +29,7 @@ class LimitWire:
     packet_rate: int | None = None
     packet_rate_enforced: bool = False
     burst_bytes: int | None = None
+    waiting_share: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

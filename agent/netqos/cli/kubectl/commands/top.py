@@ -14,7 +14,7 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count
 from netqos.cli.output.observation import THROTTLED_NOTE
 from netqos.cli.output.screen import Column, Screen, Span
-from netqos.cli.output.throttling import Figures, measures_throttling, throttled_cell
+from netqos.cli.output.throttling import Figures, held_share, measures_throttling, throttled_cell
 from netqos.cli.output.top import POD_PACKET_RATES, POD_RATES, THROTTLING
 from netqos.cli.values import POD_ORDERS
 from netqos.cluster.model.documents import dig, text
@@ -102,7 +102,7 @@ def _figures(row: Json) -> Figures:
         name=f"{row['namespace']}/{row['name']}",
         egress=row["egress"]["rate_bps"],
         ingress=row["ingress"]["rate_bps"],
-        throttled=max(one["throttled_share"] or 0 for one in both),
+        throttled=max(held_share(side) or 0 for side in both),
         dropped=sum(drops) if drops else None,
         packets=sum(side["packets_per_s"] or 0 for side in both),
     )
@@ -122,6 +122,7 @@ def _row(pod: Json, known: Json, frame: Json) -> Json:
             "packet_rate": known["limits"][word].get("packet_rate"),
             "packet_rate_enforced": known["limits"][word].get("packet_rate_enforced", False),
             "throttled_share": known["limits"][word]["throttled_share"],
+            "waiting_share": known["limits"][word]["waiting_share"],
             "dropped_packets": dig(frame, "throttling", known["uid"], key, "drops"),
         }
         for word, key in (("egress", "tx"), ("ingress", "rx"))
@@ -147,7 +148,7 @@ def _show(_: Screen, answer: Json, *, session: Session, state: str) -> None:
             cells += [short(rate), short(limit) + ("" if is_enforced else " !") if limit else "-"]
         cells += [pod["node"]] if session.is_wide else []
         dropped = _figures(pod).dropped
-        cells.append(throttled_cell(pod["egress"]["throttled_share"], pod["ingress"]["throttled_share"]))
+        cells.append(throttled_cell(held_share(pod["egress"]), held_share(pod["ingress"])))
         cells.append("-" if dropped is None else str(dropped))
         rows.append(cells)
     observing = {pod["node"] for pod in answer["pods"] if pod["mode"] == "observe"}
