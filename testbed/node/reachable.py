@@ -11,10 +11,10 @@ from types import SimpleNamespace
 
 from netqos.rig.devices import batch, default_via
 from netqos.rig.faults.relay import Relay
-from netqos.rig.namespaces import scratch_folder
+from netqos.rig.namespaces import Namespace, scratch_folder
 from netqos.rig.processes import run_tool
 from testbed.environment import ROOT
-from testbed.node.cni import NETWORKS
+from testbed.node.cni import NETWORKS, Network
 from testbed.node.machine import Machine
 from testbed.node.programs import NodePrograms
 from testbed.node.realnode import RealNode, service_rules
@@ -55,23 +55,32 @@ def reachable_node(programs: NodePrograms) -> Iterator[RealNode]:
 @contextmanager
 def second_node(first: RealNode, programs: NodePrograms) -> Iterator[Containerd]:
     """Turn the wire of a reachable node into the node `worker-2`, without waiting for it. Yield its runtime."""
-    wire, folder = first.wire, first.folder / SECOND
+    batch(first.wire, [default_via(first.node.address)])
+    with joined_node(first, programs, SECOND, first.wire, NETWORKS["ptp"]) as containerd:
+        yield containerd
+
+
+@contextmanager
+def joined_node(
+    first: RealNode, programs: NodePrograms, name: str, namespace: Namespace, network: Network
+) -> Iterator[Containerd]:
+    """Run another node of the cluster in a namespace, without waiting for it. Yield its runtime."""
+    folder = first.folder / name
     folder.mkdir()
     port = int(first.server.access.url.rpartition(":")[2])
-    batch(wire, [default_via(first.node.address)])
-    wire.set_sysctls({"net/ipv4/ip_forward": 1, "net/ipv4/conf/all/route_localnet": 1})
-    wire.run(["nft", "-f", "-"], text=service_rules(port))
+    namespace.set_sysctls({"net/ipv4/ip_forward": 1, "net/ipv4/conf/all/route_localnet": 1})
+    namespace.run(["nft", "-f", "-"], text=service_rules(port))
     with ExitStack() as stack:
-        stack.enter_context(Relay(SimpleNamespace(node=wire, folder=folder), port))
-        machine = Machine(folder, wire, hostname=SECOND)
+        stack.enter_context(Relay(SimpleNamespace(node=namespace, folder=folder), port))
+        machine = Machine(folder, namespace, hostname=name)
         stack.callback(machine.stop)
         machine.start()
         containerd = Containerd(machine)
-        containerd.set_network(NETWORKS["ptp"])  # its subnet differs from the first node's
+        containerd.set_network(network)
         containerd.start()
         containerd.import_image(first.folder / "pod.tar")
         service = kubelet(
-            machine, programs.kubelet, first.server.access.kubeconfig, node=SECOND, address=wire.address
+            machine, programs.kubelet, first.server.access.kubeconfig, node=name, address=namespace.address
         )
         shutil.copy(first.machine.folder / "kubelet.json", folder)
         service.launch()

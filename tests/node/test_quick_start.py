@@ -1,7 +1,8 @@
-"""The README's Kubernetes section, on two real nodes that pull the image from Debian's registry on loopback."""
+"""The README's Kubernetes section, on three real nodes behind a slow line, which pull the image from Debian's registry on loopback."""
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import sys
@@ -18,27 +19,30 @@ from testbed.apiserver.kube import CORE, NODES, Kube
 from testbed.environment import ROOT
 from testbed.node.cluster import Cluster
 from testbed.node.footprint import footprint
+from testbed.node.peers import peers_behind_line
 from testbed.node.pods import Pods
-from testbed.node.reachable import SECOND, reachable_node, second_node
+from testbed.node.reachable import reachable_node
 from testbed.waiting import eventually, wait_until
 from tests.release.registry import registry
 from tests.tutorials import Shell
 
 M = 10**6
+LINE_BPS = 60 * M
 
 
 @pytest.fixture
 def site(node_programs, image_archive, renderer, tmp_path):
-    """Provide the two nodes, of which the first is the pool `batch`, and a user's shell."""
+    """Provide the nodes, of which the first is the pool `mixed`, and a user's shell."""
     with ExitStack() as stack:
         port = stack.enter_context(registry(tmp_path))
         node = stack.enter_context(reachable_node(node_programs))
-        stack.enter_context(second_node(node, node_programs))
+        peers = stack.enter_context(peers_behind_line(node, node_programs, LINE_BPS))
         stack.enter_context(Relay(node, port))
-        stack.enter_context(Relay(SimpleNamespace(node=node.wire, folder=node.folder / SECOND), port))
+        for name, peer in peers.items():
+            stack.enter_context(Relay(SimpleNamespace(node=peer.namespace, folder=node.folder / name), port))
         cluster = Cluster(node)
-        node.api.patch(f"{NODES}/{node.name}", {"metadata": {"labels": {"pool": "batch"}}})
-        wait_until(lambda: len(node.api.get(NODES)["items"]) == 2)
+        node.api.patch(f"{NODES}/{node.name}", {"metadata": {"labels": {"pool": "mixed"}}})
+        wait_until(lambda: len(node.api.get(NODES)["items"]) == 3)
         shell = Shell(
             HELM_CACHE_HOME=str(tmp_path / "helm"),
             KUBECONFIG=str(node.server.access.kubeconfig),
@@ -51,12 +55,12 @@ def site(node_programs, image_archive, renderer, tmp_path):
             assert status == code, output
             return output
 
-        yield SimpleNamespace(node=node, cluster=cluster, host=f"127.0.0.1:{port}", run=run)
+        yield SimpleNamespace(node=node, peers=peers, cluster=cluster, host=f"127.0.0.1:{port}", run=run)
 
 
-def readme_commands(host):
+def readme_commands(host, node):
     section = (ROOT / "README.md").read_text(encoding="utf-8").partition("## Run it in Kubernetes")[2]
-    text = section.replace("\\\n", "").replace("registry.example.com", host)
+    text = section.replace("\\\n", "").replace("registry.example.com", host).replace("NODE", node)
     return re.findall(r"^    ([^#\n]+)", text, re.MULTILINE)
 
 
@@ -81,9 +85,10 @@ def start_bulk_pod(site):
 
 @pytest.mark.serial
 @pytest.mark.timeout(900)
-def test_install_observing_look_enforce_on_one_pool_check_and_back_out(site, tmp_path):
+def test_install_observing_measure_set_the_total_enforce_measure_and_back_out(site, tmp_path):
     node, cluster, run = site.node, site.cluster, site.run
-    release, install, status, throttled, enforce, check, back_out = readme_commands(site.host)[:7]
+    release, install, measure, set_total, status, throttled, *rest = readme_commands(site.host, node.name)
+    enforce, measure_again, check, back_out = rest[:4]
     run(f"{release} --output {tmp_path / 'dist'} --plain-http")
     written = sorted(path.suffix or path.name for path in (tmp_path / "dist").iterdir())
     assert written == [".json", ".tar", ".tgz", ".whl", "SHA256SUMS"]
@@ -97,20 +102,34 @@ def test_install_observing_look_enforce_on_one_pool_check_and_back_out(site, tmp
         untouched = kernel_objects(node)
 
         run(f"{install} --plain-http")
-        run("kubectl netqos status --wait")
+        assert "give --yes" in run(measure, code=1)
+        before = run(f"{measure} --yes")
+        total = re.search(r"^  kubectl annotate node worker-1 \S+=(\S+M) --overwrite$", before, re.MULTILINE)[
+            1
+        ]
+        assert 0.92 * LINE_BPS <= float(total[:-1]) * M < LINE_BPS, before
+        rows = re.findall(r"^  (?:e|in)gress +\S+M +- +\S+ ms +(\S+) ms, ", before, re.MULTILINE)
+        assert [float(p50_ms) > 20 for p50_ms in rows] == [True, True], before
+        run(set_total.replace("TOTAL", total))
+        run(f"kubectl netqos status {node.name} --wait")
         agents = node.api.get(f"{CORE}/namespaces/netqos-system/pods")["items"]
         assert re.fullmatch(rf"{site.host}/netqos:.+@sha256:\w+", agents[0]["spec"]["containers"][0]["image"])
         wait_until(lambda: "/bulk" in run(throttled))
-        assert re.search(r"observing +2 nodes.*/bulk ingress: up to \S+ against 2M", run(status), re.DOTALL)
+        assert re.search(r"observing +3 nodes.*/bulk ingress: up to \S+ against 2M", run(status), re.DOTALL)
+        assert re.search(r"highest\s+sustained\s+rate\s+[56]\d", run(f"{status} {node.name}"))
         assert kernel_objects(node) == untouched
 
         run(enforce)
+        after = json.loads(run(f"{measure_again} --yes -o json 2>/dev/null"))
+        assert (after["mode"], after["command"]) == ("enforce", ""), after
+        for result in after["directions"].values():
+            assert (result["limited_by"], result["request_loaded_s"]["p50"] < 0.005) == ("total", True), after
         run(check)
         assert all(level["enforced"] and level["guarantee_bps"] for level in ingress()["levels"].values())
         wait_until(lambda: M < ingress()["levels"]["L2"]["mean_rate_bps"] < 3 * M)
-        assert re.search(rf"observing +1 node \({SECOND}\)", run(status))
+        assert re.search(r"observing +2 nodes", run(status))
         assert "htb" in node.node.run(["tc", "qdisc", "show"]).stdout
-        assert "htb" not in node.wire.run(["tc", "qdisc", "show"]).stdout
+        assert "htb" not in site.peers["worker-2"].namespace.run(["tc", "qdisc", "show"]).stdout
 
         run(back_out)
         assert eventually(lambda: kernel_objects(node) == untouched), untouched.differences(

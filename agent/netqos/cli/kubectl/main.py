@@ -18,12 +18,14 @@ from netqos.cli.kubectl.command import Command, object_name
 from netqos.cli.kubectl.commands import bundle, explain, ledgers, limit, limits, status, top, version
 from netqos.cli.kubectl.commands.check import command as check
 from netqos.cli.kubectl.commands.check import receiver
+from netqos.cli.kubectl.commands.measure import command as measure
 from netqos.cli.kubectl.commands.recommend import command as recommend
 from netqos.cli.kubectl.session import WIDTH, Session
 from netqos.cli.output.screen import Screen, handle_broken_pipe
 
 COMMANDS = (
     status.COMMAND,
+    measure.COMMAND,
     check.COMMAND,
     top.COMMAND,
     explain.COMMAND,

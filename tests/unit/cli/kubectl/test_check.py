@@ -1,13 +1,14 @@
 """The verdicts of kubectl netqos check, and the bounds on its traffic."""
 
+import inspect
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from netqos.cli.kubectl.commands.check import probe
-from netqos.cli.kubectl.commands.check.probe_pods import manifest
 from netqos.cli.kubectl.commands.check.verdicts import judge
+from netqos.cli.kubectl.commands.measure import traffic, uplinks
 
 
 @pytest.mark.parametrize(
@@ -24,10 +25,10 @@ def test_a_limit_holds_only_if_the_pod_could_have_exceeded_it(rate, unlimited, v
     assert judge(rate_bps=rate, limit_bps=100, unlimited_bps=unlimited) == verdict
 
 
-def test_the_kubelet_finds_no_variable_to_expand_in_the_probe():
-    agent = {"spec": {"containers": [{"name": "netqosd", "image": "netqos"}]}}
-    [variable] = manifest("a", agent)["spec"]["containers"][0]["env"]
-    assert ("$" in variable["value"], "netqos." in variable["value"]) == (False, False)
+@pytest.mark.parametrize("program", [probe, traffic, uplinks])
+def test_a_pods_program_stands_alone_and_has_no_variable_for_the_kubelet_to_expand(program):
+    source = inspect.getsource(program)
+    assert ("$" in source, "netqos." in source) == (False, False)
 
 
 def test_the_sender_stays_under_50_mbit_and_ends_by_itself(monkeypatch):

@@ -6,13 +6,13 @@ import argparse
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
+from importlib.resources import files
 
 from netqos.cli.client import Json, Problem
 from netqos.cli.commands.base import FAILED
 from netqos.cli.kubectl.access.client import PARALLEL, Forbidden, Kubectl, is_ready, name_of
 from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.commands.check.probe import PORT
-from netqos.cli.kubectl.commands.check.probe_pods import probe_pods
 from netqos.cli.kubectl.commands.check.receiver import address
 from netqos.cli.kubectl.commands.check.steps import Steps
 from netqos.cli.kubectl.commands.check.verdicts import (
@@ -23,6 +23,7 @@ from netqos.cli.kubectl.commands.check.verdicts import (
     NOT_COUNTED,
     TOO_LOW,
 )
+from netqos.cli.kubectl.probe_pods import LIFETIME_S, Program, next_nodes, probe_pods
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count
@@ -92,13 +93,13 @@ def _first_enforcing(kubectl: Kubectl, agents: dict[str, Json], nodes: list[str]
 
 def _peer(node: str, ready: list[str]) -> str:
     """Return the next node in order as the receiver, so that --all-nodes spreads the traffic."""
-    others = set(ready) - {node}
+    others = next_nodes(node, ready)
     if not others:
         raise Problem(
             "the traffic needs a second node with a ready agent, and there is none",
             hint="run `kubectl netqos receiver` on another machine, and give its address as --receiver",
         )
-    return min(others, key=lambda other: (other < node, other))
+    return others[0]
 
 
 def _check_node(session: Session, result: Json, agents: dict[str, Json], *, peer: str) -> None:
@@ -107,8 +108,9 @@ def _check_node(session: Session, result: Json, agents: dict[str, Json], *, peer
     session.note(
         f"checking node {result['node']} against {result['receiver']}; this takes about half a minute"
     )
+    program = Program(files(__package__).joinpath("probe.py").read_text("utf-8"), ("serve", str(LIFETIME_S)))
     try:
-        with probe_pods(session) as pods:
+        with probe_pods(session, program) as pods:
             name = pods.create(agent)
             if peer:
                 receiver = text(pods.wait_running(pods.create(agents[peer])), "status", "podIP"), PORT

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.kubectl.access.client import Forbidden, Kubectl
-from netqos.cli.kubectl.commands.check import verdicts
-from netqos.cli.kubectl.commands.check.probe_pods import ProbePods
+from netqos.cli.kubectl.commands.check import probe, verdicts
+from netqos.cli.kubectl.probe_pods import ProbePods
 from netqos.cli.output.decisions import short
 from netqos.cluster.model.documents import text
 from netqos.koordinator.annotations import NET_QOS_CLASS
@@ -56,10 +56,18 @@ class Steps:
         if note not in self.result["notes"]:
             self.result["notes"].append(note)
 
+    def _measure(self) -> dict[str, int]:
+        """Return the pod's rates to and from the receiver, in bits per second."""
+        extra_s = 2 * (probe.WARM_UP_S + probe.MEASURE_S + probe.TIMEOUT_S)
+        egress, ingress = self.pods.run(
+            self.pod, "measure", *map(str, self.receiver), extra_s=extra_s
+        ).split()
+        return {"egress": int(egress), "ingress": int(ingress)}
+
     def _measure_unlimited(self) -> dict[str, int]:
         """Measure again after a failure or a low rate: a new pod's process and routes can lag behind its status."""
         try:
-            rates = self.pods.measure(self.pod, self.receiver)
+            rates = self._measure()
             if min(rates.values()) >= _MIN_UNLIMITED_BPS:
                 return rates
         except Forbidden:
@@ -67,7 +75,7 @@ class Steps:
         except Problem:
             time.sleep(2)
         try:
-            return self.pods.measure(self.pod, self.receiver)
+            return self._measure()
         except Problem as problem:
             hint = f"check that no NetworkPolicy or firewall blocks TCP port {self.receiver[1]}"
             problem.hint = problem.hint or hint
@@ -90,7 +98,7 @@ class Steps:
 
     def _measure_limited(self, step: str, limit_bps: int, unlimited: dict[str, int]) -> list[Json]:
         rows = []
-        for direction, bps in self.pods.measure(self.pod, self.receiver).items():
+        for direction, bps in self._measure().items():
             verdict = verdicts.judge(rate_bps=bps, limit_bps=limit_bps, unlimited_bps=unlimited[direction])
             rows.append(_measurement(step, direction, limit_bps, bps, verdict=verdict))
         return rows

@@ -1,4 +1,4 @@
-"""The short-lived pods of `kubectl netqos check`, which run probe.py from the agent's image."""
+"""The short-lived pods of `kubectl netqos check` and `measure`, which run a given Python source in the agent's image."""
 
 from __future__ import annotations
 
@@ -6,14 +6,13 @@ import json
 import secrets
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from importlib.resources import files
+from dataclasses import dataclass, field
 from typing import Any
 
 from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.kubectl.access.client import Forbidden, name_of
-from netqos.cli.kubectl.commands.check import probe
 from netqos.cli.kubectl.session import Session
 from netqos.cluster.model.documents import dig, mapping, sequence, text
 from netqos.cluster.model.resources import PODS
@@ -29,10 +28,24 @@ _NEVER_STARTS = {"ErrImageNeverPull", "ImagePullBackOff", "InvalidImageName", "C
 _NOBODY = 65534
 
 
-def manifest(name: str, agent: Json) -> Json:
+@dataclass(frozen=True, slots=True)
+class Program:
+    """A source that imports only the standard library, and the arguments and variables with which a pod starts it."""
+
+    source: str
+    arguments: Sequence[str]
+    environment: Mapping[str, str] = field(default_factory=dict)
+
+
+def next_nodes(node: str, candidates: Iterable[str]) -> list[str]:
+    """Return the other nodes, starting after this one by name, so that different nodes get different peers."""
+    return sorted(set(candidates) - {node}, key=lambda other: (other < node, other))
+
+
+def manifest(name: str, agent: Json, program: Program, annotations: Mapping[str, str]) -> Json:
     """Build a pod for an agent's node that passes the `restricted` Pod Security level."""
     netqosd = next(one for one in sequence(agent, "spec", "containers") if one["name"] == "netqosd")
-    source = files(__package__).joinpath("probe.py").read_text("utf-8")
+    environment = {"NETQOS_PROBE": program.source, **program.environment}
     security = {
         "runAsNonRoot": True,
         "allowPrivilegeEscalation": False,
@@ -46,8 +59,8 @@ def manifest(name: str, agent: Json) -> Json:
         "name": "probe",
         "image": netqosd["image"],
         "imagePullPolicy": "IfNotPresent",
-        "command": [*_RUN_PROBE, "serve", str(LIFETIME_S)],
-        "env": [{"name": "NETQOS_PROBE", "value": source}],
+        "command": [*_RUN_PROBE, *program.arguments],
+        "env": [{"name": key, "value": value} for key, value in environment.items()],
         "resources": {
             "requests": {"cpu": "10m", "memory": "32Mi"},
             "limits": {"cpu": "1", "memory": "128Mi"},
@@ -61,7 +74,7 @@ def manifest(name: str, agent: Json) -> Json:
             "name": name,
             # A mesh's proxy would buffer the flow, and could stand outside the pod.
             "labels": {"app.kubernetes.io/name": NAME, "sidecar.istio.io/inject": "false"},
-            "annotations": {"linkerd.io/inject": "disabled"},
+            "annotations": {"linkerd.io/inject": "disabled", **annotations},
         },
         "spec": {
             "nodeName": text(agent, "spec", "nodeName"),
@@ -78,22 +91,25 @@ def manifest(name: str, agent: Json) -> Json:
 
 
 class ProbePods:
-    """The pods of one node's check. Use `probe_pods`, which removes them."""
+    """The pods of one run. Use `probe_pods`, which removes them."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, program: Program) -> None:
         """Use `-n`, else the agents' namespace, which has the pull secrets and is exempt from quotas."""
-        self._session, self._kubectl = session, session.kubectl
+        self._session, self._kubectl, self._program = session, session.kubectl, program
         self._namespace = session.arguments.namespace or session.kubectl.agent_namespace
         self._names: list[str] = []
 
-    def create(self, agent: Json) -> str:
+    def create(self, agent: Json, annotations: Mapping[str, str] | None = None) -> str:
         """Create a pod beside an agent, and return its name."""
         name = f"{NAME}-{secrets.token_hex(4)}"
+        document = manifest(name, agent, self._program, annotations or {})
         self._names.append(name)  # first, because an interrupted request may still succeed
         try:
-            self._kubectl.create(PODS.path(namespace=self._namespace), manifest(name, agent))
-        except Forbidden:
+            self._kubectl.create(PODS.path(namespace=self._namespace), document)
+        except Forbidden as refusal:
             self._names.remove(name)
+            if "cannot create" not in refusal.message:  # admission has refused it, and not a missing right
+                refusal.hint = f"allow the pod in namespace {self._namespace}, or choose another with -n"
             raise
         return name
 
@@ -122,13 +138,10 @@ class ProbePods:
         patch = json.dumps({"metadata": {"annotations": annotations}})
         self._kubectl.run("patch", "pod", name_of(pod), f"--namespace={self._namespace}", f"--patch={patch}")
 
-    def measure(self, pod: Json, receiver: tuple[str, int]) -> dict[str, int]:
-        """Return a pod's rates to and from a receiver, in bits per second."""
+    def run(self, pod: Json, *arguments: str, extra_s: float) -> str:
+        """Run the program once more in a pod, and return its output. `extra_s` extends the timeout."""
         target = (f"--namespace={self._namespace}", "--container=probe", name_of(pod))
-        command = (*_RUN_PROBE, "measure", *map(str, receiver))
-        extra_s = 2 * (probe.WARM_UP_S + probe.MEASURE_S + probe.TIMEOUT_S)
-        egress, ingress = self._kubectl.run("exec", *target, "--", *command, extra_s=extra_s).split()
-        return {"egress": int(egress), "ingress": int(ingress)}
+        return self._kubectl.run("exec", *target, "--", *_RUN_PROBE, *arguments, extra_s=extra_s)
 
     def remove(self) -> None:
         """Delete the pods, and name any that remain."""
@@ -142,9 +155,9 @@ class ProbePods:
 
 
 @contextmanager
-def probe_pods(session: Session) -> Iterator[ProbePods]:
+def probe_pods(session: Session, program: Program) -> Iterator[ProbePods]:
     """Provide pods, and remove them at the end, also after Ctrl-C, SIGTERM or a hangup."""
-    pods = ProbePods(session)
+    pods = ProbePods(session, program)
     try:
         with _handling_signals(signal.default_int_handler):
             yield pods

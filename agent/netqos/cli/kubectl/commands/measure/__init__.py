@@ -1,0 +1,1 @@
+"""kubectl netqos measure: fill a link, and time small requests meanwhile."""

@@ -1,0 +1,159 @@
+"""kubectl netqos measure: find what a node's link carries, and what a full link does to a service."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from netqos.cli.client import Json, Problem
+from netqos.cli.commands.base import expect_schema
+from netqos.cli.kubectl.access.client import is_ready, name_of
+from netqos.cli.kubectl.command import Command, node_name
+from netqos.cli.kubectl.commands.measure import schedule
+from netqos.cli.kubectl.commands.measure.advice import advise
+from netqos.cli.kubectl.commands.measure.results import direction_result
+from netqos.cli.kubectl.commands.measure.run import measure
+from netqos.cli.kubectl.probe_pods import next_nodes
+from netqos.cli.kubectl.session import Session
+from netqos.cli.output.decisions import short
+from netqos.cli.output.format import milliseconds, span
+from netqos.cli.output.screen import Column, Screen, Span
+from netqos.model.levels import Direction
+
+MAX_PEERS = 2
+
+_COLUMNS = (
+    Column(head="direction"),
+    Column(head="carried", right=True),
+    Column(head="total", right=True),
+    Column(head="request, idle", right=True),
+    Column(head="under load (p50, p95)"),
+)
+
+
+def run(session: Session) -> int:
+    """Ask, measure, and print the result."""
+    node, agents = session.arguments.node, session.kubectl.agents()
+    peers = _choose_peers(session, agents)
+    steps = schedule.plan(peers)
+    _confirm(session, peers, steps[-1].end_s)
+    with expect_schema():
+        readings = measure(session, {name: agents[name] for name in (node, *peers)}, node, steps)
+        results = {direction: direction_result(readings, direction) for direction in Direction}
+        status = readings.before
+        sources = {
+            direction: status["directions"][direction.value]["total_source"] for direction in Direction
+        }
+        answer = {
+            "node": node,
+            "mode": status["mode"],
+            "peers": peers,
+            "directions": {direction.pod_word: result for direction, result in results.items()},
+            **advise(node, results, sources),
+        }
+        answer["notes"][:0] = _not_enforced(readings.after)
+    session.emit(answer, partial(_show, session=session))
+    return 0
+
+
+def _choose_peers(session: Session, agents: Mapping[str, Json]) -> list[str]:
+    node, named = session.arguments.node, list(dict.fromkeys(session.arguments.peers))
+    for name in (node, *named):
+        if name not in agents:
+            raise session.kubectl.no_agent_on(name)
+    if not is_ready(agents[node]):
+        raise Problem(
+            f"agent pod {name_of(agents[node])} is not ready", hint=f"kubectl netqos status {node} says why"
+        )
+    peers = named or next_nodes(node, [name for name, agent in agents.items() if is_ready(agent)])[:MAX_PEERS]
+    if not peers:
+        raise Problem(
+            "the load needs a second node with a ready agent, and there is none",
+            hint="add a node, or take the link's rate from a tool such as iperf3 and set the total 3% below it",
+        )
+    return peers
+
+
+def _confirm(session: Session, peers: Sequence[str], seconds: float) -> None:
+    session.note(
+        f"this fills the link of {session.arguments.node} for about {span(seconds)}, with traffic to and from "
+        f"{' and '.join(peers)}. Pods on these nodes may be slow meanwhile."
+    )
+    if session.arguments.yes:
+        return
+    if not sys.stdin.isatty():
+        raise Problem("there is no terminal on which to confirm", hint="give --yes")
+    print("continue? [y/N] ", end="", file=session.screen.stderr, flush=True)
+    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+        raise Problem("not confirmed; nothing was started")
+
+
+def _not_enforced(status: Json) -> list[str]:
+    """Explain why an enforcing node may show no gain."""
+    reasons = (direction["not_enforced"] for direction in status["directions"].values())
+    return [
+        f"The levels are not enforced: {reason}."
+        for reason in dict.fromkeys(filter(None, reasons))
+        if status["mode"] == "enforce"
+    ]
+
+
+def _show(screen: Screen, answer: Json, *, session: Session) -> None:
+    rows = [
+        [
+            direction,
+            short(float(f"{result['carried_bps']:.3g}")),
+            short(result["total_bps"]),
+            _time(result["request_idle_s"]["p50"]),
+            ", ".join(map(_time, result["request_loaded_s"].values())),
+        ]
+        for direction, result in answer["directions"].items()
+    ]
+    if session.arguments.no_headers:
+        session.table(_COLUMNS, rows)
+        return
+    mode = "observing" if answer["mode"] == "observe" else "enforcing"
+    screen.prose(Span(answer["node"], "head"), f" ({mode}), with {' and '.join(answer['peers'])}")
+    screen.table(_COLUMNS, rows, indent=2)
+    for note in answer["notes"]:
+        screen.prose(note)
+    if answer["command"]:
+        screen.out.write(f"  {answer['command']}\n")  # never wrapped, so that it can be pasted
+
+
+def _time(seconds: float | None) -> str:
+    return "-" if seconds is None else milliseconds(float(f"{seconds:.2g}"))
+
+
+def _add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("node", metavar="NODE", type=node_name, help="the node whose link is filled")
+    parser.add_argument(
+        "--peer",
+        dest="peers",
+        metavar="NODE",
+        type=node_name,
+        action="append",
+        default=[],
+        help="the other end of the traffic; give it twice (default: the next two nodes by name)",
+    )
+    parser.add_argument("-y", "--yes", action="store_true", help="do not ask before the load starts")
+
+
+def _check(arguments: argparse.Namespace) -> str:
+    if arguments.node in arguments.peers:
+        return f"--peer must be another node than {arguments.node}"
+    if len(set(arguments.peers)) > MAX_PEERS:
+        return f"--peer may be given at most {MAX_PEERS} times"
+    return "-A has no meaning here; -n chooses the namespace of the pods" if arguments.all_namespaces else ""
+
+
+COMMAND = Command(
+    name="measure",
+    about="fill a node's link briefly, to find its total and time a service",
+    example="worker-1",
+    run=run,
+    add_arguments=_add_arguments,
+    check=_check,
+)

@@ -1,0 +1,195 @@
+"""Start the pods of a measurement, run its schedule in them, and collect what each saw."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
+from dataclasses import dataclass
+from importlib.resources import files
+from typing import Any
+
+from netqos.cli.client import Json, NotFound, Problem
+from netqos.cli.kubectl.access.client import Forbidden, name_of
+from netqos.cli.kubectl.commands.check.probe import PORT
+from netqos.cli.kubectl.commands.measure import traffic
+from netqos.cli.kubectl.commands.measure.schedule import Step
+from netqos.cli.kubectl.probe_pods import LIFETIME_S, ProbePods, Program, probe_pods
+from netqos.cli.kubectl.session import Session
+from netqos.cluster.model.documents import text
+from netqos.koordinator.annotations import NET_QOS_CLASS
+from netqos.model.levels import Direction, Level
+
+APPLY_S = 15.0
+START_DELAY_S = 2.0
+"""The time for all commands to reach their pods, in addition to twice what the last one took."""
+_SPARE_S = 3 * traffic.TIMEOUT_S
+_BLOCKED_HINT = (
+    f"check that no NetworkPolicy or firewall blocks TCP port {PORT} between the pods, or choose another "
+    "namespace with -n"
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Readings:
+    """What a run saw. `loads`, `requests_s` and `uplinks` have an entry for each step.
+
+    `loads` are the results of `traffic.send_load` by node, and `uplinks` the two readings around the step. `before`
+    and `after` are the node's status. `load_pod` is the agent's explanation of its L2 pod. `mtus` has each uplink.
+    """
+
+    node: str
+    steps: Sequence[Step]
+    loads: Mapping[str, Sequence[Json]]
+    requests_s: Sequence[Sequence[float]]
+    uplinks: Sequence[tuple[Json, Json]]
+    before: Json
+    after: Json
+    load_pod: Json
+    headroom_bps: int
+    mtus: Mapping[str, int]
+
+
+def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequence[Step]) -> Readings:
+    """Run the steps between a node and the other nodes of `agents`."""
+    kubectl, agent = session.kubectl, agents[node]
+    before = kubectl.ask(agent, "status")
+    environment = {traffic.TOKEN_VARIABLE: secrets.token_hex(16)}
+    program = Program(_source("traffic.py"), ("serve", str(PORT), str(LIFETIME_S)), environment)
+    # The pool comes first, so that removing the pods ends the commands for which it waits.
+    with ThreadPoolExecutor(len(agents) + 2) as pool, probe_pods(session, program) as pods:
+        session.note(f"starting {len(agents) + 2} pods")
+        run = _Run(session, pods, agents, node)
+        load_pod = run.confirm_levels()
+        *loads, requests_s, uplinks = run.follow(steps, pool, before["directions"]["tx"]["devices"])
+        after = kubectl.ask(agent, "status")
+    since = f"--since={round(steps[-1].end_s + _SPARE_S)}s"
+    decisions = kubectl.ask(agent, "history", since)["decisions"] if after["mode"] == "enforce" else ()
+    return Readings(
+        node=node,
+        steps=steps,
+        loads=dict(zip(agents, loads, strict=True)),
+        requests_s=requests_s,
+        uplinks=list(zip(uplinks[::2], uplinks[1::2], strict=True)),
+        before=before,
+        after=after,
+        load_pod=load_pod,
+        mtus=uplinks[0]["mtus"],
+        headroom_bps=max((decision["headroom_bps"] for decision in decisions), default=0),
+    )
+
+
+class _Run:
+    """An L2 pod on each node for the load, and two L1 pods for the requests: on the node and on its first peer."""
+
+    def __init__(self, session: Session, pods: ProbePods, agents: Mapping[str, Json], node: str) -> None:
+        self._session, self._pods, self._agent, self._node = session, pods, agents[node], node
+        first_peer = next(name for name in agents if name != node)
+        loads = {name: pods.create(agent, {NET_QOS_CLASS: "l2"}) for name, agent in agents.items()}
+        services = [pods.create(agents[name], {NET_QOS_CLASS: "l1"}) for name in (node, first_peer)]
+        self._loads = {name: pods.wait_running(pod) for name, pod in loads.items()}
+        self._client, self._server = map(pods.wait_running, services)
+
+    def confirm_levels(self) -> Json:
+        """Wait until the agent has both pods of the node in their levels. Return its explanation of the L2 pod."""
+        self._confirm_level(self._client, Level.L1)
+        return self._confirm_level(self._loads[self._node], Level.L2)
+
+    def _confirm_level(self, pod: Json, level: Level) -> Json:
+        end_s = time.monotonic() + APPLY_S
+        while True:
+            try:
+                known = self._session.kubectl.ask(self._agent, "explain", text(pod, "metadata", "uid"))["pod"]
+            except NotFound:
+                known = None
+            if known and known["level"] != level.name:
+                raise Problem(
+                    f"pod {name_of(pod)} must be in {level.name}, but is in {known['level']} ({known['level_source']})",
+                    hint="use -n to choose a namespace whose pods may be in L1 and in L2",
+                )
+            if known and known["addresses"]:
+                return dict(known)
+            if time.monotonic() > end_s:
+                raise Problem(
+                    f"the agent on {self._node} does not know pod {name_of(pod)}",
+                    hint=f"kubectl netqos status {self._node} may say why",
+                )
+            time.sleep(0.5)
+
+    def follow(self, steps: Sequence[Step], pool: ThreadPoolExecutor, devices: Sequence[str]) -> list[Any]:
+        """Run the steps and show the progress. Return each node's load, the requests and the uplinks' counters."""
+        hosts = [_address(pod) for pod in (*self._loads.values(), self._server)]
+        asked_s = time.monotonic()
+        clocks = self._in_pod(self._client, "clocks", *hosts)
+        delay_s = START_DELAY_S + 2 * min(time.monotonic() - asked_s, START_DELAY_S)
+        start_s, node_start_s = time.monotonic() + delay_s, clocks["now_s"] + delay_s
+        extra_s = delay_s + steps[-1].end_s
+
+        def phases(node: str) -> list[traffic.Phase]:
+            zero_s = node_start_s + clocks["ahead_s"][_address(self._loads[node])]
+            return [step.phase(zero_s, self._receivers(step, node)) for step in steps]
+
+        def submit(pod: Json, *arguments: str) -> Future[Any]:
+            return pool.submit(self._in_pod, pod, *arguments, extra_s=extra_s)
+
+        own = phases(self._node)
+        running = [submit(pod, "load", json.dumps(phases(node))) for node, pod in self._loads.items()]
+        running.append(submit(self._client, "requests", _address(self._server), json.dumps(own)))
+        running.append(pool.submit(self._read_uplinks, own, devices, extra_s=extra_s))
+        for step in steps:
+            _raise_if_failed(running, timeout_s=max(0, start_s + step.start_s - time.monotonic()))
+            self._session.note(_describe(step))
+        _raise_if_failed(running, timeout_s=None)
+        return [future.result() for future in running]
+
+    def _receivers(self, step: Step, sender: str) -> list[str]:
+        if step.direction is Direction.TX:
+            return [_address(self._loads[peer]) for peer in step.peers if sender == self._node]
+        return [_address(self._loads[self._node])] if sender in step.peers else []
+
+    def _in_pod(self, pod: Json, role: str, *arguments: str, extra_s: float = 0) -> Any:
+        try:
+            return _result(
+                lambda: self._pods.run(pod, role, str(PORT), *arguments, extra_s=extra_s + _SPARE_S)
+            )
+        except Forbidden:
+            raise
+        except Problem as problem:
+            problem.hint = problem.hint or (_BLOCKED_HINT if "no connection" in problem.message else "")
+            raise
+
+    def _read_uplinks(
+        self, phases: Sequence[traffic.Phase], devices: Sequence[str], *, extra_s: float
+    ) -> Any:
+        times = json.dumps([time_s for phase in phases for time_s in (phase.from_s, phase.until_s)])
+        command = ("python3", "-I", "-c", _source("uplinks.py"), times, *devices)
+        return _result(lambda: self._session.kubectl.in_agent(self._agent, *command, extra_s=extra_s))
+
+
+def _raise_if_failed(running: Sequence[Future[Any]], *, timeout_s: float | None) -> None:
+    for future in wait(running, timeout_s, FIRST_EXCEPTION).done:
+        future.result()
+
+
+def _result(run: Callable[[], str]) -> Any:
+    output = run()
+    try:
+        return json.loads(output)["result"]
+    except ValueError:
+        raise Problem(f"the measurement ended early, with the output {output[:60]!r}") from None
+
+
+def _describe(step: Step) -> str:
+    if step.direction is None:
+        return "timing requests without load"
+    return f"filling the {step.direction.pod_word} with {' and '.join(step.peers)}"
+
+
+def _address(pod: Json) -> str:
+    return text(pod, "status", "podIP")
+
+
+def _source(name: str) -> str:
+    return files(__package__).joinpath(name).read_text("utf-8")

@@ -1,0 +1,223 @@
+"""The traffic of `kubectl netqos measure`: greedy TCP flows, small requests, and the server for both.
+
+The pods run this file's source, so it must import only the standard library. The server discards the flows, and
+answers requests only after the run's token. The clients follow a schedule in their own monotonic time, and end with it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hmac
+import itertools
+import json
+import os
+import select
+import signal
+import socket
+import struct
+import sys
+import threading
+import time
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+TOKEN_VARIABLE = "NETQOS_TOKEN"  # noqa: S105 - its name
+FLOWS = 8
+TIMEOUT_S = 10.0
+REQUEST_GAP_S = 0.01
+
+_LOAD, _REQUESTS = b"l", b"r"
+_CLOCK = struct.Struct("!d")
+_CHUNK_BYTES = 1 << 20
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+_HEADER_BYTES = {socket.AF_INET: 66, socket.AF_INET6: 86}
+"""Ethernet, IP, and TCP with timestamps."""
+_TCP_INFO = struct.Struct("=16xI8xI68xI16xQ28xI8xQQQ")
+"""Of `struct tcp_info`: snd_mss, sacked, total_retrans, bytes_acked, data_segs_out, and the three chronographs."""
+
+
+class Phase(NamedTuple):
+    """Traffic runs from `start_s` to `end_s`, and is measured from `from_s` to `until_s`. It goes to `hosts`."""
+
+    start_s: float
+    from_s: float
+    until_s: float
+    end_s: float
+    hosts: Sequence[str] = ()
+
+
+class _Flows(NamedTuple):
+    """The counters of a phase's flows, summed. `sending_s` is the time in which only the network held them back."""
+
+    wire_bytes: float
+    segments: float
+    retransmitted: float
+    sending_s: float
+
+
+def serve(server: socket.socket, seconds: float) -> None:
+    """Accept connections for `seconds`."""
+    end_s = time.monotonic() + seconds
+    while select.select([server], [], [], max(0, end_s - time.monotonic()))[0] and time.monotonic() < end_s:
+        with contextlib.suppress(OSError, RuntimeError):  # a reset, or too many threads
+            threading.Thread(target=_answer, args=(server.accept()[0],), daemon=True).start()
+
+
+def _answer(client: socket.socket) -> None:
+    with contextlib.suppress(OSError), client:
+        client.settimeout(TIMEOUT_S)
+        greeting = _read(client, len(_token()) + 1)
+        if not hmac.compare_digest(greeting[:-1], _token()):
+            return
+        if greeting.endswith(_LOAD):
+            buffer = bytearray(_CHUNK_BYTES)
+            while client.recv_into(buffer, 0, socket.MSG_TRUNC):  # which discards without copying
+                pass
+            return
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        while client.recv(1):
+            client.sendall(_CLOCK.pack(time.monotonic()))
+
+
+def read_clocks(hosts: Iterable[str], port: int) -> dict[str, Any]:
+    """Return this pod's time, and how far each server's is ahead. A new pod's process and routes can lag."""
+    ahead_s, end_s = {}, time.monotonic() + TIMEOUT_S
+    for host in hosts:
+        while host not in ahead_s:
+            try:
+                with _connect(host, port, _REQUESTS) as server:
+                    ahead_s[host] = _request(server) - time.monotonic()
+            except OSError:
+                if time.monotonic() > end_s:
+                    raise
+                time.sleep(0.5)
+    return {"now_s": time.monotonic(), "ahead_s": ahead_s}
+
+
+def time_requests(host: str, port: int, phases: Sequence[Phase]) -> list[list[float]]:
+    """Return, for each phase, the seconds that its requests took."""
+    requests = []
+    with _connect(host, port, _REQUESTS) as server:
+        while (sent_s := time.monotonic()) < phases[-1].until_s:
+            _request(server)
+            requests.append((sent_s, time.monotonic()))
+            time.sleep(REQUEST_GAP_S)
+    return [
+        [done_s - sent_s for sent_s, done_s in requests if done_s > phase.from_s and sent_s < phase.until_s]
+        for phase in phases
+    ]
+
+
+def send_load(port: int, phases: Sequence[Phase]) -> list[dict[str, float]]:
+    """Send in each phase that has hosts. Return what arrived, and how busy this pod and its machine were."""
+    payload = os.memfd_create("payload")
+    os.write(payload, bytes(_CHUNK_BYTES))
+    return [_send_phase(phase, port, payload) for phase in phases]
+
+
+def _send_phase(phase: Phase, port: int, payload: int) -> dict[str, float]:
+    time.sleep(max(0, phase.start_s - time.monotonic()))
+    with contextlib.ExitStack() as stack:
+        hosts = itertools.islice(itertools.cycle(phase.hosts), FLOWS)
+        flows = [stack.enter_context(_connect(host, port, _LOAD)) for host in hosts]
+        _send_until(flows, payload, phase.from_s)
+        from_s, cpu_s, cpus, before = time.monotonic(), time.process_time(), _read_cpus(), _read_flows(flows)
+        if from_s > (phase.from_s + phase.until_s) / 2:
+            raise TimeoutError("the load started too late")
+        _send_until(flows, payload, phase.until_s)
+        seconds, moved = time.monotonic() - from_s, _Flows(*map(float.__sub__, _read_flows(flows), before))
+        result = {
+            "rate_bps": 8 * moved.wire_bytes / seconds,
+            "loss_share": moved.retransmitted / max(1, moved.segments),
+            "stalled_share": 1 - moved.sending_s / seconds / len(flows) if flows else 0,
+            "cpu_share": (time.process_time() - cpu_s) / seconds,
+            "softirq_share": max(map(_softirq_share, cpus, _read_cpus())),
+        }
+        _send_until(flows, payload, phase.end_s)
+    return result
+
+
+def _send_until(flows: Sequence[socket.socket], payload: int, end_s: float) -> None:
+    while (left_s := end_s - time.monotonic()) > 0:
+        for flow in select.select([], flows, [], left_s)[1]:
+            with contextlib.suppress(BlockingIOError):
+                os.sendfile(flow.fileno(), payload, 0, _CHUNK_BYTES)
+
+
+def _read_flows(flows: Iterable[socket.socket]) -> _Flows:
+    wire_bytes = segments = retransmitted = sending_s = 0.0
+    for flow in flows:
+        info = flow.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        mss, sacked, retransmissions, acked_bytes, sent, busy_us, *by_buffers_us = _TCP_INFO.unpack(info)
+        wire_bytes += (acked_bytes / mss + sacked) * (mss + _HEADER_BYTES[flow.family])
+        segments, retransmitted = segments + sent, retransmitted + retransmissions
+        sending_s += (busy_us - sum(by_buffers_us)) / 1e6
+    return _Flows(wire_bytes, segments, retransmitted, sending_s)
+
+
+def _read_cpus() -> list[tuple[int, int]]:
+    """Return each CPU's ticks in softirqs, which process packets, and all its ticks (proc_stat(5))."""
+    lines = Path("/proc/stat").read_text(encoding="ascii").splitlines()[1:]
+    ticks = [[int(field) for field in line.split()[1:9]] for line in lines if line.startswith("cpu")]
+    return [(cpu[6], sum(cpu)) for cpu in ticks]
+
+
+def _softirq_share(before: tuple[int, int], after: tuple[int, int]) -> float:
+    return (after[0] - before[0]) / max(1, after[1] - before[1])
+
+
+def _connect(host: str, port: int, purpose: bytes) -> socket.socket:
+    """Connect and send the token. Closing resets the connection, so that no queued load outlasts its phase."""
+    try:
+        server = socket.create_connection((host, port), TIMEOUT_S)
+    except OSError as error:
+        raise ConnectionError(f"no connection to {host} port {port}: {error}") from None
+    server.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+    server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, purpose == _REQUESTS)
+    server.sendall(_token() + purpose)
+    return server
+
+
+def _request(server: socket.socket) -> float:
+    """Return the server's time."""
+    server.sendall(b"?")
+    return float(_CLOCK.unpack(_read(server, _CLOCK.size))[0])
+
+
+def _read(peer: socket.socket, size: int) -> bytes:
+    received = b""
+    while len(received) < size:
+        if not (part := peer.recv(size - len(received))):
+            raise ConnectionError("the other side closed the connection")
+        received += part
+    return received
+
+
+def _token() -> bytes:
+    return os.environ[TOKEN_VARIABLE].encode()
+
+
+def main(role: str, *arguments: str) -> None:
+    """Run `serve PORT SECONDS`, `clocks PORT HOST...`, `requests PORT HOST PHASES` or `load PORT PHASES`."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # a container's process 1 has no default handler
+    port, rest = int(arguments[0]), arguments[1:]
+    result: object
+    try:
+        if role == "serve":
+            family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
+            server = socket.create_server(("", port), family=family, dualstack_ipv6=family == socket.AF_INET6)
+            serve(server, float(rest[0]))
+            return
+        if role == "clocks":
+            result = read_clocks(rest, port)
+        else:
+            phases = [Phase(*phase) for phase in json.loads(rest[-1])]
+            result = time_requests(rest[0], port, phases) if role == "requests" else send_load(port, phases)
+    except OSError as error:
+        sys.exit(str(error))
+    sys.stdout.write(json.dumps({"result": result}))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
