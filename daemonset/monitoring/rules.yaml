@@ -92,6 +92,15 @@ groups:
             The {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} of
             {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on {{ $labels.instance }} stays above its limit.
           runbook_url: docs/alerts.md#netqoslimitescaped
+      - alert: NetqosTotalNotReached
+        expr: max by (instance) (netqos_finding{code="total-not-reached"}) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node's link seems to carry less than its total.
+          description: Traffic on {{ $labels.instance }} stops below the total, so guarantees may not hold.
+          runbook_url: docs/alerts.md#netqostotalnotreached
       - alert: NetqosPodThrottled
         expr: max by (instance, namespace, pod, direction) (rate(netqos_pod_throttled_seconds_total[5m])) > 0.25
         for: 15m

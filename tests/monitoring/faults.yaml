@@ -55,6 +55,15 @@
   fires: 17m
   labels: {instance: a, namespace: shop, pod: web, direction: tx}
   description: The egress of shop/web on a stays above its limit.
+- alert: NetqosTotalNotReached
+  series:
+    netqos_finding{job="netqos", instance="a", code="total-not-reached", severity="warning"}: _x10 1x50
+    netqos_finding{job="netqos", instance="brief", code="total-not-reached", severity="warning"}: _x10 1x15 stale
+    netqos_finding{job="netqos", instance="other", code="total-lowered", severity="info"}: 1x60
+  silent: 39m
+  fires: 42m
+  labels: {instance: a}
+  description: Traffic on a stops below the total, so guarantees may not hold.
 - alert: NetqosPodThrottled
   series:
     netqos_pod_throttled_seconds_total{job="netqos", instance="a", uid="1", namespace="shop", pod="web", direction="tx"}: 0x10 60+60x30

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from netqos.engine import throttling
+from netqos.engine.capacity.baseline import is_near
 from netqos.engine.throttling import Key, PodReading, Throttling
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
@@ -23,20 +24,28 @@ _ZEROS = PerLevel(0, 0, 0)
 
 
 class Moved(NamedTuple):
-    """The bytes of one direction in one interval, by uplink ifindex and by pod. Pods without a device are left out."""
+    """The bytes of one direction in one interval, by uplink ifindex and by pod. Pods without a device are left out.
+
+    `pods` is None if their devices do not see this direction.
+    """
 
     uplinks: Mapping[int, int]
-    pods: Mapping[PodUid, int]
+    pods: Mapping[PodUid, int] | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkUse:
-    """One direction: the levels' latest rates, all their bytes, and their bytes while the link was full."""
+    """One direction: the levels' latest rates, all their bytes, and their bytes while the link was full.
+
+    The levels get nothing unless `has_levels`. `baseline_s` is the time near the baseline.
+    """
 
     rates_bps: PerLevel[int] = _ZEROS
     sent_bytes: PerLevel[int] = _ZEROS
     full_s: float = 0.0
     full_bytes: PerLevel[int] = _ZEROS
+    has_levels: bool = True
+    baseline_s: float = 0.0
 
 
 class Excess(NamedTuple):
@@ -59,7 +68,12 @@ class Observation:
 
 
 def step(
-    state: Observation, desired: DesiredState, moved: PerDirection[Moved], elapsed_s: float
+    state: Observation,
+    desired: DesiredState,
+    moved: PerDirection[Moved],
+    elapsed_s: float,
+    *,
+    baseline_bps: int | None = None,
 ) -> Observation:
     """Add an interval of `elapsed_s` seconds."""
     observed_s = state.observed_s + elapsed_s
@@ -76,10 +90,17 @@ def step(
         sent_bytes = moved_bytes + (before.sent_bytes if before else 0)
         readings[key] = PodReading(limit_bps, sent_bytes, held=0, has_backlog=rate_bps > limit_bps)
     tx, rx = (
-        _link_use(state.links[direction], desired, direction, moved[direction], elapsed_s=elapsed_s)
+        _link_use(
+            state.links[direction],
+            desired,
+            direction,
+            moved[direction],
+            elapsed_s=elapsed_s,
+            baseline_bps=baseline_bps,
+        )
         for direction in Direction
     )
-    measured = frozenset(moved.tx.pods)
+    measured = frozenset(moved.tx.pods or ())
     return Observation(
         observed_s=observed_s,
         links=PerDirection(tx=tx, rx=rx),
@@ -92,14 +113,20 @@ def step(
 def _limited_pods(desired: DesiredState, moved: PerDirection[Moved]) -> Iterator[tuple[Key, int, int]]:
     """Yield the key, the limit and the bytes of each measured pod and direction that has a limit."""
     for direction in Direction:
-        pods = moved[direction].pods
+        pods = moved[direction].pods or {}
         for pod in desired.pods:
             if (limit_bps := pod.limits_bps[direction]) and pod.uid in pods:
                 yield (pod.uid, direction), limit_bps, pods[pod.uid]
 
 
 def _link_use(
-    use: LinkUse, desired: DesiredState, direction: Direction, moved: Moved, *, elapsed_s: float
+    use: LinkUse,
+    desired: DesiredState,
+    direction: Direction,
+    moved: Moved,
+    *,
+    elapsed_s: float,
+    baseline_bps: int | None,
 ) -> LinkUse:
     level_bytes = _level_bytes(desired, direction, moved)
     loads = [(moved.uplinks.get(uplink.index, 0), uplink.total_bps[direction]) for uplink in desired.uplinks]
@@ -107,7 +134,11 @@ def _link_use(
     is_full = any(
         total_bps and 8 * count >= FULL_FRACTION * total_bps * elapsed_s for count, total_bps in loads
     )
+    rate_bps = 8 * sum(moved.uplinks.values()) / elapsed_s
+    is_at_baseline = is_near(rate_bps, baseline_bps)
     return LinkUse(
+        has_levels=moved.pods is not None,
+        baseline_s=use.baseline_s + elapsed_s if is_at_baseline else use.baseline_s,
         rates_bps=level_bytes.map(lambda count: round(8 * count / elapsed_s)),
         sent_bytes=_add(use.sent_bytes, level_bytes),
         full_s=use.full_s + elapsed_s if is_full else use.full_s,
@@ -117,6 +148,8 @@ def _link_use(
 
 def _level_bytes(desired: DesiredState, direction: Direction, moved: Moved) -> PerLevel[int]:
     """Divide the uplinks' bytes among the levels."""
+    if moved.pods is None:
+        return _ZEROS
     link_bytes, by_level = sum(moved.uplinks.values()), dict.fromkeys(Level, 0)
     for pod in desired.pods:
         # No pod sent more through the link than the link carried, however busy it is within the node.

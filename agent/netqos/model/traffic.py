@@ -7,6 +7,10 @@ from dataclasses import dataclass
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 
+_ETHERNET_BYTES = 14
+_TCP_HEADER_BYTES = 66
+"""Ethernet, IPv4, and TCP with timestamps."""
+
 DEVICE_WINDOW_S = 0.1
 """The shortest window over which device counters are compared with a shaping point's offered bytes.
 
@@ -94,3 +98,13 @@ class Written:
 def counter_increase(before: int, now: int) -> int:
     """Return a counter's increase. One that has fallen belongs to a new object, which started at zero."""
     return now - before if now >= before else now
+
+
+def wire_bytes(counted_bytes: int, packets: int, *, mtu: int) -> int:
+    """Add the headers that a device's counter lacks if it counts a GSO packet once, as veth and virtio do.
+
+    A total counts those of every segment: up to 4.6% more at an MTU of 1500.
+    """
+    payload_bytes = counted_bytes - packets * _TCP_HEADER_BYTES
+    segments = payload_bytes // (mtu + _ETHERNET_BYTES - _TCP_HEADER_BYTES)
+    return counted_bytes + max(0, segments - packets) * _TCP_HEADER_BYTES

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from netqos.backend import LeafCounters
 from netqos.host.network.pod_traffic import DeviceReading, PodTraffic
@@ -54,6 +54,10 @@ class Counters:
         except READ_ERRORS:
             return None
 
+    async def links(self, indexes: Iterable[int]) -> Mapping[int, LinkTraffic]:
+        """Read only these links, of which a missing one is left out. Raises one of `READ_ERRORS`."""
+        return await self._traffic.read_links(indexes)
+
     def _current_epoch(self) -> int:
         reconciler = self._reconciler
         uplinks = reconciler.composition.desired.uplinks if reconciler.composition is not None else ()
@@ -102,6 +106,8 @@ class Counters:
                 where="device " + ", ".join(reading.links[index].name for index in indexes),
             )
 
+        directions = (Direction.TX,) if reading.hides_ingress else tuple(Direction)
         return {
-            uid: (leaf(own, Direction.TX), leaf(own, Direction.RX)) for uid, own in reading.devices.items()
+            uid: tuple(leaf(own, direction) for direction in directions)
+            for uid, own in reading.devices.items()
         }

@@ -104,6 +104,7 @@ class RunningAgent:
             escapes=escapes,
             evidence=monitors.evidence.verdicts,
             throttling=observation.throttling if observation else monitors.throttling.state,
+            sustained=monitors.sustained.links,
             mode=reconciler.mode.mode,
             mode_source=reconciler.mode.source,
             observation=observation,

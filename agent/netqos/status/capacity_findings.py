@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from netqos.engine.capacity.full_uplink import FullUplink
+from netqos.engine.capacity.plateau import Plateau
 from netqos.engine.capacity.signals import LOSS_EXTREME, LOSS_HEAVY, PathPolicy
 from netqos.engine.capacity.state import Shortfall
 from netqos.engine.node.hints import TotalSetting
@@ -40,6 +41,27 @@ def baseline_finding(direction: Direction, limit_bps: int, policy: PathPolicy) -
         f"{format_bandwidth(policy.total_bps)}: the link is stuck near its baseline of "
         f"{format_bandwidth(policy.floor_bps)}; all guarantees are scaled down in proportion",
         hint="wait for the burst to return, which is probed every minute, or use a larger machine",
+    )
+
+
+def plateau_finding(direction: Direction, plateau: Plateau, *, total_bps: int) -> Finding:
+    """Report a plateau that may as well be the path of a single pod."""
+    rate, total = format_bandwidth(rounded(plateau.rate_bps)), format_bandwidth(total_bps)
+    where, hint = (
+        (", near the baseline,", "set the total to the baseline, or give L2 a ceiling below it")
+        if plateau.is_at_baseline
+        else (
+            "",
+            "find out what the link carries, as with `kubectl netqos measure NODE`, and set the total below it",
+        )
+    )
+    return warning(
+        "total-not-reached",
+        direction.value,
+        f"the {direction.value} total of {total} is not reached: throughput stays at {rate}{where} while packets are "
+        "lost beyond the node. If that is the link's limit, guarantees do not hold. The total is not lowered, because "
+        "one pod's own path could look the same",
+        hint=hint,
     )
 
 

@@ -10,7 +10,7 @@ from netqos.status.view import AgentView
 
 SCOPE = (
     "rates come from the pods' devices: they include traffic within the node, and leave out pods without a device "
-    "and ingress that Cilium's BPF host routing delivers"
+    "and ingress that eBPF host routing delivers"
 )
 
 
@@ -28,7 +28,7 @@ def describe(view: AgentView) -> schema.ObservationWire | None:
         ],
         links={
             convert.node_direction(direction): _full_link(
-                observation.links[direction], composition.desired.directions[direction].total_bps
+                observation.links[direction], composition, direction
             )
             for direction in Direction
         },
@@ -38,10 +38,13 @@ def describe(view: AgentView) -> schema.ObservationWire | None:
     )
 
 
-def _full_link(use: LinkUse, total_bps: int | None) -> schema.FullLinkWire:
+def _full_link(use: LinkUse, composition: Composition, direction: Direction) -> schema.FullLinkWire:
+    total_bps = composition.desired.directions[direction].total_bps
     full_bytes = sum(use.full_bytes) or 1
     return schema.FullLinkWire(
         full_s=round(use.full_s, 3) if total_bps else None,
+        baseline_s=round(use.baseline_s, 3) if composition.baseline_bps else None,
+        has_levels=use.has_levels,
         shares=convert.by_level(use.full_bytes.map(lambda count: round(count / full_bytes, 4))),
     )
 

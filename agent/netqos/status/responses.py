@@ -101,6 +101,8 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
         baseline_bps=composition.baseline_bps if composition is not None else None,
         room_bps=room_bps(view, direction),
         headroom_bps=sum(explained.decision.headroom_bps for explained in latest),
+        sustained_bps=view.sustained[direction].highest_bps,
+        sustained_s=round(view.sustained[direction].seconds, 1),
         host_bps=view.rates.host.mean_bps(view.now_s) if direction is Direction.RX else None,
         contention=any(one.decision.contention for one in latest),
         why=_per_device(latest, _contention_text),

@@ -14,6 +14,7 @@ from netqos.engine.capacity.state import LimitChange, Shortfall
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, explain_as_applied
 from netqos.engine.control.rounds import Taken
 from netqos.engine.observation import Observation
+from netqos.engine.sustained import Sustained
 from netqos.engine.throttling import Throttling
 from netqos.host.clock import Clock
 from netqos.model.composed import Composition
@@ -21,7 +22,7 @@ from netqos.model.evidence import Evidence
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Freshness, Override, SourceState
-from netqos.model.levels import Direction, PerLevel
+from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Decision, Unit, Written
@@ -177,6 +178,7 @@ class AgentView:
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
     evidence: Mapping[tuple[PodUid, Direction], Evidence] = field(default_factory=dict)
     throttling: Throttling = field(default_factory=Throttling)
+    sustained: PerDirection[Sustained] = field(default=PerDirection(tx=Sustained(), rx=Sustained()))
     peaks_bps: Callable[[], Mapping[tuple[PodUid, Direction], int]] = dict
     allowance_packets: Mapping[tuple[str, str], int] = field(default_factory=dict)
     mode: Mode = Mode.ENFORCE

@@ -122,8 +122,10 @@ def _level(
     yield Sample("netqos_level_ceiling_bits_per_second", labels, ceiling)
     yield Sample("netqos_level_current_ceiling_bits_per_second", labels, current)
     measured = [view.observation.links[direction]] if view.observation else decisions
-    yield Sample("netqos_level_rate_bits_per_second", labels, sum(each.rates_bps[level] for each in measured))
-    yield Sample("netqos_level_sent_bytes", labels, view.rates.sent_bytes(direction, level))
+    if view.observation is None or view.observation.links[direction].has_levels:
+        rate_bps = sum(each.rates_bps[level] for each in measured)
+        yield Sample("netqos_level_rate_bits_per_second", labels, rate_bps)
+        yield Sample("netqos_level_sent_bytes", labels, view.rates.sent_bytes(direction, level))
     yield Sample("netqos_level_backlogged", labels, any(one.backlogged[level] for one in decisions))
 
 
@@ -169,7 +171,7 @@ def _observation(observation: Observation, pods: list[PodView]) -> Iterator[Samp
     for direction in Direction:
         use = observation.links[direction]
         yield Sample("netqos_link_full_seconds", (direction.value,), use.full_s)
-        for level in Level:
+        for level in Level if use.has_levels else ():
             yield Sample("netqos_link_full_bytes", (direction.value, level.name), use.full_bytes[level])
         for pod in pods:
             if above := observation.throttling.pods.get((pod.uid, direction)):

@@ -97,8 +97,10 @@ class LoadMeter:
             while len(observed) > 2 and observation.observed_s - observed[1][0] >= self._interval_s:
                 observed.popleft()
 
-    def _observed_rates(self, direction: Direction) -> PerLevel[int]:
+    def _observed_rates(self, direction: Direction) -> PerLevel[int] | None:
         (start_s, first), (end_s, last) = self._observed[0], self._observed[-1]
+        if not last[direction].has_levels:
+            return None
         if start_s == end_s:
             return last[direction].rates_bps
         before, now = first[direction].sent_bytes, last[direction].sent_bytes

@@ -19,7 +19,9 @@ from netqos.cli.output.summary import (
     enforcers,
     headline,
     level_rate_bps,
+    observes_levels,
     room,
+    sustained_rate,
 )
 from netqos.status.repeats import merge_subjects
 
@@ -64,15 +66,17 @@ def show(screen: Screen, status: Json) -> None:
             direction_key,
             shown,
             has_ceilings=direction_key in ceiling_only,
-            is_observed=bool(status["observation"]),
+            is_observed=observes_levels(status, direction_key),
         )
+        if not status["observation"] and direction["sustained_bps"]:
+            screen.prose("  ", sustained_rate(direction), hang=4)
         for path in status["paths"]:
             if path["direction"] == direction_key:
                 show_path(screen, path)
         if direction_key == "rx":
             _show_downloads(screen, status["host_downloads"], direction, has_ceilings="rx" in ceiling_only)
     if observation := status["observation"]:
-        show_observation(screen, observation, node=status["node"])
+        show_observation(screen, observation, status["directions"], node=status["node"])
         screen.prose("  ", Span(observation["scope"], "dim"), hang=2)
     screen.line()
     sources = list(_sources(status["sources"]))

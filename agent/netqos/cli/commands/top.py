@@ -24,6 +24,7 @@ from netqos.cli.older_daemons import decode_response
 from netqos.cli.output.fit import Part, clipped, fitted
 from netqos.cli.output.observation import THROTTLED_NOTE
 from netqos.cli.output.screen import MAX_WIDTH, Screen, prose_lines
+from netqos.cli.output.summary import observes_levels
 from netqos.cli.output.terminal import Terminal
 from netqos.cli.output.throttling import measures_throttling
 from netqos.cli.output.top import Reading, frame, listed_pods, packet_rates, select_pods
@@ -194,7 +195,11 @@ def read(call: Call, ticks: Ticks) -> Reading:
 def _observed_rates(status: Json) -> dict[str, dict[str, float]]:
     """Return the levels' rates of an observing agent, which has no ticks."""
     return {
-        key: {name: level["mean_rate_bps"] for name, level in direction["levels"].items()}
+        key: {
+            name: level["mean_rate_bps"]
+            for name, level in direction["levels"].items()
+            if observes_levels(status, key)
+        }
         for key, direction in status["directions"].items()
         if status["observation"]
     }
@@ -247,6 +252,7 @@ def _throttling(pod: Json) -> Json:
     return {
         key: {
             "share": pod["limits"][word]["throttled_share"],
+            "waiting_share": pod["limits"][word]["waiting_share"],
             "drops": sum(one["drops"] for one in pod["counters"] or () if one["direction"] == key),
         }
         for word, key in (("egress", "tx"), ("ingress", "rx"))

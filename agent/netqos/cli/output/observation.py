@@ -9,44 +9,67 @@ from netqos.cli.client import Json
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count, span
 from netqos.cli.output.screen import Screen, Span
-from netqos.cli.output.summary import DIRECTION_NAMES
+from netqos.cli.output.summary import DIRECTION_NAMES, sustained_rate
 
 MAX_PODS = 5
+NEVER_FULL_NOTE = "a full link shows only under the right total; `kubectl netqos measure NODE` finds that"
 THROTTLED_NOTE = "observing: nothing is enforced, and throttled means above the limit that the pod would get"
 
 
-def show_observation(screen: Screen, observation: Json, *, node: str) -> None:
-    """Print the backend that would run, how often the link was full, and the pods above their limits."""
+def show_observation(screen: Screen, observation: Json, directions: Json, *, node: str) -> None:
+    """Print the backend that would run, how often the link was full, and the pods above their limits.
+
+    `directions` has the highest sustained rates, as in the node's status.
+    """
     screen.line()
     screen.prose(
         Span(f"if {node} enforced", "head"), f"  observed for {span(observation['observed_s'])}", hang=2
     )
-    for label, text in _lines(observation):
+    for label, text in _lines(observation, directions):
         screen.prose(f"  {label:<13}", text, hang=15)
 
 
-def _lines(observation: Json) -> Iterator[tuple[str, Span | str]]:
+def _lines(observation: Json, directions: Json) -> Iterator[tuple[str, Span | str]]:
     yield "backend", ", ".join(observation["backends"]) or Span("none can run here; see the findings", "bad")
     for key, link in observation["links"].items():
-        yield DIRECTION_NAMES[key], _full_link(link, observation["observed_s"])
+        parts = (
+            _full_link(link, observation["observed_s"]),
+            sustained_rate(directions[key]),
+            _at_baseline(link),
+        )
+        yield DIRECTION_NAMES[key], "; ".join(filter(None, parts))
+    if any(not link["full_s"] for link in observation["links"].values()):
+        yield "", Span(NEVER_FULL_NOTE, "dim")
     pods = observation["above_limit"]
     texts = [_above_limit(entry) for entry in pods[:MAX_PODS]] or ["no pod"]
     if len(pods) > MAX_PODS:
         texts.append(f"and {len(pods) - MAX_PODS} more, which the JSON output lists")
     for number, text in enumerate(texts):
         yield "" if number else "above limit", text
+    unmeasured = [
+        f"the pods' {DIRECTION_NAMES[key]}, which a program delivers past their devices"
+        for key, link in observation["links"].items()
+        if not link["has_levels"]
+    ]
     if observation["unmeasured_pods"] and observation["observed_s"]:
-        yield "not measured", f"{count(observation['unmeasured_pods'], 'pod')} without a device"
+        unmeasured.append(f"{count(observation['unmeasured_pods'], 'pod')} without a device")
+    if unmeasured:
+        yield "not measured", "; ".join(unmeasured)
 
 
 def _full_link(link: Json, observed_s: float) -> str:
     if link["full_s"] is None:
-        return "the total is unknown; set node.bandwidth"
+        return "the total is unknown"
     if not link["full_s"]:
         return "never full"
     shares = ", ".join(f"{level} {share:.0%}" for level, share in link["shares"].items())
     percent = math.ceil(1000 * link["full_s"] / observed_s) / 10
-    return f"full for {span(link['full_s'])} ({percent:g}% of the time), and then {shares}"
+    full = f"full for {span(link['full_s'])} ({percent:g}% of the time)"
+    return f"{full}, and then {shares}" if link["has_levels"] else full
+
+
+def _at_baseline(link: Json) -> str:
+    return "" if link["baseline_s"] is None else f"at the baseline for {span(link['baseline_s'])}"
 
 
 def _above_limit(entry: Json) -> str:

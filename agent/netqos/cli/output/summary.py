@@ -33,6 +33,19 @@ def _mode(status: Json) -> list[Span | str]:
     return [f", enforcing ({source})"] if source in {"label", "kept"} else []
 
 
+def observes_levels(status: Json, direction_key: str) -> bool:
+    """Return whether the agent observes, and can measure the levels in this direction."""
+    return bool(status["observation"] and status["observation"]["links"][direction_key]["has_levels"])
+
+
+def sustained_rate(direction: Json) -> str:
+    """Describe a direction's highest sustained rate; empty if the agent has none."""
+    if direction["sustained_bps"] is None:
+        return ""
+    time = f", for {span(direction['sustained_s'])}" if direction["sustained_bps"] else ""
+    return f"highest sustained rate {rate(direction['sustained_bps'])}{time}"
+
+
 def level_rate_bps(level: Json, *, is_observed: bool) -> int | None:
     """Return a level's mean rate, or None if neither the control loop nor an observing agent measures it."""
     rate_bps: int | None = level["mean_rate_bps"]

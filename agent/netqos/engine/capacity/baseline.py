@@ -93,14 +93,19 @@ def wants_losses(state: BaselineState) -> bool:
     if not state.windows:
         return False
     if state.is_probing:
-        return _is_near(state.windows[-1].sum_bps, state.policy)
+        return _is_in_range(state.windows[-1].sum_bps, state.policy)
     near_s = state.windows[-1].at_s - state.since_s
     return near_s < COUNT_LOSSES_EVERY_S or near_s % COUNT_LOSSES_EVERY_S < COUNT_LOSSES_S
 
 
+def is_near(rate_bps: float, baseline_bps: int | None) -> bool:
+    """Return whether there is a baseline, and a rate is near it."""
+    return baseline_bps is not None and abs(rate_bps - baseline_bps) <= NEAR * baseline_bps
+
+
 def _detect(state: BaselineState, window: Window) -> Outcome:
     policy, windows = state.policy, (*state.windows, window)[-MAX_WINDOWS:]
-    if not any(_is_near(recent.sum_bps, policy) for recent in windows[-2:]):
+    if not any(_is_in_range(recent.sum_bps, policy) for recent in windows[-2:]):
         return BaselineState(policy=policy), None
     if len(windows) < MIN_WINDOWS or not _is_stuck(windows, policy):
         return replace(state, windows=windows, since_s=state.since_s if state.windows else window.at_s), None
@@ -123,7 +128,7 @@ def _evaluate_probe(state: BaselineState, window: Window) -> Outcome:
         return state, None
     policy, windows = state.policy, (*state.windows, window)[-MAX_WINDOWS:]
     is_faster = window.sum_bps > (1 + FLAT) * max(state.stuck_bps, policy.floor_bps)
-    is_as_before = not is_faster and _is_near(window.sum_bps, policy)
+    is_as_before = not is_faster and _is_in_range(window.sum_bps, policy)
     if is_as_before or (len(windows) >= MIN_WINDOWS and _is_stuck(windows, policy)):
         held = replace(state, is_probing=False, hold_s=PROBE_EVERY_S, since_s=window.at_s, windows=())
         return held, Reason.NOT_RAISED
@@ -135,16 +140,15 @@ def _evaluate_probe(state: BaselineState, window: Window) -> Outcome:
     return BaselineState(policy=policy), reason
 
 
-def _is_near(rate_bps: int, policy: PathPolicy) -> bool:
-    baseline_bps = policy.floor_bps
-    highest_bps = min((1 + NEAR) * baseline_bps, (baseline_bps + policy.total_bps) / 2)
-    return (1 - NEAR) * baseline_bps <= rate_bps <= highest_bps
+def _is_in_range(rate_bps: int, policy: PathPolicy) -> bool:
+    """Return whether a rate is near the baseline, and nearer to it than to the total."""
+    return is_near(rate_bps, policy.floor_bps) and 2 * rate_bps <= policy.floor_bps + policy.total_bps
 
 
 def _is_stuck(windows: Sequence[Window], policy: PathPolicy) -> bool:
     """Return whether several namespaces share a bottleneck near the baseline."""
     signals = summarize(windows)
-    if not _is_near(signals.sum_bps, policy):
+    if not _is_in_range(signals.sum_bps, policy):
         return False
     is_pinned = _is_pinned(windows, signals.sum_bps)
     if _are_losses_shared(windows):

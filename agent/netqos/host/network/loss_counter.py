@@ -2,11 +2,11 @@
 
 A receiver that sees a gap adds the SACK option (RFC 2018) to each ACK until the gap is filled. ACKs for a workload's
 egress arrive on the uplink, and ACKs for its ingress leave through it. The forward hook sees them after DNAT and before
-SNAT, so they carry the workload's own address.
+SNAT, so they carry the workload's own address. On an overlay they pass that hook by the tunnel's device instead.
 
 The table has `flags owner` (Linux 5.12), so it disappears with the process. It exists only while the counter is armed.
-Tunnelled traffic is not counted, nor is traffic that skips the forward hook: bridges without br_netfilter, flowtables,
-eBPF routing and the node's own traffic.
+It does not count traffic that skips the forward hook: bridges without br_netfilter, flowtables, eBPF routing, Open
+vSwitch and the node's own traffic.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Final
 
 from netqos.backend import NftRunner
 from netqos.errors import NetqosError
+from netqos.linux.link_kinds import KERNEL_TUNNELS
 from netqos.linux.nftables import Nftables
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction
@@ -90,7 +91,9 @@ class LossCounter:
 
 
 def _ruleset(uplinks: tuple[IfName, ...]) -> str:
-    devices = ", ".join(f'"{name}"' for name in uplinks)
+    devices, tunnels = (
+        ", ".join(f'"{name}"' for name in names) for names in (uplinks, sorted(KERNEL_TUNNELS))
+    )
     families = (("4", "ipv4", "ip"), ("6", "ipv6", "ip6"))
     sets = [
         f"  set {direction}{suffix} {{ typeof {header} saddr; flags dynamic; counter; size {MAX_ADDRESSES}; }}"
@@ -98,13 +101,11 @@ def _ruleset(uplinks: tuple[IfName, ...]) -> str:
         for direction in ("tx", "rx")
     ]
     rules = [
-        f"    {interface_match} {{ {devices} }} meta nfproto {protocol} tcp option sack exists "
+        f"    meta {side}{match} meta nfproto {protocol} tcp option sack exists "
         f"add @{direction}{suffix} {{ {header} {address_field} }}"
         for suffix, protocol, header in families
-        for interface_match, direction, address_field in (
-            ("iifname", "tx", "daddr"),
-            ("oifname", "rx", "saddr"),
-        )
+        for side, direction, address_field in (("iif", "tx", "daddr"), ("oif", "rx", "saddr"))
+        for match in (f"name {{ {devices} }}", f"name != {{ {devices} }} meta {side}kind {{ {tunnels} }}")
     ]
     lines = [f"table inet {TABLE} {{", "  flags owner", *sets]
     lines += ["  chain forward {", "    type filter hook forward priority -310", *rules, "  }", "}"]

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pydantic import TypeAdapter
 
 from netqos.host.checkpoints import PersistedValue, Store
+from netqos.linux import bpf
 from netqos.linux.links import Link, LinkTraffic
 from netqos.linux.peer_addresses import PeerAddresses
 from netqos.linux.pod_devices import bind, pod_pairs
@@ -29,6 +30,9 @@ LOOKUP_INTERVAL_S = 60.0
 
 LINKS_PER_S = 100
 """Two lookups are a second apart for this many links, which bounds their cost on a node whose pods keep changing."""
+
+MIN_ANSWERS = 100
+"""The packets that the pods must have sent before it counts that they received few."""
 
 _Saved = dict[str, dict[str, int]]
 """The name and ifindex of a pod's devices, by its UID and addresses. After a reboot an ifindex alone would mislead."""
@@ -47,6 +51,19 @@ class DeviceReading:
     uplinks: frozenset[int]
     devices: Mapping[PodUid, tuple[int, ...]]
     routes: Routes = field(default_factory=Routes)
+    has_ingress_program: bool = False
+
+    @property
+    def hides_ingress(self) -> bool:
+        """Whether a program on an uplink seems to hand packets to the pods past their devices.
+
+        The pods then answer what they never appear to receive. Before Linux 6.7, no counter shows those packets.
+        """
+        if not self.has_ingress_program:
+            return False
+        devices = [index for own in self.devices.values() for index in own]
+        (_, to_pods), (_, from_pods) = (self._sum(devices, is_sent=is_sent) for is_sent in (True, False))
+        return from_pods >= max(MIN_ANSWERS, 2 * to_pods)
 
     def of_pod(self, uid: PodUid, direction: Direction) -> tuple[int, int]:
         """Return the bytes and packets that a pod in `devices` has sent (TX) or received (RX)."""
@@ -92,6 +109,7 @@ class PodTraffic:
         self._links: Mapping[int, Link] = {}
         self._devices: Mapping[PodUid, tuple[int, ...]] = {}
         self._routes = Routes()
+        self._has_ingress_program = False
         self._inputs: object = None
         self._looked_up_s = self._due_s = -math.inf
 
@@ -104,6 +122,11 @@ class PodTraffic:
         """Take a reading. Raises one of `READ_ERRORS`."""
         async with self._lock:
             return await self._read(desired)
+
+    async def read_links(self, indexes: Iterable[int]) -> Mapping[int, LinkTraffic]:
+        """Read only these links. Raises one of `READ_ERRORS`."""
+        async with self._lock:
+            return await self._reader.traffic(indexes)
 
     async def _read(self, desired: DesiredState) -> DeviceReading:
         traffic = await self._reader.traffic()
@@ -126,12 +149,14 @@ class PodTraffic:
             uplinks=uplinks,
             devices=devices,
             routes=self._routes,
+            has_ingress_program=self._has_ingress_program,
         )
 
     async def _look_up(
         self, pods: Mapping[PodUid, tuple[str, ...]], uplinks: Collection[int], *, is_complete: bool
     ) -> None:
         links, self._routes = await self._reader.links(), await self._reader.main_routes()
+        self._has_ingress_program = any([await self._runs_ingress_program(index) for index in uplinks])
         routed = dict(self._routes.hosts())
         pairs, existing = pod_pairs(links, uplinks), {link.name: index for index, link in links.items()}
         keys = {uid: " ".join((uid, *addresses)) for uid, addresses in pods.items()}
@@ -154,3 +179,7 @@ class PodTraffic:
         if saved != self._saved:
             self._saved = saved
             await asyncio.to_thread(self._checkpoint.save, saved)
+
+    async def _runs_ingress_program(self, index: int) -> bool:
+        filters = await self._reader.filters(index, "ingress")
+        return bool(bpf.attached(index, "ingress")) or any(entry.kind == "bpf" for entry in filters)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from netqos.engine.capacity import baseline
 from netqos.engine.capacity.baseline import BaselineState
 from netqos.engine.capacity.limits import ALL_UPLINKS, Limits, baseline_policy
-from netqos.engine.capacity.signals import WINDOW_S, ZEROS, Window
+from netqos.engine.capacity.signals import Window
 from netqos.engine.capacity.state import AppliedTotal, LimitChange, Reason
 from netqos.model.composed import Composition
 from netqos.model.health import Finding
@@ -25,14 +25,11 @@ class BaselineTracker:
         """Start at the full total."""
         self._states: dict[Direction, BaselineState] = {}
 
-    def step(
-        self, composed: Composition, direction: Direction, window: Window | None, now_s: float
-    ) -> LimitChange | None:
-        """Process a window of all uplinks, or None if they were idle. Return the change of the total, if any."""
+    def step(self, composed: Composition, direction: Direction, window: Window) -> LimitChange | None:
+        """Process a window of all uplinks. Return the change of the total, if any."""
         policy, before = baseline_policy(composed, direction), self._states.pop(direction, None)
         reason: Reason | None
         if before is not None and policy is not None and before.policy.floor_bps == policy.floor_bps:
-            window = window or Window(at_s=now_s, span_s=WINDOW_S, rates_bps=ZEROS, waiting=0.0)
             after, reason = baseline.step(replace(before, policy=policy), window)
             self._states[direction], after_bps = after, after.applied_bps
         else:
@@ -42,7 +39,9 @@ class BaselineTracker:
             after_bps = composed.desired.directions[direction].total_bps or 0
         if before is None or reason is None:
             return None
-        return LimitChange(at_s=now_s, reason=reason, before_bps=before.applied_bps, after_bps=after_bps)
+        return LimitChange(
+            at_s=window.at_s, reason=reason, before_bps=before.applied_bps, after_bps=after_bps
+        )
 
     def is_lowered(self, direction: Direction) -> bool:
         """Return whether the direction is at its baseline, or probing from there."""

@@ -4,19 +4,21 @@ The loop threads queue their decisions. Twice a second a task combines them into
 publishes the resulting limits, which the reconciler applies like any other change of a total. While one of several
 uplinks is full (`netqos.engine.capacity.full_uplink`), its known capacity replaces the estimate for ingress.
 The estimator also pauses for a direction that is at its baseline (`netqos.runtime.loop.baseline`).
+`netqos.engine.capacity.plateau` reports what neither has enough evidence for.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from netqos.engine.capacity import estimator, full_uplink
+from netqos.engine.capacity import estimator, full_uplink, plateau
 from netqos.engine.capacity.full_uplink import FullUplink, UplinkLoad
 from netqos.engine.capacity.limits import ALL_UPLINKS, Limits, floor_bps, path_policy
-from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, Tick, Window, add_ticks, make_window
+from netqos.engine.capacity.plateau import PlateauState
+from netqos.engine.capacity.signals import WINDOW_S, ZEROS, PathPolicy, Tick, Window, add_ticks, make_window
 from netqos.engine.capacity.state import AppliedTotal, LimitChange, PathState
 from netqos.engine.control.reasons import DecisionContext
 from netqos.engine.control.state import scale_bands
@@ -33,7 +35,7 @@ from netqos.runtime.loop.losses import Counters, LossTracker
 from netqos.runtime.loop.uplink_loads import ReadTraffic, UplinkMeter
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, until_next_poll_s
-from netqos.status.capacity_findings import full_uplink_finding, path_findings
+from netqos.status.capacity_findings import full_uplink_finding, path_findings, plateau_finding
 from netqos.status.view import PathView
 from netqos.telemetry.logs import get_logger
 
@@ -71,6 +73,7 @@ class CapacityMonitor:
         self._uplinks = UplinkMeter(clock.monotonic)
         self._full: dict[Unit, FullUplink] = {}
         self._baseline = BaselineTracker()
+        self._plateaus = dict.fromkeys(Direction, PlateauState())
         self._log = get_logger("netqos.path")
 
     def tick(self, decided: Sequence[DecisionContext]) -> None:
@@ -107,11 +110,10 @@ class CapacityMonitor:
         self._full = {unit: one for unit, one in self._full.items() if unit in self._policies and loads}
         for direction in Direction:
             ticks = (ticks for unit, ticks in self._ticks.items() if unit.direction is direction)
-            window = (
-                make_window(add_ticks(ticks), now_s, losses.get(direction)) if composed.baseline_bps else None
+            idle = Window(at_s=now_s, span_s=WINDOW_S, rates_bps=ZEROS, waiting=0.0)
+            self._step_direction(
+                composed, direction, make_window(add_ticks(ticks), now_s, losses.get(direction)) or idle
             )
-            if change := self._baseline.step(composed, direction, window, now_s):
-                self._record(Unit(direction, ALL_UPLINKS), change, desired.directions[direction].total_bps)
         for unit, policy in self._policies.items():
             window = make_window(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
             if self._baseline.is_lowered(unit.direction):
@@ -156,7 +158,7 @@ class CapacityMonitor:
     def findings(self) -> tuple[Finding, ...]:
         """Return the findings about lowered totals and shortfalls."""
         full = [full_uplink_finding(one, self._policies[unit].total_bps) for unit, one in self._full.items()]
-        full += self._baseline.findings()
+        full += (*self._baseline.findings(), *self._plateau_findings())
         if all(item.limit_bps is None and item.shortfall is None for item in self._states.values()):
             return tuple(full)
         findings = [
@@ -166,6 +168,15 @@ class CapacityMonitor:
             for item in path_findings(unit, view, place)
         ]
         return (*full, *findings, *self._losses.findings(needed=bool(findings)))
+
+    def _plateau_findings(self) -> Iterator[Finding]:
+        """Report the plateaus of the directions for which there is no better evidence."""
+        explained = {
+            unit.direction for unit, state in self._states.items() if state.limit_bps or state.shortfall
+        }
+        for direction, state in self._plateaus.items():
+            if state.found and direction not in explained:
+                yield plateau_finding(direction, state.found, total_bps=state.total_bps)
 
     def _total_origin(self, unit: Unit) -> TotalSetting | None:
         """Describe where the unit's total is configured; None before the first window."""
@@ -194,6 +205,7 @@ class CapacityMonitor:
         if (
             self._full
             or self._baseline.is_busy()
+            or any(state.windows or state.found for state in self._plateaus.values())
             or any(state.windows or state.is_in_doubt for state in self._states.values())
         ):
             return False
@@ -204,13 +216,9 @@ class CapacityMonitor:
     def _is_idle(self, context: DecisionContext) -> bool:
         policy = self._policies.get(context.decision.unit)
         used_bps = sum(context.decision.rates_bps) + context.state.room.kept_bps
-        composed = self._composition
-        # A baseline can be so far below the total that the estimator would call it idle.
-        if (
-            composed
-            and composed.baseline_bps
-            and 2 * used_bps * len(composed.desired.uplinks) > composed.baseline_bps
-        ):
+        uplinks = len(self._composition.desired.uplinks) if self._composition else 1
+        # A baseline or a slow line can be so far below the total that the estimator would call it idle.
+        if not plateau.is_idle(used_bps * uplinks):
             return False
         return policy is not None and used_bps < estimator.IDLE * policy.total_bps
 
@@ -236,6 +244,18 @@ class CapacityMonitor:
         self._full[unit] = full
         self._states[unit] = replace(state, windows=(), trial=None, reserved=frozenset(), shortfall=None)
         return True
+
+    def _step_direction(self, composed: Composition, direction: Direction, window: Window) -> None:
+        """Process a window of all uplinks together."""
+        total_bps = composed.desired.directions[direction].total_bps
+        if change := self._baseline.step(composed, direction, window):
+            self._record(Unit(direction, ALL_UPLINKS), change, total_bps)
+        state = self._plateaus[direction]
+        self._plateaus[direction] = (
+            PlateauState(highest_bps=state.highest_bps)
+            if self._baseline.is_lowered(direction)
+            else plateau.step(state, window, total_bps=total_bps or 0, baseline_bps=composed.baseline_bps)
+        )
 
     def _step(self, unit: Unit, window: Window, policy: PathPolicy) -> None:
         state = self._states.get(unit) or PathState()
@@ -270,7 +290,9 @@ class CapacityMonitor:
         }
 
     def _wants_losses(self) -> bool:
-        return self._baseline.wants_losses() or any(
+        if self._baseline.wants_losses() or any(map(plateau.wants_losses, self._plateaus.values())):
+            return True
+        return any(
             estimator.wants_losses(self._states[unit], policy)
             for unit, policy in self._policies.items()
             if unit in self._states

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from netqos.backend import LeafCounters
-from netqos.engine.capacity.signals import Losses
+from netqos.engine.capacity.signals import REPORTS_PER_LOSS, Losses
 from netqos.errors import NetqosError
 from netqos.host.network.loss_counter import LossCounter
 from netqos.model.desired import DesiredPod, DesiredState
@@ -28,13 +28,15 @@ class _Reading:
     """One reading of the counters, by workload and direction.
 
     `reports` and `leaves` are cumulative. `packets` counts the packets since the previous reading,
-    and `dropping` lists the queues that dropped some in that time.
+    and `dropping` lists the queues that dropped some in that time. `unqueued_bytes` is the traffic in that time of the
+    workloads whose packets mostly did not wait.
     """
 
     leaves: Mapping[PodUid, Sequence[LeafCounters]]
     reports: Counter[Key] = field(default_factory=Counter)
     packets: Counter[Key] = field(default_factory=Counter)
     dropping: frozenset[Key] = frozenset()
+    unqueued_bytes: Mapping[Key, int] = field(default_factory=dict)
     has_previous: bool = True
 
 
@@ -93,6 +95,9 @@ def _next_reading(
 ) -> _Reading:
     drops: Counter[Key] = Counter()
     packets: Counter[Key] = Counter()
+    delays: Counter[Key] = Counter()
+    sent_bytes: Counter[Key] = Counter()
+    backlogged = {(uid, leaf.direction) for uid, now in leaves.items() for leaf in now if leaf.backlog_bytes}
     for uid, now in leaves.items():
         if now == (previous := before.leaves.get(uid, ())):
             continue
@@ -100,8 +105,18 @@ def _next_reading(
             for leaf in counted:
                 drops[uid, leaf.direction] += sign * leaf.drops
                 packets[uid, leaf.direction] += sign * leaf.sent_packets
+                delays[uid, leaf.direction] += sign * leaf.delays
+                sent_bytes[uid, leaf.direction] += sign * leaf.sent_bytes
     dropping = frozenset(key for key, count in drops.items() if count)
-    return _Reading(reports=reports, leaves=leaves, packets=packets, dropping=dropping)
+    # tc shows waiting packets as a backlog, and ebpf as delays.
+    unqueued = {
+        key: count
+        for key, count in sent_bytes.items()
+        if key not in backlogged and 2 * delays[key] < packets[key]
+    }
+    return _Reading(
+        reports=reports, leaves=leaves, packets=packets, dropping=dropping, unqueued_bytes=unqueued
+    )
 
 
 def _losses(
@@ -109,7 +124,7 @@ def _losses(
 ) -> Losses:
     """Sum the losses of the active workloads that dropped nothing locally in the last two readings."""
     dropping_locally = before.dropping | now.dropping
-    reports, packets, workloads = [0, 0, 0], [0, 0, 0], 0
+    reports, packets, workloads, losing_bytes = [0, 0, 0], [0, 0, 0], 0, 0
     reports_by_namespace: Counter[str] = Counter()
     packets_by_namespace: Counter[tuple[str, Level]] = Counter()
     for key, sent in now.packets.items():
@@ -123,10 +138,12 @@ def _losses(
         reports[level.value] += new
         packets[level.value] += max(0, sent)
         workloads += new > 0
+        losing_bytes += now.unqueued_bytes.get(key, 0) if new >= REPORTS_PER_LOSS else 0
     return Losses(
         answers=PerLevel(*reports),
         packets=PerLevel(*packets),
         workloads=workloads,
+        losing_bytes=losing_bytes,
         reports_by_namespace=reports_by_namespace,
         packets_by_namespace=packets_by_namespace,
     )

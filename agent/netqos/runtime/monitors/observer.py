@@ -5,7 +5,7 @@ from __future__ import annotations
 from netqos.engine import observation
 from netqos.engine.observation import Moved, Observation
 from netqos.host.network.pod_traffic import DeviceReading
-from netqos.model.desired import DesiredState
+from netqos.model.composed import Composition
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.status.means import RateLog
@@ -35,13 +35,22 @@ class Observer(Monitor):
             self.reset()
         elif reading := await sources.counters.devices():
             if self._last is not None:
-                self._add(composition.desired, self._last, reading)
+                self._add(composition, self._last, reading)
             self._last = reading
         return max(INTERVAL_S, len(self.state.measured) / PODS_PER_S)
 
-    def _add(self, desired: DesiredState, before: DeviceReading, now: DeviceReading) -> None:
+    def _add(self, composition: Composition, before: DeviceReading, now: DeviceReading) -> None:
         moved = PerDirection(tx=_moved(before, now, is_egress=True), rx=_moved(before, now, is_egress=False))
-        earlier, self.state = self.state, observation.step(self.state, desired, moved, now.at_s - before.at_s)
+        earlier, self.state = (
+            self.state,
+            observation.step(
+                self.state,
+                composition.desired,
+                moved,
+                now.at_s - before.at_s,
+                baseline_bps=composition.baseline_bps,
+            ),
+        )
         for direction in Direction:
             old, new = earlier.links[direction].sent_bytes, self.state.links[direction].sent_bytes
             for level in Level:
@@ -50,9 +59,8 @@ class Observer(Monitor):
 
 def _moved(before: DeviceReading, now: DeviceReading, *, is_egress: bool) -> Moved:
     # The host's end of a pod's link receives what the pod sends.
+    pods = {uid: now.since(before.traffic, own, is_sent=not is_egress)[0] for uid, own in now.devices.items()}
     return Moved(
         uplinks={index: now.since(before.traffic, (index,), is_sent=is_egress)[0] for index in now.uplinks},
-        pods={
-            uid: now.since(before.traffic, own, is_sent=not is_egress)[0] for uid, own in now.devices.items()
-        },
+        pods=pods if is_egress or not now.hides_ingress else None,
     )

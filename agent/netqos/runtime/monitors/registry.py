@@ -16,6 +16,7 @@ from netqos.runtime.monitors.host_downloads import DownloadsMonitor
 from netqos.runtime.monitors.observer import Observer
 from netqos.runtime.monitors.overload import OverloadMonitor
 from netqos.runtime.monitors.peaks import PeakMonitor
+from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.monitors.throttling import ThrottleMonitor
 from netqos.status.means import RateLog
 from netqos.telemetry.logs import get_logger
@@ -42,6 +43,7 @@ class Monitors:
         self.observer = self._add("observer", Observer(rates))
         self._add("overload", OverloadMonitor(lambda: bystanders.job_pods))
         self.peaks = self._add("peaks", PeakMonitor())
+        self.sustained = self._add("sustained", SustainedMonitor())
         self.throttling = self._add("throttling", ThrottleMonitor())
 
     def findings(self) -> tuple[Finding, ...]:

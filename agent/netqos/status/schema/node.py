@@ -42,7 +42,9 @@ class DirectionWire:
     tick; `summary` describes the load of the last second. `host_bps` is the host's unshaped ingress in that second;
     null for egress, and while the control loop does not measure it. `baseline_bps` is the sustained bandwidth to which
     the total falls when a burst ends; null unless `node.baseline` applies. `headroom_bps` is the part of `room_bps`
-    that is not lent, so that the queue outside the node drains; 0 for egress.
+    that is not lent, so that the queue outside the node drains; 0 for egress. `sustained_bps` is the uplinks' highest
+    mean over 5 s since the agent started in this mode, or null before there is one. `sustained_s` is the time within
+    5% of it.
     """
 
     total_bps: int | None
@@ -58,6 +60,8 @@ class DirectionWire:
     host_bps: int | None = None
     baseline_bps: int | None = None
     headroom_bps: int = 0
+    sustained_bps: int | None = None
+    sustained_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,11 +11,14 @@ from netqos.status.schema.base import LevelName, NodeDirection, PodDirection
 class FullLinkWire:
     """The time for which one direction was full, and each level's fraction of the traffic then.
 
-    `full_s` is null if the total is unknown.
+    `full_s` is null if the total is unknown. `baseline_s` is the time within 15% of the baseline, or null without one.
+    Without `has_levels`, the pods' devices do not see this direction: its levels' shares and rates are unknown.
     """
 
     full_s: float | None
     shares: dict[LevelName, float]
+    baseline_s: float | None = None
+    has_levels: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

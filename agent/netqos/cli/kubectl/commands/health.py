@@ -12,6 +12,7 @@ from netqos.cli.output.findings import SEVERITY_STYLE, text_order
 from netqos.cli.output.format import count, cut_middle
 from netqos.cli.output.observation import show_observation
 from netqos.cli.output.screen import Screen, Span
+from netqos.cli.output.summary import DIRECTION_NAMES, sustained_rate
 from netqos.cluster.model.documents import count as number
 from netqos.cluster.model.documents import dig, parse_time, text
 from netqos.cluster.model.keys import NAME
@@ -125,7 +126,8 @@ def show(screen: Screen, answer: Json) -> None:
     for label, line in lines.items():
         if line:
             screen.prose(Span(f"{label:<12}", "head"), line, hang=12)
-    _show_observations(screen, answer["observations"], len(observing))
+    _show_sustained(screen, answer)
+    _show_observations(screen, answer, len(observing))
     for finding in sorted(answer["findings"], key=text_order):
         screen.line()
         severity = Span(finding["severity"], SEVERITY_STYLE[finding["severity"]])
@@ -147,8 +149,18 @@ def _health(answer: Json) -> str:
     return "; ".join(parts) or "ok"
 
 
-def _show_observations(screen: Screen, observations: Mapping[str, Json], observing: int) -> None:
+def _show_sustained(screen: Screen, answer: Json) -> None:
+    """Print the highest sustained rates of the first few enforcing nodes that were asked."""
+    for node in sorted(answer["sustained"].keys() - answer["observations"].keys())[:MAX_NAMED]:
+        for key, direction in answer["sustained"][node].items():
+            if direction["sustained_bps"]:
+                text = f"{node} {DIRECTION_NAMES[key]}: {sustained_rate(direction)}"
+                screen.prose(Span(f"{'link':<12}", "head"), text, hang=12)
+
+
+def _show_observations(screen: Screen, answer: Json, observing: int) -> None:
     """Print what enforcement would change, for the nodes on which it would change most."""
+    observations = answer["observations"]
 
     def impact(node: str) -> tuple[bool, int, float, str]:
         found = observations[node]
@@ -157,7 +169,7 @@ def _show_observations(screen: Screen, observations: Mapping[str, Json], observi
 
     shown = sorted(observations, key=impact)[:MAX_NAMED]
     for node in shown:
-        show_observation(screen, observations[node], node=node)
+        show_observation(screen, observations[node], answer["sustained"][node], node=node)
     if shown:
         more = "; to see another observing node, name it" if observing > len(shown) else ""
         screen.prose("  ", Span(observations[shown[0]]["scope"] + more, "dim"), hang=2)

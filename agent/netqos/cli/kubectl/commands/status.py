@@ -20,7 +20,7 @@ from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import span
 from netqos.cli.output.screen import Column, Screen, Span
-from netqos.cli.output.summary import level_rate_bps
+from netqos.cli.output.summary import level_rate_bps, observes_levels
 from netqos.cluster.model.documents import parse_time, text
 from netqos.cluster.model.resources import LEASES, NODES
 from netqos.koordinator.load import LOAD_KEY, SEVERITIES, decode_load
@@ -123,6 +123,7 @@ def collect(
         "observations": {
             node: found["observation"] for node, found in details.items() if found["observation"]
         },
+        "sustained": {node: found["sustained"] for node, found in details.items()},
         "versions": versions_of(agents[node] for node in nodes if node in agents),
         "controller": controller.result(),
     }
@@ -180,6 +181,10 @@ def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
             "ready": status["ready"],
             "enabled": status["enabled"],
             "observation": status["observation"],
+            "sustained": {
+                key: {name: direction[name] for name in ("sustained_bps", "sustained_s")}
+                for key, direction in status["directions"].items()
+            },
             "findings": findings,
         }
 
@@ -233,7 +238,7 @@ def from_agent(status: Json) -> Json:
         row[word] = {
             "total_bps": one["total_bps"],
             "rates_bps": {
-                name: level_rate_bps(level, is_observed=bool(status["observation"]))
+                name: level_rate_bps(level, is_observed=observes_levels(status, key))
                 for name, level in one["levels"].items()
             },
             "guarantees_bps": {

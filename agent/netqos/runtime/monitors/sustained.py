@@ -1,0 +1,51 @@
+"""Read the uplinks' counters for `netqos.engine.sustained`, in both modes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from netqos.engine import sustained
+from netqos.engine.sustained import Interval, Sustained
+from netqos.linux.links import LinkTraffic
+from netqos.model.desired import DesiredUplink
+from netqos.model.levels import PerDirection
+from netqos.model.traffic import counter_increase, wire_bytes
+from netqos.runtime.monitors.base import Monitor, Sources
+
+INTERVAL_S = 1.0
+
+
+class SustainedMonitor(Monitor):
+    """Keeps `links` up to date, for all uplinks together. It starts afresh when the mode or the uplinks change."""
+
+    def reset(self) -> None:
+        """Forget the rates."""
+        self.links = PerDirection(tx=Sustained(), rx=Sustained())
+        self._setup: object = None
+        self._last: Mapping[int, LinkTraffic] = {}
+        self._last_s = 0.0
+
+    async def check(self, sources: Sources) -> float:
+        """Add the interval since the last reading."""
+        composition = sources.reconciler.composition
+        uplinks = composition.desired.uplinks if composition is not None else ()
+        traffic = await sources.counters.links(uplink.index for uplink in uplinks if uplink.index > 0)
+        now_s, setup = sources.clock.monotonic(), (sources.reconciler.mode.is_observing, set(traffic))
+        if setup != self._setup:
+            self.reset()
+        elif present := [uplink for uplink in uplinks if uplink.index in traffic]:
+
+            def stepped(state: Sustained, *, is_sent: bool) -> Sustained:
+                bits = sum(self._bits(uplink, traffic, is_sent=is_sent) for uplink in present)
+                return sustained.step(state, Interval(now_s - self._last_s, bits))
+
+            self.links = PerDirection(
+                tx=stepped(self.links.tx, is_sent=True), rx=stepped(self.links.rx, is_sent=False)
+            )
+        self._setup, self._last, self._last_s = setup, traffic, now_s
+        return INTERVAL_S
+
+    def _bits(self, uplink: DesiredUplink, traffic: Mapping[int, LinkTraffic], *, is_sent: bool) -> int:
+        before, now = self._last[uplink.index][is_sent], traffic[uplink.index][is_sent]
+        counted_bytes, packets = map(counter_increase, before, now)
+        return 8 * wire_bytes(counted_bytes, packets, mtu=uplink.mtu)

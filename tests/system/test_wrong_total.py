@@ -1,0 +1,171 @@
+"""What the agent says, without a test load, about a line that is far slower than the total."""
+
+import contextlib
+import re
+from dataclasses import replace
+
+import pytest
+
+from bench.burst import set_line
+from bench.line import add_line
+from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import backend_sections
+from netqos.rig.daemon import netqosctl, running, workload
+from netqos.rig.networks import NETWORKS, Network
+from netqos.rig.node import Rig
+from netqos.rig.processes import run_tool
+from netqos.rig.traffic import Datagrams, Traffic
+from testbed.bpf.programs import compiled
+from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.line import limit_line
+from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
+from testbed.podnetworks import cilium
+from testbed.waiting import pause, wait_until
+from tests.system.edgenode import M, datapaths
+
+pytestmark = [
+    pytest.mark.kernel("veth", "tbf", "bridge", "u32", "nft"),
+    pytest.mark.serial,
+    pytest.mark.timeout(240),
+]
+
+LINE_BPS = 60 * M
+LEVELS = {"service": Level.L1, "batch": Level.L2}
+
+
+@contextlib.contextmanager
+def agent(rig, backend="tc", *, limits=None, **node):
+    workloads = [workload(rig, name, level) for name, level in LEVELS.items()]
+    workloads[-1] |= {"limits": limits} if limits else {}
+    with backend_sections(backend) as sections:
+        document = {"node": node, "policy": {"enable": True}, "workloads": workloads, **sections}
+        with running(rig, document) as daemon:
+            yield daemon
+
+
+@contextlib.contextmanager
+def behind_line():
+    with Rig(tuple(LEVELS), network=Network(hop=True)) as rig:
+        add_line(rig, LINE_BPS, queue_ms=50)
+        with thin_flow(rig.wire, rig.pod("service"), rig.pod("service").address, HEARTBEAT) as ask:
+            ask(120)
+            yield rig
+
+
+def both(total):
+    return {"tx": total, "rx": total}
+
+
+def status(daemon):
+    return daemon.client.get("/v1/status")
+
+
+def shortfalls(daemon):
+    return [finding for finding in status(daemon)["findings"] if finding["code"] == "total-not-reached"]
+
+
+def status_text(daemon):
+    return " ".join(run_tool(netqosctl(daemon, ["status"])).stdout.split())
+
+
+@pytest.mark.emulable
+@pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
+@pytest.mark.parametrize(("total", "direction"), [("10G", Direction.TX), ("150M", Direction.RX)])
+def test_one_batch_pod_on_a_slow_line_gives_a_warning_and_lowers_nothing(datapath, total, direction):
+    job = Job(1, is_upload=direction is Direction.TX)
+    with (
+        behind_line() as rig,
+        agent(rig, datapath, bandwidth=both(total)) as daemon,
+        batch_job(job, [rig.pod("batch")], rig.wire),
+    ):
+        wait_until(lambda: shortfalls(daemon), timeout_s=60)
+        (finding,) = shortfalls(daemon)
+        assert finding["subject"] == direction.value
+        assert 57 <= float(re.search(r"stays at (\S+)M", finding["message"])[1]) <= 63
+        assert "kubectl netqos measure" in finding["hint"]
+        assert not any(path["steps"] for path in status(daemon)["paths"])
+        link = status(daemon)["directions"][direction.value]
+        assert (link["sustained_bps"], link["sustained_s"] >= 10) == (pytest.approx(LINE_BPS, rel=0.05), True)
+        assert "highest sustained rate" in status_text(daemon)
+
+
+@pytest.mark.emulable
+@pytest.mark.kernel("tool:iperf3")
+@pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
+def test_steady_traffic_and_a_pod_at_its_limit_give_no_warning(datapath):
+    """The limited pod also loses a few packets on its way, as on a path through the internet."""
+    lossy = "add table ip loss; add chain ip loss in { type filter hook input priority 0; }; "
+    lossy += "add rule ip loss in meta l4proto tcp meta length > 1000 numgen inc mod 500 0 drop"
+    with (
+        behind_line() as rig,
+        agent(rig, datapath, bandwidth=both("10G"), limits={"egress": "30M"}) as daemon,
+        Traffic(rig) as traffic,
+        batch_job(Job(2, is_upload=True), [rig.pod("batch")], rig.wire),
+    ):
+        rig.wire.run(["nft", lossy])
+        traffic.udp("service", Datagrams(rate_bps=30 * M), towards_pod=True).start()
+        pause(28)
+        assert shortfalls(daemon) == []
+        assert all(link["sustained_bps"] > 25 * M for link in status(daemon)["directions"].values())
+
+
+@pytest.mark.parametrize("datapath", datapaths("tc"))
+def test_a_fall_to_the_baseline_beside_a_service_with_small_answers_gives_a_warning(datapath):
+    with Rig(tuple(LEVELS), network=Network(hop=True)) as rig, contextlib.ExitStack() as stack:
+        add_line(rig, 400 * M)
+        daemon = stack.enter_context(agent(rig, datapath, bandwidth=both("200M"), baseline="60M"))
+        service = rig.pod("service")
+        stack.enter_context(thin_flow(rig.wire, service, service.address, HEARTBEAT))(120)
+        stack.enter_context(batch_job(Job(2, is_upload=True), [rig.pod("batch")], rig.wire))
+        wait_until(lambda: (status(daemon)["directions"]["tx"]["sustained_bps"] or 0) > 150 * M)
+        set_line(rig, Direction.TX, LINE_BPS)
+        wait_until(lambda: shortfalls(daemon), timeout_s=30)
+        assert "ceiling" in shortfalls(daemon)[0]["hint"]
+        assert status(daemon)["directions"]["tx"]["total_bps"] == 200 * M
+
+
+@pytest.mark.kernel("vxlan")
+@pytest.mark.parametrize("datapath", datapaths("tc"))
+def test_the_fall_to_the_baseline_is_followed_on_an_overlay(datapath):
+    with Rig(tuple(LEVELS), network=replace(NETWORKS["vxlan-masquerade"], hop=True)) as rig:
+        add_line(rig, LINE_BPS, queue_ms=50)
+        with (
+            agent(rig, datapath, bandwidth=both("200M"), baseline="60M") as daemon,
+            batch_job(Job(1, is_upload=True), [rig.pod("service")], rig.remote),
+            batch_job(Job(8, is_upload=True), [rig.pod("batch")], rig.remote),
+        ):
+            wait_until(lambda: status(daemon)["directions"]["tx"]["total_bps"] <= LINE_BPS, timeout_s=10)
+
+
+def test_an_observing_agent_shows_the_highest_rate_and_the_time_at_the_baseline():
+    with (
+        behind_line() as rig,
+        agent(rig, mode="observe", bandwidth=both("10G"), baseline="60M") as daemon,
+        batch_job(Job(2, is_upload=True), [rig.pod("batch")], rig.wire),
+    ):
+        wait_until(lambda: status(daemon)["directions"]["tx"]["sustained_s"] > 6)
+        found = (
+            r"egress never full; highest sustained rate (\S+) Mbit/s, for \S+; at the baseline for (\S+)s "
+        )
+        rate, seconds = map(float, re.search(found, status_text(daemon)).groups())
+        assert (rate * M, seconds > 6) == (pytest.approx(LINE_BPS, rel=0.05), True)
+
+
+@pytest.mark.kernel("bpf", "vxlan")
+@pytest.mark.parametrize("host_routing", [False, True])
+def test_ingress_that_skips_the_pods_devices_is_not_measured(host_routing):
+    with (
+        Rig(tuple(LEVELS), network=Network(masquerade=True, services=True)) as rig,
+        cilium.installed(rig, compiled(cilium.SOURCE, rig.folder), kind="clsact", host_routing=host_routing),
+    ):
+        limit_line(rig.wire, "wire0", LINE_BPS)
+        with (
+            agent(rig, "ebpf", mode="observe", bandwidth=both("10G")) as daemon,
+            batch_job(Job(2), [rig.pod("batch")], rig.wire),
+        ):
+            wait_until(lambda: (status(daemon)["directions"]["rx"]["sustained_bps"] or 0) > LINE_BPS / 2)
+            (batch, _) = daemon.client.get("/v1/pods?counters=true")["pods"]
+            counted = {counter["direction"] for counter in batch["counters"]}
+            assert counted == ({"tx"} if host_routing else {"tx", "rx"})
+            assert ("not measured the pods' ingress" in status_text(daemon)) == host_routing
+            assert status(daemon)["observation"]["links"]["rx"]["has_levels"] != host_routing
