@@ -46,6 +46,7 @@ nav:
       - install/upgrade.md
       - install/remove.md
   - Tasks:
+      - tasks/find-the-total.md
       - tasks/limit-a-pod.md
       - tasks/guarantees.md
       - tasks/cloud.md

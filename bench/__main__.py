@@ -52,6 +52,7 @@ from bench.livechanges import live_changes
 from bench.loopcost import loop_cost
 from bench.loss import class_changes, move, take_over
 from bench.many import many
+from bench.measure import measure
 from bench.nodeagent import node_agent
 from bench.nodepods import node_pods
 from bench.observe import observe_cost, observe_switch
@@ -130,6 +131,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "kube-reconnects": kube_reconnects,
     "kube-quiet": kube_quiet,
     "kube-churn": kube_churn,
+    "measure": measure,
     "kubectl-status": kubectl_status,
     "kubectl-recommend": kubectl_recommend,
     "observe-cost": observe_cost,

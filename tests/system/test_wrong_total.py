@@ -1,4 +1,4 @@
-"""What the agent says, without a test load, about a line that is far slower than the total."""
+"""A line that is far slower than the total: what the agent says about it, and what `measure` finds."""
 
 import contextlib
 import re
@@ -8,6 +8,7 @@ import pytest
 
 from bench.burst import set_line
 from bench.line import add_line
+from bench.measure import Case, measured
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import netqosctl, running, workload
@@ -20,6 +21,7 @@ from testbed.namespaces.batchjobs import Job, batch_job
 from testbed.namespaces.line import limit_line
 from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
 from testbed.podnetworks import cilium
+from testbed.rates import assert_unless_stalled
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import M, datapaths
 
@@ -169,3 +171,12 @@ def test_ingress_that_skips_the_pods_devices_is_not_measured(host_routing):
             assert counted == ({"tx"} if host_routing else {"tx", "rx"})
             assert ("not measured the pods' ingress" in status_text(daemon)) == host_routing
             assert status(daemon)["observation"]["links"]["rx"]["has_levels"] != host_routing
+
+
+@pytest.mark.parametrize("case", [Case(50 * M, is_busy=True), Case(1000 * M)], ids=str)
+def test_measure_finds_the_rate_of_the_whole_uplink(case):
+    def check():
+        found = [(result["limited_by"], result["carried_bps"]) for result in measured(case).values()]
+        assert found == [("link", pytest.approx(case.line_bps, rel=0.05))] * 2
+
+    assert_unless_stalled(check)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import secrets
+import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
+from concurrent.futures import FIRST_EXCEPTION, Future, wait
 from dataclasses import dataclass
 from importlib.resources import files
 from typing import Any
@@ -58,12 +59,11 @@ def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequ
     before = kubectl.ask(agent, "status")
     environment = {traffic.TOKEN_VARIABLE: secrets.token_hex(16)}
     program = Program(_source("traffic.py"), ("serve", str(PORT), str(LIFETIME_S)), environment)
-    # The pool comes first, so that removing the pods ends the commands for which it waits.
-    with ThreadPoolExecutor(len(agents) + 2) as pool, probe_pods(session, program) as pods:
+    with probe_pods(session, program) as pods:
         session.note(f"starting {len(agents) + 2} pods")
         run = _Run(session, pods, agents, node)
         load_pod = run.confirm_levels()
-        *loads, requests_s, uplinks = run.follow(steps, pool, before["directions"]["tx"]["devices"])
+        *loads, requests_s, uplinks = run.follow(steps, before["directions"]["tx"]["devices"])
         after = kubectl.ask(agent, "status")
     since = f"--since={round(steps[-1].end_s + _SPARE_S)}s"
     decisions = kubectl.ask(agent, "history", since)["decisions"] if after["mode"] == "enforce" else ()
@@ -118,7 +118,7 @@ class _Run:
                 )
             time.sleep(0.5)
 
-    def follow(self, steps: Sequence[Step], pool: ThreadPoolExecutor, devices: Sequence[str]) -> list[Any]:
+    def follow(self, steps: Sequence[Step], devices: Sequence[str]) -> list[Any]:
         """Run the steps and show the progress. Return each node's load, the requests and the uplinks' counters."""
         hosts = [_address(pod) for pod in (*self._loads.values(), self._server)]
         asked_s = time.monotonic()
@@ -132,12 +132,12 @@ class _Run:
             return [step.phase(zero_s, self._receivers(step, node)) for step in steps]
 
         def submit(pod: Json, *arguments: str) -> Future[Any]:
-            return pool.submit(self._in_pod, pod, *arguments, extra_s=extra_s)
+            return _in_background(lambda: self._in_pod(pod, *arguments, extra_s=extra_s))
 
         own = phases(self._node)
         running = [submit(pod, "load", json.dumps(phases(node))) for node, pod in self._loads.items()]
         running.append(submit(self._client, "requests", _address(self._server), json.dumps(own)))
-        running.append(pool.submit(self._read_uplinks, own, devices, extra_s=extra_s))
+        running.append(_in_background(lambda: self._read_uplinks(own, devices, extra_s=extra_s)))
         for step in steps:
             _raise_if_failed(running, timeout_s=max(0, start_s + step.start_s - time.monotonic()))
             self._session.note(_describe(step))
@@ -166,6 +166,20 @@ class _Run:
         times = json.dumps([time_s for phase in phases for time_s in (phase.from_s, phase.until_s)])
         command = ("python3", "-I", "-c", _source("uplinks.py"), times, *devices)
         return _result(lambda: self._session.kubectl.in_agent(self._agent, *command, extra_s=extra_s))
+
+
+def _in_background(call: Callable[[], Any]) -> Future[Any]:
+    """Run a call in a daemon thread. After Ctrl-C or an error, an executor would wait for the whole schedule."""
+    future: Future[Any] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(call())
+        except Exception as error:  # noqa: BLE001 - the future raises it
+            future.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return future
 
 
 def _raise_if_failed(running: Sequence[Future[Any]], *, timeout_s: float | None) -> None:

@@ -1,0 +1,153 @@
+"""What kubectl netqos measure concludes from its readings, and whom its server answers."""
+
+import socket
+import threading
+
+import pytest
+
+from netqos.cli.kubectl.commands.measure import schedule, traffic
+from netqos.cli.kubectl.commands.measure.advice import advise
+from netqos.cli.kubectl.commands.measure.results import direction_result
+from netqos.cli.kubectl.commands.measure.run import Readings
+from netqos.model.levels import Direction
+
+M = 10**6
+TX, RX = Direction
+CALM = {"loss_share": 0, "stalled_share": 0, "cpu_share": 0.1, "softirq_share": 0.1}
+
+
+def status(mode="observe", total=10_000, ceiling=None, modes=None):
+    levels = {"L2": {"ceiling_bps": (ceiling or total) * M}}
+    directions = dict.fromkeys(("tx", "rx"), {"total_bps": total * M, "levels": levels})
+    return {
+        "mode": mode,
+        "directions": directions,
+        "backends": {"any": {"lends": True, "modes": modes or {}}},
+    }
+
+
+def result(direction=TX, *, own=60, alone=(60, 60), uplink=60, load=None, node=None, limit=None, **rest):
+    """Rates are Mbit/s: of the load with all peers and with each alone, and of the uplink."""
+    steps = schedule.plan(["a", "b"][: len(alone) or 1])
+    rates = [0, *[own, *alone] * 2]
+    idle = [CALM | {"rate_bps": 0}] * len(steps)
+    counted = {"eth0": [uplink * M // 2, uplink * M // 2 // 1514]}
+    pair = [{"at_s": at_s, "tx": each, "rx": each} for at_s, each in ((0, {"eth0": [0, 0]}), (4, counted))]
+    limits = {"bps": None, "source": "default", "packet_rate_enforced": False} | (limit or {})
+    readings = Readings(
+        node="node",
+        steps=steps,
+        loads={
+            "node": [CALM | (load or {}) | {"rate_bps": rate * M} for rate in rates],
+            "a": idle,
+            "b": idle,
+        },
+        requests_s=[[0.001, 0.002, 0.009]] * len(steps),
+        uplinks=[pair] * len(steps),
+        before=node or status(),
+        after=node or status(),
+        load_pod={"limits": {"egress": limits, "ingress": limits}},
+        **{"headroom_bps": 0, "mtus": {"eth0": 1500}} | rest,
+    )
+    return direction_result(readings, direction)
+
+
+@pytest.mark.parametrize(
+    ("given", "limited_by"),
+    [
+        ({}, "link"),
+        ({"alone": (20, 60)}, "link"),
+        ({"alone": (40, 40)}, "link"),
+        ({"alone": (30, 30)}, "peer"),
+        ({"alone": ()}, "peer"),
+        ({"node": status("enforce", 70)}, "link"),
+        ({"node": status("observe", 60)}, "link"),
+        ({"node": status("enforce", 61)}, "total"),
+        ({"node": status("enforce", 70, modes={"tx": "police"})}, "total"),
+        ({"direction": RX, "node": status("enforce", 70), "headroom_bps": 10 * M}, "total"),
+        ({"node": status("enforce", 200, ceiling=60)}, "ceiling"),
+        ({"limit": {"bps": 62 * M}}, "pod-limit"),
+        ({"limit": {"bps": 10 * M}}, "link"),
+        ({"limit": {"packet_rate": 5000, "packet_rate_enforced": True}}, "pod-limit"),
+        ({"load": {"cpu_share": 0.9}}, "cpu"),
+        ({"load": {"softirq_share": 0.9}}, "cpu"),
+        ({"load": {"stalled_share": 0.5}}, "cpu"),
+        ({"uplink": 1}, "uplinks"),
+        ({"mtus": {"eth0": 1500, "eth1": 1500}}, "uplinks"),
+        ({"own": 5, "uplink": 130, "load": {"loss_share": 0.3}}, "other-traffic"),
+    ],
+)
+def test_the_link_is_the_limit_only_if_nothing_else_explains_the_rate(given, limited_by):
+    assert result(**given)["limited_by"] == limited_by
+
+
+def test_the_rate_includes_other_pods_but_not_the_egress_that_was_lost():
+    busy = {"own": 30, "uplink": 64, "load": {"loss_share": 0.05}}
+    assert [result(direction, **busy)["carried_bps"] / M for direction in Direction] == pytest.approx(
+        [60.8, 64], rel=1e-3
+    )
+    assert result()["request_loaded_s"] == {"p50": 0.002, "p95": 0.009}
+
+
+def advice(tx, rx, total, *, source="file", limited_by=("link", "link")):
+    results = {
+        direction: {
+            "carried_bps": int(rate * M),
+            "total_bps": total and total * M,
+            "limited_by": by,
+            "reason": by,
+        }
+        for direction, rate, by in zip(Direction, (tx, rx), limited_by, strict=True)
+    }
+    return advise("worker-1", results, dict.fromkeys(Direction, source))
+
+
+@pytest.mark.parametrize(
+    ("total", "verdict"), [(10_000, "far above"), (60, "no margin"), (30, "well below"), (None, "unknown")]
+)
+def test_a_wrong_total_gets_the_command_that_corrects_it(total, verdict):
+    found = advice(59.8, 59.9, total)
+    assert (
+        found["command"]
+        == "kubectl annotate node worker-1 node.koordinator.sh/network-bandwidth=58M --overwrite"
+    )
+    assert ("burst" in found["notes"][0], verdict in found["notes"][-1]) == (True, True)
+
+
+def test_a_total_that_fits_is_left_alone():
+    found = advice(59.8, 59.9, 55)
+    assert (found["command"], found["suggested_bps"]["egress"], "fits" in found["notes"][-1]) == (
+        "",
+        None,
+        True,
+    )
+
+
+def test_different_directions_get_a_setting_with_two_values():
+    found = advice(60, 100, 1000, source="annotation")
+    assert (found["command"], found["suggested_bps"]) == ("", {"egress": 58_200_000, "ingress": 97 * M})
+    assert "{tx: 58.2M, rx: 97M}" in found["notes"][-1]
+    assert "remove the Node's annotation" in found["notes"][-1]
+
+
+def test_a_direction_in_doubt_gets_no_total_and_so_no_annotation():
+    found = advice(60, 60, 1000, limited_by=("link", "cpu"))
+    assert (found["command"], found["suggested_bps"]["ingress"]) == ("", None)
+    assert "The link carries at least 60M of ingress: cpu." in found["notes"]
+
+
+@pytest.fixture
+def port(monkeypatch):
+    monkeypatch.setenv(traffic.TOKEN_VARIABLE, "secret")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        serving = threading.Thread(target=traffic.serve, args=(server, 1))
+        serving.start()
+        yield server.getsockname()[1]
+        serving.join()
+
+
+@pytest.mark.parametrize(("token", "answered"), [(b"secret", 8), (b"public", 0)])
+def test_the_server_sends_only_for_the_token(port, token, answered):
+    with socket.create_connection(("127.0.0.1", port), 5) as client:
+        client.sendall(token + b"r" + b"?" * bool(answered))
+        assert len(client.recv(100)) == answered
