@@ -84,7 +84,9 @@ def _follow(rig: Rig, steps: Sequence[schedule.Step]) -> Readings:
         return json.loads(namespace.run([*_PYTHON, *arguments], timeout_s=60).stdout)["result"]
 
     def phases(direction: Direction, host: str) -> str:
-        return json.dumps([step.phase(zero_s, [host] * (step.direction is direction)) for step in steps])
+        return json.dumps(
+            [step.phase(zero_s, [host for _ in step.peers if step.direction is direction]) for step in steps]
+        )
 
     times = [time_s for step in steps for time_s in step.phase(zero_s)[1:3]]
     commands = (
@@ -98,7 +100,7 @@ def _follow(rig: Rig, steps: Sequence[schedule.Step]) -> Readings:
         node="node",
         steps=steps,
         loads={"node": sent, "wire": received},
-        requests_s=[()] * len(steps),
+        requests_s=dict.fromkeys(_PEERS, [()] * len(steps)),
         uplinks=list(zip(counters[::2], counters[1::2], strict=True)),
         before=_OBSERVING,
         after=_OBSERVING,

@@ -208,7 +208,7 @@ struct queue {
 	__s64 packets; /* clock of the pod's packet rate */
 	__s64 alone;   /* what the level's clock would be without the other pods */
 	struct bucket light;
-	__u64 limit_hits; /* packets that the pod's limit or packet rate delayed or dropped; only user space reads it */
+	__u64 limit_hits; /* segments that the pod's limit or packet rate delayed or dropped; only user space reads it */
 	__u64 padding;
 };
 

@@ -214,7 +214,7 @@ static __always_inline __s64 enter_level(const struct packet *packet, const stru
 }
 
 /* Count a packet that its pod's limit or packet rate drops, or delays by `own_wait` and for longer than its level. */
-VERIFIED_ONCE int count_limit_hit(__u32 queue_index, __s64 own_wait, __s64 level_wait, __u64 mode)
+VERIFIED_ONCE int count_limit_hit(__u32 queue_index, __u32 segments, __s64 own_wait, __s64 level_wait, __u64 mode)
 {
 	struct queue *queue;
 
@@ -222,7 +222,7 @@ VERIFIED_ONCE int count_limit_hit(__u32 queue_index, __s64 own_wait, __s64 level
 		return 0;
 	queue = element(&nq_queues, queue_index);
 	if (queue)
-		queue->limit_hits++;
+		queue->limit_hits += segments;
 	return 0;
 }
 
@@ -263,7 +263,7 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 		if (level_wait == DROP)
 			return DROP;
 	}
-	count_limit_hit(pod_index, own_wait, level_wait, policy->mode);
+	count_limit_hit(pod_index, packet->segments, own_wait, level_wait, policy->mode);
 	if (own_wait == DROP)
 		return DROP;
 	if (pod) /* a rule's maximum has no burst */

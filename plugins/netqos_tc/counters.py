@@ -33,6 +33,7 @@ from netqos_tc.model.keys import (
     EdgeKey,
     ElementKey,
     ElementMap,
+    QueueKey,
     RedirectKey,
     RulesKey,
 )
@@ -46,6 +47,8 @@ WORKLOAD = "workload"
 _LEVELS_BY_MINOR = {minor: level for level, minor in handles.LEVELS.items()}
 _DROPPING_KINDS = frozenset({TBF, FQ_CODEL})
 """The leaf qdiscs that also drop what they have accepted. fq_codel's drops are combined like a tbf's."""
+
+_GSO_SEGMENTS = 45
 
 _ClassKey = tuple[int, int]
 """A device index and a classid."""
@@ -103,7 +106,7 @@ class LeafCounterReader:
         """`scope` belongs to the plan for this observation."""
         uplinks, uids = scope.uplinks, scope.uids
         self._limiters, self._limited = scope.limiters, scope.limited
-        self._devices = observed.names
+        self._devices, self._specs = observed.names, observed.specs
         leaves = {
             minor: _Leaf(uids.get(owner_in(name), PodUid(owner_in(name))), owner_in(name), item_in(name))
             for name, minor in names_of(observed.specs).items()
@@ -149,13 +152,22 @@ class LeafCounterReader:
             }
         )
         for ((uid, key), counted), drops in zip(leaves.items(), all_drops, strict=True):
-            # HTB counts an overlimit when a class runs out of its own ceiling. A rule's may be its maximum.
-            is_limited = counted.delays and counted.rule is None and (uid, counted.direction) in self._limited
-            hits = (counted.delays if is_limited else 0) + rate_drops.get((uid, key), 0)
+            hits = self._ceiling_hits(uid, key, counted) + rate_drops.get((uid, key), 0)
             is_complete = drops == counted.drops and not hits
             counters = counted if is_complete else replace(counted, drops=drops, limit_hits=hits)
             by_pod[uid] = (*by_pod.get(uid, ()), counters)
         return by_pod
+
+    def _ceiling_hits(self, uid: PodUid, key: _ClassKey, counted: LeafCounters) -> int:
+        """Return at most how many segments ran into a pod's limit. A rule's ceiling may be its maximum instead.
+
+        HTB counts an overlimit for each packet that uses up its class's own ceiling, also for a whole GSO packet.
+        """
+        if not counted.delays or counted.rule is not None or (uid, counted.direction) not in self._limited:
+            return 0
+        queue = self._specs.get(QueueKey(key[0], handles.minor_of(key[1])))
+        is_split = isinstance(queue, LeafQueueSpec) and queue.kind == TBF
+        return counted.delays * (1 if is_split else _GSO_SEGMENTS)
 
     def _limiter_drops(self, queue_drops: Mapping[_ClassKey, int]) -> dict[tuple[PodUid, Direction], int]:
         """Return what each pod's limiters dropped. The pod's first leaf in that direction reports it."""

@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -51,7 +52,7 @@ def test_no_total_is_suggested_that_was_not_found(node_programs, image_archive, 
         def start(*arguments):
             command = ["kubectl", "netqos", *arguments, "--request-timeout=60s"]
             pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-            return subprocess.Popen(command, env=environment, text=True, **pipes)
+            return subprocess.Popen(command, env=environment, text=True, start_new_session=True, **pipes)
 
         def measure(*arguments, code=0):
             process = start("measure", node.name, "--yes", "-o", "json", *arguments)
@@ -75,6 +76,11 @@ def test_no_total_is_suggested_that_was_not_found(node_programs, image_archive, 
             assert process.wait(timeout=20) == 130
         wait_until(have_ended, "the pods are gone after Ctrl-C", 30)
 
+        with start("measure", node.name, "--yes", "--peer=worker-3") as process:
+            assert any("filling" in line for line in process.stderr)
+            the_load_ends_after_the_plugin_is_killed(node, process)
+        cluster.kubectl("delete", "pods", "--selector=app.kubernetes.io/name=netqos-check")
+
         node.node.run(["nft", "-f", "-"], text=BLOCK)
         assert f"no NetworkPolicy or firewall blocks TCP port {PORT}" in measure(code=1)
         kube = Kube(node.api, "strict", node=node.name)
@@ -83,6 +89,21 @@ def test_no_total_is_suggested_that_was_not_found(node_programs, image_archive, 
         node.api.create(f"{CORE}/namespaces/{kube.namespace}/limitranges", small)
         assert "or choose another with -n" in measure("-n", kube.namespace, code=1)
         wait_until(have_ended, "the pods are gone", 30)
+
+
+def the_load_ends_after_the_plugin_is_killed(node, process):
+    def is_quiet():
+        def read():
+            link = json.loads(node.node.run(["ip", "-json", "-s", "link", "show", node.uplink]).stdout)[0]
+            return link["stats64"]["rx"]["bytes"] + link["stats64"]["tx"]["bytes"]
+
+        before = read()
+        time.sleep(2)
+        return read() - before < 100_000
+
+    os.killpg(process.pid, signal.SIGKILL)
+    assert not is_quiet()
+    wait_until(is_quiet, "the load has ended", 20)
 
 
 def a_slow_peer_gives_only_a_lower_bound(answer):

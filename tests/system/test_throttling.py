@@ -73,7 +73,7 @@ def test_a_pod_that_waits_for_its_own_limits_is_listed_and_one_that_waits_for_it
         "spared": (Level.L1, {"egress": "3800k", "egressBurst": "250k"}),
         "packets": (Level.L1, {"egressPacketRate": 200}),
         "level1": (Level.L2, {"egress": "200M", "egressPacketRate": "100k"}),
-        "level2": (Level.L2, {"egress": "200M"}),
+        "level2": (Level.L2, {"egress": "35M"}),
     }
     responses = Exchange(socket.SOCK_STREAM, 100, 200_000, 0.6)
     with Rig(pods=tuple(limits)) as rig, Traffic(rig) as traffic, contextlib.ExitStack() as stack:

@@ -100,15 +100,15 @@ def test_steady_traffic_and_a_pod_at_its_limit_give_no_warning(datapath):
     lossy += "add rule ip loss in meta l4proto tcp meta length > 1000 numgen inc mod 500 0 drop"
     with (
         behind_line() as rig,
-        agent(rig, datapath, bandwidth=both("10G"), limits={"egress": "30M"}) as daemon,
+        agent(rig, datapath, bandwidth=both("10G"), limits={"egress": "15M"}) as daemon,
         Traffic(rig) as traffic,
         batch_job(Job(2, is_upload=True), [rig.pod("batch")], rig.wire),
     ):
         rig.wire.run(["nft", lossy])
-        traffic.udp("service", Datagrams(rate_bps=30 * M), towards_pod=True).start()
+        traffic.udp("service", Datagrams(rate_bps=12 * M), towards_pod=True).start()
         pause(28)
         assert shortfalls(daemon) == []
-        assert all(link["sustained_bps"] > 25 * M for link in status(daemon)["directions"].values())
+        assert all(link["sustained_bps"] > 11 * M for link in status(daemon)["directions"].values())
 
 
 @pytest.mark.parametrize("datapath", datapaths("tc"))

@@ -79,8 +79,8 @@ class LeafCounters:
         is_inside_pod: It shapes in the pod's namespace, and so also packets that skip the pod's host-side device.
         level: The level in which the kernel counts this traffic; None if that is unknown.
         device: The device of the shaping point (`Unit.device`), which `guarantee-missed` needs with several uplinks.
-        limit_hits: The packets that the pod's own limit or packet rate delayed or dropped, and not its level. A GSO
-            packet counts once. 0 if the backend cannot tell.
+        limit_hits: The packets that the pod's own limit or packet rate delayed or dropped, counted like
+            `sent_packets`. It may be an upper bound, and is 0 if the backend cannot tell.
     """
 
     direction: Direction

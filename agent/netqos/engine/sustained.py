@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 SUSTAINED_S = 5.0
@@ -24,7 +24,7 @@ class Interval(NamedTuple):
 class Sustained:
     """The highest mean over `SUSTAINED_S`, or None before there is one.
 
-    `seconds_by_rate` has the time at each mean that is near it, rounded to three digits.
+    `seconds_by_rate` has the time at each rate that is near it or above, rounded to three digits.
     """
 
     highest_bps: int | None = None
@@ -33,8 +33,8 @@ class Sustained:
 
     @property
     def seconds(self) -> float:
-        """The time near the highest rate. The first such mean covers `SUSTAINED_S` already."""
-        return max(SUSTAINED_S, sum(self.seconds_by_rate.values())) if self.seconds_by_rate else 0.0
+        """The time near the highest rate."""
+        return sum(self.seconds_by_rate.values()) if self.highest_bps else 0.0
 
 
 def step(state: Sustained, interval: Interval) -> Sustained:
@@ -42,11 +42,10 @@ def step(state: Sustained, interval: Interval) -> Sustained:
     recent = (*state.recent, interval)
     while sum(part.seconds for part in recent[1:]) >= SUSTAINED_S:
         recent = recent[1:]
-    seconds = sum(part.seconds for part in recent)
-    if seconds < SUSTAINED_S:
-        return replace(state, recent=recent)
-    mean_bps = round(sum(part.bits for part in recent) / seconds)
-    highest_bps, rate = max(mean_bps, state.highest_bps or 0), float(f"{mean_bps:.3g}")
+    highest_bps = state.highest_bps
+    if (seconds := sum(part.seconds for part in recent)) >= SUSTAINED_S:
+        highest_bps = max(round(sum(part.bits for part in recent) / seconds), highest_bps or 0)
+    rate = float(f"{interval.bits / interval.seconds:.3g}")
     times = {**state.seconds_by_rate, rate: state.seconds_by_rate.get(rate, 0.0) + interval.seconds}
-    near = {rate: time_s for rate, time_s in times.items() if rate >= NEAR * highest_bps}
+    near = {rate: time_s for rate, time_s in times.items() if rate >= NEAR * (highest_bps or 0)}
     return Sustained(highest_bps=highest_bps, seconds_by_rate=near, recent=recent)

@@ -24,8 +24,6 @@ WINDOW_S = 60.0
 MIN_WAITING_S = 0.01
 """A shorter wait between two readings is ignored."""
 
-_GSO_BYTES, _GSO_SEGMENTS = 65_536, 45
-
 Key = tuple[PodUid, Direction]
 
 
@@ -33,6 +31,7 @@ class PodReading(NamedTuple):
     """A limited pod's counters in one direction. `held` grows whenever packets are delayed or dropped.
 
     `limit_hits` counts only those that the pod's own limits held. Either `limit_bps` or `packet_rate` can be 0.
+    A pod that `competes` is one of the busiest in a full level. It would wait without its limits too.
     """
 
     limit_bps: int
@@ -42,6 +41,7 @@ class PodReading(NamedTuple):
     packet_rate: int = 0
     sent_packets: int = 0
     limit_hits: int = 0
+    competes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,17 +100,18 @@ def step(
         held_s = at_s
         if 0 < FULL_FRACTION * now.limit_bps * elapsed_s <= 8 * (now.sent_bytes - before.sent_bytes):
             pods[key] = pods[key].extended(state.at_s, at_s)
-        if (waiting_s := min(_waiting_s(before, now), elapsed_s)) >= MIN_WAITING_S:
+        if (waiting_s := _waiting_s(before, now, elapsed_s)) >= MIN_WAITING_S:
             waiting[key] = waiting[key].extended(at_s - waiting_s, at_s)
     return Throttling(at_s=at_s, held_s=held_s, readings=readings, pods=pods, waiting=waiting)
 
 
-def _waiting_s(before: PodReading, now: PodReading) -> float:
-    """Return the time that the pod's traffic takes at its limits. Each hit stands for at most one GSO packet."""
-    hits = now.limit_hits - before.limit_hits
-    held_bytes = min(now.sent_bytes - before.sent_bytes, hits * _GSO_BYTES)
-    held_packets = min(now.sent_packets - before.sent_packets, hits * _GSO_SEGMENTS)
-    return max(
-        8 * held_bytes / now.limit_bps if now.limit_bps else 0.0,
-        held_packets / now.packet_rate if now.packet_rate else 0.0,
+def _waiting_s(before: PodReading, now: PodReading, elapsed_s: float) -> float:
+    """Return the time that the held part of the pod's traffic takes at its limits."""
+    sent_bytes, packets = now.sent_bytes - before.sent_bytes, now.sent_packets - before.sent_packets
+    busy_s = max(
+        8 * sent_bytes / now.limit_bps if now.limit_bps else 0.0,
+        packets / now.packet_rate if now.packet_rate else 0.0,
     )
+    if packets <= 0 or (now.competes and busy_s < FULL_FRACTION * elapsed_s):
+        return 0.0
+    return min(elapsed_s, busy_s * min(1.0, (now.limit_hits - before.limit_hits) / packets))

@@ -20,7 +20,7 @@ def test_a_burst_of_one_second_is_not_sustained():
 
 def test_the_time_adds_up_over_periods_near_the_highest_rate_and_restarts_with_a_higher_one():
     periods = [60] * 24 + [0] * 10 + [59] * 14
-    assert (after(*periods).highest_bps, after(*periods).seconds) == (60 * M, 30)
+    assert (after(*periods).highest_bps, after(*periods).seconds) == (60 * M, 38)
     assert (after(*periods, *[90] * 5).highest_bps, after(*periods, *[90] * 5).seconds) == (90 * M, 5)
 
 

@@ -106,7 +106,9 @@ class ProbePods:
         self._names.append(name)  # first, because an interrupted request may still succeed
         try:
             self._kubectl.create(PODS.path(namespace=self._namespace), document)
-        except Forbidden as refusal:
+        except Problem as refusal:
+            if not isinstance(refusal, Forbidden) and "denied" not in refusal.message:
+                raise
             self._names.remove(name)
             if "cannot create" not in refusal.message:  # admission has refused it, and not a missing right
                 refusal.hint = f"allow the pod in namespace {self._namespace}, or choose another with -n"

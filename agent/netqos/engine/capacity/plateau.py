@@ -27,6 +27,9 @@ FLAT = 0.05
 NEAR_HIGHEST = 0.9
 """A plateau below this fraction of an earlier rate is not the link's limit, unless it is near the baseline."""
 
+HIGHEST_EXPIRY_S = 86_400.0
+"""An earlier rate counts for this long, because a link can become slower."""
+
 MIN_PLATEAU_S = 15.0
 
 MIN_LOSING_SHARE = 0.2
@@ -50,12 +53,13 @@ class PlateauState:
     """The state of one direction under `total_bps`.
 
     `since_s` is the start of the present plateau, and `lossy_at_s` has its latest lossy windows. `highest_bps` is the
-    highest median so far.
+    highest rate that three quarters of the windows have reached, last at `highest_at_s`.
     """
 
     total_bps: int = 0
     windows: tuple[Window, ...] = ()
     highest_bps: int = 0
+    highest_at_s: float = 0.0
     since_s: float | None = None
     lossy_at_s: tuple[float, ...] = ()
     found: Plateau | None = None
@@ -69,7 +73,7 @@ def is_idle(rate_bps: int) -> bool:
 def step(state: PlateauState, window: Window, *, total_bps: int, baseline_bps: int | None) -> PlateauState:
     """Process one window under the configured total. A new total ends the report, because it may be the response."""
     if total_bps != state.total_bps:
-        state = PlateauState(total_bps=total_bps, highest_bps=state.highest_bps)
+        state = replace(without_plateau(state), total_bps=total_bps)
     if state.found is not None and window.at_s - state.found.seen_s > SHORTFALL_EXPIRY_S:
         state = replace(state, found=None)
     windows = (*state.windows, window)[-MAX_WINDOWS:]
@@ -78,7 +82,7 @@ def step(state: PlateauState, window: Window, *, total_bps: int, baseline_bps: i
     if len(windows) < MIN_WINDOWS:
         return replace(state, windows=windows, since_s=None, lossy_at_s=())
     rate_bps = sorted(recent.sum_bps for recent in windows)[len(windows) // 2]
-    state = replace(state, windows=windows, highest_bps=max(state.highest_bps, rate_bps))
+    state = _note_highest(replace(state, windows=windows))
     if state.found is not None and rate_bps > CLEAR_ABOVE * state.found.rate_bps:
         state = replace(state, found=None)
     is_at_baseline = is_near(rate_bps, baseline_bps)
@@ -91,12 +95,35 @@ def step(state: PlateauState, window: Window, *, total_bps: int, baseline_bps: i
     return _extend(state, Plateau(rate_bps=rate_bps, is_at_baseline=is_at_baseline, seen_s=window.at_s))
 
 
+def without_plateau(state: PlateauState) -> PlateauState:
+    """Forget everything but the total and the highest rate."""
+    return replace(state, windows=(), since_s=None, lossy_at_s=(), found=None)
+
+
+def is_lasting(state: PlateauState) -> bool:
+    """Return whether the present plateau is old enough to be reported."""
+    return state.since_s is not None and state.windows[-1].at_s - state.since_s >= MIN_PLATEAU_S
+
+
 def wants_losses(state: PlateauState) -> bool:
     """Return whether to count losses in the next window: on a plateau, and after a while only periodically."""
     if state.since_s is None:
         return False
     age_s = state.windows[-1].at_s - state.since_s
     return age_s < 2 * COUNT_LOSSES_EVERY_S or age_s % COUNT_LOSSES_EVERY_S < COUNT_LOSSES_S
+
+
+def _note_highest(state: PlateauState) -> PlateauState:
+    """Count only a rate that lasts, because a short burst can be sent into a queue or a token bucket."""
+    if len(state.windows) < MAX_WINDOWS:
+        return state
+    rate_bps, now_s = (
+        sorted(window.sum_bps for window in state.windows)[MAX_WINDOWS // 4],
+        state.windows[-1].at_s,
+    )
+    if rate_bps >= state.highest_bps or now_s - state.highest_at_s > HIGHEST_EXPIRY_S:
+        return replace(state, highest_bps=rate_bps, highest_at_s=now_s)
+    return state
 
 
 def _extend(state: PlateauState, plateau: Plateau) -> PlateauState:
@@ -106,5 +133,5 @@ def _extend(state: PlateauState, plateau: Plateau) -> PlateauState:
     lossy_at_s = tuple(at_s for at_s in state.lossy_at_s if window.at_s - at_s <= LOSSY_WITHIN_S)
     if window.losses and 8 * window.losses.losing_bytes >= MIN_LOSING_SHARE * window.sum_bps * window.span_s:
         lossy_at_s = (*lossy_at_s, window.at_s)[-LOSSY_WINDOWS:]
-    is_found = window.at_s - since_s >= MIN_PLATEAU_S and len(lossy_at_s) == LOSSY_WINDOWS
-    return replace(state, since_s=since_s, lossy_at_s=lossy_at_s, found=plateau if is_found else state.found)
+    state = replace(state, since_s=since_s, lossy_at_s=lossy_at_s)
+    return replace(state, found=plateau) if is_lasting(state) and len(lossy_at_s) == LOSSY_WINDOWS else state

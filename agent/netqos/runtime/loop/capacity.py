@@ -28,6 +28,7 @@ from netqos.host.network.loss_counter import LossCounter
 from netqos.model.composed import Composition
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
+from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.model.traffic import Unit, UnitSample
 from netqos.runtime.loop.baseline import BaselineTracker
@@ -103,7 +104,7 @@ class CapacityMonitor:
     ) -> None:
         """Process one window for each unit and publish the limits."""
         desired, self._composition = composed.desired, composed
-        losses = await self._losses.read(desired, counters)
+        losses = await self._losses.read(desired, counters, limited_by_cni=_limited_by_cni(composed))
         now_s, settings = self._clock.monotonic(), self._settings.value
         self._take_ticks()
         self._update_policies(desired, settings)
@@ -111,9 +112,8 @@ class CapacityMonitor:
         for direction in Direction:
             ticks = (ticks for unit, ticks in self._ticks.items() if unit.direction is direction)
             idle = Window(at_s=now_s, span_s=WINDOW_S, rates_bps=ZEROS, waiting=0.0)
-            self._step_direction(
-                composed, direction, make_window(add_ticks(ticks), now_s, losses.get(direction)) or idle
-            )
+            whole = make_window(add_ticks(ticks), now_s, losses.get(direction)) or idle
+            self._step_direction(composed, direction, whole, loads)
         for unit, policy in self._policies.items():
             window = make_window(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
             if self._baseline.is_lowered(unit.direction):
@@ -160,7 +160,10 @@ class CapacityMonitor:
         full = [full_uplink_finding(one, self._policies[unit].total_bps) for unit, one in self._full.items()]
         full += (*self._baseline.findings(), *self._plateau_findings())
         if all(item.limit_bps is None and item.shortfall is None for item in self._states.values()):
-            return tuple(full)
+            return (
+                *full,
+                *self._losses.findings(needed=any(map(plateau.is_lasting, self._plateaus.values()))),
+            )
         findings = [
             item
             for unit, view in self._unit_views().items()
@@ -245,15 +248,21 @@ class CapacityMonitor:
         self._states[unit] = replace(state, windows=(), trial=None, reserved=frozenset(), shortfall=None)
         return True
 
-    def _step_direction(self, composed: Composition, direction: Direction, window: Window) -> None:
+    def _step_direction(
+        self, composed: Composition, direction: Direction, window: Window, loads: Sequence[UplinkLoad]
+    ) -> None:
         """Process a window of all uplinks together."""
         total_bps = composed.desired.directions[direction].total_bps
         if change := self._baseline.step(composed, direction, window):
             self._record(Unit(direction, ALL_UPLINKS), change, total_bps)
         state = self._plateaus[direction]
+        # One of several uplinks that reaches its own total also stops the rate far below the node's.
+        has_full_uplink = direction is Direction.RX and any(
+            uplink.load >= full_uplink.BUSY for uplink in loads
+        )
         self._plateaus[direction] = (
-            PlateauState(highest_bps=state.highest_bps)
-            if self._baseline.is_lowered(direction)
+            plateau.without_plateau(state)
+            if has_full_uplink or self._baseline.is_lowered(direction)
             else plateau.step(state, window, total_bps=total_bps or 0, baseline_bps=composed.baseline_bps)
         )
 
@@ -297,6 +306,12 @@ class CapacityMonitor:
             for unit, policy in self._policies.items()
             if unit in self._states
         )
+
+
+def _limited_by_cni(composed: Composition) -> Iterator[PodUid]:
+    return (
+        pod.uid for pod in composed.pods if any(finding.code == "limited-by-cni" for finding in pod.findings)
+    )
 
 
 def _tick(context: DecisionContext, sample: UnitSample) -> Tick:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from netqos.backend import LeafCounters
 from netqos.engine.capacity.signals import REPORTS_PER_LOSS, Losses
@@ -63,8 +63,13 @@ class LossTracker:
             # Drops are followed one reading earlier than reports, which arrive up to a round trip after their drop.
             self._reading = _Reading(leaves=await counters(), has_previous=False)
 
-    async def read(self, whole: DesiredState, counters: Counters) -> Mapping[Direction, Losses]:
-        """Return each direction's losses since the previous reading; empty while disarmed and on the first reading."""
+    async def read(
+        self, whole: DesiredState, counters: Counters, *, limited_by_cni: Iterable[PodUid] = ()
+    ) -> Mapping[Direction, Losses]:
+        """Return each direction's losses since the previous reading; empty while disarmed and on the first reading.
+
+        The pods in `limited_by_cni` can wait and lose packets in a queue that their counters do not show.
+        """
         if self._counter is None or self._reading is None:
             return {}
         reported = await asyncio.to_thread(self._counter.read)
@@ -78,7 +83,12 @@ class LossTracker:
         if not before.has_previous:
             return {}
         pods = {pod.uid: pod for pod in whole.pods}
-        return {direction: _losses(direction, before, self._reading, pods) for direction in Direction}
+        limited = set(limited_by_cni)
+        unqueued = {
+            key: count for key, count in self._reading.unqueued_bytes.items() if key[0] not in limited
+        }
+        now = replace(self._reading, unqueued_bytes=unqueued)
+        return {direction: _losses(direction, before, now, pods) for direction in Direction}
 
     def findings(self, *, needed: bool) -> tuple[Finding, ...]:
         """Report why losses cannot be counted, if they are `needed`."""

@@ -43,8 +43,8 @@ class DirectionWire:
     null for egress, and while the control loop does not measure it. `baseline_bps` is the sustained bandwidth to which
     the total falls when a burst ends; null unless `node.baseline` applies. `headroom_bps` is the part of `room_bps`
     that is not lent, so that the queue outside the node drains; 0 for egress. `sustained_bps` is the uplinks' highest
-    mean over 5 s since the agent started in this mode, or null before there is one. `sustained_s` is the time within
-    5% of it.
+    mean over 5 s since the agent started in this mode, or null before there is one. `sustained_s` is the time at
+    95% of it or more.
     """
 
     total_bps: int | None

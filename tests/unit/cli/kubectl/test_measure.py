@@ -2,10 +2,12 @@
 
 import socket
 import threading
+from types import SimpleNamespace
 
 import pytest
 
-from netqos.cli.kubectl.commands.measure import schedule, traffic
+from netqos.cli.client import Problem
+from netqos.cli.kubectl.commands.measure import command, schedule, traffic
 from netqos.cli.kubectl.commands.measure.advice import advise
 from netqos.cli.kubectl.commands.measure.results import direction_result
 from netqos.cli.kubectl.commands.measure.run import Readings
@@ -26,13 +28,20 @@ def status(mode="observe", total=10_000, ceiling=None, modes=None):
     }
 
 
-def result(direction=TX, *, own=60, alone=(60, 60), uplink=60, load=None, node=None, limit=None, **rest):
-    """Rates are Mbit/s: of the load with all peers and with each alone, and of the uplink."""
+def result(
+    direction=TX, *, own=60, alone=(60, 60), uplink=60, load=None, node=None, limit=None, others=None, **rest
+):
+    """Rates are Mbit/s: of the load with all peers and with each alone, and of the uplink with all."""
     steps = schedule.plan(["a", "b"][: len(alone) or 1])
     rates = [0, *[own, *alone] * 2]
     idle = [CALM | {"rate_bps": 0}] * len(steps)
-    counted = {"eth0": [uplink * M // 2, uplink * M // 2 // 1514]}
-    pair = [{"at_s": at_s, "tx": each, "rx": each} for at_s, each in ((0, {"eth0": [0, 0]}), (4, counted))]
+
+    def pair(rate):
+        counted = {"eth0": [max(0, rate) * M // 2, max(0, rate) * M // 2 // 1514]}
+        return [
+            {"at_s": at_s, "tx": each, "rx": each} for at_s, each in ((0, {"eth0": [0, 0]}), (4, counted))
+        ]
+
     limits = {"bps": None, "source": "default", "packet_rate_enforced": False} | (limit or {})
     readings = Readings(
         node="node",
@@ -42,8 +51,10 @@ def result(direction=TX, *, own=60, alone=(60, 60), uplink=60, load=None, node=N
             "a": idle,
             "b": idle,
         },
-        requests_s=[[0.001, 0.002, 0.009]] * len(steps),
-        uplinks=[pair] * len(steps),
+        requests_s={"a": [[0.05]] * len(steps), "b": [[0.001, 0.002, 0.009]] * len(steps)},
+        uplinks=[
+            pair(rate + (uplink - own if others is None else others(rate))) for rate in rates[: len(steps)]
+        ],
         before=node or status(),
         after=node or status(),
         load_pod={"limits": {"egress": limits, "ingress": limits}},
@@ -60,6 +71,10 @@ def result(direction=TX, *, own=60, alone=(60, 60), uplink=60, load=None, node=N
         ({"alone": (40, 40)}, "link"),
         ({"alone": (30, 30)}, "peer"),
         ({"alone": ()}, "peer"),
+        ({"own": 8, "alone": (4, 4), "others": lambda own: 60 - own}, "link"),
+        ({"own": 8, "alone": (4, 4)}, "peer"),
+        ({"own": 30, "alone": (20, 20), "node": status("enforce", 200, ceiling=60)}, "ceiling"),
+        ({"own": 30, "load": {"loss_share": 0.08}, "node": status("enforce", 60)}, "total"),
         ({"node": status("enforce", 70)}, "link"),
         ({"node": status("observe", 60)}, "link"),
         ({"node": status("enforce", 61)}, "total"),
@@ -81,12 +96,17 @@ def test_the_link_is_the_limit_only_if_nothing_else_explains_the_rate(given, lim
     assert result(**given)["limited_by"] == limited_by
 
 
+def test_a_load_that_does_not_arrive_is_an_error():
+    with pytest.raises(Problem, match="almost no egress"):
+        result(own=0, alone=(0, 0))
+
+
 def test_the_rate_includes_other_pods_but_not_the_egress_that_was_lost():
     busy = {"own": 30, "uplink": 64, "load": {"loss_share": 0.05}}
     assert [result(direction, **busy)["carried_bps"] / M for direction in Direction] == pytest.approx(
         [60.8, 64], rel=1e-3
     )
-    assert result()["request_loaded_s"] == {"p50": 0.002, "p95": 0.009}
+    assert result(alone=(20, 60))["request_loaded_s"] == {"p50": 0.002, "p95": 0.009}
 
 
 def advice(tx, rx, total, *, source="file", limited_by=("link", "link")):
@@ -134,6 +154,21 @@ def test_a_direction_in_doubt_gets_no_total_and_so_no_annotation():
     found = advice(60, 60, 1000, limited_by=("link", "cpu"))
     assert (found["command"], found["suggested_bps"]["ingress"]) == ("", None)
     assert "The link carries at least 60M of ingress: cpu." in found["notes"]
+    assert "{tx: 58.2M, rx: 1G}" in found["notes"][-1]
+
+
+def peers_of(node, names):
+    ready = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+    kubectl = SimpleNamespace(items=lambda *_, **__: [{"metadata": {"name": "control"}}])
+    session = SimpleNamespace(arguments=SimpleNamespace(node=node, peers=[]), kubectl=kubectl)
+    return command._choose_peers(session, dict.fromkeys(names, ready))
+
+
+def test_the_peers_are_the_next_nodes_outside_the_control_plane_and_one_node_is_not_enough():
+    assert peers_of("w3", ["control", "w1", "w2", "w3"]) == ["w1", "w2"]
+    assert peers_of("w1", ["control", "w1", "w2"]) == ["w2", "control"]
+    with pytest.raises(Problem, match="needs a second node"):
+        peers_of("w1", ["w1"])
 
 
 @pytest.fixture

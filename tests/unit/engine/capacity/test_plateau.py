@@ -44,10 +44,20 @@ def test_other_traffic_is_not_reported(mbps, losing_share):
     assert Link().run(300, *mbps, losing_share=losing_share) is None
 
 
+def test_neither_a_short_burst_nor_a_rate_of_yesterday_hides_a_plateau():
+    link = Link()
+    link.run(3, 900)
+    assert link.run(30, 60)
+    link.run(6, 900)
+    link.run(5, 0)
+    link.now_s += 86_400
+    assert link.run(40, 60)
+
+
 @pytest.mark.parametrize("baseline_bps", [None, 62 * M])
 def test_below_an_earlier_rate_only_the_baseline_is_reported(baseline_bps):
     link = Link(baseline_bps)
-    link.run(5, 900)
+    link.run(6, 900)
     found = link.run(30, 60)
     assert (found and found.is_at_baseline) == (True if baseline_bps else None)
 

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
+
+import pytest
 
 from netqos.backend import LeafCounters
 from netqos.engine.capacity.signals import Losses
@@ -120,6 +123,7 @@ async def test_a_workload_with_local_drops_is_excluded_for_two_readings() -> Non
         answers=PerLevel(0, 0, 10),
         packets=PerLevel(0, 0, 10),
         workloads=1,
+        losing_bytes=15_000,
         reports_by_namespace={"bulk": 10},
         packets_by_namespace={("bulk", Level.L2): 10},
     )
@@ -155,3 +159,24 @@ async def test_a_counter_failure_is_reported_only_when_needed() -> None:
     assert (result.code, "no owned tables" in result.message) == ("losses-not-counted", True)
     assert harness.tracker.findings(needed=False) == ()
     assert LossTracker(lambda: None).findings(needed=True) == ()
+
+
+@pytest.mark.parametrize(
+    ("waiting", "limited_by_cni", "losing_bytes"),
+    [({}, (), 15_000), ({"backlog_bytes": 1}, (), 0), ({"delays": 20}, (), 0), ({}, (BULK.uid,), 0)],
+    ids=["free", "tc", "ebpf", "the CNI"],
+)
+async def test_a_workload_that_waits_on_the_node_is_no_sign_of_a_slow_line(
+    waiting, limited_by_cni, losing_bytes
+):
+    harness = Harness()
+    await harness.arm(UPLINKS)
+    await harness.read({BULK.uid: [(TX, 10, 0)]})
+    harness.nft.sets = {"tx4": {"10.0.0.3": 10}}
+
+    async def counters():
+        return {BULK.uid: (replace(_leaf(TX, 20, 0), **waiting),)}
+
+    assert (await harness.tracker.read(NODE, counters, limited_by_cni=limited_by_cni))[
+        TX
+    ].losing_bytes == losing_bytes

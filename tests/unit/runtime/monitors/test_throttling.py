@@ -61,21 +61,22 @@ async def test_a_second_counts_at_the_limit_with_held_packets(growth, seconds):
 @pytest.mark.parametrize(
     ("growth", "share"),
     [
-        ({"sent_bytes": 400, "delays": 3, "limit_hits": 3}, 0.4),
-        ({"sent_bytes": 5000, "drops": 1, "limit_hits": 1}, 1),
+        ({"sent_bytes": 400, "delays": 10, "limit_hits": 10}, 0.4),
+        ({"sent_bytes": 400, "delays": 10, "limit_hits": 1}, 0.04),
+        ({"sent_bytes": 5000, "drops": 99, "limit_hits": 99}, 1),
         ({"sent_bytes": 400, "delays": 3}, 0),
         ({"sent_bytes": 9, "delays": 1, "limit_hits": 1}, 0),
     ],
-    ids=["bursts", "a flood", "its level", "too brief"],
+    ids=["bursts", "a few packets", "a flood", "its level", "too brief"],
 )
 async def test_a_pod_waits_for_the_time_that_its_held_traffic_takes(growth, share):
-    assert (await Node().run(11, **growth)).waiting_share(KEY) == pytest.approx(share)
+    assert (await Node().run(11, sent_packets=10, **growth)).waiting_share(KEY) == pytest.approx(share)
 
 
 async def test_a_packet_rate_alone_is_waited_for_but_adds_no_throttled_time():
     rates = replace(UNLIMITED.packet_rates, tx=replace(UNLIMITED.packet_rates.tx, value=100))
     pods = (replace(UNLIMITED, packet_rates=rates),)
-    state = await Node().run(11, pods=pods, sent_bytes=5000, sent_packets=50, drops=9, limit_hits=9)
+    state = await Node().run(11, pods=pods, sent_bytes=5000, sent_packets=50, drops=90, limit_hits=90)
     assert (state.waiting_share(KEY), state.share(KEY), state.pods) == (pytest.approx(0.5), None, {})
 
 

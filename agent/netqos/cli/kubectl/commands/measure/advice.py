@@ -22,7 +22,20 @@ MAX_DIFFERENCE = 1.1
 """Up to this ratio, two rates count as about the same."""
 
 BURST_NOTE = "On a cloud machine, a few seconds show the burst, not the baseline; see node.baseline."
-_OBSERVE_NOTE = "To find the link's own rate, measure while the node observes."
+
+MAX_DELAY_S = 0.005
+"""A request that the load delays by less than this has stayed fast."""
+
+_OBSERVE = "To find the link's own rate, measure while the node observes."
+_NEXT_STEPS = {
+    "ceiling": _OBSERVE,
+    "pod-limit": "Choose a namespace without that limit with -n.",
+    "cpu": "Take the total from the NIC's speed or from your provider.",
+    "peer": "Use two peers that are together faster than the node (--peer). If the peer's link is like the node's, "
+    "that rate is the node's too.",
+    "uplinks": "Check node.uplinks, and give each uplink its own total there.",
+    "other-traffic": "Measure again when the node is quiet.",
+}
 
 
 def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direction, str]) -> Json:
@@ -43,7 +56,11 @@ def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direct
         command = f"kubectl annotate node {node} {BANDWIDTH_KEY}={amount} --overwrite"
         notes.append(f"{next(iter(verdicts))} To correct it:")
     else:
-        notes += [*verdicts, _by_direction(node, totals, sources)]
+        # A direction that was not found keeps its total.
+        both = {
+            direction: totals.get(direction, result["total_bps"]) for direction, result in results.items()
+        }
+        notes += [*verdicts, _by_direction(node, both, sources)]
     if any(bps < MIN_TOTAL_BPS for bps in totals.values()):
         notes.insert(0, f"A total under {short(MIN_TOTAL_BPS)} also needs node.allowSmallTotal.")
     return {
@@ -81,10 +98,18 @@ def _doubts(results: Mapping[Direction, Json]) -> Iterator[str]:
             for direction in directions
         )
         yield f"The link carries at least {rates}: {reason}."
-    if _limits(results) & {"total", "ceiling"}:
-        yield _OBSERVE_NOTE
-    if "peer" in _limits(results):
-        yield "To find the link's own rate, use two peers that are together faster than it (--peer)."
+    if at_total := [result for result in results.values() if result["limited_by"] == "total"]:
+        yield (
+            "The request stayed fast, so the total protects services."
+            if all(map(_stayed_fast, at_total))
+            else f"The request was slow nevertheless, so the total may be too high. {_OBSERVE}"
+        )
+    yield from (step for limit, step in _NEXT_STEPS.items() if limit in _limits(results))
+
+
+def _stayed_fast(result: Json) -> bool:
+    idle_s, loaded_s = result["request_idle_s"]["p50"], result["request_loaded_s"]["p50"]
+    return loaded_s is not None and bool(loaded_s - (idle_s or 0) < MAX_DELAY_S)
 
 
 def _limits(results: Mapping[Direction, Json]) -> set[str]:
@@ -95,12 +120,17 @@ def _subject(directions: list[Direction]) -> str:
     return f"{directions[0].pod_word} " if len(directions) == 1 else ""
 
 
-def _by_direction(node: str, totals: Mapping[Direction, int], sources: Mapping[Direction, str]) -> str:
+def _by_direction(node: str, totals: Mapping[Direction, int | None], sources: Mapping[Direction, str]) -> str:
     """Name a setting with a value for each direction. The annotation has one, and takes precedence."""
-    values = ", ".join(f"{direction.value}: {format_bandwidth(bps)}" for direction, bps in totals.items())
+    values = ", ".join(
+        f"{direction.value}: {format_bandwidth(bps)}" for direction, bps in totals.items() if bps
+    )
     text = f"Set networkQOSStrategy.nodeBandwidthLimit.hw: {{{values}}} in the NodeSLO {node}"
     if set(sources.values()) <= {FILE, UNKNOWN}:
         text += f", or node.bandwidth: {{{values}}} in the configuration of all such nodes"
     if ANNOTATION in sources.values():
-        text += f", and remove the Node's annotation {BANDWIDTH_KEY}, which sets both directions"
-    return f"{text}."
+        text += ", and then remove the Node's annotation"
+    lower = format_bandwidth(min(filter(None, totals.values())))
+    return (
+        f"{text}. Koordinator's own NodeSLO has only one total; there, use {BANDWIDTH_KEY}={lower} for both."
+    )

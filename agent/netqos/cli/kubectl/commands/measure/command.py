@@ -5,11 +5,12 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
 from netqos.cli.client import Json, Problem
 from netqos.cli.commands.base import expect_schema
-from netqos.cli.kubectl.access.client import is_ready, name_of
+from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready, name_of
 from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.commands.measure import schedule
 from netqos.cli.kubectl.commands.measure.advice import advise
@@ -20,9 +21,11 @@ from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import milliseconds, span
 from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cluster.model.resources import NODES
 from netqos.model.levels import Direction
 
 MAX_PEERS = 2
+CONTROL_PLANE_LABEL = "node-role.kubernetes.io/control-plane"
 
 _COLUMNS = (
     Column(head="direction"),
@@ -67,13 +70,22 @@ def _choose_peers(session: Session, agents: Mapping[str, Json]) -> list[str]:
         raise Problem(
             f"agent pod {name_of(agents[node])} is not ready", hint=f"kubectl netqos status {node} says why"
         )
-    peers = named or next_nodes(node, [name for name, agent in agents.items() if is_ready(agent)])[:MAX_PEERS]
+    peers = named or _default_peers(session.kubectl, node, agents)
     if not peers:
         raise Problem(
             "the load needs a second node with a ready agent, and there is none",
             hint="add a node, or take the link's rate from a tool such as iperf3 and set the total 3% below it",
         )
     return peers
+
+
+def _default_peers(kubectl: Kubectl, node: str, agents: Mapping[str, Json]) -> list[str]:
+    """Return the next nodes by name. The control plane's come last, because the load would slow etcd."""
+    control_plane: set[str] = set()
+    with suppress(Forbidden):
+        control_plane = set(map(name_of, kubectl.items(NODES, labelSelector=CONTROL_PLANE_LABEL)))
+    ready = next_nodes(node, [name for name, agent in agents.items() if is_ready(agent)])
+    return sorted(ready, key=control_plane.__contains__)[:MAX_PEERS]
 
 
 def _confirm(session: Session, peers: Sequence[str], seconds: float) -> None:

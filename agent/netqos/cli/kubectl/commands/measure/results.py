@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from netqos.cli.client import Json
+from netqos.cli.client import Json, Problem
 from netqos.cli.kubectl.commands.measure.run import Readings
 from netqos.cli.output.decisions import short
 from netqos.model.levels import Direction
@@ -30,6 +30,11 @@ MAX_OTHER_SHARE, MAX_LOSS_SHARE = 0.1, 0.1
 MIN_SUM_ALONE = 1.1
 """The peers share a bottleneck if their rates alone add up to this multiple of their rate together."""
 
+MAX_CHANGE_ALONE = 0.2
+"""They also do if other pods take up what one leaves: the uplinks' rate changes by less than this part of the load."""
+
+MIN_LOAD_BPS = 100_000
+
 _FRAME_BITS = 8 * 1514
 
 
@@ -47,10 +52,13 @@ def direction_result(readings: Readings, direction: Direction) -> Json:
     """Return one direction of the command's output."""
     together, *alone = (number for number, step in enumerate(readings.steps) if step.direction is direction)
     rates = _rates(readings, together, direction)
+    by_peer = {readings.steps[number].peers[0]: _rates(readings, number, direction) for number in alone}
+    # A slow peer's own link is full too, so the requests to the faster one show this node's queue.
+    fastest = max(by_peer, key=lambda peer: by_peer[peer].own_bps, default=readings.steps[together].peers[0])
     limits = (
         *_settings(readings, direction, rates),
         *_machines(readings, together),
-        *_path(readings, direction, rates, [_rates(readings, number, direction).own_bps for number in alone]),
+        *_path(readings, direction, rates, list(by_peer.values())),
     )
     limited_by, reason = next(iter(limits), (LINK, ""))
     return {
@@ -58,15 +66,20 @@ def direction_result(readings: Readings, direction: Direction) -> Json:
         "total_bps": readings.before["directions"][direction.value]["total_bps"],
         "limited_by": limited_by,
         "reason": reason,
-        "request_idle_s": _percentiles(readings.requests_s[0]),
-        "request_loaded_s": _percentiles(readings.requests_s[together]),
+        "request_idle_s": _percentiles(readings.requests_s[fastest][0]),
+        "request_loaded_s": _percentiles(readings.requests_s[fastest][together]),
     }
 
 
 def _rates(readings: Readings, number: int, direction: Direction) -> _Rates:
     loads = [by_step[number] for by_step in readings.loads.values()]
     own_bps = sum(load["rate_bps"] for load in loads)
-    loss_share = sum(load["loss_share"] * load["rate_bps"] for load in loads) / (own_bps or 1)
+    if own_bps < MIN_LOAD_BPS:
+        raise Problem(
+            f"small requests pass, but almost no {direction.pod_word} with {' and '.join(readings.steps[number].peers)}",
+            hint="check the MTU of the pod network, and whether a flood fills the link",
+        )
+    loss_share = sum(load["loss_share"] * load["rate_bps"] for load in loads) / own_bps
     first, last = readings.uplinks[number]
     uplink_bytes = sum(
         wire_bytes(
@@ -97,10 +110,13 @@ def _settings(readings: Readings, direction: Direction, rates: _Rates) -> Iterat
     if is_enforcing and after["total_bps"] and after["levels"]["L2"]["ceiling_bps"] is not None:
         total_bps = min(before["total_bps"] or math.inf, after["total_bps"])
         headroom_bps = readings.headroom_bps if direction is Direction.RX else 0
-        if rates.carried_bps >= reached * (total_bps - headroom_bps):
+        # The losses may be the shaper's own here, which the uplinks have not counted.
+        sent_bps = max(rates.own_bps, rates.uplinks_bps)
+        if sent_bps >= reached * (total_bps - headroom_bps):
             yield "total", f"the enforced total{' and its headroom' if headroom_bps else ''} held it"
-        if rates.own_bps >= reached * (ceiling_bps := after["levels"]["L2"]["ceiling_bps"]):
-            yield "ceiling", f"L2's ceiling of {short(ceiling_bps)} held it"
+        # Other pods share the ceiling, and their level is not known.
+        if sent_bps >= reached * (ceiling_bps := after["levels"]["L2"]["ceiling_bps"]):
+            yield "ceiling", f"L2's ceiling of {short(ceiling_bps)} may have held it"
     # A CNI can enforce a limit while the agent observes.
     if limit["bps"] and ROUGHLY_REACHED <= rates.own_bps / limit["bps"] <= 1 / ROUGHLY_REACHED:
         yield "pod-limit", f"the pod's limit of {short(limit['bps'])} ({limit['source']}) held it"
@@ -122,7 +138,7 @@ def _machines(readings: Readings, number: int) -> Iterator[tuple[str, str]]:
 
 
 def _path(
-    readings: Readings, direction: Direction, rates: _Rates, alone_bps: Sequence[float]
+    readings: Readings, direction: Direction, rates: _Rates, alone: Sequence[_Rates]
 ) -> Iterator[tuple[str, str]]:
     """Yield the doubts that the load filled this node's link, and not another."""
     peers = [node for node in readings.loads if node != readings.node]
@@ -136,10 +152,20 @@ def _path(
             "other-traffic",
             "other pods sent more than the link carries, and it is unknown how much arrived",
         )
-    if not alone_bps:
+    if not alone:
         yield "peer", f"the limit may be that of {peers[0]}, the only peer"
-    elif sum(alone_bps) < MIN_SUM_ALONE * rates.own_bps:
-        yield "peer", f"the limits were those of {' and '.join(peers)}, which were no faster alone"
+    elif not _share_a_bottleneck(rates, alone):
+        yield (
+            "peer",
+            f"{' and '.join(peers)} were no faster alone, so the limits may be theirs or each flow's",
+        )
+
+
+def _share_a_bottleneck(together: _Rates, alone: Sequence[_Rates]) -> bool:
+    if sum(rates.own_bps for rates in alone) >= MIN_SUM_ALONE * together.own_bps:
+        return True
+    changes_bps = (abs(rates.carried_bps - together.carried_bps) for rates in alone)
+    return max(changes_bps) < MAX_CHANGE_ALONE * together.own_bps
 
 
 def _percentiles(seconds: Sequence[float]) -> Json:

@@ -35,7 +35,7 @@ _BLOCKED_HINT = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Readings:
-    """What a run saw. `loads`, `requests_s` and `uplinks` have an entry for each step.
+    """What a run saw. `uplinks`, and each node's `loads` and `requests_s`, have an entry for each step.
 
     `loads` are the results of `traffic.send_load` by node, and `uplinks` the two readings around the step. `before`
     and `after` are the node's status. `load_pod` is the agent's explanation of its L2 pod. `mtus` has each uplink.
@@ -44,7 +44,7 @@ class Readings:
     node: str
     steps: Sequence[Step]
     loads: Mapping[str, Sequence[Json]]
-    requests_s: Sequence[Sequence[float]]
+    requests_s: Mapping[str, Sequence[Sequence[float]]]
     uplinks: Sequence[tuple[Json, Json]]
     before: Json
     after: Json
@@ -56,21 +56,21 @@ class Readings:
 def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequence[Step]) -> Readings:
     """Run the steps between a node and the other nodes of `agents`."""
     kubectl, agent = session.kubectl, agents[node]
-    before = kubectl.ask(agent, "status")
     environment = {traffic.TOKEN_VARIABLE: secrets.token_hex(16)}
     program = Program(_source("traffic.py"), ("serve", str(PORT), str(LIFETIME_S)), environment)
     with probe_pods(session, program) as pods:
-        session.note(f"starting {len(agents) + 2} pods")
+        session.note(f"starting {2 * len(agents)} pods")
         run = _Run(session, pods, agents, node)
         load_pod = run.confirm_levels()
-        *loads, requests_s, uplinks = run.follow(steps, before["directions"]["tx"]["devices"])
+        before = kubectl.ask(agent, "status")
+        loads, requests_s, uplinks = run.follow(steps, before["directions"]["tx"]["devices"])
         after = kubectl.ask(agent, "status")
     since = f"--since={round(steps[-1].end_s + _SPARE_S)}s"
     decisions = kubectl.ask(agent, "history", since)["decisions"] if after["mode"] == "enforce" else ()
     return Readings(
         node=node,
         steps=steps,
-        loads=dict(zip(agents, loads, strict=True)),
+        loads=loads,
         requests_s=requests_s,
         uplinks=list(zip(uplinks[::2], uplinks[1::2], strict=True)),
         before=before,
@@ -82,15 +82,15 @@ def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequ
 
 
 class _Run:
-    """An L2 pod on each node for the load, and two L1 pods for the requests: on the node and on its first peer."""
+    """Two pods on each node: one in L2 for the load, and one in L1 for the requests."""
 
     def __init__(self, session: Session, pods: ProbePods, agents: Mapping[str, Json], node: str) -> None:
         self._session, self._pods, self._agent, self._node = session, pods, agents[node], node
-        first_peer = next(name for name in agents if name != node)
         loads = {name: pods.create(agent, {NET_QOS_CLASS: "l2"}) for name, agent in agents.items()}
-        services = [pods.create(agents[name], {NET_QOS_CLASS: "l1"}) for name in (node, first_peer)]
+        services = {name: pods.create(agent, {NET_QOS_CLASS: "l1"}) for name, agent in agents.items()}
         self._loads = {name: pods.wait_running(pod) for name, pod in loads.items()}
-        self._client, self._server = map(pods.wait_running, services)
+        self._servers = {name: pods.wait_running(pod) for name, pod in services.items()}
+        self._client = self._servers.pop(node)
 
     def confirm_levels(self) -> Json:
         """Wait until the agent has both pods of the node in their levels. Return its explanation of the L2 pod."""
@@ -118,12 +118,12 @@ class _Run:
                 )
             time.sleep(0.5)
 
-    def follow(self, steps: Sequence[Step], devices: Sequence[str]) -> list[Any]:
-        """Run the steps and show the progress. Return each node's load, the requests and the uplinks' counters."""
-        hosts = [_address(pod) for pod in (*self._loads.values(), self._server)]
+    def follow(self, steps: Sequence[Step], devices: Sequence[str]) -> tuple[Json, Json, Any]:
+        """Run the steps and show the progress. Return the loads, the requests and the uplinks' counters."""
+        hosts = [_address(pod) for pod in (*self._loads.values(), *self._servers.values())]
         asked_s = time.monotonic()
         clocks = self._in_pod(self._client, "clocks", *hosts)
-        delay_s = START_DELAY_S + 2 * min(time.monotonic() - asked_s, START_DELAY_S)
+        delay_s = START_DELAY_S + 2 * (time.monotonic() - asked_s)
         start_s, node_start_s = time.monotonic() + delay_s, clocks["now_s"] + delay_s
         extra_s = delay_s + steps[-1].end_s
 
@@ -135,14 +135,18 @@ class _Run:
             return _in_background(lambda: self._in_pod(pod, *arguments, extra_s=extra_s))
 
         own = phases(self._node)
-        running = [submit(pod, "load", json.dumps(phases(node))) for node, pod in self._loads.items()]
-        running.append(submit(self._client, "requests", _address(self._server), json.dumps(own)))
-        running.append(_in_background(lambda: self._read_uplinks(own, devices, extra_s=extra_s)))
+        loads = {node: submit(pod, "load", json.dumps(phases(node))) for node, pod in self._loads.items()}
+        requests = {
+            peer: submit(self._client, "requests", _address(server), json.dumps(own))
+            for peer, server in self._servers.items()
+        }
+        uplinks = _in_background(lambda: self._read_uplinks(own, devices, extra_s=extra_s))
+        running = [*loads.values(), *requests.values(), uplinks]
         for step in steps:
             _raise_if_failed(running, timeout_s=max(0, start_s + step.start_s - time.monotonic()))
             self._session.note(_describe(step))
         _raise_if_failed(running, timeout_s=None)
-        return [future.result() for future in running]
+        return _results(loads), _results(requests), uplinks.result()
 
     def _receivers(self, step: Step, sender: str) -> list[str]:
         if step.direction is Direction.TX:
@@ -157,8 +161,10 @@ class _Run:
         except Forbidden:
             raise
         except Problem as problem:
-            problem.hint = problem.hint or (_BLOCKED_HINT if "no connection" in problem.message else "")
-            raise
+            where = f"pod {name_of(pod)} on {text(pod, 'spec', 'nodeName')}"
+            other_hint = f"kubectl get events -n {text(pod, 'metadata', 'namespace')} may say why"
+            hint = _BLOCKED_HINT if "no connection" in problem.message else other_hint
+            raise Problem(f"{where}: {problem.message}", hint=problem.hint or hint) from None
 
     def _read_uplinks(
         self, phases: Sequence[traffic.Phase], devices: Sequence[str], *, extra_s: float
@@ -185,6 +191,10 @@ def _in_background(call: Callable[[], Any]) -> Future[Any]:
 def _raise_if_failed(running: Sequence[Future[Any]], *, timeout_s: float | None) -> None:
     for future in wait(running, timeout_s, FIRST_EXCEPTION).done:
         future.result()
+
+
+def _results(futures: Mapping[str, Future[Any]]) -> Json:
+    return {node: future.result() for node, future in futures.items()}
 
 
 def _result(run: Callable[[], str]) -> Any:

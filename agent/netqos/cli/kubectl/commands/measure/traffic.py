@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import hmac
-import itertools
 import json
 import os
 import select
@@ -23,8 +22,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 TOKEN_VARIABLE = "NETQOS_TOKEN"  # noqa: S105 - its name
-FLOWS = 8
-TIMEOUT_S = 10.0
+FLOWS = 4
+"""For each peer, also alone. More flows alone would make a limit on each flow look like a shared link."""
+TIMEOUT_S, SILENCE_S = 10.0, 60.0
 REQUEST_GAP_S = 0.01
 
 _LOAD, _REQUESTS = b"l", b"r"
@@ -70,6 +70,7 @@ def _answer(client: socket.socket) -> None:
         greeting = _read(client, len(_token()) + 1)
         if not hmac.compare_digest(greeting[:-1], _token()):
             return
+        client.settimeout(SILENCE_S)
         if greeting.endswith(_LOAD):
             buffer = bytearray(_CHUNK_BYTES)
             while client.recv_into(buffer, 0, socket.MSG_TRUNC):  # which discards without copying
@@ -100,7 +101,9 @@ def time_requests(host: str, port: int, phases: Sequence[Phase]) -> list[list[fl
     requests = []
     with _connect(host, port, _REQUESTS) as server:
         while (sent_s := time.monotonic()) < phases[-1].until_s:
-            _request(server)
+            server.settimeout(phases[-1].end_s + TIMEOUT_S - sent_s)
+            with contextlib.suppress(TimeoutError):  # it then counts with the time that it has waited
+                _request(server)
             requests.append((sent_s, time.monotonic()))
             time.sleep(REQUEST_GAP_S)
     return [
@@ -119,14 +122,16 @@ def send_load(port: int, phases: Sequence[Phase]) -> list[dict[str, float]]:
 def _send_phase(phase: Phase, port: int, payload: int) -> dict[str, float]:
     time.sleep(max(0, phase.start_s - time.monotonic()))
     with contextlib.ExitStack() as stack:
-        hosts = itertools.islice(itertools.cycle(phase.hosts), FLOWS)
-        flows = [stack.enter_context(_connect(host, port, _LOAD)) for host in hosts]
+        flows = [stack.enter_context(_connect(host, port, _LOAD)) for host in [*phase.hosts] * FLOWS]
         _send_until(flows, payload, phase.from_s)
         from_s, cpu_s, cpus, before = time.monotonic(), time.process_time(), _read_cpus(), _read_flows(flows)
-        if from_s > (phase.from_s + phase.until_s) / 2:
-            raise TimeoutError("the load started too late")
+        if flows and from_s > (phase.from_s + phase.until_s) / 2:
+            raise TimeoutError("the load started too late; try again")
         _send_until(flows, payload, phase.until_s)
-        seconds, moved = time.monotonic() - from_s, _Flows(*map(float.__sub__, _read_flows(flows), before))
+        seconds, moved = (
+            max(1e-6, time.monotonic() - from_s),
+            _Flows(*map(float.__sub__, _read_flows(flows), before)),
+        )
         result = {
             "rate_bps": 8 * moved.wire_bytes / seconds,
             "loss_share": moved.retransmitted / max(1, moved.segments),

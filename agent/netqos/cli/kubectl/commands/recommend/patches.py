@@ -16,9 +16,10 @@ from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import mapping, text
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import JOBS, PODS, Resource
+from netqos.errors import Rejected
 from netqos.koordinator.annotations import BURSTS, CNI_ANNOTATIONS
 from netqos.model.levels import Direction
-from netqos.model.quantities import format_bandwidth
+from netqos.model.quantities import format_bandwidth, parse_burst
 from netqos.settings.values import Settings
 
 _KEPT_FLAGS = ("--kubeconfig=", "--context=", "--cluster=", "--server=")
@@ -67,11 +68,21 @@ def _annotations(template: Json, advice: Advice, settings: Settings) -> dict[str
     for direction, bps in advice.changes.items():
         keys = [key for key in _quantity_keys(direction) if key in existing] or _quantity_keys(direction)[:1]
         changed |= dict.fromkeys(keys, format_bandwidth(bps))
-        if burst_bytes := advice.suggestions[direction].burst_bytes:
+        if (burst_bytes := advice.suggestions[direction].burst_bytes or 0) > _burst_bytes(
+            existing, direction
+        ):
             changed[BURSTS[direction]] = format_bandwidth(burst_bytes)
     patched = {**template, "metadata": {**metadata, "annotations": {**existing, **changed}}}
     limits_bps = claim_of(patched, advice.owner.namespace, settings).limit_bps
     return changed if all(limits_bps[key] == bps for key, bps in advice.changes.items()) else None
+
+
+def _burst_bytes(annotations: Json, direction: Direction) -> int:
+    """Return the template's own burst, which a patch never lowers. It has no effect until there is a limit."""
+    try:
+        return parse_burst(annotations.get(BURSTS[direction], 0))
+    except Rejected:
+        return 0
 
 
 def _quantity_keys(direction: Direction) -> list[str]:

@@ -69,23 +69,39 @@ def advise(view: View, usage: Usage, settings: Settings, *, window_s: int, now_s
                 one: max([uses[one].limit_bps, *(claim.limit_bps[one] for claim in claims)]) or None
                 for one in Direction
             }
-            suggestions = {}
-            for direction, use in uses.items():
-                is_service = not _is_batch(claims, use)
-                opposite = uses[Direction.RX if direction is Direction.TX else Direction.TX]
-                found = suggest(use, limits[direction], window_s, keeps_bursts=is_service, opposite=opposite)
-                if is_service:
-                    found = bursts.with_burst(
-                        found,
-                        use,
-                        current_bytes=min((claim.burst_bytes[direction] for claim in claims), default=0),
-                        ruled_out=no_bursts,
-                        is_cni_limit=any(claim.is_cni_limit[direction] for claim in claims),
-                    )
-                suggestions[direction] = found
+            suggestions = {
+                direction: _suggestion(
+                    direction, uses, limits[direction], claims, window_s=window_s, no_bursts=no_bursts
+                )
+                for direction in Direction
+            }
             yield Advice(
                 owner=top, records=records[top], uses=uses, limits_bps=limits, suggestions=suggestions
             )
+
+
+def _suggestion(
+    direction: Direction,
+    uses: Mapping[Direction, Use],
+    limit_bps: int | None,
+    claims: Collection[Claim],
+    *,
+    window_s: int,
+    no_bursts: str,
+) -> Suggestion:
+    """Suggest one direction's limit, and for a service its burst."""
+    use, opposite = uses[direction], uses[Direction.RX if direction is Direction.TX else Direction.TX]
+    is_service = not _is_batch(claims, use)
+    found = suggest(use, limit_bps, window_s, keeps_bursts=is_service, opposite=opposite)
+    if not is_service:
+        return found
+    return bursts.with_burst(
+        found,
+        use,
+        current_bytes=min((claim.burst_bytes[direction] for claim in claims), default=0),
+        ruled_out=no_bursts,
+        is_cni_limit=any(claim.is_cni_limit[direction] for claim in claims),
+    )
 
 
 def _is_batch(claims: Collection[Claim], use: Use) -> bool:
