@@ -195,10 +195,11 @@ def test_a_larger_burst_stays_and_a_limit_of_the_cni_says_what_it_may_cost(recom
     for name, annotations in (
         ("large", {"netqos.koordinator.sh/egress-burst": "9M", "koordinator.sh/egress-bandwidth": "100M"}),
         ("cni", {"kubernetes.io/egress-bandwidth": "100M"}),
+        ("no-limit-yet", {"netqos.koordinator.sh/egress-burst": "9M"}),
     ):
         add_service(objects, history, shop, name, annotations=annotations, burst=30 * M, days=(0.1, None))
     _, script, notes = recommend("-n", shop, "--window=1h", "-o", "patch")
-    assert ["egress-burst" in line for line in script.splitlines()] == [True, False]
+    assert ["egress-burst" in line for line in script.splitlines()] == [True, False, False]
     assert "deployment/cni egress: a CNI that enforces this limit ignores the burst" in notes
     assert "lower, burst 4.5 MB" in recommend("-n", shop, "--window=1h")[1]
 
