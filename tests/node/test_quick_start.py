@@ -116,7 +116,8 @@ def test_install_observing_measure_set_the_total_enforce_measure_and_back_out(si
         assert re.fullmatch(rf"{site.host}/netqos:.+@sha256:\w+", agents[0]["spec"]["containers"][0]["image"])
         wait_until(lambda: "/bulk" in run(throttled))
         assert re.search(r"observing +3 nodes.*/bulk ingress: up to \S+ against 2M", run(status), re.DOTALL)
-        assert re.search(r"highest\s+sustained\s+rate\s+[56]\d", run(f"{status} {node.name}"))
+        link = r"egress not full since the total was set; highest sustained rate [56]\d"
+        assert re.search(link, " ".join(run(f"{status} {node.name}").split()))
         assert kernel_objects(node) == untouched
 
         run(enforce)

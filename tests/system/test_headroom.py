@@ -89,9 +89,9 @@ def test_the_lines_queue_drains_beside_downloads_and_fetches(datapath):
         for job in (DOWNLOADS, FETCHES):
             with downloading(daemon.rig, job):
                 assert_line_drains(daemon.rig)
-        decisions = daemon.client.get("/v1/history")["decisions"]
+        decisions = daemon.client.get("/v1/history?changes=true")["decisions"]
         taken = max(decisions, key=lambda decision: decision["headroom_bps"])
-        assert 0 < taken["headroom_bps"] <= 0.2 * TOTAL_BPS
+        assert 0.05 * TOTAL_BPS < taken["headroom_bps"] <= 0.2 * TOTAL_BPS
         assert taken["contention"]
         assert "headroom" in taken["summary"]
         assert ingress(daemon)["total_bps"] == TOTAL_BPS

@@ -28,6 +28,9 @@ _PYDANTIC_MESSAGES = {
     "float_type": "must be a number of seconds",
 }
 
+_HEADROOM_STEP = 0.03
+"""The headroom moves at almost every tick. It counts as changed after this fraction of the room."""
+
 
 def validate_query(request: Request, route: Route) -> dict[str, str]:
     """Check the query against the route's parameters and return it. All problems are reported together."""
@@ -48,15 +51,19 @@ def validate_query(request: Request, route: Route) -> dict[str, str]:
 def history_filter(query: Mapping[str, str], now_s: float) -> Callable[[Decision], bool]:
     """Build the predicate for a `/v1/history` query. `now_s` is the monotonic time.
 
-    The predicate tracks changes of contention, so call it on every decision, oldest first.
+    The predicate tracks changes of contention and headroom, so call it on every decision, oldest first.
     """
     in_scope = history_scope(query, now_s)
     is_changes_only = query.get("changes") == "true"
     contention: dict[Unit, bool] = {}
+    listed_headroom_bps: dict[Unit, int] = {}
 
     def matches(decision: Decision) -> bool:
         is_change = decision.changed or contention.get(decision.unit, False) is not decision.contention
         contention[decision.unit] = decision.contention
+        moved_bps = abs(decision.headroom_bps - listed_headroom_bps.get(decision.unit, 0))
+        if is_change := is_change or moved_bps > _HEADROOM_STEP * (decision.room_bps or 0):
+            listed_headroom_bps[decision.unit] = decision.headroom_bps
         return in_scope(decision.unit, decision.at_s) and (is_change or not is_changes_only)
 
     return matches

@@ -55,7 +55,7 @@ HISTORY = (
     Parameter(name="device", description="only this device"),
     Parameter(
         name="changes",
-        description="`true`: only changes of a ceiling or `room_bps`, and the start or end of contention or headroom",
+        description="`true`: only changes of a ceiling, `room_bps` or contention, and larger ones of the headroom",
         values=("true", "false"),
     ),
 )

@@ -107,10 +107,12 @@ class ProbePods:
         try:
             self._kubectl.create(PODS.path(namespace=self._namespace), document)
         except Problem as refusal:
-            if not isinstance(refusal, Forbidden) and "denied" not in refusal.message:
+            if not isinstance(refusal, Forbidden | NotFound) and "denied" not in refusal.message:
                 raise
             self._names.remove(name)
-            if "cannot create" not in refusal.message:  # admission has refused it, and not a missing right
+            if isinstance(refusal, NotFound):
+                refusal.hint = "kubectl get namespaces lists them"
+            elif "cannot create" not in refusal.message:  # admission has refused it, and not a missing right
                 refusal.hint = f"allow the pod in namespace {self._namespace}, or choose another with -n"
             raise
         return name

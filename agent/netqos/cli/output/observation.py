@@ -10,6 +10,7 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count, span
 from netqos.cli.output.screen import Screen, Span
 from netqos.cli.output.summary import DIRECTION_NAMES, sustained_rate
+from netqos.engine.observation import FULL_FRACTION
 
 MAX_PODS = 5
 NEVER_FULL_NOTE = "a full link shows only under the right total; `kubectl netqos measure NODE` finds that"
@@ -19,7 +20,7 @@ THROTTLED_NOTE = "observing: nothing is enforced, and throttled means above the 
 def show_observation(screen: Screen, observation: Json, directions: Json, *, node: str) -> None:
     """Print the backend that would run, how often the link was full, and the pods above their limits.
 
-    `directions` has the highest sustained rates, as in the node's status.
+    `directions` has the totals and the highest sustained rates, as in the node's status.
     """
     screen.line()
     screen.prose(
@@ -33,12 +34,15 @@ def _lines(observation: Json, directions: Json) -> Iterator[tuple[str, Span | st
     yield "backend", ", ".join(observation["backends"]) or Span("none can run here; see the findings", "bad")
     for key, link in observation["links"].items():
         parts = (
-            _full_link(link, observation["observed_s"]),
+            _full_link(link, directions[key], observation["observed_s"]),
             sustained_rate(directions[key]),
             _at_baseline(link),
         )
         yield DIRECTION_NAMES[key], "; ".join(filter(None, parts))
-    if any(not link["full_s"] for link in observation["links"].values()):
+    if any(
+        not (link["full_s"] or _has_reached_total(directions[key]))
+        for key, link in observation["links"].items()
+    ):
         yield "", Span(NEVER_FULL_NOTE, "dim")
     pods = observation["above_limit"]
     texts = [_above_limit(entry) for entry in pods[:MAX_PODS]] or ["no pod"]
@@ -57,15 +61,20 @@ def _lines(observation: Json, directions: Json) -> Iterator[tuple[str, Span | st
         yield "not measured", "; ".join(unmeasured)
 
 
-def _full_link(link: Json, observed_s: float) -> str:
+def _full_link(link: Json, direction: Json, observed_s: float) -> str:
     if link["full_s"] is None:
         return "the total is unknown"
     if not link["full_s"]:
-        return "never full"
+        return "not full since the total was set" if _has_reached_total(direction) else "never full"
     shares = ", ".join(f"{level} {share:.0%}" for level, share in link["shares"].items())
     percent = math.ceil(1000 * link["full_s"] / observed_s) / 10
     full = f"full for {span(link['full_s'])} ({percent:g}% of the time)"
     return f"{full}, and then {shares}" if link["has_levels"] else full
+
+
+def _has_reached_total(direction: Json) -> bool:
+    total_bps = direction["total_bps"]
+    return bool(total_bps and (direction["sustained_bps"] or 0) >= FULL_FRACTION * total_bps)
 
 
 def _at_baseline(link: Json) -> str:

@@ -188,7 +188,9 @@ def unknown_total_findings(settings: Settings, node: NodeFacts, totals: Totals) 
         bandwidth = _with(bandwidth, direction, EXAMPLE_TOTAL_BPS)
     example = f"node.bandwidth: {_format_totals(bandwidth, settings.follows)} with this node's values"
     cluster = f"{NODESLO_TOTAL} of the NodeSLO, or " if _uses_kubernetes(settings) else ""
-    measure = f"; `kubectl netqos measure {node.name}` finds it" if _uses_kubernetes(settings) else ""
+    measure = (
+        f"; or set what `kubectl netqos measure {node.name}` suggests" if _uses_kubernetes(settings) else ""
+    )
     for direction in unknown:
         is_auto = settings.follows[direction] or any(
             uplink.follows[direction] for uplink in settings.uplinks or ()

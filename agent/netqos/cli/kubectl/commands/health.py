@@ -9,7 +9,7 @@ from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready
 from netqos.cli.kubectl.commands.version import describe, versions_of
 from netqos.cli.output.findings import SEVERITY_STYLE, text_order
-from netqos.cli.output.format import count, cut_middle
+from netqos.cli.output.format import count, cut_middle, rate
 from netqos.cli.output.observation import show_observation
 from netqos.cli.output.screen import Screen, Span
 from netqos.cli.output.summary import DIRECTION_NAMES, sustained_rate
@@ -118,6 +118,7 @@ def show(screen: Screen, answer: Json) -> None:
     lines = {
         "agents": describe(answer["versions"]) if answer["versions"] else "",
         "observing": _nodes(observing) if observing else "",
+        "headroom": _headroom(answer["nodes"]),
         "QoS off": _nodes(answer["qos_off"]) if answer["qos_off"] else "",
         "controller": ": ".join(filter(None, (controller["state"], controller["detail"]))),
         "health": _health(answer),
@@ -139,6 +140,13 @@ def show(screen: Screen, answer: Json) -> None:
     for reason, nodes in answer["details_missing"].items():
         screen.line()
         screen.prose(Span(f"no details from {_nodes(nodes)}: {reason}", "warn"), hang=2)
+
+
+def _headroom(rows: Sequence[Json]) -> str:
+    taken = {row["node"]: bps for row in rows if row["source"] and (bps := row["ingress"]["headroom_bps"])}
+    if not taken:
+        return ""
+    return f"up to {rate(max(taken.values()))} of ingress stays unused on {_nodes(list(taken))}, to keep other pods fast"
 
 
 def _health(answer: Json) -> str:

@@ -182,7 +182,7 @@ def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
             "enabled": status["enabled"],
             "observation": status["observation"],
             "sustained": {
-                key: {name: direction[name] for name in ("sustained_bps", "sustained_s")}
+                key: {name: direction[name] for name in ("total_bps", "sustained_bps", "sustained_s")}
                 for key, direction in status["directions"].items()
             },
             "findings": findings,
@@ -215,6 +215,7 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
             "rates_bps": _by_level(one.rates_bps),
             "guarantees_bps": _by_level(one.guarantees_bps),
             "host_bps": one.host_bps,
+            "headroom_bps": one.headroom_bps,
             "contention": one.is_contended,
         }
     return {
@@ -246,6 +247,7 @@ def from_agent(status: Json) -> Json:
                 for name, level in one["levels"].items()
             },
             "host_bps": one["host_bps"],
+            "headroom_bps": one["headroom_bps"],
             "contention": bool(one["contention"]),
         }
     counts = Counter(one["severity"] for one in health.findings_of(status))

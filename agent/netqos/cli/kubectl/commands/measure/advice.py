@@ -70,6 +70,11 @@ def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direct
     }
 
 
+def format_carried(result: Json) -> str:
+    """Format a direction's rate with three digits."""
+    return short(float(f"{result['carried_bps']:.3g}"))
+
+
 def _verdict(result: Json) -> str:
     """Say what is wrong with the total of a direction whose rate was found; empty if nothing is."""
     total_bps, carried_bps = result["total_bps"], result["carried_bps"]
@@ -94,8 +99,7 @@ def _doubts(results: Mapping[Direction, Json]) -> Iterator[str]:
             by_reason.setdefault(result["reason"], []).append(direction)
     for reason, directions in by_reason.items():
         rates = " and ".join(
-            f"{short(round_down_bps(results[direction]['carried_bps']))} of {direction.pod_word}"
-            for direction in directions
+            f"{format_carried(results[direction])} of {direction.pod_word}" for direction in directions
         )
         yield f"The link carries at least {rates}: {reason}."
     if at_total := [result for result in results.values() if result["limited_by"] == "total"]:

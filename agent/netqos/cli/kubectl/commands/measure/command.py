@@ -13,7 +13,7 @@ from netqos.cli.commands.base import expect_schema
 from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready, name_of
 from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.commands.measure import schedule
-from netqos.cli.kubectl.commands.measure.advice import advise
+from netqos.cli.kubectl.commands.measure.advice import advise, format_carried
 from netqos.cli.kubectl.commands.measure.results import direction_result
 from netqos.cli.kubectl.commands.measure.run import measure
 from netqos.cli.kubectl.probe_pods import next_nodes
@@ -104,7 +104,9 @@ def _confirm(session: Session, peers: Sequence[str], seconds: float) -> None:
 
 def _not_enforced(status: Json) -> list[str]:
     """Explain why an enforcing node may show no gain."""
-    reasons = (direction["not_enforced"] for direction in status["directions"].values())
+    reasons = (
+        direction["not_enforced"] for direction in status["directions"].values() if direction["total_bps"]
+    )
     return [
         f"The levels are not enforced: {reason}."
         for reason in dict.fromkeys(filter(None, reasons))
@@ -116,7 +118,7 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     rows = [
         [
             direction,
-            short(float(f"{result['carried_bps']:.3g}")),
+            format_carried(result),
             short(result["total_bps"]),
             _time(result["request_idle_s"]["p50"]),
             ", ".join(map(_time, result["request_loaded_s"].values())),

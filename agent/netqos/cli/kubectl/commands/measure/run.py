@@ -66,7 +66,11 @@ def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequ
         loads, requests_s, uplinks = run.follow(steps, before["directions"]["tx"]["devices"])
         after = kubectl.ask(agent, "status")
     since = f"--since={round(steps[-1].end_s + _SPARE_S)}s"
-    decisions = kubectl.ask(agent, "history", since)["decisions"] if after["mode"] == "enforce" else ()
+    decisions = (
+        kubectl.ask(agent, "history", "--all", "--direction=ingress", since)["decisions"]
+        if after["mode"] == "enforce"
+        else ()
+    )
     return Readings(
         node=node,
         steps=steps,
@@ -107,7 +111,7 @@ class _Run:
             if known and known["level"] != level.name:
                 raise Problem(
                     f"pod {name_of(pod)} must be in {level.name}, but is in {known['level']} ({known['level_source']})",
-                    hint="use -n to choose a namespace whose pods may be in L1 and in L2",
+                    hint="use -n to choose a namespace to which policy.namespaces allows L1 and L2",
                 )
             if known and known["addresses"]:
                 return dict(known)
