@@ -35,7 +35,9 @@ _OBSERVING = {
     "backends": {},
     "directions": {direction.value: {"total_bps": None} for direction in Direction},
 }
-_NO_LIMITS = {"limits": dict.fromkeys(("egress", "ingress"), {"bps": None, "packet_rate_enforced": False})}
+_NO_LIMITS = {
+    "limits": {direction.pod_word: {"bps": None, "packet_rate_enforced": False} for direction in Direction}
+}
 
 
 class Case(NamedTuple):

@@ -66,6 +66,6 @@ def peers_behind_line(first: RealNode, programs: NodePrograms, line_bps: int) ->
             batch(node, [*up_with("up0", [f"{node.address}/24"]), default_via(gateway)])
             batch(wire, [f"route add {pods} via {_SWITCH_END}"])
             network = Network(name="ptp", kind="ptp", subnet=pods)
-            containerd = stack.enter_context(joined_node(first, programs, name, node, network))
+            containerd = stack.enter_context(joined_node(first, programs, name, node, network=network))
             peers[name] = Peer(node, containerd, switch, port)
         yield peers

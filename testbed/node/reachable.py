@@ -56,13 +56,13 @@ def reachable_node(programs: NodePrograms) -> Iterator[RealNode]:
 def second_node(first: RealNode, programs: NodePrograms) -> Iterator[Containerd]:
     """Turn the wire of a reachable node into the node `worker-2`, without waiting for it. Yield its runtime."""
     batch(first.wire, [default_via(first.node.address)])
-    with joined_node(first, programs, SECOND, first.wire, NETWORKS["ptp"]) as containerd:
+    with joined_node(first, programs, SECOND, first.wire, network=NETWORKS["ptp"]) as containerd:
         yield containerd
 
 
 @contextmanager
 def joined_node(
-    first: RealNode, programs: NodePrograms, name: str, namespace: Namespace, network: Network
+    first: RealNode, programs: NodePrograms, name: str, namespace: Namespace, *, network: Network
 ) -> Iterator[Containerd]:
     """Run another node of the cluster in a namespace, without waiting for it. Yield its runtime."""
     folder = first.folder / name

@@ -1,4 +1,4 @@
-"""The README's Kubernetes section, on three real nodes behind a slow line, which pull the image from Debian's registry on loopback."""
+"""The README's Kubernetes section, on three real nodes behind a slow line, with a registry on loopback."""
 
 from __future__ import annotations
 

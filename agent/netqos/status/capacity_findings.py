@@ -58,9 +58,9 @@ def plateau_finding(direction: Direction, plateau: Plateau, *, total_bps: int) -
     return warning(
         "total-not-reached",
         direction.value,
-        f"the {direction.pod_word} total of {total} is not reached: throughput stays at {rate}{where} while packets are "
-        "lost beyond the node. If that is the link's limit, guarantees do not hold. The total is not lowered, because "
-        "one pod's own path could look the same",
+        f"the {direction.pod_word} total of {total} is not reached: throughput stays at {rate}{where} while packets "
+        "are lost beyond the node. If that is the link's limit, guarantees do not hold. The total is not lowered, "
+        "because one pod's own path could look the same",
         hint=hint,
     )
 

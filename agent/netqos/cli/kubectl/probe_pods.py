@@ -1,4 +1,4 @@
-"""The short-lived pods of `kubectl netqos check` and `measure`, which run a given Python source in the agent's image."""
+"""The short-lived pods of `kubectl netqos check` and `measure`, which run a Python source in the agent's image."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ CALM = {"loss_share": 0, "stalled_share": 0, "cpu_share": 0.1, "softirq_share": 
 
 def status(mode="observe", total=10_000, ceiling=None, modes=None):
     levels = {"L2": {"ceiling_bps": (ceiling or total) * M}}
-    directions = dict.fromkeys(("tx", "rx"), {"total_bps": total * M, "levels": levels})
+    directions = {key: {"total_bps": total * M, "levels": levels} for key in ("tx", "rx")}
     return {
         "mode": mode,
         "directions": directions,

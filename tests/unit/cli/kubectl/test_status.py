@@ -11,6 +11,7 @@ from netqos.cli.kubectl.access.client import Kubectl, name_of
 from netqos.cli.kubectl.access.kubeconfig import Context
 from netqos.cli.kubectl.commands import status
 from netqos.cli.kubectl.main import main
+from netqos.cli.older_daemons import ResponseObject
 
 
 def finding(code, severity="warning"):
@@ -40,7 +41,7 @@ def cluster(monkeypatch):
         given = nodes[name_of(agent)]
         if given is None:
             raise Unreachable("timeout")
-        direction = {"total_bps": 1, "levels": {}, "contention": False, "host_bps": None}
+        direction = ResponseObject(total_bps=1, levels={}, contention=False, host_bps=None)
         base = {"ready": True, "enabled": True, "findings": [], "backends": {}, "pods": []}
         base |= {"mode": "enforce", "observation": None, "evidence": {}}
         return {**base, "directions": {"tx": direction, "rx": direction}, **given, "command": command}
@@ -98,7 +99,7 @@ def test_observing_nodes_are_healthy_and_the_most_affected_are_described(cluster
             "unmeasured_pods": 0,
             "scope": "",
         }
-        links = {"tx": {"full_s": full_s, "shares": {"L2": 1}}}
+        links = {"tx": ResponseObject(full_s=full_s, shares={"L2": 1})}
         cluster[node] = {"mode": "observe", "observation": {**observation, "links": links}}
     cluster["e"] = {}
     assert main(["status", "--wait"]) == 0

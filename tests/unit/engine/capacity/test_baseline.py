@@ -117,7 +117,7 @@ def test_several_uplinks_share_the_baseline_until_it_is_removed():
     node = replace(NODE, uplinks=(UPLINK, replace(UPLINK, name="up1", index=3)))
     whole, tracker = composed(settings=BURSTABLE, node=node), BaselineTracker()
     for number in range(10):
-        tracker.step(whole, Direction.TX, window(number, 100), number / 2)
+        tracker.step(whole, Direction.TX, window(number, 100))
     assert tracker.limits() == {Unit(Direction.TX, ALL_UPLINKS): AppliedTotal(96 * M)}
     desired = limit_composition(whole, tracker.limits(), BURSTABLE).desired
     assert [uplink.pool_bps.tx for uplink in desired.uplinks] == [96 * M] * 2
@@ -126,5 +126,5 @@ def test_several_uplinks_share_the_baseline_until_it_is_removed():
 
     plain = composed(node=node)
     assert limit_composition(plain, tracker.limits(), SETTINGS) is plain
-    assert tracker.step(plain, Direction.TX, None, 6).after_bps == 1000 * M
+    assert tracker.step(plain, Direction.TX, window(12, 0)).after_bps == 1000 * M
     assert tracker.limits() == {}

@@ -146,7 +146,8 @@ def _headroom(rows: Sequence[Json]) -> str:
     taken = {row["node"]: bps for row in rows if row["source"] and (bps := row["ingress"]["headroom_bps"])}
     if not taken:
         return ""
-    return f"up to {rate(max(taken.values()))} of ingress stays unused on {_nodes(list(taken))}, to keep other pods fast"
+    amount, nodes = rate(max(taken.values())), _nodes(list(taken))
+    return f"up to {amount} of ingress stays unused on {nodes}, to keep other pods fast"
 
 
 def _health(answer: Json) -> str:

@@ -75,8 +75,9 @@ def _rates(readings: Readings, number: int, direction: Direction) -> _Rates:
     loads = [by_step[number] for by_step in readings.loads.values()]
     own_bps = sum(load["rate_bps"] for load in loads)
     if own_bps < MIN_LOAD_BPS:
+        peers = " and ".join(readings.steps[number].peers)
         raise Problem(
-            f"small requests pass, but almost no {direction.pod_word} with {' and '.join(readings.steps[number].peers)}",
+            f"small requests pass, but almost no {direction.pod_word} with {peers}",
             hint="check the MTU of the pod network, and whether a flood fills the link",
         )
     loss_share = sum(load["loss_share"] * load["rate_bps"] for load in loads) / own_bps
