@@ -112,14 +112,14 @@ static __always_inline void set_rates(struct point *point, const struct policy *
 	}
 }
 
-/* Recompute a point's rates, and return 0. */
+/* Recompute a point's rates if that is due, and return 0. */
 VERIFIED_ONCE int lend(__u32 point_index, __s64 now)
 {
 	const struct headroom *headroom = element(&nq_headroom, point_index);
 	const struct policy *policy = element(&nq_policies, point_index);
 	struct point *point = element(&nq_points, point_index);
 
-	if (headroom && policy && point)
+	if (headroom && policy && point && now >= ONCE(point->due))
 		set_rates(point, policy, now < headroom->expires ? headroom->rate : 0, now);
 	return 0;
 }

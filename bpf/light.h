@@ -37,7 +37,7 @@ static __always_inline bool conforms(struct bucket *bucket, __s64 now, __u32 byt
 }
 
 /* Count a pod's data packet, and check whether it may skip the other pods' part of its level's backlog. */
-VERIFIED_ONCE int is_light(__u32 point_index, __u32 level_number, __u32 queue_index, __u32 bytes, __s64 now)
+static __always_inline bool is_light(__u32 point_index, __u32 level_number, __u32 queue_index, __u32 bytes, __s64 now)
 {
 	const struct policy *policy = element(&nq_policies, point_index);
 	struct point *point = element(&nq_points, point_index);

@@ -45,9 +45,18 @@ struct packet {
 	bool is_within_minimum;
 	bool may_overtake; /* it need not leave after its slot's earlier packets */
 	bool must_wait;    /* ingress whose ACKs cannot be held, so that MODE_HOLD works like MODE_EDT */
+	__u8 padding[3];
 	__s64 now;
 	__s64 horizon;
 };
+
+/* A packet without its horizon, as scalars for a VERIFIED_ONCE function. */
+union packet_words {
+	struct packet packet;
+	__u64 words[4];
+};
+
+_Static_assert(__builtin_offsetof(struct packet, horizon) == 4 * sizeof(__u64), "a field is outside the words");
 
 /* Return a slot's settings. A rule's slot stands for its pod in the other direction, and a deleted slot is unknown. */
 static __always_inline struct slot *resolve(__u32 *number, enum direction direction)
@@ -188,8 +197,6 @@ static __always_inline __s64 enter_level(const struct packet *packet, const stru
 
 	if (!point || !sharer)
 		return 0;
-	if (now >= ONCE(point->due))
-		lend(point_index, now);
 	level = &point->levels[level_index(number)];
 	cost = ONCE(point->cost[level_index(number)]);
 	time = time_of(packet->bytes + packet->added_bytes, cost);
@@ -274,6 +281,21 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 	return max(max(rule_wait, own_wait), level_wait);
 }
 
+/* Older verifiers would follow admit() anew from every way to classify a packet, and come near their limit. */
+VERIFIED_ONCE __s64 admit_words(__u32 point_index, __u64 first, __u64 second, __u64 third, __u64 fourth)
+{
+	union packet_words copy = { .words = { first, second, third, fourth } };
+	__u32 index = index_of(copy.packet.slot, point_index & 1);
+	const struct policy *policy = element(&nq_policies, point_index);
+	const struct slot *slot = element(&nq_slots, index);
+	struct queue *queue = element(&nq_queues, index);
+
+	if (!policy || !slot || !queue)
+		return 0;
+	copy.packet.horizon = policy->horizon;
+	return admit(&copy.packet, policy, point_index, slot, ONCE(slot->level), queue);
+}
+
 /* Return the packet's departure time, or 0 for now. A slot's data keeps its order; ACKs and control frames need not. */
 static __always_inline __s64 departure(const struct packet *packet, struct queue *queue, __s64 wait)
 {
@@ -339,13 +361,19 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	}
 	mode = policy->mode;
 	if (mode != MODE_OFF) {
+		union packet_words copy;
+
 		packet->now = bpf_ktime_get_ns();
 		packet->horizon = policy->horizon;
 		packet->segments = segments;
 		if (direction == TX && (packet->slot == SLOT_HOST || packet->slot == SLOT_CRITICAL) && !packet->is_ack)
 			packet->is_within_minimum = packet->may_overtake =
 				is_thin_flow(skb, policy, &queue->minimum, packet->now);
-		wait = admit(packet, policy, point_index, slot, level, queue);
+		/* Not within admit(), because the frames of nested calls may take only 512 bytes together. */
+		if (policy->total && !packet->skips_level)
+			lend(point_index, packet->now);
+		copy.packet = *packet;
+		wait = admit_words(point_index, copy.words[0], copy.words[1], copy.words[2], copy.words[3]);
 	}
 	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
 		__s64 leave = departure(packet, queue, wait);
