@@ -21,7 +21,7 @@ from testbed.node.realnode import wait_until
 
 M = 10**6
 LINE_BPS, SLOW_BPS = 60 * M, 20 * M
-BLOCK = f"""table ip policy {{
+BLOCK = f"""table ip deny {{
     chain forward {{
         type filter hook forward priority 0;
         tcp dport {PORT} drop
