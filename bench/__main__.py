@@ -171,6 +171,7 @@ WITH_CASES = (
     "edge-cost",
     "harm",
     "host-connections",
+    "measure",
     "onset",
     "service",
 )
