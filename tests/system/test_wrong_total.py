@@ -9,6 +9,8 @@ import pytest
 from bench.burst import set_line
 from bench.line import add_line
 from bench.measure import Case, measured
+from netqos.host.network.loss_counter import LossCounter
+from netqos.linux.nftables import Nftables
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import netqosctl, running, workload
@@ -180,3 +182,17 @@ def test_measure_finds_the_rate_of_the_whole_uplink(case):
         assert found == [("link", pytest.approx(case.line_bps, rel=0.05))] * 2
 
     assert_unless_stalled(check)
+
+
+@pytest.mark.kernel("vxlan")
+@pytest.mark.parametrize("direction", Direction)
+def test_losses_are_counted_on_an_overlay(direction):
+    with Rig(("batch",), network=replace(NETWORKS["vxlan-masquerade"], hop=True)) as rig:
+        add_line(rig, LINE_BPS)
+        with rig.node.entered():
+            nft = Nftables()
+        with contextlib.closing(nft):
+            counter, pod = LossCounter(nft), rig.pod("batch")
+            assert counter.arm([rig.uplink])
+            with batch_job(Job(8, is_upload=direction is Direction.TX), [pod], rig.remote):
+                wait_until(lambda: counter.read()[direction].get(pod.address), timeout_s=5)
