@@ -123,7 +123,7 @@ def _level(
     yield Sample("netqos_level_current_ceiling_bits_per_second", labels, current)
     measured = [view.observation.links[direction]] if view.observation else decisions
     if view.observation is None or view.observation.links[direction].has_levels:
-        rate_bps = sum(each.rates_bps[level] for each in measured)
+        rate_bps = sum(source.rates_bps[level] for source in measured)
         yield Sample("netqos_level_rate_bits_per_second", labels, rate_bps)
         yield Sample("netqos_level_sent_bytes", labels, view.rates.sent_bytes(direction, level))
     yield Sample("netqos_level_backlogged", labels, any(one.backlogged[level] for one in decisions))

@@ -21,6 +21,8 @@ NAME = "netqos-check"
 LIFETIME_S = 600
 """Ends the pods of a command that was killed."""
 START_S = 120.0
+APPLY_S = 15.0
+"""The time for an agent to learn of a pod or of its change."""
 
 _RUN_PROBE = ("python3", "-I", "-c", "import os; exec(os.environ['NETQOS_PROBE'])")
 _ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

@@ -150,7 +150,7 @@ def _is_stuck(windows: Sequence[Window], policy: PathPolicy) -> bool:
     signals = summarize(windows)
     if not _is_in_range(signals.sum_bps, policy):
         return False
-    is_pinned = _is_pinned(windows, signals.sum_bps)
+    is_pinned = is_flat(windows, signals.sum_bps, spread=FLAT)
     if _are_losses_shared(windows):
         return is_pinned or signals.median_trading <= COMPETING_VARIANCE_RATIO
     # Without losses, the only evidence is that the levels' rates vary at each other's expense.
@@ -158,8 +158,9 @@ def _is_stuck(windows: Sequence[Window], policy: PathPolicy) -> bool:
     return is_pinned and is_competing and _are_levels_of_different_namespaces(windows)
 
 
-def _is_pinned(windows: Sequence[Window], median_bps: int) -> bool:
-    flat = sum(abs(window.sum_bps - median_bps) <= FLAT * median_bps for window in windows)
+def is_flat(windows: Sequence[Window], median_bps: int, *, spread: float) -> bool:
+    """Return whether three quarters of a full set of windows are within the fraction `spread` of their median."""
+    flat = sum(abs(window.sum_bps - median_bps) <= spread * median_bps for window in windows)
     return 4 * flat >= 3 * MAX_WINDOWS
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from netqos.engine.capacity.baseline import is_near
+from netqos.engine.capacity.baseline import is_flat, is_near
 from netqos.engine.capacity.estimator import COUNT_LOSSES_EVERY_S, COUNT_LOSSES_S
 from netqos.engine.capacity.signals import Window
 from netqos.engine.capacity.state import (
@@ -86,11 +86,9 @@ def step(state: PlateauState, window: Window, *, total_bps: int, baseline_bps: i
     if state.found is not None and rate_bps > CLEAR_ABOVE * state.found.rate_bps:
         state = replace(state, found=None)
     is_at_baseline = is_near(rate_bps, baseline_bps)
-    is_flat = (
-        4 * sum(abs(recent.sum_bps - rate_bps) <= FLAT * rate_bps for recent in windows) >= 3 * MAX_WINDOWS
-    )
+    is_steady = is_flat(windows, rate_bps, spread=FLAT)
     can_be_limit = is_at_baseline or rate_bps >= NEAR_HIGHEST * state.highest_bps
-    if not (is_flat and can_be_limit and MIN_TOTAL_BPS <= rate_bps < REPORT_BELOW * total_bps):
+    if not (is_steady and can_be_limit and MIN_TOTAL_BPS <= rate_bps < REPORT_BELOW * total_bps):
         return replace(state, since_s=None, lossy_at_s=())
     return _extend(state, Plateau(rate_bps=rate_bps, is_at_baseline=is_at_baseline, seen_s=window.at_s))
 

@@ -9,7 +9,7 @@ from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.kubectl.access.client import Forbidden, Kubectl
 from netqos.cli.kubectl.commands.check import probe, verdicts
-from netqos.cli.kubectl.probe_pods import ProbePods
+from netqos.cli.kubectl.probe_pods import APPLY_S, ProbePods
 from netqos.cli.output.decisions import short
 from netqos.cluster.model.documents import text
 from netqos.koordinator.annotations import NET_QOS_CLASS
@@ -17,7 +17,6 @@ from netqos.model.levels import Direction
 
 FIRST_LIMIT_BPS, SECOND_LIMIT_BPS = 10_000_000, 5_000_000
 """The second is lower, so that a limit which stays as it was fails."""
-APPLY_S = 15.0
 
 _MIN_UNLIMITED_BPS = verdicts.HEADROOM * FIRST_LIMIT_BPS
 _DIRECTIONS = {direction.pod_word: direction for direction in Direction}

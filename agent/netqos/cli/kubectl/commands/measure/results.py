@@ -107,7 +107,7 @@ def _settings(readings: Readings, direction: Direction, rates: _Rates) -> Iterat
     )
     reached = REACHED if is_exact else ROUGHLY_REACHED
     # The capacity estimator can lower the total during the load.
-    before, after = (each["directions"][direction.value] for each in (readings.before, status))
+    before, after = readings.before["directions"][direction.value], status["directions"][direction.value]
     if is_enforcing and after["total_bps"] and after["levels"]["L2"]["ceiling_bps"] is not None:
         total_bps = min(before["total_bps"] or math.inf, after["total_bps"])
         headroom_bps = readings.headroom_bps if direction is Direction.RX else 0

@@ -17,13 +17,12 @@ from netqos.cli.kubectl.access.client import Forbidden, name_of
 from netqos.cli.kubectl.commands.check.probe import PORT
 from netqos.cli.kubectl.commands.measure import traffic
 from netqos.cli.kubectl.commands.measure.schedule import Step
-from netqos.cli.kubectl.probe_pods import LIFETIME_S, ProbePods, Program, probe_pods
+from netqos.cli.kubectl.probe_pods import APPLY_S, LIFETIME_S, ProbePods, Program, probe_pods
 from netqos.cli.kubectl.session import Session
 from netqos.cluster.model.documents import text
 from netqos.koordinator.annotations import NET_QOS_CLASS
 from netqos.model.levels import Direction, Level
 
-APPLY_S = 15.0
 START_DELAY_S = 2.0
 """The time for all commands to reach their pods, in addition to twice what the last one took."""
 _SPARE_S = 3 * traffic.TIMEOUT_S
