@@ -219,9 +219,11 @@ class CapacityMonitor:
     def _is_idle(self, context: DecisionContext) -> bool:
         policy = self._policies.get(context.decision.unit)
         used_bps = sum(context.decision.rates_bps) + context.state.room.kept_bps
-        uplinks = len(self._composition.desired.uplinks) if self._composition else 1
+        composed = self._composition
+        node_bps = used_bps * (len(composed.desired.uplinks) if composed else 1)
+        may_be_baseline = composed and composed.baseline_bps and 2 * node_bps > composed.baseline_bps
         # A baseline or a slow line can be so far below the total that the estimator would call it idle.
-        if not plateau.is_idle(used_bps * uplinks):
+        if may_be_baseline or not plateau.is_idle(node_bps):
             return False
         return policy is not None and used_bps < estimator.IDLE * policy.total_bps
 

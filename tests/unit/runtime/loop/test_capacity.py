@@ -105,6 +105,20 @@ async def test_headroom_counts_as_traffic_at_the_limit(headroom_mbps, is_probed)
     assert bool(view.steps) is is_probed
 
 
+@pytest.mark.parametrize(
+    ("baseline_bps", "rate_bps", "is_discarded"),
+    [(None, 4 * M, True), (None, 6 * M, False), (4 * M, 4 * M, False), (4 * M, 1 * M, True)],
+)
+async def test_traffic_that_may_be_at_a_baseline_or_a_slow_line_is_not_discarded_as_idle(
+    baseline_bps, rate_bps, is_discarded
+):
+    capacity = Harness().capacity
+    capacity.tick((ground(PerLevel(0, 0, 0), waits=False),))
+    await capacity.process_window(replace(COMPOSED, baseline_bps=baseline_bps), no_counters)
+    capacity.tick((ground(PerLevel(0, 0, rate_bps), waits=False),))
+    assert capacity._discard_idle_ticks() is is_discarded
+
+
 async def test_a_limit_is_probed_confirmed_persisted_and_reported() -> None:
     harness = Harness()
     await harness.pass_time(3, STARVED, waits=False)
