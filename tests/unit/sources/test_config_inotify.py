@@ -16,7 +16,8 @@ import pytest
 
 from netqos.host.clock import SystemClock
 from netqos.sources.base import Snapshot
-from netqos.sources.config import ConfigSource, FileTiming, FolderWatch
+from netqos.sources.config import ConfigSource, FileTiming
+from netqos.sources.folder_watch import FolderWatch
 from netqos.sources.last_good import Configuration
 
 # Polling is too slow for the tests' deadline, so only an inotify event can deliver a change.
@@ -176,7 +177,7 @@ def test_recreated_folder_is_watched_again(
 LIMITED = """
 import sys
 from pathlib import Path
-from netqos.sources.config import FolderWatch
+from netqos.sources.folder_watch import FolderWatch
 Path("/proc/sys/user", sys.argv[1]).write_text("0")
 watch = FolderWatch(lambda: None)
 print(watch.set_folders([Path(sys.argv[2])]))
