@@ -14,6 +14,7 @@ from netqos.engine.control.reasons import DecisionContext, ExplainedDecision
 from netqos.errors import Rejected
 from netqos.host.clock import Clock
 from netqos.koordinator.pod_findings import limit_findings
+from netqos.linux import bpf
 from netqos.model.composed import Composition
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
@@ -108,6 +109,7 @@ class RunningAgent:
             mode=reconciler.mode.mode,
             mode_source=reconciler.mode.source,
             observation=observation,
+            counting_programs=tuple(sorted(bpf.UNLISTED)),
         )
 
     def history(self) -> tuple[ExplainedDecision, ...]:

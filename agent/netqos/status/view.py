@@ -185,6 +185,7 @@ class AgentView:
     backend_reason: str = ""
     mode_source: str = "file"
     observation: Observation | None = None
+    counting_programs: tuple[int, ...] = ()
 
 
 def round_down_bps(bps: int) -> int:

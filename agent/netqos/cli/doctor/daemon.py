@@ -15,6 +15,7 @@ from netqos.cli.local import NoSuchFile, all_backends, load_settings, load_setti
 from netqos.cli.output.format import count
 from netqos.errors import NetqosError, Rejected
 from netqos.host.network.links import LinkReport
+from netqos.linux import bpf
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.health import error
 from netqos.model.levels import Direction, PerDirection, PerLevel
@@ -77,6 +78,12 @@ def daemon(client: StatusClient) -> list[Check]:
             fail("daemon", f"it reports {count(len(errors), 'error')}", "netqosctl status shows them")
         )
     return checks
+
+
+def ignore_counting_programs(client: StatusClient) -> None:
+    """Keep the daemon's counting programs from passing for foreign ones. Their names take CAP_SYS_ADMIN to read."""
+    with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
+        bpf.UNLISTED.update(client.get("/v1/node")["counting_programs"])
 
 
 def backend_choice(settings: Settings, links: LinkReport) -> tuple[list[Check], tuple[str, ...]]:

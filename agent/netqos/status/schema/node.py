@@ -191,7 +191,10 @@ class UplinkWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeWire:
-    """The node's desired state. Until every source has synced, `complete` is false and changes may be deferred."""
+    """The node's desired state. Until every source has synced, `complete` is false and changes may be deferred.
+
+    `counting_programs` has the ids of the BPF programs with which the daemon verifies the pods' traffic.
+    """
 
     node: str
     enabled: bool
@@ -200,3 +203,4 @@ class NodeWire:
     directions: dict[NodeDirection, DirectionWire]
     critical_cgroups: list[str]
     findings: list[FindingWire]
+    counting_programs: list[int]
