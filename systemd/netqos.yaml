@@ -179,6 +179,7 @@ paths:
   socket: /run/netqos/netqosd.sock       # the status socket
   state: /var/lib/netqos                 # persistent state
   cgroup: /sys/fs/cgroup                 # where the cgroup tree is mounted
+  cniResults: /var/lib/cni/results       # the container runtime's CNI results, which give a starting pod's address
 
 # Prometheus metrics, /healthz and /readyz over HTTP; null switches them off.
 metrics:

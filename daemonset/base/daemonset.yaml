@@ -125,6 +125,9 @@ spec:
             # Not at /sys/fs/bpf, where the runtimes' AppArmor profiles deny writes.
             - name: bpffs
               mountPath: /run/bpffs
+            - name: cni-results
+              mountPath: /var/lib/cni/results
+              readOnly: true
       volumes:
         - name: config
           configMap:
@@ -153,3 +156,7 @@ spec:
           hostPath:
             path: /sys/fs/bpf
             type: Directory
+        - name: cni-results
+          hostPath:
+            path: /var/lib/cni/results
+            type: DirectoryOrCreate

@@ -53,6 +53,9 @@ podLabels: {}
 env: []
 # Host directories for another backend: [{name: mine, path: /var/lib/mine}]. The terway backend's is always mounted.
 hostFolders: []
+# The host's folder of CNI results, mounted read-only. With it, a pod is shaped from its start, and not only once the
+# kubelet has reported its address. "" drops the mount.
+cniResults: /var/lib/cni/results
 
 # Port for metrics and probes, on the pod's address. Overrides `config.metrics.listen`, which must not be null.
 metricsPort: 9469

@@ -122,3 +122,21 @@ def eventually_refused(api: Api, node: str, body: Document) -> None:
         assert time.monotonic() < end_s, "another Node was written"
         time.sleep(0.2)
     assert "the Node on which it runs" in error
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [({}, ["/var/lib/cni/results"]), ({"cniResults": "/var/cni"}, ["/var/cni"]), ({"cniResults": ""}, [])],
+)
+def test_the_cni_results_are_mounted_read_only_where_the_daemon_reads_them(renderer, values, expected):
+    (daemonset,) = (
+        found for found in helm(renderer, "netqos-system", values) if found["kind"] == "DaemonSet"
+    )
+    pod = daemonset["spec"]["template"]["spec"]
+    mounts = [mount for mount in pod["containers"][0]["volumeMounts"] if mount["name"] == "cni-results"]
+    assert [
+        volume["hostPath"]["path"] for volume in pod["volumes"] if volume["name"] == "cni-results"
+    ] == expected
+    assert mounts == [{"name": "cni-results", "mountPath": "/var/lib/cni/results", "readOnly": True}] * len(
+        expected
+    )

@@ -69,7 +69,8 @@ class DesiredPod:
 
     `name` is `namespace/name`. `addresses` never contains a node address, so a host-network pod is matched by cgroup
     only. See `PodFacts` for `inner_cgroups`. `packet_rates` are in packets per second. `burst_bytes` may pass above the
-    limit after a pause, and are set only where there is a limit.
+    limit after a pause, and are set only where there is a limit. A pod that `is_starting` has its network, but its
+    runtime may still be building a sandbox around it.
     """
 
     uid: PodUid
@@ -84,6 +85,7 @@ class DesiredPod:
     host_network: bool = False
     packet_rates: PerDirection[int | None] = NO_LIMITS
     burst_bytes: PerDirection[int | None] = NO_LIMITS
+    is_starting: bool = False
 
     @property
     def is_limited(self) -> bool:
@@ -122,6 +124,9 @@ class DesiredState:
     `overloading_pods` is 0 unless downloads have lately kept losing packets although headroom was taken. A backend
     should then slow their senders by delay rather than by drops. It counts the busiest pods of L1 and L2, up to
     `MAX_OVERLOADING_PODS`.
+
+    `is_leaving` is set just before a backend is emptied, if its successor needs the uplinks' root qdiscs. A backend
+    that can keep the limits without them should then restore the original ones.
     """
 
     enabled: bool
@@ -137,6 +142,7 @@ class DesiredState:
     limits_within_node: bool = False
     host_ingress: Level | None = None
     overloading_pods: int = 0
+    is_leaving: bool = False
 
     @property
     def is_idle(self) -> bool:
@@ -144,6 +150,11 @@ class DesiredState:
         return not self.enabled and not any(
             pod.is_held(direction) for pod in self.pods for direction in Direction
         )
+
+    @property
+    def lacks_uplink(self) -> bool:
+        """Whether there is something to enforce, but no route or setting names an uplink. Objects then stay."""
+        return not (self.is_idle or self.uplinks or self.missing_uplinks)
 
 
 UNSHAPED = DesiredDirection(total_bps=None, levels=None)

@@ -120,6 +120,7 @@ class PodFacts:
     the inode of the cgroup v2 directory, None until that exists. `inner_cgroups` lists (path, id) of the child
     cgroups on hosts where only those can be matched (`netqos.host.cgroups.hierarchy`). `kubernetes_qos` is None if
     neither status nor spec determines it. The `direct_*` fields hold a workload's configured level, limits and rules.
+    A pod `is_starting` while its addresses come from the CNI's result, because the kubelet has not reported them.
     """
 
     uid: PodUid
@@ -141,6 +142,7 @@ class PodFacts:
     direct_bursts: PerDirection[int | None] = NO_LIMITS
     direct_rules: PerDirection[tuple[Rule, ...]] = field(default=PerDirection(tx=(), rx=()))
     findings: tuple[Finding, ...] = ()
+    is_starting: bool = False
 
     @property
     def full_name(self) -> str:

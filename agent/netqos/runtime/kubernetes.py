@@ -239,6 +239,7 @@ class KubeSources:
                 log.exception("kubernetes_inputs_failed")
             self._changed.wait(RECHECK_S)
             self._changed.clear()
+        self._feeds.cni_results.close()
 
     def _combine_snapshots(self) -> None:
         snapshot = self._feeds.newest()

@@ -84,6 +84,7 @@ def assemble(config: Config) -> Settings:
             socket=config.paths.socket,
             state=config.paths.state,
             cgroup=config.paths.cgroup,
+            cni_results=config.paths.cni_results,
         ),
         metrics_listen=config.metrics.listen,
         log=LogSettings(level=config.log.level, format=config.log.format),

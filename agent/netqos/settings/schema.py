@@ -224,6 +224,10 @@ class PathsSection(Section):
     )
     state: Directory = Field(default=str(_PATHS.state), description="The folder for persistent state.")
     cgroup: Directory = Field(default=str(_PATHS.cgroup), description="Where the cgroup tree is mounted.")
+    cni_results: Directory = Field(
+        default=str(_PATHS.cni_results),
+        description="The container runtime's CNI results, which give a starting pod's address.",
+    )
 
 
 class MetricsSection(Section):

@@ -108,21 +108,23 @@ class CustomKind:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathSettings:
-    """The locations of the published files, the status socket, the state and the cgroup mount."""
+    """The locations of the published files, the status socket, the state, the cgroup mount and the CNI's results."""
 
     net: PurePosixPath = PurePosixPath("/var/run/koordinator/net")
     socket: PurePosixPath = PurePosixPath("/run/netqos/netqosd.sock")
     state: PurePosixPath = PurePosixPath("/var/lib/netqos")
     cgroup: PurePosixPath = PurePosixPath("/sys/fs/cgroup")
+    cni_results: PurePosixPath = PurePosixPath("/var/lib/cni/results")
 
 
-def path_settings(*, net: str, socket: str, state: str, cgroup: str) -> PathSettings:
+def path_settings(*, net: str, socket: str, state: str, cgroup: str, cni_results: str) -> PathSettings:
     """Build `PathSettings` from absolute path strings."""
     return PathSettings(
         net=PurePosixPath(net),
         socket=PurePosixPath(socket),
         state=PurePosixPath(state),
         cgroup=PurePosixPath(cgroup),
+        cni_results=PurePosixPath(cni_results),
     )
 
 

@@ -243,7 +243,7 @@ def _is_misnamed_config(file_path: Path) -> bool:
 
 def _read_text(name: str, file_path: Path) -> str | Finding:
     try:
-        content = _read_bytes(file_path)
+        content = read_regular_file(file_path, MAX_FILE_BYTES + 1)
     except (OSError, NotAFile) as problem:
         return open_error_finding(file_path, problem)
     if len(content) > MAX_FILE_BYTES:
@@ -255,15 +255,15 @@ def _read_text(name: str, file_path: Path) -> str | Finding:
     return empty(name) if _is_blank(text) else text
 
 
-def _read_bytes(path: Path) -> bytes:
-    """Read up to one byte over the size limit. Raise `NotAFile` unless the path is a regular file."""
+def read_regular_file(path: Path, max_bytes: int) -> bytes:
+    """Read the start of a file without blocking. Raise `NotAFile` unless the path is a regular file."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY)
     try:
         mode = os.fstat(descriptor).st_mode
         if not stat.S_ISREG(mode):
             raise NotAFile(mode)
         with os.fdopen(descriptor, "rb", closefd=False) as file:
-            return file.read(MAX_FILE_BYTES + 1)
+            return file.read(max_bytes)
     finally:
         os.close(descriptor)
 

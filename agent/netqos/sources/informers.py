@@ -20,6 +20,7 @@ from netqos.model.health import Finding, error, info, warning
 from netqos.model.inputs import Freshness, PodFacts, SourceState, Toggle
 from netqos.settings.values import Settings
 from netqos.sources.checkpoint import KubeCheckpoint
+from netqos.sources.cni_results import CniResults
 from netqos.sources.kubelet import NOT_POLLED, Kubelet
 from netqos.sources.pods import CgroupLocator, add_earlier_pods, merge, resolve_address_conflicts
 from netqos.telemetry.logs import get_logger
@@ -172,6 +173,7 @@ class NodeInformers:
         self._own_addresses = own_addresses
         self._changed = changed
         self._locator = CgroupLocator(Cgroups(Path(settings.paths.cgroup)))
+        self.cni_results = CniResults(Path(settings.paths.cni_results), changed)
         self._pace = pace
         self._versions = (
             checkpoints.versions(WATCHED) if checkpoints is not None else dict.fromkeys(WATCHED, ANY_VERSION)
@@ -233,9 +235,10 @@ class NodeInformers:
             self.known_pods = merged
         listed = self.known_pods if nodes else add_earlier_pods(merged or (), self.known_pods)
         settled = resolve_address_conflicts(listed, node_addresses=self._own_addresses())
+        started = self.cni_results.add_addresses(settled, node_addresses=self._own_addresses())
         lists = {PODS: merged, NODESLO: slos, NODE: nodes}
         return KubeInputs(
-            pods=self._locator.locate(settled, now_s=self._clock.monotonic()),
+            pods=self._locator.locate(started, now_s=self._clock.monotonic()),
             slo=slos[-1] if slos else None,
             node=nodes[-1] if nodes else None,
             responded=frozenset(name for name, items in lists.items() if items is not None),

@@ -100,6 +100,11 @@ auto
 {{- $folder -}}
 {{- end -}}
 
+{{/* The values of an older release lack the key. */}}
+{{- define "netqos.cniResults" -}}
+{{- if hasKey .Values "cniResults" }}{{ .Values.cniResults }}{{ else }}/var/lib/cni/results{{ end -}}
+{{- end -}}
+
 {{- define "netqos.configItems" -}}
 - key: netqos.yaml
   path: netqos.yaml

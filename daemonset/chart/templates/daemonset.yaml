@@ -148,6 +148,11 @@ spec:
             - name: bpffs
               mountPath: /run/bpffs
             {{- end }}
+            {{- if include "netqos.cniResults" . }}
+            - name: cni-results
+              mountPath: {{ ((.Values.config).paths).cniResults | default "/var/lib/cni/results" | quote }}
+              readOnly: true
+            {{- end }}
             {{- with include "netqos.podNamespaces" . }}
             - name: pod-namespaces
               mountPath: {{ quote . }}
@@ -196,6 +201,12 @@ spec:
           hostPath:
             path: /sys/fs/bpf
             type: Directory
+        {{- end }}
+        {{- with include "netqos.cniResults" . }}
+        - name: cni-results
+          hostPath:
+            path: {{ quote . }}
+            type: DirectoryOrCreate
         {{- end }}
         {{- with include "netqos.podNamespaces" . }}
         - name: pod-namespaces

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from netqos.cli.commands.base import DONE, FAILED, Call
-from netqos.cli.doctor import daemon, firewall, host, network
+from netqos.cli.doctor import cni_results, daemon, firewall, host, network
 from netqos.cli.doctor.check import Check, Host, Verdict, unknown
 from netqos.cli.output.screen import Screen, Span
 from netqos.runtime.backend_choice import EBPF
@@ -36,6 +36,7 @@ def examine(call: Call, where: Host) -> list[Check]:
     """Run the checks in order. One that raises is reported as unknown."""
     checks, settings = daemon.configuration(call.arguments.config)
     checks = [*host.versions(where), *checks]
+    daemon.ignore_counting_programs(call.client)
     found, links = network.uplinks(settings)
     chosen, names = daemon.backend_choice(settings, links)
     settings = replace(settings, backends=names)
@@ -49,6 +50,7 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("kernel options", lambda: host.kernel_options(where, uses_ebpf=uses_ebpf)),
         (firewall.NAME, lambda: firewall.saved_tables(where)),
         ("cgroups", lambda: host.cgroups(where, Path(settings.paths.cgroup))),
+        (cni_results.NAME, lambda: cni_results.check(where, settings)),
         ("uplinks", lambda: found),
         ("backends", lambda: [*chosen, *daemon.backends(settings, links)]),
         ("qdiscs", network.qdiscs),

@@ -117,6 +117,7 @@ def _desired(pod: ResolvedPod, claimed: AssignedAddresses, rules: Rules) -> Desi
         host_network=facts.host_network,
         packet_rates=pod.packet_rates.map(lambda rate: rate.value),
         burst_bytes=pod.bursts.map(lambda burst: burst.value),
+        is_starting=facts.is_starting,
     )
 
 
