@@ -18,7 +18,7 @@ def subject_of(pod: DesiredPod) -> str:
 
 
 def is_matched_by_address(pod: DesiredPod) -> bool:
-    """Check whether a workload has addresses of its own. Any other is matched by its cgroup."""
+    """Check whether a workload has addresses of its own. One on the host network is matched by its cgroup."""
     return bool(pod.addresses) and not pod.host_network
 
 
@@ -54,7 +54,8 @@ class Claims:
 
 def pending(pod: DesiredPod) -> Finding:
     """Report a workload that nothing identifies yet."""
-    message = "pod has no IP address or cgroup v2 yet; its traffic is not classified"
+    missing = "cgroup v2" if pod.host_network else "IP address"
+    message = f"pod has no {missing} yet; its traffic is not classified"
     return info("pending", subject_of(pod), message)
 
 

@@ -115,11 +115,12 @@ def _by_addresses(workload: WorkloadSettings, own_addresses: frozenset[str]) -> 
 def _by_cgroup(workload: WorkloadSettings, cgroups: Cgroups, units: Mapping[str, CgroupPath]) -> PodFacts:
     path = units.get(workload.match.unit) if workload.match.unit is not None else workload.match.cgroup
     found = cgroups.locate(path) if path is not None else None
+    is_elsewhere = found is not None and cgroups.is_elsewhere(found.path)
     return _facts(
         workload,
         cgroup=found or (Cgroup(path=workload.match.cgroup, id=None) if workload.match.cgroup else None),
-        host_network=True,
-        findings=_cgroup_findings(workload, cgroups, found),
+        host_network=not is_elsewhere,
+        findings=_cgroup_findings(workload, cgroups, found, is_elsewhere=is_elsewhere),
     )
 
 
@@ -149,7 +150,9 @@ def _facts(
     )
 
 
-def _cgroup_findings(workload: WorkloadSettings, cgroups: Cgroups, found: Cgroup | None) -> Iterator[Finding]:
+def _cgroup_findings(
+    workload: WorkloadSettings, cgroups: Cgroups, found: Cgroup | None, *, is_elsewhere: bool
+) -> Iterator[Finding]:
     subject, selector = f"workload {workload.name}", _cgroup_selector(workload)
     if not cgroups.tells_packets():
         yield warning(
@@ -165,7 +168,7 @@ def _cgroup_findings(workload: WorkloadSettings, cgroups: Cgroups, found: Cgroup
             f"{selector} does not exist yet; its traffic is not classified until it runs",
             hint=f"start {selector}, or correct the name; `systemd-cgls` lists the running units",
         )
-    elif cgroups.is_elsewhere(found.path):
+    elif is_elsewhere:
         yield warning(
             "workload-in-another-namespace",
             subject,

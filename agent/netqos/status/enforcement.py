@@ -225,6 +225,9 @@ class Enforcement:
             return Verdict(obstacle="no uplink is known")
         if not pod.addresses and pod.cgroup is None:
             return Verdict(obstacle="the pod has no IP address or cgroup yet")
+        # A packet loses its cgroup when it leaves the pod's network namespace.
+        if not pod.addresses and not pod.host_network:
+            return Verdict(obstacle="it has a network namespace of its own, and no known IP address")
         evidence = evidence_of(self.view, pod.uid, direction)
         denials = (
             dict.fromkeys(capable, evidence.detail) if evidence.verdict is TrafficVerdict.BYPASSED else {}

@@ -45,7 +45,7 @@ def add_lookups(desired: DesiredState, layout: Layout) -> None:
 
 
 def _cgroup_problem(pod: DesiredPod) -> Finding | None:
-    if pod.cgroup is None:
+    if pod.cgroup is None or not pod.host_network:
         return pending(pod)
     if pod.cgroup_id is None:
         return warning(

@@ -83,6 +83,8 @@ def _claim_pod(claims: Ownership, pod: DesiredPod, support: CgroupMatchSupport) 
     if identity.is_matched_by_address(pod):
         for address in claims.identities.addresses(pod):
             claims.owners[ElementKey(ADDRESS_MAPS[Direction.TX, 6 if ":" in address else 4], address)] = owner
+    elif not pod.host_network:
+        claims.findings.append(identity.pending(pod))
     elif pod.cgroup is not None and support.net_classes is not None:
         _claim_net_class(claims, pod.cgroup, support.net_classes, owner=owner, subject=subject)
     elif pod.cgroup is None or pod.cgroup_id is None:

@@ -140,7 +140,7 @@ def test_a_workload_in_another_pid_namespace_is_reported(host: FakeHost) -> None
 def test_a_workload_in_another_network_namespace_is_reported(host: FakeHost) -> None:
     host.run("/machine.slice/web.scope/payload", 77, network=2)
     (found,) = WorkloadFacts().look((workload(unit="web.scope"),), host.cgroups(), own_addresses=OWN)
-    assert found.cgroup == "/machine.slice/web.scope"
+    assert (found.cgroup, found.host_network) == ("/machine.slice/web.scope", False)
     assert codes(found) == ["workload-in-another-namespace"]
 
 

@@ -167,6 +167,12 @@ def test_findings_with_a_workload_subject_are_matched() -> None:
     assert Enforcement(with_tc(finding)).limit(WEB, TX) == Verdict(obstacle="tc: no")
 
 
+def test_a_cgroup_identifies_only_a_pod_on_the_host_network():
+    enforcement, pod = Enforcement(with_tc()), replace(WEB, addresses=(), cgroup="/kubepods/web")
+    assert enforcement.limit(pod, TX).by == enforcement.level(pod, RX).by == ()
+    assert enforcement.limit(replace(pod, host_network=True), TX) == BY_TC
+
+
 def test_a_pod_without_address_or_cgroup_is_not_enforced() -> None:
     obstacle = Verdict(obstacle="the pod has no IP address or cgroup yet")
     enforcement = Enforcement(with_tc())

@@ -60,7 +60,8 @@ def layout(desired=NODE, network=ROUTED, *, has_fq=True, observed=None, **given)
 def step(desired, observed):
     """Plan once, and return the operations, the deferred ones and the resulting state."""
     now, later = make_operations(desired, layout(desired, observed=observed), observed)
-    return now, later, after_operations(observed, now)
+    after = after_operations(observed, now)
+    return now, later, replace(after, expected=after.specs)
 
 
 def codes(made):
@@ -227,8 +228,8 @@ def test_pods_that_cannot_be_shaped_are_reported():
         ("bad-address", "pod a/odd"),
         ("not-enforced-bypass", "pod a/macvlan"),
         ("not-enforced-cgroup", "pod a/v1"),
-        ("not-enforced-ingress", "pod a/v2"),
         ("pending", "pod a/new"),
+        ("pending", "pod a/v2"),
     ]
 
 
