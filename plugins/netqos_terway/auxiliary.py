@@ -75,4 +75,11 @@ def _operation(verb: Verb, key: str, spec: Spec | None) -> Operation:
         detail = f"count {len(spec.levels)} addresses by level"
     else:
         detail = "remove" if spec is None else "save the desired rates"
-    return Operation(verb=verb, subject=key, detail=detail, payload=AuxiliaryChange(spec=spec))
+    is_missing_table = key == METER and verb is Verb.CREATE
+    return Operation(
+        verb=verb,
+        subject=key,
+        detail=detail,
+        backs_off=not is_missing_table,
+        payload=AuxiliaryChange(spec=spec),
+    )

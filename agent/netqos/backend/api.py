@@ -236,6 +236,15 @@ class Backend(Protocol):
         ...
 
 
+@runtime_checkable
+class Discoverable(Protocol):
+    """A backend whose objects carry its mark, so that they are found although the state folder was lost."""
+
+    async def has_objects(self) -> bool:
+        """Check whether a managed object affects this network namespace. The backend need not have been probed."""
+        ...
+
+
 class StateStore(Protocol):
     """Small JSON documents that survive a restart, in the backend's own folder."""
 

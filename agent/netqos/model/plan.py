@@ -52,6 +52,8 @@ class Operation:
       Empty means all.
     - `denies`: the part that is not enforced (`egress`, `ingress`, `rules-egress`, `rules-ingress`). Empty means all.
     - `is_repair`: False if it follows a normal change on the node and does not correct drift.
+    - `backs_off`: False if ordinary events cause the drift, as a firewall reload deletes every nft table. The
+      operation's whole incident is then repaired at once, however often.
     - `payload`: private to the backend that made the plan.
     """
 
@@ -65,6 +67,7 @@ class Operation:
     denies: str = ""
     is_repair: bool = True
     payload: object = None
+    backs_off: bool = True
 
     @property
     def denied(self) -> tuple[tuple[str, str], ...]:

@@ -1,7 +1,7 @@
 """Create and track the backends of this process, including the built-in one that publishes the node and pods files.
 
-A backend is created if it is enabled, or if the state folder records that it enforced something earlier. In the
-second case it is given the empty desired state, which removes its objects, and is then dropped. Changed options
+A backend is created if it is enabled, or if the kernel or the state folder shows that it enforced something earlier.
+In the second case it is given the empty desired state, which removes its objects, and is then dropped. Changed options
 recreate a backend without touching the kernel; if that fails, the old instance keeps running.
 """
 
@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path, PurePath
 
-from netqos.backend import Backend, BackendContext, Capabilities, StateStore
+from netqos.backend import Backend, BackendContext, Capabilities, Discoverable, StateStore
 from netqos.backend.fileset import FileSet
 from netqos.backend.registry import load
 from netqos.engine.contents import json_object, merge_json_tables
@@ -25,7 +25,7 @@ from netqos.linux.nftables import Nftables
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.runtime.backend_choice import EBPF, TC, Choice, choose
-from netqos.runtime.runner import BackendRunner
+from netqos.runtime.runner import DEADLINE_S, BackendRunner
 from netqos.settings.values import AUTO_BACKEND, Settings
 from netqos.telemetry.logs import get_logger
 
@@ -75,9 +75,17 @@ class BackendSet:
     """The runners by backend name: enabled backends in order, then disabled ones that still need cleanup."""
 
     def __init__(
-        self, *, build: BuildBackends, make_runner: Callable[[Backend], BackendRunner], state: StateStore
+        self,
+        *,
+        build: BuildBackends,
+        make_runner: Callable[[Backend], BackendRunner],
+        state: StateStore,
+        discover: tuple[str, ...] = (),
     ) -> None:
-        """`build` creates backends from settings; `make_runner` wraps one in a runner with its own control loop."""
+        """`build` creates backends from settings; `make_runner` wraps one in a runner with its own control loop.
+
+        The first `select` looks in the kernel for the objects of the backends that `discover` names.
+        """
         # Replaced and never changed, because other tasks await while they iterate over it.
         self.runners: Mapping[str, BackendRunner] = {}
         self.findings: tuple[Finding, ...] = ()
@@ -90,6 +98,8 @@ class BackendSet:
         self._make_runner = make_runner
         self._state = state
         self._used = _parse_names(state.load(USED))
+        self._undiscovered = discover
+        self._discovered: tuple[str, ...] = ()
         self._options: dict[str, Options] = {}
 
     async def select(
@@ -105,9 +115,11 @@ class BackendSet:
 
         Without `may_switch`, `auto` keeps the backend that ran last.
         """
-        keep = "" if may_switch else next((name for name in reversed(self._used) if name in {TC, EBPF}), "")
-        chosen_for = (of_slo, settings.backends, settings.backend_options, pod_network, keep)
         async with self._selecting:  # a request for the plan can arrive during a pass
+            await self._discover(settings)
+            latest_first = (name for name in (*reversed(self._used), *self._discovered) if name in {TC, EBPF})
+            keep = "" if may_switch else next(latest_first, "")
+            chosen_for = (of_slo, settings.backends, settings.backend_options, pod_network, keep)
             is_retry_due = self.choice.is_provisional and now_s - self._chosen_s >= REPROBE_S
             if chosen_for == self._chosen_for and not is_retry_due:
                 return
@@ -119,6 +131,22 @@ class BackendSet:
                 )
             await self._ensure(settings, choice.names)
             self.choice, self._chosen_for, self._chosen_s = choice, chosen_for, now_s
+
+    async def _discover(self, settings: Settings) -> None:
+        """Find the backends that have objects in the kernel, although the state folder does not list them."""
+        names, self._undiscovered = [name for name in self._undiscovered if name not in self._used], ()
+        for backend in self._build(settings, names)[0] if names else ():
+            try:
+                if isinstance(backend, Discoverable) and await asyncio.wait_for(
+                    backend.has_objects(), DEADLINE_S
+                ):
+                    self._discovered += (backend.name,)
+            except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
+                get_logger("netqos.backends").warning(
+                    "objects-not-checked", backend=backend.name, problem=str(problem)
+                )
+            finally:
+                await backend.close()
 
     async def _probe(self, settings: Settings, name: str) -> Capabilities:
         """Probe a backend for `auto`. A new runner is kept for `_ensure`, so that it is not probed twice."""
@@ -135,7 +163,7 @@ class BackendSet:
     async def _ensure(self, settings: Settings, enabled: tuple[str, ...]) -> None:
         """Create, recreate and close runners to match the enabled backends and those that need cleanup."""
         created, self._candidates = self._candidates, {}
-        names = tuple(dict.fromkeys((*enabled, *self._used)))
+        names = tuple(dict.fromkeys((*enabled, *self._used, *self._discovered)))
         backends, findings = self._build(
             settings, [name for name in names if name not in created and self._needs_build(name, settings)]
         )
@@ -153,7 +181,7 @@ class BackendSet:
 
     def is_used(self, name: str) -> bool:
         """Return whether a backend may need cleanup."""
-        return name in self._used
+        return name in self._used or name in self._discovered
 
     def mark_used(self, name: str) -> None:
         """Record, before a backend's first write, that it may need cleanup later."""
@@ -170,7 +198,8 @@ class BackendSet:
         # A backend that could clean up can run, so a provisional choice against it is outdated.
         if name in self.choice.names or self.choice.is_provisional:
             self._chosen_for = ()
-        self._used = tuple(one for one in self._used if one != name)
+        self._used = tuple(other for other in self._used if other != name)
+        self._discovered = tuple(other for other in self._discovered if other != name)
         self.save()
         forgotten = self.runners[name]
         self.runners = {other: runner for other, runner in self.runners.items() if other != name}

@@ -62,7 +62,9 @@ class Convergence:
         """Treat the backend's state as unknown, after a failure."""
         self.applied = self._observed = None
 
-    async def run(self, desired: DesiredState, *, must_observe: bool) -> ApplyResult:
+    async def run(
+        self, desired: DesiredState, *, must_observe: bool, before_apply: Callable[[Plan], None]
+    ) -> ApplyResult:
         """Apply `desired`. Return what was written, and every failure that is still unresolved."""
         is_drift = desired == self.applied
         if must_observe or is_drift:
@@ -73,11 +75,16 @@ class Convergence:
             # Backoff is keyed by names, and a device must not inherit that of its predecessor.
             self.pending.reset_backoff()
         plan = await self._first_plan(desired)
+        has_repairs = is_drift and any(operation.is_repair for operation in plan.operations)
+        if has_repairs and not await self._backend.is_untouched():
+            # A device that was deleted during the observation seems to have lost its objects.
+            plan = self._plan(desired, await self.observe())
         applied = 0
         failures: tuple[Failure, ...] = ()
         for attempt in range(ROUNDS):
             if not plan:
                 break
+            before_apply(plan)
             result = await self._apply(plan)
             if is_drift and attempt == 0:
                 self.stats.repairs += self.pending.record_repairs(plan, result)

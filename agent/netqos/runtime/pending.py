@@ -2,13 +2,13 @@
 
 A change waits for one of three reasons: it is deferred until a source has delivered, its write failed and the retry is
 not due, or its repair is in backoff because another process keeps changing the object. Repairs on which node
-connectivity depends are never backed off.
+connectivity depends are never backed off, nor are those after an ordinary event.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 
 from netqos.engine.backoff import RepairBackoff
@@ -77,8 +77,7 @@ class PendingChanges:
     def admit(self, plan: Plan) -> Plan:
         """Record the latest plan, and return it without the operations that have to wait."""
         self.plan, now_s = plan, self._clock.monotonic()
-        incidents = dict.fromkeys(map(incident_of, plan.operations))
-        postponed = [incident for incident in incidents if self._backoff.is_held(incident, now_s)]
+        postponed = [incident for incident in _backing_off(plan) if self._backoff.is_held(incident, now_s)]
         for incident in postponed:
             if incident not in self._backed_off:
                 self._log.error(
@@ -114,10 +113,12 @@ class PendingChanges:
         incidents = dict.fromkeys(incident_of(one) for one in plan.operations if one.is_repair)
         vanished = {incident_of(one.operation) for one in result.failures if one.code == "ENODEV"}
         repaired = [one for one in incidents if one not in self._retries and one not in vanished]
+        backing_off = _backing_off(plan)
         for incident in repaired:
             if incident not in self._backed_off:
-                self._backoff.repaired(incident, now_s)
                 self._log.warning("drift_repaired", subject=incident)
+                if incident in backing_off:
+                    self._backoff.repaired(incident, now_s)
         return bool(repaired)
 
     def findings(self) -> tuple[Finding, ...]:
@@ -154,6 +155,12 @@ class PendingChanges:
 
     def _is_backed_off(self, operation: Operation) -> bool:
         return not self._backed_off.keys().isdisjoint(needed_by(operation))
+
+
+def _backing_off(plan: Plan) -> Collection[str]:
+    """Return the plan's incidents that are subject to backoff, in order."""
+    exempt = {incident_of(operation) for operation in plan.operations if not operation.backs_off}
+    return dict.fromkeys(incident for incident in map(incident_of, plan.operations) if incident not in exempt)
 
 
 def _filter_plan(plan: Plan, predicate: Callable[[Operation], bool]) -> Plan:

@@ -186,8 +186,9 @@ class Reconciler:
             desired = NOTHING
         elif not self.mode.is_enforcing:
             return ()
+        is_replaced = not enabled or any(runner.is_available for runner in self._successors(enabled))
         plans = [
-            await runner.preview(self._target(name, desired, enabled))
+            await runner.preview(NOTHING if name not in enabled and is_replaced else desired)
             for name, runner in self.backend_set.runners.items()
             if not self._standby.is_idle(runner)
         ]
@@ -254,7 +255,9 @@ class Reconciler:
     ) -> None:
         self._standby.end()
         for name, runner in self.backend_set.runners.items():
-            target = self._target(name, desired, enabled)
+            if name not in enabled and self._targets.get(name) is not NOTHING:
+                await self._hand_over_roots(runner, desired, enabled, results)
+            target = desired if name in enabled or self._lacks_successor(enabled) else NOTHING
             await self._reconcile_if_needed(runner, target, results, forced=forced)
             if target is NOTHING and runner.is_cleaned_up:
                 await self.backend_set.forget(name)
@@ -274,11 +277,18 @@ class Reconciler:
         await empty(self.publisher)
         await self._standby.close_emptied(self._select_backends)
 
-    def _target(self, name: str, desired: DesiredState, enabled: tuple[str, ...]) -> DesiredState:
-        """Return a backend's desired state. A disabled backend is emptied only once an enabled one is available."""
-        if name in enabled or (desired is not NOTHING and self._lacks_successor(enabled)):
-            return desired
-        return NOTHING
+    async def _hand_over_roots(
+        self,
+        leaving: BackendRunner,
+        desired: DesiredState,
+        enabled: tuple[str, ...],
+        results: dict[str, ApplyResult],
+    ) -> None:
+        """Let a successor that waits for an uplink's root qdisc have it, while the old backend still limits."""
+        codes = (finding.code for runner in self._successors(enabled) for finding in runner.findings())
+        if not self._lacks_successor(enabled) and "foreign-root-qdisc" in codes:
+            await leaving.reconcile(replace(desired, is_leaving=True))
+            await self._take_over(desired, enabled, results)
 
     async def _take_over(
         self, desired: DesiredState, enabled: tuple[str, ...], results: dict[str, ApplyResult]
@@ -314,9 +324,11 @@ class Reconciler:
         )
 
     def _lacks_successor(self, enabled: tuple[str, ...]) -> bool:
-        """Return whether no enabled backend is available. Enabled ones run first, so they have been probed."""
-        found = [runner for name, runner in self.backend_set.runners.items() if name in enabled]
-        return bool(enabled) and not any(runner.is_available for runner in found)
+        """Return whether the disabled backends must go on enforcing. The enabled ones run first in each pass."""
+        return bool(enabled) and not any(runner.can_take_over for runner in self._successors(enabled))
+
+    def _successors(self, enabled: tuple[str, ...]) -> list[BackendRunner]:
+        return [runner for name, runner in self.backend_set.runners.items() if name in enabled]
 
     def _fallback_findings(self) -> tuple[Finding, ...]:
         enabled = self.enabled_backends()
@@ -332,8 +344,8 @@ class Reconciler:
             warning(
                 "backend-stands-in",
                 f"backend {name}",
-                f"disabled, but still enforcing because no enabled backend ({', '.join(enabled)}) is available",
-                hint="run `netqosctl doctor` to see what they need, or add this one to `backends` again",
+                f"disabled, but still enforcing because no enabled backend ({', '.join(enabled)}) can replace it yet",
+                hint="see the other findings and `netqosctl doctor`, or add this one to `backends` again",
             )
             for name in self.backend_set.runners
             if name not in enabled

@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 
 from netqos.backend import Backend, Capabilities
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, Severity, error
+from netqos.model.levels import Direction
 from netqos.model.plan import ApplyResult, Failure, Operation, Plan, Verb
 from netqos.runtime import retries
 from netqos.runtime.convergence import Convergence
@@ -28,6 +30,15 @@ from netqos.telemetry.logs import get_logger
 
 DEADLINE_S = 20.0
 """Timeout of one probe, drift check or reconcile."""
+
+OPERATION_S = 0.2
+"""The further time for each planned operation. Attaching a program waits for an RCU grace period."""
+
+
+def extend_deadline(deadline: asyncio.Timeout, plan: Plan) -> None:
+    """Give a plan that is about to be applied the time that its operations may take."""
+    if (end_s := deadline.when()) is not None:
+        deadline.reschedule(end_s + OPERATION_S * len(plan.operations))
 
 
 def _at_most_warning(finding: Finding) -> Finding:
@@ -110,6 +121,16 @@ class BackendRunner:
         return self.is_available and self._problem is None
 
     @property
+    def can_take_over(self) -> bool:
+        """Whether the backend has applied a complete state, apart from failures that concern single pods or devices."""
+        applied = self._convergence.applied
+        if not self.is_working or applied is None or not applied.complete or applied.lacks_uplink:
+            return False
+        shared = {*(uplink.name for uplink in applied.uplinks), *(direction.value for direction in Direction)}
+        concerns = (failure.operation.concerns for failure in self._convergence.pending.failures)
+        return all(subjects and shared.isdisjoint(subjects) for subjects in concerns)
+
+    @property
     def has_deferred(self) -> bool:
         """Whether the last plan left changes that wait for a source."""
         return bool(self._convergence.pending.plan.deferred)
@@ -137,10 +158,12 @@ class BackendRunner:
         must_observe, self._must_observe = self._must_observe, False
         result = ApplyResult()
         try:
-            async with self._lock, asyncio.timeout(DEADLINE_S):
+            async with self._lock, asyncio.timeout(DEADLINE_S) as deadline:
                 self.is_writing = True
                 if await self._probe():
-                    result = await self._convergence.run(desired, must_observe=must_observe)
+                    result = await self._convergence.run(
+                        desired, must_observe=must_observe, before_apply=partial(extend_deadline, deadline)
+                    )
                     deferred = self._convergence.pending.plan.deferred
                     attach_loop(self.loop, self.backend, desired, policies=self._policies, deferred=deferred)
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon

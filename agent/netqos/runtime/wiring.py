@@ -23,6 +23,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.inputs import NodeFacts, Toggle
 from netqos.model.mode import ModeLabel
 from netqos.model.traffic import Unit
+from netqos.runtime.backend_choice import EBPF, TC
 from netqos.runtime.backends import NAME as FILES
 from netqos.runtime.backends import BackendSet, PublishedFiles, build_backends, make_context
 from netqos.runtime.loop.capacity import CapacityMonitor
@@ -106,7 +107,10 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         overrides=OverrideStore(checkpoints.overrides.load(), clock),
         clock=clock,
         backend_set=BackendSet(
-            build=partial(build_backends, state=state), make_runner=make_runner, state=state
+            build=partial(build_backends, state=state),
+            make_runner=make_runner,
+            state=state,
+            discover=(TC, EBPF),
         ),
         publisher=make_runner(PublishedFiles(make_context(settings, FILES), settings.paths.net)),
         mode=ModeSwitch(state, has_older_state=is_from_older_release(state)),

@@ -393,3 +393,16 @@ async def test_a_backend_that_ignores_host_ingress_leads_to_a_finding(host, leve
     await agent.run()
     found = [one.message for one in agent.reconciler.findings() if one.code == "host-ingress-not-enforced"]
     assert ["fake cannot shape them" in one for one in found] == [True] * is_reported
+
+
+@pytest.mark.parametrize(("delivered", "failures"), [(Completeness.POLICY, 0), (Completeness.ALL, 1000)])
+async def test_disabled_backend_enforces_until_its_replacement_has_applied_everything(
+    host, delivered, failures
+):
+    await host.start().run()
+    agent = host.start(replace(ON, backends=("other",)))
+    agent.inputs.delivered.set(delivered)
+    host.kernel("other").fail_next(failures)
+    await agent.run()
+    assert host.kernel("fake").things != {}
+    assert "backend-stands-in" in {finding.code for finding in agent.reconciler.findings()}

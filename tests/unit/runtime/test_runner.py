@@ -48,6 +48,15 @@ async def test_the_second_reconcile_writes_nothing(runner: BackendRunner, backen
     assert runner.view().state == "ok"
 
 
+async def test_a_long_plan_outlasts_the_deadline(runner, backend, monkeypatch):
+    monkeypatch.setattr("netqos.runtime.runner.DEADLINE_S", 0.5)
+    monkeypatch.setattr("netqos.runtime.runner.OPERATION_S", 60)
+    backend.delay_s = 0.04
+    result = await runner.reconcile(WANTED)
+    assert result.ok
+    assert result.applied * backend.delay_s > 0.5
+
+
 async def test_changed_policies_get_a_new_fast_path(clock: FakeClock) -> None:
     """Even without a write: a fast path is bound to the limits that were planned when it was created."""
     backend, totals_bps = FakeBackend(), [1000, 1000, 2000]

@@ -31,6 +31,7 @@ from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import NOTHING
 from netqos.model.health import Finding, Severity
 from netqos.model.plan import Failure, Operation, Verb
+from netqos.runtime.runner import extend_deadline
 from netqos.server.socket import UnixListener, is_listening
 from netqos.sources.environment import is_in_cluster
 from netqos.telemetry.logs import quiet_log
@@ -128,8 +129,8 @@ async def _clean_backends(backends: list[Backend], *, dry_run: bool) -> list[Cle
     for backend in backends:
         one = CleanupResult(backend=backend.name)
         try:
-            async with asyncio.timeout(DEADLINE_S):
-                await _clean_backend(backend, one, dry_run=dry_run)
+            async with asyncio.timeout(DEADLINE_S) as deadline:
+                await _clean_backend(backend, one, deadline, dry_run=dry_run)
         except TimeoutError:
             one.problem = f"timed out after {DEADLINE_S:g} s"
         except NetqosError as problem:
@@ -172,7 +173,9 @@ def _delete_state(folder: Path, *, dry_run: bool) -> list[CleanupResult]:
     return [result] if operations else []
 
 
-async def _clean_backend(backend: Backend, result: CleanupResult, *, dry_run: bool) -> None:
+async def _clean_backend(
+    backend: Backend, result: CleanupResult, deadline: asyncio.Timeout, *, dry_run: bool
+) -> None:
     """Plan and apply until the plan is empty, recording the outcome in `result`."""
     capabilities = await backend.probe()
     for _ in range(MAX_ROUNDS):
@@ -183,6 +186,7 @@ async def _clean_backend(backend: Backend, result: CleanupResult, *, dry_run: bo
         result.operations += plan.operations
         if dry_run:
             return
+        extend_deadline(deadline, plan)
         applied = await backend.apply(plan)
         result.failures = list(applied.failures)
         if result.failures:
