@@ -9,11 +9,13 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters
 from netqos.backend.saved_roots import SavedRoots
+from netqos.engine.reconcile import still_expected
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Plan
@@ -25,8 +27,9 @@ from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Mode
 from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
-from netqos_ebpf.plan.diff import after_operations, make_operations, touches_levels
-from netqos_ebpf.plan.objects import HookKey, Layout, Observed, PolicyKey, QdiscKey
+from netqos_ebpf.plan.diff import after_operations, edited_keys, make_operations, touches_levels
+from netqos_ebpf.plan.objects import HookKey, Key, Layout, Observed, PolicyKey, QdiscKey
+from netqos_ebpf.threads import in_thread
 from netqos_ebpf.writer import Writer
 
 RECHECK_S: Final = 3.0
@@ -53,6 +56,7 @@ class EbpfBackend:
         self._cache: NetworkCache | None = None
         self._has_fq = False
         self._observed = Observed()
+        self._expected: Mapping[Key, object] = {}
         self._layout = Layout()
         self._read_s = 0.0
 
@@ -68,11 +72,15 @@ class EbpfBackend:
             self._locate_pins()
         except pin_record.PinsUnreachable as problem:
             return probe.unavailable(self.name, problem)
-        return probe.probe(self.name, self._handle.root, self._context.state)
+        return await in_thread(partial(probe.probe, self.name, self._handle.root, self._context.state))
+
+    async def has_objects(self) -> bool:
+        """Check for a managed program or qdisc. Pins alone may belong to a daemon in another network namespace."""
+        return any(isinstance(key, HookKey | QdiscKey) for key in (await self._read()).specs)
 
     async def observe(self) -> Observed:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""
-        self._observed = replace(await self._read(), earlier=frozenset(self._observed.specs))
+        self._observed = replace(await self._read(), expected=self._expected)
         return self._observed
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
@@ -80,6 +88,9 @@ class EbpfBackend:
         current = observed if isinstance(observed, Observed) else Observed()
         self._layout = layout = make_layout(desired, current, self._options, has_fq=self._has_fq)
         operations, deferred = make_operations(desired, layout, current)
+        self._expected = still_expected(self._expected, current.specs, edited_keys(operations))
+        if self._cache is not None:
+            self._cache.pairs.watched = layout.withheld
         return Plan(
             backend=self.name,
             operations=operations,
@@ -108,6 +119,8 @@ class EbpfBackend:
     async def is_untouched(self) -> bool:
         """Compare the pins and policies each time, and everything after a netlink event or `RECHECK_S`."""
         now_s, network = self._context.monotonic(), self._network()
+        if await network.pairs.has_changed():
+            return False
         if now_s - self._read_s >= RECHECK_S:
             network.invalidate()
         if network.is_stale():

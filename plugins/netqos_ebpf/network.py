@@ -11,6 +11,7 @@ from typing import Final
 
 from pyroute2.netlink import rtnl
 
+from netqos.backend.new_devices import PairTracker
 from netqos.linux import bpf, monitor
 from netqos.linux.links import Link, as_device
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
@@ -40,6 +41,7 @@ class NetworkCache:
         self._reader = NetworkReader()
         self.route = NetlinkSocket.route()
         self._addresses = PeerAddresses(monotonic)
+        self.pairs = PairTracker(monotonic)
         self._namespace_ids: dict[int, int] = {}
         self._network: Network | None = None
 
@@ -49,6 +51,7 @@ class NetworkCache:
         self._reader.close()
         self.route.close()
         self._addresses.close()
+        self.pairs.close()
 
     def invalidate(self) -> None:
         """Make the next `read` ask the kernel. Some changes, such as a NIC's number of queues, cause no event."""
@@ -107,7 +110,7 @@ class NetworkCache:
 
 def _needing_addresses(network: Network) -> dict[int, int]:
     """Return the peer namespace's id of each device that belongs in `Network.peer_addresses`."""
-    routed = {ifindex for _address, ifindex in network.routes.hosts()}
+    routed = network.routes.host_devices()
     bridges = {ifindex for ifindex, device in network.devices.items() if device.kind == "bridge"}
     return {
         ifindex: one.peer_namespace

@@ -36,6 +36,7 @@ from netqos_ebpf.plan.objects import (
     SlotKey,
     UplinkKey,
 )
+from netqos_ebpf.threads import in_thread
 
 
 async def read(
@@ -43,7 +44,7 @@ async def read(
 ) -> Observed:
     """Return the managed objects, including those in the namespaces of the folder `pod_namespaces`."""
     network, datapath = await cache.read(pod_namespaces), handle.current()
-    attached = list(_attachments(handle.hooks, network))
+    attached = await in_thread(lambda: list(_attachments(handle.hooks, network)))
     uses_tcx = handle.uses_tcx
     specs: dict[Key, object] = {}
     if datapath is not None or attached or handle.has_pins():
@@ -80,6 +81,8 @@ async def read(
     return Observed(
         ours=cast("Mapping[Hashable, object]", specs),
         network=network,
+        pairs=await cache.pairs.read(network.devices, network.routes),
+        needs_clsact=not (uses_tcx and pins.is_on_bpffs(handle.root)),
         seen_siblings=frozenset(address for address, (_slot, is_seen) in siblings.items() if is_seen),
         preceded=frozenset(key for key, one in attached if specs[key] and not one.is_first),
         shared_ingress=frozenset(

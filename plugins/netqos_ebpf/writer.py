@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TypeVar, assert_never, cast
 
@@ -39,6 +40,7 @@ from netqos_ebpf.plan.objects import (
     SlotKey,
     UplinkKey,
 )
+from netqos_ebpf.threads import in_thread
 
 _K = TypeVar("_K")
 _V = TypeVar("_V")
@@ -70,17 +72,17 @@ class Writer:
                     operation=operation, code=type(problem).__name__, message=str(problem)
                 )
         with contextlib.suppress(NetqosError):  # the pin of a deleted device's link does no harm
-            self.handle.hooks.prune()
+            await in_thread(self.handle.hooks.prune)
         return ApplyResult(applied=len(operations) - len(failed), failures=tuple(failed.values()))
 
     async def _write(self, edit: Edit) -> None:
         match key := edit.key:
             case DatapathKey() if edit.after is None:
-                self.handle.remove()
+                await in_thread(self.handle.remove)
             case DatapathKey():
-                self.handle.load()
+                await in_thread(self.handle.load)
             case OtherLayoutsKey():
-                pins.remove_other_layouts(self.handle.root)
+                await in_thread(partial(pins.remove_other_layouts, self.handle.root))
             case QdiscKey():
                 await self._write_qdisc(key.ifindex, edit)
             case FqLimitsKey():
@@ -88,8 +90,9 @@ class Writer:
                 await write(self.route, self.state, key.ifindex, edit.device)
             case HookKey():
                 change = self.handle.hooks.detach if edit.after is None else self.handle.hooks.attach
+                namespace = Path(key.namespace) if key.namespace else None
                 with contextlib.suppress(DeviceGone):
-                    change(key.ifindex, key.program, Path(key.namespace) if key.namespace else None)
+                    await in_thread(partial(change, key.ifindex, key.program, namespace))
             case _:
                 with self.handle.opened() as datapath:
                     _write_entry(datapath, key, edit)

@@ -13,7 +13,9 @@ from pathlib import Path
 from typing import Final, cast
 
 from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters, NftRunner
+from netqos.backend.new_devices import PairTracker
 from netqos.backend.saved_roots import SavedRoots
+from netqos.engine.reconcile import still_expected
 from netqos.errors import Unsupported
 from netqos.linux.netlink import NetlinkSocket
 from netqos.model.desired import DesiredState
@@ -39,7 +41,7 @@ from netqos_tc.kernel.sandboxes import SandboxDetector
 from netqos_tc.kernel.tc.bpf_classifier import BpfClassifier
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
-from netqos_tc.model.keys import EdgeKey, LimiterKey
+from netqos_tc.model.keys import EdgeKey, Key, LimiterKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import Spec
 from netqos_tc.plan.desired import KernelFeatures, PlanScope, make_plan
@@ -64,6 +66,7 @@ class Kernel:
         self.monitor = TopologyMonitor(self.route)
         self.cache = KernelCache(self.reader, self.monitor, context.state, context.monotonic)
         self.ports = BridgePorts(context.monotonic)
+        self.pairs = PairTracker(context.monotonic)
         self.sandboxes = SandboxDetector(context.monotonic)
         self.classifier = BpfClassifier()
         legacy_readers = [iptables_legacy.MangleReader(family) for family in iptables_legacy.FAMILIES]
@@ -80,6 +83,7 @@ class Kernel:
         self.netfilter.close()
         self.monitor.close()
         self.ports.close()
+        self.pairs.close()
         self.sandboxes.close()
         self.classifier.close()
         self.priority_scanner.close()
@@ -89,17 +93,14 @@ class Ownership:
     """Facts that outlive the kernel objects that record them, in case another process deletes those objects.
 
     `own_hooks` are the devices whose clsact qdisc netqos created, `redirected` the devices that had a redirect,
-    `limited` the limiters that existed, and `minors` the last classid minor of each owner. `edge` is as
-    `TcObserved.last_edge`.
+    and `minors` the last classid minor of each owner.
     """
 
     def __init__(self) -> None:
         """Start without any facts."""
         self.own_hooks: frozenset[int] = frozenset()
         self.redirected: frozenset[int] = frozenset()
-        self.limited: frozenset[LimiterKey] = frozenset()
         self.minors: dict[str, int] = {}
-        self.edge: Spec | None = None
 
     def observe(self, found: Inventory, *, devices: Collection[int], owners: Collection[str]) -> None:
         """Learn from an inventory and remove foreign redirects from it. Keep only `devices` and `owners`."""
@@ -109,19 +110,13 @@ class Ownership:
         self.own_hooks = self.own_hooks.intersection(devices) | marked
         found.disown_unmarked_redirects(self.own_hooks)
         self.redirected = self.redirected.intersection(devices).union(found.redirects())
-        limiters = (key for key in (*self.limited, *found.attached) if isinstance(key, LimiterKey))
-        self.limited = frozenset(key for key in limiters if key.ifindex in devices)
         kept = {name: minor for name, minor in self.minors.items() if classids.owner_in(name) in owners}
         self.minors = {**kept, **classids.names_of(found.specs)}
-        self.edge = self.edge or found.specs.get(EdgeKey())
 
     def note_writes(self, operations: Sequence[Operation]) -> None:
         """Learn from operations that are about to be applied."""
         self.own_hooks |= edits.own_hooks(operations)
-        written = edits.written_specs(operations)
-        self.minors |= classids.names_of(written)
-        if EdgeKey() in edits.keys(operations):
-            self.edge = written.get(EdgeKey())
+        self.minors |= classids.names_of(edits.written_specs(operations))
 
 
 class TcBackend:
@@ -135,6 +130,7 @@ class TcBackend:
         self._missing_features: tuple[Finding, ...] = ()
         self._kernel: Kernel | None = None
         self._observed = TcObserved()
+        self._expected: Mapping[Key, Spec] = {}
         self._scope = PlanScope()
         self._ownership = Ownership()
         self._leaf_counters: LeafCounterReader | None = None
@@ -171,6 +167,10 @@ class TcBackend:
             kernel.monitor.track_addresses()
         return capabilities
 
+    async def has_objects(self) -> bool:
+        """Check for any managed qdisc, filter, device or table."""
+        return bool((await self._open().cache.observe(())).specs)
+
     async def observe(self) -> TcObserved:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""
         kernel = self._open()
@@ -200,15 +200,15 @@ class TcBackend:
                 devices, kernel.monitor.routes, found.hooks, self._context.monotonic()
             ),
             own_hooks=self._ownership.own_hooks,
-            redirected=self._ownership.redirected,
-            limited=self._ownership.limited,
+            pairs=await kernel.pairs.read(devices, kernel.monitor.routes),
+            expected=self._expected,
             foreign_ifb=found.foreign_ifb,
             net_classes=None if self._net_classes is None else self._net_classes_seen.numbers,
-            trusted_s=TRUSTED_S,
+            # A plan must see the qdiscs that a CNI chain has just added, or it would replace or collide with them.
+            trusted_s=0.0 if kernel.pairs.has_new_devices else TRUSTED_S,
             edge_matches=await kernel.edge_matches.update(
                 self._scope.edge, has_table=EdgeKey() in found.specs
             ),
-            last_edge=self._ownership.edge,
             last_pod_devices=self._scope.edge.pod_devices,
             rewrites=kernel.priority_scanner.found,
             findings=(*kernel.bypass.findings(found), *self._saved_roots.findings),
@@ -224,8 +224,10 @@ class TcBackend:
         current = observed if isinstance(observed, TcObserved) else TcObserved(findings=observed.findings)
         planned = make_plan(desired, current, self._options, self._features)
         self._scope, self._leaf_counters = PlanScope.of(desired, planned.layout), None
+        self._expected = still_expected(self._expected, current.specs, edits.keys(planned.operations))
         if self._kernel is not None:
             self._kernel.ports.wanted = self._scope.bridged
+            self._kernel.pairs.watched = planned.layout.withheld
         return Plan(
             backend=self.name,
             operations=planned.operations,
@@ -270,6 +272,7 @@ class TcBackend:
             or await kernel.sandboxes.plain_devices(observed.devices, observed.hooks)
             != observed.plain_devices
             or await kernel.ports.has_changed(observed, now_s)
+            or await kernel.pairs.has_changed()
             or await kernel.edge_matches.has_changed(self._scope.edge)
             or self._saved_roots.recheck(now_s)
             or await kernel.cache.has_drifted(

@@ -54,6 +54,24 @@ def diff(
     return Difference(creates=creates, changes=changes, deletes=deletes)
 
 
+def is_drift(key: K, before: S | None, after: S | None, expected: Mapping[K, S]) -> bool:
+    """Check whether an edit undoes another process's change, and does not just follow the node's devices and routes.
+
+    `before` and `after` are None for an absent object, and `expected` is the result of `still_expected`.
+    """
+    return key not in expected if after is None else before != expected.get(key)
+
+
+def still_expected(expected: Mapping[K, S], observed: Mapping[K, S], edited: Iterable[K]) -> dict[K, S]:
+    """Return each object as it was when it last needed no edit. Call this with the keys of each plan."""
+    result = dict(observed)
+    for key in edited:
+        result.pop(key, None)
+        if key in expected:
+            result[key] = expected[key]
+    return result
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step(Generic[T]):
     """A change to one object of a tree, with the properties that determine its order.

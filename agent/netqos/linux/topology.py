@@ -81,6 +81,14 @@ class Routes:
             routes = dict(self.tables.get(version, ())).get(_BITS[version], {})
             yield from ((str(kind(number)), device) for number, (_metric, device) in routes.items())
 
+    def host_devices(self) -> set[int]:
+        """Return the devices of the host routes."""
+        return {
+            device
+            for version, tables in self.tables.items()
+            for _metric, device in dict(tables).get(_BITS[version], {}).values()
+        }
+
     def network_devices(self) -> set[int]:
         """Return the devices of all routes but host routes and fe80::/64, which a pod's device has too."""
         return {

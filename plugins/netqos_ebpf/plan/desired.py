@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from netqos.backend import coverage, secondary_interfaces, unshaped_routes
+from netqos.backend import coverage, new_devices, secondary_interfaces, unshaped_routes
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error, warning
 from netqos.model.levels import Direction
@@ -23,16 +23,24 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
     if not desired.uplinks or (desired.is_idle and not may_have_unlisted_pods):
         return layout
     desired, secondary = secondary_interfaces.with_addresses(desired, observed.network)
-    queues = QueuePlanner(layout=layout, observed=observed, has_fq=has_fq, takeover=options.takeover)
+    queues = QueuePlanner(
+        layout=layout,
+        observed=observed,
+        has_fq=has_fq,
+        takeover=options.takeover,
+        is_leaving=desired.is_leaving,
+    )
     layout.add(DATAPATH, PRESENT)
     shaped = levels.add_uplinks(desired, options, queues)
     slots.add_slots(desired, identity.identifiable(desired, layout.findings), observed, layout)
     identity.add_lookups(desired, layout)
-    found = locate(desired, observed, layout)
+    new = new_devices.find(desired, observed.network, observed.pairs)
+    found = locate(desired, observed, layout, new)
     devices.add_devices(desired, found, options, queues)
     uplink_ingress.add_uplink_ingress(desired, found, queues)
     tunnels.add_tunnels(desired, options, queues)
     other_nics.add_limits(desired, found, queues)
+    devices.withhold_qdiscs(new, observed, layout)
     layout.findings += [
         *secondary,
         *unshaped_routes.findings(desired, observed.network, shaped),

@@ -5,12 +5,23 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from netqos.backend.identity import subject_of
+from netqos.backend.new_devices import NewDevices
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Mode, Program
 from netqos_ebpf.plan.locations import Locations, pod_pairs
-from netqos_ebpf.plan.objects import PRESENT, DeviceKey, HookKey, IngressPlace, Layout, Network, Observed
+from netqos_ebpf.plan.objects import (
+    PRESENT,
+    DeviceKey,
+    HookKey,
+    IngressPlace,
+    Key,
+    Layout,
+    Network,
+    Observed,
+    QdiscKey,
+)
 from netqos_ebpf.plan.options import Options
 from netqos_ebpf.plan.queues import QueuePlanner
 
@@ -45,6 +56,27 @@ def add_devices(desired: DesiredState, found: Locations, options: Options, queue
         for ifindex, slots in sorted(found.gateways.items())
         if len(slots) > 1
     ]
+
+
+def withhold_qdiscs(new: NewDevices, observed: Observed, layout: Layout) -> None:
+    """Remove from the layout whatever would add a qdisc while a pod is being set up. A tcx link needs none."""
+    network, keys = observed.network, dict[Key, int]()
+    for ifindex in new.unfinished:
+        keys[QdiscKey(ifindex)] = ifindex
+        if observed.needs_clsact:
+            keys |= {HookKey(ifindex, program): ifindex for program in (Program.FROM_POD, Program.TO_POD)}
+    if observed.needs_clsact:
+        # Kata Containers adds an `ingress` qdisc inside the pod, after the chain has ended.
+        for ifindex in (new.unfinished | new.starting) & network.peers.keys():
+            namespace, peer = network.peers[ifindex]
+            keys[HookKey(peer, Program.IN_POD, namespace)] = ifindex
+    withheld = {
+        key: ifindex for key, ifindex in keys.items() if key in layout.specs and key not in observed.specs
+    }
+    for key in withheld:
+        del layout.specs[key]
+    layout.withheld = frozenset(withheld.values())
+    layout.findings += new.findings(layout.withheld, network)
 
 
 def _add_bridges(found: Locations, observed: Observed, layout: Layout) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from netqos.engine.reconcile import diff
+from netqos.engine.reconcile import diff, is_drift
 from netqos.linux.root_qdisc import Root
 from netqos.model.desired import DesiredState
 from netqos.model.plan import Operation, Verb
@@ -75,6 +75,8 @@ def make_operations(
     desired: DesiredState, layout: Layout, observed: Observed
 ) -> tuple[tuple[Operation, ...], tuple[Operation, ...]]:
     """Return the operations to apply in order, and those that wait for a source."""
+    if desired.lacks_uplink:
+        return (), ()
     changes = diff(layout.specs, observed.specs)
     pairs: list[tuple[Key, object, object]] = [
         *((key, None, spec) for key, spec in changes.creates.items()),
@@ -98,10 +100,14 @@ def make_operations(
     return tuple(now), tuple(later)
 
 
+def edited_keys(operations: tuple[Operation, ...]) -> list[Key]:
+    """Return the keys of the objects that operations change."""
+    return [operation.payload.key for operation in operations if isinstance(operation.payload, Edit)]
+
+
 def touches_levels(operations: tuple[Operation, ...]) -> bool:
     """Check whether operations change the maps or levels that the control loop reads."""
-    edits = (one.payload for one in operations)
-    return any(isinstance(one, Edit) and isinstance(one.key, DatapathKey | PolicyKey) for one in edits)
+    return any(isinstance(key, DatapathKey | PolicyKey) for key in edited_keys(operations))
 
 
 def after_operations(observed: Observed, operations: tuple[Operation, ...]) -> Observed:
@@ -200,16 +206,13 @@ def _follows_network(edit: Edit) -> bool:
 def _operation(edit: Edit, layout: Layout, observed: Observed) -> Operation:
     key, subject = edit.key, describe.subject(edit.key, observed.network)
     verb = Verb.DELETE if edit.after is None else Verb.CREATE if edit.before is None else Verb.CHANGE
-    follows_topology = (
-        verb is Verb.DELETE or _follows_network(edit) or (verb is Verb.CREATE and key not in observed.earlier)
-    )
     return Operation(
         verb=verb,
         subject=subject,
         detail=describe.detail(key, edit.before, edit.after, rules=len(edit.rules)),
         concerns=() if key == DATAPATH else tuple(dict.fromkeys(layout.concerns.get(key, ()))) or (subject,),
         denies=_denies(edit),
-        is_repair=not follows_topology,
+        is_repair=is_drift(key, edit.before, edit.after, observed.expected),
         payload=edit,
     )
 

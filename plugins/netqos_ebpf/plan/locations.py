@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import cast
 
 from netqos.backend.identity import subject_of
+from netqos.backend.new_devices import NewDevices
 from netqos.linux import link_kinds, pod_devices
 from netqos.linux.link_kinds import KERNEL_TUNNELS, OVS, POD_KINDS, SIBLING_KINDS
 from netqos.linux.topology import Device, exits
@@ -46,7 +47,7 @@ class Locations:
             self.gateways.setdefault(gateway, set()).add(slot)
 
 
-def locate(desired: DesiredState, observed: Observed, layout: Layout) -> Locations:
+def locate(desired: DesiredState, observed: Observed, layout: Layout, new: NewDevices) -> Locations:
     """Return the devices of the layout's pods, and add a finding for each pod that they do not fully cover."""
     network, uplinks = observed.network, frozenset(uplink.index for uplink in desired.uplinks)
     host_routes = {address for address, _device in network.routes.hosts()}
@@ -55,9 +56,7 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout) -> Locatio
     unclaimed = sorted(set(pairs).difference(*own.values()))
     found, ports = Locations(), dict[int, Collection[int]]()
     for slot, pod in layout.pods.items():
-        problems = (
-            [] if pod.addresses or pod.host_network else [no_ingress(pod, "it has no address", desired)]
-        )
+        problems = list[Finding]()
         for address in pod.addresses:
             routed = network.routes.device(address) or 0
             if problem := _unreachable(pod, address, routed, desired=desired, network=network):
@@ -81,7 +80,16 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout) -> Locatio
             elif not devices and device.kind in POD_KINDS:
                 problems.append(no_ingress(pod, f"no pod device behind {device.name} has {address}", desired))
         layout.findings += problems[:1]
+    # Where the CNI keeps no host routes, any pair beside its pods' may belong to a pod that is not known yet.
+    unrouted = (ifindex for ifindex in unclaimed if own and not _is_bridge_port(ifindex, network))
+    for ifindex in (*new.unknown, *unrouted):
+        found.slots.setdefault(ifindex, {})
     return found
+
+
+def _is_bridge_port(ifindex: int, network: Network) -> bool:
+    master = network.devices.get(network.devices[ifindex].master)
+    return master is not None and master.kind == "bridge"
 
 
 def _leads_to_sibling(device: Device, pod: DesiredPod) -> bool:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, cast
 
+from netqos.backend.new_devices import Pair
 from netqos.linux.root_qdisc import Root
 from netqos.linux.topology import Device, Routes
 from netqos.model.desired import DesiredPod
@@ -193,8 +194,8 @@ class Observed(ObservedState):
     `preceded` hooks run after a foreign filter and cannot be moved. `shared_ingress` are the uplinks, the tunnels and
     one port of each bridge, if they have a foreign program on their ingress; `shared_egress` are the overlay devices
     with one on their egress. `seen_siblings` are the addresses of `SiblingKey`s that have passed an uplink. `saved`
-    holds the original root qdiscs by device name. `earlier` are the keys of the previous observation, which tell a
-    repair from a first creation.
+    holds the original root qdiscs by device name. `needs_clsact` means that programs are attached as filters.
+    `expected` has each object as it was when it last needed no edit; any other state is drift.
     """
 
     network: Network = field(default_factory=Network)
@@ -203,7 +204,9 @@ class Observed(ObservedState):
     shared_egress: frozenset[int] = frozenset()
     seen_siblings: frozenset[str] = frozenset()
     saved: Mapping[str, Root] = field(default_factory=dict)
-    earlier: frozenset[Key] = field(default=frozenset(), compare=False)
+    pairs: Mapping[int, Pair] = field(default_factory=dict, compare=False)
+    needs_clsact: bool = False
+    expected: Mapping[Key, object] = field(default_factory=dict, compare=False)
 
     @property
     def specs(self) -> Mapping[Key, object]:
@@ -234,7 +237,8 @@ class Layout:
 
     `pods` maps each pod's slot to the pod, and `rule_slots` each rule's slot to its pod's slot and its index.
     `concerns` names the finding subjects that depend on an object. `domains` gives the domain of each shaping point
-    that has levels. `ingress_places` says for each pod's slot where its ingress is shaped.
+    that has levels. `ingress_places` says for each pod's slot where its ingress is shaped. The `withheld` devices
+    get no qdisc until their CNI chain has ended.
     """
 
     specs: dict[Key, object] = field(default_factory=dict)
@@ -246,6 +250,7 @@ class Layout:
     modes: dict[Direction, Mode] = field(default_factory=dict)
     uplinks: dict[int, str] = field(default_factory=dict)
     ingress_places: dict[int, IngressPlace] = field(default_factory=dict)
+    withheld: frozenset[int] = frozenset()
     findings: list[Finding] = field(default_factory=list)
 
     def add(self, key: Key, spec: object, *concerns: str) -> None:

@@ -13,22 +13,29 @@ NO_FQ: Final = Obstacle(
     "this kernel has no fq qdisc",
     "modprobe sch_fq (CONFIG_NET_SCH_FQ); without Cilium or Open vSwitch, the tc backend also works",
 )
+LEAVING: Final = Obstacle("another backend is taking over", "wait until netqosd has removed this one")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueuePlanner:
-    """Adds fq to a layout. `takeover` lists the kinds of foreign root qdiscs that may be replaced."""
+    """Adds fq to a layout. `takeover` lists the kinds of foreign root qdiscs that may be replaced.
+
+    A backend that `is_leaving` gives up fq, and polices until it is emptied.
+    """
 
     layout: Layout
     observed: Observed
     has_fq: bool
     takeover: frozenset[str]
+    is_leaving: bool = False
 
     def obstacle(self, ifindex: int) -> Obstacle | None:
         """Return why a device cannot have fq, or None if it has or can get it."""
         queues, name = self.observed.network.queues.get(ifindex), self.observed.network.device_name(ifindex)
         if not self.has_fq:
             return NO_FQ
+        if self.is_leaving:
+            return LEAVING
         if queues is None or queues.flow_limit is not None:
             return None
         return takeover.obstacle(queues.root, name, backend="ebpf", allowed=self.takeover)

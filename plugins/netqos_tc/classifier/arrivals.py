@@ -10,7 +10,7 @@ from typing import Final
 from netqos_tc.classifier.matches import ip
 from netqos_tc.model import handles
 from netqos_tc.model.keys import OTHER_NIC_MAPS
-from netqos_tc.model.specs import RuleSpec, TableSpec
+from netqos_tc.model.specs import TableSpec
 
 CHAIN: Final = "other_nic"
 
@@ -50,11 +50,6 @@ class Arrivals:
         yield "unshaped", f"meta priority set {handles.text(handles.FROM_OTHER_NIC)}"
         for version, which in OTHER_NIC_MAPS.items():
             yield which.value, f"meta priority set {ip(version)} daddr map @{which.value}"
-
-
-def depends_on_devices(rule: RuleSpec) -> bool:
-    """Check whether a rule is one of this module's, which come and go with the node's devices."""
-    return rule.comment.startswith("netqos ") and (rule.chain == CHAIN or " iif " in rule.comment)
 
 
 def _class(minor: int) -> str:

@@ -29,8 +29,7 @@ class Edit:
     """A change to one object, from its observed to its desired spec; None means absent.
 
     Operations on the objects in `needs`, if the plan has any, must succeed first. `original_root` is the root qdisc
-    that a managed root replaces or restores. `is_topology_change` marks a change caused by a device that appeared or
-    disappeared, which does not count as a repair.
+    that a managed root replaces or restores. `is_repair` is as in `Operation`.
     """
 
     key: Key
@@ -39,7 +38,7 @@ class Edit:
     needs: tuple[Key, ...] = ()
     original_root: Root | None = None
     device: str = ""
-    is_topology_change: bool = False
+    is_repair: bool = True
 
 
 def keys(plan: Iterable[Operation]) -> list[Key]:

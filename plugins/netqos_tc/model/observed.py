@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from netqos.backend.new_devices import Pair
 from netqos.linux.root_qdisc import Root
 from netqos.linux.topology import Device, Routes
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.model.plan import ObservedState
 from netqos_tc.model import handles
-from netqos_tc.model.keys import ClassKey, ElementKey, Key, LimiterKey, RedirectKey, RootKey
+from netqos_tc.model.keys import ClassKey, ElementKey, Key, RedirectKey, RootKey
 from netqos_tc.model.specs import ClassSpec, ElementSpec, PriorityRewrite, Spec
 from netqos_tc.model.topology import Hook
 
@@ -29,13 +30,12 @@ class TcObserved(ObservedState):
     - `node_addresses`: the node's own addresses, read only on a kernel without `fib`.
     - `ports`: the bridge port of each address, read only if some port cannot be redirected or needs a limiter.
     - `own_hooks`: devices whose clsact qdisc netqos created, even if its filter was deleted since.
-    - `redirected`: devices that have had an IFB redirect during this run.
-    - `limited`: the limiters that have existed during this run.
+    - `pairs`: the node's ends of veth pairs, and how far their CNI chains have come.
+    - `expected`: each object as it was when it last needed no edit. Any other state is drift.
     - `foreign_ifb`: a description of a foreign device that has the IFB's name or index, or None.
     - `net_classes`: `net_cls.classid` by cgroup path; None with cgroup v2 or if net_cls is not mounted.
     - `rewrites`: foreign rules that set the packet priority.
     - `edge_matches`: the direction and address of each element of the edge table that has matched a packet.
-    - `last_edge`: the edge table as netqos last wrote or first found it. Any other is drift.
     - `last_pod_devices`: the veth or bridge through which each address of a listed pod was last reached.
     """
 
@@ -50,13 +50,12 @@ class TcObserved(ObservedState):
     node_addresses: frozenset[str] = frozenset()
     ports: Mapping[str, int] = field(default_factory=dict)
     own_hooks: frozenset[int] = frozenset()
-    redirected: frozenset[int] = frozenset()
-    limited: frozenset[LimiterKey] = frozenset()
+    pairs: Mapping[int, Pair] = field(default_factory=dict, compare=False)
+    expected: Mapping[Key, Spec] = field(default_factory=dict, compare=False)
     foreign_ifb: str | None = None
     net_classes: Mapping[str, int] | None = None
     rewrites: tuple[PriorityRewrite, ...] = ()
     edge_matches: frozenset[tuple[Direction, str]] = frozenset()
-    last_edge: Spec | None = None
     last_pod_devices: Mapping[tuple[PodUid, str], int] = field(default_factory=dict)
 
     def device_name(self, ifindex: int) -> str:

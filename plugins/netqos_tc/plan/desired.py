@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from netqos.backend import coverage, secondary_interfaces, unshaped_routes
+from netqos.backend import coverage, new_devices, secondary_interfaces, unshaped_routes
 from netqos.engine.control.state import scale_bands
 from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding
@@ -95,20 +95,6 @@ def _shapes_ingress(
     return is_needed and is_supported
 
 
-def _lacks_uplink(desired: DesiredState) -> bool:
-    """Check whether shaping is needed but neither the routes nor the configuration name an uplink."""
-    is_needed = _has_levels(desired) or _has_pod_limits(desired)
-    return is_needed and not desired.uplinks and not desired.missing_uplinks
-
-
-def _has_levels(desired: DesiredState) -> bool:
-    return any(desired.directions[direction].levels is not None for direction in Direction)
-
-
-def _has_pod_limits(desired: DesiredState) -> bool:
-    return any(pod.is_held(direction) for pod in desired.pods for direction in Direction)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KernelFeatures:
     """The optional features that the kernel supports.
@@ -136,7 +122,8 @@ class Layout:
     """The desired kernel objects, and findings about what cannot be enforced.
 
     `pods_by_device` names the workloads reached through each device; it and `trees` are keyed by ifindex. If
-    `is_complete` is false, too little is known to delete anything.
+    `is_complete` is false, too little is known to delete anything. The `withheld` devices get no redirect until their
+    CNI chain has ended.
     """
 
     specs: Mapping[Key, Spec]
@@ -147,6 +134,7 @@ class Layout:
     limiters: within_node.Limiters = field(default_factory=within_node.Limiters)
     edge: Edge = field(default_factory=Edge)
     other_nic_leaves: Mapping[int, str] = field(default_factory=dict)
+    withheld: frozenset[int] = frozenset()
     is_complete: bool = True
 
     @property
@@ -197,8 +185,12 @@ def build_layout(
     observed: TcObserved,
     options: Options,
     features: KernelFeatures,
+    *,
+    has_all_pods: bool = True,
 ) -> Layout:
     """Compute the desired objects; the layout is empty if there is nothing to shape.
+
+    Without `has_all_pods`, `desired` is complete only for the pods that the kernel has, and others may be starting.
 
     While shaping is needed but no uplink is known, for example without a default route, existing objects stay. If
     the configuration names uplinks, trees on other devices are deleted even when the named devices are missing.
@@ -212,15 +204,18 @@ def build_layout(
     findings += plan_findings.queue_findings(options, has_fq_codel=features.fq_codel)
     findings += rule_classes.findings(desired, {Direction.TX: bool(uplinks), Direction.RX: has_ingress})
     if not uplinks and not has_ingress:
-        is_complete = desired.complete and not _lacks_uplink(desired)
+        is_complete = desired.complete and not desired.lacks_uplink
         findings += (*bypass.findings(desired, observed), *edge.without_ifb(desired))
         return Layout(specs={}, findings=tuple(findings), is_complete=is_complete)
     support = _cgroup_support(features, observed)
     claims = owners.collect(desired, support, ingress=has_ingress)
     placed = placement.place(desired, claims, observed)
+    new = new_devices.find(
+        replace(desired, complete=desired.complete and has_all_pods), observed, observed.pairs
+    )
     at_edge = edge.build(
         desired,
-        observed,
+        edge.without_new_devices(observed, new),
         placed,
         egress_uplinks=uplinks,
         has_ingress=has_ingress,
@@ -234,6 +229,7 @@ def build_layout(
             observed,
             placed,
             at_edge,
+            new=new,
             options=options if features.fq_codel else replace(options, codel_ms=None),
             has_tbf=features.tbf,
             uses_bpf_classifier=features.has_bpf_classifier,
@@ -270,6 +266,7 @@ def build_layout(
         limiters=limiters,
         edge=at_edge,
         other_nic_leaves=ingress_layout.other_nics.names,
+        withheld=ingress_layout.withheld,
         trees={
             **({handles.IFB_INDEX: ingress_layout.tree} if ingress_layout.tree is not None else {}),
             **trees,
@@ -442,7 +439,7 @@ def make_plan(
     if not desired.complete and desired.is_policy_known:
         unlisted = deferral.unlisted(desired, observed)
         target = replace(desired, complete=unlisted is None)
-    layout = build_layout(target, observed, options, features)
+    layout = build_layout(target, observed, options, features, has_all_pods=desired.complete)
     names = _names(layout, desired, observed)
     foreign_setters = [*observed.rewrites, *priority_rules.of_hooks(observed.hooks, observed.device_name)]
     if foreign_setters and layout.trees:
@@ -453,7 +450,7 @@ def make_plan(
     )
     deferred: tuple[Operation, ...] = ()
     if not target.complete:
-        final = build_layout(replace(desired, complete=True), observed, options, features)
+        final = build_layout(replace(desired, complete=True), observed, options, features, has_all_pods=False)
         everything = diff.operations(final.specs, observed, _names(final, desired, observed), complete=True)
         deferred = deferral.deferred(everything, operations)
     return TcPlan(layout=layout, operations=operations, deferred=deferred)

@@ -8,18 +8,15 @@ that disappears with its parent gets no operation of its own.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final
 
-from netqos.engine.reconcile import Difference, diff, safe_order
+from netqos.engine.reconcile import Difference, diff, is_drift, safe_order
 from netqos.linux.root_qdisc import Root
 from netqos.model.plan import Operation
-from netqos_tc.classifier import arrivals
 from netqos_tc.htb.queue_lengths import gso_bytes
 from netqos_tc.model import describe, handles
 from netqos_tc.model.edits import Edit, device_of
 from netqos_tc.model.keys import (
-    OTHER_NIC_MAPS,
     ClassKey,
     EdgeKey,
     ElementKey,
@@ -29,7 +26,6 @@ from netqos_tc.model.keys import (
     LimiterKey,
     LinkKey,
     ProgramKey,
-    QueueKey,
     RedirectKey,
     RootKey,
     RulesKey,
@@ -37,7 +33,7 @@ from netqos_tc.model.keys import (
     TableKey,
 )
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.specs import ClassSpec, EdgeSpec, Spec, TableSpec
+from netqos_tc.model.specs import ClassSpec, EdgeSpec, Spec
 from netqos_tc.plan import order
 from netqos_tc.plan.deferral import Unlisted, lost_elements, without_higher_rates
 from netqos_tc.plan.impact import NODE_LEAVES
@@ -160,39 +156,18 @@ def _edits(
             else order.blockers_of(key, blockers),
             original_root=_foreign_root(key, after, observed),
             device=names.device(device_of(key) or 0),
-            is_topology_change=_is_topology_change(key, before, after, observed),
+            is_repair=_is_repair(key, before, after, observed),
         )
         for key, before, after in pairs
     ]
 
 
-def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, observed: TcObserved) -> bool:
-    """Check whether an object is created for the first time, or changed because its workloads or devices are."""
-    if isinstance(before, TableSpec) and isinstance(after, TableSpec):
-        return _without_topology(before) == _without_topology(after)
-    if _is_for_other_nics(key):
-        return before is None or after is None
-    if isinstance(key, EdgeKey):
-        if isinstance(before, EdgeSpec) and isinstance(observed.last_edge, EdgeSpec):
-            # Most kernels delete a chain with its device.
-            return before.on_devices(observed.devices) == observed.last_edge.on_devices(observed.devices)
-        return before == observed.last_edge
-    if isinstance(key, LimiterKey):
-        return after is None or (before is None and key not in observed.limited)
-    if not isinstance(key, RedirectKey):
-        return False
-    return after is None or (before is None and key.ifindex not in observed.redirected)
-
-
-def _without_topology(table: TableSpec) -> TableSpec:
-    rules = tuple(rule for rule in table.rules if not arrivals.depends_on_devices(rule))
-    return replace(table, rules=rules, node_addresses=frozenset())
-
-
-def _is_for_other_nics(key: Key) -> bool:
-    if isinstance(key, ClassKey | QueueKey):
-        return key.ifindex == handles.IFB_INDEX and handles.is_for_other_nics(key.minor)
-    return isinstance(key, ElementKey) and key.map in OTHER_NIC_MAPS.values()
+def _is_repair(key: Key, before: Spec | None, after: Spec | None, observed: TcObserved) -> bool:
+    expected = observed.expected.get(key)
+    if isinstance(before, EdgeSpec) and isinstance(expected, EdgeSpec):
+        # Most kernels delete a chain with its device.
+        return before.on_devices(observed.devices) != expected.on_devices(observed.devices)
+    return is_drift(key, before, after, observed.expected)
 
 
 def _root_before(key: Key, observed: TcObserved) -> Spec | None:

@@ -16,6 +16,7 @@ from typing import Final
 
 from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
+from netqos.backend.new_devices import NewDevices
 from netqos.linux.link_kinds import KNOWN_FLOW_KINDS, OVERLAY_KINDS, POD_KINDS
 from netqos.linux.topology import exits
 from netqos.model import host_ingress
@@ -111,6 +112,13 @@ def build(
         pod_devices=pod_devices,
         findings=tuple(findings),
     )
+
+
+def without_new_devices(observed: TcObserved, new: NewDevices) -> TcObserved:
+    """Keep the table from redirecting on a device whose runtime may still build a sandbox, which that would cut off."""
+    existing = observed.specs.get(EdgeKey())
+    unfinished = new.unfinished.difference(existing.pod_devices if isinstance(existing, EdgeSpec) else ())
+    return replace(observed, plain_devices=observed.plain_devices - unfinished - new.starting)
 
 
 def without_ifb(desired: DesiredState) -> list[Finding]:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.backend import other_links
+from netqos.backend.new_devices import NewDevices
 from netqos.linux.link_kinds import KERNEL_TUNNELS
 from netqos.linux.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
@@ -112,7 +113,7 @@ def obstacle(hook: Hook) -> str:
     if hook.has_ingress:
         return (
             "the device has a foreign `ingress` qdisc, which excludes clsact; nftables redirects instead only with "
-            "its egress hook, and not for a sandboxed pod"
+            "its egress hook, and not for a pod that is sandboxed or still starting"
         )
     if hook.has_block:
         return "its clsact qdisc takes its egress filters from a block that other devices may share"
@@ -160,7 +161,8 @@ def _why_not_redirected(candidates: frozenset[int], observed: TcObserved) -> str
 class Ingress:
     """The desired ingress objects and their findings. `tree` is None if ingress is not shaped.
 
-    `chains` holds the workloads' rule chains, and `pods_by_device` the workload names by device.
+    `chains` holds the workloads' rule chains, and `pods_by_device` the workload names by device. The `withheld`
+    devices will be redirected once their CNI chain has ended.
     """
 
     tree: Tree | None = None
@@ -168,6 +170,7 @@ class Ingress:
     specs: Mapping[Key, Spec] = field(default_factory=dict)
     chains: Mapping[Key, Spec] = field(default_factory=dict)
     pods_by_device: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
+    withheld: frozenset[int] = frozenset()
     findings: tuple[Finding, ...] = ()
 
 
@@ -183,12 +186,13 @@ def is_possible(observed: TcObserved) -> bool:
     return observed.foreign_ifb is None
 
 
-def build(
+def build(  # noqa: PLR0913 - the earlier parts of the layout, and the kernel's features
     desired: DesiredState,
     observed: TcObserved,
     placed: Placement,
     edge: Edge,
     *,
+    new: NewDevices,
     options: Options,
     has_tbf: bool,
     uses_bpf_classifier: bool,
@@ -198,9 +202,12 @@ def build(
     by_nft = edge.spec.pod_devices if edge.spec is not None else frozenset()
     hooks = {ifindex: hook for ifindex, hook in observed.hooks.items() if ifindex not in by_nft}
     found = _locate(placed, desired, replace(observed, hooks=hooks), edge)
+    devices = dict.fromkeys(new.unknown, ()) | dict(found.devices)
+    has_clsact = {ifindex for ifindex, hook in hooks.items() if hook.has_clsact}
+    withheld = new.unfinished.intersection(devices) - has_clsact - by_nft
     parameters = TreeParameters(
         ifindex=handles.IFB_INDEX,
-        mtu=_largest_mtu(desired, observed, found.devices),
+        mtu=_largest_mtu(desired, observed, devices),
         uplink_mtu=max(uplink.mtu for uplink in desired.uplinks),
         total_bps=total_bps,
         bands=desired.directions.rx.levels if total_bps is not None else None,
@@ -218,7 +225,7 @@ def build(
     ifb_tree = build_tree(parameters, members, observed.classes_on(handles.IFB_INDEX), ruled_pods)
     beside = other_nics.build(other_links.find(desired, observed), placed, parameters, observed)
     redirects, findings = _redirects(
-        found.devices.keys() - by_nft, observed, uses_bpf_classifier=uses_bpf_classifier
+        devices.keys() - by_nft - withheld, observed, uses_bpf_classifier=uses_bpf_classifier
     )
     specs: dict[Key, Spec] = {
         LinkKey(handles.IFB_INDEX): LinkSpec(),
@@ -235,8 +242,10 @@ def build(
             *findings,
             *(_unshaped_finding(one, desired) for one in found.unshaped),
             *map(_uncertain_finding, found.uncertain),
+            *new.findings(withheld, observed),
         ),
-        pods_by_device=found.devices,
+        pods_by_device=devices,
+        withheld=withheld,
     )
 
 

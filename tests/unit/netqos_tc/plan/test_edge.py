@@ -175,5 +175,5 @@ def test_a_change_names_the_workloads_that_it_concerns(kernel):
     assert (set(first.concerns), first.denies) == ({"pod ns/job", "host downloads"}, "ingress")
     apply(kernel, node(MACVLAN))
     other = states.pod("ns/other", addresses=("198.18.0.11",))
-    second = edge_operation(apply(kernel, node(MACVLAN, other), last_edge=kernel.specs[EdgeKey()]).operations)
+    second = edge_operation(apply(kernel, node(MACVLAN, other), expected=dict(kernel.specs)).operations)
     assert (second.concerns, second.denies, second.is_repair) == (("pod ns/other",), "", False)

@@ -63,7 +63,7 @@ def kernel() -> ModelKernel:
 
 
 def apply_state(model: ModelKernel, desired: DesiredState) -> Plan:
-    made = plan(desired, model.observe())
+    made = plan(desired, replace(model.observe(), expected=dict(model.specs)))
     model.apply(made.operations)
     return made
 
