@@ -22,6 +22,7 @@ MAIN_PATHS = {
     "admission": "tests/cluster/admission/test_grants.py::test_no_road_leads_to_an_ungranted_level_at_creation",
     "quota": "tests/cluster/quota/test_races.py::test_exactly_20_of_50_are_admitted",
     "placement": "tests/cluster/placement/test_placement.py::test_two_racks_with_room_for_six_take_six_each",
+    "changes": "tests/kube/changes/test_walk.py::",
     "upgrade": "tests/compat/test_upgrade.py::test_the_state_folder_is_read_whole",
 }
 """The real test of each main path, by the start of its ID."""

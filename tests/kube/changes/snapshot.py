@@ -1,0 +1,69 @@
+"""List a node's kernel objects, without the numbers that depend on the order in which they were created."""
+
+import re
+
+from netqos_ebpf.kernel.datapath import Datapath
+
+_LIST_TC = """
+tc qdisc show
+for device in $(ip -br link | cut -d' ' -f1 | cut -d@ -f1); do
+    (echo class show dev $device; for place in ingress egress root; do echo filter show dev $device $place; done) |
+        tc -force -batch - 2>/dev/null | sed "s/^/$device /"
+done
+"""
+_TABLES = ("inet netqos", "netdev netqos_edge")
+_ELEMENT = re.compile(r'(10\.88\.[\d.]+) comment "[^"]*" : 4e5[12]:([0-9a-f]+)')
+_IGNORED = (
+    r"(?<= )[89a-f][0-9a-f]{3}:",  # handles that the kernel chose
+    r" refcnt \d+| direct_packets_stat \d+|\b(id|index) \d+| ref \d+ bind \d+",
+    r'comment "netqos [^"]*"',  # digests of texts that have minors
+    r"(?<=class htb 4e5[12]:1 ).*|(?<=class htb 4e5[12]:1[012] ).*",  # the control loop's classes
+    r".*netqos_count.*",  # the programs that come and go to verify a pod's traffic
+)
+
+
+def snapshot(node):
+    """Return the qdiscs, classes, filters, managed tables, BPF maps and attached programs, as sorted lines."""
+    tables = [
+        line
+        for table in _TABLES
+        for line in _table_lines(node.run(f"nft -s list table {table}", check=False))
+    ]
+    text = "\n".join([node.rig.node.run(["sh", "-c", _LIST_TC]).stdout, *tables])
+    for address, minor in _ELEMENT.findall(text):
+        text = re.sub(rf"(4e5[12]:|\br){minor}(?![0-9a-f])", rf"\1({address})", text)
+    for pattern in _IGNORED:
+        text = re.sub(pattern, "", text, flags=re.MULTILINE)
+    return sorted([*filter(None, map(str.strip, text.splitlines())), *_ebpf_lines(node)])
+
+
+def _table_lines(table):
+    """Yield each rule and element with the name of its chain or set. Packets fill the dynamic sets."""
+    for name, body in re.findall(r"^\t(\w+ \w+) \{\n(.*?)^\t\}", table, flags=re.MULTILINE | re.DOTALL):
+        declaration, _, elements = body.partition("elements = {")
+        yield from (f"{name}: {line.strip()}" for line in declaration.splitlines() if line.strip())
+        if elements and "dynamic" not in declaration:
+            yield from (f"{name}: {element.strip()}" for element in elements.rstrip().rstrip("}").split(","))
+
+
+def _ebpf_lines(node):
+    with node.rig.node.entered():
+        datapath = Datapath.existing(node.daemon.bpffs / "netqos")
+        if datapath is None:
+            return []
+        with datapath:
+            slots = datapath.slots()
+            tables = {"device": datapath.devices, "address": datapath.addresses, "cgroup": datapath.cgroups}
+            return [
+                *map(str, slots.values()),
+                *map(str, datapath.policies().items()),
+                *map(str, datapath.uplinks.items().items()),
+                *(
+                    f"{name} {key}: {slots[number].owner if number in slots else number}"
+                    for name, table in tables.items()
+                    for key, number in table.items().items()
+                ),
+                *(f"sibling {address}" for address in datapath.siblings()),
+                f"downloads {datapath.downloads_level()}",
+                *(f"{hook.program} on {hook.ifindex} by {hook.kind}" for hook in datapath.hooks.attached()),
+            ]
