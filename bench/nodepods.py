@@ -1,4 +1,4 @@
-"""node-pods: classification delay for new pods, and guarantees, on a real Kubernetes node."""
+"""node-pods: the delay until new pods are shaped, and guarantees, on a real Kubernetes node."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from testbed.node.realnode import RealNode
 from testbed.node.scene import Scene, warm_up
 
 PODS = 40
+MAX_PODS = 110
 CHURN_S = 120.0
 _GROUP = 4
 _MEASURE_S = 5.0
@@ -41,17 +42,18 @@ _GUARANTEES_BPS: Mapping[Direction, Mapping[Level, int]] = {
 
 
 def node_pods(options: Options) -> list[Figure]:
-    """Measure the guarantees, the arrival of 40 pods, and two minutes of pod churn under full load."""
+    """Measure the guarantees, the last 40 arrivals on a node that fills up, and two minutes of pod churn under full load."""
     with ExitStack() as stack:
         node = stack.enter_context(RealNode(find_node_programs()))
         warm_up(node)
         scene = stack.enter_context(Scene(node, "node-pods"))
         contention = Contention(scene, _POLICY, line_bps=_LINE_BPS)
-        return [
-            *_guarantees(contention, options.runs),
-            *_arrivals(scene),
-            *_churned(contention, (options.minutes or CHURN_S / 60) * 60),
-        ]
+        cases = {
+            "guarantees": _guarantees(contention, options.runs),
+            "arrivals": _arrivals(scene),
+            "churn": _churned(contention, (options.minutes or CHURN_S / 60) * 60),
+        }
+        return [figure for case in options.chosen(cases) for figure in cases[case]]
 
 
 def _guarantees(contention: Contention, runs: int) -> Iterator[Figure]:
@@ -89,10 +91,10 @@ def _summed(series: Series, members: Mapping[str, Level], direction: Direction) 
 
 
 def _arrivals(scene: Scene) -> Iterator[Figure]:
-    say(f"node-pods: {PODS} new pods, {_GROUP} at a time")
-    names = [f"come-{number}" for number in range(PODS)]
-    with AddressWatcher(scene.node, scene.kube.namespace) as listener:
-        for first in range(0, PODS, _GROUP):
+    say(f"node-pods: new pods up to {MAX_PODS}, {_GROUP} at a time")
+    names = [f"come-{number}" for number in range(MAX_PODS - len(scene.pods.names))]
+    with AddressWatcher(scene.node) as listener:
+        for first in range(0, len(names), _GROUP):
             group = names[first : first + _GROUP]
             for number, name in enumerate(group):
                 scene.pods.create(name, **CLASSES[number % len(CLASSES)])
@@ -100,13 +102,13 @@ def _arrivals(scene: Scene) -> Iterator[Figure]:
                 scene.pods.wait_running(name)
         known = listener.known()
     scene.pods.delete(*names)
-    yield from _delays(f"{PODS} new pods", known)
+    yield from _delays(f"the last {PODS} of {MAX_PODS} pods", known[-PODS:])
 
 
 def _churned(contention: Contention, seconds: float) -> Iterator[Figure]:
     say(f"node-pods: {PODS} pods are replaced for {seconds:.0f} s")
     scene = contention.scene
-    with AddressWatcher(scene.node, scene.kube.namespace) as listener, contention.load(streams=1) as load:
+    with AddressWatcher(scene.node) as listener, contention.load(streams=1) as load:
         load.start(SENDERS, [TX])
         with load.metered() as meter:
             created = churn(scene, pods=PODS, seconds=seconds)
@@ -127,9 +129,9 @@ def _settled(series: Series) -> Series:
 
 def _delays(what: str, known: Sequence[AddressTimes]) -> Iterator[Figure]:
     found = [1000 * one.delay_s for one in known]
-    text = f"{what}: pod IP in the API to classified"
+    text = f"{what}: CNI result to shaped"
     yield _one(f"{text}: p50", "ms", (percentile(found, 50),), None)
-    figure = _one(f"{text}: p95", "ms", (percentile(found, 95),), at_most(300))
+    figure = _one(f"{text}: p95", "ms", (percentile(found, 95),), at_most(500))
     yield replace(figure, note=f"{len(found)} pods, at most {max(found):.0f} ms")
 
 

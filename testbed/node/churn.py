@@ -1,17 +1,21 @@
-"""Create and delete pods, and measure the delay from the API server to the kernel's classifier."""
+"""Create and delete pods, and measure the delay from the end of their CNI chain to their shaping."""
 
 from __future__ import annotations
 
 import itertools
+import math
 import re
 import subprocess
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
 from typing import Any
 
-from testbed.apiserver.client import Api
+from netqos.kube.cni_result import CniResult, parse_result
 from testbed.apiserver.kube import pods_path
 from testbed.node.realnode import RealNode, wait_until
 from testbed.node.scene import Scene
@@ -21,90 +25,93 @@ CLASSES: tuple[Mapping[str, Any], ...] = (
     {"labels": {"koordinator.sh/qosClass": "LS"}, "annotations": {"koordinator.sh/egress-bandwidth": "10M"}},
     {},
 )
-_ADDRESS = re.compile(r"\b10\.88\.\d+\.\d+\b")
-_MAP = "netqos tx4 "
+_MONITORS = {
+    "nft monitor new elements": r"netqos tx4 \{ (10\.88\.\d+\.\d+)",
+    "tc monitor": r"^added filter dev (veth\w+) .*pref 65106",
+}
+"""The commands that show a pod being shaped, and the patterns of its address and its device."""
+_RESULTS = "/var/lib/cni/results"
 _MAX_PENDING = 4
 _CATCH_UP_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddressTimes:
-    """The monotonic times at which a pod's address appeared in the API and in the nft map."""
+    """The Unix times at which libcni wrote a pod's result, and at which the tc backend shaped both its directions."""
 
-    reported_s: float
-    classed_s: float
+    connected_s: float
+    shaped_s: float
 
     @property
     def delay_s(self) -> float:
-        """The delay, which can be negative if the API watcher thread was scheduled late."""
-        return self.classed_s - self.reported_s
+        """The time for which the pod could have sent or received unshaped."""
+        return max(0.0, self.shaped_s - self.connected_s)
 
 
 class AddressWatcher:
-    """A context manager that watches a namespace's pods and the nft map for new addresses."""
+    """A context manager that watches for new CNI results, new elements of the nft map, and new IFB redirects."""
 
-    def __init__(self, node: RealNode, namespace: str) -> None:
-        """Prepare to watch `namespace` on `node`."""
+    def __init__(self, node: RealNode) -> None:
+        """Prepare to watch `node`."""
         self._node = node
-        self._namespace = namespace
-        self._api = Api(node.server.access.url, node.server.access.ca_file, node.server.access.token)
-        self._api_times: dict[str, float] = {}
+        self._results: dict[Path, tuple[CniResult, float]] = {}
         self._kernel_times: dict[str, float] = {}
-        self._monitor: subprocess.Popen[bytes] | None = None
-        self._stopping = False
-        self._threads = [threading.Thread(target=one) for one in (self._watch_kernel, self._watch_api)]
+        self._stack = ExitStack()
+        self._stopping = threading.Event()
 
     def __enter__(self) -> AddressWatcher:
         """Start watching."""
-        monitor = ["stdbuf", "-oL", "nft", "monitor", "new", "elements"]
-        self._monitor = self._node.node.popen(monitor, stdout=subprocess.PIPE)
-        for thread in self._threads:
-            thread.start()
+        self._began_s = time.time()
+        for command, pattern in _MONITORS.items():
+            monitor = self._node.node.popen(["stdbuf", "-oL", *command.split()], stdout=subprocess.PIPE)
+            self._stack.enter_context(monitor)
+            self._start(partial(self._watch_kernel, monitor, pattern), stop=monitor.kill)
+        self._start(self._watch_results, stop=self._stopping.set)
         return self
 
     def __exit__(self, *_: object) -> None:
         """Stop watching."""
-        assert self._monitor is not None
-        self._stopping = True
-        self._monitor.kill()
-        self._monitor.wait()
-        for thread in self._threads:
-            thread.join()
-        assert self._monitor.stdout is not None
-        self._monitor.stdout.close()
-        self._api.close()
+        self._stack.close()
 
     def known(self) -> list[AddressTimes]:
-        """Return the times for every address seen in the API; `classed_s` is inf if it never reached the map."""
+        """Return the times of every new pod in order; `shaped_s` is inf if it was never shaped."""
         end_s = time.monotonic() + _CATCH_UP_S
-        while not self._api_times.keys() <= self._kernel_times.keys() and time.monotonic() < end_s:
+        self._read_results()
+        results = sorted(self._results.values(), key=lambda result: result[1])
+        while True:
+            times = [
+                AddressTimes(connected_s=at_s, shaped_s=self._shaped_s(result)) for result, at_s in results
+            ]
+            if all(math.isfinite(pod.shaped_s) for pod in times) or time.monotonic() > end_s:
+                return times
             time.sleep(0.02)
-        return [
-            AddressTimes(reported_s=reported_s, classed_s=self._kernel_times.get(address, float("inf")))
-            for address, reported_s in self._api_times.items()
-        ]
 
-    def _watch_kernel(self) -> None:
-        assert self._monitor is not None
-        assert self._monitor.stdout is not None
-        for line in self._monitor.stdout:
-            now_s = time.monotonic()
-            text = line.decode(errors="replace")
-            for address in _ADDRESS.findall(text) if _MAP in text else ():
-                self._kernel_times.setdefault(address, now_s)
+    def _shaped_s(self, result: CniResult) -> float:
+        veth = next(device for device in result.devices if device.startswith("veth"))
+        return max(self._kernel_times.get(key, math.inf) for key in (*result.addresses, veth))
 
-    def _watch_api(self) -> None:
-        path = pods_path(self._namespace)
-        listed = self._api.get(path)
-        version = listed["metadata"]["resourceVersion"]
-        known = {one["status"].get("podIP") for one in listed["items"]}
-        while not self._stopping:
-            for event in self._api.watch(path, timeout_s=3, resourceVersion=version):
-                now_s = time.monotonic()
-                version = event["object"]["metadata"]["resourceVersion"]
-                address = event["object"].get("status", {}).get("podIP")
-                if address not in known | {None} and event["type"] != "DELETED":
-                    self._api_times.setdefault(address, now_s)
+    def _start(self, watch: Callable[[], None], *, stop: Callable[[], None]) -> None:
+        thread = threading.Thread(target=watch)
+        thread.start()
+        self._stack.callback(thread.join)
+        self._stack.callback(stop)
+
+    def _watch_kernel(self, monitor: subprocess.Popen[bytes], pattern: str) -> None:
+        assert monitor.stdout is not None
+        for line in monitor.stdout:
+            if found := re.search(pattern, line.decode(errors="replace")):
+                self._kernel_times.setdefault(found[1], time.time())
+
+    def _watch_results(self) -> None:
+        while not self._stopping.wait(0.5):  # a file lasts as long as its pod
+            self._read_results()
+
+    def _read_results(self) -> None:
+        for file in set(self._node.machine.path(_RESULTS).iterdir()) - self._results.keys():
+            with suppress(FileNotFoundError):
+                result, written_s = parse_result(file.read_bytes()), file.stat().st_mtime
+                if result is not None and written_s >= self._began_s:
+                    self._results[file] = result, written_s
 
 
 def churn(scene: Scene, *, pods: int, seconds: float) -> int:

@@ -22,7 +22,7 @@ PODS_AT_ONCE, SECONDS = 20, 15.0  # `./dev bench node-pods` churns more pods for
 def test_guarantees_hold_after_pods_churn(scene: Scene) -> None:
     contention = Contention(scene, PROPOSAL)
     agent = contention.agent
-    with AddressWatcher(scene.node, scene.kube.namespace) as listener, contention.load() as load:
+    with AddressWatcher(scene.node) as listener, contention.load() as load:
         load.start(SENDERS, [TX])
         load.rates(0.5)
         created = churn(scene, pods=PODS_AT_ONCE, seconds=SECONDS)
