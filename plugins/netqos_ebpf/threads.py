@@ -19,4 +19,8 @@ async def in_thread(work: Callable[[], _T]) -> _T:
     A cancelled call still waits for `work`, so that the backend's next call does not overlap it.
     """
     with ThreadPoolExecutor(1) as thread:
-        return await asyncio.get_running_loop().run_in_executor(thread, work)
+        result = asyncio.get_running_loop().run_in_executor(thread, work)
+        try:
+            return await asyncio.shield(result)
+        finally:
+            await asyncio.wait([result])

@@ -45,6 +45,7 @@ from netqos_tc.model.keys import EdgeKey, Key, LimiterKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import Spec
 from netqos_tc.plan.desired import KernelFeatures, PlanScope, make_plan
+from netqos_tc.plan.findings import is_obstructed
 
 TRUSTED_S: Final = 0.3
 """How long the agent may plan from an observation without a drift check: one drift poll interval."""
@@ -234,6 +235,7 @@ class TcBackend:
             disturbs_loop=edits.touches_loop(planned.operations),
             findings=(*planned.layout.findings, *current.findings, *self._missing_features),
             deferred=planned.deferred,
+            is_obstructed=is_obstructed(desired, current, planned.layout.findings),
         )
 
     async def apply(self, plan: Plan) -> ApplyResult:

@@ -52,15 +52,15 @@ def _desired_specs(desired: DesiredState, found: Mapping[str, Spec], *, can_coun
         specs[METER] = table
     if policy is not None:
         specs[POLICY] = policy
-    if desired.complete:
+    if desired.complete and not desired.lacks_uplink:
         return specs
-    if desired.is_policy_known:
+    if desired.is_policy_known and not desired.lacks_uplink:
         found = {key: spec for key, spec in found.items() if key != POLICY}
     return _keep_existing(specs, found)
 
 
 def _keep_existing(specs: dict[str, Spec], found: Mapping[str, Spec]) -> dict[str, Spec]:
-    """Keep the existing addresses and saved policy while the desired state is incomplete."""
+    """Keep the existing addresses and saved policy while the desired state is incomplete or lacks its uplink."""
     table, existing = specs.get(METER), found.get(METER)
     merged = {**found, **specs}
     if isinstance(table, MeterSpec) and isinstance(existing, MeterSpec):

@@ -63,6 +63,11 @@ class TerwayBackend(FileSet):
             findings=() if has_net_cls else (findings.NO_NET_CLS,),
         )
 
+    async def has_objects(self) -> bool:
+        """Check for the nft table. The files carry no mark, and may be koordlet's."""
+        self._meter.open()
+        return await asyncio.to_thread(self._meter.find) is not None
+
     def _has_net_cls(self) -> bool:
         """Check the path at which terway-qos expects the hierarchy."""
         return (Path(self.context.cgroup_root) / "net_cls" / "net_cls.classid").is_file()

@@ -83,6 +83,37 @@ def test_a_switch_without_a_default_route_waits_for_it(rig, daemon, old, new):
     wait_until(lambda: daemon.runs(new))
 
 
+@pytest.mark.kernel("tbf")
+def test_ebpf_stays_while_a_foreign_root_qdisc_keeps_tc_from_the_uplink(rig, daemon):
+    root = ["tc", "qdisc", "add", "dev", rig.uplink, "root"]
+    rig.node.run([*root, "tbf", "rate", "1gbit", "burst", "1mb", "limit", "2mb"])
+    start(rig, daemon, "ebpf")
+    daemon.configure({"workloads": [limited(rig, "web")], "backends": ["tc"]})
+    wait_until(lambda: {"backend-stands-in", "foreign-root-qdisc"} <= daemon.problems().keys())
+    assert_limited(rig)
+    rig.node.run(["tc", "qdisc", "delete", "dev", rig.uplink, "root"])
+    wait_until(lambda: daemon.runs("tc"))
+
+
+def test_a_backend_that_only_the_state_folder_lists_is_not_built_again(rig, daemon):
+    start(rig, daemon, "ebpf", onExit="restore")
+    daemon.stop()
+    for family in ("-4", "-6"):
+        rig.node.run(["ip", family, "route", "delete", "default"])
+    assert set(start(rig, daemon, "tc")["backends"]) == {"tc", "files"}
+
+
+def test_the_node_file_stays_without_a_default_route(rig, daemon):
+    """The total is the uplink's speed."""
+    start(rig, daemon, "tc", node={})
+    before = (daemon.paths.net / "node").read_text()
+    for family in ("-4", "-6"):
+        rig.node.run(["ip", family, "route", "delete", "default"])
+    wait_until(lambda: "no-uplink" in daemon.problems())
+    rig.node.run(netqosctl(daemon, ["reconcile"]))
+    assert (daemon.paths.net / "node").read_text() == before
+
+
 @pytest.mark.kernel("nft-egress")
 def test_every_firewall_reload_is_repaired_at_once(rig, daemon):
     node = {"bandwidth": {"tx": "30M", "rx": "30M"}, "hostIngress": "l1"}
@@ -101,7 +132,7 @@ def test_every_firewall_reload_is_repaired_at_once(rig, daemon):
 
 @pytest.mark.parametrize("mode", ["enforce", "observe"])
 @pytest.mark.parametrize(("old", "new"), SWITCHES)
-def test_the_old_backend_is_removed_although_the_state_folder_was_lost(rig, daemon, old, new, mode):
+def test_the_old_backend_is_removed_although_the_state_folder_was_lost(rig, daemon, *, old, new, mode):
     start(rig, daemon, old)
     daemon.kill()
     shutil.rmtree(daemon.paths.state)

@@ -190,8 +190,10 @@ class FileSet(ABC):
         )
 
     def _is_final(self, desired: DesiredState, path: Hashable) -> bool:
-        """Return whether no missing source can change what a file should hold."""
+        """Return whether no missing source or uplink can change what a file should hold."""
         assert isinstance(path, PurePath)
+        if desired.lacks_uplink and self.holds_policy(path):  # the total may be the uplink's speed
+            return False
         return desired.complete or (desired.is_policy_known and self.holds_policy(path))
 
     def _operations(self, desired: DesiredState, found: Mapping[Hashable, FileSpec]) -> tuple[Operation, ...]:

@@ -87,6 +87,9 @@ class Plan:
     Their `concerns` are shown as not enforced; here, empty `concerns` means no effect.
 
     `modes` names how each direction is enforced, for a backend that has several mechanisms. Status shows it.
+
+    `is_obstructed` is set if another program's object keeps the backend from shaping an uplink. It then does not
+    replace a disabled backend.
     """
 
     backend: str
@@ -95,6 +98,7 @@ class Plan:
     findings: tuple[Finding, ...] = ()
     deferred: tuple[Operation, ...] = ()
     modes: Mapping[Direction, str] = field(default_factory=dict, hash=False)
+    is_obstructed: bool = False
 
     def __bool__(self) -> bool:
         """Return True if the plan has operations."""

@@ -8,6 +8,7 @@ recreate a backend without touching the kernel; if that fails, the old instance 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
@@ -19,6 +20,7 @@ from netqos.backend.fileset import FileSet
 from netqos.backend.registry import load
 from netqos.engine.contents import json_object, merge_json_tables
 from netqos.engine.node_files import PodLines, node_file, pods_file
+from netqos.errors import Retryable
 from netqos.host.files import AtomicFiles
 from netqos.host.state import StateFolder
 from netqos.linux.nftables import Nftables
@@ -33,7 +35,7 @@ USED = "backends-used"
 """The state document that lists the backends which may have objects to clean up."""
 
 REPROBE_S = 60.0
-"""The interval at which `auto` tries a preferred backend again."""
+"""The interval at which `auto` tries a preferred backend again, and a failed search for objects is repeated."""
 
 BuildBackends = Callable[[Settings, Iterable[str]], tuple[list[Backend], list[Finding]]]
 Options = Mapping[str, object]
@@ -99,6 +101,7 @@ class BackendSet:
         self._state = state
         self._used = _parse_names(state.load(USED))
         self._undiscovered = discover
+        self._discover_s = -math.inf
         self._discovered: tuple[str, ...] = ()
         self._options: dict[str, Options] = {}
 
@@ -116,10 +119,17 @@ class BackendSet:
         Without `may_switch`, `auto` keeps the backend that ran last.
         """
         async with self._selecting:  # a request for the plan can arrive during a pass
-            await self._discover(settings)
+            await self._discover(settings, now_s)
             latest_first = (name for name in (*reversed(self._used), *self._discovered) if name in {TC, EBPF})
             keep = "" if may_switch else next(latest_first, "")
-            chosen_for = (of_slo, settings.backends, settings.backend_options, pod_network, keep)
+            chosen_for = (
+                of_slo,
+                settings.backends,
+                settings.backend_options,
+                pod_network,
+                keep,
+                self._discovered,
+            )
             is_retry_due = self.choice.is_provisional and now_s - self._chosen_s >= REPROBE_S
             if chosen_for == self._chosen_for and not is_retry_due:
                 return
@@ -132,8 +142,11 @@ class BackendSet:
             await self._ensure(settings, choice.names)
             self.choice, self._chosen_for, self._chosen_s = choice, chosen_for, now_s
 
-    async def _discover(self, settings: Settings) -> None:
+    async def _discover(self, settings: Settings, now_s: float) -> None:
         """Find the backends that have objects in the kernel, although the state folder does not list them."""
+        if now_s < self._discover_s:
+            return
+        self._discover_s = now_s + REPROBE_S
         names, self._undiscovered = [name for name in self._undiscovered if name not in self._used], ()
         for backend in self._build(settings, names)[0] if names else ():
             try:
@@ -142,6 +155,8 @@ class BackendSet:
                 ):
                     self._discovered += (backend.name,)
             except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
+                if isinstance(problem, Retryable | TimeoutError):
+                    self._undiscovered += (backend.name,)
                 get_logger("netqos.backends").warning(
                     "objects-not-checked", backend=backend.name, problem=str(problem)
                 )

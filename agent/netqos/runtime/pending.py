@@ -160,7 +160,8 @@ class PendingChanges:
 def _backing_off(plan: Plan) -> Collection[str]:
     """Return the plan's incidents that are subject to backoff, in order."""
     exempt = {incident_of(operation) for operation in plan.operations if not operation.backs_off}
-    return dict.fromkeys(incident for incident in map(incident_of, plan.operations) if incident not in exempt)
+    repaired = (incident_of(operation) for operation in plan.operations if operation.is_repair)
+    return dict.fromkeys(incident for incident in repaired if incident not in exempt)
 
 
 def _filter_plan(plan: Plan, predicate: Callable[[Operation], bool]) -> Plan:

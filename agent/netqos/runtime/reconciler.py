@@ -24,16 +24,17 @@ from netqos.host.network.bypass import REDIRECT_CODES
 from netqos.model.completeness import Completeness, with_completeness
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
-from netqos.model.health import Finding, error, warning
+from netqos.model.health import Finding
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
 from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
-from netqos.runtime.backend_choice import EBPF, Choice
+from netqos.runtime.backend_choice import Choice
 from netqos.runtime.backends import BackendSet
 from netqos.runtime.mode_switch import ModeSwitch
 from netqos.runtime.runner import BackendRunner
 from netqos.runtime.standby import Standby
+from netqos.runtime.succession import Succession
 from netqos.settings.values import LoopSettings, Settings
 from netqos.sources.base import Cell, Wake, until_next_poll_s
 from netqos.sources.overrides import OverrideStore
@@ -109,6 +110,7 @@ class Reconciler:
         self._on_pass = on_pass
         self._pod_cache = PodCache()
         self._standby = Standby(backend_set)
+        self._succession = Succession(backend_set)
         self._pacing: dict[str, Pacing] = {}
         self._targets: dict[str, DesiredState] = {}
         self._composed_from: tuple[object, ...] = ()
@@ -162,10 +164,10 @@ class Reconciler:
         waiting, self._waiting = self._waiting, []
         desired, delivered = self._desired_now(), self.inputs.delivered.value
         self.mode.commit()
-        enabled = await self._select_backends()
+        await self._select_backends()
         results: dict[str, ApplyResult] = {}
         if self.mode.is_enforcing:
-            await self._enforce(desired, enabled, results, forced=bool(waiting))
+            await self._enforce(desired, results, forced=bool(waiting))
         elif self.mode.is_observing:
             await self._stand_by(results, forced=bool(waiting))
         self.is_ready = delivered is Completeness.ALL
@@ -186,9 +188,8 @@ class Reconciler:
             desired = NOTHING
         elif not self.mode.is_enforcing:
             return ()
-        is_replaced = not enabled or any(runner.is_available for runner in self._successors(enabled))
         plans = [
-            await runner.preview(NOTHING if name not in enabled and is_replaced else desired)
+            await runner.preview(desired if name in enabled else self._succession.expected_target(desired))
             for name, runner in self.backend_set.runners.items()
             if not self._standby.is_idle(runner)
         ]
@@ -226,7 +227,7 @@ class Reconciler:
             *self.backend_set.findings,
             *self.choice.findings,
             *composed,
-            *self._fallback_findings(),
+            *(self._succession.findings() if self.mode.is_enforcing else ()),
             *self._host_ingress_findings(),
         )
 
@@ -245,26 +246,32 @@ class Reconciler:
         )
         return self.enabled_backends()
 
-    async def _enforce(
-        self,
-        desired: DesiredState,
-        enabled: tuple[str, ...],
-        results: dict[str, ApplyResult],
-        *,
-        forced: bool,
-    ) -> None:
+    async def _enforce(self, desired: DesiredState, results: dict[str, ApplyResult], *, forced: bool) -> None:
         self._standby.end()
         for name, runner in self.backend_set.runners.items():
-            if name not in enabled and self._targets.get(name) is not NOTHING:
-                await self._hand_over_roots(runner, desired, enabled, results)
-            target = desired if name in enabled or self._lacks_successor(enabled) else NOTHING
-            await self._reconcile_if_needed(runner, target, results, forced=forced)
-            if target is NOTHING and runner.is_cleaned_up:
-                await self.backend_set.forget(name)
-                await self._take_over(desired, enabled, results)
+            if name in self.enabled_backends():
+                self._succession.end(name)
+                await self._reconcile_if_needed(runner, desired, results, forced=forced)
+            else:
+                await self._retire(runner, desired, results, forced=forced)
         await self._reconcile_if_needed(self.publisher, desired, results, forced=forced)
         if all(runner.is_working and not runner.has_deferred for runner in self.all_runners().values()):
             self._saved = Completeness.POLICY
+
+    async def _retire(
+        self, runner: BackendRunner, desired: DesiredState, results: dict[str, ApplyResult], *, forced: bool
+    ) -> None:
+        """Advance the switch away from a disabled backend."""
+        name = runner.backend.name
+        if self._succession.start_handover(name):
+            await runner.reconcile(replace(desired, is_leaving=True))
+            await self._take_over(desired, results)
+        target = await self._succession.target(name, desired)
+        await self._reconcile_if_needed(runner, target, results, forced=forced)
+        if target is NOTHING and runner.is_cleaned_up:
+            self._succession.end(name)
+            await self.backend_set.forget(name)
+            await self._take_over(desired, results)
 
     async def _stand_by(self, results: dict[str, ApplyResult], *, forced: bool) -> None:
         """Remove all managed objects, whatever the state of the sources and of repair backoff."""
@@ -277,25 +284,10 @@ class Reconciler:
         await empty(self.publisher)
         await self._standby.close_emptied(self._select_backends)
 
-    async def _hand_over_roots(
-        self,
-        leaving: BackendRunner,
-        desired: DesiredState,
-        enabled: tuple[str, ...],
-        results: dict[str, ApplyResult],
-    ) -> None:
-        """Let a successor that waits for an uplink's root qdisc have it, while the old backend still limits."""
-        codes = (finding.code for runner in self._successors(enabled) for finding in runner.findings())
-        if not self._lacks_successor(enabled) and "foreign-root-qdisc" in codes:
-            await leaving.reconcile(replace(desired, is_leaving=True))
-            await self._take_over(desired, enabled, results)
-
-    async def _take_over(
-        self, desired: DesiredState, enabled: tuple[str, ...], results: dict[str, ApplyResult]
-    ) -> None:
-        """Reconcile the enabled backends again, because a removed one may have freed an uplink's root qdisc."""
-        for name, runner in self.backend_set.runners.items():
-            if name in enabled and runner.is_working:
+    async def _take_over(self, desired: DesiredState, results: dict[str, ApplyResult]) -> None:
+        """Reconcile the enabled backends again, because another may have freed an uplink's root qdisc."""
+        for name, runner in self._succession.successors.items():
+            if runner.is_working:
                 applied = results[name].applied if name in results else 0
                 runner.request_observation()
                 result = await runner.reconcile(desired)
@@ -321,34 +313,6 @@ class Reconciler:
             self.composition.desired,
             f"{' and '.join(probed)} cannot shape them on this node",
             "use the ebpf backend, or tc on Linux 5.16 or newer; or set node.hostIngress: off",
-        )
-
-    def _lacks_successor(self, enabled: tuple[str, ...]) -> bool:
-        """Return whether the disabled backends must go on enforcing. The enabled ones run first in each pass."""
-        return bool(enabled) and not any(runner.can_take_over for runner in self._successors(enabled))
-
-    def _successors(self, enabled: tuple[str, ...]) -> list[BackendRunner]:
-        return [runner for name, runner in self.backend_set.runners.items() if name in enabled]
-
-    def _fallback_findings(self) -> tuple[Finding, ...]:
-        enabled = self.enabled_backends()
-        if not (self.mode.is_enforcing and self._lacks_successor(enabled)):
-            return ()
-        if all(runner.cannot_run for runner in self.backend_set.runners.values()):
-            tried = ", ".join(enabled if self.choice.setting else (*enabled, EBPF))
-            message = f"no backend can run (tried: {tried}), so netqosd applies no level or limit"
-            return (
-                error("no-backend", "node", message, hint="run `netqosctl doctor` to see what they need"),
-            )
-        return tuple(
-            warning(
-                "backend-stands-in",
-                f"backend {name}",
-                f"disabled, but still enforcing because no enabled backend ({', '.join(enabled)}) can replace it yet",
-                hint="see the other findings and `netqosctl doctor`, or add this one to `backends` again",
-            )
-            for name in self.backend_set.runners
-            if name not in enabled
         )
 
     def _desired_now(self) -> DesiredState:

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
-from netqos.backend import Backend, Capabilities
+from netqos.backend import Backend, Capabilities, Discoverable
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
 from netqos.model.desired import NOTHING, DesiredState
@@ -126,6 +126,8 @@ class BackendRunner:
         applied = self._convergence.applied
         if not self.is_working or applied is None or not applied.complete or applied.lacks_uplink:
             return False
+        if self._convergence.pending.plan.is_obstructed:
+            return False
         shared = {*(uplink.name for uplink in applied.uplinks), *(direction.value for direction in Direction)}
         concerns = (failure.operation.concerns for failure in self._convergence.pending.failures)
         return all(subjects and shared.isdisjoint(subjects) for subjects in concerns)
@@ -139,6 +141,15 @@ class BackendRunner:
     def capabilities(self) -> Capabilities | None:
         """The result of the last probe, or None before the first."""
         return self._capabilities
+
+    async def is_absent(self) -> bool:
+        """Return whether the backend is known to have no objects in the kernel."""
+        try:
+            async with self._lock, asyncio.timeout(DEADLINE_S):
+                return isinstance(self.backend, Discoverable) and not await self.backend.has_objects()
+        except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
+            self._fail("has_objects", problem)
+            return False
 
     async def is_drifted(self) -> bool:
         """Return whether the backend's objects may have drifted, or a retry or postponed repair is due."""
@@ -245,7 +256,7 @@ class BackendRunner:
 
     def _fail(self, action: str, problem: Exception) -> ApplyResult:
         code = "timeout" if isinstance(problem, TimeoutError) else type(problem).__name__
-        text = str(problem) or f"no response within {DEADLINE_S:g} s"
+        text = str(problem) or f"no response within {DEADLINE_S:g} s and the time for its operations"
         if not isinstance(problem, NetqosError):
             self._log.exception("backend_failed", action=action)
         hint = problem.hint if isinstance(problem, NetqosError) else "see the daemon's log; it will retry"

@@ -110,7 +110,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
             build=partial(build_backends, state=state),
             make_runner=make_runner,
             state=state,
-            discover=(TC, EBPF),
+            discover=(TC, EBPF, "terway"),
         ),
         publisher=make_runner(PublishedFiles(make_context(settings, FILES), settings.paths.net)),
         mode=ModeSwitch(state, has_older_state=is_from_older_release(state)),

@@ -5,12 +5,12 @@ Everything inside the qdisc with netqos's handle is managed, so foreign classes 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
 from netqos.backend import takeover
-from netqos.model.desired import DesiredUplink
+from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth
@@ -44,6 +44,16 @@ def root_findings(uplink: DesiredUplink, observed: TcObserved, options: Options)
         *([koordlet.qdisc_finding(uplink.name)] if koordlet.is_qdisc(root) else []),
         error("foreign-root-qdisc", uplink.name, f"not enforced: {obstacle.reason}", hint=obstacle.hint),
     ]
+
+
+def is_obstructed(desired: DesiredState, observed: TcObserved, findings: Iterable[Finding]) -> bool:
+    """Check whether a root qdisc that another program configured keeps an uplink from being shaped.
+
+    The kernel's default fq does not count: it is refused beside egress programs, which may be the ebpf backend's.
+    """
+    refused = {finding.subject for finding in findings if finding.code == "foreign-root-qdisc"}
+    roots = (observed.roots[uplink.index] for uplink in desired.uplinks if uplink.name in refused)
+    return any(not root.is_default and not root.owner for root in roots)
 
 
 def queue_findings(options: Options, *, has_fq_codel: bool) -> list[Finding]:
