@@ -42,7 +42,7 @@ _GUARANTEES_BPS: Mapping[Direction, Mapping[Level, int]] = {
 
 
 def node_pods(options: Options) -> list[Figure]:
-    """Measure the guarantees, the last 40 arrivals on a node that fills up, and two minutes of pod churn under full load."""
+    """Measure the guarantees, the last 40 arrivals on a node that fills up, and pod churn under full load."""
     with ExitStack() as stack:
         node = stack.enter_context(RealNode(find_node_programs()))
         warm_up(node)

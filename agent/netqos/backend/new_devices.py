@@ -3,8 +3,8 @@
 The bandwidth plugin adds a root and an `ingress` qdisc. If the device already has a root qdisc or clsact, the kernel
 refuses them, and the pod fails to start.
 
-A chain has ended once its pod's address is known, from the kubelet or from the CNI's result. Nothing announces the end
-for a device that belongs to no known pod, such as an unmanaged container's, so its age and traffic decide.
+The CNI's result marks the end of a chain. Without one, as for an unmanaged container, the device's age and traffic
+decide.
 """
 
 from __future__ import annotations
@@ -125,24 +125,24 @@ class NewDevices:
     - `unknown`: on a Kubernetes node, they have a host route and belong to no known pod. Like the unknown ports of
       the pods' bridge, their ingress counts as unclassified.
 
-    `portless` has the pods that are reached through a bridge, but whose address was found behind none of its ports.
+    `pods` has the pods behind each pair. A pod on a bridge whose port is not known is listed under the bridge.
     """
 
     unfinished: frozenset[int] = frozenset()
     starting: frozenset[int] = frozenset()
     unknown: frozenset[int] = frozenset()
-    portless: Mapping[int, list[DesiredPod]] = field(default_factory=dict)
+    pods: Mapping[int, list[DesiredPod]] = field(default_factory=dict)
 
     def findings(self, withheld: Collection[int], topology: Topology) -> Iterator[Finding]:
-        """Report the pods that may be behind one of the ports that a backend leaves alone."""
-        for bridge in sorted({topology.devices[port].master for port in withheld}):
-            for pod in self.portless.get(bridge, ()):
-                yield info(
-                    "port-not-known",
-                    subject_of(pod),
-                    f"it may not be shaped yet: its port of {topology.device_name(bridge)} is not known, and a new "
-                    "port is left alone until it has sent traffic",
-                )
+        """Report the pods that are, or may be, behind the devices that a backend leaves alone."""
+        bridges = {topology.devices[port].master for port in withheld if port not in self.pods}
+        for ifindex in sorted({*withheld, *bridges}):
+            message = (
+                f"not enforced: its ingress; a CNI may still be setting up {topology.device_name(ifindex)}"
+            )
+            yield from (
+                info("not-enforced-ingress", subject_of(pod), message) for pod in self.pods.get(ifindex, ())
+            )
 
 
 def find(desired: DesiredState, topology: Topology, pairs: Mapping[int, Pair]) -> NewDevices:
@@ -151,29 +151,37 @@ def find(desired: DesiredState, topology: Topology, pairs: Mapping[int, Pair]) -
     for ifindex, pair in pairs.items():
         for address in pair.addresses:
             behind.setdefault(address, set()).add(ifindex)
-    claimed, starting = {uplink.index for uplink in desired.uplinks}, set[int]()
-    portless: dict[int, list[DesiredPod]] = {}
+    uplinks = {uplink.index for uplink in desired.uplinks}
+    pods: dict[int, list[DesiredPod]] = {}
     # After a reboot the pods still list their old addresses, so an address alone does not show that one is connected.
     is_pod_awaited = not desired.complete
     for pod in desired.pods:
         routed = set(_routed_devices(pod, topology.routes))
         own = (routed & pairs.keys()).union(*(behind.get(address, ()) for address in pod.addresses))
-        claimed |= own
-        if pod.is_starting:
-            starting |= own
-        if not own:
-            is_pod_awaited |= _is_kubernetes(pod) and not pod.host_network
-            for bridge in routed:
-                portless.setdefault(bridge, []).append(pod)
-    stages = {Stage.FRESH, Stage.QUIET} if is_pod_awaited else {Stage.FRESH}
-    unclaimed = pairs.keys() - claimed
+        is_pod_awaited |= not own and _is_kubernetes(pod) and not pod.host_network
+        for ifindex in own or routed:
+            pods.setdefault(ifindex, []).append(pod)
+    others = pairs.keys() - uplinks
     has_kubernetes = any(map(_is_kubernetes, desired.pods))
     return NewDevices(
-        unfinished=frozenset(ifindex for ifindex in unclaimed if pairs[ifindex].stage in stages),
-        starting=frozenset(starting),
-        unknown=frozenset(unclaimed & topology.routes.host_devices() if has_kubernetes else ()),
-        portless=portless,
+        unfinished=frozenset(
+            ifindex
+            for ifindex in others
+            if _is_unfinished(pairs[ifindex].stage, pods.get(ifindex, ()), is_pod_awaited=is_pod_awaited)
+        ),
+        starting=frozenset(
+            ifindex for ifindex in others if any(pod.is_starting for pod in pods.get(ifindex, ()))
+        ),
+        unknown=frozenset((others - pods.keys()) & topology.routes.host_devices() if has_kubernetes else ()),
+        pods=pods,
     )
+
+
+def _is_unfinished(stage: Stage, pods: Collection[DesiredPod], *, is_pod_awaited: bool) -> bool:
+    if not pods:
+        return stage is Stage.FRESH or (stage is Stage.QUIET and is_pod_awaited)
+    # An address in a pod's status can be that of an earlier sandbox, which a new one has just been given.
+    return stage is Stage.FRESH and all(_is_kubernetes(pod) and not pod.is_starting for pod in pods)
 
 
 def _is_pair(device: Device) -> bool:

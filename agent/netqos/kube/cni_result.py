@@ -28,7 +28,13 @@ class CniResult:
 
 class _Interface(BaseModel):
     name: str = ""
+    mac: str = ""
     sandbox: str = ""
+
+    @property
+    def is_on_node(self) -> bool:
+        """EKS lists a device that does not exist, to store a VLAN's number as its MAC address."""
+        return not self.sandbox and not self.mac.isdigit()
 
 
 class _Address(BaseModel):
@@ -66,7 +72,7 @@ def parse_result(content: bytes) -> CniResult | None:
     return CniResult(
         uid=PodUid(uid),
         addresses=tuple(dict.fromkeys(filter(None, texts))),
-        devices=tuple(interface.name for interface in interfaces if not interface.sandbox),
+        devices=tuple(interface.name for interface in interfaces if interface.is_on_node),
     )
 
 

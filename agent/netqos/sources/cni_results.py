@@ -38,7 +38,9 @@ class CniResults:
     def __init__(self, folder: Path, changed: Callable[[], None]) -> None:
         """`changed` is called from another thread when the folder may have changed."""
         self._folder = folder
-        self._watch = FolderWatch(changed)
+        self._changed = changed
+        self._is_stale = True
+        self._watch = FolderWatch(self._on_change)
         self._parsed: dict[_File, CniResult | None] = {}
 
     def close(self) -> None:
@@ -47,13 +49,16 @@ class CniResults:
 
     def add_addresses(self, pods: Sequence[KubePod], *, node_addresses: frozenset[str]) -> Sequence[KubePod]:
         """Give each Pending pod without an address those of its newest result, unless another owner has them."""
-        waiting = {pod.cgroup_uid for pod in pods if _lacks_address(pod)}
+        waiting = {pod.facts.uid for pod in pods if _lacks_address(pod)}
         if not waiting:
             return pods
-        self._watch.set_folders([self._folder])  # without inotify, the caller's next poll finds the file
+        if self._watch.set_folders(
+            [self._folder]
+        ):  # without inotify, each of the caller's polls reads the folder
+            self._is_stale = True
         taken = {*node_addresses, *(address for pod in pods for address in pod.facts.addresses)}
         learned: dict[PodUid, tuple[str, ...]] = {}
-        for result in self._newest_first():
+        for result in self.newest_first():
             if result.uid in waiting and result.uid not in learned:
                 is_live = all(map(_device_exists, result.devices))
                 free = (address for address in result.addresses if is_live and address not in taken)
@@ -61,18 +66,25 @@ class CniResults:
                 taken.update(learned[result.uid])
         return [
             replace(pod, facts=replace(pod.facts, addresses=addresses, is_starting=True))
-            if _lacks_address(pod) and (addresses := learned.get(pod.cgroup_uid))
+            if _lacks_address(pod) and (addresses := learned.get(pod.facts.uid))
             else pod
             for pod in pods
         ]
 
-    def _newest_first(self) -> list[CniResult]:
-        # The files are not written atomically. A partial one is parsed again, because its size changes.
-        self._parsed = {
-            file: self._parsed[file] if file in self._parsed else self._read(file)
-            for file in sorted(self._list(), reverse=True)
-        }
+    def newest_first(self) -> list[CniResult]:
+        """Return the results for primary interfaces."""
+        if self._is_stale or not self._parsed:  # a missing folder is not watched
+            self._is_stale = False
+            # The files are not written atomically. A partial one is parsed again, because its size changes.
+            self._parsed = {
+                file: self._parsed[file] if file in self._parsed else self._read(file)
+                for file in sorted(self._list(), reverse=True)
+            }
         return [result for result in self._parsed.values() if result is not None]
+
+    def _on_change(self) -> None:
+        self._is_stale = True
+        self._changed()
 
     def _list(self) -> list[_File]:
         files = []

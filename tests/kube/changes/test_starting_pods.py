@@ -81,6 +81,19 @@ def test_after_a_reboot_a_stale_address_does_not_end_the_wait(make_node):
     assert qdiscs(node, "job") == {"noqueue"}
 
 
+@pytest.mark.serial
+@pytest.mark.parametrize("network", ["routed", "bridge"])
+def test_a_new_sandbox_that_gets_its_listed_address_can_add_its_qdiscs(make_node, network):
+    node = start(make_node, network, "tc")
+    node.kube.create_pod("job", ips=["10.88.0.11"], annotations=LIMITED)
+    wait_until(lambda: "job" in node.pods())
+    assert node.rig.add_pod("job").address == "10.88.0.11"
+    time.sleep(FRESH_S / 2)
+    assert not node.is_enforced("job")
+    assert qdiscs(node, "job") == {"noqueue"}
+    wait_until(lambda: "clsact" in qdiscs(node, "job") and node.is_enforced("job"), 30)
+
+
 def test_a_silent_unmanaged_container_is_shaped_while_no_pod_is_awaited(make_node):
     node = start(make_node, "bridge", "tc")
     node.rig.add_pod("container")

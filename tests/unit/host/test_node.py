@@ -137,6 +137,13 @@ def test_a_workload_in_another_pid_namespace_is_reported(host: FakeHost) -> None
     assert (found.cgroup, codes(found)) == (NGINX, ["workload-not-seen"])
 
 
+def test_one_process_with_a_private_network_does_not_unshape_its_slice(host):
+    host.run("/web.slice/a.service", 77, network=2)
+    host.run("/web.slice/b.service", 78, network=1)
+    (found,) = WorkloadFacts().look((workload(cgroup="/web.slice"),), host.cgroups(), own_addresses=OWN)
+    assert (found.host_network, codes(found)) == (True, [])
+
+
 def test_a_workload_in_another_network_namespace_is_reported(host: FakeHost) -> None:
     host.run("/machine.slice/web.scope/payload", 77, network=2)
     (found,) = WorkloadFacts().look((workload(unit="web.scope"),), host.cgroups(), own_addresses=OWN)

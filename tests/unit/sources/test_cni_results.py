@@ -139,6 +139,14 @@ def test_a_folder_that_appears_later_is_used(tmp_path):
             },
             (("fd00::1",), ("eni1",)),
         ),
+        # With security groups for pods, that interface has no sandbox.
+        (
+            {
+                "interfaces": [{"name": "vlan1"}, {"name": "dummy1", "mac": "3"}],
+                "ips": [{"address": "10.0.0.1/32"}],
+            },
+            (("10.0.0.1",), ("vlan1",)),
+        ),
         ({"ips": [{"address": "no address"}]}, ((), ())),
     ],
 )

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
+
 from netqos.cli.doctor.check import Check, Host, ok, warn
 from netqos.model.inputs import Toggle
 from netqos.settings.values import Settings
+from netqos.sources.cni_results import CniResults
 from netqos.sources.environment import is_in_cluster, resolve_kubernetes_auto
 
 NAME = "CNI results"
@@ -19,11 +22,13 @@ def check(host: Host, settings: Settings) -> list[Check]:
     hint = (
         "name the container runtime's folder in the chart value cniResults, or on a host in paths.cniResults"
     )
+    path = host.root / folder.relative_to("/")
     try:
-        is_empty = not any((host.root / folder.relative_to("/")).iterdir())
+        os.scandir(path).close()
     except OSError as problem:
         return [warn(NAME, f"cannot read {folder} ({problem.strerror}), so {_LOST}", hint)]
-    if is_empty:
-        text = f"{folder} is empty; if pods with their own network run here, their results are elsewhere, and {_LOST}"
-        return [warn(NAME, text, hint)]
-    return [ok(NAME, f"{folder} gives the addresses of starting pods")]
+    if any(result.addresses for result in CniResults(path, lambda: None).newest_first()):
+        return [ok(NAME, f"{folder} gives the addresses of starting pods")]
+    return [
+        warn(NAME, f"{folder} has no usable result; if pods with their own network run here, {_LOST}", hint)
+    ]

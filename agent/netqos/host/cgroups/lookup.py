@@ -7,6 +7,7 @@ cgroup has its new id.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import stat
 from collections.abc import Iterable, Iterator, Mapping
@@ -121,13 +122,14 @@ class Cgroups:
         )
 
     def is_elsewhere(self, path: CgroupPath) -> bool:
-        """Check whether a cgroup's processes are in another network namespace, where packets lose their cgroup."""
-        own_netns = self._netns_id("self")
-        for pid in self._sample_pids(path):
+        """Check whether all sampled processes of a cgroup are in other network namespaces."""
+        own_netns, is_found = self._netns_id("self"), False
+        for pid in itertools.islice(self._sample_pids(path), _MAX_VISITED):
             netns = self._netns_id(str(pid))
-            if netns is not None:
-                return own_netns is not None and netns != own_netns
-        return False
+            if netns is not None and (own_netns is None or netns == own_netns):
+                return False
+            is_found |= netns is not None
+        return is_found
 
     def is_hidden(self, path: CgroupPath) -> bool:
         """Check whether a cgroup has processes in another pid namespace, which `is_elsewhere` cannot inspect.
