@@ -1,7 +1,10 @@
 """List a node's kernel objects, without the numbers that depend on the order in which they were created."""
 
 import re
+import socket
 
+from netqos.linux import bpf
+from netqos.linux.tc import HOOKS
 from netqos_ebpf.kernel.datapath import Datapath
 
 _LIST_TC = """
@@ -17,13 +20,13 @@ _IGNORED = (
     r"(?<= )[89a-f][0-9a-f]{3}:",  # handles that the kernel chose
     r" refcnt \d+| direct_packets_stat \d+|\b(id|index) \d+| ref \d+ bind \d+",
     r'comment "netqos [^"]*"',  # digests of texts that have minors
-    r"(?<=class htb 4e5[12]:1 ).*|(?<=class htb 4e5[12]:1[012] ).*",  # the control loop's classes
+    r"(?<=class htb 4e52:1 ).*|(?<=class htb 4e5[12]:1[012] ).*",  # the control loop's classes
     r".*netqos_count.*",  # the programs that come and go to verify a pod's traffic
 )
 
 
 def snapshot(node):
-    """Return the qdiscs, classes, filters, managed tables, BPF maps and attached programs, as sorted lines."""
+    """Return the qdiscs, classes, filters, managed tables, BPF maps, programs and published files, as sorted lines."""
     tables = [
         line
         for table in _TABLES
@@ -34,7 +37,21 @@ def snapshot(node):
         text = re.sub(rf"(4e5[12]:|\br){minor}(?![0-9a-f])", rf"\1({address})", text)
     for pattern in _IGNORED:
         text = re.sub(pattern, "", text, flags=re.MULTILINE)
-    return sorted([*filter(None, map(str.strip, text.splitlines())), *_ebpf_lines(node)])
+    return sorted([*filter(None, map(str.strip, text.splitlines())), *_ebpf_lines(node), *_files(node)])
+
+
+def remains(node):
+    """Return what is left of netqos in the kernel. The walk's other programs add no clsact or fq."""
+    listed = "\n".join(
+        node.run(command) for command in ("tc qdisc show", "ip -brief link", "nft list tables")
+    )
+    with node.rig.node.entered():
+        programs = [bpf.attached(ifindex, hook) for ifindex, _name in socket.if_nameindex() for hook in HOOKS]
+    return [*re.findall(r".*(?:netqos|4e5\d:|clsact).*", listed), *filter(None, programs)]
+
+
+def _files(node):
+    return [f"{file.name}: {file.read_text()}" for file in node.daemon.paths.net.glob("[!.]*")]
 
 
 def _table_lines(table):

@@ -6,6 +6,7 @@ import itertools
 import random
 import shutil
 import time
+from collections import Counter
 
 from netqos.backend.new_devices import FRESH_S, MIN_SENT_PACKETS
 from netqos.model.mode import MODE_LABEL
@@ -16,7 +17,7 @@ from testbed.namespaces.foreign import limit_as_calico
 from testbed.waiting import eventually, wait_until
 from tests.kube.changes.kubelet import Connection, Stage
 from tests.kube.changes.node import LIMITED
-from tests.kube.changes.snapshot import snapshot
+from tests.kube.changes.snapshot import remains, snapshot
 
 MAX_PODS = 8
 _LEVEL, _PACKET_RATE = "koordinator.sh/net-qos-class", "netqos.koordinator.sh/egress-packet-rate"
@@ -27,6 +28,8 @@ _SETTINGS = {
     "enable": (True, True, False),
 }
 _UNMANAGED = "unmanaged"
+_TABLES = ("table inet netqos", "table netdev netqos_edge")
+_ALARMS = {"repair-backoff", "backend_failed", "failed", "objects-not-checked"}
 
 
 class Walk:
@@ -41,7 +44,8 @@ class Walk:
         self._backend, self._mode, self._marker = "auto", "enforce", ""
         self._limited, self._connections = set(), {}
         self._has_route, self._has_nic = True, False
-        self._checked_events = 0
+        self._checked_events = self._reloads = self.sampled_limits = 0
+        self._repairs = Counter()
         self._weights = {
             self.start_pod: 12,
             self.advance_pod: 40,
@@ -166,6 +170,7 @@ class Walk:
         return "added"
 
     def reload_firewall(self):
+        self._reloads += 1
         self._node.run("nft flush ruleset")
 
     def add_foreign_qdisc(self):
@@ -206,15 +211,18 @@ class Walk:
         ]
         if candidates and self._mode == "enforce":
             self._node.assert_limited(self._random.choice(candidates))
+            self.sampled_limits += 1
         self._assert_no_drift()
         self._node.daemon.stop(timeout_s=120)
         cleanup = self._node.ctl("cleanup")
         assert cleanup.returncode == 0, cleanup.stdout + cleanup.stderr
+        assert not remains(self._node)
         self._node.start()
         fresh = self._settled_snapshot()
         assert walked == fresh, "\n".join(
             difflib.unified_diff(fresh, walked, "fresh", "walked", n=0, lineterm="")
         )
+        self._reloads, self._repairs = 0, Counter()
         self.steps.append("checked")
 
     def _settled_snapshot(self):
@@ -255,16 +263,13 @@ class Walk:
         return False
 
     def _assert_no_drift(self):
-        """A firewall reload deletes the tables, so their repair is real. It must not back off."""
+        """Each firewall reload deletes the tables once, so that many repairs of them are real."""
         events = self._node.events()
-        alarms = [
-            event
-            for event in events[self._checked_events :]
-            if event["event"] in {"repair-backoff", "backend_failed", "failed"}
-            or (event["event"] == "drift_repaired" and not event["subject"].startswith("table "))
-        ]
-        self._checked_events = len(events)
-        assert not alarms
+        new, self._checked_events = events[self._checked_events :], len(events)
+        assert not [event for event in new if event["event"] in _ALARMS]
+        repaired = Counter(event["subject"] for event in new if event["event"] == "drift_repaired")
+        self._repairs += repaired
+        assert self._repairs <= Counter(dict.fromkeys(_TABLES, self._reloads)), repaired
 
     # Helpers
 
