@@ -141,7 +141,7 @@ def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
     for number in range(3):
         assert eventually(partial(has_repaired, number))
         assert has_passed(daemon)
-        rig.node.run(["nft", "delete", "table", "inet", "netqos"])
+        rig.node.run(["nft", "add table inet netqos { flags dormant; }"])
     assert eventually(lambda: "repair-backoff" in findings(daemon))
     status = daemon.client.get("/v1/status")
     assert before["tx"] == [True] * 3
@@ -151,7 +151,7 @@ def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
     reported = daemon.client.get("/v1/explain?pod=web")
     assert [one["enforced"] for one in reported["enforcement"]] == [False, False]
     assert "not-enforced-egress" not in findings(daemon)
-    assert rig.node.run(["nft", "list", "tables"]).stdout.count("inet netqos\n") == 0
+    assert "flags dormant" in rig.node.run(["nft", "list", "table", "inet", "netqos"]).stdout
 
 
 @pytest.mark.serial

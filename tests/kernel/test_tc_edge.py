@@ -12,6 +12,7 @@ from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Rule
 from netqos.rig.networks import NETWORKS
 from netqos.testing import states
+from netqos.testing.harness import expect_settled
 from netqos.testing.states import M
 from netqos_tc.classifier.edge_table import MAX_CONNECTIONS
 from netqos_tc.model.keys import EdgeKey
@@ -279,6 +280,7 @@ DRIFTS = (
 
 async def test_drift_is_repaired_and_cleanup_removes_the_table(edge):
     await edge.apply()
+    await expect_settled(edge.backend, edge.node.desired)
     intact = (await edge.backend.observe()).specs[EdgeKey()]
     probes = next(rule.comment for rule in intact.rules if rule.chain == "heartbeat")
     forged = f'flush chain {TABLE} heartbeat; add rule {TABLE} heartbeat drop comment "{probes}"'

@@ -90,7 +90,7 @@ def leftovers(node: ShapedNode) -> tuple[str, ...]:
 
 @pytest.mark.parametrize("network", ["routed", "routed-masquerade", "bridge", "bridge-masquerade"])
 async def test_each_packet_reaches_its_class(network: str) -> None:
-    """Covers both families, from outside, from the node, between pods and to an unmanaged pod on a shared bridge."""
+    """Covers both families, from outside, from the node, between pods and to a pod that is not known yet."""
     with shaped_node("web", "bulk", "other", network=NETWORKS[network]) as node:
         await node.apply_state(desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2)))
         web, bulk = await node.minor("web"), await node.minor("bulk")
@@ -101,7 +101,7 @@ async def test_each_packet_reaches_its_class(network: str) -> None:
         outside = Counter(node.packets(RX)) - before
         assert 200 <= outside[web] < 230
         assert 400 <= outside[bulk] < 430
-        assert 0 <= outside[UNKNOWN] - (800 if network.startswith("bridge") else 0) < 30
+        assert 800 <= outside[UNKNOWN] < 830
         assert outside[LOCAL] < 90  # ICMP errors and neighbour discovery
         node.rig.node.call(send, node.rig.pod("web").address, 300)
         node.rig.pod("bulk").call(send, node.rig.pod("web").address6, 500)
@@ -360,8 +360,8 @@ async def test_a_new_pod_is_redirected_at_once_and_a_deleted_one_is_no_error(net
         assert await node.backend.is_untouched()
         node.rig.add_pod("new")
         assert not await node.backend.is_untouched()
-        plan = await node.apply_state(desired(node, pod(node, "web"), pod(node, "new", Level.L2)))
-        assert not codes(plan)
+        starting = replace(pod(node, "new", Level.L2), is_starting=True)
+        assert not codes(await node.apply_state(desired(node, pod(node, "web"), starting)))
         node.rig.wire.call(send, node.rig.pod("new").address, 40)
         assert node.packets(RX)[await node.minor("new")] >= 40
         node.rig.remove_pod("new")

@@ -9,6 +9,7 @@ import pytest
 from netqos.model.levels import Direction, PerDirection
 from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS
+from netqos.testing.harness import expect_settled
 from netqos.testing.states import M
 from netqos_tc.model import handles
 from testbed.namespaces.eksnode import add_second_nic
@@ -41,6 +42,7 @@ async def test_the_limits_follow_a_nic_that_comes_and_goes():
     with shaped_node("web") as node:
         desired = node.both(limited(node, "web"))
         await node.apply_state(desired)
+        await expect_settled(node.backend, desired)
         original = node.classes(Direction.RX).keys()
         add_private_nic(node.rig, ("web",))
         added = await node.apply_state(desired)

@@ -216,6 +216,7 @@ def test_component_enables_status_publishing_in_the_daemons_configuration(
         "cgroup",
         "terway-backend",
         "bpffs",
+        "cni-results",
     }
     (config,) = [one["configMap"] for one in volumes if one["name"] == "config"]
     assert config["name"] == "netqos"

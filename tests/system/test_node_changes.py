@@ -103,17 +103,6 @@ def test_a_backend_that_only_the_state_folder_lists_is_not_built_again(rig, daem
     assert set(start(rig, daemon, "tc")["backends"]) == {"tc", "files"}
 
 
-def test_the_node_file_stays_without_a_default_route(rig, daemon):
-    """The total is the uplink's speed."""
-    start(rig, daemon, "tc", node={})
-    before = (daemon.paths.net / "node").read_text()
-    for family in ("-4", "-6"):
-        rig.node.run(["ip", family, "route", "delete", "default"])
-    wait_until(lambda: "no-uplink" in daemon.problems())
-    rig.node.run(netqosctl(daemon, ["reconcile"]))
-    assert (daemon.paths.net / "node").read_text() == before
-
-
 @pytest.mark.kernel("nft-egress")
 def test_every_firewall_reload_is_repaired_at_once(rig, daemon):
     node = {"bandwidth": {"tx": "30M", "rx": "30M"}, "hostIngress": "l1"}

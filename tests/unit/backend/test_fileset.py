@@ -157,6 +157,15 @@ async def test_an_incomplete_state_merges_what_can_be_merged(lists: Lists) -> No
     }
 
 
+async def test_a_file_of_policy_stays_while_there_is_no_uplink(lists: Lists) -> None:
+    """The total may have been that uplink's speed."""
+    await converge(lists, states.node())
+    before = read(lists.limited)
+    await converge(lists, states.node((states.pod("dev/new", tx_bps=states.M),), uplinks=()))
+    assert read(lists.limited) == before
+    assert json.loads(read(lists.all)) == {"dev/new": "L1"}
+
+
 async def test_a_refused_file_stays_as_it_is(lists: Lists) -> None:
     await converge(lists, states.node())
     before = read(lists.limited)
