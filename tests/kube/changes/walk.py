@@ -200,17 +200,13 @@ class Walk:
             self.toggle_route()
         for pod in [pod for pod in self._kubelet.pods.values() if pod.stage is Stage.DISCONNECTED]:
             self._advance(pod)
+        sampled = self._limited_pod()
         for connection in self._connections.values():
             connection.receive_all()
         time.sleep(FRESH_S)
         walked = self._settled_snapshot()
-        candidates = [
-            pod.name
-            for pod in self._kubelet.pods.values()
-            if pod.name in self._limited and pod.stage in {Stage.RUNNING, Stage.TERMINATING}
-        ]
-        if candidates and self._mode == "enforce":
-            self._node.assert_limited(self._random.choice(candidates))
+        if self._mode == "enforce":
+            self._node.assert_limited(sampled)
             self.sampled_limits += 1
         self._assert_no_drift()
         self._node.daemon.stop(timeout_s=120)
@@ -224,6 +220,18 @@ class Walk:
         )
         self._reloads, self._repairs = 0, Counter()
         self.steps.append("checked")
+
+    def _limited_pod(self):
+        """Return the name of a running pod with a limit of 1M, and start one if the walk has left none."""
+        running = [pod.name for pod in self._kubelet.pods.values() if pod.stage is Stage.RUNNING]
+        if candidates := [name for name in running if name in self._limited]:
+            return self._random.choice(candidates)
+        name = f"pod-{next(self._numbers)}"
+        self._limited.add(name)
+        self._kubelet.create(name, annotations=dict.fromkeys(LIMITED, "1M"), has_bandwidth_plugin=False)
+        while self._kubelet.pods[name].stage is not Stage.RUNNING:
+            self._advance(self._kubelet.pods[name])
+        return name
 
     def _settled_snapshot(self):
         assert eventually(self._has_caught_up), self._node.daemon.status()
