@@ -1,6 +1,6 @@
 """Encode `global_bps_config` and `pod.json`, and parse the former. Golden files in the tests pin both formats.
 
-terway-qos searches the text for each `key value` pair. A missing key is 0, and an empty file means "no limits".
+terway-qos searches the text for each `key value` pair. A missing key is 0.
 """
 
 from __future__ import annotations

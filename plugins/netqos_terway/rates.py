@@ -28,6 +28,8 @@ SMALLEST_RATE = 1_000_000
 """terway-qos does not limit a smaller rate (`accept` in its bpf/qos_tc.c), and lowers a level as far as its minimum."""
 
 IDLE: PerLevel[int] = PerLevel(0, 0, 0)
+BOTH_IDLE = PerDirection(tx=IDLE, rx=IDLE)
+NO_RESERVE = PerDirection(tx=0, rx=0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,20 +42,26 @@ class Bounds:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One direction of the file, in bytes per second. All zeros means "no limits"."""
+    """One direction of the file, in bytes per second."""
 
     total: int = 0
     levels: PerLevel[Bounds] = field(default=PerLevel(Bounds(), Bounds(), Bounds()))
 
     @property
     def is_unlimited(self) -> bool:
-        """Whether terway-qos reads the row as "no limits"."""
+        """Whether the row lifts all limits."""
         return self == UNLIMITED
 
 
 Rows = PerDirection[Row]
 
-UNLIMITED = Row()
+UNLIMITED = Row(total=100_000 * SMALLEST_RATE)
+"""A total of 800 Gbit/s, and ceilings of 0, which terway-qos does not enforce.
+
+It takes a total of 0 for an overload, and counts L0's rate down to where the host has 8 Mbit/s. Under an overload it
+lowers a rate only by the excess, once a second. So high ceilings would stay for hours after a real total has returned,
+whereas a rate of 0 goes to the guarantee at once (adjust_rate in its bpf/qos_tc.c).
+"""
 NO_LIMITS: Rows = PerDirection(tx=UNLIMITED, rx=UNLIMITED)
 
 
@@ -99,20 +107,21 @@ def _bounds(band: Band) -> Bounds:
 def is_valid(row: Row) -> bool:
     """Check a direction as terway-qos 0.3 does (GlobalConfig.Validate)."""
     l1, l2 = row.levels.l1, row.levels.l2
-    return row.is_unlimited or (
+    return (
         l1.low <= l1.high <= row.total and l2.low <= l2.high <= row.total and l1.high + l2.high <= row.total
     )
 
 
-def nearest(row: Row, rates: PerLevel[int] = IDLE) -> Row | None:
+def nearest(row: Row, rates: PerLevel[int] = IDLE, *, reserved: int = 0) -> Row | None:
     """Return the nearest valid row, or None if the guarantees alone exceed the total.
 
     The excess of the L1 and L2 ceilings over the total is taken from the level with less traffic (`rates`), or from
-    L2 on a tie. Unused bandwidth goes first, then used bandwidth down to the guarantees.
+    L2 on a tie. Unused bandwidth goes first, then used bandwidth down to the guarantees. `reserved` is left to L0.
     """
     l1, l2 = (replace(one, high=min(one.high, row.total)) for one in (row.levels.l1, row.levels.l2))
-    excess = max(0, l1.high + l2.high - row.total)
     used = rates.map(lambda rate: _with_headroom(rate, row.total))
+    unused_guarantees = max(0, l1.low - used.l1) + max(0, l2.low - used.l2)
+    excess = max(0, l1.high + l2.high - row.total + max(0, reserved - unused_guarantees))
     for floor_1, floor_2 in ((max(l1.low, used.l1), max(l2.low, used.l2)), (l1.low, l2.low)):
         if is_lighter(rates.l1, than=rates.l2, total=row.total):
             l1, excess = _lower(l1, excess, floor_1)
@@ -174,10 +183,12 @@ def lowered_levels(desired: Row, written: Row) -> Sequence[Level]:
     return [level for level in Level if written.levels[level].high < desired.levels[level].high]
 
 
-def nearest_rows(rows: Rows, rates: PerDirection[PerLevel[int]] | None = None) -> Rows | None:
+def nearest_rows(
+    rows: Rows, rates: PerDirection[PerLevel[int]] = BOTH_IDLE, reserved: PerDirection[int] = NO_RESERVE
+) -> Rows | None:
     """Apply `nearest` to both directions; return None if either fails, which invalidates the whole file."""
-    tx = nearest(rows.tx, rates.tx if rates is not None else IDLE)
-    rx = nearest(rows.rx, rates.rx if rates is not None else IDLE)
+    tx = nearest(rows.tx, rates.tx, reserved=reserved.tx)
+    rx = nearest(rows.rx, rates.rx, reserved=reserved.rx)
     return PerDirection(tx=tx, rx=rx) if tx is not None and rx is not None else None
 
 

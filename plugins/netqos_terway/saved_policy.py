@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from netqos.model.desired import DesiredState
 from netqos_terway.encode import global_text, parse_global
-from netqos_terway.rates import Rows, desired_rows, raised
+from netqos_terway.rates import UNLIMITED, Rows, desired_rows, raised
 
 DOCUMENT = "policy"
 
@@ -43,5 +43,7 @@ def from_document(document: object) -> SavedPolicy | None:
     rows = parse_global(text.encode()) if isinstance(text, str) else None
     if rows is None or not isinstance(uplinks, list) or not all(isinstance(name, str) for name in uplinks):
         return None
-    # An older version stored values under the smallest rate.
-    return SavedPolicy(uplinks=tuple(uplinks), asked=rows.map(raised))
+    # Older versions stored values under the smallest rate, and zeros for a direction without levels.
+    return SavedPolicy(
+        uplinks=tuple(uplinks), asked=rows.map(lambda row: raised(row) if row.total else UNLIMITED)
+    )

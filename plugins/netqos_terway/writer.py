@@ -16,15 +16,17 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
 from netqos.model.traffic import Glance, Unit, UnitSample, Written
+from netqos_terway import trial
 from netqos_terway.encode import global_text
 from netqos_terway.meter import Counts
-from netqos_terway.rates import IDLE, Row, Rows, nearest_rows, with_ceilings
+from netqos_terway.rates import BOTH_IDLE, IDLE, Row, Rows, nearest_rows, with_ceilings
 from netqos_terway.saved_policy import SavedPolicy
 
 READ_EVERY_S = 1.0
 WRITE_GAP_S = 1.0
 
 SPLIT = "terway-qos needs the total split between L1 and L2, which follows their traffic"
+TRIAL = "L0's guarantee is reserved for a few seconds, to find out whether L0 needs it"
 PENDING = "global_bps_config has not been updated yet"
 
 
@@ -49,7 +51,8 @@ class CeilingWriter:
         self._applied = applied
         self._ceilings: dict[tuple[Direction, str], PerLevel[int]] = {}
         self._counts: tuple[float, Counts] | None = None
-        self._rates: PerDirection[PerLevel[int]] = PerDirection(tx=IDLE, rx=IDLE)
+        self._rates: PerDirection[PerLevel[int]] = BOTH_IDLE
+        self._trials = dict.fromkeys(Direction, trial.Trial())
         self._samples: tuple[UnitSample, ...] = ()
         self._read_at_s = self._write_at_s = io.monotonic()
         self._problem = ""
@@ -93,11 +96,12 @@ class CeilingWriter:
         """Return the ceilings in the file, each with the reason why it may differ from the loop's decision."""
         row, due = self._applied[unit.direction], (self._rows() or self._applied)[unit.direction]
         pending = f"{PENDING} ({self._problem})" if self._problem else PENDING
+        split = SPLIT if self._trials[unit.direction].began_s is None else TRIAL
 
         def for_level(level: Level) -> Written:
             is_split = level is not Level.L0 and row.levels[level] == due.levels[level]
             return Written(
-                ceiling_bps=bits_per_s(row.levels[level].high), reason=SPLIT if is_split else pending
+                ceiling_bps=bits_per_s(row.levels[level].high), reason=split if is_split else pending
             )
 
         return None if row.is_unlimited else PerLevel(*map(for_level, Level))
@@ -176,6 +180,10 @@ class CeilingWriter:
                 rx=self._with_loop_ceilings(asked.rx, Direction.RX),
             ),
             self._rates,
+            PerDirection(
+                tx=self._trials[Direction.TX].reserved(asked.tx),
+                rx=self._trials[Direction.RX].reserved(asked.rx),
+            ),
         )
 
     def _with_loop_ceilings(self, row: Row, direction: Direction) -> Row:
@@ -199,7 +207,7 @@ class CeilingWriter:
         try:
             counts = self._io.count()
         except NetqosError as problem:
-            self._counts = None
+            self._counts, self._trials = None, dict.fromkeys(Direction, trial.Trial())
             self._io.lost()
             self._report(str(problem))
             return
@@ -209,6 +217,10 @@ class CeilingWriter:
                 tx=_rates(before.tx, counts.tx, now_s - before_s),
                 rx=_rates(before.rx, counts.rx, now_s - before_s),
             )
+            self._trials = {
+                direction: trial.step(state, self._policy.asked[direction], self._rates[direction], now_s)
+                for direction, state in self._trials.items()
+            }
         self._counts = (now_s, counts)
         self._samples = self._make_samples(counts, now_s)
 

@@ -11,8 +11,8 @@ from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import M
 from netqos_terway import create
+from testbed.terway import reader
 from tests.contract.terwayhost import TerwayHost
-from tests.unit.netqos_terway import reader
 
 
 @pytest.fixture

@@ -25,8 +25,8 @@ from netqos_terway import create
 from netqos_terway.backend import TerwayBackend
 from netqos_terway.encode import NO_LIMITS_TEXT
 from netqos_terway.writer import CeilingWriter
+from testbed.terway import reader
 from tests.contract.terwayhost import TerwayHost
-from tests.unit.netqos_terway import reader
 
 TX = Unit(Direction.TX, IfName("up0"))
 CONTENDED = PerLevel(500 * M, 300 * M, 200 * M)

@@ -17,8 +17,8 @@ from netqos.rig import daemon as daemons
 from netqos.rig.daemon import Daemon, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
+from testbed.terway import reader
 from testbed.waiting import eventually, wait_until
-from tests.unit.netqos_terway import reader
 
 pytestmark = pytest.mark.kernel("veth", "nft")
 

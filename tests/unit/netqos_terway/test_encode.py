@@ -16,7 +16,7 @@ from netqos.testing.strategies import desired_states
 from netqos_terway import encode
 from netqos_terway.rates import NO_LIMITS, UNLIMITED, desired_rows, nearest_rows
 from netqos_terway.saved_policy import SavedPolicy, desired_policy, from_document, to_document
-from tests.unit.netqos_terway import reader
+from testbed.terway import reader
 
 DATA = Path(__file__).parents[2] / "data" / "terway"
 

@@ -26,7 +26,7 @@ from netqos_terway.rates import (
     nearest_rows,
     with_ceilings,
 )
-from tests.unit.netqos_terway import reader
+from testbed.terway import reader
 
 
 def row(total: int, l1: tuple[int, int], l2: tuple[int, int], l0: tuple[int, int] | None = None) -> Row:
@@ -124,7 +124,7 @@ def test_every_state_is_written_without_a_rate_that_terway_qos_ignores(
     rows = desired_rows(state)
     assume(rows is not None)
     assert rows is not None
-    for rates in (None, PerDirection(tx=PerLevel(0, *tx), rx=PerLevel(0, *rx))):
+    for rates in (PerDirection(tx=IDLE, rx=IDLE), PerDirection(tx=PerLevel(0, *tx), rx=PerLevel(0, *rx))):
         lowered = nearest_rows(rows, rates)
         assert (lowered is None) == any(0 < one.total < 2 * M for one in (rows.tx, rows.rx))
         if lowered is None:
@@ -201,7 +201,7 @@ def test_other_values_are_drift(written: Row) -> None:
     assert not could_be_adjusted(written, UNLIMITED) or written == UNLIMITED
 
 
-def test_no_limits_equals_an_empty_file() -> None:
-    assert reader.read_global(encode.NO_LIMITS_TEXT) == reader.read_global(b"")
+def test_no_limits_is_a_total_above_any_link_without_ceilings() -> None:
+    assert set(reader.read_global(encode.NO_LIMITS_TEXT).values()) == {reader.NO_LIMITS}
     assert PerDirection(tx=UNLIMITED, rx=UNLIMITED) == NO_LIMITS
     assert nearest(UNLIMITED, IDLE) == UNLIMITED

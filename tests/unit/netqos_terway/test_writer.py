@@ -18,7 +18,7 @@ from netqos_terway.meter import Counts
 from netqos_terway.rates import NO_LIMITS, Rows, nearest_rows
 from netqos_terway.saved_policy import SavedPolicy, desired_policy
 from netqos_terway.writer import PENDING, SPLIT, CeilingWriter, WriterIo
-from tests.unit.netqos_terway import reader
+from testbed.terway import reader
 
 TX = Unit(Direction.TX, IfName("up0"))
 RX = Unit(Direction.RX, IfName("up0"))

@@ -1,10 +1,10 @@
-"""A model of terway-qos's file parser, derived from its source. The tests use it as their oracle."""
+"""terway-qos's file parser and its validation."""
 
 from __future__ import annotations
 
 import json
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,7 +20,8 @@ class GlobalConfig:
     l2_max: int
 
 
-NO_LIMITS = GlobalConfig(hw=0, l0_min=0, l0_max=0, l1_min=0, l1_max=0, l2_min=0, l2_max=0)
+ZEROS = GlobalConfig(hw=0, l0_min=0, l0_max=0, l1_min=0, l1_max=0, l2_min=0, l2_max=0)
+NO_LIMITS = replace(ZEROS, hw=800 * 10**9 // 8)
 
 
 def read_global(content: bytes) -> dict[str, GlobalConfig]:
@@ -47,8 +48,6 @@ def read_global(content: bytes) -> dict[str, GlobalConfig]:
 
 def takes(config: GlobalConfig) -> bool:
     """Check whether terway-qos accepts a direction. Rejecting one keeps the old limits of both."""
-    if config == NO_LIMITS:
-        return True
     return not (
         config.hw < config.l1_max
         or config.hw < config.l2_max
