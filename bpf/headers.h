@@ -126,6 +126,7 @@ static __always_inline void parse_transport(struct __sk_buff *skb, struct header
 		return;
 	case IPPROTO_IPIP:
 	case IPPROTO_IPV6:
+	case IPPROTO_ESP:
 		return;
 	case IPPROTO_ICMPV6:
 		if (bpf_skb_load_bytes(skb, headers->payload_offset, &type, 1))

@@ -76,6 +76,16 @@ static __always_inline int shape_forwarded(struct __sk_buff *skb)
 	return shape(skb, &packet, tag - SLOT_FROM_WIRE, RX, true);
 }
 
+/* Check for the outer packet of WireGuard or of Cilium's IPsec. What comes straight from a pod is neither. */
+static __always_inline bool was_shaped_in_clear(const struct __sk_buff *skb, const struct headers *headers)
+{
+	if (!has_note(skb, NOTE_SHAPED))
+		return false;
+	if (headers->protocol == IPPROTO_ESP)
+		return ONCE(skb->ingress_ifindex) && !slot_by_origin(skb);
+	return headers->protocol == IPPROTO_UDP && !ONCE(skb->ingress_ifindex);
+}
+
 static __always_inline int to_wire(struct __sk_buff *skb)
 {
 	const struct uplink *uplink = element(&nq_uplinks, skb->ifindex);
@@ -94,7 +104,7 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 		tag = SLOT_NONE;
 	if (!tag || is_charged || tunnel == TUNNEL_OVERLAY) {
 		parse(skb, uplink->header_bytes, &headers);
-		if (!tag && !skb->ingress_ifindex && headers.protocol == IPPROTO_UDP && has_note(skb, NOTE_SHAPED))
+		if ((!tag || is_charged) && was_shaped_in_clear(skb, &headers))
 			return PASS;
 		if (!tag || is_charged) {
 			slot = slot_of_untagged(skb, uplink, &headers);
@@ -143,17 +153,21 @@ static __always_inline int shape_without_device(struct __sk_buff *skb, const str
 	return shape(skb, &packet, domain, RX, false);
 }
 
-/* All ingress counts as the host's until it is offered to a slot. */
+/* All ingress counts as the host's until it is offered to a slot. IPsec's tunnel mode delivers it twice on one device. */
 static __always_inline __u32 count_arrival(struct __sk_buff *skb, const struct uplink *uplink)
 {
 	__u32 index = index_of(uplink->rx_domain, RX), bytes = received_bytes(skb, uplink->header_bytes);
 	struct totals *totals = element(&nq_totals, index);
 
 	set_tag(skb, SLOT_FROM_WIRE + uplink->rx_domain);
-	if (totals && !uplink->tunnel) {
-		report_host_bytes(totals, index);
-		totals->host_bytes += bytes;
-	}
+	if (!totals || uplink->tunnel)
+		return bytes;
+	if (is_esp(skb, uplink->header_bytes))
+		set_note(skb, NOTE_COUNTED);
+	else if (has_note(skb, NOTE_COUNTED))
+		return bytes;
+	report_host_bytes(totals, index);
+	totals->host_bytes += bytes;
 	return bytes;
 }
 
@@ -176,8 +190,12 @@ static __always_inline int from_wire(struct __sk_buff *skb)
 	__u32 slot = SLOT_NONE, bytes;
 	struct headers headers;
 
-	if (!uplink)
+	if (!uplink) {
+		/* cilium_net. Cilium redirects there from the uplink's egress hook for IPsec, and then erases the tag. */
+		if (tag_of(skb) == SLOT_CHARGED)
+			set_note(skb, NOTE_SHAPED);
 		return PASS;
+	}
 	/* On an overlay's device, the uplink has already read the inner headers. */
 	if (!(uplink->has_flows || uplink->has_siblings) || uplink->tunnel == TUNNEL_OVERLAY) {
 		count_arrival(skb, uplink);
@@ -289,7 +307,7 @@ SEC("tc") int netqos_to_wire(struct __sk_buff *skb)
 	return shape_forwarded(skb) == TC_ACT_SHOT ? TC_ACT_SHOT : to_wire(skb);
 }
 
-/* Ingress of an uplink or a tunnel. */
+/* Ingress of an uplink, a tunnel or cilium_net. */
 SEC("tc") int netqos_from_wire(struct __sk_buff *skb)
 {
 	return from_wire(skb);

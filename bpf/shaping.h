@@ -310,6 +310,18 @@ static __always_inline __s64 departure(const struct packet *packet, struct queue
 	return leave;
 }
 
+/* The loader zeroes the number of a helper that the kernel lacks, and the verifier then skips the call. */
+const volatile __u32 set_tstamp_helper SEC(".rodata.helpers") = BPF_FUNC_skb_set_tstamp;
+
+/* Write a departure time, or 0 for none. From Linux 5.18 a timestamp has a clock type, without which forwarding erases
+ * it and newer kernels log a warning. The helper accepts only IP packets.
+ */
+static __always_inline void set_departure(struct __sk_buff *skb, __u64 leave)
+{
+	if (!set_tstamp_helper || bpf_skb_set_tstamp(skb, leave, BPF_SKB_TSTAMP_DELIVERY_MONO))
+		ONCE(skb->tstamp) = leave;
+}
+
 /* Set the departure time. The sender's own pacing stays, up to the horizon: packets that are stamped far ahead
  * would fill fq, and then leave in one burst.
  */
@@ -317,10 +329,13 @@ static __always_inline void stamp(struct __sk_buff *skb, const struct packet *pa
 {
 	__u64 own = skb->tstamp;
 
-	if (own > packet->now + packet->horizon)
-		ONCE(skb->tstamp) = own > packet->now + OTHER_CLOCK ? leave : max(leave, packet->now + packet->horizon);
-	else if (leave > own)
-		ONCE(skb->tstamp) = leave;
+	if (own <= packet->now + packet->horizon) {
+		if (leave <= own)
+			return;
+	} else if (own <= packet->now + OTHER_CLOCK) {
+		leave = max(leave, packet->now + packet->horizon);
+	}
+	set_departure(skb, leave);
 }
 
 static __always_inline void count(struct counters *counters, __u32 bytes, __u32 segments, __s64 wait)
@@ -395,7 +410,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 static __always_inline void postpone(struct __sk_buff *skb, __u64 leave)
 {
 	if (leave > skb->tstamp && leave > bpf_ktime_get_ns())
-		ONCE(skb->tstamp) = leave;
+		set_departure(skb, leave);
 }
 
 /* Give a packet that was just shaped its departure time again, which a redirect has cleared (__bpf_tx_skb()). */

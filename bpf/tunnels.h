@@ -17,7 +17,8 @@
 #define NOTE_MASK 0x0ffffc00
 
 enum note {
-	NOTE_SHAPED = 0x04e51400,    /* the tunnel's device has charged the packet */
+	NOTE_SHAPED = 0x04e51400,    /* the packet was charged before its encryption */
+	NOTE_COUNTED = 0x04e51c00,   /* its arrival was counted before its decryption */
 	NOTE_FORWARDED = 0x04e51800, /* not the host's, although it may still have its sender's socket */
 	NOTE_RULE = 0x0b700000,      /* with the slot of the rule that matched on the pod's device */
 };
@@ -32,6 +33,18 @@ static __always_inline void set_note(struct __sk_buff *skb, enum note note)
 static __always_inline bool has_note(const struct __sk_buff *skb, enum note note)
 {
 	return (skb->hash & NOTE_MASK) == note;
+}
+
+/* Check for IPsec, without parsing the packet. */
+static __always_inline bool is_esp(struct __sk_buff *skb, __u32 network_offset)
+{
+	__u8 protocol = 0;
+
+	if (skb->protocol == bpf_htons(ETH_P_IP))
+		bpf_skb_load_bytes(skb, network_offset + __builtin_offsetof(struct iphdr, protocol), &protocol, 1);
+	else if (skb->protocol == bpf_htons(ETH_P_IPV6))
+		bpf_skb_load_bytes(skb, network_offset + __builtin_offsetof(struct ipv6hdr, nexthdr), &protocol, 1);
+	return protocol == IPPROTO_ESP;
 }
 
 /* The start of a VXLAN or Geneve header. */

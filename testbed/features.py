@@ -31,6 +31,11 @@ _PROBES = {
     "ipvlan": ("IPVLAN", f"{_VETH} && ip link add link probe0 probe2 type ipvlan"),
     "bond": ("BONDING", "ip link add probe0 type bond"),
     "vlan": ("VLAN_8021Q", f"{_VETH} && ip link add link probe0 probe2 type vlan id 1"),
+    "netkit": ("NETKIT", "ip link add probe0 type netkit"),
+    "esp": (
+        "INET_ESP",
+        "ip xfrm state add src 192.0.2.1 dst 192.0.2.2 proto esp spi 256 enc cipher_null ''",
+    ),
     "tun": ("TUN", "ip tuntap add probe0 mode tun"),
     "wireguard": ("WIREGUARD", "ip link add probe0 type wireguard"),
     "bridge": ("BRIDGE", "ip link add probe0 type bridge"),

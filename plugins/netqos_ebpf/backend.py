@@ -23,6 +23,7 @@ from netqos_ebpf import counters, fq, probe, reader
 from netqos_ebpf.fastpath import LendingMonitor
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pin_record
+from netqos_ebpf.kernel.errors import PinsUnreachable
 from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Mode
 from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan import options
@@ -70,7 +71,7 @@ class EbpfBackend:
         self._has_fq = await fq.is_supported(self._network().route)
         try:
             self._locate_pins()
-        except pin_record.PinsUnreachable as problem:
+        except PinsUnreachable as problem:
             return probe.unavailable(self.name, problem)
         return await in_thread(partial(probe.probe, self.name, self._handle.root, self._context.state))
 

@@ -51,7 +51,12 @@ class DatapathHandle:
     @property
     def uses_tcx(self) -> bool:
         """Whether programs are attached through tcx. An unpinned link would end with the process."""
-        return self._use_tcx and self._is_pinned and has_tcx()
+        return self._is_pinned and self.could_use_tcx
+
+    @property
+    def could_use_tcx(self) -> bool:
+        """Whether the kernel and the options allow tcx."""
+        return self._use_tcx and has_tcx()
 
     @property
     def hooks(self) -> Hooks:

@@ -12,8 +12,15 @@ from netqos.model.health import Finding, error, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel import datapath, pins
 from netqos_ebpf.kernel.datapath import Datapath
-from netqos_ebpf.kernel.errors import ForeignPin, MissingCapabilities, NoBpffs, NoLibbpf, VerifierRefused
-from netqos_ebpf.kernel.pin_record import PinsUnreachable, is_attached
+from netqos_ebpf.kernel.errors import (
+    ForeignPin,
+    MissingCapabilities,
+    NoBpffs,
+    NoLibbpf,
+    PinsUnreachable,
+    VerifierRefused,
+)
+from netqos_ebpf.kernel.pin_record import is_attached
 from netqos_ebpf.plan.options import Options
 
 _CODES = {

@@ -83,6 +83,7 @@ async def read(
         network=network,
         pairs=await cache.pairs.read(network.devices, network.routes),
         needs_clsact=not (uses_tcx and pins.is_on_bpffs(handle.root)),
+        lacks_bpffs=handle.could_use_tcx and not uses_tcx,
         seen_siblings=frozenset(address for address, (_slot, is_seen) in siblings.items() if is_seen),
         preceded=frozenset(key for key, one in attached if specs[key] and not one.is_first),
         shared_ingress=frozenset(

@@ -6,6 +6,8 @@ from netqos.linux.ebpf import libbpf, syscall
 from testbed.bpf.node import ifindex
 
 _LINK_CREATE, _BEFORE = 28, 8
+_ATTACH_TYPES = {("tcx", "ingress"): 46, ("tcx", "egress"): 47, ("netkit", "ingress"): 55}
+"""enum bpf_attach_type. What a netkit device's peer sends is the host side's ingress."""
 
 
 class Programs:
@@ -20,16 +22,12 @@ class Programs:
         for descriptor in (*self._links, *self.descriptors.values()):
             descriptor.close()
 
-    def attach(self, namespace, program, place, kind, *, first=False):
-        """Attach a program to `place`, a device's name and a hook."""
+    def attach(self, namespace, program, place, kind, *, first=False, preference=1):
+        """Attach a program to `place`, a device's name and a hook. With `preference` 0 the kernel chooses one."""
         device, hook = place
-        if kind == "tcx":
-            fields = (
-                self.descriptors[program].fd,
-                ifindex(namespace, device),
-                46 + (hook == "egress"),
-                first * _BEFORE,
-            )
+        if kind != "clsact":
+            attach_type = _ATTACH_TYPES[kind, hook]
+            fields = (self.descriptors[program].fd, ifindex(namespace, device), attach_type, first * _BEFORE)
             with namespace.entered():
                 self._links.append(syscall.Descriptor(syscall.call(_LINK_CREATE, "IIII", *fields)))
             return
@@ -38,7 +36,7 @@ class Programs:
             self.descriptors[program].pin(pin)
         namespace.run(["tc", "qdisc", "add", "dev", device, "clsact"], check=False)
         namespace.run(
-            f"tc filter replace dev {device} {hook} prio 1 handle 1 bpf da object-pinned {pin}".split()
+            f"tc filter replace dev {device} {hook} prio {preference} handle 1 bpf da object-pinned {pin}".split()
         )
 
 

@@ -18,12 +18,14 @@
 #define DESTINATION (ETH_HLEN + offsetof(struct iphdr, daddr))
 #define TRANSPORT (ETH_HLEN + sizeof(struct iphdr))
 #define MARK_OVERLAY 0x400
+#define MARK_ENCRYPT 0xe00
 #define DENIED_PORT 666 /* by the only NetworkPolicy */
 
 struct settings {
 	__u32 uplink;
 	__u32 overlay;   /* 0: native routing */
 	__u32 wireguard; /* 0: no encryption */
+	__u32 cilium_net; /* 0: no IPsec */
 	__u32 has_host_routing; /* and with it, masquerading in BPF */
 	__u32 has_endpoint_routes;
 	__be32 node;
@@ -162,7 +164,7 @@ SEC("tc") int from_host(struct __sk_buff *skb)
 	return node->overlay && is_for_remote_pod(node, &ip) ? encapsulate(skb, node) : TC_ACT_OK;
 }
 
-/* cil_to_netdev(), with wg_maybe_redirect_to_encrypt() and handle_nat_fwd() */
+/* cil_to_netdev(), with handle_nat_fwd() and the redirects to encrypt; that for IPsec is as in Cilium 1.18 */
 SEC("tc") int to_netdev(struct __sk_buff *skb)
 {
 	struct iphdr ip;
@@ -171,8 +173,12 @@ SEC("tc") int to_netdev(struct __sk_buff *skb)
 
 	if (!node)
 		return TC_ACT_OK;
-	if (skb->mark == MARK_OVERLAY || is_for_remote_pod(node, &ip))
-		return node->wireguard ? bpf_redirect(node->wireguard, 0) : TC_ACT_OK;
+	if (skb->mark == MARK_OVERLAY || is_for_remote_pod(node, &ip)) {
+		if (!node->cilium_net)
+			return node->wireguard ? bpf_redirect(node->wireguard, 0) : TC_ACT_OK;
+		skb->mark = MARK_ENCRYPT;
+		return bpf_redirect(node->cilium_net, BPF_F_INGRESS);
+	}
 	port = port_at(skb, &ip, 0);
 	if (node->has_host_routing && port && bpf_map_lookup_elem(&endpoints, &ip.saddr)) {
 		bpf_map_update_elem(&masqueraded, &port, &ip.saddr, BPF_ANY);
@@ -200,6 +206,16 @@ SEC("tc") int from_netdev(struct __sk_buff *skb)
 	}
 	pod = bpf_map_lookup_elem(&endpoints, &ip.daddr);
 	return pod ? deliver(skb, pod, true) : TC_ACT_OK;
+}
+
+/* cil_to_host(), on the ingress of cilium_net. Cilium addresses the frame to that device instead. */
+SEC("tc") int to_host(struct __sk_buff *skb)
+{
+	struct iphdr ip;
+
+	enter(skb, ETH_HLEN, &ip);
+	bpf_skb_change_type(skb, 0);
+	return TC_ACT_OK;
 }
 
 /* cil_to_overlay() */

@@ -33,20 +33,31 @@ def cilium_node(object_file, pods, *, host_routing, **options):
 
 @contextlib.contextmanager
 def installed(
-    rig, object_file, *, kind, host_routing=False, overlay=False, endpoint_routes=False, encrypt=None
+    rig,
+    object_file,
+    *,
+    kind,
+    host_routing=False,
+    overlay=False,
+    endpoint_routes=False,
+    encrypt=None,
+    netkit=False,
 ):
     """Install Cilium for the block, and yield a function that reloads it. Its defaults are `overlay` alone.
 
-    `encrypt` builds a WireGuard tunnel on the rig and returns its device. The folder `rig.folder / "netns"` has the
-    pods' namespaces.
+    `encrypt` builds a WireGuard tunnel on the rig and returns its device, or is `add_ipsec`. With `netkit`, the pods
+    get such devices. The folder `rig.folder / "netns"` has the pods' namespaces.
     """
     _add_devices(rig, overlay=overlay)
     _move_pods(rig, endpoint_routes=endpoint_routes)
+    for pod in rig.pods.values() if netkit else ():
+        _replace_with_netkit(rig, pod)
     wireguard = encrypt(rig) if encrypt else None
     hooks = {
         (rig.uplink, "egress"): "to_netdev",
         (rig.uplink, "ingress"): "from_netdev",
         ("cilium_host", "egress"): "from_host",
+        ("cilium_net", "ingress"): "to_host",
     }
     for pod in rig.pods.values():
         hooks[pod.link, "ingress"] = "from_container"
@@ -56,15 +67,44 @@ def installed(
     if wireguard:
         hooks |= {(wireguard, hook): "on_wireguard" for hook in ("ingress", "egress")}
     with private_bpffs() as bpffs, contextlib.closing(Programs(object_file, bpffs)) as cni:
-        _configure(
-            rig, cni, (host_routing, endpoint_routes), (rig.uplink, OVERLAY if overlay else None, wireguard)
-        )
+        devices = (rig.uplink, OVERLAY if overlay else None, wireguard, "cilium_net" * (encrypt is add_ipsec))
+        _configure(rig, cni, (host_routing, endpoint_routes), devices)
         if overlay:
             cni.attach(rig.wire, "from_overlay", (OVERLAY, "ingress"), kind)
         for place, program in hooks.items():
             if program:
-                cni.attach(rig.node, program, place, kind)
+                cni.attach(
+                    rig.node, program, place, "netkit" if netkit and program == "from_container" else kind
+                )
         yield partial(_reload, rig, cni, hooks, kind)
+
+
+def add_ipsec(rig):
+    """Carry the pods' IPv4 traffic with the remote pod in ESP's tunnel mode. The node encrypts only marked packets."""
+    ends = ((rig.node.address, PODS.v4), (rig.wire.address, REMOTE_PODS.v4))
+    for (sender, senders), (receiver, receivers) in (ends, ends[::-1]):
+        tunnel = f"src {sender} dst {receiver} proto esp"
+        policy = f"xfrm policy add src {senders} dst {receivers} dir out"
+        is_from_node = sender == rig.node.address
+        for namespace in (rig.node, rig.wire):
+            namespace.run([*f"ip xfrm state add {tunnel} spi 256 mode tunnel enc cipher_null".split(), ""])
+        batch(
+            rig.node if is_from_node else rig.wire,
+            [f"{policy}{' mark 0xe00' * is_from_node} tmpl {tunnel} mode tunnel"],
+        )
+    batch(
+        rig.node, [f"xfrm policy add dir {way} tmpl proto esp mode tunnel level use" for way in ("in", "fwd")]
+    )
+    batch(rig.wire, ["xfrm policy add dir in tmpl proto esp mode tunnel level use"])
+
+
+def _replace_with_netkit(rig, pod):
+    """Give a pod a netkit pair in its default mode, which has no MAC addresses. The kernel names the peer."""
+    batch(rig.node, [f"link del {pod.link}", f"link add {pod.link} type netkit", f"link set {pod.link} up"])
+    batch(rig.node, [f"link set nk0 netns {pod.name} name eth0"])
+    batch(
+        pod, [f"link set eth0 mtu {MTU} up", f"addr add {pod.address} dev eth0", "route add default dev eth0"]
+    )
 
 
 def _reload(rig, cni, hooks, kind):
@@ -122,7 +162,7 @@ def _configure(rig, cni, flags, devices):
     indexes = [ifindex(rig.node, device) if device else 0 for device in devices]
     remote_pod = [REMOTE_PODS.host(REMOTE_POD, family) for family in FAMILIES]
     addresses = b"".join(map(_key, (rig.node.address, rig.wire.address, *remote_pod)))
-    Map(cni.descriptors["settings"]).set(bytes(4), struct.pack("=5I", *indexes, *flags) + addresses)
+    Map(cni.descriptors["settings"]).set(bytes(4), struct.pack("=6I", *indexes, *flags) + addresses)
     for name, pod in rig.pods.items():
         macs = bytes.fromhex("".join(mac(end, rig.number(name)) for end in (0x20, 0x10)).replace(":", ""))
         endpoint = struct.pack("=I", ifindex(rig.node, pod.link)) + macs

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Final
 
 from netqos.errors import Retryable, Unsupported
 from netqos.linux.ebpf.errors import KernelError, MapFull, MissingCapabilities, NoLibbpf, VerifierRefused
@@ -17,8 +18,14 @@ __all__ = [
     "NoBpffs",
     "NoLibbpf",
     "OtherLayout",
+    "PinsUnreachable",
     "VerifierRefused",
 ]
+
+MOUNT_BPFFS: Final = (
+    "run `mount -t bpf bpf /sys/fs/bpf` on the host unless it is mounted by now, and then delete the agent's pod or "
+    "restart netqosd; a running container does not see a later mount"
+)
 
 
 class NoBpffs(Unsupported):
@@ -39,6 +46,19 @@ class ForeignPin(Unsupported):
             hint="remove it, or set backendOptions.ebpf.pinPath to another folder",
         )
         self.path = path
+
+
+class PinsUnreachable(Unsupported):
+    """The programs of an earlier process are attached, and this process cannot see or use their pins."""
+
+    def __init__(self, reason: str, *, hint: str = "") -> None:
+        super().__init__(
+            f"netqos's programs are still attached and enforce their last limits, but {reason}",
+            hint=hint
+            or "restore the ebpf backend's capabilities and mount, and netqosd takes the programs over or removes "
+            "them. Helm: `helm upgrade netqos CHART -n NAMESPACE --reset-then-reuse-values --set ebpf=true`; "
+            "kustomize: remove the component no-ebpf or no-bpf; systemd: use the current unit. See docs/ebpf.md",
+        )
 
 
 class OtherLayout(Unsupported):

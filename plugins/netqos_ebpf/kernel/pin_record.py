@@ -11,24 +11,12 @@ from pathlib import Path
 from typing import Final
 
 from netqos.backend import StateStore
-from netqos.errors import Unsupported
 from netqos.linux import bpf
+from netqos_ebpf.kernel.errors import PinsUnreachable
 from netqos_ebpf.kernel.hooks import Hooks
 from netqos_ebpf.kernel.pins import is_on_bpffs
 
 _DOCUMENT: Final = "pins"
-
-
-class PinsUnreachable(Unsupported):
-    """The programs of an earlier process are attached, and this process cannot see or use their pins."""
-
-    def __init__(self, reason: str) -> None:
-        super().__init__(
-            f"netqos's programs are still attached and enforce their last limits, but {reason}",
-            hint="restore the ebpf backend's capabilities and mount, and netqosd takes the programs over or removes "
-            "them. Helm: `helm upgrade netqos CHART -n NAMESPACE --reset-then-reuse-values --set ebpf=true`; "
-            "kustomize: remove the component no-ebpf or no-bpf; systemd: use the current unit. See docs/ebpf.md",
-        )
 
 
 def save(state: StateStore, root: Path, program_ids: list[int]) -> None:

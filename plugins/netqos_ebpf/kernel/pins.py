@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import hashlib
 import os
 import re
@@ -22,7 +23,7 @@ from typing import Final
 
 from netqos.linux.ebpf import libbpf, tcx
 from netqos.linux.ebpf.syscall import Descriptor, MapShape, attempting
-from netqos_ebpf.kernel.errors import ForeignPin, NoBpffs
+from netqos_ebpf.kernel.errors import MOUNT_BPFFS, ForeignPin, NoBpffs, PinsUnreachable
 from netqos_ebpf.kernel.layout import LAYOUT_VERSION, MAPS
 from netqos_ebpf.kernel.values import Program
 
@@ -49,8 +50,7 @@ def check_bpffs(root: Path) -> None:
         raise NoBpffs(
             "not on a BPF file system, so programs and maps cannot be pinned",
             subject=str(root),
-            hint="correct pinPath, or run `mount -t bpf bpf /sys/fs/bpf` on the host and mount that folder into the "
-            "container; then restart netqosd",
+            hint=f"correct pinPath, or {MOUNT_BPFFS}",
         )
     if not os.access(_nearest_existing(root), os.W_OK):
         raise NoBpffs(
@@ -149,7 +149,7 @@ class Pins:
         """Open a managed pin, or return None if nothing is at the path."""
         if path.is_symlink() or path.is_dir():
             raise ForeignPin(path, "a folder or symbolic link")
-        descriptor = Descriptor.pinned(path)
+        descriptor = _open_pinned(path)
         kind, prefix = _FOLDERS[path.parent.name]
         if descriptor is None or (
             descriptor.kind == kind
@@ -179,6 +179,19 @@ class Pins:
             path.unlink()
         for folder in (*(self._folder / name for name in _FOLDERS), self._folder):
             _remove_if_empty(folder)
+
+
+def _open_pinned(path: Path) -> Descriptor | None:
+    try:
+        return Descriptor.pinned(path)
+    except PermissionError as problem:
+        if problem.errno != errno.EACCES:
+            raise
+        raise PinsUnreachable(
+            f"access to {path} is denied, as SELinux does if an agent with other categories created it",
+            hint="run the agent with the SELinux level s0-s0:c0.c1023 (Helm: the default of seLinuxLevel), or reboot "
+            "the node, which removes the programs",
+        ) from problem
 
 
 def _versions(root: Path) -> list[int]:

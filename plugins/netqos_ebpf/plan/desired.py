@@ -8,6 +8,7 @@ from netqos.backend import coverage, new_devices, secondary_interfaces, unshaped
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error, warning
 from netqos.model.levels import Direction
+from netqos_ebpf.kernel.errors import MOUNT_BPFFS
 from netqos_ebpf.kernel.values import Program
 from netqos_ebpf.plan import devices, identity, levels, other_nics, slots, tunnels, uplink_ingress
 from netqos_ebpf.plan.locations import locate
@@ -54,6 +55,8 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
 def _preceded(observed: Observed, layout: Layout) -> Iterator[Finding]:
     """Report the programs that run after a foreign filter, which may end the packet's processing."""
     hint = "use Linux 6.6 or newer with `attach: auto`, or give the other filter a preference above 1"
+    if observed.lacks_bpffs:
+        hint = f"without a BPF file system, the programs cannot use tcx: {MOUNT_BPFFS}"
     for key, concerns in layout.concerns.items():
         if isinstance(key, HookKey) and key in observed.preceded:
             device = key.namespace or observed.network.device_name(key.ifindex)

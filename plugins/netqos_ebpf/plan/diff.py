@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from netqos.engine.reconcile import diff, is_drift
+from netqos.linux.link_kinds import BOND_KINDS
 from netqos.linux.root_qdisc import Root
 from netqos.model.desired import DesiredState
 from netqos.model.plan import Operation, Verb
@@ -126,8 +127,16 @@ def _edit(key: Key, before: object, after: object, *, layout: Layout, observed: 
     if isinstance(key, QdiscKey):
         device, queues = observed.network.device_name(key.ifindex), observed.network.queues.get(key.ifindex)
         root = observed.saved.get(device) if before is not None else queues.root if queues else None
-        return replace(edit, device=device, root=root, is_uplink=key.ifindex in layout.uplinks)
+        return replace(
+            edit, device=device, root=root, is_uplink=_carries_uplink(key.ifindex, layout, observed)
+        )
     return edit
+
+
+def _carries_uplink(ifindex: int, layout: Layout, observed: Observed) -> bool:
+    devices = observed.network.devices
+    master = devices[ifindex].master if ifindex in devices else 0
+    return ifindex in layout.uplinks or (master in layout.uplinks and devices[master].kind in BOND_KINDS)
 
 
 def _needs(key: Key, after: object, layout: Layout, observed: Observed) -> Iterator[Key]:

@@ -55,8 +55,9 @@ def add_uplinks(desired: DesiredState, options: Options, queues: QueuePlanner) -
         layout.add(UplinkKey(one.index), spec, one.name)
         layout.add(HookKey(one.index, Program.TO_WIRE), PRESENT, one.name)
         layout.add(HookKey(one.index, Program.FROM_WIRE), PRESENT, Direction.RX.value)
-        if options.needs_fq and queues.obstacle(one.index) is None:
-            queues.add(one.index, one.name)
+        for ifindex in queues.devices_for(one.index):
+            if options.needs_fq and queues.obstacle(ifindex) is None:
+                queues.add(ifindex, one.name)
     return shaped
 
 
@@ -102,7 +103,8 @@ def _choose_mode(
     elif direction is Direction.RX and preferred is Mode.EDT:
         obstacle = None if queues.has_fq else NO_FQ
     else:
-        obstacle = next(filter(None, (queues.obstacle(one.index) for one in group)), None)
+        devices = (ifindex for uplink in group for ifindex in queues.devices_for(uplink.index))
+        obstacle = next(filter(None, map(queues.obstacle, devices)), None)
     if obstacle is None:
         return preferred
     if desired.directions[direction].levels is not None:

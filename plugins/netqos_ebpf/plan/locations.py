@@ -75,9 +75,7 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout, new: NewDe
                 devices = ports[routed]
                 is_exclusive = routed in devices and address in host_routes
             found.add(slot, devices, gateway=None if is_exclusive else routed)
-            if any(network.devices[one].kind == "netkit" for one in devices):
-                problems.insert(0, _on_netkit(pod))
-            elif not devices and device.kind in POD_KINDS:
+            if not devices and device.kind in POD_KINDS:
                 problems.append(no_ingress(pod, f"no pod device behind {device.name} has {address}", desired))
         layout.findings += problems[:1]
     # Where the CNI keeps no host routes, any pair beside its pods' may belong to a pod that is not known yet.
@@ -129,15 +127,6 @@ def _behind_gateways(pairs: dict[int, int], observed: Observed, layout: Layout) 
             unchanged[number].append(ifindex)
     routed = dict(network.routes.hosts())
     return pod_devices.bind(pods, pairs, routed=routed, earlier=unchanged, behind=network.peer_addresses)
-
-
-def _on_netkit(pod: DesiredPod) -> Finding:
-    return warning(
-        "not-enforced-bypass",
-        subject_of(pod),
-        "not enforced: the pod is on a netkit device, whose own programs can redirect its packets before any tc hook",
-        hint="use veth pairs for pods (Cilium: bpf.datapathMode=veth), see docs/networks.md",
-    )
 
 
 def _unreachable(

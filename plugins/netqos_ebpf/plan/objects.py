@@ -194,8 +194,9 @@ class Observed(ObservedState):
     `preceded` hooks run after a foreign filter and cannot be moved. `shared_ingress` are the uplinks, the tunnels and
     one port of each bridge, if they have a foreign program on their ingress; `shared_egress` are the overlay devices
     with one on their egress. `seen_siblings` are the addresses of `SiblingKey`s that have passed an uplink. `saved`
-    holds the original root qdiscs by device name. `needs_clsact` means that programs are attached as filters.
-    `expected` has each object as it was when it last needed no edit; any other state is drift.
+    holds the original root qdiscs by device name. `needs_clsact` means that programs are attached as filters, and
+    `lacks_bpffs` that they would be tcx links if they could be pinned. `expected` has each object as it was when it
+    last needed no edit; any other state is drift.
     """
 
     network: Network = field(default_factory=Network)
@@ -206,6 +207,7 @@ class Observed(ObservedState):
     saved: Mapping[str, Root] = field(default_factory=dict)
     pairs: Mapping[int, Pair] = field(default_factory=dict, compare=False)
     needs_clsact: bool = False
+    lacks_bpffs: bool = False
     expected: Mapping[Key, object] = field(default_factory=dict, compare=False)
 
     @property

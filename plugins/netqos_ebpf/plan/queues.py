@@ -7,11 +7,12 @@ from typing import Final
 
 from netqos.backend import takeover
 from netqos.backend.takeover import Obstacle
+from netqos.linux.link_kinds import BOND_KINDS
 from netqos_ebpf.plan.objects import PRESENT, FqLimitsKey, Layout, Observed, QdiscKey
 
 NO_FQ: Final = Obstacle(
     "this kernel has no fq qdisc",
-    "modprobe sch_fq (CONFIG_NET_SCH_FQ); without Cilium or Open vSwitch, the tc backend also works",
+    "modprobe sch_fq (CONFIG_NET_SCH_FQ); without an eBPF CNI or Open vSwitch, the tc backend also works",
 )
 LEAVING: Final = Obstacle("another backend is taking over", "wait until netqosd has removed this one")
 
@@ -28,6 +29,29 @@ class QueuePlanner:
     has_fq: bool
     takeover: frozenset[str]
     is_leaving: bool = False
+
+    def devices_for(self, uplink: int) -> list[int]:
+        """Return the devices on which an uplink's packets should wait: a bond's members, if all can have fq.
+
+        A bond puts nearly all packets into its first queue (bond_select_queue()), so an fq there has one lock.
+        """
+        network = self.observed.network
+        is_bond = uplink in network.devices and network.devices[uplink].kind in BOND_KINDS
+        members = [ifindex for ifindex, device in network.devices.items() if device.master == uplink]
+        if (
+            is_bond
+            and members
+            and not self._has_configured_root(uplink)
+            and not any(map(self.obstacle, members))
+        ):
+            return members
+        return [uplink]
+
+    def _has_configured_root(self, ifindex: int) -> bool:
+        """Check for a root qdisc that another program added, also if netqos has taken it over."""
+        queues, name = self.observed.network.queues.get(ifindex), self.observed.network.device_name(ifindex)
+        root = self.observed.saved.get(name) if queues is None or queues.root.owner else queues.root
+        return root is not None and not root.is_default
 
     def obstacle(self, ifindex: int) -> Obstacle | None:
         """Return why a device cannot have fq, or None if it has or can get it."""

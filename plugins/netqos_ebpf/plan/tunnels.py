@@ -8,7 +8,7 @@ on the pod's device as usual. A tunnel uses the levels of the first uplink.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import cast
+from typing import Final, cast
 
 from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
@@ -20,6 +20,9 @@ from netqos_ebpf.kernel.values import Program, Tunnel, Uplink
 from netqos_ebpf.plan.objects import PRESENT, HookKey, Layout, Observed, UplinkKey
 from netqos_ebpf.plan.options import Options
 from netqos_ebpf.plan.queues import QueuePlanner
+
+_CILIUM_IPSEC_DEVICE: Final = "cilium_net"
+"""Cilium 1.18 redirects here from the uplink to encrypt. A program notes which packets the uplink has charged."""
 
 
 def add_tunnels(desired: DesiredState, options: Options, queues: QueuePlanner) -> None:
@@ -40,6 +43,8 @@ def add_tunnels(desired: DesiredState, options: Options, queues: QueuePlanner) -
         is_shared = is_uplink_shared or ifindex in observed.shared_ingress | observed.shared_egress
         if is_shared and device.kind in OVERLAY_KINDS and ifindex not in excluded:
             _add_programs(ifindex, Tunnel.OVERLAY, observed, layout)
+        elif device.name == _CILIUM_IPSEC_DEVICE:
+            layout.add(HookKey(ifindex, Program.FROM_WIRE), PRESENT)
 
 
 def _add_programs(ifindex: int, kind: Tunnel, observed: Observed, layout: Layout, *subjects: str) -> None:

@@ -16,7 +16,7 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing.states import M
 from testbed.bpf.node import deliver
 from testbed.bpf.stand_ins import Programs
-from testbed.podnetworks.cilium import DENIED_PORT, cilium_node
+from testbed.podnetworks.cilium import DENIED_PORT, add_ipsec, cilium_node
 from testbed.rates import about, assert_rates
 from tests.kernel.ebpf.shaped import REMOTE, node, pod, shaped, towards_remote_pod
 from tests.kernel.ebpf.tunnels import TUNNEL, add_wireguard, sent_bytes, tunnel_of
@@ -153,3 +153,18 @@ def test_packet_that_passes_the_uplink_before_and_after_encryption_is_charged_on
             added = [now - then for now, then in zip(backend.level_bytes(TX), before, strict=True)]
             assert added == near(0, 0, SENT + overlay * VXLAN)
             assert sent_bytes(rig.node, TUNNEL) > SENT
+
+
+@pytest.mark.kernel("fq", "esp")
+def test_ipsec_passes_the_uplink_twice_in_each_direction_and_is_charged_once(cilium_object):
+    with cilium_node(cilium_object, ("batch",), kind="clsact", host_routing=True, encrypt=add_ipsec) as rig:
+        desired = node(rig, [pod(rig, "batch", Level.L2, tx_bps=M // 2)])
+        with shaped(rig, desired, attach="clsact", podNamespaces=str(rig.folder / "netns")) as backend:
+            start_s = time.monotonic()
+            deliver(rig.pod("batch"), rig.wire, address=REMOTE)
+            assert time.monotonic() - start_s > 18 * 1042 * 8 / (M / 2)
+            assert backend.level_bytes(TX) == near(0, 0, SENT)
+            echo(rig.pod("batch"), towards_remote_pod(rig).wire)
+            assert backend.level_bytes(RX) == near(0, 0, SENT)
+            assert 0 < backend.datapath.host_ingress_bytes(0) < SENT / 10  # the outer headers
+            assert rig.node.run(["ip", "-s", "xfrm", "state"]).stdout.count("(bytes), 0(packets)") == 0

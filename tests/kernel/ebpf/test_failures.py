@@ -22,9 +22,8 @@ from netqos.testing import states
 from netqos.testing.harness import converge, expect_settled
 from netqos_ebpf.backend import EbpfBackend
 from netqos_ebpf.kernel.datapath import OBJECT_FILE, Datapath, verify
-from netqos_ebpf.kernel.errors import MapFull
+from netqos_ebpf.kernel.errors import MapFull, PinsUnreachable
 from netqos_ebpf.kernel.hooks import has_tcx
-from netqos_ebpf.kernel.pin_record import PinsUnreachable
 from netqos_ebpf.kernel.values import UNKNOWN_SLOT, Program
 from netqos_ebpf.plan.objects import HookKey
 from netqos_ebpf.plan.slots import CAPACITY

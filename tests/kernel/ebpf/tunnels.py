@@ -54,12 +54,16 @@ def add_wireguard(rig):
 
 
 @contextlib.contextmanager
-def process_tunnel(rig):
-    """Run a process at each end, which copies packets between a tun device and a UDP socket."""
+def process_tunnel(rig, carrier=None):
+    """Run a process at each end, which copies packets between a tun device and a UDP socket.
+
+    `carrier` is the host-network pod in which the node's runs.
+    """
     with contextlib.ExitStack() as stack:
         for end, other in ((rig.node, rig.wire), (rig.wire, rig.node)):
             batch(end, [f"tuntap add {TUNNEL} mode tun", f"link set {TUNNEL} mtu {MTU} up"])
-            stack.callback(end.fork(_relay, other.address).kill)
+            place = carrier if carrier and end is rig.node else end
+            stack.callback(place.fork(_relay, other.address).kill)
         yield
 
 

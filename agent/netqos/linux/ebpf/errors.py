@@ -21,8 +21,9 @@ class MissingCapabilities(Unsupported):
         else:
             message = "the kernel denies bpf(2) although the process has the capabilities"
             hint = (
-                "run outside a user namespace, allow bpf in the seccomp profile, "
-                "and before Linux 5.11 raise RLIMIT_MEMLOCK (Helm: --set memlock=true; systemd: LimitMEMLOCK=infinity)"
+                "run outside a user namespace; allow bpf in the seccomp profile, which the default of CRI-O up to 1.30 "
+                "does not (Helm: --set seccompProfile.type=Unconfined); and before Linux 5.11 raise RLIMIT_MEMLOCK "
+                "(Helm: --set memlock=true; systemd: LimitMEMLOCK=infinity)"
             )
         super().__init__(message, hint=hint)
         self.missing = missing

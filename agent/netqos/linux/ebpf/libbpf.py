@@ -16,9 +16,13 @@ LIBRARY: Final = "libbpf.so.1"
 
 _LOG_BYTES: Final = 4 << 20
 _KEPT_LOG_BYTES: Final = 4096
+_HELPERS: Final = ".rodata.helpers"
+"""A section with the numbers of the helpers that the programs call only if the kernel has them."""
+_SCHED_CLS: Final = 3  # enum bpf_prog_type
 _POINTER, _INT, _TEXT = ctypes.c_void_p, ctypes.c_int, ctypes.c_char_p
 _SIGNATURES: Final[Mapping[str, tuple[type | None, tuple[type, ...]]]] = {
     "libbpf_set_print": (_POINTER, (_POINTER,)),
+    "libbpf_probe_bpf_helper": (_INT, (_INT, _INT, _POINTER)),
     "bpf_object__open_mem": (_POINTER, (_TEXT, ctypes.c_size_t, _POINTER)),
     "bpf_object__load": (_INT, (_POINTER,)),
     "bpf_object__close": (None, (_POINTER,)),
@@ -26,6 +30,7 @@ _SIGNATURES: Final[Mapping[str, tuple[type | None, tuple[type, ...]]]] = {
     "bpf_object__next_program": (_POINTER, (_POINTER, _POINTER)),
     "bpf_map__name": (_TEXT, (_POINTER,)),
     "bpf_map__fd": (_INT, (_POINTER,)),
+    "bpf_map__initial_value": (_POINTER, (_POINTER, _POINTER)),
     "bpf_map__reuse_fd": (_INT, (_POINTER, _INT)),
     "bpf_program__name": (_TEXT, (_POINTER,)),
     "bpf_program__fd": (_INT, (_POINTER,)),
@@ -60,7 +65,9 @@ def load(
         raise KernelError("parse the BPF object file", ctypes.get_errno())
     try:
         for name, member in _members(library, handle, "map"):
-            if name in reused_maps and (result := library.bpf_map__reuse_fd(member, reused_maps[name].fd)):
+            if name == _HELPERS:
+                _zero_missing_helpers(library, member)
+            elif name in reused_maps and (result := library.bpf_map__reuse_fd(member, reused_maps[name].fd)):
                 raise KernelError(f"reuse BPF map {name}", -result)
         if result := library.bpf_object__load(handle):
             raise _load_error(-result, log.value[-_KEPT_LOG_BYTES:].decode(errors="replace"))
@@ -68,7 +75,7 @@ def load(
             name: Descriptor(os.dup(getattr(library, f"bpf_{kind}__fd")(member)))
             for kind in ("map", "program")
             for name, member in _members(library, handle, kind)
-            if name not in reused_maps
+            if name not in reused_maps and name != _HELPERS
         }
     finally:
         library.bpf_object__close(handle)
@@ -94,6 +101,15 @@ def _usable_library(*, needs_perfmon: bool = True) -> ctypes.CDLL:
     if missing := tuple(name for name in missing_capabilities() if needs_perfmon or name != "CAP_PERFMON"):
         raise MissingCapabilities(missing)
     return library
+
+
+def _zero_missing_helpers(library: ctypes.CDLL, section: int) -> None:
+    size = ctypes.c_size_t()
+    address = library.bpf_map__initial_value(section, ctypes.byref(size))
+    helpers = (ctypes.c_uint32 * (size.value // ctypes.sizeof(ctypes.c_uint32))).from_address(address)
+    helpers[:] = [
+        helper if library.libbpf_probe_bpf_helper(_SCHED_CLS, helper, None) == 1 else 0 for helper in helpers
+    ]
 
 
 def _load_error(code: int, log: str) -> Exception:

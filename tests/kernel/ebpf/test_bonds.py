@@ -1,0 +1,90 @@
+"""On a bond, packets wait in fq on the members, whose queues have a lock each."""
+
+import json
+import socket
+import time
+
+import pytest
+
+from netqos.model.desired import NOTHING
+from netqos.model.levels import Level
+from netqos.rig.bpffs import private_bpffs
+from netqos.rig.devices import batch
+from netqos.rig.networks import NETWORKS
+from netqos.rig.node import Rig
+from netqos.testing.harness import converge, expect_settled
+from netqos.testing.states import M
+from netqos_ebpf.backend import EbpfBackend
+from testbed.bpf.node import deliver
+from testbed.namespaces.tchost import make_context
+from tests.kernel.ebpf.shaped import node, pod, shaped
+
+pytestmark = pytest.mark.kernel("veth", "bpf", "fq", "bond", "tbf")
+
+MEMBERS = {"up0a", "up0b"}
+
+
+@pytest.fixture
+def rig():
+    with Rig(["batch"], network=NETWORKS["bond"]) as rig:
+        yield rig
+
+
+def qdiscs(rig):
+    return json.loads(rig.node.run(["tc", "-json", "-statistics", "qdisc", "show"]).stdout)
+
+
+def with_fq(rig):
+    return {qdisc["dev"] for qdisc in qdiscs(rig) if qdisc["kind"] == "fq"}
+
+
+def roots(rig):
+    return [(qdisc["dev"], qdisc["kind"], qdisc["handle"]) for qdisc in qdiscs(rig)]
+
+
+def send_flows(rig):
+    for port in range(2000, 2064):
+        with rig.pod("batch").entered(), socket.socket(type=socket.SOCK_DGRAM) as sender:
+            sender.sendto(b"x", (rig.wire.address, port))
+
+
+def busy_queues(rig):
+    """Return the fq qdiscs that have sent at least an eighth of `send_flows`."""
+    return [qdisc["dev"] for qdisc in qdiscs(rig) if qdisc["kind"] == "fq" and qdisc["packets"] >= 8]
+
+
+def test_flows_spread_over_the_members_fq_and_a_limit_delays_them(rig):
+    with shaped(rig, node(rig, [pod(rig, "batch", Level.L2, tx_bps=M // 2)])):
+        start_s = time.monotonic()
+        deliver(rig.pod("batch"), rig.wire)
+        assert time.monotonic() - start_s > 18 * 1042 * 8 / (M / 2)
+        send_flows(rig)
+        assert with_fq(rig) == set(busy_queues(rig)) == MEMBERS
+
+
+def test_beside_a_members_foreign_root_fq_stays_on_the_bond_which_uses_one_queue(rig):
+    rig.node.run(
+        ["tc", "qdisc", "add", "dev", "up0b", "root", "tbf", "rate", "1gbit", "burst", "1mb", "limit", "2mb"]
+    )
+    with shaped(rig, node(rig, [pod(rig, "batch", Level.L2)])):
+        send_flows(rig)
+        assert (with_fq(rig), busy_queues(rig)) == ({"up0"}, ["up0"])
+
+
+async def test_fq_follows_the_members_and_their_roots_are_restored(rig):
+    rig.node.run(["tc", "qdisc", "add", "dev", "up0a", "root", "handle", "8:", "fq_codel", "target", "7ms"])
+    before, desired = roots(rig), node(rig, [pod(rig, "batch", Level.L2)])
+    with private_bpffs() as bpffs, rig.node.entered():
+        backend = EbpfBackend(make_context(options={"pinPath": str(bpffs / "netqos")}))
+        try:
+            await backend.probe()
+            for change, members in (("up", MEMBERS), ("nomaster down", {"up0a"}), ("master up0", MEMBERS)):
+                batch(rig.node, [f"link set up0b {change}"])
+                plan = await converge(backend, desired)
+                await expect_settled(backend, desired)
+                assert with_fq(rig) == members
+                assert not any(operation.is_repair for operation in plan.operations)
+            await converge(backend, NOTHING)
+        finally:
+            await backend.close()
+    assert roots(rig) == before
