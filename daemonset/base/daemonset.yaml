@@ -77,6 +77,9 @@ spec:
               add: [NET_ADMIN, BPF, PERFMON]
             seccompProfile:
               type: RuntimeDefault
+            seLinuxOptions:
+              # With categories of its own, a new agent could not open the BPF maps of the last.
+              level: s0-s0:c0.c1023
           startupProbe:
             httpGet:
               path: /healthz

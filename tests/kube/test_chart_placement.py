@@ -32,8 +32,25 @@ def test_an_affinity_replaces_the_default(renderer, affinity):
 def test_the_selinux_type_needs_no_openshift(renderer):
     objects = by_name(helm(renderer, "netqos-system", {"seLinuxType": "spc_t"}))
     [container] = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["containers"]
-    assert container["securityContext"]["seLinuxOptions"] == {"type": "spc_t"}
+    assert container["securityContext"]["seLinuxOptions"] == {"type": "spc_t", "level": "s0-s0:c0.c1023"}
     assert ("SecurityContextConstraints", "netqos") not in objects
+
+
+@pytest.mark.parametrize(
+    ("values", "options"),
+    [({}, {"level": "s0-s0:c0.c1023"}), ({"seLinuxLevel": ""}, None), ({"ebpf": False}, None)],
+)
+def test_an_agent_with_the_ebpf_backends_rights_has_a_fixed_selinux_level(renderer, values, options):
+    [spec] = pod_specs(renderer, values, ("DaemonSet",))
+    assert spec["containers"][0]["securityContext"].get("seLinuxOptions") == options
+
+
+def test_the_agents_seccomp_profile_can_be_replaced_also_on_openshift(renderer):
+    profile = {"type": "Localhost", "localhostProfile": "netqos.json"}
+    objects = by_name(helm(renderer, "netqos-system", {"seccompProfile": profile, "openshift": True}))
+    [container] = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["containers"]
+    assert container["securityContext"]["seccompProfile"] == profile
+    assert objects["SecurityContextConstraints", "netqos"]["seccompProfiles"] == ["*"]
 
 
 @pytest.mark.parametrize("tag", ["1", "1@sha256:" + "00" * 32])

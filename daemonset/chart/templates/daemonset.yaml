@@ -89,10 +89,17 @@ spec:
               drop: [ALL]
               add: {{ include "netqos.capabilities" . }}
             seccompProfile:
-              type: RuntimeDefault
-            {{- with .Values.seLinuxType | default (and .Values.openshift "spc_t") }}
+              {{- toYaml .Values.seccompProfile | nindent 14 }}
+            {{- $type := .Values.seLinuxType | default (and .Values.openshift "spc_t") }}
+            {{- $level := and (include "netqos.ebpf" .) .Values.seLinuxLevel }}
+            {{- if or $type $level }}
             seLinuxOptions:
+              {{- with $type }}
               type: {{ quote . }}
+              {{- end }}
+              {{- with $level }}
+              level: {{ quote . }}
+              {{- end }}
             {{- end }}
           startupProbe:
             httpGet:

@@ -26,7 +26,7 @@ supplementalGroups:
   type: RunAsAny
 seLinuxContext:
   type: RunAsAny
-seccompProfiles: [runtime/default]
+seccompProfiles: [{{ eq .Values.seccompProfile.type "RuntimeDefault" | ternary "runtime/default" "'*'" }}]
 volumes: [configMap, hostPath, projected]
 users: []
 groups: []
