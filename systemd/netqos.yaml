@@ -129,7 +129,7 @@ limits:
   withinNode: false                      # also limit traffic with other pods and the host, as the CNI bandwidth plugin does
 
 # The backends in their order of use; a NodeSLO's netQOSPolicy overrides them. See netqosd --list-backends.
-# auto is ebpf beside Cilium or Open vSwitch, or where the kernel lacks what tc needs; otherwise it is tc.
+# auto is ebpf beside an eBPF CNI or Open vSwitch, or where the kernel lacks what tc needs; otherwise it is tc.
 backends: [auto]
 
 # Options of the backends, by name.

@@ -19,7 +19,7 @@ from netqos.rig.node import Rig
 from testbed.bpf.programs import compiled
 from testbed.features import find
 from testbed.namespaces.foreign import limit_as_calico
-from testbed.podnetworks import cilium, ovn
+from testbed.podnetworks import calico, cilium, ovn
 
 
 @dataclass(frozen=True)
@@ -81,6 +81,12 @@ def _calico(rig):
 
 
 @contextlib.contextmanager
+def _calico_ebpf(rig):
+    with calico.installed(rig, kind="tcx" if find("tcx").is_present else "clsact"):
+        yield Node(rig, outside(rig), rig.network.mtu)
+
+
+@contextlib.contextmanager
 def _ovn(rig):
     yield Node(rig, outside(rig, [4]) + remote_pod(rig.wire, ovn.GENEVE_BYTES), ovn.MTU, ovn.Ovn(rig).restart)
 
@@ -123,6 +129,7 @@ POD_NETWORKS = {
     "calico": PodNetwork(
         NETWORKS["routed-masquerade"], _calico, needs=("htb", "ifb", "tbf", "nft-fib", "nft-egress")
     ),
+    "calico-ebpf": PodNetwork(Network(families=(4,)), _calico_ebpf, backend="ebpf", needs=()),
     "cilium": _beside_cilium(overlay=True),
     "cilium-native": _beside_cilium(overlay=False),
     "cilium-endpoint-routes": _beside_cilium(overlay=True, endpoint_routes=True),

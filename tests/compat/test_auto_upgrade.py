@@ -1,15 +1,17 @@
-"""Upgrade a default installation of 0.2.0 under traffic, and take the documented way back."""
+"""Upgrade default installations under traffic where the backend or its qdiscs change, and take the way back."""
 
 import pytest
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
+from netqos.rig.networks import NETWORKS
+from netqos.rig.node import Rig
 from netqos.rig.session import Session
 from testbed.environment import ROOT
-from testbed.podnetworks.catalog import POD_NETWORKS
-from testbed.rates import at_least
+from testbed.podnetworks.catalog import POD_NETWORKS, outside
+from testbed.rates import about, assert_rates, at_least
 from testbed.waiting import wait_until
-from tests.compat.release import BEFORE_AUTO
+from tests.compat.release import BEFORE_AUTO, RELEASES
 from tests.losses import assert_no_loss
 from tests.system.podnetworks.installation import LIMIT_BPS, capabilities_in, installed, limited
 from tests.system.podnetworks.streams import Streams
@@ -78,3 +80,48 @@ def test_a_node_beside_cilium_switches_and_keeps_its_connections(start_released,
                 assert list(daemon.bpffs.glob("netqos/**/*")) == []
                 assert "htb 4e51:" in qdiscs(rig)
                 streams.assert_each(at_least(2 * LIMIT_BPS), within_s=0)
+
+
+@pytest.fixture
+def v030(tmp_path):
+    """The environment in which a daemon runs 0.3.0."""
+    return RELEASES[3].unpack(tmp_path)
+
+
+def test_a_node_in_calicos_ebpf_mode_switches_and_keeps_its_connections(v030):
+    with POD_NETWORKS["calico-ebpf"].node(["web", "quiet"]) as node:
+        rig = node.rig
+        with installed(rig, workloads=[limited(rig, "web"), workload(rig, "quiet", Level.L0)]) as daemon:
+            daemon.start(env=v030)
+            with Streams(rig, {"web": node.peers[0]}) as streams, Session(rig.pod("quiet"), rig.wire):
+                assert daemon.runs("tc")
+                streams.assert_each(at_least(2 * LIMIT_BPS), within_s=0)
+                upgrade(daemon, "ebpf")
+                assert "htb" not in qdiscs(rig)
+                assert_rates(
+                    streams.counters, {"web egress": about(LIMIT_BPS)}, within_s=15, windows=1, window_s=1
+                )
+                assert daemon.stop() == 0
+                daemon.start(env=v030)
+                wait_until(lambda: daemon.runs("tc"))
+
+
+@pytest.mark.emulable
+@pytest.mark.kernel("bond", "fq")
+def test_fq_moves_from_a_bond_to_its_members_and_back(v030):
+    def with_fq():
+        return {line.split()[4] for line in qdiscs(rig).splitlines() if line.startswith("qdisc fq ")}
+
+    with Rig(["web", "quiet"], network=NETWORKS["bond"]) as rig:
+        workloads = [limited(rig, "web"), workload(rig, "quiet", Level.L0)]
+        with installed(rig, workloads=workloads, backends=["ebpf"]) as daemon:
+            daemon.start(env=v030)
+            with Streams(rig, {"web": outside(rig)[0]}) as streams, Session(rig.pod("quiet"), rig.wire):
+                assert with_fq() == {"up0"}
+                upgrade(daemon, "ebpf")
+                assert with_fq() == {"up0a", "up0b"}
+                streams.assert_limited()
+                assert daemon.stop() == 0
+                daemon.start(env=v030)
+                wait_until(lambda: with_fq() == {"up0"})
+                streams.assert_limited()

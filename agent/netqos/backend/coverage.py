@@ -55,7 +55,7 @@ def within_node_pods_only(desired: DesiredState, backend: str) -> list[Finding]:
             f"backend {backend}",
             "limits.withinNode covers traffic between pods; traffic with the host, such as a proxy on the node, "
             "is not limited",
-            hint="to limit that too, use the tc backend, but not beside Cilium or Open vSwitch",
+            hint="to limit that too, use the tc backend, but not beside an eBPF CNI or Open vSwitch",
         )
     ]
 

@@ -62,6 +62,7 @@ class NodeSurvey:
                 *cgroup_findings,
                 *cni_limits.findings(seen, held, indexes),
                 *(found for found in bypass.findings(seen, indexes) if found.severity is not Severity.INFO),
+                *bypass.terway_filters(seen),
             ),
         )
         return self._facts

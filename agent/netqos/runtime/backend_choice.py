@@ -15,6 +15,7 @@ from netqos.settings.values import AUTO_BACKEND
 
 TC: Final = "tc"
 EBPF: Final = "ebpf"
+TERWAY: Final = "terway"
 
 Probe = Callable[[str], Awaitable[Capabilities]]
 """Probes a backend by name, and never raises."""

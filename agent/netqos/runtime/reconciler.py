@@ -20,7 +20,7 @@ from netqos.engine.compose import compose
 from netqos.engine.control.state import LoopPolicy, loop_policy
 from netqos.engine.pods.cache import PodCache
 from netqos.host.clock import Clock
-from netqos.host.network.bypass import REDIRECT_CODES
+from netqos.host.network.bypass import REDIRECT_CODES, TERWAY_FILTER_CODE
 from netqos.model.completeness import Completeness, with_completeness
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
@@ -29,7 +29,7 @@ from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
 from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
-from netqos.runtime.backend_choice import Choice
+from netqos.runtime.backend_choice import TERWAY, Choice
 from netqos.runtime.backends import BackendSet
 from netqos.runtime.mode_switch import ModeSwitch
 from netqos.runtime.runner import BackendRunner
@@ -294,8 +294,10 @@ class Reconciler:
                 results[name] = replace(result, applied=applied + result.applied)
 
     def _host_findings(self) -> tuple[Finding, ...]:
-        """Return the findings about the host, except those on redirects if every backend sees redirected packets."""
+        """Return the findings about the host, except those that do not concern the backends in use."""
         found = self.inputs.node.value.findings
+        if TERWAY in self.choice.names:
+            found = tuple(finding for finding in found if finding.code != TERWAY_FILTER_CODE)
         probed = [runner.capabilities for runner in self.backend_set.runners.values()]
         if probed and all(one is not None and one.sees_redirects for one in probed):
             return tuple(one for one in found if one.code not in REDIRECT_CODES)

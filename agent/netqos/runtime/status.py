@@ -79,7 +79,10 @@ class RunningAgent:
     def view(self) -> AgentView:
         """Return a snapshot of the daemon's state."""
         reconciler, monitors = self._reconciler, self._monitors
-        runners, escapes = reconciler.all_runners(), monitors.evidence.escapes.findings
+        runners, escapes = (
+            reconciler.all_runners(),
+            {**monitors.evidence.escapes.findings, **monitors.excess.escapes},
+        )
         observation = monitors.observer.state if reconciler.mode.is_observing else None
         return AgentView(
             version=netqos.__version__,

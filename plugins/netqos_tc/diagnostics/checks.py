@@ -300,7 +300,7 @@ def _bypassed_the_stack(name: str, gap: Gap) -> Finding:
         f"{-gap.unexplained_bytes} bypassed the node's IP stack; nftables cannot classify that traffic, so no "
         "level or limit applies to it",
         hint="look for a filter or eBPF program that redirects packets to this device, with `tc filter show ingress` "
-        "on the pods' devices and `bpftool net`; beside Cilium or Open vSwitch, use the ebpf backend",
+        "on the pods' devices and `bpftool net`; beside an eBPF CNI or Open vSwitch, use the ebpf backend",
     )
 
 

@@ -25,6 +25,7 @@ pytestmark = [pytest.mark.serial, pytest.mark.emulable, pytest.mark.kernel("tool
 LIMITED = ("first", "second", "third", "fourth")
 """One pod for each peer."""
 GREEDY = {"web": Level.L0, "db": Level.L1, "batch": Level.L2}
+POD_NAMESPACE_CAPABILITIES = {"SYS_ADMIN"}
 PORTS = itertools.count(5201)
 
 
@@ -39,10 +40,13 @@ class Case:
     verdict: str = "verified"
     warnings: tuple[str, ...] = ()
     needs: tuple[str, ...] = ()
+    enters_pods: bool = False
 
 
 CASES = {name: Case(name) for name in POD_NETWORKS} | {
     "macvlan": Case("macvlan", verdict="not-checked", needs=("nft-egress",)),
+    "calico-ebpf": Case("calico-ebpf", enters_pods=True),
+    "calico-ebpf-fq": Case("calico-ebpf", enters_pods=True, needs=("fq",)),
     "no-fib": Case("routed", "ebpf", lacks=AZURE_LINUX),
     "no-fib-no-ebpf": Case(
         "routed",
@@ -111,8 +115,10 @@ def test_rates_hold_and_status_agrees(case):
             *(limited(rig, name) for name in peers),
             *(workload(rig, *pod) for pod in GREEDY.items()),
         ]
-        with installed(rig, workloads=workloads) as daemon:
+        options = {"ebpf": {"podNamespaces": str(rig.folder / "netns")}} if case.enters_pods else {}
+        with installed(rig, workloads=workloads, backendOptions=options) as daemon:
             daemon.capabilities -= set(case.withheld)
+            daemon.capabilities |= POD_NAMESPACE_CAPABILITIES if case.enters_pods else set()
             status = daemon.start(env=environment_without(*case.lacks) if case.lacks else None)
             assert status["backend_reason"].startswith(backend)
             with Streams(rig, peers) as streams:
@@ -142,6 +148,19 @@ def test_the_wrong_backend_is_obeyed_and_reported_as_bypassed(case):
             assert daemon.enforcers(["web"]) == {()}
             assert "backends" in daemon.problems()["shaping-bypassed"]["hint"]
             streams.assert_each(at_least(2 * LIMIT_BPS))
+
+
+@cases(["calico-ebpf"])
+def test_a_warning_names_the_setting_that_ingress_needs(case):
+    with (
+        POD_NETWORKS[case.network].node(["web"]) as node,
+        installed(node.rig, workloads=[limited(node.rig, "web")]) as daemon,
+    ):
+        assert "Calico's eBPF mode" in daemon.start()["backend_reason"]
+        code = "shaping-bypassed" if counts_peer_redirects() else "ebpf-ingress-may-bypass"
+        with Streams(node.rig, {"web": node.peers[0]}):
+            wait_until(lambda: code in daemon.problems())
+            assert "podNamespaces" in daemon.problems()[code]["hint"]
 
 
 @cases(["cilium"])

@@ -10,7 +10,7 @@ from netqos.cli.commands.base import DONE, FAILED, Call
 from netqos.cli.doctor import cni_results, daemon, firewall, host, network
 from netqos.cli.doctor.check import Check, Host, Verdict, unknown
 from netqos.cli.output.screen import Screen, Span
-from netqos.runtime.backend_choice import EBPF
+from netqos.runtime.backend_choice import EBPF, TERWAY
 from netqos.telemetry.logs import quiet_log
 
 STYLES = {Verdict.OK: "good", Verdict.WARN: "warn", Verdict.FAIL: "bad", Verdict.UNKNOWN: "dim"}
@@ -57,7 +57,7 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
         ("rp_filter", lambda: network.rp_filter(where)),
         ("pod network", lambda: network.pod_network(links.pod_network, settings.backends)),
-        ("other agents", lambda: network.others(where)),
+        ("other agents", lambda: network.others(where, uses_terway=TERWAY in settings.backends)),
     ]
     # The ebpf backend has no control loop and no HTB, and itself reports the pods that could forge an address.
     skipped = {"scheduling", "qdiscs", "rp_filter"} if uses_ebpf else set()

@@ -10,7 +10,7 @@ from netqos.cli.doctor.check import Check, Host, fail, from_findings, ok, unknow
 from netqos.cli.output.format import rate
 from netqos.host.blocking import run_blocking
 from netqos.host.network import bypass, cni_limits
-from netqos.host.network.coexistence import MANAGED_MAJORS, CoexistenceScanner
+from netqos.host.network.coexistence import MANAGED_MAJORS, CoexistenceScanner, ScanResult
 from netqos.host.network.links import LinkReport, LinkTracker
 from netqos.linux.netlink import attributes
 from netqos.linux.reader import READ_ERRORS, NetworkReader
@@ -96,13 +96,9 @@ def neighbours(links: LinkReport, *, sees_redirects: bool = False) -> list[Check
     """Check for foreign rate limiters and for paths that bypass shaping, as the daemon does."""
     name = "neighbours"
     try:
-        reader = CoexistenceScanner()
+        seen = _scan()
     except OSError as problem:
         return [unknown(name, f"cannot query the kernel: {problem.strerror}")]
-    try:
-        seen = reader.read(now_s=time.monotonic())
-    finally:
-        reader.close()
     indexes = [one.index for one in links.uplinks if one.present]
     limits = cni_limits.detect_cni_limits(seen, indexes)
     bypasses = [
@@ -114,6 +110,11 @@ def neighbours(links: LinkReport, *, sees_redirects: bool = False) -> list[Check
     if not found:
         return [ok(name, "no foreign limiter, flowtable, redirect or eBPF program interferes")]
     return from_findings(name, found)
+
+
+def _scan() -> ScanResult:
+    with closing(CoexistenceScanner()) as scanner:
+        return scanner.read(now_s=time.monotonic())
 
 
 def rp_filter(host: Host) -> list[Check]:
@@ -128,7 +129,7 @@ def rp_filter(host: Host) -> list[Check]:
 
 
 def pod_network(name: str, backends: tuple[str, ...]) -> list[Check]:
-    """Check that the backend sees the traffic of Cilium or Open vSwitch, if `name` is one of them."""
+    """Check that the backend sees the traffic of a pod network that forwards past nftables, if there is one."""
     if not name:
         return []
     text = f"pods are attached through {name}"
@@ -138,9 +139,10 @@ def pod_network(name: str, backends: tuple[str, ...]) -> list[Check]:
     return [warn("pod network", f"{text}, which forwards their packets past the tc backend", hint)]
 
 
-def others(host: Host) -> list[Check]:
+def others(host: Host, *, uses_terway: bool = False) -> list[Check]:
     """Look for terway-qos and the CNI bandwidth plugin."""
-    checks = [*_terway(host), *_bandwidth_plugin(host)]
+    filters = [] if uses_terway else from_findings("other agents", bypass.terway_filters(_scan()))
+    checks = [*(filters or _terway(host)), *_bandwidth_plugin(host)]
     return checks or [ok("other agents", "no terway-qos or CNI bandwidth plugin found")]
 
 

@@ -9,6 +9,7 @@ so their findings only state a possibility. The daemon measures the traffic inst
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator
 
 from netqos.host.network.coexistence import AttachedFilter, Device, ScanResult
@@ -18,6 +19,9 @@ from netqos.model.health import Finding, Severity, info, warning
 
 REDIRECT_CODES = frozenset({"redirect-bypass", "program-may-bypass"})
 """The findings that concern only a backend that classifies with nftables."""
+
+TERWAY_FILTER = "terway_qos"
+TERWAY_FILTER_CODE = "class-set-by-others"
 
 _MAX_LISTED = 3
 _UNCLASSIFIED = (
@@ -55,6 +59,25 @@ def egress_program(seen: ScanResult, uplink: int) -> str:
         _program_name(entry, seen) for entry in hooked if entry.hook == "egress" and entry.filter.program
     )
     return next((name for name in names if not name.startswith(_NETQOS_PREFIX)), "")
+
+
+def terway_filters(seen: ScanResult) -> tuple[Finding, ...]:
+    """Report the filters of terway-qos, which its daemon never removes. They are expected with the terway backend."""
+    found = []
+    for device in seen.devices.values():
+        commands = [
+            f"tc filter delete dev {shlex.quote(device.name)} {hooked.hook} pref {hooked.filter.preference}"
+            for hooked in device.hooked
+            if hooked.filter.program == TERWAY_FILTER
+        ]
+        if commands:
+            message = (
+                f"the filter {TERWAY_FILTER} of terway-qos applies its own rates and overwrites every packet's "
+                "priority, so the tc backend's egress levels and limits miss all pods"
+            )
+            hint = f"use `backends: [terway]`; or stop terway-qos, and then run `{'; '.join(commands)}`"
+            found.append(warning(TERWAY_FILTER_CODE, device.name, message, hint=hint))
+    return tuple(found)
 
 
 def _flowtable(flowtable: Flowtable) -> Finding:

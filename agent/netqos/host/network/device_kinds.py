@@ -11,7 +11,7 @@ from netqos.linux.link_kinds import HARDWARE_KINDS, INTERNAL_KINDS, OVS, TUNNELS
 from netqos.linux.links import IFF_LOOPBACK, IFF_UP, Link
 
 _CNI_NAME = re.compile(
-    r"cilium_.*|lxc.*|cali.*|antrea-.*|ovn-k8s-.*|ovn0|kube-.*|cni\d+|docker\d+|weave"
+    r"cilium_.*|lxc.*|cali.*|bpf(in|out)\.cali|antrea-.*|ovn-k8s-.*|ovn0|kube-.*|cni\d+|docker\d+|weave"
     r"|(veth|eni|azv|gke|vlan)[0-9a-f]{7,}"
 )
 """A CNI's gateway devices and the host ends of pods' veth pairs. The kind alone does not identify them: the uplink of
@@ -53,6 +53,8 @@ def pod_network(link: Link) -> str:
     """
     if link.name == "cilium_host":
         return "Cilium"
+    if link.name == "bpfin.cali":  # Felix deletes it when it leaves that mode
+        return "Calico's eBPF mode"
     is_pod_port = link.slave_kind == OVS and link.kind == "veth" and link.peer_namespace is not None
     is_gateway = link.kind == OVS and not is_external(link)
     return "Open vSwitch" if is_pod_port or is_gateway else ""

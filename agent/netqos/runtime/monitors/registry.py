@@ -11,6 +11,7 @@ from netqos.runtime.monitors.allowances import AllowanceMonitor
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.bystanders import BystanderMonitor
 from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
+from netqos.runtime.monitors.excess import ExcessMonitor
 from netqos.runtime.monitors.guarantees import GuaranteeMonitor
 from netqos.runtime.monitors.host_downloads import DownloadsMonitor
 from netqos.runtime.monitors.observer import Observer
@@ -18,6 +19,7 @@ from netqos.runtime.monitors.overload import OverloadMonitor
 from netqos.runtime.monitors.peaks import PeakMonitor
 from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.monitors.throttling import ThrottleMonitor
+from netqos.runtime.monitors.tunnel_carriers import TunnelCarrierMonitor
 from netqos.status.means import RateLog
 from netqos.telemetry.logs import get_logger
 
@@ -40,11 +42,13 @@ class Monitors:
         bystanders = self._add("bystanders", BystanderMonitor())
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
+        self.excess = self._add("excess", ExcessMonitor())
         self.observer = self._add("observer", Observer(rates))
         self._add("overload", OverloadMonitor(lambda: bystanders.job_pods))
         self.peaks = self._add("peaks", PeakMonitor())
         self.sustained = self._add("sustained", SustainedMonitor())
         self.throttling = self._add("throttling", ThrottleMonitor())
+        self._add("tunnel-carriers", TunnelCarrierMonitor())
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the monitors' findings and failures."""

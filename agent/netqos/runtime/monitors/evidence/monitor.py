@@ -11,6 +11,7 @@ from netqos.host.evidence.counting import CountingPrograms
 from netqos.host.evidence.origins import Origin, origins
 from netqos.host.evidence.skipped import SkippedIngress
 from netqos.host.network.pod_traffic import DeviceReading
+from netqos.linux.link_kinds import SUBINTERFACE_KINDS
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.composed import Composition
 from netqos.model.desired import DesiredPod, DesiredState
@@ -229,7 +230,9 @@ class EvidenceMonitor(Monitor):
             for track in tracks or ():
                 verdicts[pod.uid, track.direction] = report.of_track(track, self._programs.problems, nics)
         self.verdicts = verdicts
-        self.findings = report.findings(self._tracks, composition.pods, choice, nics)
+        self.findings = report.findings(
+            self._tracks, composition.pods, choice, nics, shared_nics=_shared_nics(reading)
+        )
 
     def _other_nics(self, reading: DeviceReading) -> str:
         """Name the NICs that are no uplinks, and have carried more than a trickle in some interval."""
@@ -244,6 +247,23 @@ class EvidenceMonitor(Monitor):
             )
         }
         return ", ".join(sorted(reading.links[index].name for index in self._used_nics))
+
+
+def _shared_nics(reading: DeviceReading) -> str:
+    """List the uplinks, with the lower device for each that shares it with another subinterface. Empty if none does."""
+    links = reading.links
+    subinterfaces = {index: link.lower for index, link in links.items() if link.kind in SUBINTERFACE_KINDS}
+    shared = {
+        lower for index, lower in subinterfaces.items() if index not in reading.uplinks and lower in links
+    }
+    proposed = {
+        subinterfaces[index] if subinterfaces.get(index) in shared else index for index in reading.uplinks
+    }
+    return (
+        ""
+        if proposed == reading.uplinks
+        else ", ".join(sorted(links[index].name for index in proposed & links.keys()))
+    )
 
 
 def _is_unanswered(uid: PodUid, tracks: list[Track], last: DeviceReading, now: DeviceReading) -> bool:

@@ -62,9 +62,17 @@ def _path(cause: Cause, other_nics: str) -> str:
 
 
 def findings(
-    tracks: Mapping[PodUid, Sequence[Track]], pods: Sequence[PodView], choice: Choice, other_nics: str
+    tracks: Mapping[PodUid, Sequence[Track]],
+    pods: Sequence[PodView],
+    choice: Choice,
+    other_nics: str,
+    *,
+    shared_nics: str = "",
 ) -> tuple[Finding, ...]:
-    """Return the warning for the bypassed pods, if there are any."""
+    """Return the warning for the bypassed pods, if there are any.
+
+    `shared_nics` names the devices below the uplinks that also carry other subinterfaces.
+    """
     bypassed = [
         (pod, track)
         for pod in pods
@@ -82,12 +90,14 @@ def findings(
         "shaping-bypassed",
         subjects.pop() if len(subjects) == 1 else f"{len(subjects)} pods",
         f"traffic with other machines bypasses shaping, so levels and limits miss some or all of the {traffic}",
-        hint="; ".join(_hints({track.cause for _pod, track in bypassed}, choice, other_nics)),
+        hint="; ".join(_hints({track.cause for _pod, track in bypassed}, choice, other_nics, shared_nics)),
     )
     return (finding,)
 
 
-def _hints(causes: set[Cause], choice: Choice, other_nics: str) -> Iterator[str]:
+def _hints(causes: set[Cause], choice: Choice, other_nics: str, shared_nics: str) -> Iterator[str]:
+    if Cause.UPLINK in causes and shared_nics:
+        yield f"another VLAN or subinterface shares the uplink's wire, so set node.uplinks: [{shared_nics}]"
     if Cause.OTHER_NIC in causes:
         yield f"add {other_nics or 'the other NIC'} to node.uplinks with a bandwidth of its own, or it shares the total"
     if causes != {Cause.OTHER_NIC} and EBPF not in choice.names:

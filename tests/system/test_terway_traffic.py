@@ -1,0 +1,114 @@
+"""netqosd beside the stand-in for terway-qos, with real traffic on a line that carries little more than the total."""
+
+import contextlib
+import json
+import time
+
+import pytest
+
+from netqos.cli.kubectl.commands.health import findings_of
+from netqos.model.levels import Direction, Level
+from netqos.rig import daemon as daemons
+from netqos.rig.devices import set_bottleneck
+from netqos.rig.meter import Meter, Source, udp_framing
+from netqos.rig.networks import Network
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic, arriving
+from testbed.rates import about, assert_rates, assert_unless_stalled, at_least
+from testbed.terway import daemon as terway_qos
+from testbed.waiting import wait_until
+
+pytestmark = pytest.mark.kernel("veth", "nft", "bpf", "cls-bpf", "tbf", "bridge", "tool:iperf3")
+
+M = 1_000_000
+LEVELS = {"web": Level.L0, "db": Level.L1, "batch": Level.L2}
+
+
+@contextlib.contextmanager
+def node(*, line_bps=82 * M, masquerade=False, **batch):
+    with Rig(list(LEVELS), network=Network(families=(4,), hop=True, masquerade=masquerade)) as rig:
+        set_bottleneck(rig.hop, Direction.TX, line_bps)
+        net_cls = rig.folder / "cgroup" / "net_cls"
+        net_cls.mkdir(parents=True)
+        (net_cls / "net_cls.classid").write_text("0\n")
+        document = daemons.document(
+            rig,
+            LEVELS,
+            node={"bandwidth": {"tx": "80M", "rx": "80M"}},
+            backends=["terway"],
+            backendOptions={"terway": {"folder": str(rig.folder / "qos")}},
+            paths={"cgroup": str(rig.folder / "cgroup")},
+        )
+        document["workloads"][-1] |= batch
+        with terway_qos.running(rig, rig.folder / "qos"), daemons.running(rig, document) as daemon:
+            yield rig, daemon
+
+
+def problems(daemon, code):
+    return {
+        found["subject"]: found
+        for found in findings_of(daemon.client.get("/v1/status"))
+        if found["code"] == code
+    }
+
+
+def escaped_limits(daemon):
+    pods = daemon.client.get("/v1/pods")["pods"]
+    return [pod["name"] for pod in pods if any(found["code"] == "limit-escaped" for found in pod["findings"])]
+
+
+@pytest.mark.serial
+def test_an_l0_flow_that_joins_sixteen_others_gets_its_guarantee():
+    def join():
+        with node() as (rig, _daemon), Traffic(rig) as traffic:
+            for name in ("db", "batch"):
+                traffic.tcp(name, streams=8, congestion="cubic").start()
+            web = traffic.tcp("web", congestion="cubic")
+            with Meter(rig.wire, {"web": arriving(rig, "web", Direction.TX)}) as meter:
+                time.sleep(6)
+                web.start()
+                assert_rates(meter, {"web": at_least(0.9 * 32 * M)}, settle_s=5, windows=1, window_s=3)
+
+    assert_unless_stalled(join)
+
+
+@pytest.mark.serial
+def test_a_limit_and_a_level_that_masquerade_hides_are_reported():
+    with (
+        node(line_bps=100 * M, masquerade=True, limits={"egress": "16M"}) as (rig, daemon),
+        Traffic(rig) as traffic,
+    ):
+        policy = {"enable": True, "levels": {"l2": {"txMax": "32M"}}}
+        daemon.configure(json.loads(daemon.paths.config.read_text()) | {"policy": policy})
+        traffic.tcp("batch", streams=4, congestion="cubic").start()
+        wait_until(lambda: escaped_limits(daemon) and "egress L2" in problems(daemon, "limit-escaped"), 60)
+        assert escaped_limits(daemon) == ["batch"]
+        assert "masquerade" in problems(daemon, "limit-escaped")["egress L2"]["hint"]
+
+
+@pytest.mark.serial
+def test_a_flood_that_terway_qos_drops_is_not_reported():
+    flood = Datagrams(rate_bps=50 * M, payload=1300, segments=4)
+    with node(limits={"egress": "16M"}) as (rig, daemon), Traffic(rig) as traffic:
+        traffic.udp("batch", flood).start()
+        source = Source(address=rig.pod("batch").address, framing=udp_framing(flood.payload))
+        with Meter(rig.wire, {"batch": source}) as meter:
+            assert_rates(meter, {"batch": about(16 * M)}, settle_s=25, windows=1, window_s=3)
+        assert (escaped_limits(daemon), problems(daemon, "limit-escaped")) == ([], {})
+        assert problems(daemon, "class-set-by-others") == {}
+
+
+@pytest.mark.kernel("htb", "ifb")
+def test_a_filter_that_outlives_terway_qos_is_named_with_the_command_that_deletes_it():
+    with Rig(["web"]) as rig:
+        with terway_qos.attached(rig):
+            pass
+        with daemons.running(rig, daemons.document(rig, {"web": Level.L1})) as daemon:
+            finding = problems(daemon, "class-set-by-others")[rig.uplink]
+            doctor = daemons.netqosctl(daemon, ["doctor", "--json", "--config", str(daemon.paths.config)])
+            checks = json.loads(rig.node.run(doctor, check=False).stdout)["checks"]
+            (others,) = (check for check in checks if check["name"] == "other agents")
+            assert "terway_qos" in finding["message"]
+            assert (others["verdict"], others["hint"]) == ("warn", finding["hint"])
+            rig.node.run(["sh", "-c", finding["hint"].split("`")[-2]])
+            wait_until(lambda: not problems(daemon, "class-set-by-others"))
