@@ -76,14 +76,19 @@ static __always_inline int shape_forwarded(struct __sk_buff *skb)
 	return shape(skb, &packet, tag - SLOT_FROM_WIRE, RX, true);
 }
 
-/* Check for the outer packet of WireGuard or of Cilium's IPsec. What comes straight from a pod is neither. */
-static __always_inline bool was_shaped_in_clear(const struct __sk_buff *skb, const struct headers *headers)
+/* Check for the outer packet of WireGuard or of Cilium's IPsec. A pod can try sockets until one's hash looks like the
+ * note, so its own packets never count, whether they come straight from it or inside an overlay.
+ */
+static __always_inline bool was_shaped_in_clear(struct __sk_buff *skb, const struct headers *headers)
 {
-	if (!has_note(skb, NOTE_SHAPED))
+	__be16 ethertype;
+
+	if (!has_note(skb, NOTE_SHAPED) || find_slot(&nq_addresses, &headers->source))
 		return false;
 	if (headers->protocol == IPPROTO_ESP)
 		return ONCE(skb->ingress_ifindex) && !slot_by_origin(skb);
-	return headers->protocol == IPPROTO_UDP && !ONCE(skb->ingress_ifindex);
+	return headers->protocol == IPPROTO_UDP && !ONCE(skb->ingress_ifindex) &&
+	       !overlay_payload(skb, headers->payload_offset, &ethertype);
 }
 
 static __always_inline int to_wire(struct __sk_buff *skb)

@@ -108,8 +108,8 @@ openshift: false
 # The agent's SELinux type. Where the runtime enforces SELinux, as RKE2 and k3s do on RHEL, set spc_t, so that the agent
 # may write its host folders. `openshift` implies spc_t.
 seLinuxType: ""
-# The agent's SELinux level, used with the ebpf backend's rights. Without one, each pod gets categories of its own, as on
-# Bottlerocket, and a new agent cannot open the BPF maps of the last. This range covers those of any earlier agent.
+# The agent's SELinux level. Without one, each pod gets categories of its own, as on Bottlerocket, and a new agent
+# cannot open the BPF maps of the last. This range covers those of any earlier agent.
 seLinuxLevel: s0-s0:c0.c1023
 # The agent's seccomp profile. The default of CRI-O up to 1.30 denies bpf(2): use a Localhost profile, or Unconfined.
 seccompProfile:

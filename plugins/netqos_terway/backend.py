@@ -64,7 +64,9 @@ class TerwayBackend(FileSet):
         )
 
     async def has_objects(self) -> bool:
-        """Check for the nft table. The files carry no mark, and may be koordlet's."""
+        """Check for the saved policy or the nft table. The files carry no mark, and may be koordlet's."""
+        if await asyncio.to_thread(self.context.state.load, DOCUMENT) is not None:
+            return True
         self._meter.open()
         return await asyncio.to_thread(self._meter.find) is not None
 

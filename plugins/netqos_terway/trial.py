@@ -50,7 +50,7 @@ def step(trial: Trial, row: Row, rates: PerLevel[int], now_s: float) -> Trial:
     """Process one reading of the levels' rates. `row` has the policy's values."""
     is_served = rates.l0 >= _SERVED * row.levels.l0.low
     if trial.began_s is None:
-        has_new_demand = rates.l0 > 2 * trial.peak + _ACTIVE * row.total
+        has_new_demand = rates.l0 - trial.peak > min(trial.peak + _ACTIVE * row.total, row.total / STEPS)
         may_be_starved = not is_served and rates.l0 > _ACTIVE * row.total and sum(rates) >= _FULL * row.total
         if may_be_starved and (now_s >= trial.due_s or has_new_demand):
             return replace(trial, began_s=now_s, began_with=rates.l0, peak=max(trial.peak, rates.l0))

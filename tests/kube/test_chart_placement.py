@@ -38,9 +38,9 @@ def test_the_selinux_type_needs_no_openshift(renderer):
 
 @pytest.mark.parametrize(
     ("values", "options"),
-    [({}, {"level": "s0-s0:c0.c1023"}), ({"seLinuxLevel": ""}, None), ({"ebpf": False}, None)],
+    [({}, {"level": "s0-s0:c0.c1023"}), ({"seLinuxLevel": ""}, None)],
 )
-def test_an_agent_with_the_ebpf_backends_rights_has_a_fixed_selinux_level(renderer, values, options):
+def test_the_agent_has_a_fixed_selinux_level(renderer, values, options):
     [spec] = pod_specs(renderer, values, ("DaemonSet",))
     assert spec["containers"][0]["securityContext"].get("seLinuxOptions") == options
 

@@ -1,4 +1,4 @@
-"""Find the pods or levels that stay far above their rate, under a backend that has no counters of its own. No I/O.
+"""Find the pods or levels that stay far above their rate, under terway-qos. No I/O.
 
 A pod's device also carries its traffic within the node, and egress that is dropped later. So a subject's rate counts
 only as far as the uplinks carry it beside the others. Rates are bits per second.
@@ -14,6 +14,9 @@ from netqos.model.quantities import format_bandwidth
 
 TOLERANCE: Final = 0.5
 """Without fq, terway-qos itself passes up to 40 percent more than a limit."""
+
+SMALLEST_LIMIT_BPS: Final = 8_000_000
+"""terway-qos may not enforce a lower one, which the backend reports itself."""
 
 K = TypeVar("K")
 

@@ -89,15 +89,14 @@ spec:
               drop: [ALL]
               add: {{ include "netqos.capabilities" . }}
             seccompProfile:
-              {{- toYaml .Values.seccompProfile | nindent 14 }}
+              {{- .Values.seccompProfile | default (dict "type" "RuntimeDefault") | toYaml | nindent 14 }}
             {{- $type := .Values.seLinuxType | default (and .Values.openshift "spc_t") }}
-            {{- $level := and (include "netqos.ebpf" .) .Values.seLinuxLevel }}
-            {{- if or $type $level }}
+            {{- if or $type .Values.seLinuxLevel }}
             seLinuxOptions:
               {{- with $type }}
               type: {{ quote . }}
               {{- end }}
-              {{- with $level }}
+              {{- with .Values.seLinuxLevel }}
               level: {{ quote . }}
               {{- end }}
             {{- end }}

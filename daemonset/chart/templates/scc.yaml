@@ -26,7 +26,7 @@ supplementalGroups:
   type: RunAsAny
 seLinuxContext:
   type: RunAsAny
-seccompProfiles: [{{ eq .Values.seccompProfile.type "RuntimeDefault" | ternary "runtime/default" "'*'" }}]
+seccompProfiles: [{{ (.Values.seccompProfile).type | default "RuntimeDefault" | eq "RuntimeDefault" | ternary "runtime/default" "'*'" }}]
 volumes: [configMap, hostPath, projected]
 users: []
 groups: []

@@ -1,5 +1,4 @@
-# Removes CAP_PERFMON, the SELinux level and the host's BPF file system, so that every node runs tc:
-# `components: [.../no-ebpf]`.
+# Removes CAP_PERFMON and the host's BPF file system, so that every node runs tc: `components: [.../no-ebpf]`.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
@@ -25,8 +24,6 @@ patches:
           spec:
             containers:
               - name: netqosd
-                securityContext:
-                  seLinuxOptions: null
                 env:
                   - {name: NETQOS_EBPF_PIN_PATH, $patch: delete}
                 volumeMounts:

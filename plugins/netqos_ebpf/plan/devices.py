@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from netqos.backend.identity import subject_of
 from netqos.backend.new_devices import NewDevices
@@ -46,6 +46,8 @@ def add_devices(desired: DesiredState, found: Locations, options: Options, queue
         _add_local_limits(found, queues)
     layout.ingress_places = _ingress_places(found, options, network, layout)
     layout.findings += _unseen_redirects(queues.observed, layout)
+    if any(network.devices[ifindex].kind == "netkit" for ifindex in found.slots):
+        layout.findings += _netkit_gaps(desired)
     layout.findings += [
         info(
             "source-not-verified",
@@ -144,6 +146,20 @@ def _unseen_redirects(observed: Observed, layout: Layout) -> list[Finding]:
         )
         for ifindex in sorted(observed.shared_ingress.intersection(layout.uplinks))
     ]
+
+
+def _netkit_gaps(desired: DesiredState) -> Iterator[Finding]:
+    """Report what needs the program on a pod's device, which the CNI's netkit programs skip."""
+    subject, hint = "backend ebpf", "use veth pairs for pods (Cilium: bpf.datapathMode=veth)"
+    yield info(
+        "source-not-verified",
+        subject,
+        "pods on netkit devices are classified on the uplink, where one with CAP_NET_ADMIN can choose its class",
+        hint="drop CAP_NET_ADMIN from untrusted containers",
+    )
+    if desired.limits_within_node:
+        message = "limits.withinNode has no effect on pods with netkit devices"
+        yield warning("within-node-ignored", subject, message, hint=hint)
 
 
 def _add_fq(ifindex: int, subjects: Collection[str], queues: QueuePlanner) -> None:

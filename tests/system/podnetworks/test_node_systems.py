@@ -99,13 +99,18 @@ def test_a_workload_that_carries_a_tunnel_is_named_and_in_l0_is_not_charged(back
                 if found["subject"] == TUNNEL and "twice" in found["message"]
             ]
 
+        def charged_levels():
+            levels = daemon.status()["directions"]["rx"]["levels"]
+            return {name for name, level in levels.items() if level["mean_rate_bps"] > LIMIT_BPS}
+
         with installed(rig, **document(Level.L1)) as daemon:
             daemon.start()
             with Streams(rig, {"web": Peer(rig.wire, REMOTE)}):
                 wait_until(findings)
                 assert "vpn" in findings()[0]["message"]
+                assert charged_levels() == {"L1", "L2"}
                 daemon.configure(document(Level.L0))
-                wait_until(lambda: not findings())
+                wait_until(lambda: charged_levels() == {"L2"} and not findings())
 
 
 @pytest.mark.serial

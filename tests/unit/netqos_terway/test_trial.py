@@ -33,6 +33,12 @@ def test_a_flow_that_joins_a_light_l0_need_not_wait_for_the_backoff():
     assert reserved_seconds(lambda now_s: 1 if now_s < 10 else 80, 100) == [1, 2, 3, 11, 12, 13]
 
 
+def test_a_rise_by_a_step_is_new_demand_although_l0_has_not_doubled():
+    waiting = trial.Trial(peak=8 * M, backoff_s=120, due_s=120)
+    assert trial.step(waiting, ROW, PerLevel(14 * M, 33 * M, 33 * M), 1).reserved(ROW) == 32 * M
+    assert trial.step(waiting, ROW, PerLevel(10 * M, 35 * M, 35 * M), 1).reserved(ROW) == 0
+
+
 def test_nothing_is_reserved_for_an_idle_l0_or_on_a_link_with_room():
     assert reserved_seconds(lambda _now_s: 0.1, 100) == []
     assert reserved_seconds(lambda _now_s: 5, 100, load=60) == []

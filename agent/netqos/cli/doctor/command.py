@@ -57,7 +57,10 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
         ("rp_filter", lambda: network.rp_filter(where)),
         ("pod network", lambda: network.pod_network(links.pod_network, settings.backends)),
-        ("other agents", lambda: network.others(where, uses_terway=TERWAY in settings.backends)),
+        (
+            "other agents",
+            lambda: network.others(where, uses_terway=TERWAY in (*names, *daemon.running(call.client))),
+        ),
     ]
     # The ebpf backend has no control loop and no HTB, and itself reports the pods that could forge an address.
     skipped = {"scheduling", "qdiscs", "rp_filter"} if uses_ebpf else set()

@@ -86,6 +86,13 @@ def ignore_counting_programs(client: StatusClient) -> None:
         bpf.UNLISTED.update(client.get("/v1/node")["counting_programs"])
 
 
+def running(client: StatusClient) -> list[str]:
+    """Return the daemon's backends, which a NodeSLO can select too."""
+    with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
+        return list(client.get("/v1/status")["backends"])
+    return []
+
+
 def backend_choice(settings: Settings, links: LinkReport) -> tuple[list[Check], tuple[str, ...]]:
     """Resolve `auto` as the daemon would with this process's rights. Return the checks and the backends' names."""
 

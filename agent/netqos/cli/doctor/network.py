@@ -142,15 +142,17 @@ def pod_network(name: str, backends: tuple[str, ...]) -> list[Check]:
 def others(host: Host, *, uses_terway: bool = False) -> list[Check]:
     """Look for terway-qos and the CNI bandwidth plugin."""
     filters = [] if uses_terway else from_findings("other agents", bypass.terway_filters(_scan()))
-    checks = [*(filters or _terway(host)), *_bandwidth_plugin(host)]
+    checks = [*(filters or _terway(host, uses_terway=uses_terway)), *_bandwidth_plugin(host)]
     return checks or [ok("other agents", "no terway-qos or CNI bandwidth plugin found")]
 
 
-def _terway(host: Host) -> list[Check]:
+def _terway(host: Host, *, uses_terway: bool) -> list[Check]:
     names = host.names(TERWAY)
     if "per_cgroup_bps_limit" in names:
         text = f"{TERWAY}/per_cgroup_bps_limit exists and conflicts with the limits in pod.json"
         return [warn("other agents", text, "remove it, or leave the limits to it")]
+    if uses_terway:
+        return [ok("other agents", "terway-qos enforces for the terway backend")]
     if names:
         text = f"terway-qos has a folder ({TERWAY}); it and the tc backend would shape the same packets"
         return [warn("other agents", text, "use one of them: backends: [terway], or stop terway-qos")]

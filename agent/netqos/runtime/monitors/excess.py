@@ -1,11 +1,10 @@
-"""Read the pods' devices for `netqos.engine.excess`, while the backend only writes files for another program."""
+"""Read the pods' devices for `netqos.engine.excess`, while terway-qos enforces. It has no counters."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from netqos.backend.fileset import FileSet
 from netqos.engine import excess
 from netqos.engine.debounce import Debounce, Streak
 from netqos.engine.excess import Use
@@ -14,6 +13,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
+from netqos.runtime.backend_choice import TERWAY
 from netqos.runtime.monitors.base import Monitor, Sources
 
 INTERVAL_S: Final = 5.0
@@ -36,18 +36,9 @@ class ExcessMonitor(Monitor):
 
     async def check(self, sources: Sources) -> float:
         """Compare the interval since the last reading with the limits and ceilings."""
-        composition, runners = sources.reconciler.enforced_composition, sources.reconciler.backend_set.runners
-        enforcers = [
-            runner.backend
-            for runner in runners.values()
-            if runner.capabilities and runner.capabilities.enforces
-        ]
-        is_unchecked = (
-            composition is not None
-            and enforcers
-            and all(isinstance(backend, FileSet) for backend in enforcers)
-        )
-        now = await sources.counters.devices() if is_unchecked else None
+        composition = sources.reconciler.enforced_composition
+        is_due = composition is not None and TERWAY in sources.reconciler.choice.names
+        now = await sources.counters.devices() if is_due else None
         if composition is None or now is None:
             self.reset()
             return INTERVAL_S
@@ -97,7 +88,12 @@ def _exceeding(
             pod.uid: now.since(last.traffic, now.devices[pod.uid], is_sent=not is_egress)[0] * bps_per_byte
             for pod in pods
         }
-        by_pod = {pod.uid: Use(rates[pod.uid], pod.limits_bps[direction]) for pod in pods}
+        limits = {
+            pod.uid: max(limit_bps, excess.SMALLEST_LIMIT_BPS)
+            for pod in pods
+            if (limit_bps := pod.limits_bps[direction])
+        }
+        by_pod = {uid: Use(rate_bps, limits.get(uid)) for uid, rate_bps in rates.items()}
         by_level = {
             level: Use(
                 sum(rates[pod.uid] for pod in pods if pod.level is level), ceilings.get((level, direction))

@@ -181,10 +181,10 @@ def test_a_foreign_program_on_the_uplink_warns_only_where_traffic_cannot_tell(is
 
 
 @pytest.mark.parametrize("routed", [False, True])
-def test_a_pod_on_netkit_is_treated_like_one_on_a_veth(routed):
+def test_pods_on_netkit_are_shaped_but_not_told_apart_by_their_devices(routed):
     network = behind_cilium_host({n: [n] for n in VETHS}, "netkit")
     made = layout(network=replace(network, routes=ROUTED.routes) if routed else network)
-    assert codes(made) == []
+    assert codes(made) == [("source-not-verified", "backend ebpf")]
 
 
 @pytest.mark.parametrize(

@@ -219,6 +219,7 @@ class EvidenceMonitor(Monitor):
         await self._programs.watch(suspects, self._origins)
 
     def _publish(self, composition: Composition, reading: DeviceReading, choice: Choice) -> None:
+        self._note_used_nics(reading)
         nics, verdicts = self._other_nics(reading), {}
         for pod in composition.desired.pods:
             tracks = self._tracks.get(pod.uid)
@@ -231,13 +232,16 @@ class EvidenceMonitor(Monitor):
                 verdicts[pod.uid, track.direction] = report.of_track(track, self._programs.problems, nics)
         self.verdicts = verdicts
         self.findings = report.findings(
-            self._tracks, composition.pods, choice, nics, shared_nics=_shared_nics(reading)
+            self._tracks, composition.pods, choice, nics, shared_nics=self._shared_nics(reading)
         )
 
-    def _other_nics(self, reading: DeviceReading) -> str:
-        """Name the NICs that are no uplinks, and have carried more than a trickle in some interval."""
+    def _note_used_nics(self, reading: DeviceReading) -> None:
+        """Keep the NICs and subinterfaces that are no uplinks, and have ever carried more than a trickle."""
         before, now = (self._last or reading).traffic, reading.traffic
         nics = {index for index, origin in self._origins.items() if origin is Origin.OTHER_NIC}
+        nics |= {
+            index for index, link in reading.links.items() if link.kind in SUBINTERFACE_KINDS
+        } - reading.uplinks
         self._used_nics = {
             index
             for index in nics.intersection(before, now)
@@ -246,24 +250,20 @@ class EvidenceMonitor(Monitor):
                 new[0] - old[0] >= WINDOW_BYTES for old, new in zip(before[index], now[index], strict=True)
             )
         }
-        return ", ".join(sorted(reading.links[index].name for index in self._used_nics))
 
+    def _other_nics(self, reading: DeviceReading) -> str:
+        """Name the used NICs that do not share an uplink's wire."""
+        nics = (index for index in self._used_nics if self._origins.get(index) is Origin.OTHER_NIC)
+        return ", ".join(sorted(reading.links[index].name for index in nics))
 
-def _shared_nics(reading: DeviceReading) -> str:
-    """List the uplinks, with the lower device for each that shares it with another subinterface. Empty if none does."""
-    links = reading.links
-    subinterfaces = {index: link.lower for index, link in links.items() if link.kind in SUBINTERFACE_KINDS}
-    shared = {
-        lower for index, lower in subinterfaces.items() if index not in reading.uplinks and lower in links
-    }
-    proposed = {
-        subinterfaces[index] if subinterfaces.get(index) in shared else index for index in reading.uplinks
-    }
-    return (
-        ""
-        if proposed == reading.uplinks
-        else ", ".join(sorted(links[index].name for index in proposed & links.keys()))
-    )
+    def _shared_nics(self, reading: DeviceReading) -> str:
+        """List the uplinks, replacing each by its lower device if a used subinterface shares that. Else empty."""
+        links = reading.links
+        lowers = {index: link.lower for index, link in links.items() if link.kind in SUBINTERFACE_KINDS}
+        shared = {lowers.get(index) for index in self._used_nics} & links.keys()
+        proposed = {lowers[index] if lowers.get(index) in shared else index for index in reading.uplinks}
+        names = sorted(links[index].name for index in proposed & links.keys())
+        return "" if proposed == reading.uplinks else ", ".join(names)
 
 
 def _is_unanswered(uid: PodUid, tracks: list[Track], last: DeviceReading, now: DeviceReading) -> bool:
