@@ -172,6 +172,7 @@ WITH_CASES = (
     "harm",
     "host-connections",
     "measure",
+    "node-pods",
     "onset",
     "service",
 )
