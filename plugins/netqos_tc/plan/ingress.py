@@ -70,6 +70,9 @@ def _locate(
     unshaped: list[_Unshaped] = []
     uncertain: dict[str, _Unshaped] = {}
     destinations = placed.destinations
+    # Every pod on a bridge has all of its ports as candidates, so these are computed only once.
+    blocked = frozenset(ifindex for ifindex, hook in observed.hooks.items() if obstacle(hook))
+    candidates: dict[int, frozenset[int]] = {}
     for minor, pod in placed.pods.items():
         addresses = destinations.get(minor, ())
         if not addresses and minor not in edge.members:
@@ -79,14 +82,14 @@ def _locate(
             device = observed.routes.device(address) or 0
             reason = _UNCONFIRMED if address in edge.addresses else _why_not_local(device, uplinks, observed)
             if not reason:
-                candidates = exits(device, observed.devices, uplinks=uplinks)
-                own = known_ports(addresses, candidates, observed)
-                reason = _why_not_redirected(own, observed)
-                for one in candidates:
-                    pods_by_device.setdefault(one, {})
-                for one in own:
-                    pods_by_device[one][pod.name] = None
-                coverage = _partial_coverage(own, observed)
+                if device not in candidates:
+                    candidates[device] = exits(device, observed.devices, uplinks=uplinks)
+                    pods_by_device |= {port: {} for port in candidates[device] if port not in pods_by_device}
+                own = known_ports(addresses, candidates[device], observed)
+                reason = _why_not_redirected(own, blocked, observed)
+                for port in own:
+                    pods_by_device[port][pod.name] = None
+                coverage = _partial_coverage(own, blocked)
                 if coverage and not reason:
                     detail = f"{address} is behind {observed.device_name(device)}, {coverage}"
                     uncertain.setdefault(pod.name, _Unshaped(pod=pod, reason=detail, device=device))
@@ -140,9 +143,9 @@ def _why_not_local(device: int, uplinks: frozenset[int], observed: TcObserved) -
     return ""
 
 
-def _partial_coverage(candidates: frozenset[int], observed: TcObserved) -> str:
+def _partial_coverage(candidates: frozenset[int], blocked: frozenset[int]) -> str:
     """Describe how many of the devices are redirected; empty if all or none are."""
-    redirected = sum(not obstacle(observed.hooks.get(one, Hook())) for one in candidates)
+    redirected = len(candidates) - len(candidates & blocked)
     return (
         f"where {redirected} of {len(candidates)} ports are redirected"
         if 0 < redirected < len(candidates)
@@ -150,9 +153,9 @@ def _partial_coverage(candidates: frozenset[int], observed: TcObserved) -> str:
     )
 
 
-def _why_not_redirected(candidates: frozenset[int], observed: TcObserved) -> str:
+def _why_not_redirected(candidates: frozenset[int], blocked: frozenset[int], observed: TcObserved) -> str:
     """Return the reason if none of the devices can be redirected, or else an empty string."""
-    if not candidates or not all(obstacle(observed.hooks.get(one, Hook())) for one in candidates):
+    if not candidates or not candidates <= blocked:
         return ""
     return f"is behind {', '.join(map(observed.device_name, sorted(candidates)))}, where no redirect can be added"
 
