@@ -91,18 +91,24 @@ def _summed(series: Series, members: Mapping[str, Level], direction: Direction) 
 
 
 def _arrivals(scene: Scene) -> Iterator[Figure]:
-    say(f"node-pods: new pods up to {MAX_PODS}, {_GROUP} at a time")
+    say(f"node-pods: new pods up to {MAX_PODS}")
     names = [f"come-{number}" for number in range(MAX_PODS - len(scene.pods.names))]
-    with AddressWatcher(scene.node) as listener:
-        for first in range(0, len(names), _GROUP):
-            group = names[first : first + _GROUP]
-            for number, name in enumerate(group):
-                scene.pods.create(name, **CLASSES[number % len(CLASSES)])
-            for name in group:
-                scene.pods.wait_running(name)
-        known = listener.known()
+    _start(scene, names[:-PODS], at_once=MAX_PODS)
+    for part, at_once in ((names[-PODS : -PODS // 2], _GROUP), (names[-PODS // 2 :], 1)):
+        with AddressWatcher(scene.node) as listener:
+            _start(scene, part, at_once=at_once)
+            known = listener.known()
+        yield from _delays(f"up to {len(scene.pods.names)} pods, {at_once} at a time", known)
     scene.pods.delete(*names)
-    yield from _delays(f"the last {PODS} of {MAX_PODS} pods", known[-PODS:])
+
+
+def _start(scene: Scene, names: Sequence[str], *, at_once: int) -> None:
+    for first in range(0, len(names), at_once):
+        group = names[first : first + at_once]
+        for number, name in enumerate(group, first):
+            scene.pods.create(name, **CLASSES[number % len(CLASSES)])
+        for name in group:
+            scene.pods.wait_running(name)
 
 
 def _churned(contention: Contention, seconds: float) -> Iterator[Figure]:
