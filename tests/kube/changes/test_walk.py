@@ -30,4 +30,3 @@ def test_a_random_walk_ends_like_a_fresh_start(apiserver, kube, network):
             failure.add_note("\n".join([f"step {number}, after:", *walk.steps[-CHECK_EVERY - 1 :]]))
             failure.add_note(node.daemon.log_end(60))
             raise
-    assert walk.sampled_limits

@@ -44,7 +44,7 @@ class Walk:
         self._backend, self._mode, self._marker = "auto", "enforce", ""
         self._limited, self._connections = set(), {}
         self._has_route, self._has_nic = True, False
-        self._checked_events = self._reloads = self.sampled_limits = 0
+        self._checked_events = self._reloads = 0
         self._repairs = Counter()
         self._weights = {
             self.start_pod: 12,
@@ -195,7 +195,7 @@ class Walk:
     # Checks
 
     def settle_and_check(self):
-        """Check the settled node, and leave it as a fresh start makes it."""
+        """Check the settled node, and leave it enforcing, as a fresh start makes it."""
         if not self._has_route:
             self.toggle_route()
         for pod in [pod for pod in self._kubelet.pods.values() if pod.stage is Stage.DISCONNECTED]:
@@ -204,10 +204,12 @@ class Walk:
         for connection in self._connections.values():
             connection.receive_all()
         time.sleep(FRESH_S)
+        if self._mode == "observe":
+            self._settled_snapshot()
+            assert not remains(self._node)
+            self.switch_mode()
         walked = self._settled_snapshot()
-        if self._mode == "enforce":
-            self._node.assert_limited(sampled)
-            self.sampled_limits += 1
+        self._node.assert_limited(sampled)
         self._assert_no_drift()
         self._node.daemon.stop(timeout_s=120)
         cleanup = self._node.ctl("cleanup")

@@ -48,7 +48,7 @@ class Monitors:
         self.peaks = self._add("peaks", PeakMonitor())
         self.sustained = self._add("sustained", SustainedMonitor())
         self.throttling = self._add("throttling", ThrottleMonitor())
-        self._add("tunnel-carriers", TunnelCarrierMonitor())
+        self._add("tunnels", TunnelCarrierMonitor())
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the monitors' findings and failures."""
