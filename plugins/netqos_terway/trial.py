@@ -13,8 +13,13 @@ from typing import Final
 from netqos.model.levels import PerLevel
 from netqos_terway.rates import STEPS, Row
 
-TRIAL_S: Final = 2.5
-"""terway-qos applies a ceiling within a second, which leaves two readings in which L0 can grow."""
+ROOM_S: Final = 1.5
+"""The time that L0 has to grow once L1 and L2 have made room: two readings.
+
+They take up to four seconds for that: terway-qos applies a ceiling within a second, and its buckets hold another.
+"""
+MAX_TRIAL_S: Final = 7.5
+"""Ends a trial in which they seem to make no room, because the meter also counts a flood that terway-qos drops."""
 
 FIRST_BACKOFF_S: Final = 30.0
 MAX_BACKOFF_S: Final = 120.0
@@ -31,11 +36,13 @@ _SERVED: Final = 0.9
 class Trial:
     """One direction's state.
 
-    A trial is running while `began_s` is set, and L0 had the rate `began_with` then. The next may start at `due_s`,
-    or as soon as L0 is far above `peak`, its highest rate in the trials that did not help.
+    A trial is running while `began_s` is set, and L0 had the rate `began_with` then. Until `crowded_s`, L1 and L2
+    had not made room. The next may start at `due_s`, or as soon as L0 is far above `peak`, its highest rate in the
+    trials that did not help.
     """
 
     began_s: float | None = None
+    crowded_s: float = 0.0
     began_with: int = 0
     peak: int = 0
     backoff_s: float = 0.0
@@ -53,13 +60,19 @@ def step(trial: Trial, row: Row, rates: PerLevel[int], now_s: float) -> Trial:
         has_new_demand = rates.l0 - trial.peak > min(trial.peak + _ACTIVE * row.total, row.total / STEPS)
         may_be_starved = not is_served and rates.l0 > _ACTIVE * row.total and sum(rates) >= _FULL * row.total
         if may_be_starved and (now_s >= trial.due_s or has_new_demand):
-            return replace(trial, began_s=now_s, began_with=rates.l0, peak=max(trial.peak, rates.l0))
+            return _begun(trial, rates.l0, now_s)
         return trial
-    if now_s - trial.began_s < TRIAL_S:
-        return replace(trial, peak=max(trial.peak, rates.l0))
+    is_crowded = rates.l1 + rates.l2 > row.total - row.levels.l0.low / 2
+    crowded_s = now_s if is_crowded else trial.crowded_s
+    if now_s - crowded_s < ROOM_S and now_s - trial.began_s < MAX_TRIAL_S:
+        return replace(trial, crowded_s=crowded_s, peak=max(trial.peak, rates.l0))
     if is_served:
         return Trial()
     if rates.l0 - trial.began_with > row.total / STEPS:
-        return Trial(began_s=now_s, began_with=rates.l0, peak=rates.l0)
+        return _begun(Trial(), rates.l0, now_s)
     backoff_s = min(MAX_BACKOFF_S, max(FIRST_BACKOFF_S, 2 * trial.backoff_s))
     return Trial(peak=max(trial.peak, rates.l0), backoff_s=backoff_s, due_s=now_s + backoff_s)
+
+
+def _begun(trial: Trial, l0_rate: int, now_s: float) -> Trial:
+    return replace(trial, began_s=now_s, crowded_s=now_s, began_with=l0_rate, peak=max(trial.peak, l0_rate))

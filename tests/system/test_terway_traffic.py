@@ -61,11 +61,12 @@ def escaped_limits(daemon):
 def test_an_l0_flow_that_joins_sixteen_others_gets_its_guarantee():
     def join():
         with node() as (rig, _daemon), Traffic(rig) as traffic:
+            time.sleep(3.5)  # terway-qos's rates start at 0, and reach their ceilings while the link is idle
             for name in ("db", "batch"):
                 traffic.tcp(name, streams=8, congestion="cubic").start()
             web = traffic.tcp("web", congestion="cubic")
             with Meter(rig.wire, {"web": arriving(rig, "web", Direction.TX)}) as meter:
-                time.sleep(6)
+                time.sleep(4)
                 web.start()
                 assert_rates(meter, {"web": at_least(0.9 * 32 * M)}, settle_s=5, windows=1, window_s=3)
 

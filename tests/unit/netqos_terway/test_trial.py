@@ -9,16 +9,21 @@ M = 125_000
 ROW = Row(total=80 * M, levels=PerLevel(*(Bounds(low=low * M, high=80 * M) for low in (32, 24, 24))))
 
 
-def reserved_seconds(l0_demand, seconds, *, load=80):
-    """Return the seconds with a reserve. Without one, L0 gets at most 5 Mbit/s more than it had in the last."""
+def reserved_seconds(l0_demand, seconds, *, load=80, lag_s=1):
+    """Return the seconds with a reserve, which L1 and L2 follow after `lag_s`.
+
+    Until then, L0 gets at most 5 Mbit/s more than it had in the last second.
+    """
     state, reserved, kept = trial.Trial(), [], 5
     for now_s in range(seconds):
         if state.reserved(ROW):
             reserved.append(now_s)
+        has_room = set(range(now_s - lag_s, now_s + 1)) <= set(reserved)
+        if has_room:
             kept = 32
         l0 = kept = min(l0_demand(now_s), kept)
         kept += 5 * (l0 < 5)
-        others = 24 if state.reserved(ROW) else (load - l0) / 2
+        others = 24 if has_room else (load - l0) / 2
         state = trial.step(state, ROW, PerLevel(int(l0 * M), int(others * M), int(others * M)), now_s)
     return reserved
 
@@ -31,6 +36,14 @@ def test_a_light_l0_causes_ever_fewer_trials():
 
 def test_a_flow_that_joins_a_light_l0_need_not_wait_for_the_backoff():
     assert reserved_seconds(lambda now_s: 1 if now_s < 10 else 80, 100) == [1, 2, 3, 11, 12, 13]
+
+
+def test_a_trial_waits_until_the_other_levels_have_made_room():
+    assert reserved_seconds(lambda _now_s: 80, 30, lag_s=4) == [1, 2, 3, 4, 5, 6]
+
+
+def test_a_trial_ends_although_a_flood_seems_to_make_no_room():
+    assert reserved_seconds(lambda _now_s: 1, 30, lag_s=30) == list(range(1, 9))
 
 
 def test_a_rise_by_a_step_is_new_demand_although_l0_has_not_doubled():
