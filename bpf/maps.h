@@ -83,8 +83,16 @@ struct slot {
 	__u8 limits_local; /* the limit also covers traffic between the node's pods */
 	__u8 by_flow;      /* its connections are recorded in nq_flows */
 	__u8 has_extras;   /* its entry in nq_extras is valid */
-	__u8 reserved;
+	__u8 is_sharing;   /* its entry in nq_shared is valid */
 	__u64 requested[2]; /* user space only */
+};
+
+/* The limit that a slot shares with the other pods of its namespace and level. */
+struct shared_limit {
+	__u64 cost;
+	__s64 horizon;
+	__u64 queue;     /* its index in nq_shared_queue */
+	__u64 requested; /* user space only */
 };
 
 /* The settings that few pods have. */
@@ -193,14 +201,32 @@ struct point {
 	__s64 host_use;
 };
 
+/* A pod's part of a backlog. It was `time` at `from`, and is taken to drain evenly `until` then. */
+struct share {
+	__s64 time;
+	__s64 from;
+	__s64 until;
+};
+
+/* The virtual queue of a shared limit. */
+struct shared_queue {
+	__s64 clock;
+	__s64 express; /* the budget for the packets that skip the queue */
+	__u64 padding[6];
+};
+
+/* A pod's state in that queue. */
+struct sharer {
+	struct share share;
+	__s64 light; /* the budget for its data that skips the queue */
+};
+
 /* The virtual queue of one slot in one direction. */
 struct queue {
 	__s64 limit;      /* clock of the slot's limit */
 	__s64 last;       /* departure of the latest delayed packet */
 	__s64 hold;       /* ingress: the slot's ACKs leave no earlier */
-	__s64 share;      /* the slot's part of its level's backlog at share_from, */
-	__s64 share_from;
-	__s64 share_until; /* which is taken to drain evenly until this time */
+	struct share share; /* of its level's backlog */
 	__s64 thin;        /* budgets */
 	__s64 level_acks;
 	__s64 limit_acks;
@@ -263,7 +289,12 @@ MAP(nq_slots, BPF_MAP_TYPE_ARRAY, __u32, struct slot, SLOTS * 2, 0);
 MAP(nq_extras, BPF_MAP_TYPE_ARRAY, __u32, struct extras, SLOTS * 2, 0);
 MAP(nq_queues, BPF_MAP_TYPE_ARRAY, __u32, struct queue, SLOTS * 2, 0);
 MAP(nq_counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counters, SLOTS * 2, 0);
+MAP(nq_shared, BPF_MAP_TYPE_ARRAY, __u32, struct shared_limit, SLOTS * 2, 0);
+MAP(nq_sharers, BPF_MAP_TYPE_ARRAY, __u32, struct sharer, SLOTS * 2, 0);
 MAP(nq_rule_ids, BPF_MAP_TYPE_ARRAY, __u32, __u32, SLOTS * 2, 0); /* 0: no rules */
+
+/* By `queue` of a struct shared_limit. */
+MAP(nq_shared_queue, BPF_MAP_TYPE_ARRAY, __u32, struct shared_queue, SLOTS * 2, 0);
 
 /* Classification: an ifindex, an address or a cgroup id gives a slot. */
 MAP(nq_uplinks, BPF_MAP_TYPE_HASH, __u32, struct uplink, 64, 0);

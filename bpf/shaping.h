@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Decide when a packet leaves, or that it is dropped: by its slot's limit, its pod's limits and its level. */
+/* Decide when a packet leaves, or that it is dropped: by its slot's limit, its pod's limits, its shared limit and
+ * its level.
+ */
 #pragma once
 
 #include <linux/pkt_cls.h>
 
 #include "lending.h"
 #include "light.h"
+#include "shared_limits.h"
 #include "thin.h"
 
 /* Equal to TCX_NEXT: the other programs and filters on the hook still run. */
 #define PASS TC_ACT_UNSPEC
-
-/* In place of a wait. */
-#define DROP (-1)
 
 /* Express packets skip their level's queue and are charged to it afterwards. Each budget is a part of the level's rate. */
 #define EXPRESS_PART 2 /* all slots together */
@@ -45,7 +45,8 @@ struct packet {
 	bool is_within_minimum;
 	bool may_overtake; /* it need not leave after its slot's earlier packets */
 	bool must_wait;    /* ingress whose ACKs cannot be held, so that MODE_HOLD works like MODE_EDT */
-	__u8 padding[3];
+	__u8 is_sharing;   /* a shared limit applies */
+	__u8 padding[2];
 	__s64 now;
 	__s64 horizon;
 };
@@ -157,19 +158,14 @@ static __always_inline bool is_express(const struct packet *packet, struct level
 VERIFIED_ONCE int take_share(__u32 queue_index, __s64 now, __s64 wait, __s64 time, __s64 max_share)
 {
 	struct queue *queue = element(&nq_queues, queue_index);
-	__s64 left, span, share = 0;
+	__s64 share;
 
 	if (!queue)
 		return true;
-	left = queue->share_until - now;
-	span = queue->share_until - queue->share_from;
-	if (left > 0 && span >= left)
-		share = queue->share * fraction(left, span) >> FRACTION_SHIFT;
+	share = share_at(&queue->share, now);
 	if (share > max_share)
 		return false;
-	queue->share = share + time;
-	queue->share_from = now;
-	queue->share_until = now + wait + time;
+	add_to_share(&queue->share, share, now, wait, time);
 	return true;
 }
 
@@ -296,6 +292,29 @@ VERIFIED_ONCE __s64 admit_words(__u32 point_index, __u64 first, __u64 second, __
 	return admit(&copy.packet, policy, point_index, slot, ONCE(slot->level), queue);
 }
 
+/* Return a packet's delay, or DROP. Its shared limit is charged last, once no other clock can drop it. It is not
+ * within admit(), because the frames of nested calls may take only 512 bytes together.
+ */
+static __always_inline __s64 admit_packet(struct packet *packet, __u32 point_index)
+{
+	union packet_words copy;
+	__s64 shared = 0, wait;
+
+	/* Keep the packet in memory. clang would otherwise spill copies of its fields around each call. */
+	asm volatile("" : : "r"(packet) : "memory");
+	if (packet->is_sharing)
+		shared = shared_wait(index_of(packet->slot, point_index & 1), packet->now, packet->bytes, packet->is_ack,
+				     packet->horizon);
+	if (shared == DROP)
+		return DROP;
+	copy.packet = *packet;
+	wait = admit_words(point_index, copy.words[0], copy.words[1], copy.words[2], copy.words[3]);
+	if (wait == DROP || !packet->is_sharing)
+		return wait;
+	charge_shared(index_of(packet->slot, point_index & 1), packet->now, packet->bytes, shared);
+	return max(shared, wait);
+}
+
 /* Return the packet's departure time, or 0 for now. A slot's data keeps its order; ACKs and control frames need not. */
 static __always_inline __s64 departure(const struct packet *packet, struct queue *queue, __s64 wait)
 {
@@ -376,8 +395,6 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	}
 	mode = policy->mode;
 	if (mode != MODE_OFF) {
-		union packet_words copy;
-
 		packet->now = bpf_ktime_get_ns();
 		packet->horizon = policy->horizon;
 		packet->segments = segments;
@@ -385,10 +402,11 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 			packet->is_within_minimum = packet->may_overtake =
 				is_thin_flow(skb, policy, &queue->minimum, packet->now);
 		/* Not within admit(), because the frames of nested calls may take only 512 bytes together. */
-		if (policy->total && !packet->skips_level)
+		if (policy->total && !packet->skips_level) {
+			packet->is_sharing = slot->is_sharing;
 			lend(point_index, packet->now);
-		copy.packet = *packet;
-		wait = admit_words(point_index, copy.words[0], copy.words[1], copy.words[2], copy.words[3]);
+		}
+		wait = admit_packet(packet, point_index);
 	}
 	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
 		__s64 leave = departure(packet, queue, wait);

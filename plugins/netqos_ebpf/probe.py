@@ -55,6 +55,7 @@ def probe(name: str, root: Path, state: StateStore) -> Capabilities:
         host_ingress=True,
         packet_rates=True,
         bursts=True,
+        shared_limits=True,
         findings=_check_bpffs(f"backend {name}", root),
     )
 

@@ -19,7 +19,7 @@ from netqos.linux.qdiscs import dump_qdiscs
 from netqos.linux.topology import exits
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, Level
 from netqos.model.traffic import counter_increase
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.htb.classids import item_in, names_of, owner_in
@@ -117,7 +117,15 @@ class LeafCounterReader:
             for spec in observed.elements.values()
             if spec.minor in handles.OTHER_NIC_LEAVES
         }
-        self._classes = DumpDecoder(_LeafDecoder(leaves, observed.names, PacketPaths(observed, uplinks)))
+        levels = _LEVELS_BY_MINOR | {
+            key.minor: level
+            for key, spec in observed.classes.items()
+            if key.minor in handles.SHARED_LIMITS
+            and (level := _LEVELS_BY_MINOR.get(handles.minor_of(spec.parent)))
+        }
+        self._classes = DumpDecoder(
+            _LeafDecoder(leaves, levels, observed.names, PacketPaths(observed, uplinks))
+        )
         self._has_packet_rates = any(map(pod_rules.has_packet_rate, observed.specs.values()))
         self._queues = queues
         self._has_dropping_queue = bool(scope.limiters) or any(
@@ -193,8 +201,15 @@ async def _read_packet_rate_drops(netfilter: NetlinkSocket) -> dict[RulesKey, in
 class _LeafDecoder:
     """Decodes the pods' leaves. Describing a class costs more than its statistics, so each is described once."""
 
-    def __init__(self, leaves: Mapping[int, _Leaf], devices: Mapping[int, str], paths: PacketPaths) -> None:
+    def __init__(
+        self,
+        leaves: Mapping[int, _Leaf],
+        levels: Mapping[int, Level],
+        devices: Mapping[int, str],
+        paths: PacketPaths,
+    ) -> None:
         self._leaves = leaves
+        self._levels = levels
         self._devices = devices
         self._paths = paths
         self._described: dict[bytes, tuple[PodUid, _ClassKey, partial[LeafCounters]] | None] = {}
@@ -229,7 +244,7 @@ class _LeafDecoder:
             where=f"class {handles.text(classid)} on {device}",
             device=device,
             rule=leaf.rule,
-            level=_LEVELS_BY_MINOR.get(handles.minor_of(parent)),
+            level=self._levels.get(handles.minor_of(parent)),
             way=partial(_packet_path, self._paths, message, device, leaf),
         )
         return leaf.uid, (ifindex, classid), make
@@ -341,4 +356,6 @@ def _element(key: ElementKey) -> str:
 
 def _parent(leaf: HtbClass) -> str:
     """Name the class that the kernel reports as the leaf's parent."""
+    if handles.minor_of(leaf.spec.parent) in handles.SHARED_LIMITS:
+        return f"shared limit {handles.text(leaf.spec.parent)}"
     return describe.Names().leaf(handles.minor_of(leaf.spec.parent)) or handles.text(leaf.spec.parent)

@@ -307,6 +307,7 @@ async def probe(
         rules=is_available,
         packet_rates=is_available and not no_meters,
         bursts=is_available,
+        shared_limits=is_available,
         findings=findings,
         degraded="" if has_fib else "the kernel lacks the nftables fib expression",
         host_ingress=is_available and results.ingress and not edge_refusal,

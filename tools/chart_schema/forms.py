@@ -111,6 +111,7 @@ _FORMS = {
     "parse_mode": (text("(?i:enforce|observe)"), "enforce or observe"),
     "on_exit": (text("(?i:keep|restore)"), "keep or restore"),
     "parse_level": (text("[lL][012]"), "l0, l1 or l2"),
+    "default_level": (text("[lL][12]"), "l1 or l2"),
     "host_ingress_level": (
         {"anyOf": [{"const": False}, text("(?i:off|false|l[12])")]},
         "off, l1 or l2",

@@ -41,6 +41,7 @@ class Capabilities:
         host_ingress: It gives the host's downloads a class of their own (`netqos.model.host_ingress`).
         packet_rates: It enforces `DesiredPod.packet_rates`.
         bursts: It grants `DesiredPod.burst_bytes`.
+        shared_limits: It enforces `DesiredPod.shared_limit`.
         degraded: Why it runs here only with a workaround, if it does. `backends: [auto]` then prefers another.
     """
 
@@ -57,6 +58,7 @@ class Capabilities:
     packet_rates: bool = False
     bursts: bool = False
     degraded: str = ""
+    shared_limits: bool = False
 
 
 @dataclass(frozen=True, slots=True)

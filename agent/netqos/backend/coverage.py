@@ -76,12 +76,15 @@ def packet_rates_ignored(desired: DesiredState, backend: str, reason: str, hint:
 
 
 def extras_ignored(desired: DesiredState, backend: str) -> list[Finding]:
-    """Report that a backend implements neither packet rates nor bursts."""
+    """Report that a backend implements no packet rates, bursts or shared limits."""
     reason, hint = "this backend does not support them", "use the tc or ebpf backend"
     findings = packet_rates_ignored(desired, backend, reason, hint)
     if names := [pod.name for pod in desired.pods if pod.burst_bytes != NO_LIMITS]:
         message = f"not enforced: the bursts of {_first_of(names)}; {reason}"
         findings.append(warning("bursts-ignored", f"backend {backend}", message, hint=hint))
+    if names := sorted({limit.namespace for limit in desired.shared_limits}):
+        message = f"not enforced: the shared limits of {_first_of(names)}; {reason}"
+        findings.append(warning("shared-limits-ignored", f"backend {backend}", message, hint=hint))
     return findings
 
 

@@ -119,7 +119,7 @@ COMMANDS = (
                 type=values.whole_number,
                 help="show the first N pods",
             ),
-            Argument(name="--throttled", help="show only pods that their limit held back in the last minute"),
+            Argument(name="--throttled", help="show only pods that a limit held back in the last minute"),
             Argument(
                 name="--sort-by",
                 metavar="ORDER",

@@ -22,6 +22,9 @@ FULL_FRACTION = 0.9
 
 _ZEROS = PerLevel(0, 0, 0)
 
+SharedKey = tuple[str, Level, Direction]
+"""A shared limit's namespace, level and direction."""
+
 
 class Moved(NamedTuple):
     """The bytes of one direction in one interval, by uplink ifindex and by pod. Pods without a device are left out.
@@ -49,7 +52,7 @@ class LinkUse:
 
 
 class Excess(NamedTuple):
-    """The time for which a pod was above its current limit, and its highest rate then."""
+    """The time for which a pod or namespace was above its current limit, and its highest rate then."""
 
     limit_bps: int
     seconds: float
@@ -65,6 +68,7 @@ class Observation:
     excesses: Mapping[Key, Excess] = field(default_factory=dict)
     throttling: Throttling = field(default_factory=Throttling)
     measured: frozenset[PodUid] = frozenset()
+    shared_excesses: Mapping[SharedKey, Excess] = field(default_factory=dict)
 
 
 def step(
@@ -80,12 +84,8 @@ def step(
     readings: dict[Key, PodReading] = {}
     excesses: dict[Key, Excess] = {}
     for key, limit_bps, moved_bytes in _limited_pods(desired, moved):
-        rate_bps, excess = round(8 * moved_bytes / elapsed_s), state.excesses.get(key)
-        if excess is None or excess.limit_bps != limit_bps:
-            excess = Excess(limit_bps, 0.0, 0)
-        if rate_bps > limit_bps:
-            excess = Excess(limit_bps, excess.seconds + elapsed_s, max(excess.peak_bps, rate_bps))
-        excesses[key] = excess
+        rate_bps = round(8 * moved_bytes / elapsed_s)
+        excesses[key] = _excess(state.excesses.get(key), limit_bps, rate_bps, elapsed_s)
         before = state.throttling.readings.get(key)
         sent_bytes = moved_bytes + (before.sent_bytes if before else 0)
         readings[key] = PodReading(limit_bps, sent_bytes, held=0, has_backlog=rate_bps > limit_bps)
@@ -107,7 +107,29 @@ def step(
         excesses=excesses,
         throttling=throttling.step(state.throttling, readings, measured, observed_s),
         measured=measured,
+        shared_excesses={
+            key: _excess(state.shared_excesses.get(key), limit_bps, round(8 * count / elapsed_s), elapsed_s)
+            for key, limit_bps, count in _shared_limits(desired, moved)
+        },
     )
+
+
+def _excess(before: Excess | None, limit_bps: int, rate_bps: int, elapsed_s: float) -> Excess:
+    if before is None or before.limit_bps != limit_bps:
+        before = Excess(limit_bps, 0.0, 0)
+    if rate_bps <= limit_bps:
+        return before
+    return Excess(limit_bps, before.seconds + elapsed_s, max(before.peak_bps, rate_bps))
+
+
+def _shared_limits(desired: DesiredState, moved: PerDirection[Moved]) -> Iterator[tuple[SharedKey, int, int]]:
+    """Yield the key, the rate and the bytes of each shared limit. It covers only what the uplinks carried."""
+    for limit, pods in desired.shared_limits.items():
+        for direction in Direction:
+            if limit_bps := limit.bps[direction]:
+                pod_bytes = sum((moved[direction].pods or {}).get(pod.uid, 0) for pod in pods)
+                link_bytes = sum(moved[direction].uplinks.values())
+                yield (limit.namespace, limit.level, direction), limit_bps, min(pod_bytes, link_bytes)
 
 
 def _limited_pods(desired: DesiredState, moved: PerDirection[Moved]) -> Iterator[tuple[Key, int, int]]:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from netqos.kube.tls import without_strict_x509
+from netqos.settings.values import DEFAULT_NAMESPACE
 
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
@@ -99,3 +100,11 @@ def _from_configuration(configuration: Any) -> Credentials:
         proxy=configuration.proxy if getattr(pool, "proxy", None) else None,
         verifies=bool(configuration.verify_ssl),
     )
+
+
+def own_namespace() -> str:
+    """Return the namespace of this process's pod, or the default one outside a pod."""
+    try:
+        return (SERVICE_ACCOUNT / "namespace").read_text(encoding="utf-8").strip()
+    except OSError:
+        return DEFAULT_NAMESPACE

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from netqos.model.desired import NOTHING, DesiredState
+from netqos.model.desired import NOTHING, DesiredState, SharedLimit
 from netqos.model.health import Finding
 from netqos.model.ids import IfName, PodUid
 from netqos.model.inputs import Amount, NodePolicy, PodOwner
@@ -67,6 +67,11 @@ class PodView:
     owner: PodOwner | None = None
     packet_rates: PerDirection[AppliedExtra] = NO_EXTRAS
     bursts: PerDirection[AppliedExtra] = NO_EXTRAS
+    shared_limit: SharedLimit | None = None
+
+    def shared_bps(self, direction: Direction) -> int | None:
+        """Return the shared limit in one direction."""
+        return None if self.shared_limit is None else self.shared_limit.bps[direction]
 
     @property
     def full_name(self) -> str:

@@ -64,13 +64,25 @@ class DesiredUplink:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SharedLimit:
+    """The limit for all pods of a namespace in one level together. It covers the same traffic as the level.
+
+    `bps` is None in a direction that has no such limit, or no levels.
+    """
+
+    namespace: str
+    level: Level
+    bps: PerDirection[int | None]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredPod:
     """A pod or workload: its level, limits (None if unlimited), rules, and the keys that classify its packets.
 
     `name` is `namespace/name`. `addresses` never contains a node address, so a host-network pod is matched by cgroup
     only. See `PodFacts` for `inner_cgroups`. `packet_rates` are in packets per second. `burst_bytes` may pass above the
     limit after a pause, and are set only where there is a limit. A pod that `is_starting` has its network, but its
-    runtime may still be building a sandbox around it.
+    runtime may still be building a sandbox around it. No burst, minimum or rule may lift the `shared_limit`.
     """
 
     uid: PodUid
@@ -86,6 +98,11 @@ class DesiredPod:
     packet_rates: PerDirection[int | None] = NO_LIMITS
     burst_bytes: PerDirection[int | None] = NO_LIMITS
     is_starting: bool = False
+    shared_limit: SharedLimit | None = None
+
+    def shared_bps(self, direction: Direction) -> int | None:
+        """Return the shared limit in one direction."""
+        return None if self.shared_limit is None else self.shared_limit.bps[direction]
 
     @property
     def is_limited(self) -> bool:
@@ -150,6 +167,15 @@ class DesiredState:
         return not self.enabled and not any(
             pod.is_held(direction) for pod in self.pods for direction in Direction
         )
+
+    @property
+    def shared_limits(self) -> dict[SharedLimit, list[DesiredPod]]:
+        """The pods under each shared limit."""
+        found: dict[SharedLimit, list[DesiredPod]] = {}
+        for pod in self.pods:
+            if pod.shared_limit is not None:
+                found.setdefault(pod.shared_limit, []).append(pod)
+        return found
 
     @property
     def lacks_uplink(self) -> bool:

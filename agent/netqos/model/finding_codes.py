@@ -83,6 +83,7 @@ _EFFECTS: Final = {
     "claimed-unclassed": Effect(basis=Basis.TRAFFIC, is_echo=True),
     "claimed-unclassed-ingress": Effect(basis=Basis.TRAFFIC, is_echo=True),
     "class-set-by-others": Effect(is_node_wide=True),
+    "shared-limits-ignored": Effect(is_node_wide=True),
     "terway-not-verified": Effect(is_node_wide=True),
     "within-node-ignored": Effect(is_node_wide=True),
     "within-node-pods-only": Effect(is_node_wide=True),

@@ -35,4 +35,5 @@ def is_shaped(pod: DesiredPod, desired: DesiredState) -> bool:
     L0, and does not depend on netqos.
     """
     has_lower_level = desired.directions.rx.levels is not None and pod.level is not Level.L0
-    return pod.host_network and (has_lower_level or pod.is_held(Direction.RX))
+    is_limited = pod.is_held(Direction.RX) or pod.shared_bps(Direction.RX) is not None
+    return pod.host_network and (has_lower_level or is_limited)

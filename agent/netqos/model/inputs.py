@@ -44,6 +44,7 @@ Amount = int | Percent
 
 NO_AMOUNTS: PerDirection[Amount | None] = PerDirection(tx=None, rx=None)
 NO_LIMITS: PerDirection[int | None] = PerDirection(tx=None, rx=None)
+NO_SHARED_LIMITS: PerLevel[PerDirection[Amount | None]] = PerLevel(NO_AMOUNTS, NO_AMOUNTS, NO_AMOUNTS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +87,7 @@ class NamespaceRule:
     """The levels, minimums, bursts and DSCP ranges (inclusive) allowed in namespaces that match one of the globs.
 
     `rule_classes` caps a pod's rules with a minimum, a maximum or a level, in each direction; None allows all.
+    `default_level` and `shared_limits` apply to Kubernetes pods only.
     """
 
     match: tuple[str, ...]
@@ -94,6 +96,8 @@ class NamespaceRule:
     dscp: tuple[tuple[int, int], ...] = ()
     rule_classes: int | None = None
     burst: bool = True
+    default_level: Level | None = None
+    shared_limits: PerLevel[PerDirection[Amount | None]] = NO_SHARED_LIMITS
 
 
 class KubernetesQos(enum.Enum):

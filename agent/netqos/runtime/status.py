@@ -108,6 +108,7 @@ class RunningAgent:
             escapes=escapes,
             evidence=monitors.evidence.verdicts,
             throttling=observation.throttling if observation else monitors.throttling.state,
+            shared_throttled_shares=monitors.shared_limits.shares,
             sustained=monitors.sustained.links,
             mode=reconciler.mode.mode,
             mode_source=reconciler.mode.source,

@@ -22,6 +22,7 @@ from netqos.parsing.issues import Code, Issue, path_of, path_text
 from netqos.runtime.backends import make_context
 from netqos.settings.loader import parse_documents
 from netqos.settings.locations import levels_path
+from netqos.settings.namespace_notices import unlimited_levels
 from netqos.settings.values import AUTO_BACKEND, Settings
 from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 
@@ -45,6 +46,7 @@ def validate_environment(settings: Settings) -> Iterator[Issue]:
 def config_warnings(settings: Settings) -> Iterator[Finding]:
     """Yield the warnings about files that the daemon accepts."""
     yield from settings.notices
+    yield from unlimited_levels(settings.namespaces or ())
     yield from inactive_levels(settings, None, merge_policies(settings, None))
     yield from _fallback_capacity_warnings(settings)
 

@@ -182,6 +182,7 @@ def _total(section: BandwidthSection, policy: NodePolicy) -> PerDirection[int | 
 
 
 def _namespace(section: NamespaceSection) -> NamespaceRule:
+    shared = section.shared_limits
     return NamespaceRule(
         match=section.match,
         levels=frozenset(section.levels),
@@ -189,6 +190,10 @@ def _namespace(section: NamespaceSection) -> NamespaceRule:
         burst=section.burst,
         dscp=section.dscp,
         rule_classes=section.rule_classes,
+        default_level=section.default_level,
+        shared_limits=PerLevel(shared.l0, shared.l1, shared.l2).map(
+            lambda limit: PerDirection(tx=limit.egress or None, rx=limit.ingress or None)
+        ),
     )
 
 

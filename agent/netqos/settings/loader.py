@@ -21,6 +21,7 @@ from netqos.parsing.spellings import class_case_warnings, read_document
 from netqos.parsing.yaml import Mark, Node, merge
 from netqos.settings.convert import assemble, parse_nodeslo_format
 from netqos.settings.locations import amount_locations
+from netqos.settings.namespace_notices import hidden_entries
 from netqos.settings.notices import file_notices
 from netqos.settings.schema import Config
 from netqos.settings.schema_errors import INVALID_KEY, issues_of
@@ -58,10 +59,15 @@ def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, li
     """Return a tree's settings, with defaults in place of invalid values, and all issues."""
     valid, issues = _validate(root)
     issues += [*check_tree(root), *check_values(valid), *_check_trees(root)]
+    settings = assemble(valid)
     settings = replace(
-        assemble(valid),
+        settings,
         places=amount_locations(root),
-        notices=(*file_notices(root), *class_case_warnings(root)),
+        notices=(
+            *file_notices(root),
+            *class_case_warnings(root),
+            *hidden_entries(settings.namespaces or (), root),
+        ),
     )
     if check is not None:
         reported = {issue.path for issue in issues}

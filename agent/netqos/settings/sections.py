@@ -79,6 +79,16 @@ def host_ingress_level(value: object) -> Level | None:
     return Level.parse(word)
 
 
+def default_level(value: object) -> Level:
+    """Parse `l1` or `l2`."""
+    level = Level.parse(value) if isinstance(value, str) else None
+    if level is None or level is Level.L0:
+        raise Rejected(
+            f"{format_value(value)}; allowed: l1 or l2", hint="write l2 for batch jobs; l0 is never a default"
+        )
+    return level
+
+
 Flag = Annotated[bool, parsed_by(scalars.boolean)]
 Count = Annotated[int, parsed_by(scalars.count)]
 Bandwidth = Annotated[int, parsed_by(parse_bandwidth)]
@@ -91,6 +101,7 @@ Headroom = Annotated[float, parsed_by(scalars.headroom)]
 PolicyAmount = Annotated[Amount, parsed_by(parse_amount)]
 PolicyCeiling = Annotated[Amount, parsed_by(ceiling_amount)]
 LevelName = Annotated[Level, parsed_by(parse_level)]
+DefaultLevel = Annotated[Level, parsed_by(default_level)]
 HostIngress = Annotated[Level | None, parsed_by(host_ingress_level)]
 DnsName = Annotated[str, parsed_by(scalars.dns_name)]
 WorkloadName = Annotated[str, parsed_by(scalars.short_name)]
@@ -177,8 +188,27 @@ class LevelsSection(Section):
     l2: LowerLevelSection = Field(default=LowerLevelSection(), description="The lowest level.")
 
 
+class SharedLimitSection(Section):
+    """A limit in each direction, in bits per second or as a percentage of the total."""
+
+    example: ClassVar[str] = "{egress: 2G, ingress: 40%}"
+
+    egress: PolicyCeiling | None = Field(default=None, description="What the pods may send together.")
+    ingress: PolicyCeiling | None = Field(default=None, description="What the pods may receive together.")
+
+
+class SharedLimitsSection(Section):
+    """The shared limit of each level."""
+
+    example: ClassVar[str] = "{l2: {egress: 2G, ingress: 40%}}"
+
+    l0: SharedLimitSection = Field(default=SharedLimitSection(), description="For the pods in L0.")
+    l1: SharedLimitSection = Field(default=SharedLimitSection(), description="For the pods in L1.")
+    l2: SharedLimitSection = Field(default=SharedLimitSection(), description="For the pods in L2.")
+
+
 class NamespaceSection(Section):
-    """The permissions of the matching namespaces."""
+    """The permissions, the default level and the shared limits of the matching namespaces."""
 
     match: Annotated[tuple[Glob, ...], entries(1000)] = Field(
         description="Namespaces (names, for workloads) by pattern: `prod-*`."
@@ -196,6 +226,14 @@ class NamespaceSection(Section):
         description=(
             "How many of a pod's rules in each direction may have a minimum, a maximum or a level. Default: all."
         ),
+    )
+    default_level: DefaultLevel | None = Field(
+        default=None,
+        description="The level of their pods that choose none: `l1` or `l2`. Default: by the Kubernetes QoS class.",
+    )
+    shared_limits: SharedLimitsSection = Field(
+        default=SharedLimitsSection(),
+        description="Limits for all of a namespace's pods in a level together, on each node.",
     )
 
 
@@ -230,7 +268,7 @@ class PolicySection(Section):
     namespaces: tuple[NamespaceSection, ...] | None = Field(
         default=None,
         description=(
-            "Permissions by namespace; the first match wins. Default: every level everywhere; minimums and "
+            "Settings by namespace; the first match wins. Default: every level everywhere; minimums and "
             "DSCP of 40 and more in systemNamespaces only."
         ),
     )

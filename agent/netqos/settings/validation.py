@@ -51,6 +51,7 @@ def check_values(config: Config) -> Iterator[Issue]:
     yield from _check_loop(config)
     yield from _check_totals(config)
     yield from _check_levels(config)
+    yield from _check_default_levels(config)
 
 
 def _duplicates(root: Node, values: Values, what: str) -> Iterator[Issue]:
@@ -188,6 +189,17 @@ def _check_levels(config: Config) -> Iterator[Issue]:
         yield from _check_order(policy, paths[level])
     for direction in Direction:
         yield from _check_sum(policies, direction)
+
+
+def _check_default_levels(config: Config) -> Iterator[Issue]:
+    for index, entry in enumerate(config.policy.namespaces or ()):
+        if entry.default_level is not None and entry.default_level not in entry.levels:
+            allowed = join_alternatives([level.name.lower() for level in entry.levels]) or "none"
+            message = (
+                f"{entry.default_level.name.lower()} is not among the entry's levels; allowed: {allowed}"
+            )
+            path = ("policy", "namespaces", index, "defaultLevel")
+            yield _issue(path, message, hint="add it to levels, or choose another default")
 
 
 def _check_order(policy: LevelPolicy, path: Path) -> Iterator[Issue]:

@@ -20,6 +20,8 @@ from netqos.model.rules import Rule
 
 NOT_AUTO: PerDirection[bool] = PerDirection(tx=False, rx=False)
 
+DEFAULT_NAMESPACE = "netqos-system"
+
 AUTO_BACKEND = "auto"
 """The entry of `backends` that stands for tc or ebpf, whichever suits the node."""
 
@@ -169,6 +171,7 @@ class Settings:
 
     `follows` is set for each direction whose total is `auto`. A NodeSLO's netQOSPolicy overrides `backends`. `places`
     locates the policy's amounts for later findings, and `notices` are warnings about valid but doubtful values.
+    `own_namespace` is the one that netqos is installed in, which comes from the environment.
     """
 
     node_name: str | None = None
@@ -185,6 +188,7 @@ class Settings:
     )
     system_namespaces: tuple[str, ...] = ("kube-system",)
     system_pods: bool = True
+    own_namespace: str = DEFAULT_NAMESPACE
     namespaces: tuple[NamespaceRule, ...] | None = None
     classes: Mapping[str, Level] = field(default_factory=lambda: dict(DEFAULT_CLASSES))
     workloads: tuple[WorkloadSettings, ...] = ()

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from netqos.errors import Rejected
-from netqos.kube.credentials import SERVICE_ACCOUNT
+from netqos.kube.credentials import SERVICE_ACCOUNT, own_namespace
 from netqos.model.inputs import Toggle
 from netqos.parsing.scalars import listen_address
 from netqos.settings.values import Settings
@@ -53,7 +53,9 @@ def find_kubeconfig(given: Path | str | None) -> Path | None:
 
 
 def resolve_kubernetes_auto(settings: Settings, *, in_cluster: bool) -> Settings:
-    """Resolve `kubernetes.enable: auto` to on or off."""
+    """Resolve `kubernetes.enable: auto` to on or off, and add the namespace of the agent's pod."""
+    if in_cluster:
+        settings = replace(settings, own_namespace=own_namespace())
     if settings.kubernetes.enable is not Toggle.AUTO:
         return settings
     enable = Toggle.ON if in_cluster else Toggle.OFF

@@ -258,6 +258,8 @@ def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) ->
         burst_bytes=pod_view.bursts[direction].value,
         throttled_share=view.throttling.share(key),
         waiting_share=None if view.observation else view.throttling.waiting_share(key),
+        shared_bps=pod_view.shared_bps(direction),
+        shared_throttled_share=view.shared_throttled_shares.get(key),
         bps=limit.bps,
         source=limit.source,
         enforced_by=list(verdict.by),

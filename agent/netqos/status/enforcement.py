@@ -117,6 +117,19 @@ class Enforcement:
         ]
         return self._pod_verdict(pod, direction, capable, "limit")
 
+    def shared_limit(self, pod: PodView, direction: Direction) -> Verdict:
+        """Check whether a pod counts towards its shared limit. The verdict is empty if it has none."""
+        if pod.shared_bps(direction) is None:
+            return Verdict()
+        shapers = self._shapers(direction, pod)
+        capable = [
+            backend.name for backend in shapers if backend.capabilities and backend.capabilities.shared_limits
+        ]
+        if shapers and not capable:
+            return Verdict(obstacle="no backend in use enforces shared limits")
+        # It covers the same traffic as the level, and misses whatever that misses.
+        return self._pod_verdict(pod, direction, capable, "level")
+
     def packet_rate(self, pod: PodView, direction: Direction) -> Verdict:
         """Check whether a pod's packet rate is enforced. The verdict is empty if the pod has none."""
         if not pod.packet_rates[direction].value:

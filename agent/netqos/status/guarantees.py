@@ -28,7 +28,7 @@ _MIN_FRAME_BITS = 8 * 42  # an empty UDP datagram
 def missed_levels(view: AgentView, direction: Direction, counters: Leaves) -> set[Level]:
     """Return the levels that miss their guarantee on any shaping point of a direction.
 
-    A pod whose limit or packet rate can keep it below the guarantee is ignored, because that explains its queue.
+    A pod whose limit, shared limit or packet rate can keep it below the guarantee is ignored: that explains its queue.
     """
     units = [unit for unit in view.loop.reasoned() if unit.decision.unit.direction is direction]
     queues = list(_queues(view, direction, counters))
@@ -41,6 +41,7 @@ def missed_levels(view: AgentView, direction: Direction, counters: Leaves) -> se
             is_here = len(units) == 1 or leaf.device == unit.decision.unit.device
             limits_bps = (
                 pod.limits[direction].bps or 0,
+                pod.shared_bps(direction) or 0,
                 (pod.packet_rates[direction].value or 0) * _MIN_FRAME_BITS,
             )
             is_limited = any(0 < bps < guarantees_bps[pod.level] for bps in limits_bps)

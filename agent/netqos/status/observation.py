@@ -33,6 +33,7 @@ def describe(view: AgentView) -> schema.ObservationWire | None:
             for direction in Direction
         },
         above_limit=_above_limit(observation, composition),
+        above_shared_limit=_above_shared_limit(observation),
         unmeasured_pods=sum(pod.uid not in observation.measured for pod in composition.pods),
         scope=SCOPE,
     )
@@ -63,3 +64,19 @@ def _above_limit(observation: Observation, composition: Composition) -> list[sch
         if (excess := observation.excesses.get((pod.uid, direction))) and excess.seconds
     ]
     return sorted(entries, key=lambda entry: (-entry.above_s, entry.pod))
+
+
+def _above_shared_limit(observation: Observation) -> list[schema.AboveSharedLimitWire]:
+    entries = [
+        schema.AboveSharedLimitWire(
+            namespace=namespace,
+            level=convert.level_name(level),
+            direction=convert.pod_direction(direction),
+            limit_bps=excess.limit_bps,
+            peak_bps=excess.peak_bps,
+            above_s=round(excess.seconds, 3),
+        )
+        for (namespace, level, direction), excess in observation.shared_excesses.items()
+        if excess.seconds
+    ]
+    return sorted(entries, key=lambda entry: (-entry.above_s, entry.namespace))

@@ -282,6 +282,8 @@ def _enforcement(
         items.append(_feature_status("level", direction, enforcement.level(pod, direction)))
         if pod.limits[direction].bps:
             items.append(_feature_status("limit", direction, enforcement.limit(pod, direction)))
+        if pod.shared_bps(direction):
+            items.append(_feature_status("shared limit", direction, enforcement.shared_limit(pod, direction)))
         if pod.packet_rates[direction].value:
             items.append(_feature_status("packet rate", direction, enforcement.packet_rate(pod, direction)))
         if pod.bursts[direction].value:

@@ -178,6 +178,7 @@ class AgentView:
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
     evidence: Mapping[tuple[PodUid, Direction], Evidence] = field(default_factory=dict)
     throttling: Throttling = field(default_factory=Throttling)
+    shared_throttled_shares: Mapping[tuple[PodUid, Direction], float] = field(default_factory=dict)
     sustained: PerDirection[Sustained] = field(default=PerDirection(tx=Sustained(), rx=Sustained()))
     peaks_bps: Callable[[], Mapping[tuple[PodUid, Direction], int]] = dict
     allowance_packets: Mapping[tuple[str, str], int] = field(default_factory=dict)

@@ -54,6 +54,7 @@ def _measure(view: AgentView, counters: Leaves, moment: Moment) -> Iterator[Samp
         yield Sample("netqos_allowance_exceeded_packets", key, packets)
     yield from _pods(view, pods[:MAX_PODS], counters)
     yield Sample("netqos_pods_omitted", (), max(0, len(pods) - MAX_PODS))
+    yield from _shared_limits(pods[:MAX_PODS])
     yield from _host_downloads(view, counters.get(DOWNLOADS_UID, ()))
     if view.observation is not None:
         yield from _observation(view.observation, pods[:MAX_PODS])
@@ -165,6 +166,14 @@ def _pods(view: AgentView, pods: list[PodView], counters: Leaves) -> Iterator[Sa
                 peak_bps = peaks_bps.get((pod.uid, direction), 0)
                 yield Sample("netqos_pod_peak_bits_per_second", (*labels, direction_label), peak_bps)
                 yield from _counters("netqos_pod", (*labels, direction_label), pod_counters)
+
+
+def _shared_limits(pods: list[PodView]) -> Iterator[Sample]:
+    for limit in dict.fromkeys(pod.shared_limit for pod in pods if pod.shared_limit is not None):
+        for direction in Direction:
+            if bps := limit.bps[direction]:
+                labels = (limit.namespace, limit.level.name, direction.value)
+                yield Sample("netqos_shared_limit_bits_per_second", labels, bps)
 
 
 def _observation(observation: Observation, pods: list[PodView]) -> Iterator[Sample]:

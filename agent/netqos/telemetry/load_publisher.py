@@ -15,24 +15,14 @@ from urllib.parse import quote
 from netqos.host.blocking import in_daemon_thread
 from netqos.host.clock import Clock
 from netqos.koordinator.load import LOAD_KEY, Load, encode_load
-from netqos.kube import credentials
 from netqos.kube.client import Connection
+from netqos.kube.credentials import own_namespace
 from netqos.kube.responses import RequestFailed, read_object
 from netqos.model.health import Finding, warning
 from netqos.settings.values import KubernetesSettings
 from netqos.status.view import Agent
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.logs import get_logger
-
-DEFAULT_NAMESPACE = "netqos-system"
-
-
-def own_namespace() -> str:
-    """Return the namespace of the daemon's pod, or the default one outside a pod."""
-    try:
-        return (credentials.SERVICE_ACCOUNT / "namespace").read_text(encoding="utf-8").strip()
-    except OSError:
-        return DEFAULT_NAMESPACE
 
 
 def is_due(load: Load, written: Load | None, age_s: float) -> bool:

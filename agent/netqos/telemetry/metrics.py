@@ -186,6 +186,13 @@ METRICS: tuple[Metric, ...] = (
         "pod_dropped_packets", "Packets dropped by a pod's queue or packet rate.", *POD_LABELS, "direction"
     ),
     _gauge("pod_backlog_bytes", "Bytes queued in a pod's leaf qdisc.", *POD_LABELS, "direction"),
+    _gauge(
+        "shared_limit_bits_per_second",
+        "Limit for all pods of a namespace in a level together, while the node has such a pod.",
+        "namespace",
+        "level",
+        "direction",
+    ),
     _gauge("pods_omitted", f"Pods that have no series because they are beyond the first {MAX_PODS} by name."),
     _gauge(
         "host_downloads_enforced",

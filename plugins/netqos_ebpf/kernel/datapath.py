@@ -296,18 +296,33 @@ class Datapath:
     def _read_slot(self, number: int, owner: bytes) -> Slot:
         keys = PerDirection(tx=_key(number, Direction.TX), rx=_key(number, Direction.RX))
         values = keys.map(lambda key: self._read("nq_slots", key))
-        tx, rx = (
-            self._read("nq_extras", keys[direction])
-            if layout.has_extras(values[direction]) and "nq_extras" in self._maps
-            else b""
-            for direction in Direction
+
+        def optional(array: str, is_valid: Callable[[bytes], bool]) -> PerDirection[bytes]:
+            tx, rx = (
+                self._read(array, keys[direction])
+                if is_valid(values[direction]) and array in self._maps
+                else b""
+                for direction in Direction
+            )
+            return PerDirection(tx=tx, rx=rx)
+
+        extras, shared = (
+            optional("nq_extras", layout.has_extras),
+            optional("nq_shared", layout.has_shared_limit),
         )
-        return layout.decode_slot(owner, values, PerDirection(tx=tx, rx=rx))
+        return layout.decode_slot(owner, values, extras, shared)
 
     def _write_settings(self, number: int, slot: Slot) -> None:
         values = {direction: layout.encode_slot(slot, direction) for direction in Direction}
         extras = {direction: layout.encode_extras(slot, direction) for direction in Direction}
+        shared = {
+            direction: layout.encode_shared_limit(slot, direction)
+            for direction in Direction
+            if slot.shared_bps[direction]
+        }
         for direction, value in values.items():
+            if direction in shared:
+                self._maps["nq_shared"].set(_key(number, direction), shared[direction])
             if layout.has_extras(value):
                 self._maps["nq_extras"].set(_key(number, direction), extras[direction])
             self._maps["nq_slots"].set(_key(number, direction), value)

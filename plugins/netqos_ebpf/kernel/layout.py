@@ -43,8 +43,9 @@ MATCH_KEY: Final = struct.Struct("=IHH16s")
 SIBLING: Final = struct.Struct("=H?x")
 HEADROOM: Final = struct.Struct("=qq")
 _POLICY: Final = struct.Struct("=10Q10Q")
-_SLOT: Final = struct.Struct("=QqQHBB???xQQ")
+_SLOT: Final = struct.Struct("=QqQHBB????QQ")
 _EXTRAS: Final = struct.Struct("=QqqQQ")
+_SHARED_LIMIT: Final = struct.Struct("=QqQQ")
 _UPLINK: Final = struct.Struct("=4B")
 _HAS_FLOWS, _HAS_SIBLINGS = DOMAINS, DOMAINS << 1  # the bits above the ingress domain
 _POINT: Final = struct.Struct("=q120xq120xq120x128x128x8xq24x3q3q8xq")
@@ -58,6 +59,9 @@ MAPS: Final = {
     "nq_slots": MapShape(ARRAY, 4, _SLOT.size, SLOTS * 2),
     "nq_extras": MapShape(ARRAY, 4, _EXTRAS.size, SLOTS * 2),
     "nq_queues": MapShape(ARRAY, 4, QUEUE.size, SLOTS * 2),
+    "nq_shared": MapShape(ARRAY, 4, _SHARED_LIMIT.size, SLOTS * 2),
+    "nq_shared_queue": MapShape(ARRAY, 4, 64, SLOTS * 2),
+    "nq_sharers": MapShape(ARRAY, 4, 32, SLOTS * 2),
     "nq_counters": MapShape(PERCPU_ARRAY, 4, COUNTERS.size, SLOTS * 2),
     "nq_rule_ids": MapShape(ARRAY, 4, 4, SLOTS * 2),
     "nq_uplinks": MapShape(HASH, 4, _UPLINK.size, 64),
@@ -72,7 +76,18 @@ MAPS: Final = {
     "nq_owners": MapShape(HASH, 4, _OWNER_BYTES, SLOTS),
 }
 
-ADDED_MAPS: Final = frozenset({"nq_siblings", "nq_flows", "nq_extras", "nq_senders", "nq_headroom"})
+ADDED_MAPS: Final = frozenset(
+    {
+        "nq_siblings",
+        "nq_flows",
+        "nq_extras",
+        "nq_senders",
+        "nq_headroom",
+        "nq_shared",
+        "nq_shared_queue",
+        "nq_sharers",
+    }
+)
 """The maps that the first release of this layout lacks. Its pins are complete without them."""
 
 IPV4_MAPPED: Final = bytes(10) + b"\xff\xff"
@@ -193,6 +208,7 @@ def encode_slot(slot: Slot, direction: Direction) -> bytes:
         *(_cost(limit_bps), horizon, _cost(minimum_bps), slot.parent),
         *(slot.level[direction].value, slot.direction in {None, direction}, slot.limits_local, slot.by_flow),
         bool(slot.packet_rate[direction] or slot.burst_bytes[direction]),
+        bool(slot.shared_bps[direction]),
         *(limit_bps or 0, minimum_bps or 0),
     )
 
@@ -217,22 +233,42 @@ def has_extras(value: bytes) -> bool:
     return bool(_SLOT.unpack(value)[8])
 
 
-def decode_slot(owner: bytes, values: PerDirection[bytes], extras: PerDirection[bytes]) -> Slot:
-    """Decode a `struct owner`, and each direction's `struct slot` and `struct extras`, which may be empty."""
+def encode_shared_limit(slot: Slot, direction: Direction) -> bytes:
+    """Encode one direction as a `struct shared_limit`. One pod may fill half of its horizon."""
+    limit_bps = check_range(
+        f"the shared limit of {slot.owner} in bit/s", slot.shared_bps[direction] or 0, 1, MAX_BPS
+    )
+    queue = check_range(f"the shared queue of {slot.owner}", slot.shared_queue, 1, SLOTS - 1)
+    horizon = min(2 * _MIN_LIMIT_QUEUE_BYTES * 8 * _SECOND // limit_bps, _SECOND)
+    return _SHARED_LIMIT.pack(_cost(limit_bps), horizon, index_of(queue, direction), limit_bps)
+
+
+def has_shared_limit(value: bytes) -> bool:
+    """Check whether a `struct slot` has a valid `struct shared_limit`."""
+    return bool(_SLOT.unpack(value)[9])
+
+
+def decode_slot(
+    owner: bytes, values: PerDirection[bytes], extras: PerDirection[bytes], shared: PerDirection[bytes]
+) -> Slot:
+    """Decode a `struct owner` and each direction's structures. Those of `extras` and `shared` may be empty."""
+    sharing = shared.map(lambda value: _SHARED_LIMIT.unpack(value)[2:] if value else (0, 0))
     requested = extras.map(lambda value: _EXTRAS.unpack(value)[3:] if value else (0, 0))
     fields = values.map(_SLOT.unpack)
     used = [direction for direction in Direction if fields[direction][5]]
     return Slot(
         owner=owner.rstrip(b"\0").decode(errors="replace"),
         level=fields.map(lambda one: Level(min(one[4], 2))),
-        limit_bps=fields.map(lambda one: one[9] if one[0] else None),
-        minimum_bps=fields.map(lambda one: one[10] if one[2] else None),
+        limit_bps=fields.map(lambda one: one[10] if one[0] else None),
+        minimum_bps=fields.map(lambda one: one[11] if one[2] else None),
         packet_rate=requested.map(lambda pair: pair[0] or None),
         burst_bytes=requested.map(lambda pair: pair[1] or None),
         parent=fields.tx[3],
         direction=used[0] if len(used) == 1 else None,
         limits_local=fields.tx[6],
         by_flow=fields.rx[7],
+        shared_bps=sharing.map(lambda pair: pair[1] or None),
+        shared_queue=(sharing.tx[0] or sharing.rx[0]) // 2,
     )
 
 

@@ -105,7 +105,8 @@ class Slot:
     A rule is also subject to its parent's limit. Traffic within `minimum_bps` skips the queues of that limit and of
     the level. With `limits_local`, a pod's limits also cover its traffic with the node's other pods. With `by_flow`,
     the connections that it sends on are learned, and their ingress is shaped on the uplink. `owner` is free text of at
-    most 64 bytes. Only a pod has a `packet_rate` and `burst_bytes`, which also cover its rules.
+    most 64 bytes. Only a pod has a `packet_rate` and `burst_bytes`, which also cover its rules. All slots with
+    one `shared_queue`, a number from 1 to below `SLOTS`, stay within `shared_bps` together.
     """
 
     owner: str
@@ -118,6 +119,8 @@ class Slot:
     direction: Direction | None = None
     limits_local: bool = False
     by_flow: bool = False
+    shared_bps: PerDirection[int | None] = NO_LIMITS
+    shared_queue: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -132,6 +132,7 @@ def _slot(slot: Slot) -> str:
         for name, value in (
             ("minimum", slot.minimum_bps[direction]),
             ("limit", slot.limit_bps[direction]),
+            ("shared limit", slot.shared_bps[direction]),
             ("burst", slot.burst_bytes[direction]),
             ("packet rate", slot.packet_rate[direction]),
         )

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from netqos.backend.identity import subject_of
 from netqos.model import host_ingress
-from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.desired import DesiredPod, DesiredState, SharedLimit
 from netqos.model.health import warning
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, PerDirection
@@ -45,6 +46,7 @@ def add_slots(desired: DesiredState, pods: Sequence[DesiredPod], observed: Obser
     rule_owners = [owner for pod in by_need for owner in _rule_owners(pod)]
     owners = [*map(owner_of, by_need), *sorted(rule_owners, key=lambda owner: owner not in existing)]
     numbers = _allocate(owners, existing, keeps_others=not desired.complete)
+    queues = _shared_queues(pods, observed)
     for pod in pods:
         number = numbers.get(owner_of(pod))
         if number is None:
@@ -62,11 +64,13 @@ def add_slots(desired: DesiredState, pods: Sequence[DesiredPod], observed: Obser
             limits_local=limits_local,
             by_flow=is_shaped_by_flow(pod, desired),
         )
+        if pod.shared_limit is not None and (queue := queues[pod.shared_limit]):
+            slot = replace(slot, shared_bps=pod.shared_limit.bps, shared_queue=queue)
         layout.add(SlotKey(number), slot, subject_of(pod))
         layout.pods[number] = pod
         for direction in Direction:
             if pod.rules[direction]:
-                _add_rules(pod, RulesKey(number, direction), numbers, layout)
+                _add_rules(pod, RulesKey(number, direction), numbers, layout, parent=slot)
 
 
 def _allocate(owners: Sequence[str], existing: Mapping[str, int], *, keeps_others: bool) -> dict[str, int]:
@@ -79,6 +83,27 @@ def _allocate(owners: Sequence[str], existing: Mapping[str, int], *, keeps_other
     free = (number for number in range(FIRST_SLOT, SLOTS) if number not in used)
     numbers = {owner: existing.get(owner) or next(free, 0) for owner in owners[: CAPACITY - kept]}
     return {owner: number for owner, number in numbers.items() if number}
+
+
+def _shared_queues(pods: Sequence[DesiredPod], observed: Observed) -> dict[SharedLimit, int]:
+    """Number the shared limits' virtual queues. One that a pod already uses in its level is kept; 0 means none is left.
+
+    There are more numbers than slots, so that can only last until the next plan.
+    """
+    existing = {slot.owner: slot for slot in observed.slots.values() if slot.shared_queue}
+    used = {slot.shared_queue for slot in existing.values()}
+    free = (number for number in range(1, SLOTS) if number not in used)
+    sharing = [
+        (pod.shared_limit, existing.get(owner_of(pod))) for pod in pods if pod.shared_limit is not None
+    ]
+    kept = {
+        limit: slot.shared_queue
+        for limit, slot in sharing
+        if slot is not None and slot.level.tx is limit.level
+    }
+    return {
+        limit: kept.get(limit) or next(free, 0) for limit in dict.fromkeys(limit for limit, _slot in sharing)
+    }
 
 
 def _needs_slot(pod: DesiredPod, direction: Direction, rule: Rule) -> bool:
@@ -97,7 +122,9 @@ def _rule_owners(pod: DesiredPod) -> Iterator[str]:
                 yield _rule_owner(pod, direction, index)
 
 
-def _add_rules(pod: DesiredPod, key: RulesKey, numbers: Mapping[str, int], layout: Layout) -> None:
+def _add_rules(
+    pod: DesiredPod, key: RulesKey, numbers: Mapping[str, int], layout: Layout, *, parent: Slot
+) -> None:
     """Add one direction's rules. The traffic of a rule without a slot stays in its pod's, under the pod's limit."""
     direction, given = key.direction, pod.rules[key.direction]
     problem = f"only the first {MAX_RULES} are supported" if len(given) > MAX_RULES else ""
@@ -114,6 +141,8 @@ def _add_rules(pod: DesiredPod, key: RulesKey, numbers: Mapping[str, int], layou
                 minimum_bps=_only(direction, rule.minimum_bps),
                 parent=key.slot,
                 direction=direction,
+                shared_bps=parent.shared_bps,
+                shared_queue=parent.shared_queue,
             )
             layout.add(SlotKey(number), slot, subject_of(pod))
             layout.rule_slots[number] = key.slot, index

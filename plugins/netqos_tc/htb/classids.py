@@ -3,6 +3,7 @@
 Each class has a name: the owner for a workload's leaf, `OWNER group` for its parent class, and `OWNER tx 0` for a
 rule class. Existing minors are read back from the kernel: a leaf's from the map elements, a rule's from its chain,
 and a parent's from the leaf below it. The search for a new minor starts at a hash of the name.
+The class of a shared limit has a minor of its own range, and is recognised by the workloads below it.
 """
 
 from __future__ import annotations
@@ -11,10 +12,19 @@ import zlib
 from collections.abc import Mapping, Sequence, Set
 from typing import Final
 
+from netqos.model.desired import SharedLimit
 from netqos.model.levels import Direction
 from netqos.model.rules import Rule
 from netqos_tc.classifier import rules as pod_rules
-from netqos_tc.model.handles import FIRST_POD, LAST_POD, OTHER_NIC_LEAVES, is_pod_minor, minor_of
+from netqos_tc.model.handles import (
+    FIRST_POD,
+    LAST_POD,
+    LEVELS,
+    OTHER_NIC_LEAVES,
+    SHARED_LIMITS,
+    is_pod_minor,
+    minor_of,
+)
 from netqos_tc.model.keys import ClassKey, Key, RulesKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RulesSpec, Spec
@@ -52,6 +62,23 @@ class MinorAllocator:
                 assigned[name] = minor
                 used.add(minor)
         taken.update(assigned.values())
+        return assigned
+
+    def assign_shared(self, owners: Mapping[SharedLimit, Sequence[str]]) -> dict[SharedLimit, int]:
+        """Return a minor for each shared limit, given the owners of the workloads under it."""
+        assigned: dict[SharedLimit, int] = {}
+        for limit, members in owners.items():
+            existing = (
+                minor
+                for owner in members
+                for minor in self._in_use.shared_classes(owner)
+                if minor not in self._taken and self.has_parent(minor, LEVELS[limit.level])
+            )
+            name = f"{limit.namespace} {limit.level.name}"
+            assigned[limit] = next(existing, 0) or _free_minor(
+                name, self._in_use.used | self._taken, SHARED_LIMITS
+            )
+            self._taken.add(assigned[limit])
         return assigned
 
     def has_parent(self, minor: int, parent_minor: int) -> bool:
@@ -148,6 +175,13 @@ class _MinorsInUse:
             self._candidates[name] = self._look_up(name)
         return self._candidates[name]
 
+    def shared_classes(self, owner: str) -> list[int]:
+        """Return the shared limits' classes above a workload's leaf or its parent class."""
+        below = (*self.candidates(owner), *self.candidates(group_name(owner)))
+        return sorted(
+            minor for child in below for minor in self._parents.get(child, ()) if minor in SHARED_LIMITS
+        )
+
     def _look_up(self, name: str) -> Sequence[int]:
         owner, _, part = name.partition(" ")
         if part == _GROUP:
@@ -163,11 +197,10 @@ class _MinorsInUse:
         return self._parents.get(minor, {parent_minor}) == {parent_minor}
 
 
-def _free_minor(owner: str, used: set[int]) -> int:
-    count = LAST_POD - FIRST_POD + 1
-    start = zlib.crc32(owner.encode())
-    for step in range(count):
-        minor = FIRST_POD + (start + step) % count
+def _free_minor(name: str, used: set[int], minors: range = range(FIRST_POD, LAST_POD + 1)) -> int:
+    start = zlib.crc32(name.encode())
+    for step in range(len(minors)):
+        minor = minors[(start + step) % len(minors)]
         if minor not in used:
             return minor
-    raise ValueError(f"no free classid: all {count} workload minors are in use")
+    raise ValueError(f"no free classid: all {len(minors)} minors from {minors.start:x} are in use")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from netqos.model.desired import Band, DesiredPod
 from netqos.model.levels import Direction, Level, PerLevel
@@ -24,6 +24,14 @@ NO_LEVELS_PRIO: Final = 1
 _WHOLE = (1, 1)
 
 
+class SharedClass(NamedTuple):
+    """The class of a shared limit. It exists in both directions, because a minor has one parent in all trees."""
+
+    minor: int
+    level: Level
+    limit_bps: int | None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
     """A workload's level and its limit in bits per second."""
@@ -31,6 +39,7 @@ class Member:
     level: Level
     limit_bps: int | None
     extras: Extras = NO_EXTRAS
+    shared: SharedClass | None = None
 
     @classmethod
     def of(cls, pod: DesiredPod, direction: Direction) -> Member:
@@ -160,7 +169,7 @@ def _fq_codel(rate_bps: int, *, target_ms: int, mtu: int) -> LeafQueueSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeafFactory:
-    """The inputs shared by all leaves of one tree.
+    """The inputs shared by all leaves of one tree, or by those below the class `shared`.
 
     `rates` holds each level's leaf rates. `admitted` is the fraction of its minimum that each rule of a level gets,
     as numerator and denominator.
@@ -169,16 +178,22 @@ class LeafFactory:
     parameters: TreeParameters
     rates: PerLevel[LeafRates]
     admitted: PerLevel[tuple[int, int]]
+    shared: SharedClass | None = None
 
     @property
     def kind(self) -> TreeKind:
         """The constants of this tree's direction."""
         return kind_on(self.parameters.ifindex)
 
+    def parent(self, level: Level) -> int:
+        """Return the classid of a level, or of the shared limit in it."""
+        shared = self.shared
+        return self.kind.class_id(shared.minor if shared and shared.level is level else handles.LEVELS[level])
+
     def leaf(self, level: Level, shape: Shape, *, prio: int, weight: int = 1) -> ClassSpec:
-        """Build a leaf class directly under its level."""
+        """Build a leaf class directly under its level or shared limit."""
         quantum = params.quantum(self.parameters.mtu, weight=weight)
-        return class_spec(self.kind.class_id(handles.LEVELS[level]), shape, prio=prio, quantum=quantum)
+        return class_spec(self.parent(level), shape, prio=prio, quantum=quantum)
 
     def member(self, member: Member) -> tuple[ClassSpec, LeafQueueSpec]:
         """Build a workload's leaf class and qdisc."""
@@ -210,9 +225,8 @@ class LeafFactory:
         rates = rates_within(requested, limit_bps, min_bps=params.smallest_leaf_bps(self.parameters.mtu))
         ceil_bps = self.parameters.capped_bps(pod_classes.level, limit_bps)
         shape = params.leaf_shape(pod_classes.level, sum(rates), ceil_bps, mtu=self.parameters.mtu)
-        level_id = self.kind.class_id(handles.LEVELS[pod_classes.level])
         specs[ClassKey(self.parameters.ifindex, pod_classes.group)] = class_spec(
-            level_id, with_burst(shape, burst_bytes)
+            self.parent(pod_classes.level), with_burst(shape, burst_bytes)
         )
         remainder = RuleClass(
             item=-1, minor=pod_classes.leaf, level=pod_classes.level, minimum_bps=0, maximum_bps=None

@@ -40,14 +40,15 @@ NO_EXTRAS = Extras()
 
 
 def limited_below_level(desired: DesiredState) -> Iterator[tuple[PodUid, Direction]]:
-    """Yield each workload and direction whose ceiling comes from its limit or packet rate, and not from its level."""
+    """Yield each workload and direction whose ceiling is its own limit or packet rate, and not a class's above."""
     mtu = min((uplink.mtu for uplink in desired.uplinks), default=0)
     for direction in Direction:
         bands, total_bps = desired.directions[direction].levels, desired.directions[direction].total_bps
         for pod in desired.pods:
             own_bps, _burst = Extras.of(pod, direction).apply(pod.limits_bps[direction], mtu=mtu)
             level_bps = bands[pod.level].ceiling_bps if bands else total_bps
-            if own_bps and (level_bps is None or own_bps < level_bps):
+            above_bps = min(filter(None, (level_bps, pod.shared_bps(direction))), default=None)
+            if own_bps and (above_bps is None or own_bps < above_bps):
                 yield pod.uid, direction
 
 

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
-from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.desired import DesiredPod, DesiredState, SharedLimit
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction
 from netqos_tc.classifier import owners, packet_rates
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import rule_classes
 from netqos_tc.htb.classids import MinorAllocator
+from netqos_tc.htb.leaves import Member, SharedClass
 from netqos_tc.htb.rule_classes import RuledPod
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ADDRESS_MAPS, ElementKey, Key
@@ -23,13 +24,24 @@ from netqos_tc.model.specs import ElementSpec, Spec
 class Placement:
     """The workloads by leaf minor, the map elements, and the workloads that have rules.
 
-    `moved_bursts` are the new classes of workloads with a burst that are leaving another leaf.
+    `moved_bursts` are the new classes of workloads with a burst that are leaving another leaf. `shared` has the
+    minor of each shared limit's class.
     """
 
     pods: Mapping[int, DesiredPod]
     elements: Mapping[Key, Spec]
     ruled: tuple[RuledPod, ...] = ()
     moved_bursts: frozenset[int] = frozenset()
+    shared: Mapping[SharedLimit, int] = field(default_factory=dict)
+
+    def member(self, leaf: int, direction: Direction) -> Member:
+        """Return the settings of a workload's leaf, with its place below a shared limit."""
+        pod = self.pods[leaf]
+        member = Member.of(pod, direction)
+        if pod.shared_limit is None:
+            return member
+        shared = SharedClass(self.shared[pod.shared_limit], pod.level, pod.shared_bps(direction))
+        return replace(member, shared=shared)
 
     @property
     def sources(self) -> Mapping[int, tuple[str, ...]]:
@@ -57,7 +69,13 @@ def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved)
     allocator = MinorAllocator(observed, keep=not (desired.complete or desired.is_policy_known))
     has_packet_rates = any(pod.packet_rates.tx is not None for pod in pods.values())
     exits = packet_rates.find_exits(desired, observed.devices) if has_packet_rates else packet_rates.NO_EXITS
-    minors, ruled = rule_classes.assign(desired, pods, allocator, exits)
+    sharing = {
+        limit: members
+        for limit, all_pods in desired.shared_limits.items()
+        if (members := [owner for pod in all_pods if (owner := owner_of(pod.uid)) in pods])
+    }
+    shared = allocator.assign_shared(sharing)
+    minors, ruled = rule_classes.assign(desired, pods, allocator, exits, shared=shared)
     moved = {
         minors[owner]
         for owner, pod in pods.items()
@@ -70,5 +88,6 @@ def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved)
             for key, owner in claims.owners.items()
         },
         ruled=tuple(ruled),
+        shared=shared,
         moved_bursts=frozenset(moved | {pod.classes.tx.group for pod in ruled if pod.leaf in moved}),
     )

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.desired import DesiredPod, DesiredState, SharedLimit
 from netqos.model.health import Finding, warning
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, Level, PerDirection
@@ -97,9 +97,16 @@ class _Request:
 
 
 def assign(
-    desired: DesiredState, claimed: Mapping[str, DesiredPod], allocator: MinorAllocator, exits: Exits
+    desired: DesiredState,
+    claimed: Mapping[str, DesiredPod],
+    allocator: MinorAllocator,
+    exits: Exits,
+    *,
+    shared: Mapping[SharedLimit, int],
 ) -> tuple[Mapping[str, int], list[RuledPod]]:
     """Return the leaf minor of each owner in `claimed`, and the classes and chains of those with rules.
+
+    A workload is below its level, or below the class of its shared limit, whose minor is in `shared`.
 
     In an add-only plan, a workload whose leaf would have to move or whose chain would have to change gets no rule
     classes yet: without a chain that names them, the next plan would not recognise them.
@@ -109,13 +116,16 @@ def assign(
         for owner, pod in claimed.items()
         if _has_rules(pod) or pod.packet_rates != NO_LIMITS
     ]
-    level_minors = {owner: handles.LEVELS[pod.level] for owner, pod in claimed.items()}
+    above = {
+        owner: handles.LEVELS[pod.level] if pod.shared_limit is None else shared[pod.shared_limit]
+        for owner, pod in claimed.items()
+    }
     if not requests:
-        return allocator.assign(level_minors), []
-    grouped = {group_name(one.owner): handles.LEVELS[one.pod.level] for one in requests if one.has_group}
+        return allocator.assign(above), []
+    grouped = {group_name(request.owner): above[request.owner] for request in requests if request.has_group}
     groups = allocator.assign(grouped)
     parents = {one.owner: groups[group_name(one.owner)] for one in requests if one.has_group}
-    leaves = allocator.assign(level_minors | parents)
+    leaves = allocator.assign(above | parents)
     rule_parents = {
         rule_name(one.owner, direction, item): _parent(one, level, parents)
         for one in requests
@@ -123,7 +133,7 @@ def assign(
     }
     minors = allocator.assign(rule_parents, renumber=_replaced(requests, allocator))
     placed = {**groups, **leaves, **minors}
-    desired_parents = {**grouped, **level_minors, **parents, **rule_parents}
+    desired_parents = {**grouped, **above, **parents, **rule_parents}
     ruled = [
         _ruled(one, tuple(placed[name] for name in _names(one)))
         for one in requests

@@ -16,6 +16,7 @@ from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.htb.leaves import (
     LeafFactory,
     Member,
+    SharedClass,
     TreeParameters,
     cached_rule_specs,
     class_spec,
@@ -23,6 +24,7 @@ from netqos_tc.htb.leaves import (
 )
 from netqos_tc.htb.params import Shape
 from netqos_tc.htb.rule_classes import PodClasses
+from netqos_tc.htb.shared_limits import factory_below, shared_class
 from netqos_tc.model import handles
 from netqos_tc.model.handles import kind_on
 from netqos_tc.model.keys import ClassKey, FilterKey, Key, QueueKey, RootKey
@@ -86,13 +88,39 @@ def build_tree(
     else:
         builder.add_local(specs)
     builder.add_unknown(specs)
-    builder.add_members(specs, members)
+    ruled_by_leaf = {pod_classes.leaf: pod_classes for pod_classes in ruled_pods}
+    for shared, sharing in _by_shared_class(members).items():
+        ruled = [ruled_by_leaf[minor] for minor in sharing if minor in ruled_by_leaf]
+        below = factory
+        if shared is not None:
+            below = factory_below(shared, factory, sharing, ruled)
+            specs[ClassKey(parameters.ifindex, shared.minor)] = shared_class(shared, factory, below)
+        _add_members(specs, below, sharing, ruled)
     if any(member.extras.packet_rate for member in members.values()):
         builder.add_drop(specs)
     builder.weigh_downloads(specs)
-    for pod_classes in ruled_pods:
-        specs.update(cached_rule_specs(factory, pod_classes))
     return Tree(specs=specs, adjustable=adjustable if parameters.bands is not None else None)
+
+
+def _by_shared_class(members: Mapping[int, Member]) -> dict[SharedClass | None, dict[int, Member]]:
+    groups: dict[SharedClass | None, dict[int, Member]] = {}
+    for minor, member in members.items():
+        groups.setdefault(member.shared, {})[minor] = member
+    return groups
+
+
+def _add_members(
+    specs: dict[Key, Spec], factory: LeafFactory, members: Mapping[int, Member], ruled: Sequence[PodClasses]
+) -> None:
+    """Add the workloads' leaves, computing each combination of level and limit once, and their rule classes."""
+    computed: dict[Member, tuple[ClassSpec, LeafQueueSpec]] = {}
+    ifindex = factory.parameters.ifindex
+    for minor, member in members.items():
+        if member not in computed:
+            computed[member] = factory.member(member)
+        specs[ClassKey(ifindex, minor)], specs[QueueKey(ifindex, minor)] = computed[member]
+    for pod_classes in ruled:
+        specs.update(cached_rule_specs(factory, pod_classes))
 
 
 class _TreeBuilder:
@@ -164,15 +192,6 @@ class _TreeBuilder:
         unknown = params.leaf_shape(Level.L1, rate_bps, l1_bps, mtu=self._mtu)
         self._put_leaf(specs, handles.UNKNOWN, Level.L1, unknown, prio=self._parameters.prio(Level.L1))
         self._put_queue(specs, handles.UNKNOWN, Level.L1)
-
-    def add_members(self, specs: dict[Key, Spec], members: Mapping[int, Member]) -> None:
-        """Add the workloads' leaves, computing each combination of level and limit once."""
-        computed: dict[Member, tuple[ClassSpec, LeafQueueSpec]] = {}
-        ifindex = self._parameters.ifindex
-        for minor, member in members.items():
-            if member not in computed:
-                computed[member] = self._factory.member(member)
-            specs[ClassKey(ifindex, minor)], specs[QueueKey(ifindex, minor)] = computed[member]
 
     def weigh_downloads(self, specs: dict[Key, Spec]) -> None:
         """Give the host's downloads the host's weight, so that a storage read waits less behind an image pull."""

@@ -143,7 +143,7 @@ class KernelCache:
 
     async def _read_back_trees(self, keys: Collection[Key]) -> None:
         leaves = [
-            key for key in keys if isinstance(key, ClassKey | QueueKey) and handles.is_pod_minor(key.minor)
+            key for key in keys if isinstance(key, ClassKey | QueueKey) and handles.is_allocated(key.minor)
         ]
         if len(leaves) < len(keys) or len(keys) > _MAX_SINGLE_READS:
             self._monitor.take_touched()
@@ -158,7 +158,7 @@ class KernelCache:
             done.add((ifindex, minor))
             found = await self._reader.htb_class(ifindex, minor)
             spec = specs.get(ClassKey(ifindex, minor)) if found is None else found.spec
-            if isinstance(spec, ClassSpec) and handles.is_pod_minor(parent := handles.minor_of(spec.parent)):
+            if isinstance(spec, ClassSpec) and handles.is_allocated(parent := handles.minor_of(spec.parent)):
                 pending |= {(ifindex, parent)} - done
             _store(specs, ClassKey(ifindex, minor), None if found is None else found.spec)
             _store(specs, QueueKey(ifindex, minor), await self._reader.leaf_qdisc(ifindex, minor))

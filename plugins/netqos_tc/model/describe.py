@@ -66,13 +66,15 @@ class Names:
     """Display names of devices and workloads.
 
     `devices` and `pods_by_device` (the workloads reached through a device) are keyed by ifindex. `workloads` labels
-    each class by minor, `pods` names the pod that owns it, and `rules` holds the minors of rule classes.
+    each class by minor, `pods` names the pod that owns it, and `rules` holds the minors of rule classes. `sharing`
+    names the pods below each shared limit's class.
     """
 
     devices: Mapping[int, str] = field(default_factory=dict)
     workloads: Mapping[int, str] = field(default_factory=dict)
     pods: Mapping[int, str] = field(default_factory=dict)
     rules: frozenset[int] = frozenset()
+    sharing: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     pods_by_device: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
 
     def device(self, ifindex: int) -> str:

@@ -63,8 +63,11 @@ LOCAL: Final = 0xE
 """Unlimited leaf beside the total on the IFB, and HTB's default there, for traffic within the node."""
 
 OTHER_NICS: Final = 0xF
-OTHER_NIC_LEAVES: Final = range(0x200, 0x1000)
+OTHER_NIC_LEAVES: Final = range(0x200, 0xC00)
 """An unlimited class beside the total on the IFB, and below it the pods' limits for NICs that are no uplinks."""
+
+SHARED_LIMITS: Final = range(0xC00, 0x1000)
+"""The classes between a level and the pods of one namespace, whose ceilings are the namespace's shared limit."""
 
 CRITICAL_THIN: Final = 0x10C
 """Leaf under L0 for the critical services' thin flows. In `HOST_THIN`, their connections would count as downloads."""
@@ -182,6 +185,11 @@ def major_of(handle: int) -> int:
 def is_pod_minor(minor: int) -> bool:
     """Check whether a minor is in the range allocated to workloads."""
     return FIRST_POD <= minor <= LAST_POD
+
+
+def is_allocated(minor: int) -> bool:
+    """Check whether a minor is in the range of workloads or in that of shared limits."""
+    return is_pod_minor(minor) or minor in SHARED_LIMITS
 
 
 def is_for_other_nics(minor: int) -> bool:

@@ -68,12 +68,13 @@ def unlisted(desired: DesiredState, observed: TcObserved) -> Unlisted | None:
     rules = {minor for one in chains if isinstance(one, RulesSpec) for _item, minor in pod_rules.classes(one)}
     if any(map(pod_rules.has_packet_rate, chains)):
         rules.add(handles.DROP)
-    parents = {
-        handles.minor_of(spec.parent)
-        for key, spec in observed.specs.items()
-        if isinstance(key, ClassKey) and key.minor in leaves and isinstance(spec, ClassSpec)
-    }
-    return Unlisted(elements=frozenset(elements), minors=frozenset(leaves | rules | parents))
+    parents = _parents(leaves, observed)
+    minors = leaves | rules | parents | _parents(parents, observed)
+    return Unlisted(elements=frozenset(elements), minors=frozenset(minors))
+
+
+def _parents(minors: set[int], observed: TcObserved) -> set[int]:
+    return {handles.minor_of(spec.parent) for key, spec in observed.classes.items() if key.minor in minors}
 
 
 def lost_elements(before: EdgeSpec, after: EdgeSpec) -> list[EdgeElement]:

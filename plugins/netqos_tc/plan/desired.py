@@ -24,7 +24,7 @@ from netqos_tc.classifier.arrivals import Arrivals
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import placement, queue_lengths, rule_classes
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.htb.leaves import Member, TreeParameters
+from netqos_tc.htb.leaves import TreeParameters
 from netqos_tc.htb.limits import limited_below_level
 from netqos_tc.htb.placement import Placement
 from netqos_tc.htb.tree import Tree, build_tree
@@ -153,9 +153,20 @@ class Layout:
             self.other_nic_leaves
         )
         ruled = self.placed.ruled
+        shared = {
+            minor: f"shared limit of namespace {limit.namespace}"
+            for limit, minor in self.placed.shared.items()
+        }
+        sharing: dict[int, list[str]] = {}
+        for pod in self.placed.pods.values():
+            if pod.shared_limit is not None:
+                sharing.setdefault(self.placed.shared[pod.shared_limit], []).append(pod.name)
         return Names(
             devices=devices,
-            workloads=leaf_names | {minor: name for one in ruled for minor, name in one.names.items()},
+            sharing={minor: tuple(names) for minor, names in sharing.items()},
+            workloads=leaf_names
+            | shared
+            | {minor: name for one in ruled for minor, name in one.names.items()},
             pods=leaf_names | {minor: one.pod.name for one in ruled for minor in one.names},
             rules=frozenset(minor for one in ruled for minor in one.rules),
             pods_by_device=self.pods_by_device,
@@ -351,7 +362,7 @@ def _specs(
 def _egress_trees(
     parameters: Iterable[TreeParameters], placed: Placement, observed: TcObserved
 ) -> dict[int, Tree]:
-    members = {minor: Member.of(pod, Direction.TX) for minor, pod in placed.pods.items()}
+    members = {minor: placed.member(minor, Direction.TX) for minor in placed.pods}
     ruled_pods = [one.classes.tx for one in placed.ruled]
     return {
         one.ifindex: build_tree(one, members, observed.classes_on(one.ifindex), ruled_pods)

@@ -182,7 +182,7 @@ def _is_pod_device(device: int, uplinks: frozenset[int], observed: TcObserved) -
 
 def _host_members(desired: DesiredState, placed: Placement) -> dict[int, Member]:
     members = {
-        minor: Member.of(pod, Direction.RX)
+        minor: placed.member(minor, Direction.RX)
         for minor, pod in placed.pods.items()
         if host_ingress.is_shaped(pod, desired)
     }

@@ -132,7 +132,7 @@ def is_foreign(key: Key, spec: Spec) -> bool:
             is_optional = ifindex == handles.IFB_INDEX and (
                 minor in handles.DOWNLOADS.values() or handles.is_for_other_nics(minor)
             )
-            return not (minor in handles.kind_on(ifindex).fixed or handles.is_pod_minor(minor) or is_optional)
+            return not (minor in handles.kind_on(ifindex).fixed or handles.is_allocated(minor) or is_optional)
         case FilterKey(), FilterSpec():
             return not _is_managed_position(key) or spec.kind != "u32" or spec.more > 0 or bool(spec.tables)
         case _:

@@ -128,9 +128,9 @@ def _device(ifindex: int, names: Names) -> str:
 
 def _workloads(minors: Sequence[int], names: Names) -> tuple[str, ...]:
     downloads = [DOWNLOADS_SUBJECT for one in minors if one in handles.DOWNLOADS.values()]
-    return tuple(
-        dict.fromkeys([*(f"pod {names.pods[one]}" for one in minors if one in names.pods), *downloads])
-    )
+    pods = [names.pods[minor] for minor in minors if minor in names.pods]
+    pods += [name for minor in minors for name in names.sharing.get(minor, ())]
+    return tuple(dict.fromkeys([*(f"pod {name}" for name in pods), *downloads]))
 
 
 def is_vital(key: Key, before: Spec | None, after: Spec | None) -> bool:

@@ -18,7 +18,7 @@ from netqos.linux.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction, Level
-from netqos_tc.htb.leaves import Member, TreeParameters
+from netqos_tc.htb.leaves import TreeParameters
 from netqos_tc.htb.placement import Placement
 from netqos_tc.htb.queue_lengths import LONG_QUEUE_MS, OVERLOAD_QUEUES_MS
 from netqos_tc.htb.rule_classes import chains_of
@@ -221,7 +221,7 @@ def build(  # noqa: PLR0913 - the earlier parts of the layout, and the kernel's 
     )
     destinations = placed.destinations
     members = {
-        minor: Member.of(pod, Direction.RX) for minor, pod in placed.pods.items() if minor in destinations
+        minor: placed.member(minor, Direction.RX) for minor in placed.pods if minor in destinations
     } | dict(edge.members)
     ruled = [one for one in placed.ruled if one.leaf in members]
     ruled_pods = [one.classes.rx for one in ruled]

@@ -41,15 +41,15 @@ _RANKS: Final[Mapping[type[Key], int]] = {
     TableKey: -1,
     LinkKey: -1,
     RootKey: 0,
-    QueueKey: 5,
-    FilterKey: 5,
-    SetKey: 6,
-    RulesKey: 7,
-    ElementKey: 8,
-    RedirectKey: 9,
-    EdgeKey: 9,
-    ProgramKey: 10,
-    LimiterKey: 10,
+    QueueKey: 6,
+    FilterKey: 6,
+    SetKey: 7,
+    RulesKey: 8,
+    ElementKey: 9,
+    RedirectKey: 10,
+    EdgeKey: 10,
+    ProgramKey: 11,
+    LimiterKey: 11,
 }
 """The creation order: the table and the IFB first, elements after their leaves, and the objects on hooks last."""
 
@@ -214,8 +214,10 @@ def _rank(edit: Edit) -> int:
         return _RANKS[type(edit.key)]
     if edit.key.minor in handles.INNER:
         return 1 if edit.key.minor == handles.TOTAL else 2
+    if edit.key.minor in handles.SHARED_LIMITS:
+        return 3
     spec = edit.before if edit.after is None else edit.after
-    return 3 if isinstance(spec, ClassSpec) and spec.prio is None else 4
+    return 4 if isinstance(spec, ClassSpec) and spec.prio is None else 5
 
 
 def _widens(edit: Edit) -> bool:

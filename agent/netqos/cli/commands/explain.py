@@ -97,11 +97,24 @@ def _show_inputs(screen: Screen, answer: Json) -> None:
         text = f"{rate(limit['bps'])} from {limit['source']}{caveat}" if limit["bps"] else "none"
         _section(screen, f"{direction} limit {text}")
         screen.table(CHOICES, [_choice(one) for one in answer["choices"][direction]], indent=2)
+        if limit["shared_bps"]:
+            _show_shared_limit(screen, pod, direction)
     for extra in answer["extras"]:
         unit = "bytes" if extra["what"] == "burst" else "packets/s"
         text = f"{short(extra['value'])} {unit} from {extra['source']}" if extra["value"] else "none"
         _section(screen, f"{extra['direction']} {extra['what']} {text}")
         screen.table(CHOICES, [_choice(choice) for choice in extra["choices"]], indent=2)
+
+
+def _show_shared_limit(screen: Screen, pod: Json, direction: str) -> None:
+    limit = pod["limits"][direction]
+    _section(screen, f"{direction} shared limit {rate(limit['shared_bps'])} from policy.namespaces")
+    held = limit["shared_throttled_share"]
+    screen.prose(
+        f"  for all {pod['level']} pods of namespace {pod['namespace']} on this node",
+        Span(f"; it held this pod back for {held:.0%} of the last minute" if held else "", "warn"),
+        hang=2,
+    )
 
 
 def _tables(screen: Screen, answer: Json) -> None:

@@ -253,6 +253,7 @@ def _throttling(pod: Json) -> Json:
         key: {
             "share": pod["limits"][word]["throttled_share"],
             "waiting_share": pod["limits"][word]["waiting_share"],
+            "shared_share": pod["limits"][word]["shared_throttled_share"],
             "drops": sum(one["drops"] for one in pod["counters"] or () if one["direction"] == key),
         }
         for word, key in (("egress", "tx"), ("ingress", "rx"))

@@ -44,11 +44,12 @@ def _lines(observation: Json, directions: Json) -> Iterator[tuple[str, Span | st
         for key, link in observation["links"].items()
     ):
         yield "", Span(NEVER_FULL_NOTE, "dim")
-    pods = observation["above_limit"]
-    texts = [_above_limit(entry) for entry in pods[:MAX_PODS]] or ["no pod"]
-    if len(pods) > MAX_PODS:
-        texts.append(f"and {len(pods) - MAX_PODS} more, which the JSON output lists")
-    for number, text in enumerate(texts):
+    pods = [_above_limit(entry["pod"], entry) for entry in observation["above_limit"]]
+    namespaces = [
+        _above_limit(f"namespace {entry['namespace']} in {entry['level']},", entry)
+        for entry in observation["above_shared_limit"]
+    ]
+    for number, text in enumerate([*_first(namespaces), *_first(pods)] or ["no pod"]):
         yield "" if number else "above limit", text
     unmeasured = [
         f"the pods' {DIRECTION_NAMES[key]}, which a program delivers past their devices"
@@ -81,6 +82,11 @@ def _at_baseline(link: Json) -> str:
     return "" if link["baseline_s"] is None else f"at the baseline for {span(link['baseline_s'])}"
 
 
-def _above_limit(entry: Json) -> str:
+def _first(texts: list[str]) -> list[str]:
+    rest = f"and {len(texts) - MAX_PODS} more, which the JSON output lists"
+    return texts if len(texts) <= MAX_PODS else [*texts[:MAX_PODS], rest]
+
+
+def _above_limit(name: str, entry: Json) -> str:
     rates = f"up to {short(entry['peak_bps'])} against {short(entry['limit_bps'])}"
-    return f"{entry['pod']} {entry['direction']}: {rates}, for {span(entry['above_s'])}"
+    return f"{name} {entry['direction']}: {rates}, for {span(entry['above_s'])}"

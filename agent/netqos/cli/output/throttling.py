@@ -34,14 +34,16 @@ def measures_throttling(pods: Iterable[Json]) -> bool:
 
 
 def held_share(limit: Json) -> float | None:
-    """Return the share of the last minute in which a pod's own limits held it back: for whole seconds, or in bursts."""
-    shares = (limit["throttled_share"], limit["waiting_share"])
+    """Return the share of the last minute in which a pod's own or shared limits held it back, also in bursts."""
+    shares = (limit["throttled_share"], limit["waiting_share"], limit["shared_throttled_share"])
     return max((share for share in shares if share is not None), default=None)
 
 
-def throttled_cell(egress: float | None, ingress: float | None) -> Span:
-    """Format the larger of a pod's throttled shares with its direction: `85% out`."""
-    if egress is None and ingress is None:
+def throttled_cell(egress: Json, ingress: Json) -> Span:
+    """Format the larger throttled share of a pod's two limits with its direction: `85% out`, or `85% in, shared`."""
+    if held_share(egress) is None and held_share(ingress) is None:
         return Span("-", "dim")
-    share, word = max((egress or 0, "out"), (ingress or 0, "in"))
-    return Span(f"{math.ceil(round(100 * share, 1))}% {word}", "warn") if share else Span("0%")
+    limit, direction = max((egress, "out"), (ingress, "in"), key=lambda side: held_share(side[0]) or 0)
+    share = held_share(limit)
+    cause = ", shared" if share == limit["shared_throttled_share"] else ""
+    return Span(f"{math.ceil(round(100 * share, 1))}% {direction}{cause}", "warn") if share else Span("0%")

@@ -273,7 +273,7 @@ def _pod(pod: Json, rates: dict[str, float | None], format_limit: Callable[[Json
         format_limit(pod["limits"]["egress"]),
         short(rates["rx"]),
         format_limit(pod["limits"]["ingress"]),
-        throttled_cell(*(held_share(pod["limits"][side]) for side in ("egress", "ingress"))),
+        throttled_cell(pod["limits"]["egress"], pod["limits"]["ingress"]),
         Span(str(drops), "warn" if drops else ""),
         size(backlog),
     ]

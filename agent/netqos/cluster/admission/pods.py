@@ -16,7 +16,7 @@ from netqos.cluster.model.keys import KUBELET_ANNOTATIONS, PROTECTED_TAINT
 from netqos.cluster.model.kinds import ProjectSpec
 from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields
 from netqos.cluster.model.selectors import Taint, Toleration, tolerations_of
-from netqos.engine.pods.level import ANNOTATION, LABEL, SYSTEM_POD
+from netqos.engine.pods.level import ANNOTATION, LABEL, NAMESPACE_DEFAULT, SYSTEM_POD
 from netqos.engine.pods.resolve import ResolvedPod
 from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CONFIG
 from netqos.model.health import Severity
@@ -155,6 +155,8 @@ def _levels_used(pod: ResolvedPod) -> Iterator[tuple[Level, str, str, object]]:
         yield pod.level.level, f"{source} selects", annotate, None
     elif source == SYSTEM_POD:
         yield pod.level.level, "a static or system-critical pod has", annotate, None
+    elif source == NAMESPACE_DEFAULT:
+        yield pod.level.level, "the namespace's defaultLevel in policy.namespaces selects", annotate, None
     else:
         qos = "" if pod.facts.kubernetes_qos is None else f"{pod.facts.kubernetes_qos.value} "
         yield pod.level.level, f"a {qos}pod that sets no level has", annotate, None

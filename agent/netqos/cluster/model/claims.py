@@ -10,6 +10,7 @@ from netqos.cluster.model.documents import dig, mapping, text
 from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults
 from netqos.engine.pods.level import KUBERNETES_CLASS
+from netqos.engine.pods.namespace_policy import permissions_in
 from netqos.engine.pods.resolve import PodContext, ResolvedPod, resolve_pod
 from netqos.koordinator.annotations import (
     CNI_ANNOTATIONS,
@@ -39,7 +40,8 @@ class Claim:
     `minimum_bps` holds only the minimums that `policy.namespaces` allows, and at most the limit, as on a node.
     `class_minimums` repeats those of rules that have a `qos-class`, and `rule_levels` lists all such classes.
     `is_cni_limit` marks a limit that a node may leave to its CNI. `has_class_level` is set if the Kubernetes QoS
-    class chose the level. No quota counts `burst_bytes`.
+    class chose the level. No quota counts `burst_bytes`. The agent ignores a project's default level unless it is
+    among the namespace's `allowed_levels`.
     """
 
     level: Level = Level.L1
@@ -54,6 +56,7 @@ class Claim:
     sets_level: bool = False
     sets_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
     host_network: bool = False
+    allowed_levels: frozenset[Level] = frozenset(Level)
 
     def levels(self, direction: Direction) -> set[Level]:
         """Return every level that the pod's traffic can reach. That of a hostNetwork pod can count as the node's."""
@@ -91,9 +94,10 @@ class Claim:
             tx=self.limit_bps.tx if self.sets_limit.tx else defaults.egress or 0,
             rx=self.limit_bps.rx if self.sets_limit.rx else defaults.ingress or 0,
         )
+        default_level = defaults.level if defaults.level in self.allowed_levels else None
         return replace(
             self,
-            level=self.level if self.sets_level or defaults.level is None else defaults.level,
+            level=self.level if self.sets_level or default_level is None else default_level,
             limit_bps=limits,
             minimum_bps=_within(self.minimum_bps, limits),
             group=self.group or defaults.group or "",
@@ -171,6 +175,7 @@ def _claim(inputs: _Inputs) -> Claim:
         sets_level=NET_QOS_CLASS in facts.annotations or QOS_CLASS in facts.labels,
         sets_limit=parsed.limits.map(bool),
         host_network=facts.host_network,
+        allowed_levels=permissions_in(settings, facts.namespace).rule.levels,
     )
 
 

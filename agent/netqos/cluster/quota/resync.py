@@ -16,6 +16,7 @@ from netqos.cluster.ledgers.writer import LedgerRef
 from netqos.cluster.model.records import Node
 from netqos.cluster.model.resources import DAEMON_SETS, HPAS, NAMESPACES, PODS, PROJECTS, QUOTAS
 from netqos.cluster.quota.charges import ALL, Charge, share
+from netqos.cluster.quota.default_levels import report_ungranted_defaults
 from netqos.cluster.quota.ledger_resync import PERIOD_S, LedgerResync, set_conditions
 from netqos.cluster.quota.names import settle_name
 from netqos.cluster.quota.owner_tree import OwnerTree
@@ -154,6 +155,7 @@ class QuotaResync:
         for quota in view.quotas.values():
             edits[quota_ledger(context, quota.name)] = functools.partial(self._edit_quota, quota.name)
         self._publish()
+        report_ungranted_defaults(context)
         return min(await self._resync.store(edits), max(0.0, self.census.next_change_s() - time.time()))
 
     def _edit_project(self, name: str, ledger: Ledger) -> None:

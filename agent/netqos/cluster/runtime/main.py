@@ -46,7 +46,7 @@ def _dispatch(argv: Sequence[str]) -> int:
         return command.main(argv)
     options = parse_flags(argv)
     options = replace(options, kubeconfig=find_kubeconfig(options.kubeconfig))
-    settings = load_settings(options.config)
+    settings = replace(load_settings(options.config), own_namespace=options.namespace)
     import uvloop  # noqa: PLC0415 needs the extra; --help does not
 
     from netqos.cluster.runtime.replica import run_replica  # noqa: PLC0415 needs the extra; --help does not

@@ -45,7 +45,7 @@ def desired_uplinks(node: NodeFacts, totals: Totals) -> tuple[tuple[DesiredUplin
 
 def per_uplink_limit_findings(state: DesiredState) -> Iterator[Finding]:
     """Report that egress limits apply per uplink if there are several."""
-    limited = sum(pod.limits_bps.tx is not None for pod in state.pods)
+    limited = sum(bool(pod.limits_bps.tx or pod.shared_bps(Direction.TX)) for pod in state.pods)
     if limited and len(state.uplinks) > 1:
         yield info(
             "limits-by-uplink",

@@ -118,6 +118,7 @@ def _desired(pod: ResolvedPod, claimed: AssignedAddresses, rules: Rules) -> Desi
         packet_rates=pod.packet_rates.map(lambda rate: rate.value),
         burst_bytes=pod.bursts.map(lambda burst: burst.value),
         is_starting=facts.is_starting,
+        shared_limit=pod.shared_limit,
     )
 
 
@@ -137,5 +138,6 @@ def _view(pod: ResolvedPod, claimed: AssignedAddresses) -> PodView:
         owner=facts.owner,
         packet_rates=pod.packet_rates,
         bursts=pod.bursts,
+        shared_limit=pod.shared_limit,
         findings=limit_findings((*pod.findings, *claimed.findings)),
     )

@@ -6,10 +6,11 @@ The first valid input wins:
 2. the annotation `koordinator.sh/net-qos-class`
 3. the label `koordinator.sh/qosClass`, mapped by `classes` in the configuration
 4. L0 for a static or system-critical pod in a system namespace
-5. the Kubernetes QoS class: L2 for BestEffort, otherwise L1
-6. L1
+5. the namespace's `defaultLevel` in `policy.namespaces`
+6. the Kubernetes QoS class: L2 for BestEffort, otherwise L1
+7. L1
 
-A workload of the configuration file has its `level` key in place of 2 to 5. An invalid value, or a level that
+A workload of the configuration file has its `level` key in place of 2 to 6. An invalid value, or a level that
 `policy.namespaces` forbids, is reported and skipped.
 """
 
@@ -29,6 +30,7 @@ from netqos.model.levels import Level
 OVERRIDE, WORKLOAD = "override", "workload"
 ANNOTATION, LABEL = f"annotation {NET_QOS_CLASS}", f"label {QOS_CLASS}"
 SYSTEM_POD, KUBERNETES_CLASS, DEFAULT = "system pod", "kubernetes class", "default"
+NAMESPACE_DEFAULT = "namespace default"
 
 DEFAULT_LEVEL = Level.L1
 """The level of traffic that no input classifies. L0 is never a default."""
@@ -73,7 +75,7 @@ def choose_level(
     """
     requested = {candidate.source: _candidate_input(candidate, access) for candidate in candidates}
     own = (
-        _pod_inputs(facts, requested, is_system=is_system)
+        _pod_inputs(facts, requested, access.rule.default_level, is_system=is_system)
         if facts.namespace
         else _workload_inputs(facts, access)
     )
@@ -99,11 +101,13 @@ def _override_input(override: Override | None) -> LevelInput:
 
 
 def _pod_inputs(
-    facts: PodFacts, requested: Mapping[str, LevelInput], *, is_system: bool
+    facts: PodFacts, requested: Mapping[str, LevelInput], default: Level | None, *, is_system: bool
 ) -> Iterator[LevelInput]:
     yield requested.get(ANNOTATION, absent(ANNOTATION))
     yield requested.get(LABEL, absent(LABEL))
     yield _SYSTEM_INPUT if is_system else absent(SYSTEM_POD)
+    if default is not None:
+        yield RankedInput(source=NAMESPACE_DEFAULT, value=default.name.lower(), result=default)
     yield _DEFAULT_INPUT if facts.kubernetes_qos is None else _CLASS_INPUTS[facts.kubernetes_qos]
 
 

@@ -8,10 +8,11 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 
 from netqos.model.health import Finding, warning
-from netqos.model.inputs import NamespaceRule
+from netqos.model.inputs import NO_SHARED_LIMITS, NamespaceRule
 from netqos.model.levels import Level
 from netqos.model.rules import Rule
 from netqos.model.texts import join_alternatives
+from netqos.settings.values import DEFAULT_NAMESPACE, Settings
 
 NOT_ALLOWED = "not-allowed"
 DSCP_FOR_ALL = ((0, 39),)
@@ -42,19 +43,29 @@ class Permissions:
 
 @lru_cache(maxsize=1024)
 def permissions_of(
-    name: str, rules: tuple[NamespaceRule, ...] | None, system_namespaces: tuple[str, ...]
+    name: str,
+    rules: tuple[NamespaceRule, ...] | None,
+    system_namespaces: tuple[str, ...],
+    own_namespace: str = DEFAULT_NAMESPACE,
 ) -> Permissions:
     """Return the permissions from the first rule that matches `name`, or the default.
 
     The default allows every level everywhere, but minimums and DSCP values of 40 and above only in system namespaces.
+    These and netqos's own namespace get a default level and shared limits only from a rule that spells out their name.
     """
-    place = f"namespace {name}"
+    place, is_system = f"namespace {name}", name in system_namespaces
     for rule in rules or ():
         if any(fnmatchcase(name, glob) for glob in rule.match):
-            return Permissions(place=place, rule=rule)
-    is_system = name in system_namespaces
+            is_spared = (is_system or name == own_namespace) and name not in rule.match
+            spared = replace(rule, default_level=None, shared_limits=NO_SHARED_LIMITS)
+            return Permissions(place=place, rule=spared if is_spared else rule)
     dscp = DSCP_FOR_SYSTEM if is_system else DSCP_FOR_ALL
     return Permissions(place=place, rule=NamespaceRule(match=(name,), minimum=is_system, dscp=dscp))
+
+
+def permissions_in(settings: Settings, name: str) -> Permissions:
+    """Return the permissions of a namespace or workload under these settings."""
+    return permissions_of(name, settings.namespaces, settings.system_namespaces, settings.own_namespace)
 
 
 def allowed_rules(

@@ -9,7 +9,8 @@ from netqos.engine.pods.cni import is_trusted
 from netqos.engine.pods.extras import ExtrasResolver
 from netqos.engine.pods.level import ChosenLevel, choose_level
 from netqos.engine.pods.limits import ChosenLimit, Delegation, choose_limit
-from netqos.engine.pods.namespace_policy import Permissions, allowed_rules, permissions_of
+from netqos.engine.pods.namespace_policy import Permissions, allowed_rules, permissions_in
+from netqos.engine.pods.shared_limits import has_shared_limit, kept_in_level, shared_limit
 from netqos.koordinator.annotations import (
     BANDWIDTHS,
     CNI_ANNOTATIONS,
@@ -21,6 +22,7 @@ from netqos.koordinator.annotations import (
     parse_annotations,
 )
 from netqos.model.composed import AppliedExtra, LastGood
+from netqos.model.desired import SharedLimit
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
 from netqos.model.inputs import (
@@ -64,6 +66,11 @@ class PodContext:
     held: CniLimiters = NO_CNI_LIMITERS
     has_levels: bool = False
 
+    @property
+    def level_total_bps(self) -> PerDirection[int | None]:
+        """The total of each direction that has levels."""
+        return self.total_bps if self.has_levels else NO_LIMITS
+
     def held_of(self, facts: PodFacts) -> PerDirection[CniLimiter]:
         """Return the CNI limiters that enforce a pod's limits; none if `kubernetes.doubleLimits` is set."""
         return NO_CNI_LIMITER if self.settings.kubernetes.double_limits else self.held.of(facts.addresses)
@@ -82,19 +89,32 @@ class ResolvedPod:
     bursts: PerDirection[AppliedExtra]
     accepted_extras: Mapping[str, int]
     findings: tuple[Finding, ...]
+    shared_limit: SharedLimit | None = None
 
 
 def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     """Parse a pod's label and annotations, and choose its level, limits and rules."""
     settings, override = context.settings, context.overrides.get(facts.uid)
     parsed = _parse(facts, settings)
-    access = permissions_of(facts.namespace or facts.name, settings.namespaces, settings.system_namespaces)
+    access = permissions_in(settings, facts.namespace or facts.name)
     level = choose_level(
         facts, parsed.levels, access, override=override, is_system=_is_system(facts, settings)
     )
     limits = _limits(facts, parsed, context, override, may_burst=access.rule.burst)
     accepted = _accepted_rules(facts, parsed, context.last_good.rules.get(facts.uid, NO_RULES))
     rules, rule_findings = _allowed(facts, accepted, access) if accepted != NO_RULES else (NO_RULES, ())
+    # A workload of the configuration file has no namespace, and so no shared limit.
+    shared_totals = context.level_total_bps if facts.namespace else NO_LIMITS
+    is_shared = _DIRECTIONS.map(
+        lambda direction: shared_totals[direction] is not None and has_shared_limit(access.rule, direction)
+    )
+    rule_findings += tuple(_ignored_rule_levels(facts, rules, limits, is_shared))
+    if rules != NO_RULES:
+        tx, rx = (
+            kept_in_level(rules[direction], level.level) if is_shared[direction] else rules[direction]
+            for direction in Direction
+        )
+        rules = PerDirection(tx=tx, rx=rx)
     extras = ExtrasResolver(facts, context.last_good.extras.get(facts.uid, {}))
     level_rates = settings.pod_packet_rates[level.level] if context.has_levels else NO_LIMITS
     packet_rates = _DIRECTIONS.map(
@@ -118,8 +138,8 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
             *limits.rx.findings,
             *extras.findings,
             *rule_findings,
-            *_ignored_rule_levels(facts, rules, limits),
         ),
+        shared_limit=shared_limit(facts.namespace, level.level, access.rule, shared_totals),
     )
 
 
@@ -192,16 +212,17 @@ def _rules_source(facts: PodFacts, direction: Direction) -> str:
 
 
 def _ignored_rule_levels(
-    facts: PodFacts, rules: Rules, limits: PerDirection[ChosenLimit]
+    facts: PodFacts, rules: Rules, limits: PerDirection[ChosenLimit], is_shared: PerDirection[bool]
 ) -> Iterator[Finding]:
     """Report rule levels on a limited pod. HTB cannot apply one limit across two parents, so they are ignored."""
     for direction in Direction:
-        if limits[direction].applied.bps is None or all(rule.level is None for rule in rules[direction]):
+        has_own = limits[direction].applied.bps is not None
+        if not (has_own or is_shared[direction]) or all(rule.level is None for rule in rules[direction]):
             continue
-        word = direction.pod_word
+        limit = f"{'the pod has an' if has_own else 'its namespace has a shared'} {direction.pod_word} limit"
         yield warning(
             Code.NOT_ENFORCED.value,
             facts.subject,
-            f"{_rules_source(facts, direction)}: a rule's qos-class is not enforced, since the pod has an {word} limit",
+            f"{_rules_source(facts, direction)}: a rule's qos-class is not enforced, since {limit}",
             hint="remove the limit or the qos-class",
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from netqos.engine import bystanders
 from netqos.engine.bystanders import Bystanders, Receiver
+from netqos.engine.shared_use import held_pods
 from netqos.model.desired import DesiredState
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
@@ -57,6 +58,9 @@ class BystanderMonitor(Monitor):
             return
         receivers = _receivers(last, reading, desired)
         bulk = bystanders.bulk_receivers(receivers, bands) if is_contended else set()
+        if is_contended:
+            rates_bps = {(uid, Direction.RX): pod.rate_bps for uid, pod in receivers.items()}
+            bulk |= {uid for uid, _direction in held_pods(desired, rates_bps)}
         if bulk:
             self.job_pods = bystanders.count_job_pods(receivers)
         self._state = bystanders.step(self._state, reading.at_s, active=receivers.keys(), bulk=bulk)

@@ -17,6 +17,7 @@ from netqos.runtime.monitors.host_downloads import DownloadsMonitor
 from netqos.runtime.monitors.observer import Observer
 from netqos.runtime.monitors.overload import OverloadMonitor
 from netqos.runtime.monitors.peaks import PeakMonitor
+from netqos.runtime.monitors.shared_limits import SharedLimitMonitor
 from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.monitors.throttling import ThrottleMonitor
 from netqos.runtime.monitors.tunnel_carriers import TunnelCarrierMonitor
@@ -46,6 +47,7 @@ class Monitors:
         self.observer = self._add("observer", Observer(rates))
         self._add("overload", OverloadMonitor(lambda: bystanders.job_pods))
         self.peaks = self._add("peaks", PeakMonitor())
+        self.shared_limits = self._add("namespaces", SharedLimitMonitor())
         self.sustained = self._add("sustained", SustainedMonitor())
         self.throttling = self._add("throttling", ThrottleMonitor())
         self._add("tunnels", TunnelCarrierMonitor())

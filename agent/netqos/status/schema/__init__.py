@@ -61,7 +61,12 @@ from netqos.status.schema.node import (
     StatusWire,
     UplinkWire,
 )
-from netqos.status.schema.observation import AboveLimitWire, FullLinkWire, ObservationWire
+from netqos.status.schema.observation import (
+    AboveLimitWire,
+    AboveSharedLimitWire,
+    FullLinkWire,
+    ObservationWire,
+)
 from netqos.status.schema.pods import (
     ChoiceWire,
     CounterWire,
@@ -82,6 +87,7 @@ __all__ = [
     "SCOPE",
     "SCOPE_WITHIN_NODE",
     "AboveLimitWire",
+    "AboveSharedLimitWire",
     "BackendPlanWire",
     "BackendWire",
     "CeilingWire",

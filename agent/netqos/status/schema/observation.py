@@ -33,16 +33,30 @@ class AboveLimitWire:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AboveSharedLimitWire:
+    """A namespace whose pods in one level were above their shared limit for `above_s` seconds, at up to `peak_bps`."""
+
+    namespace: str
+    level: LevelName
+    direction: PodDirection
+    limit_bps: int
+    peak_bps: int
+    above_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ObservationWire:
     """What enforcement would have changed in the `observed_s` seconds since the agent began to observe.
 
-    `backends` are those that would run. `above_limit` has the longest time first. `unmeasured_pods` counts the pods
-    and workloads without a device of their own, and `scope` describes what the devices' counters cover.
+    `backends` are those that would run. `above_limit` and `above_shared_limit` have the longest time first.
+    `unmeasured_pods` counts the pods and workloads without a device of their own, and `scope` describes what the
+    devices' counters cover.
     """
 
     observed_s: float
     backends: list[str]
     links: dict[NodeDirection, FullLinkWire]
     above_limit: list[AboveLimitWire]
+    above_shared_limit: list[AboveSharedLimitWire]
     unmeasured_pods: int
     scope: str

@@ -19,6 +19,8 @@ class LimitWire:
     `waiting_share` estimates the share in which packets waited for the limit or the packet rate, which also covers
     short bursts; null without either, and while the agent observes.
     `packet_rate` is the pod's limit in packets per second, and `burst_bytes` its burst.
+    `shared_bps` is the limit that the pod shares with its namespace's other pods in its level, and
+    `shared_throttled_share` the share of the last minute in which that held it back; null while the agent observes.
     """
 
     bps: int | None
@@ -30,6 +32,8 @@ class LimitWire:
     packet_rate_enforced: bool = False
     burst_bytes: int | None = None
     waiting_share: float | None = None
+    shared_bps: int | None = None
+    shared_throttled_share: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

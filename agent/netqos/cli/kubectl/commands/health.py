@@ -174,7 +174,8 @@ def _show_observations(screen: Screen, answer: Json, observing: int) -> None:
     def impact(node: str) -> tuple[bool, int, float, str]:
         found = observations[node]
         full_s = sum(link["full_s"] or 0 for link in found["links"].values())
-        return bool(found["backends"]), -len(found["above_limit"]), -full_s, node
+        above = len(found["above_limit"]) + len(found["above_shared_limit"])
+        return bool(found["backends"]), -above, -full_s, node
 
     shown = sorted(observations, key=impact)[:MAX_NAMED]
     for node in shown:

@@ -33,7 +33,7 @@ def _add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--node", type=node_name, help="only pods on this node")
     parser.add_argument("-l", "--selector", default="", help="only pods with these labels")
     parser.add_argument(
-        "--throttled", action="store_true", help="only pods that their limit held back in the last minute"
+        "--throttled", action="store_true", help="only pods that a limit held back in the last minute"
     )
     parser.add_argument(
         "--sort-by",
@@ -123,6 +123,8 @@ def _row(pod: Json, known: Json, frame: Json) -> Json:
             "packet_rate_enforced": known["limits"][word].get("packet_rate_enforced", False),
             "throttled_share": known["limits"][word]["throttled_share"],
             "waiting_share": known["limits"][word]["waiting_share"],
+            "shared_limit_bps": known["limits"][word]["shared_bps"],
+            "shared_throttled_share": known["limits"][word]["shared_throttled_share"],
             "dropped_packets": dig(frame, "throttling", known["uid"], key, "drops"),
         }
         for word, key in (("egress", "tx"), ("ingress", "rx"))
@@ -148,7 +150,7 @@ def _show(_: Screen, answer: Json, *, session: Session, state: str) -> None:
             cells += [short(rate), short(limit) + ("" if is_enforced else " !") if limit else "-"]
         cells += [pod["node"]] if session.is_wide else []
         dropped = _figures(pod).dropped
-        cells.append(throttled_cell(held_share(pod["egress"]), held_share(pod["ingress"])))
+        cells.append(throttled_cell(pod["egress"], pod["ingress"]))
         cells.append("-" if dropped is None else str(dropped))
         rows.append(cells)
     observing = {pod["node"] for pod in answer["pods"] if pod["mode"] == "observe"}

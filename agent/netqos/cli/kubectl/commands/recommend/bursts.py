@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from netqos.cli.kubectl.commands.recommend.suggestion import ABOVE_PEAK, Suggestion, round_up
 from netqos.cli.kubectl.commands.recommend.usage import Use
-from netqos.engine.pods.namespace_policy import permissions_of
+from netqos.engine.pods.namespace_policy import permissions_in
 from netqos.model.quantities import MIN_BURST_BYTES, bytes_per_s, format_bandwidth
 from netqos.settings.values import Settings
 
@@ -13,7 +13,7 @@ _COST = "so the traffic of a peak second can take {ms} ms under the suggested li
 
 def obstacle(settings: Settings, namespace: str) -> str:
     """Return the reason why a burst would have no effect in a namespace, or an empty string."""
-    if not permissions_of(namespace, settings.namespaces, settings.system_namespaces).rule.burst:
+    if not permissions_in(settings, namespace).rule.burst:
         return "policy.namespaces forbids bursts"
     return "the terway backend enforces no bursts" if settings.backends == ("terway",) else ""
 
