@@ -60,6 +60,7 @@ class TerwayBackend(FileSet):
             available=has_net_cls,
             enforces=frozenset(Direction),
             lends=False,
+            can_clean_up=True,
             findings=() if has_net_cls else (findings.NO_NET_CLS,),
         )
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import shutil
 import time
 
 import pytest
@@ -50,6 +51,13 @@ def problems(daemon, code):
         for found in findings_of(daemon.client.get("/v1/status"))
         if found["code"] == code
     }
+
+
+def other_agents(rig, daemon):
+    doctor = daemons.netqosctl(daemon, ["doctor", "--json", "--config", str(daemon.paths.config)])
+    checks = json.loads(rig.node.run(doctor, check=False).stdout)["checks"]
+    (found,) = (check for check in checks if check["name"] == "other agents")
+    return found
 
 
 def escaped_limits(daemon):
@@ -106,10 +114,39 @@ def test_a_filter_that_outlives_terway_qos_is_named_with_the_command_that_delete
             pass
         with daemons.running(rig, daemons.document(rig, {"web": Level.L1})) as daemon:
             finding = problems(daemon, "class-set-by-others")[rig.uplink]
-            doctor = daemons.netqosctl(daemon, ["doctor", "--json", "--config", str(daemon.paths.config)])
-            checks = json.loads(rig.node.run(doctor, check=False).stdout)["checks"]
-            (others,) = (check for check in checks if check["name"] == "other agents")
+            others = other_agents(rig, daemon)
             assert "terway_qos" in finding["message"]
             assert (others["verdict"], others["hint"]) == ("warn", finding["hint"])
             rig.node.run(["sh", "-c", finding["hint"].split("`")[-2]])
             wait_until(lambda: not problems(daemon, "class-set-by-others"))
+
+
+@pytest.mark.kernel("htb", "ifb")
+def test_the_wait_for_terway_qos_after_a_switch_delays_no_change():
+    with node() as (rig, daemon):
+        document = json.loads(daemon.paths.config.read_text()) | {"backends": ["tc"]}
+        daemon.configure(document)
+        wait_until(lambda: "terway" not in daemon.client.get("/v1/status")["backends"])
+        document["workloads"][-1]["limits"] = {"egress": "7M"}
+        daemon.configure(document)
+        wait_until(lambda: "ceil 7Mbit" in rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout)
+        assert (rig.folder / "qos" / "global_bps_config").exists()
+        wait_until(lambda: not (rig.folder / "qos" / "global_bps_config").exists())
+
+
+@pytest.mark.kernel("htb", "ifb")
+def test_terway_is_removed_after_a_move_to_cgroup_v2():
+    with node() as (rig, daemon):
+        daemon.stop()
+        shutil.rmtree(rig.folder / "cgroup" / "net_cls")
+        daemon.configure(json.loads(daemon.paths.config.read_text()) | {"backends": ["tc"]})
+        daemon.start()
+        wait_until(lambda: not (rig.folder / "qos" / "global_bps_config").exists(), 30)
+        assert set(daemon.client.get("/v1/status")["backends"]) == {"tc", "files"}
+
+
+def test_doctor_looks_for_the_filter_that_the_terway_backend_needs():
+    with node() as (rig, daemon):
+        assert other_agents(rig, daemon)["verdict"] == "ok"
+        rig.node.run(["tc", "filter", "delete", "dev", rig.uplink, "egress"])
+        assert other_agents(rig, daemon)["verdict"] == "warn"

@@ -42,6 +42,7 @@ class Capabilities:
         packet_rates: It enforces `DesiredPod.packet_rates`.
         bursts: It grants `DesiredPod.burst_bytes`.
         shared_limits: It enforces `DesiredPod.shared_limit`.
+        can_clean_up: It can remove its objects even while it is not `available`.
         degraded: Why it runs here only with a workaround, if it does. `backends: [auto]` then prefers another.
     """
 
@@ -59,6 +60,7 @@ class Capabilities:
     bursts: bool = False
     degraded: str = ""
     shared_limits: bool = False
+    can_clean_up: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -104,6 +104,7 @@ class BackendSet:
         self._discover_s = -math.inf
         self._discovered: tuple[str, ...] = ()
         self._options: dict[str, Options] = {}
+        self._closing: dict[str, asyncio.Task[None]] = {}
 
     async def select(
         self,
@@ -179,6 +180,8 @@ class BackendSet:
         """Create, recreate and close runners to match the enabled backends and those that need cleanup."""
         created, self._candidates = self._candidates, {}
         names = tuple(dict.fromkeys((*enabled, *self._used, *self._discovered)))
+        for name in self._closing.keys() & names:
+            await self._closing.pop(name)
         backends, findings = self._build(
             settings, [name for name in names if name not in created and self._needs_build(name, settings)]
         )
@@ -218,12 +221,14 @@ class BackendSet:
         self.save()
         forgotten = self.runners[name]
         self.runners = {other: runner for other, runner in self.runners.items() if other != name}
-        await forgotten.close()
+        # terway waits for seconds until its last files have been read, which must not delay the next pass.
+        self._closing[name] = asyncio.create_task(forgotten.close())
 
     async def close(self) -> None:
         """Close every backend."""
         for runner in (*self.runners.values(), *self._candidates.values()):
             await runner.close()
+        await asyncio.gather(*self._closing.values())
 
     def _needs_build(self, name: str, settings: Settings) -> bool:
         return name not in self.runners or self._options[name] != settings.backend_options.get(name, {})

@@ -90,9 +90,14 @@ class BackendRunner:
         """Whether all of this backend's objects have been removed."""
         return (
             self._convergence.applied == NOTHING
-            and self.is_working
+            and self._can_clean_up
+            and self._problem is None
             and not self._convergence.pending.failures
         )
+
+    @property
+    def _can_clean_up(self) -> bool:
+        return self.is_available or (self._capabilities is not None and self._capabilities.can_clean_up)
 
     async def probe(self) -> bool:
         """Return whether the backend is available. It is probed until it is, and not again after that."""
@@ -171,7 +176,7 @@ class BackendRunner:
         try:
             async with self._lock, asyncio.timeout(DEADLINE_S) as deadline:
                 self.is_writing = True
-                if await self._probe():
+                if await self._probe() or (desired is NOTHING and self._can_clean_up and not self._is_closed):
                     result = await self._convergence.run(
                         desired, must_observe=must_observe, before_apply=partial(extend_deadline, deadline)
                     )

@@ -87,9 +87,10 @@ def ignore_counting_programs(client: StatusClient) -> None:
 
 
 def running(client: StatusClient) -> list[str]:
-    """Return the daemon's backends, which a NodeSLO can select too."""
+    """Return the daemon's working backends, which a NodeSLO can select too."""
     with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
-        return list(client.get("/v1/status")["backends"])
+        states = client.get("/v1/status")["backends"]
+        return [name for name, backend in states.items() if backend["state"] != "unavailable"]
     return []
 
 

@@ -141,18 +141,23 @@ def pod_network(name: str, backends: tuple[str, ...]) -> list[Check]:
 
 def others(host: Host, *, uses_terway: bool = False) -> list[Check]:
     """Look for terway-qos and the CNI bandwidth plugin."""
-    filters = [] if uses_terway else from_findings("other agents", bypass.terway_filters(_scan()))
-    checks = [*(filters or _terway(host, uses_terway=uses_terway)), *_bandwidth_plugin(host)]
+    filters = from_findings("other agents", bypass.terway_filters(_scan()))
+    if filters and not uses_terway:
+        return [*filters, *_bandwidth_plugin(host)]
+    checks = [*_terway(host, uses_terway=uses_terway, has_filter=bool(filters)), *_bandwidth_plugin(host)]
     return checks or [ok("other agents", "no terway-qos or CNI bandwidth plugin found")]
 
 
-def _terway(host: Host, *, uses_terway: bool) -> list[Check]:
+def _terway(host: Host, *, uses_terway: bool, has_filter: bool) -> list[Check]:
     names = host.names(TERWAY)
     if "per_cgroup_bps_limit" in names:
         text = f"{TERWAY}/per_cgroup_bps_limit exists and conflicts with the limits in pod.json"
         return [warn("other agents", text, "remove it, or leave the limits to it")]
+    if has_filter:
+        return [ok("other agents", "terway-qos has attached its filter, which the terway backend needs")]
     if uses_terway:
-        return [ok("other agents", "terway-qos enforces for the terway backend")]
+        text = "no device has the filter of terway-qos, so nothing enforces the terway backend's files"
+        return [warn("other agents", text, "start terway-qos on this node, or use the tc backend")]
     if names:
         text = f"terway-qos has a folder ({TERWAY}); it and the tc backend would shape the same packets"
         return [warn("other agents", text, "use one of them: backends: [terway], or stop terway-qos")]
