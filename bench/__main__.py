@@ -44,6 +44,7 @@ from bench.kubectl import kubectl_status
 from bench.kubefaults import kube_outage, kube_quiet, kube_reconnects
 from bench.kubelatency import kube_latency
 from bench.kubeload import kube_load
+from bench.kubenamespaces import kube_namespaces
 from bench.latency import latency_flood, latency_l0
 from bench.lateness import lateness
 from bench.limits import limit_accuracy
@@ -126,6 +127,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "ebpf-limits": ebpf_limits,
     "ebpf-restart": ebpf_restart,
     "kube-latency": kube_latency,
+    "kube-namespaces": kube_namespaces,
     "kube-load": kube_load,
     "kube-outage": kube_outage,
     "kube-reconnects": kube_reconnects,

@@ -95,6 +95,11 @@ policy:
   #    burst: false                      # default: true
   #    dscp: [0-39]
   #    ruleClasses: 2                    # rules with a minimum, maximum or level, per pod and direction; default: all
+  #    defaultLevel: l2                  # for Kubernetes pods that choose no level; default: by their QoS class
+  #    sharedLimits:                     # for all pods of each namespace in a level together
+  #      l0: {egress: 100M, ingress: 100M}
+  #      l1: {egress: 2G, ingress: 40%}
+  #      l2: {egress: 2G, ingress: 40%}
 
 # Overrides the mapping from the label koordinator.sh/qosClass to levels: SYSTEM: l0, LSE, LSR and LS: l1, BE: l2.
 #classes: {LS: l0}

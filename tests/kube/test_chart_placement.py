@@ -2,7 +2,7 @@
 
 import pytest
 
-from testbed.manifests import by_name, helm
+from testbed.manifests import RenderFailed, by_name, helm
 
 
 def pod_specs(renderer, values, kinds=("DaemonSet", "Job", "Deployment")):
@@ -51,6 +51,12 @@ def test_the_agents_seccomp_profile_can_be_replaced_also_on_openshift(renderer):
     [container] = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["containers"]
     assert container["securityContext"]["seccompProfile"] == profile
     assert objects["SecurityContextConstraints", "netqos"]["seccompProfiles"] == ["*"]
+
+
+@pytest.mark.parametrize("profile", [{"type": "Localhost"}, {"localhostProfile": "netqos.json"}])
+def test_a_seccomp_profile_that_kubernetes_would_refuse_is_refused_at_once(renderer, profile):
+    with pytest.raises(RenderFailed, match="seccompProfile"):
+        helm(renderer, "netqos-system", {"seccompProfile": profile})
 
 
 @pytest.mark.parametrize("tag", ["1", "1@sha256:" + "00" * 32])

@@ -36,7 +36,6 @@ NO_CODES = {
         "invalid-override",
         "kube-inputs",
         "kube-load",
-        "netqos-system",
         "pod-template-hash",
         "system-cluster-critical",
         "system-critical",

@@ -190,10 +190,14 @@ class LeafFactory:
         shared = self.shared
         return self.kind.class_id(shared.minor if shared and shared.level is level else handles.LEVELS[level])
 
+    def quantum(self, *, weight: int = 1) -> int:
+        """Return the bytes that a leaf may send per round."""
+        limit_bps = self.shared.limit_bps if self.shared else None
+        return params.quantum(self.parameters.mtu, weight=weight, shared_bps=limit_bps)
+
     def leaf(self, level: Level, shape: Shape, *, prio: int, weight: int = 1) -> ClassSpec:
         """Build a leaf class directly under its level or shared limit."""
-        quantum = params.quantum(self.parameters.mtu, weight=weight)
-        return class_spec(self.parent(level), shape, prio=prio, quantum=quantum)
+        return class_spec(self.parent(level), shape, prio=prio, quantum=self.quantum(weight=weight))
 
     def member(self, member: Member) -> tuple[ClassSpec, LeafQueueSpec]:
         """Build a workload's leaf class and qdisc."""
@@ -256,13 +260,12 @@ class LeafFactory:
         )
         shape = params.leaf_shape(rule_class.level, rate_bps, ceil_bps, mtu=parameters.mtu)
         shape = shape if keeps_maximum else with_burst(shape, burst_bytes)
-        quantum = params.quantum(parameters.mtu)
         queue = parameters.workload_queue(
             rule_class.level, max_bps, min_bps=min(rate_bps, ceil_bps), burst_bytes=burst_bytes
         )
         return {
             ClassKey(parameters.ifindex, rule_class.minor): class_spec(
-                parent, shape, prio=parameters.prio(rule_class.level), quantum=quantum
+                parent, shape, prio=parameters.prio(rule_class.level), quantum=self.quantum()
             ),
             QueueKey(parameters.ifindex, rule_class.minor): queue,
         }

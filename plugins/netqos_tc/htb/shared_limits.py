@@ -24,7 +24,7 @@ def factory_below(
     """Return the factory for the `members` below a shared limit, which see it as their level's band."""
     bands, limit_bps, level = tree.parameters.bands, shared.limit_bps, shared.level
     if bands is None or limit_bps is None:
-        return replace(tree, shared=shared)
+        return replace(tree, shared=shared._replace(limit_bps=None))
     band = Band(
         guarantee_bps=min(bands[level].guarantee_bps, limit_bps),
         ceiling_bps=min(bands[level].ceiling_bps, limit_bps),

@@ -2,6 +2,7 @@
 
 import re
 import socket
+from dataclasses import replace
 
 from netqos.linux import bpf
 from netqos.linux.tc import HOOKS
@@ -16,6 +17,7 @@ done
 """
 _TABLES = ("inet netqos", "netdev netqos_edge")
 _ELEMENT = re.compile(r'(10\.88\.[\d.]+) comment "[^"]*" : 4e5[12]:([0-9a-f]+)')
+_SHARED_CLASS = re.compile(r"(4e5[12]:)[c-f][0-9a-f]{2}\b")
 _IGNORED = (
     r"(?<= )[89a-f][0-9a-f]{3}:",  # handles that the kernel chose
     r" refcnt \d+| direct_packets_stat \d+|\b(id|index) \d+| ref \d+ bind \d+",
@@ -35,6 +37,7 @@ def snapshot(node):
     text = "\n".join([node.rig.node.run(["sh", "-c", _LIST_TC]).stdout, *tables])
     for address, minor in _ELEMENT.findall(text):
         text = re.sub(rf"(4e5[12]:|\br){minor}(?![0-9a-f])", rf"\1({address})", text)
+    text = _SHARED_CLASS.sub(r"\1(shared limit)", text)
     for pattern in _IGNORED:
         text = re.sub(pattern, "", text, flags=re.MULTILINE)
     return sorted([*filter(None, map(str.strip, text.splitlines())), *_ebpf_lines(node), *_files(node)])
@@ -71,8 +74,15 @@ def _ebpf_lines(node):
         with datapath:
             slots = datapath.slots()
             tables = {"device": datapath.devices, "address": datapath.addresses, "cgroup": datapath.cgroups}
+            sharing = {
+                number: [other.owner for other in slots.values() if other.shared_queue == slot.shared_queue]
+                for number, slot in slots.items()
+            }
             return [
-                *map(str, slots.values()),
+                *(
+                    f"{replace(slot, shared_queue=0)} beside {sorted(sharing[number])}"
+                    for number, slot in slots.items()
+                ),
                 *map(str, datapath.policies().items()),
                 *map(str, datapath.uplinks.items().items()),
                 *(

@@ -26,6 +26,12 @@ _SETTINGS = {
     "hostIngress": ("off", "l1"),
     "withinNode": (False, True),
     "enable": (True, True, False),
+    "defaultLevel": (None, "l1", "l2"),
+    "sharedLimits": (
+        {"l2": {"egress": "20M", "ingress": "50%"}},
+        {"l1": {"egress": "10M"}, "l2": {"ingress": "10M"}},
+        None,
+    ),
 }
 _UNMANAGED = "unmanaged"
 _TABLES = ("table inet netqos", "table netdev netqos_edge")
@@ -51,7 +57,7 @@ class Walk:
             self.advance_pod: 40,
             self.end_pod: 7,
             self.edit_pod: 10,
-            self.edit_settings: 5,
+            self.edit_settings: 8,
             self.switch_mode: 2,
             self.switch_backend: 4,
             self.kill: 2,
@@ -311,12 +317,13 @@ class Walk:
     def _configure(self):
         """The marker, a unit that does not exist, shows when the daemon has read the file."""
         settings, self._marker = self._settings, f"marker-{next(self._numbers)}"
+        namespace = {key: settings[key] for key in ("defaultLevel", "sharedLimits")}
         self._node.configure(
             node={
                 "bandwidth": dict.fromkeys(("tx", "rx"), settings["total"]),
                 "hostIngress": settings["hostIngress"],
             },
-            policy={"enable": settings["enable"]},
+            policy={"enable": settings["enable"], "namespaces": [{"match": ["*"], **namespace}]},
             limits={"withinNode": settings["withinNode"]},
             backends=[self._backend],
             workloads=[{"name": self._marker, "match": {"unit": "netqos-absent.service"}}],

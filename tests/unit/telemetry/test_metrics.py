@@ -23,10 +23,11 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 from netqos.engine.observation import Observation
 from netqos.engine.throttling import Throttled, Throttling
 from netqos.errors import Retryable
+from netqos.model.desired import SharedLimit
 from netqos.model.health import Finding, warning
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import workload_uid
-from netqos.model.levels import Direction, Level, PerLevel
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.traffic import Written
 from netqos.server.metrics import serve_metrics
 from netqos.status.view import AgentView, Moment
@@ -189,6 +190,17 @@ def test_pods_beyond_the_cap_are_omitted_and_counted() -> None:
     assert named(found, "level_pods")["L0",] == MAX_PODS + 7
 
 
+def with_shared_limit():
+    limit = SharedLimit(namespace="ci", level=Level.L2, bps=PerDirection(tx=20_000_000, rx=None))
+    return view(composition=composition(DESIRED, tuple(replace(pod, shared_limit=limit) for pod in PODS)))
+
+
+def test_a_shared_limit_has_one_series_for_all_its_pods() -> None:
+    samples = measure(with_shared_limit(), {}, Moment.now(CLOCK))
+    found = [(sample.labels, sample.value) for sample in samples if "shared_limit" in sample.name]
+    assert found == [(("ci", "L2", "tx"), 20_000_000)]
+
+
 def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
     escapes = {(pod.uid, one): warning("limit-escaped", pod.subject, "") for pod in PODS for one in Direction}
     throttling = Throttling(pods=dict.fromkeys(escapes, Throttled(0)))
@@ -200,6 +212,7 @@ def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
         )
     )
     samples += measure(view(observation=Observation(throttling=throttling)), COUNTERS, Moment.now(CLOCK))
+    samples += measure(with_shared_limit(), {}, Moment.now(CLOCK))
     table = {metric.name: metric for metric in METRICS}
     recorded = [family.name for family in Recorder().registry.collect()]
     assert sorted([*{one.name for one in samples}, *recorded]) == sorted(table)

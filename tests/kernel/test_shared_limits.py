@@ -1,0 +1,187 @@
+"""A namespace's shared limit against TCP and UDP, on a node whose total is ten thousand times as large."""
+
+import asyncio
+import contextlib
+import json
+
+import pytest
+
+from netqos.model.ids import IfName
+from netqos.model.inputs import NodeFacts, UplinkFacts
+from netqos.rig.bpffs import backend_sections
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic
+from netqos.runtime.backends import build_backends
+from netqos.settings.loader import parse_documents
+from testbed.bpf.node import ifindex
+from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
+from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
+from testbed.waiting import pause
+from tests.system.edgenode import M, datapaths
+from tests.unit.engine.given import composed, pod
+
+pytestmark = [pytest.mark.kernel("veth", "tbf"), pytest.mark.serial, pytest.mark.emulable]
+
+LIMIT_BPS = 10 * M
+CROWD = [f"ci{number}" for number in range(50)]
+NAMESPACES = dict.fromkeys(CROWD, "ci") | {"other": "ci-2"}
+both_directions = pytest.mark.parametrize("is_download", [False, True], ids=["egress", "ingress"])
+
+
+class Node:
+    """Applies one desired state after another with a new instance of the backend, as a restarted daemon would."""
+
+    def __init__(self, rig, sections):
+        self.rig, self._sections = rig, sections
+
+    def apply(self, *, limit="10M", annotations=None):
+        """`annotations` are those of the first pod."""
+        entry = {"match": ["ci*"], "defaultLevel": "l2", "minimum": True}
+        entry["sharedLimits"] = {"l2": {"egress": limit, "ingress": limit}}
+        document = {
+            "node": {"bandwidth": {"tx": "100G", "rx": "100G"}},
+            "policy": {"enable": True, "namespaces": [entry]},
+            "paths": {"state": str(self.rig.folder / "state")},
+        }
+        settings = parse_documents([("netqos.yaml", json.dumps(document | self._sections))])
+        pods = [
+            pod(
+                f"{namespace}/{name}",
+                annotations if name == CROWD[0] else None,
+                uid=name,
+                addresses=(address,),
+            )
+            for name, namespace in NAMESPACES.items()
+            if (address := self.rig.pod(name).address)
+        ]
+        uplink = UplinkFacts(
+            name=IfName(self.rig.uplink), index=ifindex(self.rig.node, self.rig.uplink), mtu=1500
+        )
+        desired = composed(pods, settings=settings, node=NodeFacts(name="rig", uplinks=(uplink,))).desired
+        assert self.rig.node.call(lambda: asyncio.run(converge(settings, desired))) == []
+
+    @contextlib.contextmanager
+    def sending(self, names, *, is_download, streams=1):
+        """Yield a function that returns the bytes of each pod's bulk TCP."""
+        wire = self.rig.wire
+        with BulkFlows() as flows:
+            ports = {
+                name: flows.open(
+                    self.rig.pod(name), wire, wire.address, streams=streams, is_download=is_download
+                )
+                for name in names
+            }
+            flows.start()
+            pause(2)
+
+            def received():
+                by_port = flows.received()
+                return {name: by_port[port] for name, port in ports.items()}
+
+            yield received
+
+
+async def converge(settings, desired):
+    """Apply a plan, and return what fails or is still planned afterwards."""
+    (backend,), _findings = build_backends(settings, settings.backends)
+    try:
+        await backend.probe()
+        result = await backend.apply(backend.plan(desired, await backend.observe()))
+        left = backend.plan(desired, await backend.observe()).operations
+        return [failure.message for failure in result.failures] + [
+            f"{step.subject}: {step.detail}" for step in left
+        ]
+    finally:
+        await backend.close()
+
+
+@pytest.fixture(scope="module", params=datapaths("tc", "ebpf"))
+def node(request):
+    with backend_sections(request.param) as sections, Rig(tuple(NAMESPACES)) as rig:
+        yield Node(rig, sections)
+
+
+def limited(bps=LIMIT_BPS):
+    return about(bps, burst_bytes=GSO_BYTES)
+
+
+def assert_for_four_seconds(received, expected):
+    assert_rates(received, expected, windows=1, window_s=4)
+
+
+@both_directions
+def test_one_pod_gets_all_of_its_own_namespaces_limit_which_changes_live(node, is_download):
+    node.apply()
+    with node.sending(["ci0", "other"], is_download=is_download) as received:
+        assert_for_four_seconds(received, {"ci0": limited(), "other": limited()})
+        node.apply(limit="20M")
+        pause(1)
+        assert_for_four_seconds(received, {"ci0": limited(20 * M), "other": limited(20 * M)})
+
+
+@both_directions
+def test_fifty_pods_stay_within_the_limit_together(node, is_download):
+    node.apply()
+    with node.sending(CROWD, is_download=is_download) as received:
+        pause(3)  # the first windows of fifty connections take most of a second, and their recovery longer
+        assert_for_four_seconds(received, {tuple(CROWD): limited()})
+
+
+@both_directions
+def test_pods_share_about_equally_whatever_their_number_of_flows(node, is_download):
+    node.apply()
+    with (
+        node.sending(CROWD[:1], is_download=is_download, streams=8) as many,
+        node.sending(CROWD[1:4], is_download=is_download) as single,
+    ):
+        expected = dict.fromkeys(CROWD[:4], about(LIMIT_BPS / 4, 0.3)) | {tuple(CROWD[:4]): limited()}
+        assert_for_four_seconds(lambda: many() | single(), expected)
+
+
+@both_directions
+def test_a_light_pod_does_not_wait_behind_a_greedy_one(node, is_download):
+    """The greedy pod's own packets wait 20 ms with tc, and 100 ms with ebpf."""
+    node.apply()
+    light = node.rig.pod("ci1")
+
+    def check():
+        with thin_flow(node.rig.wire, light, light.address, HEARTBEAT) as ask:
+            assert ask(3).result().percentile_s(90) < 0.005
+
+    with node.sending(["ci0"], is_download=is_download, streams=8):
+        assert_unless_stalled(check)
+
+
+def test_a_flood_leaves_the_other_pod_its_share(node):
+    node.apply()
+    with Traffic(node.rig) as traffic, node.sending(["ci1"], is_download=False) as received:
+        traffic.udp("ci0", Datagrams(rate_bps=3 * LIMIT_BPS, payload=1400, segments=1)).start()
+        pause(1)
+        assert_for_four_seconds(received, {"ci1": at_least(0.7 * LIMIT_BPS / 2)})
+
+
+def test_a_pods_own_limit_still_applies_and_the_other_takes_the_rest(node):
+    node.apply(annotations={"koordinator.sh/egress-bandwidth": "2M"})
+    with node.sending(CROWD[:2], is_download=False) as received:
+        assert_for_four_seconds(received, {"ci0": limited(2 * M), ("ci0", "ci1"): limited()})
+
+
+def rule(action, value):
+    item = {"matchs": [{"type": "port", "expr": ">=1"}], "actions": [{"action": action, "value": value}]}
+    return {"koordinator.sh/qos-config": {"egress": [item]}}
+
+
+@pytest.mark.parametrize(
+    "annotations",
+    [
+        {"koordinator.sh/egress-bandwidth": "8M", "netqos.koordinator.sh/egress-burst": "100M"},
+        rule("bandwidth_min", "1G"),
+        rule("qos-class", "l1"),
+    ],
+    ids=["burst", "minimum", "level"],
+)
+def test_nothing_that_a_pod_asks_for_lifts_the_limit(node, annotations):
+    node.apply(annotations=annotations)
+    with node.sending(CROWD[:2], is_download=False) as received:
+        assert_for_four_seconds(received, {("ci0", "ci1"): limited()})
