@@ -36,14 +36,6 @@ static __always_inline bool conforms(struct bucket *bucket, __s64 now, __u32 byt
 	return filled <= burst;
 }
 
-/* Return the part of a queue's rate that a light pod may use. n greedy pods leave 1 / (n + 1) of the horizon free
- * (max_share()), which is also the share of one more pod.
- */
-static __always_inline __u64 light_part(__s64 horizon, __s64 wait)
-{
-	return clamp(2 * (__u64)horizon / max(horizon - wait, 1), MIN_LIGHT_PART, MAX_LIGHT_PART);
-}
-
 /* Count a pod's data packet, and check whether it may skip the other pods' part of its level's backlog. */
 static __always_inline bool is_light(__u32 point_index, __u32 level_number, __u32 queue_index, __u32 bytes, __s64 now)
 {
@@ -59,7 +51,8 @@ static __always_inline bool is_light(__u32 point_index, __u32 level_number, __u3
 	level = &point->levels[level_index(level_number)];
 	cost = ONCE(point->cost[level_index(level_number)]);
 	wait = ONCE(level->clock) - now;
-	part = light_part(policy->horizon, wait);
+	/* n greedy pods leave 1 / (n + 1) of the horizon free (max_share()), which is also the share of one more pod. */
+	part = clamp(2 * (__u64)policy->horizon / max(policy->horizon - wait, 1), MIN_LIGHT_PART, MAX_LIGHT_PART);
 	if (!conforms(&queue->light, now, bytes, cost * part, MESSAGE_BYTES))
 		return false;
 	if (!conforms(&level->light, now, bytes, cost * ALL_LIGHT_PART, MESSAGE_BYTES + bytes_in(ALL_LIGHT_BURST, cost)))

@@ -211,14 +211,18 @@ struct share {
 /* The virtual queue of a shared limit. */
 struct shared_queue {
 	__s64 clock;
-	__s64 express; /* the budget for the packets that skip the queue */
-	__u64 padding[6];
+	__s64 express;   /* the budget for the packets that skip the queue */
+	__s64 busy;      /* the number of busy pods in the current period, */
+	__s64 were_busy; /* and in the last one */
+	__s64 period_end;
+	__u64 padding[3];
 };
 
 /* A pod's state in that queue. */
 struct sharer {
 	struct share share;
-	__s64 light; /* the budget for its data that skips the queue */
+	__s64 clock; /* at an equal share of the limit */
+	__s64 counted_until;
 };
 
 /* The virtual queue of one slot in one direction. */

@@ -311,7 +311,7 @@ static __always_inline __s64 admit_packet(struct packet *packet, __u32 point_ind
 	wait = admit_words(point_index, copy.words[0], copy.words[1], copy.words[2], copy.words[3]);
 	if (wait == DROP || !packet->is_sharing)
 		return wait;
-	charge_shared(index_of(packet->slot, point_index & 1), packet->now, packet->bytes, shared);
+	charge_shared(index_of(packet->slot, point_index & 1), packet->now, packet->bytes, shared, packet->horizon);
 	return max(shared, wait);
 }
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from netqos.model.composed import PodView
 from netqos.model.desired import DesiredDirection
@@ -127,8 +127,8 @@ class Enforcement:
         ]
         if shapers and not capable:
             return Verdict(obstacle="no backend in use enforces shared limits")
-        # It covers the same traffic as the level, and misses whatever that misses.
-        return self._pod_verdict(pod, direction, capable, "level")
+        # It misses whatever a lower level misses. Traffic that counts as the host's keeps L0, but not this limit.
+        return self._pod_verdict(replace(pod, level=Level.L2), direction, capable, "level")
 
     def packet_rate(self, pod: PodView, direction: Direction) -> Verdict:
         """Check whether a pod's packet rate is enforced. The verdict is empty if the pod has none."""

@@ -61,7 +61,7 @@ MAPS: Final = {
     "nq_queues": MapShape(ARRAY, 4, QUEUE.size, SLOTS * 2),
     "nq_shared": MapShape(ARRAY, 4, _SHARED_LIMIT.size, SLOTS * 2),
     "nq_shared_queue": MapShape(ARRAY, 4, 64, SLOTS * 2),
-    "nq_sharers": MapShape(ARRAY, 4, 32, SLOTS * 2),
+    "nq_sharers": MapShape(ARRAY, 4, 40, SLOTS * 2),
     "nq_counters": MapShape(PERCPU_ARRAY, 4, COUNTERS.size, SLOTS * 2),
     "nq_rule_ids": MapShape(ARRAY, 4, 4, SLOTS * 2),
     "nq_uplinks": MapShape(HASH, 4, _UPLINK.size, 64),

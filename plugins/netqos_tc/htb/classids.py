@@ -8,6 +8,7 @@ The class of a shared limit has a minor of its own range, and is recognised by t
 
 from __future__ import annotations
 
+import itertools
 import zlib
 from collections.abc import Mapping, Sequence, Set
 from typing import Final
@@ -67,11 +68,12 @@ class MinorAllocator:
     def assign_shared(self, owners: Mapping[SharedLimit, Sequence[str]]) -> dict[SharedLimit, int]:
         """Return a minor for each shared limit, given the owners of the workloads under it."""
         assigned: dict[SharedLimit, int] = {}
+        # An add-only plan moves no leaf and deletes no class, so it would otherwise add one in every pass.
+        childless = self._in_use.childless_shared_classes() if owners else ()
         for limit, members in owners.items():
             existing = (
                 minor
-                for owner in members
-                for minor in self._in_use.shared_classes(owner)
+                for minor in itertools.chain(*map(self._in_use.shared_classes, members), childless)
                 if minor not in self._taken and self.has_parent(minor, LEVELS[limit.level])
             )
             name = f"{limit.namespace} {limit.level.name}"
@@ -181,6 +183,11 @@ class _MinorsInUse:
         return sorted(
             minor for child in below for minor in self._parents.get(child, ()) if minor in SHARED_LIMITS
         )
+
+    def childless_shared_classes(self) -> list[int]:
+        """Return the shared limits' classes that have nothing below them."""
+        parents = set[int]().union(*self._parents.values())
+        return sorted(minor for minor in self._parents.keys() - parents if minor in SHARED_LIMITS)
 
     def _look_up(self, name: str) -> Sequence[int]:
         owner, _, part = name.partition(" ")

@@ -316,7 +316,8 @@ def _shared_hook_finding(observed: TcObserved, device: int, hook: Hook) -> Findi
 def _unshaped_finding(one: _Unshaped, desired: DesiredState) -> Finding:
     """Warn if a level, limit or rule is lost. Host traffic counts as L0, so an L0 host-network pod loses nothing."""
     keeps_level = desired.directions.rx.levels is None or (one.pod.host_network and one.pod.level is Level.L0)
-    severity = info if keeps_level and not one.pod.is_held(Direction.RX) and not one.pod.rules.rx else warning
+    has_settings = one.pod.is_held(Direction.RX) or one.pod.shared_bps(Direction.RX) or one.pod.rules.rx
+    severity = info if keeps_level and not has_settings else warning
     return severity(CODE, f"pod {one.pod.name}", f"not enforced: its ingress; {one.reason}")
 
 

@@ -19,7 +19,6 @@ from tests.kube.changes.node import KERNEL
 pytestmark = pytest.mark.kernel(*KERNEL)
 
 M = 1_000_000
-PUBLIC_ADDRESS = "203.0.113.1"
 
 
 def recipe(heading):
@@ -60,11 +59,14 @@ def test_explain_and_top_say_that_the_shared_limit_holds_a_pod_back(make_node, b
         flows.start()
         # Without fq, ebpf is a policer, which saves up half a second.
         assert_rates(flows.received, {ports: at_most(21 * M, burst_bytes=10 * M / 8)}, settle_s=3, window_s=3)
-        wait_until(lambda: "out, shared" in netqosctl(node, "top", "--once", "--throttled"))
-        explained = netqosctl(node, "explain", "first")
+        wait_until(lambda: "out, shared" in netqosctl(node, "top", "--count=1", "--throttled"))
+        explained = netqosctl(node, "explain", f"{node.kube.namespace}/first")
         assert "level L2 from namespace default" in explained
         assert f"shared limit egress by {backend}" in explained
-        assert re.search(r"egress shared limit 20M.* it held this pod back for \d+%", explained)
+        assert re.search(
+            r"egress shared limit 20 Mbit/s from policy.namespaces for .* it held this pod back for \d+%",
+            explained,
+        )
         assert "guarantee-missed" not in node.daemon.problems()
 
 
@@ -90,16 +92,12 @@ def test_the_recipe_for_public_traffic_leaves_the_private_networks_alone(make_no
     annotations = recipe("Only the traffic that leaves the private networks")["metadata"]["annotations"]
     node.kubelet.create("job", annotations=annotations, until=Stage.RUNNING)
     node.start()
-    for address in (PUBLIC_ADDRESS, "192.168.200.1"):
+    for address, bounds in {"203.0.113.1": limited(5 * M), "192.168.200.1": at_least(80 * M)}.items():
         node.rig.wire.run(["ip", "address", "add", address, "dev", "lo"])
-    with BulkFlows() as flows:
-        public, private = (
-            upload(flows, node.rig, "job", address) for address in (PUBLIC_ADDRESS, "192.168.200.1")
-        )
-        flows.start()
-        assert_rates(
-            flows.received, {public: limited(5 * M), private: at_least(20 * M)}, settle_s=2, window_s=1
-        )
+        with BulkFlows() as flows:
+            port = upload(flows, node.rig, "job", address)
+            flows.start()
+            assert_rates(flows.received, {port: bounds}, settle_s=2, window_s=1)
 
 
 @pytest.mark.serial

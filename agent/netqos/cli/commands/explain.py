@@ -98,7 +98,7 @@ def _show_inputs(screen: Screen, answer: Json) -> None:
         _section(screen, f"{direction} limit {text}")
         screen.table(CHOICES, [_choice(one) for one in answer["choices"][direction]], indent=2)
         if limit["shared_bps"]:
-            _show_shared_limit(screen, pod, direction)
+            _show_shared_limit(screen, answer, direction)
     for extra in answer["extras"]:
         unit = "bytes" if extra["what"] == "burst" else "packets/s"
         text = f"{short(extra['value'])} {unit} from {extra['source']}" if extra["value"] else "none"
@@ -106,9 +106,12 @@ def _show_inputs(screen: Screen, answer: Json) -> None:
         screen.table(CHOICES, [_choice(choice) for choice in extra["choices"]], indent=2)
 
 
-def _show_shared_limit(screen: Screen, pod: Json, direction: str) -> None:
+def _show_shared_limit(screen: Screen, answer: Json, direction: str) -> None:
+    pod = answer["pod"]
     limit = pod["limits"][direction]
-    _section(screen, f"{direction} shared limit {rate(limit['shared_bps'])} from policy.namespaces")
+    enforced = {(item["what"], item["direction"]) for item in answer["enforcement"] if item["enforced"]}
+    caveat = "" if ("shared limit", direction) in enforced else ", not enforced"
+    _section(screen, f"{direction} shared limit {rate(limit['shared_bps'])} from policy.namespaces{caveat}")
     held = limit["shared_throttled_share"]
     screen.prose(
         f"  for all {pod['level']} pods of namespace {pod['namespace']} on this node",

@@ -2,7 +2,8 @@
 
 An HTB leaf within its own rate sends without consulting its parents, so oversubscribed leaf rates would break the
 other levels' guarantees. The rates of a level's leaves, including minimums, are therefore kept within half of its
-guarantee; excess minimums are scaled down by one factor per level. A pod's minimums also stay within its limit.
+guarantee; excess minimums are scaled down by one factor per level. A pod's minimums also stay within its limit, and a
+namespace's within half of its shared limit.
 
 Pods are processed in UID order, so the result is deterministic.
 """
@@ -13,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from netqos.engine.pods.resolve import NO_RULES, ResolvedPod, Rules
-from netqos.model.desired import Band
+from netqos.model.desired import Band, SharedLimit
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
 from netqos.model.inputs import PodFacts
@@ -37,6 +38,7 @@ class RuleRequest:
     level: Level
     limit_bps: int | None
     rules: tuple[Rule, ...]
+    shared_limit: SharedLimit | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +68,15 @@ def admit(asks: Sequence[RuleRequest], bands: PerLevel[Band] | None, direction: 
         return Admitted(rules={}, findings=())
     findings = [_over_limit(ask, direction) for ask in with_minimum if _is_over_limit(ask)]
     adjusted = [_within_limit(ask) for ask in with_minimum]
+    for limit in dict.fromkeys(ask.shared_limit for ask in adjusted if ask.shared_limit is not None):
+        budget_bps = (limit.bps[direction] or 0) // 2
+        requested_bps = sum(_minima_bps(ask) for ask in adjusted if ask.shared_limit == limit)
+        if 0 < budget_bps < requested_bps:
+            adjusted = [
+                _scaled(ask, limit.level, budget_bps, requested_bps) if ask.shared_limit == limit else ask
+                for ask in adjusted
+            ]
+            findings.append(_over_shared_limit(limit, direction, budget_bps, requested_bps))
     for level in Level:
         budget_bps = 0 if bands is None else _budget_bps(asks, level, bands[level].guarantee_bps)
         requested_bps = sum(_minima_bps(ask, level) for ask in adjusted)
@@ -143,6 +154,18 @@ def _over_limit(ask: RuleRequest, direction: Direction) -> Finding:
         f"{direction.pod_word}: minimums of {format_bandwidth(_minima_bps(ask))} are over the pod's own limit "
         f"{format_bandwidth(limit_bps)} and are scaled down to it",
         hint="lower the minimums or raise the limit",
+    )
+
+
+def _over_shared_limit(
+    limit: SharedLimit, direction: Direction, budget_bps: int, requested_bps: int
+) -> Finding:
+    return warning(
+        MINIMUM_SCALED,
+        f"namespace {limit.namespace} {limit.level.name} {direction.value}",
+        f"minimums of {format_bandwidth(requested_bps)} are requested, but only {format_bandwidth(budget_bps)} fits in "
+        "half of the shared limit: they are scaled down to that",
+        hint="lower the minimums (bandwidth_min) or raise the shared limit",
     )
 
 
@@ -227,6 +250,7 @@ def _asks(
             level=pod.level.level,
             limit_bps=pod.limits[direction].applied.bps,
             rules=own[direction],
+            shared_limit=pod.shared_limit,
         )
 
 

@@ -86,6 +86,20 @@ def test_a_rule_can_neither_leave_nor_enter_the_limited_level(own, asked):
     )
 
 
+def test_minimums_beyond_the_shared_limit_take_nothing_from_other_namespaces():
+    def asking(name, rate):
+        item = {
+            "matchs": [{"type": "port", "expr": "=80"}],
+            "actions": [{"action": "bandwidth_min", "value": rate}],
+        }
+        return pod(name, {LEVEL: "l2", "koordinator.sh/qos-config": {"egress": [item]}})
+
+    entries = settings(f"match: [ci], minimum: true, {SHARED}", "match: [shop], minimum: true")
+    composition = composed([asking("ci/a", "10G"), asking("shop/b", "50M")], settings=entries)
+    assert [desired.rules.tx[0].minimum_bps for desired in composition.desired.pods] == [10 * M, 50 * M]
+    assert codes(composition.findings) == ["minimum-scaled"]
+
+
 @pytest.mark.parametrize(
     ("keys", "text"),
     [

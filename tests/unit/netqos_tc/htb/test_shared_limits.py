@@ -1,0 +1,53 @@
+"""The classes of shared limits, through any change of the pods."""
+
+from dataclasses import replace
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from netqos.model.desired import SharedLimit
+from netqos.model.levels import Direction, PerDirection
+from netqos.testing.states import M
+from netqos.testing.strategies import desired_states
+from netqos_tc.model import handles
+from tests.unit.netqos_tc.plan.test_deferral import apply
+from tests.unit.netqos_tc.plan.test_desired import UP, kernel
+
+LIMIT_BPS = 10 * M
+
+
+@st.composite
+def sharing_states(draw):
+    """Put each pod into one of two namespaces with a shared egress limit, or into none."""
+    state = draw(desired_states(UP))
+    if state.directions.tx.levels is None:
+        return state
+    pods = []
+    for pod in state.pods:
+        if namespace := (None, "a", "b")[sum(pod.name.encode()) % 3]:
+            limit = SharedLimit(namespace=namespace, level=pod.level, bps=PerDirection(tx=LIMIT_BPS, rx=None))
+            rules = replace(pod.rules, tx=tuple(replace(rule, level=None) for rule in pod.rules.tx))
+            pod = replace(pod, shared_limit=limit, rules=rules) if draw(st.booleans()) else pod
+        pods.append(pod)
+    return replace(state, pods=tuple(pods))
+
+
+@settings(max_examples=60)
+@given(sharing_states(), sharing_states(), st.booleans())
+def test_any_change_settles_with_the_rates_below_a_limit_inside_it(first, second, is_policy_known):
+    model = kernel()
+    apply(model, first)
+    early = replace(second, complete=False, is_policy_known=is_policy_known)
+    apply(model, early)
+    assert apply(model, early)[0] == ()
+    apply(model, second)
+    assert apply(model, second)[0] == ()
+    classes = {
+        key.minor: spec
+        for key, spec in model.observe().classes.items()
+        if handles.kind_on(key.ifindex).direction is Direction.TX
+    }
+    for minor in filter(handles.SHARED_LIMITS.__contains__, classes):
+        below = [spec for spec in classes.values() if handles.minor_of(spec.parent) == minor]
+        assert classes[minor].ceil <= LIMIT_BPS // 8
+        assert 0 < sum(spec.rate for spec in below) <= LIMIT_BPS // 8 // 2
