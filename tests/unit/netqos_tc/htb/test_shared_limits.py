@@ -22,14 +22,15 @@ def sharing_states(draw):
     state = draw(desired_states(UP))
     if state.directions.tx.levels is None:
         return state
-    pods = []
-    for pod in state.pods:
-        if namespace := (None, "a", "b")[sum(pod.name.encode()) % 3]:
-            limit = SharedLimit(namespace=namespace, level=pod.level, bps=PerDirection(tx=LIMIT_BPS, rx=None))
-            rules = replace(pod.rules, tx=tuple(replace(rule, level=None) for rule in pod.rules.tx))
-            pod = replace(pod, shared_limit=limit, rules=rules) if draw(st.booleans()) else pod
-        pods.append(pod)
+    pods = (sharing(pod) if draw(st.integers(0, 2)) else pod for pod in state.pods)
     return replace(state, pods=tuple(pods))
+
+
+def sharing(pod):
+    namespace = "ab"[sum(pod.name.encode()) % 2]
+    limit = SharedLimit(namespace=namespace, level=pod.level, bps=PerDirection(tx=LIMIT_BPS, rx=None))
+    rules = replace(pod.rules, tx=tuple(replace(rule, level=None) for rule in pod.rules.tx))
+    return replace(pod, shared_limit=limit, rules=rules)
 
 
 @settings(max_examples=60)
