@@ -96,6 +96,7 @@ def test_observing_nodes_are_healthy_and_the_most_affected_are_described(cluster
             "observed_s": 10,
             "backends": ["tc"],
             "above_limit": [],
+            "above_shared_limit": [],
             "unmeasured_pods": 0,
             "scope": "",
         }
