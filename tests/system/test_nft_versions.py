@@ -157,9 +157,9 @@ def test_an_upgrade_recreates_the_sets_with_their_elements(rig, tmp_path, before
     classified = elements(rig)
     assert len(classified) >= 8
 
-    start(daemon, after)
     # A library that cannot decode the old table has to replace it, which resets its counters.
     assert int(python(rig, after, "-c", METER)) == (77 if before == after else 0)
+    start(daemon, after)  # only now, because a daemon with tc removes the terway backend's table
     assert elements(rig) == classified
     assert set(re.findall(r"\ttype (?!filter)(.*)", nft(rig, OLD, "list ruleset"))) <= {"classid : verdict"}
 
