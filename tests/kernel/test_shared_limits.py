@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+from pathlib import Path
 
 import pytest
 
@@ -102,6 +103,11 @@ def node(request):
         yield Node(rig, sections)
 
 
+def open_in(namespace, path):
+    with namespace.entered():
+        return Path(path).open(encoding="ascii")
+
+
 def limited(bps=LIMIT_BPS):
     return about(bps, burst_bytes=GSO_BYTES)
 
@@ -122,10 +128,22 @@ def test_one_pod_gets_all_of_its_own_namespaces_limit_which_changes_live(node, i
 
 @both_directions
 def test_fifty_pods_stay_within_the_limit_together(node, is_download):
+    """Count on the devices. With windows of a few packets, TCP delivers its data in bursts that are seconds apart."""
+    rig = node.rig
+    devices = [rig.pod(name).link for name in CROWD] if is_download else [rig.uplink]
     node.apply()
-    with node.sending(CROWD, is_download=is_download) as received:
+    with (
+        node.sending(CROWD, is_download=is_download),
+        open_in(rig.node, "/proc/thread-self/net/dev") as table,
+    ):
+
+        def sent():
+            table.seek(0)
+            rows = (line.replace(":", " ").split() for line in table.read().splitlines()[2:])
+            return {"all": sum(int(row[9]) for row in rows if row[0] in devices)}
+
         pause(3)  # the first windows of fifty connections take most of a second, and their recovery longer
-        assert_for_four_seconds(received, {tuple(CROWD): limited()})
+        assert_for_four_seconds(sent, {"all": limited()})
 
 
 @both_directions
