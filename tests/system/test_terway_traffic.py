@@ -74,7 +74,7 @@ def test_an_l0_flow_that_joins_sixteen_others_gets_its_guarantee():
                 traffic.tcp(name, streams=8, congestion="cubic").start()
             web = traffic.tcp("web", congestion="cubic")
             with Meter(rig.wire, {"web": arriving(rig, "web", Direction.TX)}) as meter:
-                time.sleep(4)
+                time.sleep(4)  # L1 and L2 fill the line's queue before L0 joins
                 web.start()
                 assert_rates(meter, {"web": at_least(0.9 * 32 * M)}, settle_s=5, windows=1, window_s=3)
 

@@ -85,7 +85,7 @@ def step(
     excesses: dict[Key, Excess] = {}
     for key, limit_bps, moved_bytes in _limited_pods(desired, moved):
         rate_bps = round(8 * moved_bytes / elapsed_s)
-        excesses[key] = _excess(state.excesses.get(key), limit_bps, rate_bps, elapsed_s)
+        excesses[key] = _extended(state.excesses.get(key), limit_bps, rate_bps, elapsed_s)
         before = state.throttling.readings.get(key)
         sent_bytes = moved_bytes + (before.sent_bytes if before else 0)
         readings[key] = PodReading(limit_bps, sent_bytes, held=0, has_backlog=rate_bps > limit_bps)
@@ -108,18 +108,18 @@ def step(
         throttling=throttling.step(state.throttling, readings, measured, observed_s),
         measured=measured,
         shared_excesses={
-            key: _excess(state.shared_excesses.get(key), limit_bps, round(8 * count / elapsed_s), elapsed_s)
+            key: _extended(state.shared_excesses.get(key), limit_bps, round(8 * count / elapsed_s), elapsed_s)
             for key, limit_bps, count in _shared_limits(desired, moved)
         },
     )
 
 
-def _excess(before: Excess | None, limit_bps: int, rate_bps: int, elapsed_s: float) -> Excess:
-    if before is None or before.limit_bps != limit_bps:
-        before = Excess(limit_bps, 0.0, 0)
+def _extended(excess: Excess | None, limit_bps: int, rate_bps: int, elapsed_s: float) -> Excess:
+    if excess is None or excess.limit_bps != limit_bps:
+        excess = Excess(limit_bps, 0.0, 0)
     if rate_bps <= limit_bps:
-        return before
-    return Excess(limit_bps, before.seconds + elapsed_s, max(before.peak_bps, rate_bps))
+        return excess
+    return Excess(limit_bps, excess.seconds + elapsed_s, max(excess.peak_bps, rate_bps))
 
 
 def _shared_limits(desired: DesiredState, moved: PerDirection[Moved]) -> Iterator[tuple[SharedKey, int, int]]:

@@ -99,6 +99,10 @@ class NamespaceRule:
     default_level: Level | None = None
     shared_limits: PerLevel[PerDirection[Amount | None]] = NO_SHARED_LIMITS
 
+    def has_shared_limit(self, direction: Direction) -> bool:
+        """Check whether any level has a shared limit in a direction."""
+        return any(limit[direction] for limit in self.shared_limits)
+
 
 class KubernetesQos(enum.Enum):
     """The Kubernetes QoS class of a pod."""

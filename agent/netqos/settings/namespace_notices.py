@@ -35,9 +35,7 @@ def unlimited_levels(entries: Sequence[NamespaceRule]) -> Iterator[Finding]:
     """Report the levels in which a namespace's pods escape its shared limits. That can be intended."""
     for index, entry in enumerate(entries):
         defaults = {Level.L1, Level.L2} if entry.default_level is None else {entry.default_level}
-        directions = [
-            direction for direction in Direction if any(limit[direction] for limit in entry.shared_limits)
-        ]
+        directions = [direction for direction in Direction if entry.has_shared_limit(direction)]
         for level in Level:
             unlimited = [
                 direction.pod_word for direction in directions if not entry.shared_limits[level][direction]

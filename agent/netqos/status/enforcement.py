@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from netqos.backend import Capabilities
 from netqos.model.composed import PodView
 from netqos.model.desired import DesiredDirection
 from netqos.model.evidence import TrafficVerdict
@@ -121,27 +122,27 @@ class Enforcement:
         """Check whether a pod counts towards its shared limit. The verdict is empty if it has none."""
         if pod.shared_bps(direction) is None:
             return Verdict()
-        shapers = self._shapers(direction, pod)
-        capable = [
-            backend.name for backend in shapers if backend.capabilities and backend.capabilities.shared_limits
-        ]
-        if shapers and not capable:
-            return Verdict(obstacle="no backend in use enforces shared limits")
         # It misses whatever a lower level misses. Traffic that counts as the host's keeps L0, but not this limit.
-        return self._pod_verdict(replace(pod, level=Level.L2), direction, capable, "level")
+        return self._optional_verdict(
+            replace(pod, level=Level.L2),
+            direction,
+            "level",
+            supports=lambda able: able.shared_limits,
+            unsupported="no backend in use enforces shared limits",
+        )
 
     def packet_rate(self, pod: PodView, direction: Direction) -> Verdict:
         """Check whether a pod's packet rate is enforced. The verdict is empty if the pod has none."""
         if not pod.packet_rates[direction].value:
             return Verdict()
-        shapers = self._shapers(direction, pod)
-        capable = [
-            backend.name for backend in shapers if backend.capabilities and backend.capabilities.packet_rates
-        ]
-        if shapers and not capable:
-            return Verdict(obstacle="no backend in use enforces packet rates on this node")
         # With tc, a packet rate is part of the pod's rule chain, and fails with it.
-        return self._pod_verdict(pod, direction, capable, "rules")
+        return self._optional_verdict(
+            pod,
+            direction,
+            "rules",
+            supports=lambda able: able.packet_rates,
+            unsupported="no backend in use enforces packet rates on this node",
+        )
 
     def burst(self, pod: PodView, direction: Direction) -> Verdict:
         """Check whether a pod gets its burst: a backend that has bursts must enforce its limit."""
@@ -153,13 +154,31 @@ class Enforcement:
 
     def rules(self, pod: PodView, direction: Direction) -> Verdict:
         """Check whether a pod's rules are enforced."""
+        return self._optional_verdict(
+            pod,
+            direction,
+            "rules",
+            supports=lambda able: able.rules,
+            unsupported="no backend in use enforces rules inside a pod; they are only published in the pods file",
+        )
+
+    def _optional_verdict(
+        self,
+        pod: PodView,
+        direction: Direction,
+        feature: str,
+        *,
+        supports: Callable[[Capabilities], bool],
+        unsupported: str,
+    ) -> Verdict:
+        """Check a setting that only some backends support. `unsupported` is the obstacle if none in use does."""
         shapers = self._shapers(direction, pod)
-        capable = [backend.name for backend in shapers if backend.capabilities and backend.capabilities.rules]
+        capable = [
+            backend.name for backend in shapers if backend.capabilities and supports(backend.capabilities)
+        ]
         if shapers and not capable:
-            return Verdict(
-                obstacle="no backend in use enforces rules inside a pod; they are only published in the pods file"
-            )
-        return self._pod_verdict(pod, direction, capable, "rules")
+            return Verdict(obstacle=unsupported)
+        return self._pod_verdict(pod, direction, capable, feature)
 
     def _find_blocked(self, direction: Direction, verified_s: float = -math.inf) -> dict[str, str]:
         """Map each backend that cannot enforce a direction, for a pod verified at that time, to the reason.

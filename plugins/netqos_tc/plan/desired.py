@@ -157,6 +157,7 @@ class Layout:
             minor: f"shared limit of namespace {limit.namespace}"
             for limit, minor in self.placed.shared.items()
         }
+        rule_names = {minor: name for ruled_pod in ruled for minor, name in ruled_pod.names.items()}
         sharing: dict[int, list[str]] = {}
         for pod in self.placed.pods.values():
             if pod.shared_limit is not None:
@@ -164,9 +165,7 @@ class Layout:
         return Names(
             devices=devices,
             sharing={minor: tuple(names) for minor, names in sharing.items()},
-            workloads=leaf_names
-            | shared
-            | {minor: name for one in ruled for minor, name in one.names.items()},
+            workloads=leaf_names | shared | rule_names,
             pods=leaf_names | {minor: one.pod.name for one in ruled for minor in one.names},
             rules=frozenset(minor for one in ruled for minor in one.rules),
             pods_by_device=self.pods_by_device,

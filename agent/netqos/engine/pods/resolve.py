@@ -10,7 +10,7 @@ from netqos.engine.pods.extras import ExtrasResolver
 from netqos.engine.pods.level import ChosenLevel, choose_level
 from netqos.engine.pods.limits import ChosenLimit, Delegation, choose_limit
 from netqos.engine.pods.namespace_policy import Permissions, allowed_rules, permissions_in
-from netqos.engine.pods.shared_limits import has_shared_limit, kept_in_level, shared_limit
+from netqos.engine.pods.shared_limits import kept_in_level, shared_limit
 from netqos.koordinator.annotations import (
     BANDWIDTHS,
     CNI_ANNOTATIONS,
@@ -106,7 +106,7 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     # A workload of the configuration file has no namespace, and so no shared limit.
     shared_totals = context.level_total_bps if facts.namespace else NO_LIMITS
     is_shared = _DIRECTIONS.map(
-        lambda direction: shared_totals[direction] is not None and has_shared_limit(access.rule, direction)
+        lambda direction: shared_totals[direction] is not None and access.rule.has_shared_limit(direction)
     )
     rule_findings += tuple(_ignored_rule_levels(facts, rules, limits, is_shared))
     if rules != NO_RULES:

@@ -30,11 +30,6 @@ def shared_limit(
     return None if limits == NO_LIMITS else SharedLimit(namespace=namespace, level=level, bps=limits)
 
 
-def has_shared_limit(entry: NamespaceRule, direction: Direction) -> bool:
-    """Check whether any level has a shared limit in a direction."""
-    return any(limit[direction] for limit in entry.shared_limits)
-
-
 def kept_in_level(rules: tuple[Rule, ...], level: Level) -> tuple[Rule, ...]:
     """Give the rules that choose a level that of their pod. In another, their traffic would miss its shared limit."""
     return tuple(rule if rule.level is None else replace(rule, level=level) for rule in rules)
@@ -46,7 +41,7 @@ def without_levels(settings: Settings, directions: PerDirection[DesiredDirection
         direction.pod_word
         for direction in Direction
         if directions[direction].levels is None
-        and any(has_shared_limit(entry, direction) for entry in settings.namespaces or ())
+        and any(entry.has_shared_limit(direction) for entry in settings.namespaces or ())
     ]
     if names:
         yield warning(

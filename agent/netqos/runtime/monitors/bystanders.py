@@ -57,10 +57,11 @@ class BystanderMonitor(Monitor):
         if last is None or bands is None or reading.at_s <= last.at_s:
             return
         receivers = _receivers(last, reading, desired)
-        bulk = bystanders.bulk_receivers(receivers, bands) if is_contended else set()
+        bulk: set[PodUid] = set()
         if is_contended:
             rates_bps = {(uid, Direction.RX): pod.rate_bps for uid, pod in receivers.items()}
-            bulk |= {uid for uid, _direction in held_pods(desired, rates_bps)}
+            held = {uid for uid, _direction in held_pods(desired, rates_bps)}
+            bulk = bystanders.bulk_receivers(receivers, bands) | held
         if bulk:
             self.job_pods = bystanders.count_job_pods(receivers)
         self._state = bystanders.step(self._state, reading.at_s, active=receivers.keys(), bulk=bulk)
