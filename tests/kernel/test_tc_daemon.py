@@ -214,23 +214,37 @@ def test_a_foreign_verdict_in_the_table_is_removed_every_time(rig: Rig, daemon: 
     assert not is_whole()
 
 
+def redirects_to_a_tree(rig: Rig) -> bool:
+    device = rig.node.run(["ip", "-o", "link", "show", IFB], check=False).stdout
+    tree = rig.node.run(["tc", "class", "show", "dev", IFB], check=False).stdout
+    filters = tc(rig, f"filter show dev {rig.pod('web').link} egress")
+    return ",UP" in device and "4e52:1 " in tree and IFB in filters
+
+
+@pytest.mark.kernel("ifb", "clsact")
+@pytest.mark.parametrize("damage", [f"delete {IFB}", f"set {IFB} down"])
+def test_a_pods_ingress_passes_the_repaired_ifb(rig: Rig, daemon: Daemon, damage: str) -> None:
+    def shaped_packets() -> int:
+        return int(re.findall(r"(\d+) pkt", tc(rig, f"-s qdisc show dev {IFB} root"))[0])
+
+    assert eventually(lambda: redirects_to_a_tree(rig))
+    rig.node.run(["ip", "link", *damage.split()])
+    assert eventually(lambda: redirects_to_a_tree(rig))
+    before = shaped_packets()
+    assert not start_echo(rig.wire, rig.pod("web").address, count=20).result().lost_at_s
+    assert shaped_packets() - before >= 20
+
+
 @pytest.mark.kernel("ifb", "clsact")
 @pytest.mark.serial
 def test_the_ifb_is_repaired_every_time(rig: Rig, daemon: Daemon) -> None:
     """Without the BPF classifier, redirects drop every packet until the repair."""
-    pod = rig.pod("web")
-
-    def redirects_to_a_tree() -> bool:
-        device = rig.node.run(["ip", "-o", "link", "show", IFB], check=False).stdout
-        tree = rig.node.run(["tc", "class", "show", "dev", IFB], check=False).stdout
-        return ",UP" in device and "4e52:1 " in tree and IFB in tc(rig, f"filter show dev {pod.link} egress")
-
-    assert eventually(redirects_to_a_tree)
+    assert eventually(lambda: redirects_to_a_tree(rig))
     for command in ("del", "del", "set down", "del", "del"):
         verb, *words = command.split()
         rig.node.run(["ip", "link", verb, IFB, *words])
-        assert promptly(daemon, redirects_to_a_tree, 2), command
-    assert not start_echo(rig.wire, pod.address, count=10).result().lost_at_s
+        assert promptly(daemon, lambda: redirects_to_a_tree(rig), 2), command
+    assert not start_echo(rig.wire, rig.pod("web").address, count=10).result().lost_at_s
 
 
 def test_the_original_root_survives_restarts_and_a_lost_state_directory(rig: Rig) -> None:
