@@ -1,6 +1,6 @@
 """The nftables of other Debian releases, unpacked into the cache folder with the libraries that it needs.
 
-`python -m tests.nftversions` fetches them from apt's Debian mirror, for tests that later run without a network.
+`python -m tests.nftversions` fetches them from a Debian mirror, for tests that later run without a network.
 """
 
 from __future__ import annotations
@@ -15,7 +15,9 @@ from testbed.environment import Unavailable, cache_folder
 
 SUITES = {"0.9.8": "bullseye", "1.0.6": "bookworm", "1.1.3": "trixie"}
 _PACKAGES = ("nftables", "libnftables1", "libnftnl11", "libmnl0", "libxtables12", "libjansson4", "libgmp10")
-_KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
+_KEYRINGS = ",".join(f"/usr/share/keyrings/debian-archive-{name}.gpg" for name in ("keyring", "removed-keys"))
+_PUBLIC_MIRRORS = ("http://deb.debian.org/debian", "http://archive.debian.org/debian")
+"""Tried after apt's own mirror: for systems other than Debian, and for a release that Debian has archived."""
 
 
 def launcher(version: str) -> list[str]:
@@ -37,7 +39,7 @@ def _unpacked(version: str) -> Path:
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as name:
             scratch = Path(name)
-            _download(SUITES[version], scratch)
+            _download_from_any_mirror(SUITES[version], scratch)
             for archive in scratch.glob("*.deb"):
                 run("dpkg-deb", "--extract", str(archive), str(scratch / "unpacked"))
             with contextlib.suppress(OSError):  # another process was faster
@@ -45,13 +47,21 @@ def _unpacked(version: str) -> Path:
     return folder
 
 
-def _download(suite: str, scratch: Path) -> None:
+def _download_from_any_mirror(suite: str, scratch: Path) -> None:
+    own = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()[:1]
+    problems = []
+    for mirror in dict.fromkeys(address.rstrip("/") for address in (*own, *_PUBLIC_MIRRORS)):
+        try:
+            return _download(suite, mirror, scratch)
+        except Unavailable as problem:
+            problems.append(f"{mirror}: {problem}")
+    raise Unavailable(f"no mirror has nftables of Debian {suite}; " + "; ".join(problems))
+
+
+def _download(suite: str, mirror: str, scratch: Path) -> None:
     """Download a suite's packages with private package lists, which leaves the system's apt as it is."""
-    mirrors = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
-    if not mirrors:
-        raise Unavailable("apt knows no Debian mirror (are its lists fresh? apt-get update)")
-    (scratch / "sources.list").write_text(f"deb [signed-by={_KEYRING}] {mirrors[0]} {suite} main\n")
-    (scratch / "lists").mkdir()
+    (scratch / "sources.list").write_text(f"deb [signed-by={_KEYRINGS}] {mirror} {suite} main\n")
+    (scratch / "lists").mkdir(exist_ok=True)
     options = {
         "Dir::Etc::SourceList": scratch / "sources.list",
         "Dir::Etc::SourceParts": "-",
@@ -59,6 +69,7 @@ def _download(suite: str, scratch: Path) -> None:
         "Dir::State::Status": "/dev/null",
         "Dir::Cache": scratch,
         "Acquire::Languages": "none",
+        "Acquire::Check-Valid-Until": "false",  # an archived release is no longer signed again
     }
     apt = ["apt-get", *(f"-o{key}={value}" for key, value in options.items())]
     run(*apt, "update", "--error-on=any")

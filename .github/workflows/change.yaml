@@ -15,4 +15,5 @@ jobs:
         with:
           fetch-depth: 0 # the compatibility tests run the released commits
           persist-credentials: false
+      - run: .ci/prepare-runner
       - run: .ci/in-debian .ci/run

@@ -9,6 +9,9 @@ jobs:
   gate:
     uses: ./.github/workflows/change.yaml
 
+  stages:
+    uses: ./.github/workflows/stages.yaml
+
   image:
     strategy:
       matrix:
@@ -29,7 +32,7 @@ jobs:
           path: ${{ matrix.architecture }}.tar
 
   publish:
-    needs: [gate, image]
+    needs: [gate, stages, image]
     runs-on: ubuntu-24.04
     permissions:
       attestations: write

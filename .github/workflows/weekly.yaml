@@ -6,11 +6,14 @@ on:
 permissions:
   contents: read
 jobs:
+  stages:
+    uses: ./.github/workflows/stages.yaml
+
   dev:
     strategy:
       fail-fast: false
       matrix:
-        command: [test --extended, test --explore 20, check-wheels]
+        command: [test --explore 20, check-wheels]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:
@@ -18,4 +21,5 @@ jobs:
         with:
           fetch-depth: 0 # the compatibility tests run the released commits
           persist-credentials: false
+      - run: .ci/prepare-runner
       - run: .ci/in-debian ./dev ${{ matrix.command }}
