@@ -119,6 +119,10 @@ def find(feature: str) -> Finding:
     error = _attempt(commands)
     if error is None:
         return Finding(is_present=True)
+    if feature == "netns":
+        hint = "run as root or with sudo, or allow user namespaces"
+        reason = f"network namespaces cannot be created ({error}); {hint}"
+        return Finding(is_present=False, is_conclusive=False, reason=reason)
     absence = _absence(option)
     return Finding(
         is_present=False,

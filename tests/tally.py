@@ -1,6 +1,7 @@
 """Add up the stages of `./dev test`.
 
-Each pytest run appends lines of a name and a count to the file $NETQOS_TALLY. `python -m tests.tally` judges the sums.
+Each pytest run appends lines of a name and a count to the file $NETQOS_TALLY. `python -m tests.tally` judges the sums,
+and says which tests did not run.
 """
 
 from __future__ import annotations
@@ -15,7 +16,10 @@ import pytest
 
 from testbed.environment import IN_CI
 from tests.reruns import MAX_FLAKY
+from testbed.rates import STALLED
 from tests.skips import is_stall_skip
+
+_NOT_RUN = "not run: "
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -36,8 +40,15 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
             "guarantee" in report.keywords and is_stall_skip(report) for report in reports("skipped")
         ),
     }
+    counts |= Counter(_NOT_RUN + _reason(report) for report in reports("skipped"))
     with Path(tally).open("a", encoding="utf-8") as file:
         file.writelines(f"{name} {count}\n" for name, count in counts.items())
+
+
+def _reason(report: pytest.TestReport) -> str:
+    """Return why a test was skipped, in one line."""
+    text = STALLED if is_stall_skip(report) else report.longrepr[2].removeprefix("Skipped: ")
+    return " ".join(text.split())
 
 
 def _problems(counts: Counter[str]) -> Iterator[str]:
@@ -55,8 +66,11 @@ def main() -> int:
     """Print the closing lines of a run, and return its exit code."""
     counts: Counter[str] = Counter()
     for line in Path(os.environ["NETQOS_TALLY"]).read_text(encoding="utf-8").splitlines():
-        name, count = line.split()
+        name, count = line.rsplit(maxsplit=1)
         counts[name] += int(count)
+    for name, count in counts.most_common():
+        if name.startswith(_NOT_RUN):
+            print(f"dev: {count} {name}")
     if counts["flaky"]:
         print(f"dev: FLAKY tests, printed above: {counts['flaky']}")
     problems = list(_problems(counts))

@@ -60,3 +60,9 @@ def test_four_failures_fail_a_stage_without_reruns(tmp_path):
 def test_flaky_tests_add_up_over_the_stages(tmp_path, stages, exit_code):
     (tmp_path / "tally").write_text("passed 9\nflaky 1\n" * stages)
     assert run_module(tmp_path, "tests.tally").returncode == exit_code
+
+
+def test_the_last_lines_say_what_did_not_run(tmp_path):
+    run(tmp_path, "skip", tests=2)
+    closing = run_module(tmp_path, "tests.tally")
+    assert closing.stdout.splitlines() == ["dev: 2 not run: in try 1", "1 passed, 0 failed, 2 skipped"]

@@ -17,6 +17,6 @@ def environment_without(*kinds):
     if not library.exists():
         library.parent.mkdir(parents=True, exist_ok=True)
         built = library.with_suffix(f".{os.getpid()}")
-        subprocess.run(["clang-14", "-shared", "-fPIC", "-O2", "-o", built, _SOURCE], check=True)
+        subprocess.run(["clang", "-shared", "-fPIC", "-O2", "-o", built, _SOURCE], check=True)
         built.rename(library)
     return {"LD_PRELOAD": str(library), "LACKING": " ".join(kinds)}

@@ -29,6 +29,9 @@ def ids(datapath):
 
 @pytest.mark.parametrize("committed", [OBJECT_FILE, counting.OBJECT_FILE], ids=lambda path: path.name)
 def test_committed_object_is_built_from_the_sources(tmp_path, committed):
+    compiler = run_tool([str(ROOT / "bpf/build"), "--check"], check=False)
+    if compiler.returncode:
+        pytest.skip(compiler.stderr.strip())
     run_tool(["cp", "-r", str(ROOT / "bpf"), str(tmp_path)])
     run_tool(
         [str(tmp_path / "bpf/build"), str(tmp_path / f"bpf/{committed.stem}.c"), str(tmp_path / "built.o")],
