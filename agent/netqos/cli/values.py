@@ -64,12 +64,20 @@ def bandwidth(text: str) -> str:
 
 def file_size(text: str) -> int:
     """Parse a size in bytes with an optional decimal suffix, such as `64M`."""
+    if count := _file_bytes(text):
+        return count
+    from netqos.model.quantities import size_suggestion  # noqa: PLC0415 - keeps other commands' start fast
+
+    # Binary suffixes are not accepted, so suggest 64M for 64MiB.
+    suggestion = size_suggestion(text.replace("i", ""), lambda spelling: _file_bytes(spelling) is not None)
+    raise ArgumentTypeError(f"{text!r} is not a size of 100k or more, such as 500k, 64M or 1G{suggestion}")
+
+
+def _file_bytes(text: str) -> int | None:
     value = re.fullmatch(r"([0-9]{1,12})([kMGT]?)", text)
     scale = {"": 1, "k": 10**3, "M": 10**6, "G": 10**9, "T": 10**12}
     count = int(value[1]) * scale[value[2]] if value is not None else 0
-    if not MIN_FILE_BYTES <= count <= 10**15:
-        raise ArgumentTypeError(f"{text!r} is not a size of 100k or more, such as 500k, 64M or 1G")
-    return count
+    return count if MIN_FILE_BYTES <= count <= 10**15 else None
 
 
 def pod(text: str) -> str:

@@ -8,6 +8,7 @@ with the value, the allowed range and, where possible, a suggestion.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from fractions import Fraction
 
 from netqos.errors import Rejected
@@ -35,9 +36,13 @@ _QUANTITY = re.compile(
     r"([+-]?)([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei|[eE][+-]?[0-9]+)?"
 )
 _PERCENT = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,6})?)%")
-_MISSPELT = re.compile(
-    r"([0-9][0-9_,']*(?:\.[0-9]+)?)\s*([kmgtp]i?|)(bits?|bytes?|b)?(/s|ps)?", re.IGNORECASE
+_GROUPED = re.compile(r"[1-9][0-9]{0,2}(?:\.[0-9]{3})+")
+_LOOSE_QUANTITY = rf"([0-9][0-9_,']*(?:\.[0-9]+)?|{_GROUPED.pattern})\s*"
+_MISSPELT = re.compile(rf"{_LOOSE_QUANTITY}([kmgtp]i?|)(bits?|bytes?|b)?(/s|ps)?", re.IGNORECASE)
+_MISSPELT_PACKET_RATE = re.compile(
+    rf"{_LOOSE_QUANTITY}([km]i?|)\s*(?:p|pkts?|packets?)?(?:/s|/sec|ps)?", re.IGNORECASE | re.ASCII
 )
+_MISSPELT_SIZE = re.compile(rf"{_LOOSE_QUANTITY}([kmgt]i?|)\s*(?:b|bytes?)?", re.IGNORECASE | re.ASCII)
 # "bit" is unambiguous in any case. "bps" needs a prefix in its proper case: in tc, `mbps` is megabytes per second.
 _BIT_RATE = re.compile(
     r"([0-9]+(?:\.[0-9]+)?) ?(?:((?i:[kmgtp]i?)?)(?i:bits?(?:/s|/sec|ps)?)|((?:[kKMGTP]i?)?)b(?:ps|/s))",
@@ -73,12 +78,19 @@ def parse_total(value: object) -> int | None:
 
 def parse_packet_rate(value: object) -> int:
     """Parse a quantity of packets per second, or 0 for none."""
-    return _parse_count(value, MIN_PACKET_RATE, MAX_PACKET_RATE, allowed=PACKET_RATE_FORMS)
+    return _parse_count(
+        value, MIN_PACKET_RATE, MAX_PACKET_RATE, allowed=PACKET_RATE_FORMS, misspelt=_MISSPELT_PACKET_RATE
+    )
 
 
 def parse_burst(value: object) -> int:
     """Parse a quantity of bytes, or 0 for none."""
-    return _parse_count(value, MIN_BURST_BYTES, MAX_BURST_BYTES, allowed=BURST_FORMS)
+    return _parse_count(value, MIN_BURST_BYTES, MAX_BURST_BYTES, allowed=BURST_FORMS, misspelt=_MISSPELT_SIZE)
+
+
+def size_suggestion(text: str, is_valid: Callable[[str], bool]) -> str:
+    """Return ` (did you mean 2M?)` for `2MB`, to append to an error; empty unless `is_valid` accepts a spelling."""
+    return _respelling(text, _MISSPELT_SIZE, is_valid)
 
 
 def strip_bit_unit(text: str) -> str:
@@ -159,20 +171,37 @@ def _parse(value: object, *, allowed: str) -> int:
     return -(-exact.numerator // exact.denominator)
 
 
-def _parse_count(value: object, low: int, high: int, *, allowed: str) -> int:
+def _parse_count(value: object, low: int, high: int, *, allowed: str, misspelt: re.Pattern[str]) -> int:
     """Parse a quantity that is no bandwidth, so that an error must not speak of bits."""
     try:
         exact = _exact(value, allowed=allowed)
     except Rejected:
-        raise Rejected(
-            f"{format_value(value)} is not a quantity; allowed: {allowed}",
-            hint="write a number, optionally with a suffix such as k or M, and no unit",
-        ) from None
-    if exact != 0 and not low <= exact <= high:
-        raise Rejected(
-            f"{format_value(value)} is out of range; allowed: {allowed}", hint="choose a value in that range"
-        )
-    return -(-exact.numerator // exact.denominator)
+        problem = "not a quantity"
+        hint = "write a number, optionally with a suffix such as k or M, and no unit"
+    else:
+        if exact == 0 or low <= exact <= high:
+            return -(-exact.numerator // exact.denominator)
+        problem, hint = "out of range", "choose a value in that range"
+    suggestion = _respelling(value, misspelt, lambda text: _is_within(text, low, high))
+    raise Rejected(f"{format_value(value)} is {problem}{suggestion}; allowed: {allowed}", hint=hint)
+
+
+def _respelling(value: object, misspelt: re.Pattern[str], is_valid: Callable[[str], bool]) -> str:
+    """Suggest the valid spellings of a value. The groups of `misspelt` are its number and its unit prefix."""
+    is_short_text = isinstance(value, str) and len(value) <= _MAX_LENGTH
+    match = misspelt.fullmatch(str(value).strip()) if is_short_text else None
+    if match is None:
+        return ""
+    valid = list(filter(is_valid, (number + _suffix(match[2]) for number in _interpretations(match[1]))))
+    return f" (did you mean {' or '.join(valid)}?)" if valid else ""
+
+
+def _is_within(text: str, low: int, high: int) -> bool:
+    try:
+        exact = _exact(text, allowed="")
+    except Rejected:
+        return False
+    return exact == 0 or low <= exact <= high
 
 
 def _exact(value: object, *, allowed: str) -> Fraction:
@@ -205,6 +234,9 @@ def _range_error(value: object, exact: Fraction) -> str:
         return "over the largest bandwidth"
     if isinstance(value, str) and value.endswith("m"):
         return f"under the smallest bandwidth, since m is milli (did you mean {value[:-1]}M?)"
+    if isinstance(value, str) and _GROUPED.fullmatch(value):
+        whole = value.replace(".", "")
+        return f"under the smallest bandwidth, since the dot is a decimal point (did you mean {whole}?)"
     return "under the smallest bandwidth"
 
 
@@ -214,6 +246,8 @@ def _suggestion(text: str, *, allowed: str) -> str:
         return " (did you mean 0?)" if allowed == LIMITS else ""
     if text.strip().endswith("%"):
         return ", and percentages are not accepted here"
+    if text.strip().lower().endswith("pps"):
+        return ", and packet rates are not accepted here"
     match = _MISSPELT.fullmatch(text.strip()) if len(text) <= _MAX_LENGTH else None
     if match is None or not text.isascii():
         return ""
@@ -229,8 +263,10 @@ def _suggestion(text: str, *, allowed: str) -> str:
 
 
 def _interpretations(number: str) -> list[str]:
-    """Return what a number with separators may mean: `1,5` is 1.5, and `1,500` is 1500 or 1.5."""
+    """Return what a number with separators may mean: `1,5` is 1.5, and `1,500` or `1.500` is 1500 or 1.5."""
     grouped = re.sub(r"[_,']", "", number)
+    if _GROUPED.fullmatch(number):
+        grouped, number = number.replace(".", ""), number.replace(".", ",")
     comma = re.fullmatch(r"([0-9]+),([0-9]+)", number)
     if comma is None:
         return [grouped]
