@@ -20,10 +20,10 @@ from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection
 from netqos.model.quantities import parse_limit
 from netqos.model.rules import Rule
 from netqos.model.texts import format_value, join_alternatives
-from netqos.parsing.issues import Code, unknown_key
+from netqos.parsing.issues import Code, path_text, unknown_key
 from netqos.parsing.json import REPEATED, load_json
 from netqos.parsing.network import parse_level
-from netqos.parsing.plain_numbers import plain_number_warning
+from netqos.parsing.plain_numbers import plain_number_warning, separator_warning
 
 NETWORK_QOS = "koordinator.sh/networkQOS"
 SOURCE = f"annotation {NETWORK_QOS}"
@@ -68,7 +68,7 @@ NO_RULES = ParsedRules(rules=PerDirection(tx=(), rx=()), limits=PerDirection(tx=
 class LimitCandidate:
     """A limit for one direction. `amount` is 0 for unlimited, or None if rejected, with the reason in `finding`.
 
-    An accepted amount has a `finding` if it probably lacks its unit. `source` names the input as `explain` shows it,
+    An accepted amount has a `finding` if it is probably a mistake. `source` names the input as `explain` shows it,
     and `value` is its text, truncated to a safe length.
     """
 
@@ -290,9 +290,12 @@ def _parse_config(text: str | None, subject: str) -> tuple[ParsedRules, tuple[Fi
         return NO_RULES, ()
     parsed = parse_rules(tree)
     limits = [limit.issue for limit in (parsed.limits.tx, parsed.limits.rx) if limit is not None]
-    return parsed, tuple(
-        _prefixed(source, issue.finding(subject)) for issue in parsed.issues if issue not in limits
+    errors = (_prefixed(source, issue.finding(subject)) for issue in parsed.issues if issue not in limits)
+    warnings = (
+        separator_warning(amount.value, subject=subject, source=f"{source}: {path_text(amount.path)}")
+        for amount in parsed.amounts
     )
+    return parsed, (*errors, *filter(None, warnings))
 
 
 def _prefixed(source: str, finding: Finding) -> Finding:

@@ -15,7 +15,7 @@ from netqos.model.health import Finding, warning
 from netqos.model.inputs import LevelPolicy
 from netqos.model.texts import format_value
 from netqos.parsing.issues import MAX_UNKNOWN_KEYS, Code, Issues, Path, path_text, similar_key
-from netqos.parsing.plain_numbers import plain_number_warning
+from netqos.parsing.plain_numbers import plain_number_warning, separator_warning
 from netqos.parsing.trees import Tree, section
 
 _CLASSES = tuple(name for names in CLASSES.values() for name in names)
@@ -34,6 +34,10 @@ _PARENTS = {
     **dict.fromkeys(KEYS, "networkQOS"),
     "networkQOS": "a class such as beClass",
 }
+_TOTALS = (
+    ("systemStrategy", "totalNetworkBandwidth"),
+    *(("networkQOSStrategy", "nodeBandwidthLimit", "hw", key) for key in ("tx", "rx")),
+)
 _MAX_COMPARED_KEYS = 64
 _SIMILARITY = 0.8
 
@@ -71,6 +75,10 @@ def spec_notices(spec: Tree, path: Path, subject: Callable[[Path], str]) -> Iter
             text = value if isinstance(value, str) else None
             if finding := plain_number_warning(text, subject=subject(place), source=path_text(place)):
                 yield finding
+    for total in _TOTALS:
+        value, place = _map_at(spec, total[:-1]).get(total[-1]), (*path, *total)
+        if finding := separator_warning(value, subject=subject(place), source=path_text(place)):
+            yield finding
     if _is_lsr_ignored(spec):
         place = (*path, "resourceQOSStrategy", "lsrClass", "networkQOS")
         yield warning(

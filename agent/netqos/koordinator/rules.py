@@ -81,11 +81,15 @@ class WholePodLimit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParsedRules:
-    """The rules and whole-pod limits of both directions. `rules` is None for a rejected direction."""
+    """The rules and whole-pod limits of both directions. `rules` is None for a rejected direction.
+
+    `amounts` holds the minimums and maximums of the rules as they were written.
+    """
 
     rules: PerDirection[tuple[Rule, ...] | None]
     limits: PerDirection[WholePodLimit | None]
     issues: tuple[Issue, ...] = ()
+    amounts: tuple[Located, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,6 +97,7 @@ class _ParsedItems:
     rules: tuple[Rule, ...] | None = ()
     limit: WholePodLimit | None = None
     issues: tuple[Issue, ...] = field(default=())
+    amounts: tuple[Located, ...] = ()
 
 
 def parse_rules(tree: object) -> ParsedRules:
@@ -115,12 +120,14 @@ def _both(tx: _ParsedItems, rx: _ParsedItems, issues: Issues) -> ParsedRules:
         rules=PerDirection(tx=tx.rules, rx=rx.rules),
         limits=PerDirection(tx=tx.limit, rx=rx.limit),
         issues=(*issues.found(), *rx.issues, *tx.issues),
+        amounts=(*rx.amounts, *tx.amounts),
     )
 
 
 def _parse_items(trees: object, path: Path) -> _ParsedItems:
     errors, notes = Issues(), Issues()
     rules: list[Rule] = []
+    amounts: list[Located] = []
     limit: WholePodLimit | None = None
     for index, tree in enumerate(_items(trees, path, errors)):
         found = Issues()
@@ -130,9 +137,13 @@ def _parse_items(trees: object, path: Path) -> _ParsedItems:
             notes.extend(found)
         else:
             rules.append(_rule(item, found))
+            amounts += (action for name, action in item.actions.items() if name.startswith("bandwidth_"))
             errors.extend(found)
     return _ParsedItems(
-        rules=None if errors else tuple(rules), limit=limit, issues=(*errors.found(), *notes.found())
+        rules=None if errors else tuple(rules),
+        limit=limit,
+        issues=(*errors.found(), *notes.found()),
+        amounts=tuple(amounts),
     )
 
 

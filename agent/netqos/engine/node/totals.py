@@ -17,6 +17,7 @@ from netqos.model.inputs import NodeFacts, NodePolicy, Toggle, UplinkFacts
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.quantities import format_bandwidth, parse_bandwidth
 from netqos.parsing.issues import Code
+from netqos.parsing.plain_numbers import separator_warning
 from netqos.settings.values import Settings
 
 ANNOTATION, NODESLO, FILE, NIC, UNKNOWN = "annotation", "nodeslo", "file", "nic", "unknown"
@@ -147,11 +148,14 @@ def speed_mismatch_findings(uplink: UplinkFacts, total_bps: PerDirection[int | N
 def _annotation(node: NodeFacts) -> tuple[int | None, list[Finding]]:
     if node.bandwidth_annotation is None:
         return None, []
+    subject, source = f"node {node.name}", f"annotation {BANDWIDTH_KEY}"
     try:
-        return parse_bandwidth(node.bandwidth_annotation), []
+        total_bps = parse_bandwidth(node.bandwidth_annotation)
     except Rejected as problem:
-        message = f"annotation {BANDWIDTH_KEY}: {problem.message}; it is ignored"
-        return None, [warning(Code.TOTAL.value, f"node {node.name}", message, hint=problem.hint)]
+        message = f"{source}: {problem.message}; it is ignored"
+        return None, [warning(Code.TOTAL.value, subject, message, hint=problem.hint)]
+    finding = separator_warning(node.bandwidth_annotation, subject=subject, source=source)
+    return total_bps, [] if finding is None else [finding]
 
 
 def _candidates(

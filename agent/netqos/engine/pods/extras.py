@@ -19,6 +19,7 @@ from netqos.model.inputs import PodFacts
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import bytes_per_s, format_bandwidth, parse_burst, parse_packet_rate
 from netqos.parsing.issues import Code
+from netqos.parsing.plain_numbers import separator_warning
 
 MAX_BURST_S = 5
 """A burst is at most this many seconds' worth of its limit."""
@@ -97,6 +98,8 @@ class ExtrasResolver:
             kept = self.accepted[key] = self._last_good[key]
             reason = f"{problem.message}; the last good value {format_bandwidth(kept)} stays"
             return RankedInput(source=source, value=value, result=kept, reason=reason, is_last_good=True)
+        if finding := separator_warning(text, subject=self._facts.subject, source=source, parse=parse):
+            self.findings.append(finding)
         return RankedInput(source=source, value=value, result=self.accepted[key])
 
     def _warn(self, code: str, source: str, message: str, hint: str) -> None:
