@@ -21,8 +21,8 @@ from netqos.koordinator.annotations import (
 from netqos.koordinator.pod_findings import MAX_POD_FINDINGS
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
-from netqos.model.texts import format_value
-from netqos.parsing.issues import Code
+from netqos.model.texts import format_value, join_alternatives
+from netqos.parsing.issues import Code, similar_key
 
 LABEL, ANNOTATION = "label", "annotation"
 
@@ -41,34 +41,61 @@ _MAX_COMPARED_KEYS = 256
 _LONGEST_KEY = 96
 _SIMILARITY = 0.8
 
+_OWN_PREFIX = "netqos.koordinator.sh/"
+_CONTROLLER_ANNOTATIONS = tuple(_OWN_PREFIX + name for name in ("evict", "expires", "group"))
+_OTHER_OWN_NAMES = (
+    "before-cleanup congested egress-mbps evictions heavy ingress-mbps load mode moves policy policy-digest "
+    "preemption project protected rotate self-test status"
+)
+"""The names that netqos writes itself, or reads on other objects than pods."""
+_NEVER_REPORTED = frozenset(
+    (*_CONTROLLER_ANNOTATIONS, *(_OWN_PREFIX + name for name in _OTHER_OWN_NAMES.split()))
+)
+_OWN_SYNONYMS = {"pps": "packetrate", "limit": "bandwidth", "level": "netqosclass"}
+_OWN_SIMILARITY = 0.75
+"""Lower than `_SIMILARITY`, because a key under netqos's prefix cannot belong to another component."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NearMiss:
-    """A label or annotation (`kind`) that has no effect, and the key that was probably intended."""
+    """A label or annotation (`kind`) that has no effect, and the key that was probably intended, if there is one."""
 
     kind: str
     key: str
-    intended: str
+    intended: str | None
 
     def finding(self, subject: str) -> Finding:
         """Return the warning for the pod `subject`."""
-        kind = _KINDS[self.intended]
-        message = f"{self.kind} {format_value(self.key)} is ignored; did you mean the {kind} {self.intended}?"
+        ignored = f"{self.kind} {format_value(self.key)} is ignored"
+        if self.intended is None:
+            keys = sorted((*EXTRA_ANNOTATIONS, *_CONTROLLER_ANNOTATIONS))
+            names = join_alternatives([key.removeprefix(_OWN_PREFIX) for key in keys])
+            message = f"{ignored}; allowed with this prefix: the annotation {names}"
+            return warning(Code.UNKNOWN_KEY.value, subject, message, hint="correct or remove it")
+        kind = _KINDS.get(self.intended, ANNOTATION)
+        message = f"{ignored}; did you mean the {kind} {self.intended}?"
         hint = "correct the key" if kind == self.kind else f"set {self.intended} under metadata.{kind}s"
         return warning(Code.UNKNOWN_KEY.value, subject, message, hint=hint)
 
 
 def near_misses(labels: Collection[str], annotations: Collection[str]) -> tuple[NearMiss, ...]:
-    """Find misspelt keys, and labels given as annotations or the reverse, in a stable order.
+    """Find misspelt keys, unknown keys under netqos's prefix, and labels given as annotations or the reverse.
 
-    A copy of a key that is also in its right place is not reported: charts often write both.
+    The order is stable. A copy of a key that is also in its right place is not reported: charts often write both.
     """
     given = {LABEL: labels, ANNOTATION: annotations}
 
     def search(kind: str) -> Iterator[NearMiss]:
         for key in sorted(islice(given[kind], _MAX_COMPARED_KEYS)):
-            intended = _intended(key) if len(key) <= _LONGEST_KEY else None
-            if intended is not None and not (key == intended and key in given[_KINDS[key]]):
+            if (
+                len(key) > _LONGEST_KEY
+                or key in _NEVER_REPORTED
+                or (key in _KINDS and key in given[_KINDS[key]])
+            ):
+                continue
+            if key.lower().startswith(_OWN_PREFIX):
+                yield NearMiss(kind=kind, key=key, intended=_intended_by_name(key.partition("/")[2]))
+            elif intended := _intended(key):
                 yield NearMiss(kind=kind, key=key, intended=intended)
 
     return tuple(islice(chain(search(LABEL), search(ANNOTATION)), MAX_POD_FINDINGS))
@@ -90,6 +117,18 @@ def _intended(key: str) -> str | None:
     spelt_out = _letters(name).replace("pps", "packetrate")
     close = difflib.get_close_matches(spelt_out, names, n=1, cutoff=_SIMILARITY)
     return names[close[0]] if close else None
+
+
+@lru_cache(maxsize=2048)
+def _intended_by_name(name: str) -> str | None:
+    """Return the key of netqos or Koordinator whose name resembles `name`."""
+    keys = (key for key in (*_KINDS, *_CONTROLLER_ANNOTATIONS) if "koordinator.sh/" in key)
+    names = {_letters(key.partition("/")[2]): key for key in keys}
+    spelt_out = _letters(name)
+    for synonym, word in _OWN_SYNONYMS.items():
+        spelt_out = spelt_out.replace(synonym, word)
+    close = similar_key(spelt_out, names, cutoff=_OWN_SIMILARITY)
+    return None if close is None else names[close]
 
 
 def _resembles(prefix: str, domain: str) -> bool:

@@ -1,6 +1,7 @@
 """Near misses of pod label and annotation keys, and the aliases inside koordinator.sh/networkQOS."""
 
 import json
+import re
 
 import pytest
 
@@ -9,8 +10,10 @@ from netqos.koordinator.pod_findings import MAX_POD_FINDINGS
 from netqos.koordinator.pod_keys import near_misses
 from netqos.kube.pods import ANNOTATIONS, LABELS, parse_pod
 from netqos.sources import checkpoint
+from tests.packaging.test_tree import ROOT
 
 EGRESS, CLASS = "koordinator.sh/egress-bandwidth", "koordinator.sh/qosClass"
+OWN = "netqos.koordinator.sh"
 
 
 def pod(**metadata):
@@ -31,6 +34,14 @@ def pod(**metadata):
         ("annotations", "koordinator.sh/qosconfig", "koordinator.sh/qos-config"),
         ("annotations", "qos.projectcalico.org/egressBandwith", "qos.projectcalico.org/egressBandwidth"),
         ("annotations", "netqos.koordinator.sh/egress-pps", "netqos.koordinator.sh/egress-packet-rate"),
+        ("annotations", f"{OWN}/egress-bandwidth", EGRESS),
+        ("annotations", f"{OWN}/egressBandwith", EGRESS),
+        ("annotations", f"{OWN}/ingress-limit", "koordinator.sh/ingress-bandwidth"),
+        ("annotations", f"{OWN}/level", "koordinator.sh/net-qos-class"),
+        ("annotations", f"{OWN}/evcit", f"{OWN}/evict"),
+        ("annotations", f"{OWN}/expiry", f"{OWN}/expires"),
+        ("labels", f"{OWN}/qosClass", CLASS),
+        ("labels", f"{OWN}/groups", f"{OWN}/group"),
         ("annotations", CLASS, CLASS),
         ("labels", EGRESS, EGRESS),
         ("labels", "koordinator.sh/net-qos-class", "koordinator.sh/net-qos-class"),
@@ -54,7 +65,7 @@ def test_a_near_miss_is_reported_and_has_no_effect(where, key, intended):
     [
         *(
             f"koordinator.sh/{name}"
-            for name in ("memoryQOS", "blkioQOS", "cpuBurst", "priority", "priorityClass")
+            for name in ("memoryQOS", "blkioQOS", "cpuBurst", "priority", "priorityClass", "group")
         ),
         *(
             f"kubernetes.io/{name}"
@@ -72,6 +83,28 @@ def test_a_near_miss_is_reported_and_has_no_effect(where, key, intended):
 )
 def test_unrelated_keys_are_silent(key):
     assert near_misses([key], [key]) == ()
+
+
+@pytest.mark.parametrize("where", ["labels", "annotations"])
+@pytest.mark.parametrize("name", ["colour", "", "a\nb"])
+def test_any_other_key_under_the_prefix_of_netqos_is_reported_with_the_valid_ones(where, name):
+    found = pod(**{where: {f"{OWN}/{name}": "10M"}})
+    (finding,) = found.facts.findings
+    assert finding.code == "unknown-key"
+    assert json.dumps(f"{OWN}/{name}") in finding.message
+    assert "egress-burst" in finding.message
+    assert "did you mean" not in finding.message
+    assert list(checkpoint.decode_pods([checkpoint.encode_pod(found)])) == [found]
+
+
+def test_no_key_that_netqos_writes_or_documents_is_reported():
+    pattern = re.compile(r"(?:netqos\.koordinator\.sh|\{GROUP\})/([a-z]+(?:-[a-z]+)*)\b")
+    files = [
+        path for glob in ("agent/**/*.py", "daemonset/**/*.py", "docs/**/*.md") for path in ROOT.glob(glob)
+    ]
+    keys = {f"{OWN}/{name}" for path in files for name in pattern.findall(path.read_text(encoding="utf-8"))}
+    assert {f"{OWN}/heavy", f"{OWN}/evict"} <= keys
+    assert [key for key in keys if near_misses([key], [key])] == []
 
 
 def test_correct_keys_are_silent_even_with_a_copy_in_the_other_map():

@@ -9,7 +9,6 @@ from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time
 from netqos.cluster.model.keys import (
     EVICT_ANNOTATION,
     EXPIRES_ANNOTATION,
-    GROUP,
     GROUP_ANNOTATION,
     MBPS,
     POD_LABELS,
@@ -25,7 +24,6 @@ from netqos.settings.values import Settings
 
 _POD_KEYS = (*ANNOTATIONS, GROUP_ANNOTATION, EVICT_ANNOTATION)
 _MAX_DEPTH = 8
-_WRONG_PREFIX = {f"{GROUP}/{key.partition('/')[2]}": key for key in ANNOTATIONS if key.startswith("koord")}
 
 
 def find_mistakes(review: Review, kind: WorkloadKind | None, settings: Settings, now_s: float) -> list[str]:
@@ -45,9 +43,6 @@ def _added(find: Callable[[Json], Iterator[str]], review: Review) -> list[str]:
 
 def _in_pod(pod: Json) -> Iterator[str]:
     annotations, labels = (mapping(pod, "metadata", field) for field in ("annotations", "labels"))
-    for wrong, key in _WRONG_PREFIX.items():
-        if wrong in annotations and annotations[wrong] != annotations.get(key):
-            yield f"annotation {wrong} is ignored; did you mean {key}? (correct the key)"
     for key in _POD_KEYS:
         # The agent reports its own keys as labels, but not once a project's default has added the annotation.
         is_reported = key in ANNOTATIONS and key not in annotations

@@ -233,7 +233,14 @@ def pending(egress):
     ("fields", "explanation"),
     [
         (workload({EGRESS: "10M"}), "move it to spec.template.metadata.annotations"),
-        ({"object": pod("web", annotations={f"netqos.{EGRESS}": "10M"})}, f"did you mean {EGRESS}?"),
+        ({"object": pod("web", annotations={f"netqos.{EGRESS}": "10M"})}, f"the annotation {EGRESS}?"),
+        ({"object": pod("web", annotations={"netqos.koordinator.sh/evcit": "false"})}, "/evict?"),
+        ({"object": pod("web", annotations={"netqos.koordinator.sh/colour": "red"})}, "colour"),
+        (
+            {"object": pod("web", annotations={"netqos.koordinator.sh/egress-packet-rate": "20.000"})},
+            "20000?",
+        ),
+        (own("networkdomains", capacity={"egress": "2.500M"}), "did you mean 2500M?"),
         ({"object": pod("web", labels={EGRESS: "10M"})}, EGRESS),
         ({"object": pod("web", egress="50M", labels={EGRESS: "10M"})}, "make it an annotation"),
         ({"object": pod("web", egress="50M", annotations={f"netqos.{EGRESS}": "10M"})}, "correct the key"),
