@@ -1,5 +1,6 @@
 """The choice of the mode, and what the reconciler does in each."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -7,10 +8,11 @@ import pytest
 from netqos.host.state import StateFolder
 from netqos.model.completeness import Completeness
 from netqos.model.health import Severity
-from netqos.model.mode import Mode, ModeLabel
+from netqos.model.mode import MODE_LABEL, Mode, ModeLabel
 from netqos.runtime.mode_switch import ModeSwitch, is_from_older_release
 from netqos.sources.overrides import make_override
 from netqos.status.view import OverrideRequest
+from testbed.environment import ROOT
 from tests.unit.runtime.test_reconciler import ON, WEB, Host
 
 ENFORCE, OBSERVE = Mode
@@ -117,3 +119,31 @@ async def test_a_backend_that_cannot_run_is_an_error_only_if_its_objects_may_rem
     assert [finding.severity for finding in findings] == [
         Severity.ERROR if has_enforced else Severity.WARNING
     ]
+
+
+def follow(heading, configured, labels):
+    """Apply the commands in a section of the rollout page to `node.mode` and to the nodes' labels."""
+    page = (ROOT / "docs/install/rollout.md").read_text(encoding="utf-8")
+    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    label = re.escape(MODE_LABEL)
+    for selected, value in re.findall(
+        rf"^kubectl label nodes (?:--all|-l {label}=(\w+)) {label}(?:-|=(\w+) --overwrite)$",
+        section,
+        re.MULTILINE,
+    ):
+        labels = [(value or None) if selected in {"", old} else old for old in labels]
+    setting = re.search(r"--set config\.node\.mode=(\w+)", section)
+    return Mode(setting[1]) if setting else configured, labels
+
+
+def test_the_manual_finishes_a_rollout_and_backs_out_also_on_nodes_that_join_later(tmp_path):
+    def modes(configured, labels):
+        """Return the modes of the labelled nodes, and then that of a new one."""
+        return [start(tmp_path, configured, ModeLabel(text)).mode for text in (*labels, None)]
+
+    pilot = OBSERVE, ["enforce", "observe", None]
+    finished = follow("Finish the rollout", *pilot)
+    assert modes(*pilot) == [ENFORCE, OBSERVE, OBSERVE, OBSERVE]
+    assert (finished[1], modes(*finished)) == ([None, "observe", None], [ENFORCE, OBSERVE, ENFORCE, ENFORCE])
+    for before in (pilot, finished):
+        assert modes(*follow("Back out", *before)) == [OBSERVE] * 4
