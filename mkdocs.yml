@@ -10,7 +10,14 @@ theme:
 
 extra_css: [site.css]
 
-plugins: [search]
+plugins:
+  - search:
+      # Also split at a slash, so that a label or annotation is found without its prefix.
+      separator: '[\s\-/]+'
+
+# Adds CHANGELOG.md and SECURITY.md from the top of the repository.
+hooks: [tools/manual.py]
+watch: [CHANGELOG.md, SECURITY.md]
 
 markdown_extensions:
   - pymdownx.highlight
@@ -33,6 +40,7 @@ nav:
   - Start:
       - Overview: index.md
       - fit.md
+      - limits.md
       - tutorial.md
       - cluster/tutorial.md
       - concepts.md
@@ -45,6 +53,7 @@ nav:
       - install/rollout.md
       - install/upgrade.md
       - install/remove.md
+      - CHANGELOG.md
   - Tasks:
       - tasks/find-the-total.md
       - tasks/limit-a-pod.md
@@ -73,7 +82,7 @@ nav:
       - networks.md
       - nftables.md
       - terway.md
-      - limits.md
+      - Threat model: SECURITY.md
       - Controller:
           - cluster/README.md
           - Resources and flags: cluster/reference.md

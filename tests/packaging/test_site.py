@@ -1,0 +1,74 @@
+"""The manual as a site: its search, run in headless Chromium, and the pages from outside docs/."""
+
+import html
+import json
+import re
+import subprocess
+import sys
+
+import pytest
+
+from testbed.environment import ROOT
+
+pytestmark = [pytest.mark.kernel("tool:chromium")]
+
+RIGHT_PAGES = {
+    "rollback": "install/upgrade/",
+    "dry run": "install/rollout/",
+    "pod slow": "troubleshooting/",
+    "egress-bandwidth": "tasks/limit-a-pod/",
+    "threat model": "SECURITY/",
+    "changelog": "CHANGELOG/",
+}
+
+# A page from a file may start no worker, so the theme's worker runs in the page itself. Its messages have these types:
+# 0 sets up the index, 1 says that it is ready, 2 is a query, and 3 has the results, grouped by page.
+SEARCHER = """<meta charset="utf-8"><pre></pre><script src="{worker}"></script><script src="input.js"></script><script>
+const found = {{}}, send = data => dispatchEvent(new MessageEvent('message', {{data}}));
+let query;
+postMessage = ({{type, data}}) => {{
+    if (type == 3) found[query] = data.items.map(sections => sections[0].location.split('#')[0]);
+    query = queries.shift();
+    if (query) send({{type: 2, data: query}});
+    else document.querySelector('pre').textContent = JSON.stringify(found);
+}};
+send({{type: 0, data: {{...index, options: {{}}}}}});
+</script>"""
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("site")
+    command = [sys.executable, "-m", "mkdocs", "build", "--strict", f"--site-dir={folder}"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return folder
+
+
+@pytest.fixture(scope="module")
+def results(site, tmp_path_factory):
+    """The pages that the site's own search code and index give for each query, the best first."""
+    folder = tmp_path_factory.mktemp("search")
+    (worker,) = site.glob("assets/javascripts/workers/search.*.min.js")
+    index = (site / "search/search_index.json").read_text(encoding="utf-8")
+    (folder / "input.js").write_text(f"const index = {index}, queries = {json.dumps(list(RIGHT_PAGES))};")
+    (folder / "searcher.html").write_text(SEARCHER.format(worker=worker.as_uri()))
+    options = ["--headless", "--no-sandbox", "--disable-gpu", "--dump-dom"]
+    command = ["unshare", "--net", "chromium", *options, f"--user-data-dir={folder}/profile"]
+    done = subprocess.run(
+        [*command, (folder / "searcher.html").as_uri()], capture_output=True, text=True, check=True
+    )
+    return json.loads(html.unescape(re.search(r"<pre>(.*?)</pre>", done.stdout, re.DOTALL)[1]))
+
+
+@pytest.mark.parametrize("query", RIGHT_PAGES)
+def test_search_finds_the_right_page_among_the_first_three(results, query):
+    assert RIGHT_PAGES[query] in results[query][:3]
+
+
+@pytest.mark.parametrize(
+    ("page", "link"), [("SECURITY", "../cluster/security/"), ("CHANGELOG", "../install/upgrade/")]
+)
+def test_pages_from_outside_docs_link_into_the_site(site, page, link):
+    article = (site / page / "index.html").read_text(encoding="utf-8").partition("<article")[2]
+    assert f'href="{link}"' in article.partition("</article>")[0]
