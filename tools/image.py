@@ -10,6 +10,7 @@ import contextlib
 import fcntl
 import hashlib
 import os
+import resource
 import shlex
 import shutil
 import subprocess
@@ -50,7 +51,12 @@ _BASE_RECIPE = (
 )
 _UNSHARE = ("unshare", "--pid", "--fork", "--kill-child=KILL", "--mount-proc", "--propagation=private")
 _BASE_IMAGE = "FROM scratch\nADD base.tar /\n"
-_BUD = ("bud", "--quiet", "--isolation=chroot", "--network=host", f"--timestamp={TIMESTAMP}")
+# buildah would raise these limits, which root may not do in a container.
+_ULIMITS = tuple(
+    "--ulimit={}={}:{}".format(name, *resource.getrlimit(limit))
+    for name, limit in (("nofile", resource.RLIMIT_NOFILE), ("nproc", resource.RLIMIT_NPROC))
+)
+_BUD = ("bud", "--quiet", "--isolation=chroot", "--network=host", f"--timestamp={TIMESTAMP}", *_ULIMITS)
 _INDEXES = ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX", "UV_INDEX")
 _CERTIFICATES = ("PIP_CERT", "SSL_CERT_FILE")
 
@@ -163,7 +169,7 @@ def _digest_of(context: Path, name: str) -> str:
     """Return a 16-digit hash of the image's inputs."""
     recipe = (context / CONTAINERFILE).read_text()
     digest = hashlib.sha256(f"{name}\n{BASE}\n{_BASE_RECIPE}\n{recipe}".encode())
-    trees = [one for tree in _TREES for one in sorted((context / tree).rglob("*")) if one.is_file()]
+    trees = [path for tree in _TREES for path in sorted((context / tree).rglob("*")) if path.is_file()]
     for path in (*(context / file for file in _FILES), *trees):
         if path.suffix != ".pyc":
             content = path.read_bytes() if path.exists() else b""
@@ -173,7 +179,7 @@ def _digest_of(context: Path, name: str) -> str:
 
 def _prune() -> None:
     """Delete all but the most recently used images."""
-    archives = sorted(_folder().glob("image-*.tar"), key=lambda one: one.stat().st_mtime, reverse=True)
+    archives = sorted(_folder().glob("image-*.tar"), key=lambda path: path.stat().st_mtime, reverse=True)
     for old in archives[_KEPT:]:
         old.unlink()
 
@@ -200,4 +206,4 @@ if __name__ == "__main__":
     try:
         print(built_image())
     except (Unavailable, OSError) as problem:
-        sys.exit(f"dev image: {problem} (the build needs root or sudo)")
+        sys.exit(f"dev image: {problem}" + (" (the build needs root or sudo)" if os.geteuid() else ""))
