@@ -38,6 +38,7 @@ BASE = "localhost/netqos-base"
 _TREES = ("agent", "plugins")
 _FILES = ("requirements.lock", "pyproject.toml", "README.md", "LICENSE", ".dockerignore", "daemonset/sbom.py")
 _KEPT = 3
+_SHOWN_LINES, _LINE_WIDTH = 12, 300
 _BUILD_TIMEOUT_S = 900
 # Omit manuals and translations, as slim images do.
 _EXCLUDED = ("doc", "man", "locale", "info")
@@ -149,8 +150,9 @@ def _run(program: str, command: Sequence[str]) -> None:
     except subprocess.TimeoutExpired:
         raise Unavailable(f"{program} took more than {_BUILD_TIMEOUT_S} s") from None
     except CommandFailed as error:
-        output = "; ".join(error.message.splitlines()[-3:])
-        raise Unavailable(f"{program} failed: {output}") from error
+        # buildah's last three lines only repeat the step that failed; the cause is above them.
+        output = "\n".join(line[:_LINE_WIDTH] for line in error.message.splitlines()[-_SHOWN_LINES:])
+        raise Unavailable(f"{program} failed:\n{output}") from error
 
 
 def _secrets(folder: Path, env: Mapping[str, str]) -> list[str]:
