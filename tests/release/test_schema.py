@@ -6,34 +6,39 @@ import json
 import re
 import subprocess
 import tomllib
+from contextlib import nullcontext
+from dataclasses import replace
+from itertools import product
+from typing import Annotated, Any, get_args, get_origin
 
 import pytest
 import yaml
+from pydantic import PlainValidator
 
 from netqos.parsing.issues import InvalidConfiguration
 from netqos.runtime.validation import parse_and_validate
 from netqos.settings.loader import parse_documents
+from netqos.settings.schema import Config
 from testbed.environment import ROOT
 from testbed.manifests import RenderFailed, helm
 from tools.chart_schema.backends import BUNDLED
 from tools.chart_schema.schema import FILE, generated
 
-PLACES = """
-{node: {name: X}}; {node: {uplinks: [X]}}; {node: {uplinks: [{name: eth0, bandwidth: X}]}}; {node: {bandwidth: X}}
-{node: {allowSmallTotal: true, bandwidth: {tx: X}}}; {policy: X}; {policy: {enable: X}}; {classes: {LS: X}}
-{policy: {levels: {L0: {txMin: X}}}}; {policy: {levels: {l2: {rxMax: X}}}}; {backends: [X]}; {onExit: X}
-{policy: {namespaces: [{match: [X]}]}}; {policy: {namespaces: [{match: [a], dscp: [X]}]}}
-{workloads: [{name: a, match: {unit: X}}]}; {workloads: [{name: a, match: {addresses: [X]}}]}
-{workloads: [{name: a, match: {cgroup: /a}, limits: {egress: X}}]}; {loop: {hold: X}}
-{loop: {contendedInterval: 5ms, interval: X}}; {kubernetes: {enable: X}}; {paths: {state: X}}; {metrics: {listen: X}}
-{log: {level: X}}; {node: {bandwidth: {rx: X}}}; {workloads: [{name: X, match: {cgroup: /a}}]}
-{workloads: [{name: a, match: {cgroup: X}}]}; {node: {uplinks: X}}
-{node: {allowSmallTotal: X, uplinks: [{name: eth0, bandwidth: {tx: 1M}}]}}; {kubernetes: {loadInterval: X}}
-{workloads: [{name: a, match: X}]}; {paths: {socket: X}}; {backends: [tc, X]}
-{policy: {levels: {}, networkQOSStrategy: X}}
-{controller: {customKinds: [{resource: X, parts: [{template: spec.t}]}]}}
-{loop: {enter: 100%, enterBacklogged: 100%, leave: X}}; {node: {hostIngress: X}}
-{policy: {levels: {l2: {txPodPacketRate: X}}}}; {workloads: [{name: a, match: {cgroup: /a}, limits: {egressBurst: X}}]}
+SIBLINGS = yaml.safe_load("""
+workloads: {name: a, match: {cgroup: /a}}
+uplinks: {name: eth0}
+namespaces: {match: [a]}
+customKinds: {resource: jobs.v1.a.b, parts: [{template: spec.t}]}
+parts: {template: spec.t}
+loop: {interval: 10s, contendedInterval: 5ms, enter: 100%, enterBacklogged: 100%, leave: 0.000001%}
+""")
+"""By section: its required keys, and the values that leave the other keys of `loop` their whole range."""
+
+RELATED_PLACES = """
+{node: {allowSmallTotal: true, bandwidth: {tx: X}}}; {node: {allowSmallTotal: true, baseline: X}}; {backends: [tc, X]}
+{node: {allowSmallTotal: X, uplinks: [{name: eth0, bandwidth: {tx: 1M}}]}}
+{policy: {levels: {}, networkQOSStrategy: X}}; {policy: {namespaces: [{match: [a], levels: [X], defaultLevel: l1}]}}
+{policy: {namespaces: [{match: [a], levels: [l0, L1], defaultLevel: X}]}}
 """
 WORDS = """
 Yes OFF Auto 10M 1.5Gi +1e9 0m 20000000000m 10mbit 10Mbps 10mbps 10MB 5000bps 10m 10K 10g 1000 999 1k 0.999k 0.97Ki
@@ -41,7 +46,7 @@ Yes OFF Auto 10M 1.5Gi +1e9 0m 20000000000m 10mbit 10Mbps 10mbps 10MB 5000bps 10
 -1M -0 0 0G 1.2.3M .5G 5.G 010M 12.5% 099% 101% 0% 0.0% -1% 30 1m0.0s 50ms 4ms 5ms 0.004s 10s 10.1s 0s 61s 2s 1.9s 11m
 1h s 1s1m L0 L1 l3 eth* eth0.7 lo netqos-ifb abcdefghijklmnop prod-* ef 0-39 63 64 a.service a.timer fd00::1 ::1 fe80::1
 10.0.0.7 10.0.0.7/32 10.0.0.0/8 10.0.0.256 127.0.0.1 224.0.0.1 [::1]:1 a:65535 a:65536 :80 /a /a/ /a/../b
-/sys/fs/cgroup/a a/b Restore INFO tc a..b -a jobs.v1.a.b
+/sys/fs/cgroup/a a/b Restore INFO tc a..b -a jobs.v1.a.b spec.t Observe json
 """
 VALUES = [
     *(
@@ -60,6 +65,7 @@ VALUES = [
         [],
         ["eth0"],
         ["eth0", "eth0"],
+        ["10.0.0.7"],
         "",
     ),
     *({"unit": "a.service"}, {"unit": "a.service", "cgroup": "/a"}, "a" * 64, "/" + "a" * 107),
@@ -98,27 +104,114 @@ def test_every_bundled_backend_has_a_schema():
     assert BUNDLED.keys() == project["entry-points"]["netqos.backends"].keys()
 
 
-def filled(places, values):
-    """Yield, for each place, the documents that have one of the values instead of X."""
-    for place in places.strip().replace("\n", ";").split(";"):
-        template = json.dumps(yaml.safe_load(place))
-        yield [json.loads(template.replace('"X"', json.dumps(one))) for one in values]
+def places_in(kind, key=""):
+    """Yield a tree for every key and list item below a type, with X in that place."""
+    origin, arguments = get_origin(kind), get_args(kind)
+    if origin is Annotated or type(None) in arguments:
+        is_scalar = any(isinstance(argument, PlainValidator) for argument in arguments)
+        yield from ["X"] if is_scalar else places_in(arguments[0], key)
+        return
+    if (
+        kind is Any or key == "backendOptions"
+    ):  # Helm leaves the former to the agent; the latter has its own test
+        return
+    yield "X"
+    if origin is tuple:
+        yield from ([inner] for inner in places_in(arguments[0], key))
+    elif origin is dict:
+        yield from ({"LS": inner} for inner in places_in(arguments[1]))
+    else:
+        for field in kind.model_fields.values():
+            for inner in places_in(field.rebuild_annotation(), field.alias):
+                yield siblings(key, field.alias) | {field.alias: inner}
 
 
-def test_helm_and_the_agent_reject_the_same_values(upstream_programs, tmp_path):
+def siblings(section, key):
+    lowest = {"enterBacklogged": "0.000002%"} if (section, key) == ("loop", "enter") else {}
+    return SIBLINGS.get(section, {}) | lowest
+
+
+PLACES = [place for place in places_in(Config) if place != "X"]
+
+
+def listed(places):
+    return map(yaml.safe_load, places.strip().replace("\n", ";").split(";"))
+
+
+def fill(place, value):
+    return json.loads(json.dumps(place).replace('"X"', json.dumps(value)))
+
+
+def settings_of(config):
+    return settings_in(json.dumps(config))
+
+
+def settings_in(text):
+    """Return the settings without their lines in the file, or None if the agent rejects the text."""
+    try:
+        return replace(parse_documents([("values.yaml", text)]), places={}, notices=())
+    except InvalidConfiguration:
+        return None
+
+
+def documented_spellings(kind):
+    manual = (ROOT / "docs/configuration.md").read_text(encoding="utf-8")
+    return re.findall("`(.+?)`", re.search(rf"^\| {kind} \|(.+?)\|", manual, re.MULTILINE)[1])
+
+
+def is_bandwidth(place, prefix):
+    """Recognise a bandwidth by its range: other quantities, such as bursts, end below 1P."""
+    largest = settings_of(fill(place, f"{prefix}1P"))
+    return largest is not None and largest == settings_of(fill(place, f"{prefix}1000T"))
+
+
+def test_every_bandwidth_takes_every_documented_spelling():
+    plain, *others = documented_spellings("bandwidth")
+    for prefix in ("", "auto "):
+        places = [place for place in PLACES if is_bandwidth(place, prefix)]
+        assert places
+        for place, spelling in product(places, others):
+            config = fill(place, prefix + spelling)
+            assert settings_of(config) == settings_of(fill(place, prefix + plain)), config
+
+
+def with_upper_case_levels(config):
+    return json.loads(re.sub(r'"l([012])":', r'"L\1":', json.dumps(config)))
+
+
+def test_every_level_key_may_be_in_upper_case():
+    for config in (fill(place, "10M") for place in PLACES):
+        assert settings_of(with_upper_case_levels(config)) == settings_of(config), config
+
+
+@pytest.mark.extended
+def test_helm_and_the_agent_reject_the_same_values_of_every_key(upstream_programs, tmp_path):
     configs = [yaml.safe_load((ROOT / "systemd" / "netqos.yaml").read_text(encoding="utf-8")) or {}]
-    for candidates in filled(PLACES, VALUES):
-        assert any(map(is_accepted, candidates)), candidates[0]
-        configs += candidates
-    expect_same_verdicts(configs, parse_documents, upstream_programs, tmp_path)
+    values = [*VALUES, *documented_spellings("bandwidth"), *SIBLINGS.values(), [SIBLINGS["parts"]]]
+    for place in (*PLACES, *listed(RELATED_PLACES)):
+        candidates = [fill(place, value) for value in values]
+        assert any(map(is_accepted, candidates)), f"add a valid value to VALUES, or to SIBLINGS: {place}"
+        configs += [*candidates, with_upper_case_levels(fill(place, "10M"))]
+    configs.remove({"backends": []})  # `parse_documents` does not know the installed backends
+    valid = expect_same_verdicts(configs, parse_documents, upstream_programs, tmp_path)
+
+    # The agent reads what the chart's `toYaml` writes, in which quotes and numbers may have changed.
+    (tmp_path / "values.yaml").write_text(json.dumps({"configs": valid}))
+    (tmp_path / "templates").mkdir()
+    template = "texts:\n{{- range .Values.configs }}\n- {{ toYaml . | quote }}\n{{- end }}"
+    (tmp_path / "templates/all.yaml").write_text(template)
+    rendered = subprocess.check_output([upstream_programs["helm4"], "template", tmp_path], text=True)
+    for config, text in zip(valid, yaml.load(rendered, yaml.CSafeLoader)["texts"], strict=True):
+        assert settings_in(text) == settings_of(config), text
 
 
 def test_helm_and_the_backends_reject_the_same_options(upstream_programs, tmp_path):
-    configs = [{"backendOptions": one} for some in filled(OPTION_PLACES, OPTION_VALUES) for one in some]
+    configs = [{"backendOptions": fill(*pair)} for pair in product(listed(OPTION_PLACES), OPTION_VALUES)]
     expect_same_verdicts(configs, parse_and_validate, upstream_programs, tmp_path)
 
 
 def expect_same_verdicts(configs, parse, upstream_programs, tmp_path):
+    """Compare the chart's schema with `parse`, and return the valid configurations."""
     invalid = {index for index, config in enumerate(configs) if not is_accepted(config, parse)}
     schema = json.loads(FILE.read_text(encoding="utf-8"))
     schema["properties"] = {"configs": {"items": schema["properties"]["config"]}}
@@ -129,9 +222,13 @@ def expect_same_verdicts(configs, parse, upstream_programs, tmp_path):
         command = [upstream_programs[name], "template", tmp_path]
         errors = subprocess.run(command, capture_output=True, text=True, check=False).stderr
         rejected = set(map(int, re.findall(r"at '/configs/(\d+)", errors)))
-        assert [configs[index] for index in sorted(rejected - invalid)] == [], "only Helm rejects them"
-        assert [configs[index] for index in sorted(invalid - rejected)] == [], "only the agent rejects them"
+        differences = [
+            f"only {'Helm' if index in rejected else 'the agent'} rejects {json.dumps(configs[index])}"
+            for index in sorted(rejected ^ invalid)
+        ]
+        assert not differences, "\n".join(differences)
         assert "pattern '" not in errors
+    return [config for index, config in enumerate(configs) if index not in invalid]
 
 
 def ebpf(**options):
@@ -161,6 +258,8 @@ def levels(**values):
         (ebpf(horizon="5s"), "ebpf/horizon': value must be '1ms to 500ms"),
         (ebpf(pinpath="/x"), "backendOptions/ebpf': additional properties 'pinpath'"),
         (ebpf(pinPath="/run/bpffs/a.b"), "ebpf/pinPath': value must be 'a folder without dots"),
+        ({"backends": []}, "/config/backends': minItems"),
+        ({"loop": {"interval": "10ms"}}, "contendedInterval (20ms) is over interval (10ms)"),
         ({"backends": ["ebfp"]}, "backends/0': value must be 'ebpf'"),
         ({"backendOptions": {"treway": {}}}, "treway': value must be 'under the key terway'"),
         ({"workloads": [{"name": "a"}]}, "missing property 'match'"),
@@ -188,3 +287,23 @@ def test_helm_says_why_a_config_is_invalid(config, error, renderer):
 def test_helm_accepts_levels_that_fit(config, renderer):
     assert is_accepted(config, parse_and_validate)
     assert helm(renderer, "qos", {"config": config})
+
+
+RELATIONS = {
+    "{loop: {interval: X}}": "19.9ms 20ms 0.02s 1s500ms",
+    "{loop: {contendedInterval: X}}": "50ms 50.1ms 0s51ms 0.001m",
+    "{loop: {enter: X}}": "89.9% 90%",
+    "{loop: {enterBacklogged: X}}": "85% 85.1% 95% 95.1%",
+    "{loop: {leave: X, enter: null}}": "89.9% 90%",
+    "{policy: {levels: {l1: {txMin: X, txMax: 1G}}}}": "1Gbps 1001mbit 1001Mb/s 953Mi 1Gi 1gibit +1e9 2e9 2000000000m",
+    "{policy: {levels: {l1: {txMin: 1G, txMax: X}}}}": "999Mbps 1000000Kbps 999999999bps 1P",
+    "{backends: [], policy: {resourceQOSStrategy: {policies: {netQOSPolicy: X}}}}": "tc",
+}
+
+
+@pytest.mark.parametrize("place", RELATIONS)
+def test_helm_and_the_agent_agree_on_related_values(place, renderer):
+    for value in RELATIONS[place].split():
+        config = fill(yaml.safe_load(place), value)
+        with nullcontext() if is_accepted(config, parse_and_validate) else pytest.raises(RenderFailed):
+            helm(renderer, "qos", {"config": config})

@@ -149,7 +149,7 @@ _FORMS = {
         "a DNS name in lower case, of at most 63 characters",
     ),
     "uplink": (
-        text(r"[^/:\s]{1,15}|[^/:\s]*[*?\[][^/:\s]*", "number", maxLength=64)
+        text(r"[^/:\s]{1,15}|[^/:\s]*[*?\[][^/:\s]*", "number", maxLength=64, maximum=10**15 - 1)
         | _except(r"\.\.?|" + "|".join(scalars._NEVER_UPLINKS)),
         "the name of an external interface, such as eth0, or a pattern such as eth*",
     ),

@@ -1,7 +1,8 @@
 """Generate the chart's schema of `config` from the settings: ./dev run python -m tools.chart_schema.schema
 
 The schema checks keys, each value's form and range, and the relations that a JSON schema can express. The chart's
-template `netqos.checkLevels` compares amounts. docs/releasing.md lists the checks that are left to the agent.
+templates `netqos.checkLevels` and `netqos.checkLoop` compare amounts. docs/releasing.md lists the checks that are left
+to the agent.
 """
 
 from __future__ import annotations
@@ -17,10 +18,17 @@ from netqos.model.texts import join_alternatives
 from netqos.parsing import scalars
 from netqos.settings import validation
 from netqos.settings.schema import BandwidthSection, Config, NodeSection, UplinkSection
-from netqos.settings.sections import LevelsSection, MatchSection, PolicySection, Section
+from netqos.settings.sections import (
+    LevelsSection,
+    MatchSection,
+    NamespaceSection,
+    PolicySection,
+    Section,
+    SharedLimitsSection,
+)
 from testbed.environment import ROOT
 from tools.chart_schema import backends
-from tools.chart_schema.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of, or_null
+from tools.chart_schema.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of, or_null, text
 
 FILE = ROOT / "daemonset" / "chart" / "values.schema.json"
 _GENERATED = ',\n  "definitions": '
@@ -38,8 +46,23 @@ def _given(*keys: str) -> dict:
     }
 
 
+def _default_level_is_allowed(level: str) -> dict:
+    name = text(f"(?i:{level})")
+    return {
+        "if": {"required": ["defaultLevel"], "properties": {"defaultLevel": name}},
+        "then": {
+            "properties": {"levels": explained({"contains": name}, f"a list with {level}, the defaultLevel")}
+        },
+    }
+
+
 _LARGE_TOTALS = {"allOf": [_ref("notSmall")], "properties": {"tx": _ref("notSmall"), "rx": _ref("notSmall")}}
 _RELATIONS = {
+    Config: {  # that format can select the backend itself
+        "if": {"required": ["policy"], "properties": {"policy": _given("resourceQOSStrategy")}},
+        "else": {"properties": {"backends": {"minItems": 1}}},
+    },
+    NamespaceSection: {"allOf": [_default_level_is_allowed(level) for level in ("l1", "l2")]},
     NodeSection: {
         "if": {"required": ["allowSmallTotal"], "properties": {"allowSmallTotal": IS_TRUE}},
         "else": {
@@ -109,7 +132,7 @@ class _Generator:
             properties["backends"] |= {"uniqueItems": True, "allOf": backends.names()}
             properties["backendOptions"] |= backends.options()
         properties = {key: one if key in required else or_null(one) for key, one in properties.items()}
-        if section is LevelsSection:
+        if section in {LevelsSection, SharedLimitsSection}:
             properties |= {name.upper(): one for name, one in properties.items()}
         schema = {"type": "object", "additionalProperties": False, "properties": properties}
         return schema | ({"required": required} if required else {}) | _RELATIONS.get(section, {})

@@ -15,12 +15,13 @@ from netqos.model.quantities import strip_bit_unit
 from netqos.parsing.issues import Code, Problem
 from netqos.parsing.yaml import Mark, Node, read_yaml
 
-_LEVEL_MAPS = frozenset({"levels", "nodeBandwidthLimit"})
+_LEVEL_MAPS = frozenset({"levels", "sharedLimits", "nodeBandwidthLimit"})
 _BANDWIDTH_KEYS = frozenset(
     {
         *(f"{direction}{bound}" for direction in ("tx", "rx") for bound in ("", "Min", "Max")),
         *(f"{direction}{bound}" for direction in ("egress", "ingress") for bound in ("", "Request", "Limit")),
         "bandwidth",
+        "baseline",
         "totalNetworkBandwidth",
         "value",  # of a rule's action
     }

@@ -135,7 +135,7 @@ seccompProfile:
 
 {{- /* Fails if the levels' amounts contradict each other, which a JSON schema cannot express. */ -}}
 {{- define "netqos.checkLevels" -}}
-{{- $scales := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "%" 1 -}}
+{{- $scales := dict "" 1 "%" 1 "m" 1e-3 "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
 {{- range $direction := list "tx" "rx" -}}
 {{- $guaranteed := 0.0 -}}
 {{- $percent := dict "l0" 0.0 "l1" 30.0 "l2" 30.0 -}}
@@ -144,8 +144,9 @@ seccompProfile:
 {{- $amounts := dict -}}
 {{- range $bound := list "Min" "Max" -}}
 {{- $text := get ($level | default dict) (print $direction $bound) | toJson | trimAll "\"" -}}
-{{- $number := regexFind "^[0-9.]+" $text -}}
+{{- $number := regexFind "^[+]?[0-9.]+([eE][+-]?[0-9]+)?" $text -}}
 {{- $unit := trimPrefix $number $text -}}
+{{- if contains "b" (lower $unit) }}{{ $unit = $unit | lower | trim | splitList "b" | first | title }}{{ end -}}
 {{- $value := mulf (float64 $number) (get $scales $unit | default 0) -}}
 {{- $_ := set $amounts $bound (dict "text" $text "value" $value "isPercent" (eq $unit "%")) -}}
 {{- end -}}
@@ -167,5 +168,29 @@ seccompProfile:
 {{- if and $isRelative (gt $percent.l0 $left) -}}
 {{- fail (printf "config.policy.levels.l0: %sMin is %v%%, but l1 and l2 leave %v%%; lower their %sMin, which defaults to 30%%" $direction $percent.l0 $left $direction) -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* Fails if the loop's intervals or thresholds, with their defaults, are out of order. */ -}}
+{{- define "netqos.checkLoop" -}}
+{{- $scales := dict "%" 1 "ms" 1 "s" 1e3 "m" 6e4 "h" 36e5 "d" 864e5 -}}
+{{- $texts := dict -}}
+{{- $values := dict -}}
+{{- range $key, $default := dict "interval" "50ms" "contendedInterval" "20ms" "enter" "95%" "enterBacklogged" "90%" "leave" "85%" -}}
+{{- $text := get (($.Values.config).loop | default dict) $key | default $default | toString -}}
+{{- $value := 0.0 -}}
+{{- range regexFindAll "[0-9.]+[a-z%]+" $text -1 -}}
+{{- $value = addf $value (mulf (regexFind "[0-9.]+" .) (get $scales (regexFind "[a-z%]+" .))) -}}
+{{- end -}}
+{{- $_ := set $texts $key (printf "%s (%s)" $key $text) -}}
+{{- $_ = set $values $key $value -}}
+{{- end -}}
+{{- range $low, $high := dict "contendedInterval" "interval" "enterBacklogged" "enter" -}}
+{{- if gt (get $values $low) (get $values $high) -}}
+{{- fail (printf "config.loop: %s is over %s; lower it, or raise %s" (get $texts $low) (get $texts $high) $high) -}}
+{{- end -}}
+{{- end -}}
+{{- if ge $values.leave $values.enterBacklogged -}}
+{{- fail (printf "config.loop: %s is not under %s; lower it, or raise enterBacklogged" $texts.leave $texts.enterBacklogged) -}}
 {{- end -}}
 {{- end -}}

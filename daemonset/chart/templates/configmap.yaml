@@ -1,4 +1,5 @@
 {{- include "netqos.checkLevels" . -}}
+{{- include "netqos.checkLoop" . -}}
 {{- include "netqos.checkEbpf" . -}}
 apiVersion: v1
 kind: ConfigMap
