@@ -117,6 +117,74 @@ def test_status_names_stale_and_silent_agents(netqos, kube):
     assert "no agent" in netqos("status", "mistyped")[1]
 
 
+CRASHED = {"terminated": {"exitCode": 5, "reason": "Error"}}
+CRASH_LOOP = {"state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": CRASHED}
+
+
+def create_agent(kube, container, *, name="agent", node=None, phase="Running"):
+    kube.create_pod(name, node=node, spec=NETQOSD, **AGENT)
+    status = {"name": "netqosd", "image": "none", "imageID": "", "ready": False, "restartCount": 1}
+    kube.report_pod(name, phase=phase, status={"containerStatuses": [status | container]})
+
+
+@pytest.mark.parametrize(
+    ("container", "phase", "state", "verb"),
+    [
+        (CRASH_LOOP, "Running", "CrashLoopBackOff, last exit code 5", "logs"),
+        ({"state": CRASHED}, "Running", "Error, last exit code 5", "logs"),
+        (
+            {"state": {"waiting": {"reason": "ImagePullBackOff"}}},
+            "Pending",
+            "ImagePullBackOff",
+            "describe pod",
+        ),
+        ({"state": {"running": {}}, "lastState": CRASHED}, "Running", "not ready, last exit code 5", "logs"),
+    ],
+)
+def test_status_shows_why_an_agent_does_not_run(netqos, kube, *, container, phase, state, verb):
+    create_agent(kube, container, phase=phase)
+    code, _, err = netqos("status", "-o", "wide")
+    assert (code, state in err, f"kubectl -n {kube.namespace} {verb} agent" in err) == (3, True, True), err
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("top", 3),
+        ("limits", 3),
+        ("explain web", 3),
+        ("explain deploy/web", 3),
+        ("limit web --egress=1M", 3),
+        ("measure NODE", 1),
+        ("check", 1),
+    ],
+)
+def test_every_command_shows_why_an_agent_does_not_run(netqos, kube, command, expected):
+    create_agent(kube, CRASH_LOOP)
+    kube.api.create(DEPLOYMENTS.path(namespace=kube.namespace), deployment("web", 1))
+    kube.create_pod("web", labels={"app": "web"})
+    code, out, err = netqos(*command.replace("NODE", kube.node).split(), "-n", kube.namespace)
+    text = " ".join(rows(out)) + err
+    assert (code, "CrashLoopBackOff" in text, f"-n {kube.namespace} logs agent" in text) == (
+        expected,
+        True,
+        True,
+    ), text
+
+
+def test_status_names_a_common_crash_once_and_also_behind_a_current_lease(netqos, kube):
+    for node in "abc":
+        create_agent(kube, CRASH_LOOP, name=f"agent-{node}", node=node)
+    publish(kube, "c")
+    _, out, err = netqos("status")
+    assert (err.count("CrashLoopBackOff"), "no reply from a, b:" in err, "logs agent-a" in err) == (
+        1,
+        True,
+        True,
+    )
+    assert ("CrashLoopBackOff" in out, "logs agent-c" in " ".join(out.split())) == (True, True)
+
+
 def test_commands_have_only_the_users_rights(netqos, kube):
     publish(kube, "a")
     kube.create_pod("agent", spec=NETQOSD, **AGENT)

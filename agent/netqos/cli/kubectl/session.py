@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 import yaml
 
-from netqos.cli.client import Json, Unreachable
+from netqos.cli.client import Json, Problem, Unreachable
 from netqos.cli.kubectl.access.client import Kubectl
 from netqos.cli.output.format import safe
 from netqos.cli.output.screen import Column, Line, Screen, Span, table_lines
@@ -72,11 +72,14 @@ class Session:
             file=self.screen.stderr,
         )
 
-    def report_unreachable(self, errors: Mapping[str, str]) -> int:
-        """Print each distinct error once with its nodes, and return the exit status."""
+    def report_unreachable(self, results: Mapping[str, object]) -> int:
+        """Print each distinct problem once, with its nodes and the first node's hint. Return the exit status."""
+        errors = {node: result for node, result in results.items() if isinstance(result, Problem)}
         nodes = defaultdict(list)
         for node, error in errors.items():
-            nodes[error].append(node)
-        for error, names in nodes.items():
-            self.note(f"no reply from {', '.join(names)}: {error}")
+            nodes[error.message].append(node)
+        for message, names in nodes.items():
+            self.note(f"no reply from {', '.join(names)}: {message}")
+            if hint := errors[names[0]].hint:
+                self.note(f"  {hint}")
         return Unreachable.code if errors else 0

@@ -17,7 +17,7 @@ from netqos.cli.client import InputRejected, NotFound, Problem, Unreachable
 from netqos.cli.kubectl.access import process
 from netqos.cli.kubectl.access.kubeconfig import Context, context_of
 from netqos.cli.older_daemons import decode_response
-from netqos.cluster.model.documents import Json, dig, sequence, text
+from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
 from netqos.cluster.model.resources import NODES, PODS, Resource
 
 T = TypeVar("T")
@@ -27,6 +27,7 @@ PARALLEL = 16
 PAGE_SIZE = 500
 LOCAL_S = 15.0
 """The least time for a call of kubectl that sends no request."""
+_CONTAINER = "netqosd"
 _EXITED = "command terminated with exit code"
 _USAGE_ERROR = 2
 _BY_EXIT_CODE = {each.code: each for each in (Unreachable, NotFound, InputRejected)}
@@ -159,12 +160,34 @@ class Kubectl:
                 return NotFound(f"no node is named {node}", hint="kubectl get nodes lists them")
         return self.no_agent(f"on node {node}" if node else "on any node")
 
+    def not_ready(self, agent: Json, kind: type[Problem] = Problem) -> Problem:
+        """Return the error for an agent that is not ready. Only the hint names the pod, so nodes share the message."""
+        container = _container_status(agent)
+        ended = mapping(container, "state", "terminated") or mapping(container, "lastState", "terminated")
+        reason = text(container, "state", "waiting", "reason") or text(
+            container, "state", "terminated", "reason"
+        )
+        state = "not ready" if _is_running(agent) else f"not running: {reason or _phase(agent)}"
+        code = f", last exit code {ended.get('exitCode')}" if ended else ""
+        verb = "logs" if ended or _is_running(agent) else "describe pod"
+        return kind(
+            f"the agent is {state}{code}",
+            hint=f"kubectl -n {self.agent_namespace} {verb} {name_of(agent)} says why",
+        )
+
     def in_agent(self, agent: Json, *command: str, extra_s: float = 0) -> str:
         """Run a program in an agent's pod, and return its output."""
-        if _phase(agent) != "Running":
-            raise NoAgent(f"agent pod {name_of(agent)} is {_phase(agent)}")
-        target = (f"--namespace={self.agent_namespace}", "--container=netqosd", name_of(agent))
-        return self.run("exec", *target, "--", *command, extra_s=extra_s)
+        if not _is_running(agent):
+            raise self.not_ready(agent, NoAgent)
+        target = (f"--namespace={self.agent_namespace}", f"--container={_CONTAINER}", name_of(agent))
+        try:
+            return self.run("exec", *target, "--", *command, extra_s=extra_s)
+        except Problem as problem:
+            # In a crash loop, the container runs for moments, and the pod's status lags behind.
+            if type(problem) in {Problem, Unreachable} and not is_ready(agent):
+                state = self.not_ready(agent)
+                problem.message, problem.hint = f"{state.message}: {problem.message}", state.hint
+            raise
 
     def ask(self, agent: Json, *arguments: str) -> Json:
         """Run `netqosctl --json` in an agent's pod. Of a command that streams, return the last line."""
@@ -195,6 +218,17 @@ class Kubectl:
 
 def _phase(pod: Json) -> str:
     return text(pod, "status", "phase") or "Pending"
+
+
+def _container_status(agent: Json) -> Json:
+    statuses = sequence(agent, "status", "containerStatuses")
+    return next((status for status in statuses if text(status, "name") == _CONTAINER), {})
+
+
+def _is_running(agent: Json) -> bool:
+    """Check the container too: a pod in a crash loop stays in the phase Running."""
+    state = mapping(_container_status(agent), "state")
+    return _phase(agent) == "Running" and state.keys().isdisjoint({"waiting", "terminated"})
 
 
 def _decode(output: str, loads: Callable[[str], object] = json.loads) -> Json:

@@ -67,7 +67,7 @@ def run(session: Session) -> int:
     errors = {name: one.message for name, one in results.items() if isinstance(one, Problem)}
     answers = [one for one in results.values() if not isinstance(one, Problem)]
     session.emit({"pods": answers, "unreachable": errors}, _show_each)
-    return session.report_unreachable(errors)
+    return session.report_unreachable(results)
 
 
 def _pods_of(session: Session, kind: Resource) -> dict[str, Json]:

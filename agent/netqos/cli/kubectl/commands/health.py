@@ -140,6 +140,8 @@ def show(screen: Screen, answer: Json) -> None:
     for reason, nodes in answer["details_missing"].items():
         screen.line()
         screen.prose(Span(f"no details from {_nodes(nodes)}: {reason}", "warn"), hang=2)
+        if hint := answer["hints"].get(nodes[0]):
+            screen.prose("  ", Span(f"-> {hint}", "dim"), hang=5)
 
 
 def _headroom(rows: Sequence[Json]) -> str:

@@ -42,7 +42,7 @@ def run(session: Session) -> int:
     answer = {"overrides": [{"node": node, **one} for node, one in found], "unreachable": errors}
     with expect_schema():
         session.emit(answer, partial(_show, session=session, found=found))
-    return session.report_unreachable(errors)
+    return session.report_unreachable(results)
 
 
 def _show(_: Screen, answer: Json, *, session: Session, found: list[tuple[str, Json]]) -> None:

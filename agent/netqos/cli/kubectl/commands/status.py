@@ -43,8 +43,9 @@ def run(session: Session) -> int:
     read = partial(collect, session.kubectl, arguments.nodes, arguments.selector, asks_all=arguments.ask_all)
     answer = _wait(session, read) if arguments.wait else read()
     session.emit(answer, partial(_show, session=session))
+    errors = {row["node"]: row["error"] for row in answer["nodes"] if "error" in row}
     code = session.report_unreachable(
-        {row["node"]: row["error"] for row in answer["nodes"] if "error" in row}
+        {node: Problem(error, hint=answer["hints"].get(node, "")) for node, error in errors.items()}
     )
     if arguments.wait and not answer["healthy"]:
         session.note(f"error: not healthy after {span(arguments.timeout or WAIT_S)}")
@@ -100,7 +101,8 @@ def collect(
     missing = {"not asked; name them, or give --ask-all": sorted(postponed)} if postponed else {}
     details: dict[str, Json] = {}
     asked = (nodes - set(rows)) | (set(wanted) - set(postponed))
-    for node, result in kubectl.on_each(asked, partial(_ask, kubectl, agents)).items():
+    results = kubectl.on_each(asked, partial(_ask, kubectl, agents))
+    for node, result in results.items():
         if not isinstance(result, Problem):
             details[node] = result
             rows.setdefault(node, result["row"])
@@ -119,6 +121,11 @@ def collect(
             }
         ),
         "details_missing": missing,
+        "hints": {
+            node: result.hint
+            for node, result in results.items()
+            if isinstance(result, Problem) and result.hint
+        },
         "qos_off": [node for node, one in details.items() if not one["enabled"]],
         "observations": {
             node: found["observation"] for node, found in details.items() if found["observation"]

@@ -92,7 +92,7 @@ def run(session: Session) -> int:
     rows.sort(key=lambda row: _figures(row).sort_key(arguments.sort_by))
     state = "throttled" if arguments.throttled and listed else "running"
     session.emit({"pods": rows, "unreachable": errors}, partial(_show, session=session, state=state))
-    return session.report_unreachable(errors)
+    return session.report_unreachable(results)
 
 
 def _figures(row: Json) -> Figures:

@@ -49,7 +49,9 @@ def run(session: Session) -> int:
         raise session.kubectl.no_agent_on(arguments.node)
     ready = sorted(node for node, agent in agents.items() if is_ready(agent))
     if not arguments.receiver and not ready:
-        raise Problem("no agent is ready", hint="kubectl netqos status says why")
+        node = arguments.node or min(agents)
+        cause = session.kubectl.not_ready(agents[node])
+        raise Problem(f"no agent is ready; on {node}, {cause.message}", hint=cause.hint)
     if arguments.all_nodes or arguments.node:
         modes = _modes(session.kubectl, agents, [arguments.node] if arguments.node else list(agents))
     else:

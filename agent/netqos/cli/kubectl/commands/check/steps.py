@@ -127,7 +127,9 @@ class Steps:
             except NotFound:
                 reason = "the agent does not know the pod"
             except Problem as problem:
-                self._note(f"the agent cannot be asked: {problem.message}")
+                self._note(
+                    "; ".join(filter(None, (f"the agent cannot be asked: {problem.message}", problem.hint)))
+                )
                 return None
             else:
                 missing = [

@@ -67,9 +67,7 @@ def _choose_peers(session: Session, agents: Mapping[str, Json]) -> list[str]:
         if name not in agents:
             raise session.kubectl.no_agent_on(name)
     if not is_ready(agents[node]):
-        raise Problem(
-            f"agent pod {name_of(agents[node])} is not ready", hint=f"kubectl netqos status {node} says why"
-        )
+        raise session.kubectl.not_ready(agents[node])
     peers = named or _default_peers(session.kubectl, node, agents)
     if not peers:
         raise Problem(
