@@ -34,6 +34,9 @@ ALL_PODS, GRACE_S = "100%", 1
 COPIED_FIELDS = ("image", "imagePullPolicy", "securityContext", "volumeMounts", "env")
 """Fields that the cleanup init container copies from the daemon's container."""
 
+IGNORE_INVALID = {"name": "NETQOS_CLEANUP_IGNORE_INVALID", "value": "true"}
+"""Lets the cleanup run on a node whose daemon has never accepted a configuration."""
+
 REINSTALL = "helm uninstall --no-hooks, then helm install"
 """Recovery from a failed uninstall: Helm cannot upgrade such a release, and a rollback keeps parts of the patch."""
 
@@ -158,6 +161,7 @@ def cleanup_patch(original: Document) -> Document:
         "name": INIT_CONTAINER,
         "command": ["netqosctl", "cleanup", "--config", "/etc/netqos/netqos.yaml"],
         **{key: container[key] for key in COPIED_FIELDS},
+        "env": [*(container["env"] or ()), IGNORE_INVALID],
     }
     sleeper = {**dict.fromkeys(PATCHED_FIELDS), "name": container["name"], **SLEEP}
     pod = {

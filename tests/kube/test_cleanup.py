@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from netqos.cli.commands.cleanup import IGNORE_INVALID
 from testbed.apiserver.client import Document
 from testbed.apiserver.kube import Kube, pods_path
 from testbed.apiserver.server import ApiServer
@@ -102,8 +103,9 @@ def test_cleanup_pods_have_the_daemons_privileges_and_run_no_daemon(installed: I
     pod = spec["template"]["spec"]
     (work,), (wait,) = pod["initContainers"], pod["containers"]
     assert work["command"] == ["netqosctl", "cleanup", "--config", "/etc/netqos/netqos.yaml"]
-    for key in ("image", "securityContext", "volumeMounts", "env"):
+    for key in ("image", "securityContext", "volumeMounts"):
         assert work[key] == before[key]
+    assert work["env"] == [*before["env"], {"name": IGNORE_INVALID, "value": "true"}]
     assert wait["command"] == ["sleep", "infinity"]
     assert not {"startupProbe", "livenessProbe", "readinessProbe"} & set(wait)
     labels = {"pod-security.kubernetes.io/enforce": "privileged"}

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 from netqos.backend import Backend
-from netqos.backend.registry import installed_names
+from netqos.backend.registry import installed_names, refused_options
 from netqos.cli.arguments import CONFIG
 from netqos.cli.client import InputRejected, Problem
 from netqos.errors import NetqosError, Rejected
@@ -13,9 +14,10 @@ from netqos.model.health import Finding
 from netqos.runtime.backends import NAME, PublishedFiles, build_backends, make_context
 from netqos.runtime.checkpoint import load_saved_documents
 from netqos.runtime.validation import parse_and_validate
+from netqos.settings.loader import parse_valid_parts
 from netqos.settings.values import Settings
 from netqos.sources.config_files import Unreadable
-from netqos.sources.last_good import read_settings
+from netqos.sources.last_good import Reader, read_settings
 
 
 class NoSuchFile(InputRejected):
@@ -43,19 +45,29 @@ def load_settings(given: str | None) -> tuple[Settings, str]:
         ) from None
 
 
-def load_settings_or_last_good(given: str | None) -> tuple[Settings, str]:
+def load_settings_or_last_good(given: str | None, *, ignore_invalid: bool = False) -> tuple[Settings, str]:
     """Load the configuration, falling back to the last good one as the daemon does.
 
-    Cleanup needs the paths and options that the daemon ran with in order to find its objects.
+    Cleanup needs the paths and options that the daemon ran with in order to find its objects. If there is no last
+    good configuration, `ignore_invalid` returns the valid ones of these instead of raising `InputRejected`.
     """
     try:
         return load_settings(given)
     except InputRejected as problem:
-        documents = load_saved_documents(Path(given or CONFIG))
-        if not documents:
-            raise
+        path = Path(given or CONFIG)
         reasons = "; ".join((*problem.problems, problem.message))
-        return parse_and_validate(documents), f"{reasons}: using the last good configuration"
+        if documents := load_saved_documents(path):
+            return parse_and_validate(documents), f"{reasons}: using the last good configuration"
+        if not ignore_invalid:
+            raise
+        return _valid_paths_and_options(path), f"{reasons}: using its valid paths and backend options"
+
+
+def _valid_paths_and_options(path: Path) -> Settings:
+    settings = parse_valid_parts(Reader(path, parse_and_validate).read_texts().documents)
+    refused = refused_options(settings.backend_options, partial(make_context, settings))
+    options = {name: given for name, given in settings.backend_options.items() if name not in refused}
+    return Settings(paths=settings.paths, backend_options=options)
 
 
 def _is_absent(path: Path, problem: Rejected) -> bool:

@@ -55,6 +55,12 @@ def parse_documents(documents: Sequence[tuple[str, str]], *, check: Check | None
     return settings
 
 
+def parse_valid_parts(documents: Sequence[tuple[str, str]]) -> Settings:
+    """Parse (name, text) pairs without raising: skip malformed files, and use defaults for invalid values."""
+    root, _ = _read(documents)
+    return assemble(_validate(root)[0])
+
+
 def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, list[Issue]]:
     """Return a tree's settings, with defaults in place of invalid values, and all issues."""
     valid, issues = _validate(root)

@@ -15,6 +15,7 @@ from netqos.backend import Backend
 from netqos.backend.registry import GROUP
 from netqos.cli.commands import cleanup
 from netqos.cli.ctl import main
+from netqos.cli.local import all_backends, load_settings_or_last_good
 from netqos.errors import Fatal, Retryable
 from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.state import StateFolder
@@ -219,6 +220,44 @@ def test_a_newer_releases_key_in_the_file_and_the_saved_configuration_exits_5(ru
     save_config_path(state, config)
     code, _, err = run_cleanup([])
     assert (code, "futureKey" in err) == (5, True)
+
+
+@pytest.mark.parametrize(
+    "refused",
+    [
+        "loop: {interval: 1ms}",
+        "loop: {futureKey: 1}",
+        "backends: [absent]",
+        "backendOptions: {absent: {}, terway: {folder: relative}}",
+        "workloads: [{name: a, match: {unit: a.service}}, {name: a, match: {unit: a.service}}]",
+        "policy: {enable: true, levels: {l1: {txMin: 2G}}}\nnode: {bandwidth: {tx: 1G}}",
+        "{",
+    ],
+)
+def test_the_charts_hook_cleans_up_with_the_valid_paths_of_a_refused_configuration(
+    refused, run_cleanup, tmp_path, monkeypatch
+):
+    (tmp_path / "conf.d").mkdir()
+    (tmp_path / "conf.d/values.yaml").write_text(refused, encoding="utf-8")
+    state = StateFolder(tmp_path / "state")
+    state.save("heard", {"a": 1})
+    assert (run_cleanup([])[0], state.load("heard")) == (5, {"a": 1})
+    monkeypatch.setenv("NETQOS_CLEANUP_IGNORE_INVALID", "true")
+    code, _, err = run_cleanup([])
+    assert (code, "values.yaml:" in err, state.load("heard")) == (0, True, None)
+
+
+def test_the_charts_hook_keeps_only_the_options_that_a_backend_accepts(tmp_path):
+    config = tmp_path / "netqos.yaml"
+    options = {"terway": {"folder": "/srv/terway"}, "tc": {"zap": 1}, "absent": {}}
+    config.write_text(json.dumps({"backendOptions": options}), encoding="utf-8")
+    settings, _ = load_settings_or_last_good(str(config), ignore_invalid=True)
+    assert (settings.backend_options["terway"], all_backends(settings)[1]) == (options["terway"], [])
+
+
+def test_a_socket_that_no_daemon_can_create_does_not_stop_the_cleanup(run_cleanup, tmp_path):
+    (tmp_path / "s").mkdir()
+    assert run_cleanup([filled(FakeBackend(name="one"))])[0] == 0
 
 
 def test_no_daemon_can_start_during_cleanup(run_cleanup: Cleanup, tmp_path: Path) -> None:

@@ -7,8 +7,9 @@ daemon's socket meanwhile, so that no daemon can start.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -39,6 +40,9 @@ from netqos.telemetry.logs import quiet_log
 MAX_ROUNDS = 3
 DEADLINE_S = 60.0
 
+IGNORE_INVALID = "NETQOS_CLEANUP_IGNORE_INVALID"
+"""Set by the chart's hook. It is not a flag, because the hook may run an older image, which would reject one."""
+
 IN_CLUSTER = (
     "it runs in a DaemonSet: use helm uninstall, or with kustomize set onExit: restore "
     "(see docs/install/remove.md)"
@@ -64,7 +68,8 @@ class CleanupResult:
 def run(call: Call) -> int:
     """Clean up the node; exit with 1 if anything may remain."""
     _need_rights()
-    settings, note = load_settings_or_last_good(call.arguments.config)
+    ignore_invalid = os.environ.get(IGNORE_INVALID) == "true"
+    settings, note = load_settings_or_last_good(call.arguments.config, ignore_invalid=ignore_invalid)
     if note:
         call.screen.note(note)
     dry_run = bool(call.arguments.dry_run)
@@ -116,10 +121,11 @@ def _exclude_daemon(sockets: dict[Path, None], *, bind_socket: bool) -> Iterator
     with ExitStack() as stack:
         try:
             stack.callback(InstanceLock().close)
-            if bind_socket:
-                stack.callback(UnixListener(next(iter(sockets))).close)
         except Fatal as problem:
             raise as_problem(problem) from None
+        if bind_socket:
+            with suppress(Fatal):  # no daemon can start with a socket that cannot be created
+                stack.callback(UnixListener(next(iter(sockets))).close)
         yield
 
 
