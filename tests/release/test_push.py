@@ -66,6 +66,13 @@ def pod_specs(renderer, *chart, architecture="riscv64"):
     return specs
 
 
+def readme_install(address):
+    """Return the words of the README's install command, for the chart at `address`."""
+    readme = (ROOT / "README.md").read_text(encoding="utf-8").replace("\\\n", "")
+    command = re.search(r"^ *(helm install [^#\n]+)", readme, re.MULTILINE)[1]
+    return re.sub(r"oci://\S+", address, command).split()
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize("chart", [None, "team/netqos-chart"])
 def test_published_chart_names_the_published_image(renderer, tmp_path, chart):
@@ -79,7 +86,7 @@ def test_published_chart_names_the_published_image(renderer, tmp_path, chart):
         done = release(*flags, f"--image={write_image(tmp_path / 'image.tar')}", f"--output={tmp_path}/dist")
         assert done.returncode == 0, done.stderr
         address = f"oci://{host}/{chart or 'team/charts/netqos'}"
-        assert f"helm install netqos {address} " in done.stdout
+        assert done.stdout.splitlines()[-1].split() == [*readme_install(address), "--plain-http"]
         (image,) = {one["containers"][0]["image"] for one in pod_specs(renderer, address, "--plain-http")}
         digest = re.fullmatch(rf"{host}/team/netqos:{VERSION}@(sha256:\w+)", image)[1]
         accept = {"Accept": "application/vnd.docker.distribution.manifest.v2+json"}

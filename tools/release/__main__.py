@@ -39,8 +39,11 @@ def main() -> None:
         written.append(files.write_checksums(output, written))
     print(*written, sep="\n")
     if destination:
-        flags = ("--namespace netqos-system --create-namespace", *destination.helm_flags)
-        print(f"helm install netqos oci://{destination.chart}", *flags)
+        print(
+            f"helm install netqos oci://{destination.chart} --namespace netqos-system --create-namespace --wait",
+            "--set config.node.mode=observe,config.policy.enable=true",
+            *destination.helm_flags,
+        )
 
 
 def _parser() -> argparse.ArgumentParser:
