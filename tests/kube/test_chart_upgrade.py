@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from netqos.model.mode import MODE_LABEL
 from netqos.rig.processes import run_tool
 from testbed.environment import ROOT
 from testbed.manifests import by_name, helm
@@ -44,11 +45,28 @@ def notes(renderer, apiserver, values):
     return run_tool(command).stdout.partition("NOTES:")[2]
 
 
-@pytest.mark.parametrize("enable", ["true", "false"])
-def test_notes_say_that_levels_are_off_only_if_they_are(renderer, apiserver, enable):
-    found = notes(renderer, apiserver, f"config.policy.enable={enable}")
+@pytest.mark.parametrize(
+    ("values", "is_off"),
+    [
+        ("config.log.level=info", True),
+        ("config.policy.enable=true", False),
+        ("config.policy.enable=On", False),
+        ("config.policy.enable=false", True),
+        ("config.policy.enable=off", True),
+        ("config.policy.networkQOSStrategy.enable=true", False),
+        ("config.policy.resourceQOSStrategy.beClass.networkQOS.enable=true", False),
+    ],
+)
+def test_notes_say_that_levels_are_off_only_if_they_are(renderer, apiserver, values, is_off):
+    found = notes(renderer, apiserver, values)
     assert "netqosctl status" in found
-    assert ("is off" in found) == (enable == "false")
+    assert ("is off" in found) == is_off
+
+
+def test_notes_say_that_labelled_nodes_enforce_in_observe_mode(renderer, apiserver):
+    found = notes(renderer, apiserver, "config.node.mode=observe")
+    (claim,) = (sentence for sentence in re.split(r"[.:]\s", found) if "observe" in sentence)
+    assert f"{MODE_LABEL}=enforce" in claim
 
 
 @pytest.mark.parametrize("values", ["", ",controller.mode=warn,controller.exemptNamespaces={monitoring}"])
