@@ -11,13 +11,14 @@ from pathlib import Path
 
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.manifests.bundle import cluster_objects, hub_objects, to_yaml
-from netqos.cluster.manifests.installation import DEFAULT_NAMESPACE, CustomResource, Installation
+from netqos.cluster.manifests.installation import CustomResource, Installation
 from netqos.cluster.manifests.rbac import member_role
 from netqos.cluster.manifests.uninstall import uninstall
 from netqos.cluster.model.documents import Json
 from netqos.cluster.model.keys import EXEMPT_NAMESPACES, NAME
 from netqos.cluster.state.options import load_settings
 from netqos.errors import NetqosError, Rejected
+from netqos.settings.values import DEFAULT_NAMESPACE
 from netqos.sources.environment import KUBECONFIG_DEFAULT, find_kubeconfig
 
 _NAMESPACE = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"

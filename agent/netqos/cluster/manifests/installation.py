@@ -15,11 +15,11 @@ from netqos.cluster.model.resources import (
     QUOTAS,
     VALIDATING_WEBHOOKS,
 )
+from netqos.settings.values import DEFAULT_NAMESPACE
 
-PLURALS = tuple(one.plural for one in (POLICIES, PROJECTS, QUOTAS, DOMAINS))
+PLURALS = tuple(resource.plural for resource in (POLICIES, PROJECTS, QUOTAS, DOMAINS))
 ADMISSION = "admissionregistration.k8s.io/v1"
 WEBHOOK_PLURALS = (MUTATING_WEBHOOKS.plural, VALIDATING_WEBHOOKS.plural)
-DEFAULT_NAMESPACE = "netqos-system"
 NAMESPACE_NAME = "kubernetes.io/metadata.name"
 """The label in which the API server keeps a namespace's name."""
 

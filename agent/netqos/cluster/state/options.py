@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from netqos.cluster.model.keys import EXEMPT_NAMESPACES
 from netqos.settings.loader import parse_documents
-from netqos.settings.values import Settings
+from netqos.settings.values import DEFAULT_NAMESPACE, Settings
 from netqos.sources.config_files import read_documents
 
 TRUSTED_CONTROLLERS = ("system:serviceaccount:kube-system:*", "system:kube-controller-manager")
@@ -31,7 +31,7 @@ class Options:
     """The flags. None or an empty string means that the flag is not given. `namespace` is always exempt."""
 
     kubeconfig: Path | None = None
-    namespace: str = "netqos-system"
+    namespace: str = DEFAULT_NAMESPACE
     config: Path | None = None
     listen: Address = Address("", 9443)  # noqa: RUF009 immutable
     expander_listen: Address | None = None
