@@ -158,6 +158,20 @@ def test_pods_share_about_equally_whatever_their_number_of_flows(node, is_downlo
 
 
 @both_directions
+@pytest.mark.parametrize("limit_bps", [30 * M, 300 * M], ids=["split", "whole"])
+def test_the_size_of_its_gso_packets_does_not_decide_a_pods_share(node, is_download, limit_bps):
+    """TCP sends larger packets on one fast flow than on sixteen slow ones."""
+    node.apply(limit=f"{limit_bps // M}M")
+    many, *single = names = CROWD[-4:]
+    with (
+        node.sending([many], is_download=is_download, streams=16) as from_many,
+        node.sending(single, is_download=is_download) as from_single,
+    ):
+        expected = dict.fromkeys(names, about(limit_bps / 4, 0.3)) | {tuple(names): limited(limit_bps)}
+        assert_for_four_seconds(lambda: from_many() | from_single(), expected)
+
+
+@both_directions
 def test_a_light_pod_does_not_wait_behind_a_greedy_one(node, is_download):
     """The greedy pod's own packets wait 20 ms with tc, and 100 ms with ebpf."""
     node.apply()

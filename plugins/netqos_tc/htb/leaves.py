@@ -58,6 +58,7 @@ class TreeParameters:
     - `parts`: the number of uplinks that share `total_bps` and `bands`.
     - `long_queue_ms`: if set, L1 and L2 get long queues (`queue_lengths.long_queue_bytes`).
     - `has_tbf`: the kernel has sch_tbf, which leaves with a low ceiling use to split GSO packets.
+    - `equal_quantum`: if set, the leaves' quantum, and none of their packets may be larger.
     - `uplink_mtu`: the MTU on the wire, where it may be below the device's `mtu`.
     """
 
@@ -71,6 +72,7 @@ class TreeParameters:
     codel_ms: int | None = None
     long_queue_ms: int | None = None
     has_tbf: bool = True
+    equal_quantum: int | None = None
     uplink_mtu: int | None = None
 
     @property
@@ -121,7 +123,7 @@ class TreeParameters:
         if self.codel_ms is not None:
             return _fq_codel(rate_bps, target_ms=self.codel_ms, mtu=self.mtu)
         target_ms = self.queue_ms or queue_lengths.QUEUE_MS
-        return self._split_queue(ceiling_bps, target_ms=target_ms) or self._bfifo(
+        return self._split_queue(ceiling_bps, target_ms=target_ms) or self._fifo(
             queue_lengths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu)
         )
 
@@ -130,25 +132,37 @@ class TreeParameters:
     ) -> LeafQueueSpec:
         """Choose the qdisc of a workload or rule leaf. `min_bps` is the leaf's own rate, if it has one."""
         if burst_bytes:  # the few frames of a splitting tbf would drop most of a burst
-            return replace(self, has_tbf=False).workload_queue(level, limit_bps, min_bps=min_bps)
+            long_enough = replace(self, has_tbf=False).workload_queue(level, limit_bps, min_bps=min_bps)
+            return self._split_if_required(long_enough)
         rate_bps = max(self.assured_bps(level, limit_bps), min_bps)
         ceiling_bps = self.capped_bps(level, limit_bps)
         if limit_bps is not None:
             rate_bps = queue_lengths.limited_queue_bps(rate_bps, ceiling_bps=ceiling_bps)
         if level is Level.L0 or self._is_queue_configured or self.long_queue_ms is None:
             return self.queue(rate_bps, ceiling_bps=ceiling_bps)
-        return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or self._bfifo(
+        return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or self._fifo(
             queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, target_ms=self.long_queue_ms, mtu=self.mtu)
         )
 
+    def _fifo(self, limit: int) -> LeafQueueSpec:
+        return self._split_if_required(self._bfifo(limit))
+
     def _bfifo(self, limit: int) -> LeafQueueSpec:
         return LeafQueueSpec(limit=queue_lengths.with_small_packet_room(limit, mtu=self.mtu))
+
+    def _tbf(self, fifo: LeafQueueSpec) -> LeafQueueSpec:
+        return replace(fifo, kind=TBF, split_bytes=queue_lengths.split_bytes(self.mtu))
+
+    def _split_if_required(self, queue: LeafQueueSpec) -> LeafQueueSpec:
+        """HTB lets a leaf send a whole packet in each round, so one above the quantum exceeds the leaf's share."""
+        must_split = self.equal_quantum is not None and self.equal_quantum < queue_lengths.gso_bytes(self.mtu)
+        return self._tbf(queue) if must_split and self.has_tbf and queue.kind != FQ_CODEL else queue
 
     def _split_queue(self, ceiling_bps: int, *, target_ms: int) -> LeafQueueSpec | None:
         limit = queue_lengths.split_queue_bytes(ceiling_bps, target_ms=target_ms, mtu=self.mtu)
         if limit is None or not self.has_tbf:
             return None
-        return replace(self._bfifo(limit), kind=TBF, split_bytes=queue_lengths.split_bytes(self.mtu))
+        return self._tbf(self._bfifo(limit))
 
     @property
     def _is_queue_configured(self) -> bool:
@@ -192,8 +206,7 @@ class LeafFactory:
 
     def quantum(self, *, weight: int = 1) -> int:
         """Return the bytes that a leaf may send per round."""
-        limit_bps = self.shared.limit_bps if self.shared else None
-        return params.quantum(self.parameters.mtu, weight=weight, shared_bps=limit_bps)
+        return (self.parameters.equal_quantum or params.quantum(self.parameters.mtu)) * weight
 
     def leaf(self, level: Level, shape: Shape, *, prio: int, weight: int = 1) -> ClassSpec:
         """Build a leaf class directly under its level or shared limit."""

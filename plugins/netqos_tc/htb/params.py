@@ -33,7 +33,6 @@ UNKNOWN_TOTAL_BPS: Final = 10**12
 QUANTUM: Final = 15_000
 HOST_WEIGHT: Final = 4
 
-_SHARED_ROUND_MS: Final = 2
 _INNER_BURST_MS: Final = 2
 _MIN_INNER_BURST: Final = 16 * 1024
 _L0_LEAF_BURST: Final = 16 * 1024
@@ -181,12 +180,9 @@ def control_shape(total_bps: int, *, mtu: int) -> Shape:
     return leaf_shape(Level.L1, rate_bps, max(total_bps // 16, rate_bps), mtu=mtu)
 
 
-def quantum(mtu: int, *, weight: int = 1, shared_bps: int | None = None) -> int:
+def quantum(mtu: int, *, weight: int = 1) -> int:
     """Return the bytes that a leaf may send per round: 15000, and at least one frame.
 
     The kernel warns below 1000. A light pod's p99 latency was 0.36 ms both with 3000 (cubic) and with 60000 (BBR).
-    But it waits for a greedy pod's whole round, which takes 12 ms under a shared limit of 10 Mbit/s. There, a round
-    takes at most 2 ms.
     """
-    size = QUANTUM if shared_bps is None else min(QUANTUM, bytes_per_s(shared_bps) * _SHARED_ROUND_MS // 1000)
-    return max(size, frame_bytes(mtu)) * weight
+    return max(QUANTUM, frame_bytes(mtu)) * weight
