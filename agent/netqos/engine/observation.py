@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from netqos.engine import throttling
 from netqos.engine.capacity.baseline import is_near
-from netqos.engine.throttling import Key, PodReading, Throttling
+from netqos.engine.shared_use import held_pods
+from netqos.engine.throttling import Key, PodReading, Throttled, Throttling
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
@@ -61,7 +62,11 @@ class Excess(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observation:
-    """The results of `observed_s` seconds. In `throttling`, a pod counts as throttled while it is above its limit."""
+    """The results of `observed_s` seconds.
+
+    In `throttling`, a pod counts as throttled while it is above its limit. In `shared_throttled`, a busy pod does while
+    its namespace is above their shared limit.
+    """
 
     observed_s: float = 0.0
     links: PerDirection[LinkUse] = field(default=PerDirection(tx=LinkUse(), rx=LinkUse()))
@@ -69,6 +74,12 @@ class Observation:
     throttling: Throttling = field(default_factory=Throttling)
     measured: frozenset[PodUid] = frozenset()
     shared_excesses: Mapping[SharedKey, Excess] = field(default_factory=dict)
+    shared_throttled: Mapping[Key, Throttled] = field(default_factory=dict)
+
+    @property
+    def shared_throttled_shares(self) -> dict[Key, float]:
+        """The share of the last minute in which each pod's shared limit would have held it back."""
+        return {key: throttled.share(self.observed_s) for key, throttled in self.shared_throttled.items()}
 
 
 def step(
@@ -111,7 +122,29 @@ def step(
             key: _extended(state.shared_excesses.get(key), limit_bps, round(8 * count / elapsed_s), elapsed_s)
             for key, limit_bps, count in _shared_limits(desired, moved)
         },
+        shared_throttled=_shared_throttled(state, desired, moved, elapsed_s),
     )
+
+
+def _shared_throttled(
+    state: Observation, desired: DesiredState, moved: PerDirection[Moved], elapsed_s: float
+) -> dict[Key, Throttled]:
+    exceeded = {
+        key for key, limit_bps, count in _shared_limits(desired, moved) if 8 * count > limit_bps * elapsed_s
+    }
+    results: dict[Key, Throttled] = {}
+    rates_bps: dict[Key, float] = {}
+    for direction in Direction:
+        pod_bytes = moved[direction].pods or {}
+        for pod in desired.pods:
+            if pod.shared_limit and pod.shared_bps(direction) and pod.uid in pod_bytes:
+                key = pod.uid, direction
+                results[key] = state.shared_throttled.get(key) or Throttled(state.observed_s)
+                if (pod.shared_limit.namespace, pod.shared_limit.level, direction) in exceeded:
+                    rates_bps[key] = 8 * pod_bytes[pod.uid] / elapsed_s
+    for key in held_pods(desired, rates_bps):
+        results[key] = results[key].extended(state.observed_s, state.observed_s + elapsed_s)
+    return results
 
 
 def _extended(excess: Excess | None, limit_bps: int, rate_bps: int, elapsed_s: float) -> Excess:

@@ -108,7 +108,9 @@ class RunningAgent:
             escapes=escapes,
             evidence=monitors.evidence.verdicts,
             throttling=observation.throttling if observation else monitors.throttling.state,
-            shared_throttled_shares=monitors.shared_limits.shares,
+            shared_throttled_shares=(
+                observation.shared_throttled_shares if observation else monitors.shared_limits.shares
+            ),
             sustained=monitors.sustained.links,
             mode=reconciler.mode.mode,
             mode_source=reconciler.mode.source,

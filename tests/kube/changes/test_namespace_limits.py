@@ -83,6 +83,7 @@ def test_observe_mode_lists_a_namespace_whose_pods_are_above_the_limit_together(
         )
     (entry,) = node.daemon.status()["observation"]["above_shared_limit"]
     assert entry["limit_bps"] == 20 * M < entry["peak_bps"]
+    assert "out, shared" in netqosctl(node, "top", "--count=1", "--throttled")
 
 
 @pytest.mark.serial

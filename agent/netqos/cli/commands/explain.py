@@ -113,9 +113,10 @@ def _show_shared_limit(screen: Screen, answer: Json, direction: str) -> None:
     caveat = "" if ("shared limit", direction) in enforced else ", not enforced"
     _section(screen, f"{direction} shared limit {rate(limit['shared_bps'])} from policy.namespaces{caveat}")
     held = limit["shared_throttled_share"]
+    verb = "would have held" if answer["mode"] == "observe" else "held"
     screen.prose(
         f"  for all {pod['level']} pods of namespace {pod['namespace']} on this node",
-        Span(f"; it held this pod back for {held:.0%} of the last minute" if held else "", "warn"),
+        Span(f"; it {verb} this pod back for {held:.0%} of the last minute" if held else "", "warn"),
         hang=2,
     )
 

@@ -20,7 +20,7 @@ class LimitWire:
     short bursts; null without either, and while the agent observes.
     `packet_rate` is the pod's limit in packets per second, and `burst_bytes` its burst.
     `shared_bps` is the limit that the pod shares with its namespace's other pods in its level, and
-    `shared_throttled_share` the share of the last minute in which that held it back; null while the agent observes.
+    `shared_throttled_share` the share of the last minute in which that held it back, or would have while observing.
     """
 
     bps: int | None
