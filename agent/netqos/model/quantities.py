@@ -106,8 +106,9 @@ def parse_percent(text: object) -> Percent:
     """Parse a percentage from 0% to 100%, such as `30%` or `12.5%`."""
     match = _PERCENT.fullmatch(text) if isinstance(text, str) else None
     if match is None or Fraction(match[1]) > 100:
+        problem = "is above 100%" if match else "is not a percentage"
         raise Rejected(
-            f"{format_value(text)} is not a percentage; allowed: 0% to 100%", hint="write it as 30% or 12.5%"
+            f"{format_value(text)} {problem}; allowed: 0% to 100%", hint="write it as 30% or 12.5%"
         )
     exact = Fraction(match[1])
     return Percent(exact.numerator if exact.denominator == 1 else exact)
