@@ -51,8 +51,17 @@ def _run_command(call: Call, runner: Runner) -> int:
         return handle_broken_pipe()
     except OSError as problem:
         call.screen.note(f"cannot write the output: {problem.strerror or problem}")
+        _drop_unwritable_output()
         return FAILED
     return code
+
+
+def _drop_unwritable_output() -> None:
+    """Discard buffered output that cannot be written. Otherwise Python's flush at exit fails, with status 120."""
+    try:
+        sys.stdout.flush()
+    except OSError:
+        handle_broken_pipe()
 
 
 def _load_runner(name: str) -> Runner:
