@@ -67,5 +67,5 @@ def test_a_released_lock_can_be_taken_again(name: str) -> None:
 def test_an_unprivileged_holder_does_not_block_startup(
     name: str, claim: InstanceLock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("netqos.host.lock._holder", lambda _name: (4711, 1000))
-    assert [one.code for one in InstanceLock(name).findings] == ["claim-taken"]
+    monkeypatch.setattr("netqos.host.lock._holder", lambda _name: (4711, os.geteuid() + 1))
+    assert [finding.code for finding in InstanceLock(name).findings] == ["claim-taken"]
