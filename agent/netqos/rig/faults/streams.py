@@ -17,6 +17,8 @@ from typing import NoReturn, TypeAlias
 SO_ATTACH_FILTER = 26  # include/uapi/asm-generic/socket.h; `socket` defines neither
 SO_DETACH_FILTER = 27
 BPF_RET_K = 0x06
+_IP_MINTTL = 21  # include/uapi/linux/in.h
+_MAX_TTL = 255
 CHUNK_BYTES = 1 << 16
 RESET_DELAY_S = 0.05
 
@@ -35,14 +37,23 @@ Filterable: TypeAlias = socket.socket | TransportSocket
 
 
 def attach_drop_all(sock: Filterable) -> None:
-    """Drop all packets for the socket, so that it sends no ACK and a listener ignores SYNs."""
-    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, _DROP_ALL.program)
+    """Drop all packets for the socket, so that it sends no ACK and a listener ignores SYNs.
+
+    Newer kernels require CAP_NET_ADMIN for a filter on a TCP socket. Without it, the socket demands a TTL above the
+    default of 64, which drops IPv4 packets just as silently.
+    """
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, _DROP_ALL.program)
+    except PermissionError:
+        sock.setsockopt(socket.IPPROTO_IP, _IP_MINTTL, _MAX_TTL)
 
 
 def detach_drop_all(sock: Filterable) -> None:
-    """Remove the drop filter, if any. Dropped data arrives again through retransmission."""
+    """Undo `attach_drop_all`, if it was called. Dropped data arrives again through retransmission."""
     with contextlib.suppress(OSError):
         sock.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
+    with contextlib.suppress(OSError):
+        sock.setsockopt(socket.IPPROTO_IP, _IP_MINTTL, 0)
 
 
 def unacknowledged_bytes(sock: Filterable) -> int:
