@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from netqos.linux import tc_requests
 from netqos.linux.netlink import NetlinkSocket
+from netqos.rig.checks.buffers import enlarge_receive_buffer
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call
 
@@ -18,7 +19,6 @@ CASES = ((1, 1000.0), (1, 10_000.0), (10, 1000.0), (30, 200.0))
 TIMES = 15
 _GAP_S = 0.15
 _PORT = 7300
-_SO_RCVBUFFORCE = 33  # include/uapi/asm-generic/socket.h
 _LINGER_S = 0.5
 
 Sent = list[float]
@@ -101,7 +101,7 @@ def _send(addresses: list[str], rate: float, seconds: float) -> Sent:
 def _receive(seconds: float) -> set[int]:
     received: set[int] = set()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
-        receiver.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 1 << 24)
+        enlarge_receive_buffer(receiver, 1 << 24)
         receiver.bind(("", _PORT))
         end_s = time.monotonic() + seconds + _LINGER_S
         while (left_s := end_s - time.monotonic()) > 0:

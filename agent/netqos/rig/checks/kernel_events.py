@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from types import TracebackType
 from typing import Self
 
+from netqos.rig.checks.buffers import enlarge_receive_buffer
 from netqos.rig.namespaces import Namespace
 from netqos.rig.processes import Call
 
@@ -30,7 +31,6 @@ _NAMES = {
     45: "filter deleted",
     _NFT_NEWGEN: "nft transaction",
 }
-_SO_RCVBUFFORCE = 33  # include/uapi/asm-generic/socket.h
 _RECEIVE_BUFFER_BYTES = 1 << 23
 _HEADER = struct.Struct("=IHHII")
 _TCMSG = struct.Struct("=BxxxiII")  # include/uapi/linux/rtnetlink.h: family, device, handle, parent
@@ -78,18 +78,10 @@ def _count(stop: int, started: int) -> dict[str, int]:
         socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETFILTER) as netfilter,
     ):
         for sock, group in ((route, _TC_GROUP), (netfilter, _NFT_GROUP)):
-            _enlarge(sock)
+            enlarge_receive_buffer(sock, _RECEIVE_BUFFER_BYTES)
             sock.bind((0, group))
         os.write(started, _READY)
         return dict(_collect(stop, (route, netfilter)))
-
-
-def _enlarge(sock: socket.socket) -> None:
-    """Enlarge the receive buffer for bursts. In a user namespace it is capped at the host's limit."""
-    try:
-        sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RECEIVE_BUFFER_BYTES)
-    except PermissionError:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
 
 
 def _collect(stop: int, sockets: tuple[socket.socket, ...]) -> Counter[str]:

@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from netqos.model.levels import Direction
+from netqos.rig.checks.buffers import enlarge_receive_buffer
 from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.processes import Call
 
@@ -23,7 +24,6 @@ GAP_S = 0.001
 _PORT = 7200
 _TAIL_S = 1.0
 _START_TIMEOUT_S = 20.0
-_SO_RCVBUFFORCE = 33  # include/uapi/asm-generic/socket.h
 
 SequenceRanges = tuple[tuple[int, int], ...]
 """Ranges of consecutive sequence numbers, each as (first, last)."""
@@ -104,7 +104,7 @@ def _receive(address: str, stop: int, ready_writer: int) -> SequenceRanges:
     """Collect sequence numbers until `stop` is readable and nothing has arrived for 0.5 s."""
     seen: set[int] = set()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
-        receiver.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 1 << 24)
+        enlarge_receive_buffer(receiver, 1 << 24)
         receiver.bind((address, _PORT))
         os.close(ready_writer)
         while True:
