@@ -22,3 +22,9 @@ def cache_folder(env: Mapping[str, str] = os.environ) -> Path:
         return Path(own)
     users = env.get("XDG_CACHE_HOME") or Path.home() / ".cache"
     return Path(users) / "netqos"
+
+
+def is_real_root() -> bool:
+    """Return whether this is root in the initial user namespace, which maps all UIDs (user_namespaces(7))."""
+    uid_map = Path("/proc/self/uid_map").read_text(encoding="ascii").split()
+    return os.geteuid() == 0 and uid_map == ["0", "0", "4294967295"]

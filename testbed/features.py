@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from testbed.environment import is_real_root
+
 _VETH = "ip link add probe0 type veth peer name probe1"
 _HTB = f"{_VETH} && tc qdisc add dev probe0 root handle 1: htb"
 
@@ -56,13 +58,18 @@ _PROBES = {
     "ip-vs": ("IP_VS", "ipvsadm --list"),
     "netem": ("NET_SCH_NETEM", f"{_VETH} && tc qdisc add dev probe0 root netem"),
     "clsact": ("NET_SCH_INGRESS", f"{_VETH} && tc qdisc add dev probe0 clsact"),
-    "bpf": ("BPF_SYSCALL", "unshare --mount mount -t bpf probe /sys/fs/bpf"),  # fails in a user namespace
+    "bpf": ("BPF_SYSCALL", "unshare --mount mount -t bpf probe /sys/fs/bpf"),
+    "cgroup": (
+        "CGROUPS",
+        'tree=$(findmnt -fn -t cgroup2 -o TARGET) && probe=$(mktemp -dp "$tree") && rmdir "$probe"',
+    ),
     "tcx": ("NET_XGRESS", "grep -qw tcx_link_attach /proc/kallsyms"),
     "u32": ("NET_CLS_U32", f"{_HTB} && tc filter add dev probe0 parent 1: u32 match u32 0 0 flowid 1:1"),
     "skbedit": (
         "NET_ACT_SKBEDIT",
         f"{_HTB} && tc filter add dev probe0 parent 1: u32 match u32 0 0 action skbedit priority 1:1",
     ),
+    "tc-actions": ("NET_ACT_MIRRED", "tc actions add action mirred egress redirect dev lo"),
     "cls-bpf": (
         "NET_CLS_BPF",
         f"{_HTB} && tc filter add dev probe0 parent 1: protocol all bpf bytecode '1,6 0 0 4294967295,' flowid 1:1",
@@ -76,6 +83,7 @@ _PROBES = {
         "NF_TABLES_BRIDGE",
         "nft 'table bridge x { chain c { type filter hook postrouting priority 0; }; }'",
     ),
+    "nft-dscp": ("NF_TABLES_INET", "nft 'table inet probe { chain c { ip dscp set 0; }; }'"),
     "nft-fib": (
         "NFT_FIB_INET",
         "nft 'table inet probe { chain c { type filter hook postrouting priority 0; fib saddr type local; }; }'",
@@ -96,6 +104,10 @@ _PROBES = {
     "ip6tables-legacy": ("IP6_NF_MANGLE", "ip6tables-legacy -t mangle -L -n"),
     "bbr": ("TCP_CONG_BBR", "grep -qw bbr /proc/sys/net/ipv4/tcp_available_congestion_control"),
 }
+
+# Refused in a user namespace: bpf(2), the machine's cgroup tree, RTM_NEWACTION and, on newer kernels, nftables
+# statements that write to a packet.
+_PRIVILEGED = frozenset({"bpf", "cgroup", "tc-actions", "nft-dscp"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,6 +136,9 @@ def find(feature: str) -> Finding:
         reason = f"network namespaces cannot be created ({error}); {hint}"
         return Finding(is_present=False, is_conclusive=False, reason=reason)
     absence = _absence(option)
+    if absence is None and feature in _PRIVILEGED and not is_real_root():
+        reason = f"{feature} needs real root; run `./dev test --extended default` or the test's stage, which use sudo"
+        return Finding(is_present=False, is_conclusive=False, reason=reason)
     return Finding(
         is_present=False,
         is_conclusive=absence is not None,

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from testbed.apiserver.programs import Programs, find_programs
 from testbed.conda.programs import program
-from testbed.environment import Unavailable
+from testbed.environment import Unavailable, is_real_root
 
 CNI_FOLDER = Path("/usr/lib/cni")
 
@@ -36,7 +36,7 @@ class NodePrograms:
 
 def find_node_programs(env: Mapping[str, str] = os.environ) -> NodePrograms:
     """Return the programs, or raise `Unavailable` with one line that names what is missing."""
-    if os.geteuid() != 0 or not is_machines_root():
+    if not is_real_root():
         raise Unavailable("a node needs the machine's root, not that of a user namespace")
     path = env.get("PATH", "") + ":/usr/sbin:/sbin"
     missing = {package for name, package in NEEDED.items() if shutil.which(name, path=path) is None}
@@ -45,8 +45,3 @@ def find_node_programs(env: Mapping[str, str] = os.environ) -> NodePrograms:
     if missing:
         raise Unavailable(f"packages are not installed: {' '.join(sorted(missing))}")
     return NodePrograms(apiserver=find_programs(), kubelet=program("kubelet"))
-
-
-def is_machines_root() -> bool:
-    """Return whether this is the initial user namespace, which maps all UIDs (user_namespaces(7))."""
-    return Path("/proc/self/uid_map").read_text(encoding="ascii").split() == ["0", "0", "4294967295"]

@@ -7,6 +7,8 @@ import pytest
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, workload
+from testbed.environment import is_real_root
+from testbed.features import find
 from testbed.releases import unpack
 from tests.apiserver.fixtures import needed
 
@@ -52,10 +54,10 @@ def each_of(releases):
 
 def configuration(rig, **more):
     """Levels, limits in both directions and a rule. Only `slow` has a limit low enough for a tbf leaf."""
-    rule = {
-        "matchs": [{"type": "port", "expr": "80,443", "proto": "tcp"}],
-        "actions": [{"action": "bandwidth_max", "value": "35M"}, {"action": "dscp", "value": "af21"}],
-    }
+    actions = [{"action": "bandwidth_max", "value": "35M"}]
+    if is_real_root() or find("nft-dscp").is_present:
+        actions.append({"action": "dscp", "value": "af21"})
+    rule = {"matchs": [{"type": "port", "expr": "80,443", "proto": "tcp"}], "actions": actions}
     amounts = {"txMin": "30%", "txMax": "80%", "rxMin": "20%", "rxMax": "90%"}
     return {
         "node": {"name": NODE, "bandwidth": {"tx": "200M", "rx": "150M"}},

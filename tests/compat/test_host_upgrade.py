@@ -13,7 +13,7 @@ from tests.losses import assert_no_loss
 from tests.system.edgenode import M, datapaths, edge_node, tcp_limit
 
 pytestmark = [
-    pytest.mark.kernel("veth", "tbf", "nft", "tool:iperf3"),
+    pytest.mark.kernel("veth", "tbf", "nft", "cgroup", "tool:iperf3"),
     pytest.mark.serial,
 ]
 

@@ -29,6 +29,7 @@ thin flows, which take half of the rate of the host's leaves.
 """
 
 shapes = pytest.mark.kernel("htb", "tbf", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
+replays_kernel_objects = pytest.mark.kernel("tc-actions", "nft-dscp")
 
 UNREACHABLE = {
     "current-context": "c",
@@ -121,6 +122,7 @@ def left_by_release(rig, released):
 
 
 @shapes
+@replays_kernel_objects
 @each_of([FIRST])
 def test_kernel_objects_are_adopted_and_only_the_leaf_with_a_low_limit_is_replaced(rig, left_by_release):
     # These digests of nft bytecode hold only for the kernel and nft that made them. The live upgrade below has its own.
@@ -133,6 +135,7 @@ def test_kernel_objects_are_adopted_and_only_the_leaf_with_a_low_limit_is_replac
 
 
 @shapes
+@replays_kernel_objects
 @each_of(RELEASES)
 def test_the_state_folder_is_read_whole(rig, left_by_release):
     daemon = left_by_release
@@ -156,6 +159,7 @@ def test_the_state_folder_is_read_whole(rig, left_by_release):
 
 
 @shapes
+@replays_kernel_objects
 @each_of(RELEASES)
 def test_cleanup_restores_the_root_qdisc_that_the_release_saved(rig, left_by_release):
     rig.node.run(netqosctl(left_by_release, ["cleanup", "--config", str(left_by_release.paths.config)]))

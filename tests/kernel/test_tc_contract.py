@@ -30,3 +30,7 @@ class TestTcBackend(BackendContract):
 
     def desired_states(self) -> SearchStrategy[DesiredState]:
         return desired_states(UPLINK)
+
+    @pytest.mark.kernel("nft-dscp")
+    def test_any_states_in_any_order_converge(self) -> None:
+        super().test_any_states_in_any_order_converge()
