@@ -16,8 +16,8 @@ from netqos.runtime.checkpoint import load_saved_documents
 from netqos.runtime.validation import parse_and_validate
 from netqos.settings.loader import parse_valid_parts
 from netqos.settings.values import Settings
-from netqos.sources.config_files import Unreadable
-from netqos.sources.last_good import Reader, read_settings
+from netqos.sources.config_files import Unreadable, read_documents
+from netqos.sources.last_good import read_settings
 
 
 class NoSuchFile(InputRejected):
@@ -64,7 +64,11 @@ def load_settings_or_last_good(given: str | None, *, ignore_invalid: bool = Fals
 
 
 def _valid_paths_and_options(path: Path) -> Settings:
-    settings = parse_valid_parts(Reader(path, parse_and_validate).read_texts().documents)
+    try:
+        documents = read_documents(path)
+    except Unreadable as problem:
+        documents = problem.documents
+    settings = parse_valid_parts(documents)
     refused = refused_options(settings.backend_options, partial(make_context, settings))
     options = {name: given for name, given in settings.backend_options.items() if name not in refused}
     return Settings(paths=settings.paths, backend_options=options)

@@ -43,15 +43,9 @@ _SIMILARITY = 0.8
 
 _OWN_PREFIX = "netqos.koordinator.sh/"
 _CONTROLLER_ANNOTATIONS = tuple(_OWN_PREFIX + name for name in ("evict", "expires", "group"))
-_OTHER_OWN_NAMES = (
-    "before-cleanup congested egress-mbps evictions heavy ingress-mbps load mode moves policy policy-digest "
-    "preemption project protected rotate self-test status"
-)
-"""The names that netqos writes itself, or reads on other objects than pods."""
-_NEVER_REPORTED = frozenset(
-    (*_CONTROLLER_ANNOTATIONS, *(_OWN_PREFIX + name for name in _OTHER_OWN_NAMES.split()))
-)
-_OWN_SYNONYMS = {"pps": "packetrate", "limit": "bandwidth", "level": "netqosclass"}
+_WRITTEN_BY_NETQOS = tuple(_OWN_PREFIX + name for name in ("heavy", "self-test"))
+_NEVER_REPORTED = frozenset((*_CONTROLLER_ANNOTATIONS, *_WRITTEN_BY_NETQOS))
+_OWN_SYNONYMS = {"pps": "packetrate", "mbps": "bandwidth", "limit": "bandwidth", "level": "netqosclass"}
 _OWN_SIMILARITY = 0.75
 """Lower than `_SIMILARITY`, because a key under netqos's prefix cannot belong to another component."""
 

@@ -232,19 +232,20 @@ def test_a_newer_releases_key_in_the_file_and_the_saved_configuration_exits_5(ru
         "workloads: [{name: a, match: {unit: a.service}}, {name: a, match: {unit: a.service}}]",
         "policy: {enable: true, levels: {l1: {txMin: 2G}}}\nnode: {bandwidth: {tx: 1G}}",
         "{",
+        "not UTF-8: \xff",
     ],
 )
 def test_the_charts_hook_cleans_up_with_the_valid_paths_of_a_refused_configuration(
     refused, run_cleanup, tmp_path, monkeypatch
 ):
     (tmp_path / "conf.d").mkdir()
-    (tmp_path / "conf.d/values.yaml").write_text(refused, encoding="utf-8")
+    (tmp_path / "conf.d/values.yaml").write_text(refused, encoding="latin-1")
     state = StateFolder(tmp_path / "state")
     state.save("heard", {"a": 1})
     assert (run_cleanup([])[0], state.load("heard")) == (5, {"a": 1})
     monkeypatch.setenv("NETQOS_CLEANUP_IGNORE_INVALID", "true")
     code, _, err = run_cleanup([])
-    assert (code, "values.yaml:" in err, state.load("heard")) == (0, True, None)
+    assert (code, "values.yaml" in err, state.load("heard")) == (0, True, None)
 
 
 def test_the_charts_hook_keeps_only_the_options_that_a_backend_accepts(tmp_path):

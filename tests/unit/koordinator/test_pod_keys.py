@@ -1,16 +1,16 @@
 """Near misses of pod label and annotation keys, and the aliases inside koordinator.sh/networkQOS."""
 
 import json
-import re
 
 import pytest
 
+from netqos.cluster.admission.self_test import SELF_TEST_LABEL
+from netqos.cluster.model.keys import HEAVY_LABEL
 from netqos.koordinator.annotations import parse_annotations
 from netqos.koordinator.pod_findings import MAX_POD_FINDINGS
 from netqos.koordinator.pod_keys import near_misses
 from netqos.kube.pods import ANNOTATIONS, LABELS, parse_pod
 from netqos.sources import checkpoint
-from tests.packaging.test_tree import ROOT
 
 EGRESS, CLASS = "koordinator.sh/egress-bandwidth", "koordinator.sh/qosClass"
 OWN = "netqos.koordinator.sh"
@@ -97,14 +97,17 @@ def test_any_other_key_under_the_prefix_of_netqos_is_reported_with_the_valid_one
     assert list(checkpoint.decode_pods([checkpoint.encode_pod(found)])) == [found]
 
 
-def test_no_key_that_netqos_writes_or_documents_is_reported():
-    pattern = re.compile(r"(?:netqos\.koordinator\.sh|\{GROUP\})/([a-z]+(?:-[a-z]+)*)\b")
-    files = [
-        path for glob in ("agent/**/*.py", "daemonset/**/*.py", "docs/**/*.md") for path in ROOT.glob(glob)
-    ]
-    keys = {f"{OWN}/{name}" for path in files for name in pattern.findall(path.read_text(encoding="utf-8"))}
-    assert {f"{OWN}/heavy", f"{OWN}/evict"} <= keys
-    assert [key for key in keys if near_misses([key], [key])] == []
+def test_no_key_that_the_controller_writes_on_a_pod_is_reported():
+    assert near_misses([HEAVY_LABEL, SELF_TEST_LABEL], []) == ()
+
+
+@pytest.mark.parametrize(
+    ("name", "intended"),
+    [("egress-mbps", "koordinator.sh/egress-bandwidth"), ("mode", None), ("project", None)],
+)
+def test_a_name_that_belongs_elsewhere_is_reported_on_a_pod(name, intended):
+    (miss,) = near_misses([], [f"{OWN}/{name}"])
+    assert miss.intended == intended
 
 
 def test_correct_keys_are_silent_even_with_a_copy_in_the_other_map():
