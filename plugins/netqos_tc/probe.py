@@ -232,7 +232,8 @@ def _no_tbf() -> Finding:
     return warning(
         "no-tbf",
         "backend tc",
-        "sch_tbf is missing: under a limit below 28 Mbit/s, a pod's upload slows its download and the reverse",
+        "sch_tbf is missing: under a limit below 28 Mbit/s, a pod's upload slows its download and the reverse; "
+        "under a shared limit below 280 Mbit/s, pods get unequal shares",
         hint="modprobe sch_tbf (CONFIG_NET_SCH_TBF)",
     )
 

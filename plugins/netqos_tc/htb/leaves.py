@@ -58,7 +58,7 @@ class TreeParameters:
     - `parts`: the number of uplinks that share `total_bps` and `bands`.
     - `long_queue_ms`: if set, L1 and L2 get long queues (`queue_lengths.long_queue_bytes`).
     - `has_tbf`: the kernel has sch_tbf, which leaves with a low ceiling use to split GSO packets.
-    - `equal_quantum`: if set, the leaves' quantum, and none of their packets may be larger.
+    - `equal_quantum`: if set, the leaves' quantum. They split GSO packets that could exceed it.
     - `uplink_mtu`: the MTU on the wire, where it may be below the device's `mtu`.
     """
 

@@ -2,13 +2,17 @@
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from netqos.model.desired import SharedLimit
-from netqos.model.levels import Direction, PerDirection
+from netqos.model.desired import Band, SharedLimit
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.testing.states import M
 from netqos.testing.strategies import desired_states
+from netqos_tc.htb.leaves import Member, SharedClass, TreeParameters, leaf_factory
+from netqos_tc.htb.limits import Extras
+from netqos_tc.htb.shared_limits import factory_below
 from netqos_tc.model import handles
 from tests.unit.netqos_tc.plan.test_deferral import apply
 from tests.unit.netqos_tc.plan.test_desired import UP, kernel
@@ -52,3 +56,18 @@ def test_any_change_settles_with_the_rates_below_a_limit_inside_it(first, second
         below = [spec for spec in classes.values() if handles.minor_of(spec.parent) == minor]
         assert classes[minor].ceil <= LIMIT_BPS // 8
         assert 0 < sum(spec.rate for spec in below) <= LIMIT_BPS // 8 // 2
+
+
+@pytest.mark.parametrize("burst_bytes", [0, 1 << 20])
+@pytest.mark.parametrize(
+    ("limit_bps", "quantum", "kind"),
+    [(M, 1518, "tbf"), (30 * M, 7500, "tbf"), (270 * M, 67_500, "tbf"), (2000 * M, 69_676, "bfifo")],
+)
+def test_a_leaf_splits_gso_packets_unless_they_fit_its_quantum(limit_bps, quantum, kind, burst_bytes):
+    band = Band(guarantee_bps=3000 * M, ceiling_bps=10_000 * M)
+    parameters = TreeParameters(ifindex=2, mtu=1500, total_bps=10_000 * M, bands=PerLevel(band, band, band))
+    shared = SharedClass(handles.SHARED_LIMITS[0], Level.L2, limit_bps)
+    member = Member(level=Level.L2, limit_bps=5000 * M, extras=Extras(0, burst_bytes), shared=shared)
+    members = {0x1000: member}
+    leaf, queue = factory_below(shared, leaf_factory(parameters, members, ()), members, ()).member(member)
+    assert (leaf.quantum, queue.kind) == (quantum, kind)
