@@ -43,8 +43,9 @@ def unpacked(package: str) -> Path:
 def extract(package: str, scratch: Path) -> Path:
     """Download a package into an empty folder, and return the folder below it that holds the package's files."""
     # Debian 13 and Ubuntu 24.04 add this suffix to the libraries that changed to a 64-bit time_t.
-    renamed = run("apt-cache", "pkgnames", f"{package}t64").split()
-    run("apt-get", "download", renamed[0] if renamed else package, cwd=scratch)
+    renamed = f"{package}t64"
+    is_renamed = renamed in run("apt-cache", "pkgnames", renamed).split()
+    run("apt-get", "download", renamed if is_renamed else package, cwd=scratch)
     (archive,) = scratch.glob("*.deb")
     run("dpkg-deb", "--extract", str(archive), str(scratch / "unpacked"))
     return scratch / "unpacked"

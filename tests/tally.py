@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from testbed.environment import IN_CI
-from tests.reruns import MAX_FLAKY
 from testbed.rates import STALLED
+from tests.reruns import MAX_FLAKY
 from tests.skips import is_stall_skip
 
 _NOT_RUN = "not run: "
