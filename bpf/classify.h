@@ -120,6 +120,8 @@ static __always_inline __u64 lowest_bit(__u64 mask)
 {
 	__u64 below = ~mask & (mask - 1);
 
+	/* clang 19 would otherwise read the position from a table, whose values the verifier cannot bound. */
+	barrier_var(below);
 	below -= below >> 1 & 0x5555555555555555;
 	below = (below & 0x3333333333333333) + (below >> 2 & 0x3333333333333333);
 	return ((below + (below >> 4)) & 0x0f0f0f0f0f0f0f0f) * 0x0101010101010101 >> 56;
