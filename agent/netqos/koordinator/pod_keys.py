@@ -43,7 +43,7 @@ _SIMILARITY = 0.8
 
 _OWN_PREFIX = "netqos.koordinator.sh/"
 _CONTROLLER_ANNOTATIONS = tuple(_OWN_PREFIX + name for name in ("evict", "expires", "group"))
-_WRITTEN_BY_NETQOS = tuple(_OWN_PREFIX + name for name in ("heavy", "self-test"))
+_WRITTEN_BY_NETQOS = ("netqos.koordinator.sh/heavy", "netqos.koordinator.sh/self-test")
 _NEVER_REPORTED = frozenset((*_CONTROLLER_ANNOTATIONS, *_WRITTEN_BY_NETQOS))
 _OWN_SYNONYMS = {"pps": "packetrate", "mbps": "bandwidth", "limit": "bandwidth", "level": "netqosclass"}
 _OWN_SIMILARITY = 0.75
