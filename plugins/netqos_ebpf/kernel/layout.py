@@ -234,12 +234,18 @@ def has_extras(value: bytes) -> bool:
 
 
 def encode_shared_limit(slot: Slot, direction: Direction) -> bytes:
-    """Encode one direction as a `struct shared_limit`. One pod may fill half of its horizon."""
+    """Encode one direction as a `struct shared_limit`. One pod may fill half of its horizon.
+
+    The level's horizon is too short on a fast link: a pod with many flows would fill it, and the others lose packets.
+    """
     limit_bps = check_range(
         f"the shared limit of {slot.owner} in bit/s", slot.shared_bps[direction] or 0, 1, MAX_BPS
     )
     queue = check_range(f"the shared queue of {slot.owner}", slot.shared_queue, 1, SLOTS - 1)
-    horizon = min(2 * _MIN_LIMIT_QUEUE_BYTES * 8 * _SECOND // limit_bps, _SECOND)
+    shortest_ns, longest_ns = (
+        size * 8 * _SECOND // limit_bps for size in (2 * _MIN_LIMIT_QUEUE_BYTES, _MIN_QUEUED_BYTES)
+    )
+    horizon = min(max(_HORIZON_NS, shortest_ns), longest_ns, _SECOND)
     return _SHARED_LIMIT.pack(_cost(limit_bps), horizon, index_of(queue, direction), limit_bps)
 
 
