@@ -112,6 +112,8 @@ def step(
         for direction in Direction
     )
     measured = frozenset(moved.tx.pods or ())
+    shared = list(_shared_limits(desired, moved))
+    exceeded = {key for key, limit_bps, count in shared if 8 * count > limit_bps * elapsed_s}
     return Observation(
         observed_s=observed_s,
         links=PerDirection(tx=tx, rx=rx),
@@ -120,18 +122,20 @@ def step(
         measured=measured,
         shared_excesses={
             key: _extended(state.shared_excesses.get(key), limit_bps, round(8 * count / elapsed_s), elapsed_s)
-            for key, limit_bps, count in _shared_limits(desired, moved)
+            for key, limit_bps, count in shared
         },
-        shared_throttled=_shared_throttled(state, desired, moved, elapsed_s),
+        shared_throttled=_shared_throttled(state, desired, moved, exceeded, elapsed_s=elapsed_s),
     )
 
 
 def _shared_throttled(
-    state: Observation, desired: DesiredState, moved: PerDirection[Moved], elapsed_s: float
+    state: Observation,
+    desired: DesiredState,
+    moved: PerDirection[Moved],
+    exceeded: set[SharedKey],
+    *,
+    elapsed_s: float,
 ) -> dict[Key, Throttled]:
-    exceeded = {
-        key for key, limit_bps, count in _shared_limits(desired, moved) if 8 * count > limit_bps * elapsed_s
-    }
     results: dict[Key, Throttled] = {}
     rates_bps: dict[Key, float] = {}
     for direction in Direction:

@@ -145,11 +145,14 @@ def effective_horizon_ns(policy: Policy) -> int:
         return _POLICE_HORIZON_NS
     if not policy.total_bps:
         return _HORIZON_NS
-    shortest_ns, longest_ns = (
-        size * 8 * _SECOND // policy.total_bps for size in (_MIN_QUEUED_BYTES, _MAX_QUEUED_BYTES)
-    )
-    horizon = min(max(_HORIZON_NS, shortest_ns), longest_ns)
+    horizon = _horizon_holding(policy.total_bps, min_bytes=_MIN_QUEUED_BYTES, max_bytes=_MAX_QUEUED_BYTES)
     return min(max(_MIN_HORIZON_NS, horizon), _MAX_HORIZON_NS)
+
+
+def _horizon_holding(rate_bps: int, *, min_bytes: int, max_bytes: int) -> int:
+    """Return the default horizon in nanoseconds, adjusted so that the bytes it holds at a rate are in a range."""
+    shortest_ns, longest_ns = (size * 8 * _SECOND // rate_bps for size in (min_bytes, max_bytes))
+    return min(max(_HORIZON_NS, shortest_ns), longest_ns)
 
 
 def encode_policy(policy: Policy, direction: Direction) -> bytes:
@@ -242,11 +245,8 @@ def encode_shared_limit(slot: Slot, direction: Direction) -> bytes:
         f"the shared limit of {slot.owner} in bit/s", slot.shared_bps[direction] or 0, 1, MAX_BPS
     )
     queue = check_range(f"the shared queue of {slot.owner}", slot.shared_queue, 1, SLOTS - 1)
-    shortest_ns, longest_ns = (
-        size * 8 * _SECOND // limit_bps for size in (2 * _MIN_LIMIT_QUEUE_BYTES, _MIN_QUEUED_BYTES)
-    )
-    horizon = min(max(_HORIZON_NS, shortest_ns), longest_ns, _SECOND)
-    return _SHARED_LIMIT.pack(_cost(limit_bps), horizon, index_of(queue, direction), limit_bps)
+    horizon = _horizon_holding(limit_bps, min_bytes=2 * _MIN_LIMIT_QUEUE_BYTES, max_bytes=_MIN_QUEUED_BYTES)
+    return _SHARED_LIMIT.pack(_cost(limit_bps), min(horizon, _SECOND), index_of(queue, direction), limit_bps)
 
 
 def has_shared_limit(value: bytes) -> bool:
