@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from netqos.telemetry.kube_reporter import STATUS_KEY
+from netqos.kube.node_keys import STATUS_KEY
 from testbed.apiserver.client import Api, ApiError, Document
 from testbed.apiserver.kube import CORE, NODES, Kube
 from testbed.manifests import DAEMONSET, by_name, helm, kustomize, with_component

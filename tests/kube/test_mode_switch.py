@@ -101,6 +101,9 @@ def test_observe_then_enforce_then_back_out_under_traffic(node, kube, backend):
         wait_until(lambda: fresh(node) and "mode-invalid" in node.codes())
         assert objects(node, sections) == untouched
 
+        kube.api.patch(f"{NODES}/{kube.node}", {"metadata": {"annotations": {MODE_LABEL: "observe"}}})
+        wait_until(lambda: "unknown-key" in node.codes())
+
         label(kube, None)
         wait_until(lambda: limit(node, "egress")["enforced_by"] == [backend])
         assert limit(node, "egress")["bps"] == 3 * M

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 import yaml
 
+from netqos.kube.node_keys import STATUS_KEY
 from netqos.rig.daemon import Daemon
 from netqos.rig.faults.proxy import FaultProxy
 from netqos.rig.faults.relay import Relay
 from netqos.rig.faults.replies import gone
 from netqos.rig.node import Rig
-from netqos.telemetry.kube_reporter import STATUS_KEY
 from testbed.apiserver.client import Document
 from testbed.apiserver.crds import install_crd
 from testbed.apiserver.kube import CORE, NODES, NODESLOS, Kube

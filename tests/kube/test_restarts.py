@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.kube.nodes import BANDWIDTH_KEY
+from netqos.kube.node_keys import BANDWIDTH_KEY
 from testbed.apiserver.kube import Kube
 from tests.kube.followed import Followed
 from tests.kube.test_faults import EGRESS, change, has_caught_up

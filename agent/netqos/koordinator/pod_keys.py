@@ -41,8 +41,8 @@ _MAX_COMPARED_KEYS = 256
 _LONGEST_KEY = 96
 _SIMILARITY = 0.8
 
-_OWN_PREFIX = "netqos.koordinator.sh/"
-_CONTROLLER_ANNOTATIONS = tuple(_OWN_PREFIX + name for name in ("evict", "expires", "group"))
+OWN_PREFIX = "netqos.koordinator.sh/"
+_CONTROLLER_ANNOTATIONS = tuple(OWN_PREFIX + name for name in ("evict", "expires", "group"))
 _WRITTEN_BY_NETQOS = ("netqos.koordinator.sh/heavy", "netqos.koordinator.sh/self-test")
 _NEVER_REPORTED = frozenset((*_CONTROLLER_ANNOTATIONS, *_WRITTEN_BY_NETQOS))
 _OWN_SYNONYMS = {"pps": "packetrate", "mbps": "bandwidth", "limit": "bandwidth", "level": "netqosclass"}
@@ -63,7 +63,7 @@ class NearMiss:
         ignored = f"{self.kind} {format_value(self.key)} is ignored"
         if self.intended is None:
             keys = sorted((*EXTRA_ANNOTATIONS, *_CONTROLLER_ANNOTATIONS))
-            names = join_alternatives([key.removeprefix(_OWN_PREFIX) for key in keys])
+            names = join_alternatives([key.removeprefix(OWN_PREFIX) for key in keys])
             message = f"{ignored}; allowed with this prefix: the annotation {names}"
             return warning(Code.UNKNOWN_KEY.value, subject, message, hint="correct or remove it")
         kind = _KINDS.get(self.intended, ANNOTATION)
@@ -87,7 +87,7 @@ def near_misses(labels: Collection[str], annotations: Collection[str]) -> tuple[
                 or (key in _KINDS and key in given[_KINDS[key]])
             ):
                 continue
-            if key.lower().startswith(_OWN_PREFIX):
+            if key.lower().startswith(OWN_PREFIX):
                 yield NearMiss(kind=kind, key=key, intended=_intended_by_name(key.partition("/")[2]))
             elif intended := _intended(key):
                 yield NearMiss(kind=kind, key=key, intended=intended)

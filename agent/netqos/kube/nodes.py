@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.kube.client import Connection
+from netqos.kube.node_keys import BANDWIDTH_KEY, key_findings
 from netqos.kube.responses import RequestFailed, read_page
 from netqos.model.health import Finding
 from netqos.model.inputs import BASELINE_LABELS, NodePolicy
@@ -19,7 +20,6 @@ MAX_NODES_SCANNED = 500
 
 _NAMES_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
-BANDWIDTH_KEY = "node.koordinator.sh/network-bandwidth"
 _MAX_NAME_LENGTH = 256
 
 
@@ -72,12 +72,13 @@ def _names(connection: Connection, query: Mapping[str, object]) -> set[str]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParsedNode:
-    """The relevant part of a Node: the raw text of its bandwidth annotation and labels, or None, and its UID."""
+    """The raw text of a Node's bandwidth annotation and labels, or None, its UID, and findings about its keys."""
 
     bandwidth: str | None
     baseline: str | None = None
     mode: str | None = None
     uid: str = field(default="", compare=False)
+    findings: tuple[Finding, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,38 +91,43 @@ class NodeSlo:
 
 def parse_node(document: object) -> tuple[str, ParsedNode | None] | None:
     """Return (uid, parsed Node), or None for an object without a UID. Never raises."""
-    metadata = _metadata(document)
-    uid, annotations = metadata.get("uid"), metadata.get("annotations")
+    metadata = _section(document, "metadata")
+    uid = metadata.get("uid")
     if not isinstance(uid, str):
         return None
-    text = annotations.get(BANDWIDTH_KEY) if isinstance(annotations, Mapping) else None
+    labels, annotations = _section(metadata, "labels"), _section(metadata, "annotations")
+    text = annotations.get(BANDWIDTH_KEY)
     bandwidth = text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None
-    baselines = (_label(metadata, key) for key in BASELINE_LABELS)
+    baselines = (_label(labels, key) for key in BASELINE_LABELS)
     return uid, ParsedNode(
         bandwidth=bandwidth,
         baseline=next((value for value in baselines if value is not None), None),
-        mode=_label(metadata, MODE_LABEL),
+        mode=_label(labels, MODE_LABEL),
         uid=uid,
+        findings=tuple(key_findings(_subject("node", metadata), labels, annotations)),
     )
 
 
 def parse_slo(document: object) -> tuple[str, NodeSlo | None] | None:
     """Return (uid, parsed NodeSLO), or None for an object without a UID. Never raises."""
-    metadata = _metadata(document)
-    uid, name = metadata.get("uid"), metadata.get("name")
+    metadata = _section(document, "metadata")
+    uid = metadata.get("uid")
     if not isinstance(uid, str):
         return None
-    subject = f"nodeslo {name[:_MAX_NAME_LENGTH] if isinstance(name, str) else uid[:_MAX_NAME_LENGTH]}"
-    policy, findings = parse_node_slo(document, subject=subject)
+    policy, findings = parse_node_slo(document, subject=_subject("nodeslo", metadata))
     return uid, NodeSlo(policy=policy, findings=findings)
 
 
-def _label(metadata: Mapping[str, object], key: str) -> str | None:
-    labels = metadata.get("labels")
-    value = labels.get(key) if isinstance(labels, Mapping) else None
+def _subject(kind: str, metadata: Mapping[str, object]) -> str:
+    name = metadata.get("name")
+    return f"{kind} {(name if isinstance(name, str) else str(metadata['uid']))[:_MAX_NAME_LENGTH]}"
+
+
+def _label(labels: Mapping[str, object], key: str) -> str | None:
+    value = labels.get(key)
     return value[:_MAX_NAME_LENGTH] if isinstance(value, str) else None
 
 
-def _metadata(document: object) -> Mapping[str, object]:
-    found = document.get("metadata") if isinstance(document, Mapping) else None
+def _section(document: object, key: str) -> Mapping[str, object]:
+    found = document.get(key) if isinstance(document, Mapping) else None
     return found if isinstance(found, Mapping) else {}

@@ -189,11 +189,12 @@ class KubeSources:
         return {**self.undelivered(), **unknown}
 
     def findings(self) -> tuple[Finding, ...]:
-        """Return the findings about the NodeSLO, the sources, and failed writes to the API server."""
+        """Return the findings about the Node, the NodeSLO, the sources, and failed writes to the API server."""
         snapshot, states = self._snapshot, self._feeds.states()
         slo_state = states["nodeslo"]
         has_crd = not slo_state.detail or slo_state.freshness is not Freshness.FRESH
         return (
+            *(snapshot.node.findings if snapshot.node is not None else ()),
             *(snapshot.slo.findings if snapshot.slo is not None else ()),
             *((node_unknown(self._node, self._similar_names),) if snapshot.is_node_unknown else ()),
             *failure_findings(states, self._saved_fresh_times),

@@ -15,6 +15,7 @@ from enum import Enum, auto
 
 from netqos.host.clock import Clock
 from netqos.kube.events import Backoff, EventScheduler, PodEvent, Rejection, TokenBucket, rejection_event
+from netqos.kube.node_keys import STATUS_KEY
 from netqos.model.composed import Composition, PodView
 from netqos.model.desired import Band
 from netqos.model.health import Finding, Severity, warning
@@ -23,8 +24,6 @@ from netqos.model.mode import Mode
 from netqos.model.quantities import format_bandwidth
 from netqos.status.findings import Findings
 from netqos.status.view import AgentView
-
-STATUS_KEY = "netqos.koordinator.sh/status"
 
 STATUS_INTERVAL_S = 30.0
 """Minimum interval between writes of the status annotation."""

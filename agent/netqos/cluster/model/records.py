@@ -26,7 +26,7 @@ from netqos.cluster.model.resources import NAMESPACES, NODES, PODS, Ref
 from netqos.cluster.model.selectors import Constraints, Taint, constraints_of, taints_of
 from netqos.errors import Rejected
 from netqos.koordinator.load import Load, decode_load
-from netqos.kube.nodes import BANDWIDTH_KEY
+from netqos.kube.node_keys import BANDWIDTH_KEY
 from netqos.kube.pods import FINISHED, is_static
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import PerDirection

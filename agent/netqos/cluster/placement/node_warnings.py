@@ -8,7 +8,7 @@ from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import Node
 from netqos.cluster.placement.room import Rooms, counted_mbps
 from netqos.cluster.state.context import Context
-from netqos.kube.nodes import BANDWIDTH_KEY
+from netqos.kube.node_keys import BANDWIDTH_KEY
 from netqos.model.levels import Direction
 
 _MAX_NAMED = 8
