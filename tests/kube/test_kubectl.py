@@ -145,6 +145,7 @@ def test_status_shows_why_an_agent_does_not_run(netqos, kube, *, container, phas
     create_agent(kube, container, phase=phase)
     code, _, err = netqos("status", "-o", "wide")
     assert (code, state in err, f"kubectl -n {kube.namespace} {verb} agent" in err) == (3, True, True), err
+    assert f"{state}:" not in err, "the error of kubectl exec is appended"
 
 
 @pytest.mark.parametrize(

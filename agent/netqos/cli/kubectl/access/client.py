@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import TypeVar
@@ -162,8 +162,7 @@ class Kubectl:
 
     def not_ready(self, agent: Json, kind: type[Problem] = Problem) -> Problem:
         """Return the error for an agent that is not ready. Only the hint names the pod, so nodes share the message."""
-        container = _container_status(agent)
-        ended = mapping(container, "state", "terminated") or mapping(container, "lastState", "terminated")
+        container, ended = _container_status(agent), _last_exit(agent)
         reason = text(container, "state", "waiting", "reason") or text(
             container, "state", "terminated", "reason"
         )
@@ -183,10 +182,12 @@ class Kubectl:
         try:
             return self.run("exec", *target, "--", *command, extra_s=extra_s)
         except Problem as problem:
-            # In a crash loop, the container runs for moments, and the pod's status lags behind.
             if type(problem) in {Problem, Unreachable} and not is_ready(agent):
                 state = self.not_ready(agent)
-                problem.message, problem.hint = f"{state.message}: {problem.message}", state.hint
+                # In a crash loop, the container runs for moments and the pod's status lags behind.
+                # The failure of `exec` then says nothing about the cause.
+                detail = "" if _last_exit(agent) else f": {problem.message}"
+                problem.message, problem.hint = state.message + detail, state.hint
             raise
 
     def ask(self, agent: Json, *arguments: str) -> Json:
@@ -223,6 +224,11 @@ def _phase(pod: Json) -> str:
 def _container_status(agent: Json) -> Json:
     statuses = sequence(agent, "status", "containerStatuses")
     return next((status for status in statuses if text(status, "name") == _CONTAINER), {})
+
+
+def _last_exit(agent: Json) -> Mapping[str, object]:
+    container = _container_status(agent)
+    return mapping(container, "state", "terminated") or mapping(container, "lastState", "terminated")
 
 
 def _is_running(agent: Json) -> bool:
