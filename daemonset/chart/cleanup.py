@@ -21,6 +21,7 @@ ACCOUNT = Path(os.environ.get("ACCOUNT_FOLDER", "/var/run/secrets/kubernetes.io/
 HOST, PORT = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
 TIMEOUT_S = float(os.environ.get("TIMEOUT_SECONDS", "300"))
 INTERVAL_S = float(os.environ.get("INTERVAL_SECONDS", "2"))
+FIRST_READ_ATTEMPTS = 5
 PATH = f"/apis/apps/v1/namespaces/{os.environ['NAMESPACE']}/daemonsets/netqos"
 
 INIT_CONTAINER, ANNOTATION = "cleanup", "netqos.koordinator.sh/before-cleanup"
@@ -44,15 +45,10 @@ Document = dict[str, Any]
 
 
 def main() -> int:
-    """Return 0 once every node is clean, or 1 on a timeout or a missing DaemonSet. SIGTERM also exits with 1."""
+    """Return 0 once every node is clean, or 1 on a timeout or an unreadable DaemonSet. SIGTERM also exits with 1."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    try:
-        daemonset = call("GET")
-    except urllib.error.HTTPError as error:
-        if error.code != HTTPStatus.NOT_FOUND:
-            raise
-        warn("the DaemonSet does not exist, so the nodes are still shaped; nothing was removed.")
-        warn(f"bring it back ({REINSTALL}) and try again, or leave the nodes shaped")
+    daemonset = first_read()
+    if daemonset is None:
         return 1
     is_done = False
     try:
@@ -62,6 +58,24 @@ def main() -> int:
         if not is_done:
             revert()
     return 0 if is_done else 1
+
+
+def first_read() -> Document | None:
+    """Fetch the DaemonSet, with retries, because a new pod's network may not work yet. Explain a failure."""
+    for attempts_left in reversed(range(FIRST_READ_ATTEMPTS)):
+        try:
+            return call("GET")
+        except OSError as error:
+            if isinstance(error, urllib.error.HTTPError) and error.code == HTTPStatus.NOT_FOUND:
+                warn("the DaemonSet does not exist, so the nodes are still shaped; nothing was removed.")
+                warn(f"bring it back ({REINSTALL}) and try again, or leave the nodes shaped")
+                break
+            if attempts_left:
+                time.sleep(INTERVAL_S)
+            else:
+                warn(f"the DaemonSet cannot be read from {HOST}, port {PORT} ({error}); nothing was removed.")
+                warn("let this pod reach the API server, then run helm uninstall again")
+    return None
 
 
 def wait_until_clean(daemonset: Document) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import socket
 import subprocess
 import sys
 import time
@@ -140,6 +141,16 @@ def test_missing_daemonset_prints_a_hint(installed: Installed) -> None:
         True,
     )
     installed.kube.api.apply(installed.path, installed.manifest)
+
+
+def test_unreachable_api_server_prints_a_hint(installed: Installed) -> None:
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        installed.env["KUBERNETES_SERVICE_PORT"] = str(not_listening.getsockname()[1])
+        hook = installed.start(timeout_s=DEADLINE_S)
+        _, err = hook.communicate(timeout=DEADLINE_S)
+    problem, hint = err.splitlines()
+    assert (hook.returncode, "refused" in problem, "helm uninstall again" in hint) == (1, True, True)
 
 
 def test_terminated_hook_restores_the_daemonset(installed: Installed) -> None:

@@ -8,6 +8,7 @@ from copy import deepcopy
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -53,6 +54,13 @@ def patched(hook: ModuleType, before: Document) -> Document:
 
 OLD = daemonset("netqos:0.1.0", "10%")
 NEW = daemonset("netqos:0.2.0", "50%", port=9555, grace_s=20)
+
+
+def test_first_read_is_retried(hook: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
+    found = daemonset("a", "10%")
+    monkeypatch.setattr(hook, "INTERVAL_S", 0)
+    monkeypatch.setattr(hook, "call", Mock(side_effect=[ConnectionRefusedError(), TimeoutError(), found]))
+    assert hook.first_read() is found
 
 
 def test_state_saved_by_a_killed_run_is_restored(hook: ModuleType) -> None:
