@@ -35,11 +35,11 @@ def test_no_page_upgrades_from_the_checkout_whose_image_cannot_be_pulled():
     assert [page for page in pages if upgrade.search(page.read_text(encoding="utf-8"))] == []
 
 
-def notes(renderer, apiserver, values):
+def notes(renderer, apiserver, values, *, flag="--set"):
     command = [str(renderer / "helm"), "install", "netqos", str(ROOT / "daemonset/chart"), "--dry-run=client"]
     command += [
         f"--kubeconfig={apiserver.access.kubeconfig}",
-        f"--set={values}",
+        f"{flag}={values}",
         "--disable-openapi-validation",
     ]
     return run_tool(command).stdout.partition("NOTES:")[2]
@@ -67,6 +67,17 @@ def test_notes_say_that_labelled_nodes_enforce_in_observe_mode(renderer, apiserv
     found = notes(renderer, apiserver, "config.node.mode=observe")
     (claim,) = (sentence for sentence in re.split(r"[.:]\s", found) if "observe" in sentence)
     assert f"{MODE_LABEL}=enforce" in claim
+
+
+@pytest.mark.parametrize(
+    ("written", "expected"),
+    [("20.000", ["20"]), ("500.000", ["500"]), ("20000", []), ("20k", []), ("0", [])],
+)
+def test_notes_name_both_readings_of_a_low_packet_rate(renderer, apiserver, tmp_path, *, written, expected):
+    values = tmp_path / "values.yaml"
+    values.write_text(f"config:\n  policy:\n    levels:\n      l2:\n        rxPodPacketRate: {written}\n")
+    found = notes(renderer, apiserver, values, flag="--values")
+    assert re.findall(r"\nrxPodPacketRate is (\d+) packets .* \1\.000 for (?:\1)000", found) == expected
 
 
 @pytest.mark.parametrize("values", ["", ",controller.mode=warn,controller.exemptNamespaces={monitoring}"])
