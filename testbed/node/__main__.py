@@ -189,7 +189,7 @@ def _log_end() -> str:
 
 def _welcome() -> str:
     return f"""The node {NAME} is Ready, and netqosd is running on it. netqosd is restarted whenever it exits.
-The external host is $WIRE, with iperf3 servers on ports {PORTS[0]} to {PORTS[-1]}.
+The external host is $WIRE, with iperf3 servers on ports {PORTS[0]} to {PORTS[-1]}. In a root shell:
 
     eval "$(./dev node env)"
     kubectl get nodes
