@@ -31,7 +31,7 @@ class Case:
 
 
 def service(options: Options) -> list[Figure]:
-    """Measure Redis beside each batch load, without shaping, with static HTB, with CAKE and with netqos."""
+    """Measure Redis beside each batch load, without shaping, with uplink HTB, with CAKE and with netqos."""
     if skipped := missing():
         say(f"this kernel cannot run {' or '.join(skipped)}; use ./dev vm --steady python -m bench service")
     figures: list[Figure] = []

@@ -15,7 +15,7 @@ from netqos.rig.daemon import workload
 from netqos.rig.node import Rig
 from testbed.features import find
 
-UNSHAPED, STATIC, CAKE, TC, EBPF = "no shaping", "static HTB", "CAKE", "netqos tc", "netqos ebpf"
+UNSHAPED, STATIC, CAKE, TC, EBPF = "no shaping", "uplink HTB", "CAKE", "netqos tc", "netqos ebpf"
 BACKENDS = {TC: "tc", EBPF: "ebpf"}
 
 
