@@ -74,7 +74,9 @@ def assert_rates(
     """
     __tracebackhide__ = True
     end_s = time.monotonic() + within_s
-    while time.monotonic() < end_s and _problems(_record(source, 1, window_s), (), expected, window_s):
+    # One window's allowance for a burst would let a rate through that is still too far off for the whole run.
+    settled = {key: replace(bounds, burst_bytes=0) for key, bounds in expected.items()}
+    while time.monotonic() < end_s and _problems(_record(source, 1, window_s), (), settled, window_s):
         pass
     for _ in range(2):
         with StallWitness() as witness:

@@ -8,6 +8,7 @@ import socket
 
 import pytest
 
+from netqos.engine.control.host_traffic import MAX_HOLD_S
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.networks import FAMILIES, NODE, OUTSIDE, WIRE, Network
@@ -34,6 +35,8 @@ pytestmark = [pytest.mark.kernel("veth", "tbf", "nft", "vxlan"), pytest.mark.ser
 
 TOTAL_BPS, L0_BPS, PRIVATE_BPS, LIMIT_BPS = 20 * M, 8 * M, 50 * M, 10 * M
 EGRESS_BPS = 50 * M
+RESERVE_RELEASED_S = 1 + 2 * MAX_HOLD_S
+"""A host's download is unshaped at first. The reserve for it goes in two steps, slowly after earlier tests' traffic."""
 both_families = pytest.mark.parametrize("family", FAMILIES)
 
 
@@ -59,7 +62,7 @@ def daemon(request):
 
 def assert_flows(flows, expected):
     flows.start()
-    assert_rates(flows.received, expected, within_s=5, settle_s=0, windows=2, window_s=1)
+    assert_rates(flows.received, expected, within_s=RESERVE_RELEASED_S, settle_s=0, windows=2, window_s=1)
 
 
 def near(bps):

@@ -4,7 +4,9 @@ import itertools
 import os
 import signal
 import time
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -79,6 +81,15 @@ def test_too_few_windows_give_no_verdict_unless_one_fails():
 
 def test_an_upper_bound_alone_needs_no_window():
     assert judge(recorded(a=[2, 12]), stall_at(0.5), {"a": at_most(10 * M)}, window_s=1)
+
+
+def test_the_measurement_waits_for_a_rate_that_only_a_burst_would_excuse(monkeypatch):
+    recordings = [recorded(a=[9.1]), recorded(a=[10]), recorded(a=[10, 10])]
+    monkeypatch.setattr(rates, "_record", lambda *_: recordings.pop(0))
+    monkeypatch.setattr(rates, "StallWitness", lambda: nullcontext(SimpleNamespace(stalls=())))
+    expected = {"a": about(10 * M, burst_bytes=rates.GSO_BYTES)}
+    assert_rates(dict, expected, within_s=60, settle_s=0, windows=2, window_s=1)
+    assert recordings == []
 
 
 def missing_a_rate():
