@@ -14,7 +14,7 @@ _CHUNK = bytes(1 << 16)
 _PAUSE_S = 0.005
 """Waking up for each packet would saturate an emulated CPU. The socket buffers outlast this pause."""
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
-_BYTES_RECEIVED = struct.Struct("128xQ")  # in struct tcp_info
+_TCP_INFO = struct.Struct("=16xI8xI88xQ")  # tcpi_snd_mss, tcpi_sacked and tcpi_bytes_acked
 _HEADER_BYTES = 66  # Ethernet, IPv4, and TCP with timestamps
 
 
@@ -54,16 +54,20 @@ class BulkFlows:
                     end.setblocking(False)
                 self._senders.append(sender)
                 self._receivers.append(receiver)
-                self._counted.append((port, sender, receiver, _HEADER_BYTES + 20 * is_ipv6))
+                self._counted.append((port, sender, _HEADER_BYTES + 20 * is_ipv6))
         return port
 
     def received(self):
-        """Return the bytes that have arrived in order, by port, with the headers of full Ethernet frames."""
+        """Return the bytes that the receivers have acknowledged, by port, with the headers of full Ethernet frames.
+
+        Selective ACKs count too. Bytes in order stand still for a round trip after each loss and then jump, which
+        moves up to a tenth of a second's traffic from one window of a measurement to the next.
+        """
         found = collections.Counter()
-        for port, sender, receiver, header_bytes in self._counted:
-            info = receiver.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_RECEIVED.size)
-            mss = sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)
-            found[port] += _BYTES_RECEIVED.unpack(info)[0] * (1 + header_bytes / mss)
+        for port, sender, header_bytes in self._counted:
+            info = sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            mss, sacked_segments, acked_bytes = _TCP_INFO.unpack(info)
+            found[port] += (acked_bytes + sacked_segments * mss) * (1 + header_bytes / mss)
         return found
 
     def start(self):
