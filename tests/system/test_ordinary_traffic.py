@@ -3,6 +3,7 @@
 The tests of a backend share one daemon, because a start is expensive in the emulator.
 """
 
+import contextlib
 import re
 import socket
 
@@ -44,8 +45,8 @@ def on(*names):
     return pytest.mark.parametrize("daemon", datapaths(*names), indirect=True, scope="module")
 
 
-@pytest.fixture(scope="module")
-def daemon(request):
+@contextlib.contextmanager
+def ordinary_node(datapath):
     with Rig(("web", "db", "free", "limited", "jumbo"), network=Network(overlay=True)) as rig:
         add_private_nic(rig, ("free", "limited"), jumbo_pods=("jumbo",))
         add_node_ports(rig)
@@ -56,8 +57,21 @@ def daemon(request):
             *(workload(rig, name, Level.L1) for name in ("db", "free")),
             *(workload(rig, name, Level.L1, limits={"ingress": LIMIT_BPS}) for name in ("limited", "jumbo")),
         ]
-        with recommended(rig, request.param, workloads, tx_bps=EGRESS_BPS, rx_bps=TOTAL_BPS) as daemon:
+        with recommended(rig, datapath, workloads, tx_bps=EGRESS_BPS, rx_bps=TOTAL_BPS) as daemon:
             yield daemon
+
+
+@pytest.fixture(scope="module")
+def daemon(request):
+    with ordinary_node(request.param) as daemon:
+        yield daemon
+
+
+@pytest.fixture(params=datapaths("tc", "ebpf"))
+def own_daemon(request):
+    """After a flood has starved a pod, the daemon takes headroom for a minute, so later tests would miss the total."""
+    with ordinary_node(request.param) as daemon:
+        yield daemon
 
 
 def assert_flows(flows, expected):
@@ -132,15 +146,15 @@ def test_forwarded_tcp_does_not_look_like_a_bypass(daemon):
         )
 
 
-@on("tc", "ebpf")
-def test_forwarded_udp_that_takes_a_guarantee_is_reported(daemon):
-    rig = daemon.rig
+def test_forwarded_udp_that_takes_a_guarantee_is_reported(own_daemon):
+    rig = own_daemon.rig
     flood = UdpFlood(rig.wire, (rig.node.address6, NODE_PORT), Datagrams(rate_bps=17 * M, segments=1))
     with rig.remote.entered():
         sink = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
 
     def findings():
-        return {(found["code"], found["subject"]) for found in daemon.client.get("/v1/status")["findings"]}
+        status = own_daemon.client.get("/v1/status")
+        return {(found["code"], found["subject"]) for found in status["findings"]}
 
     with sink, BulkFlows() as flows:
         sink.bind(("", NODE_PORT))
