@@ -138,9 +138,9 @@ class DesiredState:
     towards the pods' limits, but towards no level. `host_ingress` is the configured level of the host's downloads;
     `netqos.model.host_ingress` says when it applies.
 
-    `overloading_pods` is 0 unless downloads have lately kept losing packets although headroom was taken. A backend
-    should then slow their senders by delay rather than by drops. It counts the busiest pods of L1 and L2, up to
-    `MAX_OVERLOADING_PODS`.
+    `overloading` has the pods of L1 and L2 whose downloads keep losing packets although headroom is taken, and can
+    include `netqos.model.host_ingress.DOWNLOADS_UID`. A backend should slow their senders by delay rather than by
+    drops. `overloading_pods` is their number, up to `MAX_OVERLOADING_PODS`.
 
     `is_leaving` is set just before a backend is emptied, if its successor needs the uplinks' root qdiscs. A backend
     that can keep the limits without them should then restore the original ones.
@@ -160,6 +160,7 @@ class DesiredState:
     host_ingress: Level | None = None
     overloading_pods: int = 0
     is_leaving: bool = False
+    overloading: frozenset[PodUid] = frozenset()
 
     @property
     def is_idle(self) -> bool:
