@@ -23,7 +23,8 @@ from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Operation, Plan
 from netqos_tc import probe
-from netqos_tc.counters import DropTotals, LeafCounterReader, QueueDrops
+from netqos_tc.balancer import Balancer
+from netqos_tc.counters import ClassDump, DropTotals, LeafCounterReader, QueueDrops
 from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.diagnostics.checks import BypassDetector, CounterChecks
 from netqos_tc.diagnostics.edge_matches import EdgeMatches
@@ -66,6 +67,7 @@ class Kernel:
         self.reader = Reader(self.route, self.netfilter)
         self.monitor = TopologyMonitor(self.route)
         self.cache = KernelCache(self.reader, self.monitor, context.state, context.monotonic)
+        self.balancer = Balancer(self.route, self.cache)
         self.ports = BridgePorts(context.monotonic)
         self.pairs = PairTracker(context.monotonic)
         self.sandboxes = SandboxDetector(context.monotonic)
@@ -135,6 +137,7 @@ class TcBackend:
         self._scope = PlanScope()
         self._ownership = Ownership()
         self._leaf_counters: LeafCounterReader | None = None
+        self._class_dump: ClassDump | None = None
         self._drops = DropTotals()
         self._queue_drops = QueueDrops()
         self._saved_roots = SavedRoots(context.state)
@@ -176,6 +179,7 @@ class TcBackend:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""
         kernel = self._open()
         found = await kernel.cache.observe(self._watched_devices())
+        kernel.balancer.hide(found.specs)
         if not kernel.priority_scanner.has_scanned:
             await self._scan_priority_rules(kernel)
         if self._net_classes is not None:
@@ -300,7 +304,16 @@ class TcBackend:
         """Read the counters of every pod's leaf and rule classes, on each device."""
         if self._leaf_counters is None:
             self._leaf_counters = LeafCounterReader(self._observed, self._scope, self._queue_drops)
-        return await self._leaf_counters.read(self._open().route, self._open().netfilter, self._drops)
+        kernel = self._open()
+        self._class_dump = await ClassDump.read(kernel.route, self._observed.names, self._context.monotonic)
+        return await self._leaf_counters.read(self._class_dump, kernel.route, kernel.netfilter, self._drops)
+
+    async def balance(self) -> bool:
+        """Update the light leaves' own rates from the last reading of the counters."""
+        balancer, trees = self._open().balancer, self._scope.hierarchies
+        if self._class_dump is not None and balancer.add(self._class_dump, trees):
+            await balancer.write(trees, self._observed.specs)
+        return balancer.is_active
 
     async def close(self) -> None:
         """Close the sockets. Shaping continues in the kernel."""

@@ -7,8 +7,8 @@ of the nft rules.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import NamedTuple
 
@@ -30,6 +30,7 @@ from netqos_tc.model import describe, handles
 from netqos_tc.model.keys import (
     ADDRESS_MAPS,
     OTHER_NIC_MAPS,
+    ClassKey,
     EdgeKey,
     ElementKey,
     ElementMap,
@@ -60,6 +61,29 @@ class _Leaf(NamedTuple):
     uid: PodUid
     owner: str
     rule: int | None
+
+
+@dataclass(frozen=True)
+class ClassDump:
+    """The classes of all trees at the monotonic time `at_s`."""
+
+    messages: Sequence[Message]
+    at_s: float
+
+    @classmethod
+    async def read(
+        cls, route: NetlinkSocket, devices: Iterable[int], clock: Callable[[], float]
+    ) -> ClassDump:
+        """Dump the classes of these devices."""
+        dumps = [await route.dump(htb.dump_classes(ifindex)) for ifindex in devices]
+        return cls([message for dump in dumps for message in dump], clock())
+
+    @cached_property
+    def counters(self) -> Mapping[ClassKey, tc.Counters]:
+        """The counters of each class."""
+        headers = (tc.TCMSG.unpack_from(message.body) for message in self.messages)
+        keys = (ClassKey(ifindex, handles.minor_of(handle)) for _family, ifindex, handle, *_rest in headers)
+        return dict(zip(keys, map(htb.read_counters, self.messages), strict=True))
 
 
 class DropTotals:
@@ -106,7 +130,7 @@ class LeafCounterReader:
         """`scope` belongs to the plan for this observation."""
         uplinks, uids = scope.uplinks, scope.uids
         self._limiters, self._limited = scope.limiters, scope.limited
-        self._devices, self._specs = observed.names, observed.specs
+        self._specs = observed.specs
         leaves = {
             minor: _Leaf(uids.get(owner_in(name), PodUid(owner_in(name))), owner_in(name), item_in(name))
             for name, minor in names_of(observed.specs).items()
@@ -134,13 +158,12 @@ class LeafCounterReader:
         )
 
     async def read(
-        self, route: NetlinkSocket, netfilter: NetlinkSocket, totals: DropTotals
+        self, dump: ClassDump, route: NetlinkSocket, netfilter: NetlinkSocket, totals: DropTotals
     ) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Return each pod's counters, in the kernel's order."""
         queue_drops = await self._queues.read(route) if self._has_dropping_queue else {}
-        dumped = [one for ifindex in self._devices for one in await route.dump(htb.dump_classes(ifindex))]
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
-        leaves = {(uid, key): one for uid, key, one in filter(None, self._classes.decode(dumped))}
+        leaves = {(uid, key): one for uid, key, one in filter(None, self._classes.decode(dump.messages))}
         in_limiters = self._limiter_drops(queue_drops)
         above_rate = await _read_packet_rate_drops(netfilter) if self._has_packet_rates else {}
         rate_drops = {

@@ -249,6 +249,19 @@ class Discoverable(Protocol):
         ...
 
 
+@runtime_checkable
+class Balancing(Protocol):
+    """A backend that adjusts single pods to their traffic, so that a light pod does not wait for the busy ones."""
+
+    async def balance(self) -> bool:
+        """Act on the last result of `counters`, and return whether pods are still waiting for each other.
+
+        The agent calls this twice a second, and keeps the counters fresh, while a level may be full or the last call
+        returned True. The changes must show neither in plans nor as drift.
+        """
+        ...
+
+
 class StateStore(Protocol):
     """Small JSON documents that survive a restart, in the backend's own folder."""
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
-from netqos.backend import Backend, Capabilities, Discoverable
+from netqos.backend import Backend, Balancing, Capabilities, Discoverable
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
 from netqos.model.desired import NOTHING, DesiredState
@@ -213,6 +213,17 @@ class BackendRunner:
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._log.warning("counters_failed", problem=str(problem))
             return None
+
+    async def balance(self) -> bool:
+        """Call `Balancing.balance` while the last pass has succeeded. Its exceptions propagate."""
+        async with self._lock, asyncio.timeout(DEADLINE_S):
+            backend = self.backend
+            return (
+                isinstance(backend, Balancing)
+                and self.is_working
+                and not self._is_closed
+                and await backend.balance()
+            )
 
     def view(self) -> BackendView:
         """Return the backend's status."""

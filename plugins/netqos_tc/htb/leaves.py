@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from netqos.model.desired import Band, DesiredPod
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos_tc.htb import params, queue_lengths
+from netqos_tc.htb import params, queue_lengths, rounds
 from netqos_tc.htb.limits import NO_EXTRAS, Extras, with_burst
 from netqos_tc.htb.params import LeafRates, Shape
 from netqos_tc.htb.rule_classes import PodClasses, RuleClass, rates_within
@@ -34,12 +34,13 @@ class SharedClass(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """A workload's level and its limit in bits per second."""
+    """A workload's level and its limit in bits per second. `long_queue_ms` replaces that of the tree."""
 
     level: Level
     limit_bps: int | None
     extras: Extras = NO_EXTRAS
     shared: SharedClass | None = None
+    long_queue_ms: int | None = None
 
     @classmethod
     def of(cls, pod: DesiredPod, direction: Direction) -> Member:
@@ -57,8 +58,7 @@ class TreeParameters:
     - `filters`: the kernel has cls_u32.
     - `parts`: the number of uplinks that share `total_bps` and `bands`.
     - `long_queue_ms`: if set, L1 and L2 get long queues (`queue_lengths.long_queue_bytes`).
-    - `has_tbf`: the kernel has sch_tbf, which leaves with a low ceiling use to split GSO packets.
-    - `equal_quantum`: if set, the leaves' quantum. They split GSO packets that could exceed it.
+    - `has_tbf`: the kernel has sch_tbf, which leaves use to split GSO packets.
     - `uplink_mtu`: the MTU on the wire, where it may be below the device's `mtu`.
     """
 
@@ -72,7 +72,6 @@ class TreeParameters:
     codel_ms: int | None = None
     long_queue_ms: int | None = None
     has_tbf: bool = True
-    equal_quantum: int | None = None
     uplink_mtu: int | None = None
 
     @property
@@ -118,13 +117,22 @@ class TreeParameters:
         """Return the HTB priority of a level's leaves."""
         return level.value if self.bands is not None else NO_LEVELS_PRIO
 
-    def queue(self, rate_bps: int, *, ceiling_bps: int) -> LeafQueueSpec:
+    def splits(self, level: Level) -> bool:
+        """Check whether all leaves of a level split GSO packets."""
+        can_split = self.has_tbf and self.codel_ms is None
+        return can_split and rounds.must_split(self.ceiling_bps(level), mtu=self.mtu)
+
+    def quantum(self, level: Level) -> int:
+        """Return the bytes that each leaf of a level may send per round: the size of the largest packet."""
+        return params.frame_bytes(self.mtu) if self.splits(level) else queue_lengths.gso_bytes(self.mtu)
+
+    def queue(self, level: Level, rate_bps: int, *, ceiling_bps: int) -> LeafQueueSpec:
         """Choose the qdisc of a leaf that can count on `rate_bps` and never exceeds `ceiling_bps`."""
         if self.codel_ms is not None:
             return _fq_codel(rate_bps, target_ms=self.codel_ms, mtu=self.mtu)
         target_ms = self.queue_ms or queue_lengths.QUEUE_MS
         return self._split_queue(ceiling_bps, target_ms=target_ms) or self._fifo(
-            queue_lengths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu)
+            level, queue_lengths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu)
         )
 
     def workload_queue(
@@ -133,30 +141,27 @@ class TreeParameters:
         """Choose the qdisc of a workload or rule leaf. `min_bps` is the leaf's own rate, if it has one."""
         if burst_bytes:  # the few frames of a splitting tbf would drop most of a burst
             long_enough = replace(self, has_tbf=False).workload_queue(level, limit_bps, min_bps=min_bps)
-            return self._split_if_required(long_enough)
+            return self._tbf(long_enough) if self.splits(level) else long_enough
         rate_bps = max(self.assured_bps(level, limit_bps), min_bps)
         ceiling_bps = self.capped_bps(level, limit_bps)
         if limit_bps is not None:
             rate_bps = queue_lengths.limited_queue_bps(rate_bps, ceiling_bps=ceiling_bps)
         if level is Level.L0 or self._is_queue_configured or self.long_queue_ms is None:
-            return self.queue(rate_bps, ceiling_bps=ceiling_bps)
+            return self.queue(level, rate_bps, ceiling_bps=ceiling_bps)
         return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or self._fifo(
-            queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, target_ms=self.long_queue_ms, mtu=self.mtu)
+            level,
+            queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, target_ms=self.long_queue_ms, mtu=self.mtu),
         )
 
-    def _fifo(self, limit: int) -> LeafQueueSpec:
-        return self._split_if_required(self._bfifo(limit))
+    def _fifo(self, level: Level, limit: int) -> LeafQueueSpec:
+        fifo = self._bfifo(limit)
+        return self._tbf(fifo) if self.splits(level) else fifo
 
     def _bfifo(self, limit: int) -> LeafQueueSpec:
         return LeafQueueSpec(limit=queue_lengths.with_small_packet_room(limit, mtu=self.mtu))
 
     def _tbf(self, fifo: LeafQueueSpec) -> LeafQueueSpec:
         return replace(fifo, kind=TBF, split_bytes=queue_lengths.split_bytes(self.mtu))
-
-    def _split_if_required(self, queue: LeafQueueSpec) -> LeafQueueSpec:
-        """HTB lets a leaf send a whole packet in each round, so one above the quantum exceeds the leaf's share."""
-        must_split = self.equal_quantum is not None and self.equal_quantum < queue_lengths.gso_bytes(self.mtu)
-        return self._tbf(queue) if must_split and self.has_tbf and queue.kind != FQ_CODEL else queue
 
     def _split_queue(self, ceiling_bps: int, *, target_ms: int) -> LeafQueueSpec | None:
         limit = queue_lengths.split_queue_bytes(ceiling_bps, target_ms=target_ms, mtu=self.mtu)
@@ -186,12 +191,13 @@ class LeafFactory:
     """The inputs shared by all leaves of one tree, or by those below the class `shared`.
 
     `rates` holds each level's leaf rates. `admitted` is the fraction of its minimum that each rule of a level gets,
-    as numerator and denominator.
+    as numerator and denominator. `quanta` are the bytes that a leaf of each level may send per round.
     """
 
     parameters: TreeParameters
     rates: PerLevel[LeafRates]
     admitted: PerLevel[tuple[int, int]]
+    quanta: PerLevel[int]
     shared: SharedClass | None = None
 
     @property
@@ -204,20 +210,31 @@ class LeafFactory:
         shared = self.shared
         return self.kind.class_id(shared.minor if shared and shared.level is level else handles.LEVELS[level])
 
-    def quantum(self, *, weight: int = 1) -> int:
-        """Return the bytes that a leaf may send per round."""
-        return (self.parameters.equal_quantum or params.quantum(self.parameters.mtu)) * weight
+    def with_long_queue(self, long_queue_ms: int | None) -> LeafFactory:
+        """Return the factory for a workload that may have a long queue of its own."""
+        if long_queue_ms is None:
+            return self
+        return replace(self, parameters=replace(self.parameters, long_queue_ms=long_queue_ms))
+
+    def shape(self, level: Level, rate_bps: int, ceil_bps: int) -> Shape:
+        """Shape a class below a level. Its cburst covers two turns, or a low ceiling would be missed in a full level."""
+        mtu = self.parameters.mtu
+        shape = params.leaf_shape(level, rate_bps, ceil_bps, mtu=mtu)
+        if self.parameters.bands is None:
+            return shape
+        saved_bytes = rounds.round_bytes(ceil_bps, 2 * self.quanta[level], mtu=mtu)
+        return replace(shape, cbuffer=max(shape.cbuffer, params.burst_ticks(saved_bytes, shape.ceil)))
 
     def leaf(self, level: Level, shape: Shape, *, prio: int, weight: int = 1) -> ClassSpec:
         """Build a leaf class directly under its level or shared limit."""
-        return class_spec(self.parent(level), shape, prio=prio, quantum=self.quantum(weight=weight))
+        return class_spec(self.parent(level), shape, prio=prio, quantum=self.quanta[level] * weight)
 
     def member(self, member: Member) -> tuple[ClassSpec, LeafQueueSpec]:
         """Build a workload's leaf class and qdisc."""
         parameters, level = self.parameters, member.level
         limit_bps, burst_bytes = parameters.limit_and_burst(member.limit_bps, member.extras)
         ceil_bps = parameters.capped_bps(level, limit_bps)
-        shape = params.leaf_shape(level, self.rates[level].pod_bps, ceil_bps, mtu=parameters.mtu)
+        shape = self.shape(level, self.rates[level].pod_bps, ceil_bps)
         queue = parameters.workload_queue(level, limit_bps, burst_bytes=burst_bytes)
         return self.leaf(level, with_burst(shape, burst_bytes), prio=parameters.prio(level)), queue
 
@@ -241,7 +258,7 @@ class LeafFactory:
         requested = [self.rates[pod_classes.level].pod_bps, *map(self._rule_bps, same_level)]
         rates = rates_within(requested, limit_bps, min_bps=params.smallest_leaf_bps(self.parameters.mtu))
         ceil_bps = self.parameters.capped_bps(pod_classes.level, limit_bps)
-        shape = params.leaf_shape(pod_classes.level, sum(rates), ceil_bps, mtu=self.parameters.mtu)
+        shape = self.shape(pod_classes.level, sum(rates), ceil_bps)
         specs[ClassKey(self.parameters.ifindex, pod_classes.group)] = class_spec(
             self.parent(pod_classes.level), with_burst(shape, burst_bytes)
         )
@@ -271,14 +288,14 @@ class LeafFactory:
         ceil_bps = parameters.capped_bps(
             rule_class.level, rule_class.maximum_bps if keeps_maximum else max_bps
         )
-        shape = params.leaf_shape(rule_class.level, rate_bps, ceil_bps, mtu=parameters.mtu)
+        shape = self.shape(rule_class.level, rate_bps, ceil_bps)
         shape = shape if keeps_maximum else with_burst(shape, burst_bytes)
         queue = parameters.workload_queue(
             rule_class.level, max_bps, min_bps=min(rate_bps, ceil_bps), burst_bytes=burst_bytes
         )
         return {
             ClassKey(parameters.ifindex, rule_class.minor): class_spec(
-                parent, shape, prio=parameters.prio(rule_class.level), quantum=self.quantum()
+                parent, shape, prio=parameters.prio(rule_class.level), quantum=self.quanta[rule_class.level]
             ),
             QueueKey(parameters.ifindex, rule_class.minor): queue,
         }
@@ -313,7 +330,8 @@ def leaf_factory(
     rates = PerLevel(l0, l1, l2)
     taken_bps = {one: counts[one] * rates[one].pod_bps + 2 * rates[one].host_bps for one in Level}
     p0, p1, p2 = (_admitted(parameters, one, taken_bps[one], minima_bps[one]) for one in Level)
-    return LeafFactory(parameters=parameters, rates=rates, admitted=PerLevel(p0, p1, p2))
+    quanta = PerLevel(*map(parameters.quantum, Level))
+    return LeafFactory(parameters=parameters, rates=rates, admitted=PerLevel(p0, p1, p2), quanta=quanta)
 
 
 def _rates(parameters: TreeParameters, level: Level, count: int) -> LeafRates:

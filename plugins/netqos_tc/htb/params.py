@@ -31,6 +31,8 @@ UNKNOWN_TOTAL_BPS: Final = 10**12
 """The total used when the link capacity is unknown: above any link, so that only pod limits apply."""
 
 QUANTUM: Final = 15_000
+"""The quantum of the leaves outside the levels. `netqos_tc.htb.rounds` explains that of the others."""
+
 HOST_WEIGHT: Final = 4
 
 _INNER_BURST_MS: Final = 2
@@ -181,8 +183,5 @@ def control_shape(total_bps: int, *, mtu: int) -> Shape:
 
 
 def quantum(mtu: int, *, weight: int = 1) -> int:
-    """Return the bytes that a leaf may send per round: 15000, and at least one frame.
-
-    The kernel warns below 1000. A light pod's p99 latency was 0.36 ms both with 3000 (cubic) and with 60000 (BBR).
-    """
+    """Return the bytes that a leaf outside the levels may send per round: `QUANTUM`, and at least one frame."""
     return max(QUANTUM, frame_bytes(mtu)) * weight

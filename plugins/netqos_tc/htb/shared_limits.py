@@ -9,17 +9,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
-from typing import Final
 
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
-from netqos.model.quantities import bytes_per_s
-from netqos_tc.htb import params, queue_lengths
+from netqos_tc.htb import params, rounds
 from netqos_tc.htb.leaves import LeafFactory, Member, SharedClass, class_spec, leaf_factory
 from netqos_tc.htb.rule_classes import PodClasses
 from netqos_tc.model.specs import ClassSpec
-
-_ROUND_MS: Final = 2
 
 
 def factory_below(
@@ -34,12 +30,12 @@ def factory_below(
         ceiling_bps=min(bands[level].ceiling_bps, limit_bps),
     )
     narrowed = PerLevel(*(band if other is level else bands[other] for other in Level))
-    quantum = _quantum(limit_bps, mtu=tree.parameters.mtu)
-    own = leaf_factory(replace(tree.parameters, bands=narrowed, equal_quantum=quantum), members, ruled_pods)
-    # The budget of the whole level still applies.
+    own = leaf_factory(replace(tree.parameters, bands=narrowed), members, ruled_pods)
+    # The budget of the whole level still applies, and the quantum is also a pod's weight in that level.
     return replace(
         own,
         shared=shared,
+        quanta=tree.quanta.map(lambda size: rounds.round_bytes(limit_bps, size, mtu=tree.parameters.mtu)),
         rates=PerLevel(
             *(min(pair, key=lambda rates: rates.pod_bps) for pair in zip(own.rates, tree.rates, strict=True))
         ),
@@ -52,18 +48,9 @@ def factory_below(
     )
 
 
-def _quantum(limit_bps: int, *, mtu: int) -> int:
-    """Return 2 ms of the limit in bytes, but at least a frame and at most a GSO packet.
-
-    A light pod waits for each greedy pod's whole quantum. The usual one would take 12 ms at 10 Mbit/s.
-    """
-    size = bytes_per_s(limit_bps) * _ROUND_MS // 1000
-    return min(max(size, params.frame_bytes(mtu)), queue_lengths.gso_bytes(mtu))
-
-
 def shared_class(shared: SharedClass, tree: LeafFactory, below: LeafFactory) -> ClassSpec:
     """Build the class. It has the lowest rate, and an L1 leaf's small burst, which fits that rate."""
     ceiling_bps = below.parameters.ceiling_bps(shared.level)
-    return class_spec(
-        tree.parent(shared.level), params.leaf_shape(Level.L1, 0, ceiling_bps, mtu=tree.parameters.mtu)
-    )
+    small = params.leaf_shape(Level.L1, 0, ceiling_bps, mtu=tree.parameters.mtu)
+    cbuffer = tree.shape(shared.level, 0, ceiling_bps).cbuffer
+    return class_spec(tree.parent(shared.level), replace(small, cbuffer=cbuffer))

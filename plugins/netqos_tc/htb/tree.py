@@ -117,10 +117,11 @@ def _add_members(
     ifindex = factory.parameters.ifindex
     for minor, member in members.items():
         if member not in computed:
-            computed[member] = factory.member(member)
+            computed[member] = factory.with_long_queue(member.long_queue_ms).member(member)
         specs[ClassKey(ifindex, minor)], specs[QueueKey(ifindex, minor)] = computed[member]
     for pod_classes in ruled:
-        specs.update(cached_rule_specs(factory, pod_classes))
+        long_queue_ms = members[pod_classes.leaf].long_queue_ms
+        specs.update(cached_rule_specs(factory.with_long_queue(long_queue_ms), pod_classes))
 
 
 class _TreeBuilder:
@@ -156,7 +157,7 @@ class _TreeBuilder:
         l0_bps = self._parameters.ceiling_bps(Level.L0)
         rate_bps = self._factory.rates[Level.L0].host_bps
         # Each of the two leaves shares its rate with its leaf for thin flows.
-        host = params.leaf_shape(Level.L0, rate_bps // 2, l0_bps, mtu=self._mtu)
+        host = self._factory.shape(Level.L0, rate_bps // 2, l0_bps)
         for minor in handles.HOST_LEAVES:
             self._put_leaf(specs, minor, Level.L0, host, prio=0, weight=params.HOST_WEIGHT)
             self._put_queue(specs, minor, Level.L0)
@@ -189,15 +190,16 @@ class _TreeBuilder:
     def add_unknown(self, specs: dict[Key, Spec]) -> None:
         """Add the leaf for unclassified traffic."""
         l1_bps, rate_bps = self._parameters.ceiling_bps(Level.L1), self._factory.rates[Level.L1].pod_bps
-        unknown = params.leaf_shape(Level.L1, rate_bps, l1_bps, mtu=self._mtu)
+        unknown = self._factory.shape(Level.L1, rate_bps, l1_bps)
         self._put_leaf(specs, handles.UNKNOWN, Level.L1, unknown, prio=self._parameters.prio(Level.L1))
         self._put_queue(specs, handles.UNKNOWN, Level.L1)
 
     def weigh_downloads(self, specs: dict[Key, Spec]) -> None:
         """Give the host's downloads the host's weight, so that a storage read waits less behind an image pull."""
-        for key in (ClassKey(self._parameters.ifindex, minor) for minor in handles.DOWNLOADS.values()):
+        for level, minor in handles.DOWNLOADS.items():
+            key = ClassKey(self._parameters.ifindex, minor)
             if isinstance(leaf := specs.get(key), ClassSpec):
-                specs[key] = replace(leaf, quantum=params.quantum(self._mtu, weight=params.HOST_WEIGHT))
+                specs[key] = replace(leaf, quantum=self._factory.quanta[level] * params.HOST_WEIGHT)
 
     def _level(self, level: Level) -> ClassSpec:
         shape = params.inner_shape(
@@ -216,5 +218,5 @@ class _TreeBuilder:
     def _put_queue(self, specs: dict[Key, Spec], minor: int, level: Level) -> None:
         parameters = self._parameters
         specs[QueueKey(parameters.ifindex, minor)] = parameters.queue(
-            parameters.assured_bps(level, None), ceiling_bps=parameters.ceiling_bps(level)
+            level, parameters.assured_bps(level, None), ceiling_bps=parameters.ceiling_bps(level)
         )

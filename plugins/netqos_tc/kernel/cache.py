@@ -125,6 +125,10 @@ class KernelCache:
             key.ifindex for key in keys if isinstance(key, RedirectKey | LimiterKey | ProgramKey)
         )
 
+    def note_written(self, key: ClassKey, spec: ClassSpec) -> None:
+        """Note a class that was changed outside a plan, so that it does not count as drift."""
+        self._inventory.specs[key] = spec
+
     def invalidate(self) -> None:
         """Read everything again at the next `observe`."""
         self._is_stale, self._is_baseline, self.generation, self._table_dump = True, False, None, None

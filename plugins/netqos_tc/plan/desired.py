@@ -24,6 +24,7 @@ from netqos_tc.classifier.arrivals import Arrivals
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import placement, queue_lengths, rule_classes
 from netqos_tc.htb.adjustable import AdjustableClasses
+from netqos_tc.htb.hierarchy import Hierarchy
 from netqos_tc.htb.leaves import TreeParameters
 from netqos_tc.htb.limits import limited_below_level
 from netqos_tc.htb.placement import Placement
@@ -394,7 +395,7 @@ class PlanScope:
     `devices` holds those whose root qdiscs are watched: the uplinks, the tunnels, the IFB and the limiters' devices.
     `pod_devices` holds the devices through which workloads are reached. `uids` and `names` are keyed by owner.
     `bridged` is as in `within_node.Limiters`. In the directions of `limited`, a pod's leaf has a lower ceiling than its
-    level.
+    level. `hierarchies` has the trees with levels.
     """
 
     is_shaping: bool = False
@@ -409,6 +410,7 @@ class PlanScope:
     bridged: frozenset[str] = frozenset()
     limited: frozenset[tuple[PodUid, Direction]] = frozenset()
     edge: Edge = field(default_factory=Edge)
+    hierarchies: Mapping[int, Hierarchy] = field(default_factory=dict)
 
     @classmethod
     def of(cls, desired: DesiredState, layout: Layout) -> PlanScope:
@@ -429,6 +431,7 @@ class PlanScope:
             bridged=layout.limiters.bridged,
             limited=frozenset(limited_below_level(desired)),
             edge=layout.edge,
+            hierarchies={ifindex: Hierarchy(layout.trees[ifindex]) for ifindex in layout.adjustable},
         )
 
 

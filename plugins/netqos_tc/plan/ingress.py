@@ -17,8 +17,9 @@ from netqos.linux.link_kinds import KERNEL_TUNNELS
 from netqos.linux.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level
-from netqos_tc.htb.leaves import TreeParameters
+from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.placement import Placement
 from netqos_tc.htb.queue_lengths import LONG_QUEUE_MS, OVERLOAD_QUEUES_MS
 from netqos_tc.htb.rule_classes import chains_of
@@ -217,12 +218,13 @@ def build(  # noqa: PLR0913 - the earlier parts of the layout, and the kernel's 
         queue_ms=options.queue_ms,
         codel_ms=options.codel_ms,
         has_tbf=has_tbf,
-        long_queue_ms=_long_queue_ms(desired),
+        long_queue_ms=LONG_QUEUE_MS if desired.directions.rx.is_narrowed else None,
     )
     destinations = placed.destinations
     members = {
         minor: placed.member(minor, Direction.RX) for minor in placed.pods if minor in destinations
     } | dict(edge.members)
+    members |= _with_long_queues(desired, placed, members)
     ruled = [one for one in placed.ruled if one.leaf in members]
     ruled_pods = [one.classes.rx for one in ruled]
     ifb_tree = build_tree(parameters, members, observed.classes_on(handles.IFB_INDEX), ruled_pods)
@@ -330,12 +332,17 @@ def _uncertain_finding(one: _Unshaped) -> Finding:
     )
 
 
-def _long_queue_ms(desired: DesiredState) -> int | None:
-    """Return the length of the long queues, or None if there are none.
+def _with_long_queues(
+    desired: DesiredState, placed: Placement, members: Mapping[int, Member]
+) -> dict[int, Member]:
+    """Return the members that overload the ingress, each with its long queue.
 
     Each pod has its own queue, and a job's windows need the same space however few pods it runs in. BBR needs
     about 130 ms of its rate, and six packets for each flow. A single pod gets half, which bounds its own delay.
     """
-    if desired.overloading_pods:
-        return OVERLOAD_QUEUES_MS // max(desired.overloading_pods, 2)
-    return LONG_QUEUE_MS if desired.directions.rx.is_narrowed else None
+    long_queue_ms = OVERLOAD_QUEUES_MS // max(desired.overloading_pods, 2)
+    return {
+        minor: replace(member, long_queue_ms=long_queue_ms)
+        for minor, member in members.items()
+        if (placed.pods[minor].uid if minor in placed.pods else DOWNLOADS_UID) in desired.overloading
+    }

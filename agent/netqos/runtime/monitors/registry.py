@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 from netqos.host.clock import Clock
 from netqos.model.health import Finding, warning
 from netqos.runtime.monitors.allowances import AllowanceMonitor
+from netqos.runtime.monitors.balancing import BalancingMonitor
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.bystanders import BystanderMonitor
 from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
@@ -40,6 +41,7 @@ class Monitors:
         self._failures: dict[str, Finding] = {}
         self._add("guarantees", GuaranteeMonitor())
         self.allowances = self._add("allowances", AllowanceMonitor())
+        self._add("balancing", BalancingMonitor())
         bystanders = self._add("bystanders", BystanderMonitor())
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))

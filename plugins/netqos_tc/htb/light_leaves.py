@@ -1,0 +1,101 @@
+"""Find the light leaves of a tree: those that wait for their turn although they use less than their share.
+
+`netqos_tc.htb.own_rates` gives them a rate of their own. Rates are bytes per second.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from netqos_tc.htb.hierarchy import Hierarchy
+from netqos_tc.htb.params import HOST_WEIGHT
+from netqos_tc.model import handles
+
+LIGHT_SHARE: Final = 0.75
+"""A light leaf uses less than this fraction of what a busy one gets."""
+
+REACHED: Final = 0.9
+"""The fraction from which a ceiling or a guarantee counts as reached."""
+
+HALF_LIFE_S: Final = 2.0
+"""A leaf's recent rate follows a rise at once, and a fall at this pace.
+
+So a pod that has used its own rate on top of its share loses as much again before it counts as light.
+"""
+
+HOLD_S: Final = 4.0
+"""A class counts as full for this long after its leaves last waited, because their queues are only sampled."""
+
+_IDLE_RATE: Final = 100
+_WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
+
+
+class LeafTraffic(NamedTuple):
+    """A leaf's rate over an interval, and whether it dropped packets or had a backlog at the end."""
+
+    rate: float
+    has_waited: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class History:
+    """By minor: each active leaf's `recent_rates`, the time when each full class was last seen so, and `light_rates`."""
+
+    recent_rates: Mapping[int, float] = field(default_factory=dict)
+    full_at_s: Mapping[int, float] = field(default_factory=dict)
+    light_rates: Mapping[int, float] = field(default_factory=dict)
+
+
+def step(
+    history: History, tree: Hierarchy, traffic: Mapping[int, LeafTraffic], *, now_s: float, interval_s: float
+) -> History:
+    """Add an interval. `traffic` has the leaves that sent or waited in it."""
+    traffic = {leaf: moved for leaf, moved in traffic.items() if leaf in tree.ancestors}
+    decay = 0.5 ** (interval_s / HALF_LIFE_S)
+    recent = {
+        leaf: rate * decay
+        for leaf, rate in history.recent_rates.items()
+        if rate * decay >= _IDLE_RATE and leaf in tree.ancestors
+    }
+    recent |= {leaf: max(moved.rate, recent.get(leaf, 0)) for leaf, moved in traffic.items()}
+    below: dict[int, dict[int, float]] = defaultdict(dict)
+    for leaf, moved in traffic.items():
+        for minor in (leaf, *tree.ancestors[leaf]):
+            below[minor][leaf] = moved.rate
+    full_at_s = {minor: at_s for minor, at_s in history.full_at_s.items() if now_s - at_s < HOLD_S}
+    causes = (_cause_of_wait(leaf, tree, below) for leaf, moved in traffic.items() if moved.has_waited)
+    full_at_s |= {minor: now_s for minor in causes if minor is not None}
+    shares = {minor: _busy_rate(below[minor].items()) for minor in full_at_s}
+
+    def is_light(leaf: int) -> bool:
+        own_shares = [shares[minor] for minor in tree.ancestors[leaf] if minor in shares]
+        return recent[leaf] < LIGHT_SHARE * min(own_shares, default=0)
+
+    light = {leaf: rate for leaf, rate in recent.items() if is_light(leaf)}
+    return History(recent_rates=recent, full_at_s=full_at_s, light_rates=light)
+
+
+def _cause_of_wait(leaf: int, tree: Hierarchy, below: Mapping[int, Mapping[int, float]]) -> int | None:
+    """Return the lowest class above a leaf that is full. Return None if there is none, or the leaf is at its limit."""
+    *inner, level = leaf, *tree.ancestors[leaf]
+    level_spec = tree.classes[level]
+    for minor in inner:
+        ceil = tree.classes[minor].ceil
+        if ceil < level_spec.ceil and sum(below[minor].values()) >= REACHED * ceil:
+            return None if minor == leaf else minor
+    # Within its guarantee a level waits only for its own bursts.
+    return level if sum(below[level].values()) >= REACHED * level_spec.rate else None
+
+
+def _busy_rate(leaves: Iterable[tuple[int, float]]) -> float:
+    """Return the rate of the leaf that sent the median byte. The highest rate may include a leaf's own rate."""
+    rates = sorted((rate / HOST_WEIGHT if leaf in _WEIGHTED else rate, rate) for leaf, rate in leaves)
+    remaining = sum(rate for _share, rate in rates) / 2
+    for share, rate in rates:
+        remaining -= rate
+        if remaining < 0:
+            return share
+    return 0
