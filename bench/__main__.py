@@ -67,6 +67,7 @@ from bench.queries import queries
 from bench.reachable import node_reachable
 from bench.repair import repair
 from bench.restart import kill9, second_start
+from bench.scenarios.cases import scenarios
 from bench.service.cases import service
 from bench.shaping import local, shaping_cost
 from bench.streams import streams
@@ -80,6 +81,7 @@ from netqos.rig.namespaces import reexec_in_user_namespace
 
 BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "service": service,
+    "scenarios": scenarios,
     "guarantee": guarantee,
     "used": used,
     "ceiling": ceiling,
@@ -161,6 +163,7 @@ LONG = frozenset(
         "kube-churn",
         "node-pods",
         "node-agent",
+        "scenarios",
     }
 )
 """Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
@@ -176,6 +179,7 @@ WITH_CASES = (
     "measure",
     "node-pods",
     "onset",
+    "scenarios",
     "service",
 )
 """Benchmarks whose cases `--case` selects."""

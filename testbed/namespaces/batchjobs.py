@@ -34,8 +34,14 @@ class Job(NamedTuple):
 @contextlib.contextmanager
 def batch_job(job, pods, peer):
     """Run the job between the pods, which share its flows, and a peer outside the node."""
-    ends = [(pod, peer) if job.is_upload else (peer, pod) for pod in pods]
-    call = Call(lambda: _Transfers(job, ends).run())
+    with batch_jobs([(job, pods)], peer):
+        yield
+
+
+@contextlib.contextmanager
+def batch_jobs(jobs, peer):
+    """Run several pairs of a job and its pods in one process."""
+    call = Call(lambda: _Transfers(jobs, peer).run())
     try:
         yield
     finally:
@@ -45,14 +51,16 @@ def batch_job(job, pods, peer):
 class _Transfers:
     """Both ends of all connections. The receiver connects, and the sender starts once it has accepted."""
 
-    def __init__(self, job, ends):
-        self._job, self._poll, self._handlers = job, select.epoll(), {}
+    def __init__(self, jobs, peer):
+        self._poll, self._handlers = select.epoll(), {}
         self._sink = bytearray(16 * _CHUNK_BYTES)
         self._source = os.memfd_create("payload")
         os.write(self._source, bytes(_CHUNK_BYTES))
-        routes = [(receiver, self._listen(sender)) for sender, receiver in ends]
-        for receiver, address in itertools.islice(itertools.cycle(routes), job.flows):
-            self._connect(receiver, address)
+        for job, pods in jobs:
+            ends = [(pod, peer) if job.is_upload else (peer, pod) for pod in pods]
+            routes = [(receiver, self._listen(sender, job)) for sender, receiver in ends]
+            for receiver, address in itertools.islice(itertools.cycle(routes), job.flows):
+                self._connect(receiver, address)
 
     def run(self):
         end_s = time.monotonic() + _MAX_S
@@ -67,21 +75,21 @@ class _Transfers:
         self._handlers[connection.fileno()] = handler
         self._poll.register(connection, events)
 
-    def _listen(self, sender):
+    def _listen(self, sender, job):
         with sender.entered():
             listener = socket.create_server((sender.address, 0), backlog=1024)
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, self._job.congestion.encode())
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, job.congestion.encode())
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 4 * _CHUNK_BYTES)
 
         def accept():
             while True:
-                self._serve(listener.accept()[0])
+                self._serve(listener.accept()[0], job)
 
         self._watch(listener, select.EPOLLIN, accept)
         return listener.getsockname()
 
-    def _serve(self, connection):
-        left_bytes = self._job.object_bytes or _ENDLESS_BYTES
+    def _serve(self, connection, job):
+        left_bytes = job.object_bytes or _ENDLESS_BYTES
 
         def send():
             nonlocal left_bytes

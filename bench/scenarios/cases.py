@@ -1,0 +1,91 @@
+"""The benchmark's cases, which are a backend and a seed each, and its report."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.figures import Figure, at_most
+from bench.options import Options, say
+from bench.scenarios.drawing import draw
+from bench.scenarios.judging import TOLERANCES, Check, Violation, judge, summary
+from bench.scenarios.running import run
+from bench.shapers import M
+from testbed.features import find
+
+_SEEDS = {"tc": 60, "ebpf": 8}
+
+
+@dataclass(frozen=True, slots=True)
+class Case:
+    """A backend and a seed. `--case 'tc 07'` selects one, and `--case 'tc [0-2]?'` the first thirty."""
+
+    backend: str
+    seed: int
+
+    def __str__(self) -> str:
+        return f"{self.backend} {self.seed:02}"
+
+
+def scenarios(options: Options) -> list[Figure]:
+    """Run each scenario once, whatever `--runs` says, and print its violations when it ends."""
+    backends = list(_SEEDS)
+    if not find("fq").is_present:
+        backends.remove("ebpf")
+        say(
+            "ebpf needs fq, which this kernel lacks; use ./dev vm --steady python -m bench scenarios --case ebpf"
+        )
+    cases = options.chosen(Case(backend, seed) for backend in backends for seed in range(_SEEDS[backend]))
+    return figures({case: _run_case(case) for case in cases})
+
+
+def figures(results: Mapping[Case, Sequence[Violation]]) -> list[Figure]:
+    """Count the scenarios that fail each check, and name their seeds."""
+    found = []
+    for backend in dict.fromkeys(case.backend for case in results):
+        own = {case.seed: violations for case, violations in results.items() if case.backend == backend}
+        for check in Check:
+            faulty = _seeds(own, check, is_stalled=False)
+            stalled = [seed for seed in _seeds(own, check, is_stalled=True) if seed not in faulty]
+            notes = {"seeds": faulty, "stalled": stalled}
+            found.append(
+                Figure(
+                    bench="scenarios",
+                    what=f"{backend}, {check.value}: scenarios with a fault",
+                    unit=f"of {len(own)}",
+                    runs=(len(faulty),),
+                    target=at_most(0),
+                    note="; ".join(f"{title} {', '.join(seeds)}" for title, seeds in notes.items() if seeds),
+                )
+            )
+    return found
+
+
+def _seeds(results: Mapping[int, Sequence[Violation]], check: Check, *, is_stalled: bool) -> list[str]:
+    return [
+        f"{seed:02}"
+        for seed, violations in results.items()
+        if any(violation.check is check and violation.is_stalled == is_stalled for violation in violations)
+    ]
+
+
+def _is_emulated() -> bool:
+    """Recognise QEMU's name for the CPU that `./dev vm` emulates."""
+    return "Nehalem Class" in Path("/proc/cpuinfo").read_text(encoding="utf-8")
+
+
+def _run_case(case: Case) -> list[Violation]:
+    scenario = draw(case.seed, max_total_bps=200 * M if _is_emulated() else 1000 * M)
+    say(f"{case}: {scenario}".replace("\n", "\n  "))
+    start_s = time.monotonic()
+    unshaped, shaped = run(scenario, case.backend)
+    violations = judge(scenario, shaped=shaped, unshaped=unshaped, tolerance=TOLERANCES[case.backend])
+    for line in summary(scenario, shaped=shaped, unshaped=unshaped):
+        say(f"  {line}")
+    for violation in violations:
+        say(f"{case}: {violation}")
+    faults = sum(not violation.is_stalled for violation in violations)
+    say(f"{case}: faults {faults}, stalls {len(shaped.stalls)}, {time.monotonic() - start_s:.0f} s")
+    return violations

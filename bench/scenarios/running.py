@@ -1,0 +1,122 @@
+"""Run a scenario on one rig: briefly without netqos, and then with it."""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from dataclasses import replace
+
+from bench import crowd
+from bench.line import add_line
+from bench.scenarios import agent
+from bench.scenarios.judging import Run, Window, column
+from bench.scenarios.model import HOST, Phase, Scenario, Service, Transfer
+from netqos.model.levels import Direction
+from netqos.rig.meter import ETHERNET_HEADER, TCP, Framing, Meter, Source
+from netqos.rig.networks import Network
+from netqos.rig.node import Rig
+from netqos.rig.probes import Delays
+from netqos.rig.processes import Call
+from netqos.rig.stalls import StallWitness
+from netqos.rig.traffic import arriving
+from testbed.namespaces.batchjobs import Job, batch_jobs
+from testbed.namespaces.thinflows import Exchange, thin_flow
+
+Schedule = Mapping[Phase, tuple[float, float]]
+"""For each phase, the seconds before its window, and the window's length."""
+
+_UNSHAPED: Schedule = {Phase.BEFORE: (0.7, 1.3), Phase.DURING: (0.7, 1.3)}
+_SHAPED: Schedule = {Phase.BEFORE: (3, 2.1), Phase.DURING: (3, 2.4), Phase.AFTER: (10, 2.1)}
+_POLL_S = 1
+
+
+class _WithAcks(Framing):
+    """Also counts packets without payload, because the ACKs of a transfer use the other direction's total."""
+
+    def ethernet_bytes(self, ip_bytes: int, packets: int) -> float:
+        return max(super().ethernet_bytes(ip_bytes, packets), ip_bytes + ETHERNET_HEADER * packets)
+
+
+def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
+    """Return the measurements without netqos and with it, behind a line that is 2% faster than the total."""
+    with Rig(pods=[pod.name for pod in scenario.pods], network=Network(hop=True)) as rig:
+        add_line(rig, scenario.total_bps * 102 // 100, delay_ms=scenario.round_trip_ms)
+        if scenario.idle_pods:
+            rig.add_pod(crowd.NAME)
+            crowd.add_devices(rig, scenario.idle_pods)
+        for transfer in scenario.transfers:
+            if not transfer.has_gso:
+                rig.pod(transfer.name).run(["ip", "link", "set", "eth0", "gso_max_segs", "1"])
+        for service in scenario.services:
+            # Where BBR is the default, the client would pace its requests by what earlier phases have taught it.
+            route = f"{rig.pod(service.name).address} via {rig.node.address} congctl cubic"
+            rig.wire.run(f"ip route replace {route}".split())
+        unshaped = _run_phases(rig, scenario, _UNSHAPED, dict)
+        with agent.shaping(rig, scenario, backend) as daemon:
+            # Warnings on the idle node describe this machine, such as a feature that its kernel lacks.
+            expected = agent.warnings(daemon)
+            shaped = _run_phases(rig, scenario, _SHAPED, lambda: agent.warnings(daemon))
+    warnings = {subject: message for subject, message in shaped.warnings.items() if subject not in expected}
+    return unshaped, replace(shaped, warnings=warnings)
+
+
+def _run_phases(
+    rig: Rig, scenario: Scenario, schedule: Schedule, read_warnings: Callable[[], Mapping[str, str]]
+) -> Run:
+    windows: dict[Phase, Window] = {}
+    warnings: dict[str, str] = {}
+    with ExitStack() as stack:
+        witness = stack.enter_context(StallWitness())
+        meter = stack.enter_context(Meter(rig.wire, _sources(rig, scenario), interval_s=0.1))
+        starts = {service.name: stack.enter_context(_serving(rig, service)) for service in scenario.services}
+        clients = {name: start(sum(map(sum, schedule.values()))) for name, start in starts.items()}
+        end_s = time.monotonic()
+        stack.enter_context(_transferring(rig, scenario.steady))
+        for phase, (settle_s, length_s) in schedule.items():
+            start_s, end_s = windows[phase] = (end_s + settle_s, end_s + settle_s + length_s)
+            with _transferring(rig, scenario.temporary if phase is Phase.DURING else ()):
+                # A status request takes CPU time, so none falls into a window.
+                while time.monotonic() + _POLL_S < start_s:
+                    warnings |= read_warnings()
+                    time.sleep(_POLL_S)
+                time.sleep(max(0, end_s - time.monotonic()))
+        delays = {name: client.result() for name, client in clients.items()}
+        warnings |= read_warnings()
+        time.sleep(0.1)  # for a reading after the last window
+    return Run(
+        windows=windows, series=meter.series(), delays=delays, stalls=witness.stalls, warnings=warnings
+    )
+
+
+def _sources(rig: Rig, scenario: Scenario) -> dict[str, Source]:
+    """Count packets where they arrive. TCP's own counters stand still after a loss, and then jump."""
+    framing = _WithAcks(headers=TCP.headers, payload=TCP.payload)
+    host = Source(address=rig.node.address, framing=framing)
+    return {
+        column(HOST, Direction.TX): host,
+        column(HOST, Direction.RX): replace(host, at=rig.node, is_target=True),
+        **{
+            column(pod.name, direction): arriving(rig, pod.name, direction, framing=framing)
+            for pod in scenario.pods
+            for direction in Direction
+        },
+    }
+
+
+def _serving(rig: Rig, service: Service) -> AbstractContextManager[Callable[[float], Call[Delays]]]:
+    pod = rig.pod(service.name)
+    exchange = Exchange(socket.SOCK_STREAM, service.request_bytes, service.response_bytes, service.gap_s)
+    return thin_flow(rig.wire, pod, pod.address, exchange)
+
+
+def _transferring(rig: Rig, transfers: Sequence[Transfer]) -> AbstractContextManager[None]:
+    jobs = [
+        (
+            Job(transfer.flows, transfer.congestion, is_upload=transfer.direction is Direction.TX),
+            [rig.node if transfer.name == HOST else rig.pod(transfer.name)],
+        )
+        for transfer in transfers
+    ]
+    return batch_jobs(jobs, rig.wire) if jobs else nullcontext()
