@@ -28,6 +28,7 @@ from bench.cluster.reviews import cluster_reviews
 from bench.cluster.scale import cluster_scale
 from bench.compare import command as comparison
 from bench.connections import host_connections
+from bench.contention import onset
 from bench.cost import memory
 from bench.duplex import duplex
 from bench.ebpf.cost import ebpf_packet_cost, ebpf_program
@@ -37,7 +38,6 @@ from bench.ebpf.limits import ebpf_limits, ebpf_restart
 from bench.edgecost import edge_cost
 from bench.evidence import evidence_cost
 from bench.figures import Figure, markdown, table
-from bench.guarantee import guarantee, onset, used
 from bench.harm import harm
 from bench.kubechurn import kube_churn
 from bench.kubectl import kubectl_status
@@ -45,7 +45,7 @@ from bench.kubefaults import kube_outage, kube_quiet, kube_reconnects
 from bench.kubelatency import kube_latency
 from bench.kubeload import kube_load
 from bench.kubenamespaces import kube_namespaces
-from bench.latency import latency_flood, latency_l0
+from bench.latency import latency_flood
 from bench.lateness import lateness
 from bench.limits import limit_accuracy
 from bench.linkstorm import link_storm
@@ -71,7 +71,6 @@ from bench.scenarios.cases import scenarios
 from bench.service.cases import service
 from bench.shaping import local, shaping_cost
 from bench.streams import streams
-from bench.together import together
 from bench.uplinks import uplinks
 from bench.usage import kubectl_recommend, throttle_cost
 from bench.wake import wake_up
@@ -82,12 +81,9 @@ from netqos.rig.namespaces import reexec_in_user_namespace
 BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "service": service,
     "scenarios": scenarios,
-    "guarantee": guarantee,
-    "used": used,
     "ceiling": ceiling,
     "onset": onset,
     "onsets": onsets,
-    "together": together,
     "predictions": predictions,
     "limit-accuracy": limit_accuracy,
     "duplex": duplex,
@@ -104,7 +100,6 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "many": many,
     "queries": queries,
     "repair": repair,
-    "latency-l0": latency_l0,
     "latency-flood": latency_flood,
     "node-reachable": node_reachable,
     "live-changes": live_changes,

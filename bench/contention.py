@@ -1,23 +1,24 @@
-"""One bulk TCP flow per level in one direction: the traffic of the guarantee, used and onset benchmarks."""
+"""onset: L0 joins L1 and L2 on a full link, with one bulk TCP flow for each level."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import cache
 
+from bench.figures import Figure, at_most
+from bench.options import Options, congestions, say
 from bench.shapers import SHAPERS, Case, M
 from bench.timing import STEP_S, arrived_s
 from netqos.model.levels import Direction, Level
-from netqos.rig.analysis import Series, settled_after_s, summarize
+from netqos.rig.analysis import settled_after_s
 from netqos.rig.meter import Meter, Source
 from netqos.rig.node import Rig
 from netqos.rig.traffic import TcpFlow, Traffic, arriving
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
-_BEFORE_S, _SETTLE_S, _MEASURE_S = 1.0, 1.0, 4.0
-_ONSET_S, _PAUSE_S = 2.0, 0.7
+_STATIC = "static HTB"
+_BEFORE_S, _ONSET_S, _PAUSE_S = 1.0, 2.0, 0.7
 _FINE_S = 0.02
 
 
@@ -46,50 +47,39 @@ LINKS = tuple(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Contended:
-    """Each level's worst second and mean as a fraction of its guarantee, and the link's utilisation."""
-
-    worst: Mapping[Level, float]
-    mean: Mapping[Level, float]
-    used: float
-    best_total: float
-
-
-@cache
-def contended(shaper: str, link: Link, congestion: str, run: int) -> Contended:
-    """Let L0 join L1 and L2, and measure after its first second. Cached, because benchmarks share runs."""
-    del run  # only part of the cache key
-    case = link.case
-    with Rig(pods=tuple(PODS)) as rig, SHAPERS[shaper](rig, case):
-        series, joined_s = _join(rig, congestion, link.direction)
-    shares = {name: case.bands[level].guarantee_bps for name, level in PODS.items()}
-    measured = series.between(joined_s + _SETTLE_S, joined_s + _SETTLE_S + _MEASURE_S)
-    found = {name: summarize(measured, name) for name in PODS}
-    total = summarize(measured.summed("total", tuple(PODS)), "total")
-    return Contended(
-        worst={level: found[name].worst_bps / shares[name] for name, level in PODS.items()},
-        mean={level: found[name].mean_bps / shares[name] for name, level in PODS.items()},
-        used=total.mean_bps / link.total_bps,
-        best_total=total.best_bps / link.total_bps,
-    )
-
-
-def _join(rig: Rig, congestion: str, direction: Direction) -> tuple[Series, float]:
-    traffic = Traffic(rig)
-    flows = {name: greedy(traffic, name, congestion, direction) for name in PODS}
-    with Meter(rig.wire, sources(rig, direction)) as meter:
-        flows["api"].start()
-        flows["batch"].start()
-        time.sleep(_BEFORE_S)
-        joined_s = time.monotonic()
-        flows["web"].start()
-        time.sleep(_SETTLE_S + _MEASURE_S + 0.1)
-        for flow in flows.values():
-            flow.check()
-        series = meter.stop()
-    traffic.stop()
-    return series, joined_s
+def onset(options: Options) -> list[Figure]:
+    """Measure the time from L0's first data until every level stays within 10% of its guarantee."""
+    figures = []
+    cases = {f"{link}, {congestion}": (link, congestion) for link in LINKS for congestion in congestions()}
+    for what in options.chosen(cases):
+        link, congestion = cases[what]
+        say(f"onset: {options.onsets} times {what}")
+        results = [
+            1000 * seconds for seconds in _settling_times_s("netqosd", link, congestion, options.onsets)
+        ]
+        static = [
+            1000 * seconds
+            for seconds in _settling_times_s(_STATIC, link, congestion, max(1, options.onsets // 2))
+        ]
+        figures += [
+            Figure(
+                bench="onset",
+                what=f"{what}: median",
+                unit="ms",
+                runs=tuple(results),
+                target=at_most(150),
+                baseline=tuple(static),
+                baseline_name=_STATIC,
+            ),
+            Figure(
+                bench="onset",
+                what=f"{what}: p90",
+                unit="ms",
+                runs=(sorted(results)[-1 - len(results) // 10],),
+                target=at_most(400),
+            ),
+        ]
+    return figures
 
 
 def sources(rig: Rig, direction: Direction = Direction.TX) -> dict[str, Source]:
@@ -102,7 +92,7 @@ def greedy(traffic: Traffic, name: str, congestion: str, direction: Direction) -
     return traffic.tcp(name, congestion=congestion, towards_pod=direction is Direction.RX)
 
 
-def onsets(shaper: str, link: Link, congestion: str, count: int) -> list[float]:
+def _settling_times_s(shaper: str, link: Link, congestion: str, count: int) -> list[float]:
     """Return, per join, the seconds from L0's first data until all levels stay within 10% (inf if never)."""
     case = link.case
     shares = {name: float(case.bands[level].guarantee_bps) for name, level in PODS.items()}
