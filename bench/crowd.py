@@ -6,6 +6,9 @@ leaves out the cost of their redirects and verdicts.
 
 from __future__ import annotations
 
+import itertools
+import socket
+import time
 from collections.abc import Callable, Sequence
 
 from netqos.model.levels import Level
@@ -16,6 +19,7 @@ from netqos.rig.node import Rig
 NAME = "crowd"
 _MAC = "02:00:00:00:00:01"
 _SUBNET = "10.77.0.0/16"
+_DISCARD_PORT = 9
 
 
 def addresses(count: int) -> list[str]:
@@ -54,6 +58,16 @@ def add_devices(rig: Rig, count: int) -> None:
     batch(rig.node, on_node)
     batch(pod, in_pod)
     batch(rig.wire, [f"route add {address} via {rig.node.address}" for address in addresses(count)])
+
+
+def send_datagrams(count: int, *, until_s: float) -> None:
+    """Send about 4 Mbit/s to `count` workloads of `add_devices` in turn, until a monotonic time. As much comes back."""
+    targets = itertools.cycle(addresses(count))
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
+        while time.monotonic() < until_s:
+            for address in itertools.islice(targets, 5):
+                sender.sendto(bytes(450), (address, _DISCARD_PORT))
+            time.sleep(0.005)
 
 
 def workloads(

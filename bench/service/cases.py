@@ -9,12 +9,10 @@ from itertools import product
 
 from bench.figures import Figure, Target, at_least, at_most
 from bench.options import Options, congestions, say
-from bench.service import latency, settings
+from bench.service import latency, same_level, settings
+from bench.service.latency import Quantity
 from bench.service.shapers import BACKENDS, CAKE, STATIC, UNSHAPED, missing
 from bench.shapers import M
-
-Quantity = tuple[str, str]
-"""A name and a unit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +53,10 @@ def _cases() -> Iterator[Case]:
     for line_bps, congestion in product((200 * M, 1000 * M), congestions()):
         for load, shaper in product(latency.loads(line_bps, congestion), (UNSHAPED, STATIC, CAKE, *BACKENDS)):
             use_percent = 78 if congestion == "bbr" and load.job.object_bytes else 85
-            targets = {latency.ADDED: at_most(5), latency.USE: at_least(use_percent)}
+            targets = {latency.added_p95(latency.SMALL_READ): at_most(5), latency.USE: at_least(use_percent)}
             yield Case(str(load), shaper, partial(latency.beside, load), targets)
+        for shared, shaper in product(same_level.loads(line_bps, congestion), (UNSHAPED, CAKE, *BACKENDS)):
+            yield Case(str(shared), shaper, partial(same_level.beside, shared), shared.targets(shaper))
     for shaper in (UNSHAPED, STATIC, *BACKENDS):
         yield Case("beside small packets", shaper, settings.beside_small_packets)
         yield Case("1 MB at a limit of 10M", shaper, settings.large_response)

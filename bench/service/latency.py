@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 
+from bench import crowd
 from bench.line import add_line
 from bench.service import redis
 from bench.service.shapers import Setup, shaped
@@ -14,21 +17,25 @@ from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
+from netqos.rig.probes import Delays
 from testbed.features import find
 from testbed.namespaces.batchjobs import Job, batch_job
 
-ADDED, USE = ("1 kB read, p95 above the empty line's", "ms"), ("use of the line", "%")
+Quantity = tuple[str, str]
+"""A name and a unit."""
+
+USE = ("use of the line", "%")
 
 _BATCH_PODS = ("batch1", "batch2", "batch3", "batch4")
 _SMALL_BYTES, _LARGE_BYTES = 1000, 32_000
-_SMALL_READ = "1 kB read"
-_REQUESTS = {
-    _SMALL_READ: (redis.read(_SMALL_BYTES), 0.01),
+SMALL_READ = "1 kB read"
+REQUESTS = {
+    SMALL_READ: (redis.read(_SMALL_BYTES), 0.01),
     "32 kB read": (redis.read(_LARGE_BYTES), 0.05),
     "32 kB write": (redis.write(_LARGE_BYTES), 0.05),
 }
 """Each client's request, and its pause in seconds."""
-_EMPTY_S, _SETTLE_S, _MEASURED_S = 1, 3, 5
+_SETTLE_S, _MEASURED_S = 3, 5
 _HEADER_BYTES, _SEGMENT_BYTES = 66, 1448
 
 
@@ -59,42 +66,76 @@ def loads(line_bps: int, congestion: str) -> list[Load]:
     ]
 
 
-def beside(load: Load, shaper: str) -> dict[tuple[str, str], float]:
-    """Time the requests on the empty line, and again from 3 s after the load's start."""
-    levels = {redis.POD: Level.L1} | dict.fromkeys(_BATCH_PODS, load.level)
+def beside(load: Load, shaper: str) -> dict[Quantity, float]:
+    """Measure Redis beside four pods that share the load's job."""
+    with node(load.line_bps, shaper, dict.fromkeys(_BATCH_PODS, load.level)) as rig:
+        timings = time_beside(rig, load.job, _BATCH_PODS)
+    return timings.figures(load.line_bps, added=[SMALL_READ])
+
+
+def added_p95(request: str) -> Quantity:
+    """Name the time by which the load slows a request."""
+    return f"{request}, p95 above the empty line's", "ms"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Timings:
+    """Each request's times on the empty line and beside a job, and the rate in the job's direction."""
+
+    empty: Mapping[str, Delays]
+    loaded: Mapping[str, Delays]
+    rate_bps: float
+
+    def figures(self, line_bps: int, *, added: Sequence[str]) -> dict[Quantity, float]:
+        """Return each request's p95, its increase for the requests in `added`, and the use of the line."""
+        p95_ms = {name: 1000 * delays.percentile_s(95) for name, delays in self.loaded.items()}
+        return {
+            **{(f"{name}, p95", "ms"): value for name, value in p95_ms.items()},
+            **{added_p95(name): p95_ms[name] - 1000 * self.empty[name].percentile_s(95) for name in added},
+            USE: 100 * self.rate_bps / line_bps,
+        }
+
+
+@contextmanager
+def node(line_bps: int, shaper: str, levels: Mapping[str, Level], *, crowd_pods: int = 0) -> Iterator[Rig]:
+    """Provide a shaped node with Redis in L1, the pods of `levels`, and a crowd. Its total is 98% of the line."""
+    levels = {redis.POD: Level.L1, **levels}
     with Rig(pods=tuple(levels), network=Network(hop=True)) as rig:
         # netem's stand-in is a process, which cannot carry 1G.
-        add_line(rig, load.line_bps, delay_ms=1 if find("netem").is_present else 0)
+        add_line(rig, line_bps, delay_ms=1 if find("netem").is_present else 0)
+        if crowd_pods:
+            rig.add_pod(crowd.NAME)
+            crowd.add_devices(rig, crowd_pods)
         redis.start(rig, _SMALL_BYTES, _LARGE_BYTES)
-        with shaped(rig, shaper, Setup(total_bps=load.line_bps * 98 // 100, levels=levels)):
-            return _measure(rig, load)
+        with shaped(rig, shaper, Setup(total_bps=line_bps * 98 // 100, levels=levels, crowd_pods=crowd_pods)):
+            yield rig
 
 
-def _measure(rig: Rig, load: Load) -> dict[tuple[str, str], float]:
-    loaded_s = time.monotonic() + _EMPTY_S
+def time_beside(rig: Rig, job: Job, pods: Sequence[str], *, empty_s: float = 1) -> Timings:
+    """Time the requests on the empty line, and again from 3 s after these pods start the job."""
+    loaded_s = time.monotonic() + empty_s
     start_s = loaded_s + _SETTLE_S
     end_s = start_s + _MEASURED_S
     clients = {
         name: rig.wire.fork(redis.time_requests, rig, request, pause_s=pause_s, until_s=end_s)
-        for name, (request, pause_s) in _REQUESTS.items()
+        for name, (request, pause_s) in REQUESTS.items()
     }
-    time.sleep(_EMPTY_S)
-    with batch_job(load.job, [rig.pod(name) for name in _BATCH_PODS], rig.wire):
+    time.sleep(empty_s)
+    with batch_job(job, [rig.pod(name) for name in pods], rig.wire):
         time.sleep(_SETTLE_S)
-        before, before_s = _delivered_bits(rig, load), time.monotonic()
+        before, before_s = _delivered_bits(rig, job), time.monotonic()
         delays = {name: client.result() for name, client in clients.items()}
-        rate_bps = (_delivered_bits(rig, load) - before) / (time.monotonic() - before_s)
-    p95_ms = {name: 1000 * timed.between(start_s, end_s).percentile_s(95) for name, timed in delays.items()}
-    return {
-        **{(f"{name}, p95", "ms"): value for name, value in p95_ms.items()},
-        ADDED: p95_ms[_SMALL_READ] - 1000 * delays[_SMALL_READ].between(0, loaded_s).percentile_s(95),
-        USE: 100 * rate_bps / load.line_bps,
-    }
+        rate_bps = (_delivered_bits(rig, job) - before) / (time.monotonic() - before_s)
+    return Timings(
+        empty={name: timed.between(0, loaded_s) for name, timed in delays.items()},
+        loaded={name: timed.between(start_s, end_s) for name, timed in delays.items()},
+        rate_bps=rate_bps,
+    )
 
 
-def _delivered_bits(rig: Rig, load: Load) -> float:
-    """Count what has reached the load's far side, in full frames. A veth counts a GSO packet's headers once."""
-    namespace, side = (rig.wire, "rx") if load.job.is_upload else (rig.node, "tx")
+def _delivered_bits(rig: Rig, job: Job) -> float:
+    """Count what has reached the job's far side, in full frames. A veth counts a GSO packet's headers once."""
+    namespace, side = (rig.wire, "rx") if job.is_upload else (rig.node, "tx")
     links = json.loads(namespace.run(["ip", "-json", "-statistics", "link", "show", "type", "veth"]).stdout)
     counters = [link["stats64"][side] for link in links if link["ifname"] != rig.uplink]
     payload: int = sum(counter["bytes"] - _HEADER_BYTES * counter["packets"] for counter in counters)

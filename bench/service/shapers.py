@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from bench import baseline
+from bench import baseline, crowd
 from bench.shapers import running
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
@@ -21,10 +21,14 @@ BACKENDS = {TC: "tc", EBPF: "ebpf"}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setup:
-    """The total, and the pods' levels and egress limits. Only netqos has `level_settings`, and a burst on a limit."""
+    """The total, and the pods' levels and egress limits. Only netqos has `level_settings`, and a burst on a limit.
+
+    `crowd_pods` is the number of further pods in L1, from `crowd.add_devices`. Uplink HTB has no classes for them.
+    """
 
     total_bps: int
     levels: Mapping[str, Level]
+    crowd_pods: int = 0
     limits_bps: Mapping[str, int] = field(default_factory=dict)
     level_settings: Mapping[str, object] = field(default_factory=dict)
 
@@ -54,7 +58,11 @@ def _config(rig: Rig, setup: Setup) -> dict[str, object]:
         "node": {"bandwidth": {"tx": setup.total_bps, "rx": setup.total_bps}},
         "policy": {"enable": True, "levels": setup.level_settings},
         "workloads": [
-            workload(rig, name, level, limits=limits.get(name, {})) for name, level in setup.levels.items()
+            *(
+                workload(rig, name, level, limits=limits.get(name, {}))
+                for name, level in setup.levels.items()
+            ),
+            *crowd.workloads(setup.crowd_pods, level=lambda _number: Level.L1),
         ],
     }
 
