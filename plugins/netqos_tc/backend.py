@@ -310,9 +310,9 @@ class TcBackend:
 
     async def balance(self) -> bool:
         """Update the light leaves' own rates from the last reading of the counters."""
-        balancer, trees = self._open().balancer, self._scope.hierarchies
-        if self._class_dump is not None and balancer.add(self._class_dump, trees):
-            await balancer.write(trees, self._observed.specs)
+        balancer = self._open().balancer
+        if self._class_dump is not None:
+            await balancer.balance(self._class_dump, self._scope.hierarchies, self._observed.specs)
         return balancer.is_active
 
     async def close(self) -> None:

@@ -6,7 +6,7 @@ the class removes the rate, and so does the next daemon's first plan.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from netqos.linux.netlink import NetlinkSocket
@@ -14,10 +14,11 @@ from netqos_tc.counters import ClassDump
 from netqos_tc.htb import light_leaves, own_rates
 from netqos_tc.htb.hierarchy import Hierarchy
 from netqos_tc.htb.light_leaves import History, LeafTraffic
+from netqos_tc.kernel import token_debt
 from netqos_tc.kernel.cache import KernelCache
 from netqos_tc.kernel.tc import htb
-from netqos_tc.model.keys import ClassKey, Key
-from netqos_tc.model.specs import ClassSpec, Spec
+from netqos_tc.model.keys import ClassKey, Key, QueueKey
+from netqos_tc.model.specs import ClassSpec, LeafQueueSpec, Spec
 
 MIN_INTERVAL_S: Final = 0.7
 """Over a shorter interval, the rates of busy pods differ too much to tell them from light ones."""
@@ -41,8 +42,8 @@ class Balancer:
 
     @property
     def is_active(self) -> bool:
-        """Whether a level or shared limit is full."""
-        return any(history.full_at_s for history in self._histories.values())
+        """Whether a level or shared limit is full, or a leaf still has an own rate."""
+        return bool(self._changes) or any(history.full_at_s for history in self._histories.values())
 
     def hide(self, specs: dict[Key, Spec]) -> None:
         """Replace the classes that have an own rate with their planned form. Forget those that were rewritten."""
@@ -51,71 +52,74 @@ class Balancer:
         }
         specs.update({key: change.planned for key, change in self._changes.items()})
 
-    def add(self, reading: ClassDump, trees: Mapping[int, Hierarchy]) -> bool:
-        """Add the interval since the last reading. Return False if it is too short."""
+    async def balance(
+        self, dump: ClassDump, trees: Mapping[int, Hierarchy], observed: Mapping[Key, Spec]
+    ) -> None:
+        """Add the interval since the last dump, unless it is too short, and write the own rates that change."""
         last = self._last
-        if last is not None and reading.at_s - last.at_s < MIN_INTERVAL_S:
-            return False
-        self._last = reading
-        if last is not None:
-            self._histories = {
-                ifindex: light_leaves.step(
-                    self._histories.get(ifindex, History()),
-                    tree,
-                    _traffic(last, reading, ifindex),
-                    now_s=reading.at_s,
-                    interval_s=reading.at_s - last.at_s,
-                )
-                for ifindex, tree in trees.items()
-            }
-        return True
-
-    async def write(self, trees: Mapping[int, Hierarchy], observed: Mapping[Key, Spec]) -> None:
-        """Write each class whose own rate changes. Rates fall first, so that their sum keeps within the budget."""
-        desired = {key: change._replace(applied=change.planned) for key, change in self._changes.items()}
-        for ifindex, tree in trees.items():
-            desired |= self._granted(ifindex, tree, observed)
-
-        def current(key: ClassKey) -> ClassSpec:
-            return self._changes[key].applied if key in self._changes else desired[key].planned
-
-        keys = [key for key, change in desired.items() if change.applied != current(key)]
-        keys.sort(key=lambda key: desired[key].applied.rate - current(key).rate)
-        requests = [
-            htb.make_class(key.ifindex, key.minor, desired[key].applied, create=False) for key in keys
-        ]
-        for key, error in zip(keys, await self._route.write(requests), strict=True):
-            if error is None:  # otherwise the class is gone, which the drift check finds
-                self._cache.note_written(key, desired[key].applied)
-                self._changes[key] = desired[key]
-        self._changes = {
-            key: change for key, change in self._changes.items() if change.applied != change.planned
+        if last is not None and dump.at_s - last.at_s < MIN_INTERVAL_S:
+            return
+        self._last = dump
+        if last is None:
+            return
+        self._histories = {
+            ifindex: light_leaves.step(
+                self._histories.get(ifindex, History()),
+                tree,
+                _traffic(last, dump, ifindex),
+                now_s=dump.at_s,
+                interval_s=dump.at_s - last.at_s,
+            )
+            for ifindex, tree in trees.items()
         }
+        before = set(self._changes)
+        await self._write(dict(self._granted(trees, observed)))
+        queues = {
+            key: observed.get(QueueKey(key.ifindex, key.minor)) for key in self._changes.keys() - before
+        }
+        raised = {key: queue for key, queue in queues.items() if isinstance(queue, LeafQueueSpec)}
+        if not await token_debt.clear(self._route, raised):
+            self._cache.invalidate()
 
     def _granted(
-        self, ifindex: int, tree: Hierarchy, observed: Mapping[Key, Spec]
-    ) -> dict[ClassKey, _Change]:
+        self, trees: Mapping[int, Hierarchy], observed: Mapping[Key, Spec]
+    ) -> Iterator[tuple[ClassKey, _Change]]:
         """Leave out a class that differs from the plan, because its change is deferred or has failed."""
-        light_rates = {
-            leaf: rate
-            for leaf, rate in self._histories.get(ifindex, History()).light_rates.items()
-            if leaf in tree.classes and observed.get(ClassKey(ifindex, leaf)) == tree.classes[leaf]
+        for ifindex, tree in trees.items():
+            applied = {
+                key.minor: change.applied for key, change in self._changes.items() if key.ifindex == ifindex
+            }
+            for leaf, spec in own_rates.grant(tree, self._histories[ifindex], applied).items():
+                if observed.get(ClassKey(ifindex, leaf)) == tree.classes[leaf]:
+                    yield ClassKey(ifindex, leaf), _Change(tree.classes[leaf], spec)
+
+    async def _write(self, granted: Mapping[ClassKey, _Change]) -> None:
+        """Rates fall first, so that their sum stays within the budget."""
+        known = {**granted, **self._changes}
+        current = {
+            key: change.applied if key in self._changes else change.planned for key, change in known.items()
         }
-        applied = {
-            key.minor: change.applied for key, change in self._changes.items() if key.ifindex == ifindex
+        desired = {
+            key: granted[key].applied if key in granted else change.planned for key, change in known.items()
         }
-        return {
-            ClassKey(ifindex, leaf): _Change(tree.classes[leaf], spec)
-            for leaf, spec in own_rates.grant(tree, light_rates, applied).items()
-        }
+        keys = [key for key in known if desired[key] != current[key]]
+        keys.sort(key=lambda key: desired[key].rate - current[key].rate)
+        requests = [htb.make_class(key.ifindex, key.minor, desired[key], create=False) for key in keys]
+        for key, error in zip(keys, await self._route.write(requests), strict=True):
+            if error is None:  # otherwise the class is gone, which the drift check finds
+                self._cache.note_written(key, desired[key])
+                if key in granted:
+                    self._changes[key] = granted[key]
+                else:
+                    del self._changes[key]
 
 
-def _traffic(last: ClassDump, reading: ClassDump, ifindex: int) -> dict[int, LeafTraffic]:
+def _traffic(last: ClassDump, dump: ClassDump, ifindex: int) -> dict[int, LeafTraffic]:
     traffic = {}
-    for key, now in reading.counters.items():
+    for key, now in dump.counters.items():
         before = last.counters.get(key) if key.ifindex == ifindex else None
         if before is not None and now.sent_bytes > before.sent_bytes:
-            rate = (now.sent_bytes - before.sent_bytes) / (reading.at_s - last.at_s)
+            rate = (now.sent_bytes - before.sent_bytes) / (dump.at_s - last.at_s)
             traffic[key.minor] = LeafTraffic(
                 rate, has_waited=now.backlog_bytes > 0 or now.drops > before.drops
             )

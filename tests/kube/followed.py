@@ -71,7 +71,7 @@ class Followed:
             delivered=Cell(Completeness.NONE, wake=wake),
             baseline_label=Cell(None, wake=wake),
             mode_label=Cell(None, wake=wake),
-            overloading_pods=Cell(value=0, wake=wake),
+            overloading=Cell(value=frozenset(), wake=wake),
             path_limits=Cell({}, wake=wake),
         )
         self.sources = KubeSources(

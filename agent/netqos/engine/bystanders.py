@@ -14,8 +14,11 @@ from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level, PerLevel
 
-ACTIVE_S = 60.0
-"""A pod stays a bystander for this long after its last traffic."""
+MIN_ACTIVE_S, MAX_ACTIVE_S = 5.0, 60.0
+"""A pod stays a bystander for twice the longest pause in its traffic, within these bounds.
+
+So a service with rare requests stays one, and a transfer that looked light is soon forgotten.
+"""
 
 BULK_TAIL_S = 5.0
 """A pod stays a bulk receiver for this long and one more interval, because the end of a download looks light."""
@@ -33,19 +36,33 @@ class Receiver(NamedTuple):
     level: Level
     rate_bps: float
     limit_bps: int | None = None
+    drops: int = 0
+
+
+class LightTraffic(NamedTuple):
+    """A pod's level, the time of its last light traffic, and for how long after that it counts as a bystander."""
+
+    level: Level
+    at_s: float
+    active_s: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bystanders:
-    """When each pod last had light traffic, or was a bulk receiver, and whether a bystander `is_present`."""
+    """The pods' `light` traffic, and when each was last a bulk receiver.
 
-    light_at_s: Mapping[PodUid, float] = field(default_factory=dict)
+    `is_present` says whether there is a bystander for which headroom is taken. It must not be in a lower level than the
+    pods that would give up that bandwidth. With `has_candidate`, the next interval can confirm a new bystander.
+    """
+
+    light: Mapping[PodUid, LightTraffic] = field(default_factory=dict)
     bulk_at_s: Mapping[PodUid, float] = field(default_factory=dict)
     is_present: bool = False
+    has_candidate: bool = False
 
 
-def bulk_receivers(receivers: Mapping[PodUid, Receiver], bands: PerLevel[Band]) -> set[PodUid]:
-    """Return the pods that would receive more on a contended link: those at a limit, or busy in a full level."""
+def in_full_levels(receivers: Mapping[PodUid, Receiver], bands: PerLevel[Band]) -> set[PodUid]:
+    """Return the busy pods of the levels that would receive more on a contended link."""
     rates = {level: [pod.rate_bps for pod in receivers.values() if pod.level is level] for level in Level}
 
     def is_full(level: Level) -> bool:
@@ -57,28 +74,46 @@ def bulk_receivers(receivers: Mapping[PodUid, Receiver], bands: PerLevel[Band]) 
         )
 
     bulk_bps = {level: BULK_SHARE * max(rates[level], default=0) for level in Level if is_full(level)}
-    busy = {
+    return {
         uid for uid, pod in receivers.items() if pod.level in bulk_bps and pod.rate_bps >= bulk_bps[pod.level]
     }
-    limited = {
+
+
+def at_limit(receivers: Mapping[PodUid, Receiver]) -> set[PodUid]:
+    """Return the pods that have reached their own limit."""
+    return {
         uid for uid, pod in receivers.items() if pod.limit_bps and pod.rate_bps >= REACHED * pod.limit_bps
     }
-    return busy | limited
 
 
-def count_job_pods(receivers: Mapping[PodUid, Receiver]) -> int:
-    """Count the pods of L1 and L2 that receive a real part of what the busiest of them does."""
-    rates = [pod.rate_bps for pod in receivers.values() if pod.level is not Level.L0]
-    threshold_bps = BULK_SHARE * max(rates, default=0)
-    return sum(rate_bps >= threshold_bps for rate_bps in rates)
+def step(
+    state: Bystanders,
+    now_s: float,
+    receivers: Mapping[PodUid, Receiver],
+    *,
+    busy: Set[PodUid],
+    limited: Set[PodUid],
+) -> Bystanders:
+    """Add an interval, whose bulk receivers are `busy` in a full level or `limited`.
 
-
-def step(state: Bystanders, now_s: float, *, active: Set[PodUid], bulk: Set[PodUid]) -> Bystanders:
-    """Add an interval. A pod counts only from the next one, because the start of a download looks light too."""
+    A pod counts as a bystander only from the next interval, because the start of a download looks light too.
+    """
+    bulk = busy | limited
     bulk_at_s = {uid: at_s for uid, at_s in state.bulk_at_s.items() if now_s - at_s < BULK_TAIL_S}
     bulk_at_s |= dict.fromkeys(bulk, now_s)
     known = {
-        uid: at_s for uid, at_s in state.light_at_s.items() if now_s - at_s < ACTIVE_S and uid not in bulk
+        uid: last for uid, last in state.light.items() if now_s - last.at_s < MAX_ACTIVE_S and uid not in bulk
     }
-    light = dict.fromkeys(active - bulk - state.bulk_at_s.keys() - {DOWNLOADS_UID}, now_s)
-    return Bystanders(light_at_s=known | light, bulk_at_s=bulk_at_s, is_present=bool(known))
+    light = dict(known)
+    for uid in receivers.keys() - bulk - state.bulk_at_s.keys() - {DOWNLOADS_UID}:
+        last = known.get(uid)
+        active_s = MIN_ACTIVE_S if last is None else max(last.active_s, 2 * (now_s - last.at_s))
+        light[uid] = LightTraffic(receivers[uid].level, now_s, active_s)
+    highest_busy = min((receivers[uid].level.value for uid in busy), default=Level.L2.value)
+    is_present = any(
+        now_s - light[uid].at_s < light[uid].active_s and light[uid].level.value <= highest_busy
+        for uid in known
+    )
+    return Bystanders(
+        light=light, bulk_at_s=bulk_at_s, is_present=is_present, has_candidate=len(light) > len(known)
+    )

@@ -23,8 +23,9 @@ from netqos.host.clock import Clock
 from netqos.host.network.bypass import REDIRECT_CODES, TERWAY_FILTER_CODE
 from netqos.model.completeness import Completeness, with_completeness
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
-from netqos.model.desired import NOTHING, DesiredState
+from netqos.model.desired import MAX_OVERLOADING_PODS, NOTHING, DesiredState
 from netqos.model.health import Finding
+from netqos.model.ids import PodUid
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
 from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
@@ -49,7 +50,7 @@ class Inputs:
 
     `pods`, `slo` and `bandwidth_annotation` come from Kubernetes, and `delivered` says which of them have arrived
     since start-up. `path_limits` replace link capacities for which a lower bottleneck bandwidth was measured.
-    `overloading_pods` is as in `DesiredState`.
+    `overloading` is as in `DesiredState`.
     """
 
     wake: Wake
@@ -63,7 +64,7 @@ class Inputs:
     delivered: Cell[Completeness]
     mode_label: Cell[ModeLabel | None]
     path_limits: Cell[Limits]
-    overloading_pods: Cell[int]
+    overloading: Cell[frozenset[PodUid]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -329,7 +330,7 @@ class Reconciler:
         cells = (
             *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods, inputs.baseline_label),
             *(inputs.node, inputs.bandwidth_annotation, inputs.delivered, inputs.path_limits),
-            inputs.overloading_pods,
+            inputs.overloading,
         )
         values = (overrides, *(cell.value for cell in cells))
         if self.composition is not None and _are_same(values, self._composed_from):
@@ -349,8 +350,10 @@ class Reconciler:
             memo=self._pod_cache,
         )
         self.unlimited_composition, self.last_good = composed, composed.last_good
-        if count := inputs.overloading_pods.value:
-            composed = replace(composed, desired=replace(composed.desired, overloading_pods=count))
+        if overloading := inputs.overloading.value:
+            count = min(len(overloading), MAX_OVERLOADING_PODS)
+            desired = replace(composed.desired, overloading=overloading, overloading_pods=count)
+            composed = replace(composed, desired=desired)
         self.composition = limit_composition(composed, inputs.path_limits.value, inputs.settings.value)
         self._composed_from = values
         return self.composition

@@ -90,7 +90,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         delivered=Cell(Completeness.NONE if uses_kubernetes else Completeness.ALL, wake=wake),
         baseline_label=Cell(None, wake=wake),
         mode_label=Cell(None if uses_kubernetes else ModeLabel(), wake=wake),
-        overloading_pods=Cell(value=0, wake=wake),
+        overloading=Cell(value=frozenset(), wake=wake),
         path_limits=Cell(from_stored(checkpoints.path_limits.load()), wake=wake),
     )
     capacity = CapacityMonitor(

@@ -47,6 +47,10 @@ class Hierarchy:
             sums.update(dict.fromkeys(path, self.classes[leaf].rate))
         return sums
 
+    def is_limited(self, leaf: int) -> bool:
+        """Check whether a leaf has a lower ceiling than its level: its own limit, its pod's or its shared limit."""
+        return self.classes[leaf].ceil < self.classes[self.ancestors[leaf][-1]].ceil
+
     def _path(self, spec: ClassSpec) -> tuple[int, ...]:
         path: list[int] = []
         while (minor := handles.minor_of(spec.parent)) in self.classes:

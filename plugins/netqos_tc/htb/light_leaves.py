@@ -30,6 +30,7 @@ HOLD_S: Final = 4.0
 """A class counts as full for this long after its leaves last waited, because their queues are only sampled."""
 
 _IDLE_RATE: Final = 100
+_TOLERANCE: Final = 0.03
 _WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
 
 
@@ -42,11 +43,16 @@ class LeafTraffic(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
-    """By minor: each active leaf's `recent_rates`, the time when each full class was last seen so, and `light_rates`."""
+    """The state of one tree, by minor: each active leaf's recent rate, and when each full class was last seen so.
+
+    `light_rates` are the recent rates of the light leaves. `shortfalls` has the busy leaves with a limit, and how far
+    each is below its share, or above if negative. A low limit has a short queue, which may not fill a whole turn.
+    """
 
     recent_rates: Mapping[int, float] = field(default_factory=dict)
     full_at_s: Mapping[int, float] = field(default_factory=dict)
     light_rates: Mapping[int, float] = field(default_factory=dict)
+    shortfalls: Mapping[int, float] = field(default_factory=dict)
 
 
 def step(
@@ -68,14 +74,21 @@ def step(
     full_at_s = {minor: at_s for minor, at_s in history.full_at_s.items() if now_s - at_s < HOLD_S}
     causes = (_cause_of_wait(leaf, tree, below) for leaf, moved in traffic.items() if moved.has_waited)
     full_at_s |= {minor: now_s for minor in causes if minor is not None}
-    shares = {minor: _busy_rate(below[minor].items()) for minor in full_at_s}
+    busy_rates = {minor: _busy_rate(below[minor].items()) for minor in full_at_s}
+    light, shortfalls = {}, {}
+    for leaf, rate in recent.items():
+        share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
+        if rate < LIGHT_SHARE * share:
+            light[leaf] = rate
+        elif share and leaf in traffic and tree.is_limited(leaf):
+            shortfalls[leaf] = _shortfall(traffic[leaf], min(share, tree.classes[leaf].ceil))
+    return History(recent_rates=recent, full_at_s=full_at_s, light_rates=light, shortfalls=shortfalls)
 
-    def is_light(leaf: int) -> bool:
-        own_shares = [shares[minor] for minor in tree.ancestors[leaf] if minor in shares]
-        return recent[leaf] < LIGHT_SHARE * min(own_shares, default=0)
 
-    light = {leaf: rate for leaf, rate in recent.items() if is_light(leaf)}
-    return History(recent_rates=recent, full_at_s=full_at_s, light_rates=light)
+def _shortfall(moved: LeafTraffic, share: float) -> float:
+    missing = share - moved.rate
+    is_served = missing > 0 and not moved.has_waited
+    return 0 if is_served or abs(missing) < _TOLERANCE * share else missing
 
 
 def _cause_of_wait(leaf: int, tree: Hierarchy, below: Mapping[int, Mapping[int, float]]) -> int | None:

@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import replace
 from typing import Final
 
 from netqos.model.levels import Level
 from netqos_tc.htb import params
 from netqos_tc.htb.hierarchy import Hierarchy
+from netqos_tc.htb.light_leaves import History
 from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
 
@@ -34,17 +35,21 @@ _STEP: Final = 2**0.5
 _L2: Final = handles.LEVELS[Level.L2]
 
 
-def grant(
-    tree: Hierarchy, light_rates: Mapping[int, float], applied: Mapping[int, ClassSpec]
-) -> dict[int, ClassSpec]:
-    """Return the classes of the light leaves that get an own rate.
+def grant(tree: Hierarchy, history: History, applied: Mapping[int, ClassSpec]) -> dict[int, ClassSpec]:
+    """Return the classes of the leaves that get an own rate. `applied` has those that have one now."""
 
-    An `applied` rate stays while it is at most twice the desired one, so that a steady pod causes no writes.
-    """
+    def current(leaf: int) -> int:
+        return applied[leaf].rate - tree.classes[leaf].rate if leaf in applied else 0
+
+    light = _within_overshoot(tree, history, applied.keys())
+    needs = {leaf: _step_above(MARGIN * recent) for leaf, recent in light.items()} | {
+        leaf: current(leaf) + shortfall for leaf, shortfall in history.shortfalls.items()
+    }
+    desired = needs | {leaf: _light_rate(recent, current(leaf)) for leaf, recent in light.items()}
     rates = {
-        leaf: _desired_rate(tree.classes[leaf], recent, applied.get(leaf))
-        for leaf, recent in light_rates.items()
-        if _can_gain(leaf, tree)
+        leaf: min(rate, tree.classes[leaf].ceil - tree.classes[leaf].rate)
+        for leaf, rate in desired.items()
+        if rate > 0
     }
     members: dict[tuple[int, int], list[int]] = defaultdict(list)
     for leaf in rates:
@@ -52,25 +57,41 @@ def grant(
             members[depth, minor].append(leaf)
     for (_depth, minor), leaves in sorted(members.items(), reverse=True):
         spare = _budget(minor, tree.classes[minor]) - tree.leaf_rates[minor]
-        needs = {leaf: MARGIN * light_rates[leaf] for leaf in leaves}
         rates |= _fit({leaf: rates[leaf] for leaf in leaves}, needs, spare)
     return {leaf: _with_rate(leaf, tree, rate) for leaf, rate in rates.items() if rate >= 1}
 
 
+def _within_overshoot(tree: Hierarchy, history: History, granted: Set[int]) -> dict[int, float]:
+    """Return the recent rates of the light leaves that may have an own rate.
+
+    A leaf with any tokens sends one whole packet beyond its burst. These packets together may take as long as the
+    bursts. The busiest leaves come first, because the planned rate serves the quietest.
+    """
+    spare = {level: _budget(level, tree.classes[level]) * BURST_S for level in handles.LEVELS.values()}
+    chosen = {}
+    ranked = sorted(
+        history.light_rates.items(),
+        key=lambda item: item[1] * (MARGIN if item[0] in granted else 1),
+        reverse=True,
+    )
+    for leaf, recent in ranked:
+        level, packet_bytes = tree.ancestors[leaf][-1], min(tree.classes[leaf].quantum or 0, recent)
+        if _can_gain(leaf, tree) and packet_bytes <= spare[level]:
+            spare[level] -= packet_bytes
+            chosen[leaf] = recent
+    return chosen
+
+
 def _can_gain(leaf: int, tree: Hierarchy) -> bool:
     """The host has its leaves for thin flows. L2 is promised no short delay, but its pods must reach their limits."""
-    if leaf not in tree.ancestors or leaf in handles.HOST_LEAVES or leaf in handles.DOWNLOADS.values():
-        return False
-    return tree.ancestors[leaf][-1] != _L2 or tree.classes[leaf].ceil < tree.classes[_L2].ceil
+    is_hosts = leaf in handles.HOST_LEAVES or leaf in handles.DOWNLOADS.values()
+    return not is_hosts and (tree.ancestors[leaf][-1] != _L2 or tree.is_limited(leaf))
 
 
-def _desired_rate(planned: ClassSpec, recent: float, applied: ClassSpec | None) -> float:
-    """Return the rate to add to the planned one."""
+def _light_rate(recent: float, current: int) -> int:
+    """Keep the current rate while it is enough and at most twice that, so that a steady pod causes no writes."""
     desired = max(MARGIN * recent, MESSAGE_RATE)
-    current = applied.rate - planned.rate if applied is not None else 0
-    return min(
-        current if desired <= current <= 2 * desired else _step_above(desired), planned.ceil - planned.rate
-    )
+    return current if desired <= current <= 2 * desired else _step_above(desired)
 
 
 def _budget(minor: int, spec: ClassSpec) -> int:
@@ -86,7 +107,7 @@ def _fit(rates: Mapping[int, float], needs: Mapping[int, float], budget: int) ->
     """
     if budget <= 0:
         return dict.fromkeys(rates, 0)
-    needed = {leaf: min(rate, _step_above(needs[leaf])) for leaf, rate in rates.items()}
+    needed = {leaf: min(rate, needs[leaf]) for leaf, rate in rates.items()}
     if sum(needed.values()) > budget:
         return _capped(needed, budget)
     fitted, floor = rates, float(MESSAGE_RATE)

@@ -35,7 +35,7 @@ def factory_below(
     return replace(
         own,
         shared=shared,
-        quanta=tree.quanta.map(lambda size: rounds.round_bytes(limit_bps, size, mtu=tree.parameters.mtu)),
+        quanta=tree.quanta.map(lambda size: rounds.shared_quantum(limit_bps, size, mtu=tree.parameters.mtu)),
         rates=PerLevel(
             *(min(pair, key=lambda rates: rates.pod_bps) for pair in zip(own.rates, tree.rates, strict=True))
         ),

@@ -101,6 +101,9 @@ INNER: Final = frozenset({TOTAL, *LEVELS.values()})
 
 FIRST_POD: Final = 0x1000
 LAST_POD: Final = 0xFFFE
+TRANSIENT: Final = 0xFFFF
+"""A class that exists only within one batch of writes (`netqos_tc.kernel.token_debt`)."""
+
 PARENT_ROOT: Final = 0xFFFFFFFF
 """TC_H_ROOT: the parent of a root qdisc, and in dumps also of a top-level class."""
 

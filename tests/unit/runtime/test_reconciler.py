@@ -84,7 +84,7 @@ class Host:
             delivered=Cell(Completeness.ALL, wake=wake),
             baseline_label=Cell(None, wake=wake),
             mode_label=Cell(ModeLabel(), wake=wake),
-            overloading_pods=Cell(value=0, wake=wake),
+            overloading=Cell(value=frozenset(), wake=wake),
             path_limits=Cell({}, wake=wake),
         )
         started = Started(self, inputs)

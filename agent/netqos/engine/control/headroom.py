@@ -94,6 +94,10 @@ class HeadroomState:
     paused_until_s: float = 0.0
     backoff_s: float = 0.0
 
+    def for_new_senders(self) -> HeadroomState:
+        """Forget the signs of a standing queue and of a flood, whose cause may have ended."""
+        return replace(self, needed_until_s=0.0, paused_until_s=0.0, backoff_s=0.0)
+
     def mean_excess_bps(self, room_bps: int) -> int:
         """Return the rate that arrives but is not delivered, which the shaper drops if it lasts."""
         return round(self.mean_load * room_bps) - sum(self.mean_rates_bps)

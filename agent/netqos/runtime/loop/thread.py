@@ -90,6 +90,11 @@ class FastLoop:
         with self._lock:
             self._release()
 
+    def forget_senders(self) -> None:
+        """Drop what the headroom has learnt about the senders, because a download has ended."""
+        with self._lock:
+            self._controller.forget_senders()
+
     def listen(self, on_sample: Callable[[Taken], None] | None) -> None:
         """Pass every round to `on_sample`, which runs in the loop's thread and must not block. None unsubscribes."""
         self._controller.on_sample = on_sample

@@ -128,6 +128,14 @@ class Controller:
         self._schedule.advance(intervals_s, now_s)
         return decided
 
+    def forget_senders(self) -> None:
+        """Apply `HeadroomState.for_new_senders` to every unit."""
+        states = {
+            unit: replace(state, headroom=state.headroom.for_new_senders())
+            for unit, state in self._state.states.items()
+        }
+        self._state = replace(self._state, states=states)
+
     def _withhold(self, context: DecisionContext, headroom_bps: int) -> None:
         sample = context.state.base
         if self._withholding is not None and sample is not None and sample.arrived_bytes is not None:

@@ -10,13 +10,12 @@ from netqos.model.health import Finding, warning
 from netqos.runtime.monitors.allowances import AllowanceMonitor
 from netqos.runtime.monitors.balancing import BalancingMonitor
 from netqos.runtime.monitors.base import Monitor, Sources
-from netqos.runtime.monitors.bystanders import BystanderMonitor
 from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
 from netqos.runtime.monitors.excess import ExcessMonitor
 from netqos.runtime.monitors.guarantees import GuaranteeMonitor
+from netqos.runtime.monitors.headroom import HeadroomMonitor
 from netqos.runtime.monitors.host_downloads import DownloadsMonitor
 from netqos.runtime.monitors.observer import Observer
-from netqos.runtime.monitors.overload import OverloadMonitor
 from netqos.runtime.monitors.peaks import PeakMonitor
 from netqos.runtime.monitors.shared_limits import SharedLimitMonitor
 from netqos.runtime.monitors.sustained import SustainedMonitor
@@ -42,12 +41,11 @@ class Monitors:
         self._add("guarantees", GuaranteeMonitor())
         self.allowances = self._add("allowances", AllowanceMonitor())
         self._add("balancing", BalancingMonitor())
-        bystanders = self._add("bystanders", BystanderMonitor())
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.excess = self._add("excess", ExcessMonitor())
+        self._add("headroom", HeadroomMonitor())
         self.observer = self._add("observer", Observer(rates))
-        self._add("overload", OverloadMonitor(lambda: bystanders.job_pods))
         self.peaks = self._add("peaks", PeakMonitor())
         self.shared_limits = self._add("namespaces", SharedLimitMonitor())
         self.sustained = self._add("sustained", SustainedMonitor())

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from netqos.engine import throttling
-from netqos.engine.bystanders import Receiver, bulk_receivers
+from netqos.engine.bystanders import Receiver, in_full_levels
 from netqos.engine.throttling import Key, PodReading, Throttling
 from netqos.model.composed import PodView
 from netqos.model.desired import NOTHING, DesiredState
@@ -87,7 +87,7 @@ def _competing(desired: DesiredState, before: Reading, now: Reading) -> Iterator
                 for pod in desired.pods
                 if (sums := moved.get((pod.uid, direction))) and sums.sent_bytes
             }
-            yield from ((uid, direction) for uid in bulk_receivers(active, bands))
+            yield from ((uid, direction) for uid in in_full_levels(active, bands))
 
 
 def _is_limited(pod: PodView, direction: Direction) -> bool:

@@ -27,6 +27,8 @@ _R2Q: Final = 10  # applies only to classes without a quantum, and every managed
 _MAX_U32: Final = 2**32 - 1
 _TC_U32_TERMINAL: Final = 1
 _U32_KEY_SIZE: Final = 16
+_TCA_XSTATS: Final = 4
+_TOKENS: Final = struct.Struct("=12xii")  # struct tc_htb_xstats
 _INNER_QUANTUM: Final = 15_000
 """An inner class does not use its quantum, but without one the kernel logs a warning about its own default."""
 
@@ -182,6 +184,12 @@ def read_class(message: Message) -> HtbClass:
 def read_counters(message: Message) -> Counters:
     """Decode only the statistics of a qdisc or class."""
     return tc.decode_counters(tc.attribute_of(message.body, tc.TCA_STATS2))
+
+
+def read_tokens(message: Message) -> tuple[int, int]:
+    """Decode the tokens for a class's rate and ceiling, in ticks, as they were after its last packet."""
+    tokens, ctokens = _TOKENS.unpack_from(tc.attribute_of(message.body, _TCA_XSTATS))
+    return tokens, ctokens
 
 
 def read_sent_bytes(message: Message) -> int:

@@ -1,0 +1,91 @@
+"""Choose the pods whose downloads get a long queue, because headroom alone costs too much or cannot drain the line.
+
+BBR ignores drops, and hundreds of CUBIC flows cause many. A queue that holds their windows slows them by delay
+instead, and they then need far less headroom. But the pod's own requests wait in that queue too. So a batch pod of L2
+gets one under heavy drops, and a pod of L1 only if the line stays full.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from netqos.engine.bystanders import Receiver
+from netqos.engine.control.reasons import DecisionContext
+from netqos.model.ids import PodUid
+from netqos.model.levels import Level
+
+HEAVY_DROPS: Final = 0.5
+"""Drops are heavy above this fraction of the headroom's limit."""
+
+CONFIRMATION_S: Final = 0.7
+"""A symptom has to last this long, because the start of any job causes heavy drops."""
+
+HOLD_S: Final = 60.0
+"""Long queues end after this long without any headroom, even if the pods' downloads go on."""
+
+DROP_SHARE: Final = 0.2
+"""A pod causes an overload if it loses at least this fraction of what the pod with the most drops does."""
+
+
+class Symptoms(NamedTuple):
+    """What the control loop observes. `is_undrained` means that the line stays full at the whole headroom."""
+
+    has_headroom: bool = False
+    has_heavy_drops: bool = False
+    is_undrained: bool = False
+
+    @classmethod
+    def of(cls, context: DecisionContext) -> Symptoms:
+        """Read one decision."""
+        if not context.decision.headroom_bps:
+            return cls()
+        headroom = context.state.headroom
+        excess_bps = headroom.mean_excess_bps(context.decision.room_bps or context.policy.total_bps)
+        return cls(True, excess_bps > HEAVY_DROPS * context.policy.max_headroom_bps, headroom.flooded_s > 0)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Overload:
+    """The `pods` with a long queue, the start of each current symptom, and the last time with headroom."""
+
+    pods: frozenset[PodUid] = frozenset()
+    heavy_since_s: float | None = None
+    undrained_since_s: float | None = None
+    headroom_at_s: float = 0.0
+
+
+def step(
+    state: Overload,
+    now_s: float,
+    symptoms: Symptoms,
+    *,
+    receivers: Mapping[PodUid, Receiver],
+    bulk: Set[PodUid],
+) -> Overload:
+    """Add an observation. `receivers` are those of the last interval. A long queue ends when its pod leaves `bulk`."""
+
+    def since_s(start_s: float | None, *, lasts: bool) -> float | None:
+        return (now_s if start_s is None else start_s) if lasts else None
+
+    def causes(level: Level, start_s: float | None) -> set[PodUid]:
+        if start_s is None or now_s - start_s < CONFIRMATION_S:
+            return set()
+        threshold = max(DROP_SHARE * max((pod.drops for pod in receivers.values()), default=0), 1)
+        return {uid for uid, pod in receivers.items() if pod.level is level and pod.drops >= threshold} & bulk
+
+    heavy_since_s = since_s(state.heavy_since_s, lasts=symptoms.has_heavy_drops)
+    undrained_since_s = since_s(
+        state.undrained_since_s, lasts=symptoms.has_heavy_drops and symptoms.is_undrained
+    )
+    headroom_at_s = now_s if symptoms.has_headroom else state.headroom_at_s
+    pods = state.pods & bulk if now_s - headroom_at_s < HOLD_S else frozenset()
+    if batch := causes(Level.L2, heavy_since_s) - pods:
+        pods, undrained_since_s = pods | batch, None  # their long queues may be enough
+    return Overload(
+        pods=pods | causes(Level.L1, undrained_since_s),
+        heavy_since_s=heavy_since_s,
+        undrained_since_s=undrained_since_s,
+        headroom_at_s=headroom_at_s,
+    )

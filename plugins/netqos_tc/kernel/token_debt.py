@@ -1,0 +1,63 @@
+"""Clear the token debt of a leaf whose rate has been raised.
+
+HTB records a debt as time, which a higher rate does not shorten. One message of 32 kB at a leaf's planned rate can
+take 20 s to pay off. The kernel refills a class's buckets only when it creates the class, or when the class loses its
+last child (htb_parent_to_leaf in net/sched/sch_htb.c). So the leaf gets a child for a few microseconds. That replaces
+its qdisc, and is therefore done only while the leaf is empty.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from netqos.linux.netlink import Message, NetlinkSocket
+from netqos_tc.htb.params import TICK_NS
+from netqos_tc.kernel.tc import htb, leaf_qdiscs
+from netqos_tc.model import handles
+from netqos_tc.model.keys import ClassKey
+from netqos_tc.model.specs import LeafQueueSpec
+
+_TICKS_PER_S: Final = 10**9 // TICK_NS
+_TOLERATED_DEBT: Final = _TICKS_PER_S // 4
+_MAX_REFILL: Final = _TICKS_PER_S // 40
+"""The ceiling's bucket is refilled too. A pod that has spent its burst must not get it back."""
+
+_ATTEMPTS, _PAUSE_S = 8, 0.002
+
+
+async def clear(route: NetlinkSocket, leaves: Mapping[ClassKey, LeafQueueSpec]) -> bool:
+    """Clear the debts of these leaves, which have these qdiscs. Return False if a write failed.
+
+    A leaf that is never empty keeps its debt.
+    """
+    pending = dict(leaves)
+    for _ in range(_ATTEMPTS):
+        for key in list(pending):
+            found = await route.find(htb.get_class(key.ifindex, key.minor), errno.ENOENT, errno.ENODEV)
+            if found is None or htb.read_tokens(found)[0] > -_TOLERATED_DEBT:
+                del pending[key]
+            elif _can_refill(found) and not await _refill(route, key, found, pending.pop(key)):
+                return False
+        if not pending:
+            break
+        await asyncio.sleep(_PAUSE_S)
+    return True
+
+
+def _can_refill(message: Message) -> bool:
+    leaf, (_tokens, ctokens) = htb.read_class(message), htb.read_tokens(message)
+    return not leaf.counters.backlog_bytes and leaf.spec.cbuffer - ctokens <= _MAX_REFILL
+
+
+async def _refill(route: NetlinkSocket, key: ClassKey, message: Message, queue: LeafQueueSpec) -> bool:
+    child = replace(htb.read_class(message).spec, parent=handles.class_id(key.minor, key.ifindex))
+    requests = [
+        htb.make_class(key.ifindex, handles.TRANSIENT, child),
+        htb.delete_class(key.ifindex, handles.TRANSIENT),
+        leaf_qdiscs.make(key.ifindex, key.minor, queue),
+    ]
+    return not any(await route.write(requests))
