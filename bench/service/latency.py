@@ -36,6 +36,8 @@ REQUESTS = {
 }
 """Each client's request, and its pause in seconds."""
 _SETTLE_S, _MEASURED_S = 3, 5
+_MAX_EMPTY_S = 2
+"""Earlier requests on the empty line are a warm-up."""
 _HEADER_BYTES, _SEGMENT_BYTES = 66, 1448
 
 
@@ -127,7 +129,7 @@ def time_beside(rig: Rig, job: Job, pods: Sequence[str], *, empty_s: float = 1) 
         delays = {name: client.result() for name, client in clients.items()}
         rate_bps = (_delivered_bits(rig, job) - before) / (time.monotonic() - before_s)
     return Timings(
-        empty={name: timed.between(0, loaded_s) for name, timed in delays.items()},
+        empty={name: timed.between(loaded_s - _MAX_EMPTY_S, loaded_s) for name, timed in delays.items()},
         loaded={name: timed.between(start_s, end_s) for name, timed in delays.items()},
         rate_bps=rate_bps,
     )

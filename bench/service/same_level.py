@@ -18,8 +18,8 @@ from testbed.namespaces.batchjobs import Job
 _NODE_PODS = 110
 _LIGHT_PODS = 50
 """The pods that exchange datagrams. With Redis, they use under 6% of a line of 200M."""
-_EMPTY_S = 2
-"""Long enough for a p95 of the large requests."""
+_EMPTY_S = 4
+"""Long enough for the daemon to finish starting, and then for a p95 of the large requests."""
 _MAX_S = 60
 _MEDIAN = (f"{SMALL_READ}, p50", "ms")
 _LINE_QUEUE_MS = 20
