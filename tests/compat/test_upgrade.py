@@ -89,12 +89,15 @@ def kernel_objects(rig):
     return {line for line in lines if not NOT_COMPARED.match(line)}
 
 
-def assert_only_the_slow_leaf_was_replaced(before, after):
-    def kinds_and_parents(lines):
-        return [re.sub(r"qdisc (\w+) .* parent (\S+) .*", r"\1 \2", line) for line in lines]
+def assert_only_the_leaves_began_to_split(before, after):
+    """Both totals are low enough for that. The control leaf and the local one are in no level."""
 
-    assert kinds_and_parents(before - after) == ["bfifo 4e51:2f5e"]
-    assert kinds_and_parents(after - before) == ["tbf 4e51:2f5e"]
+    def kinds_and_parents(lines):
+        return sorted(re.sub(r"qdisc (\w+) .* parent (\S+) .*", r"\1 \2", line) for line in lines)
+
+    fifos = kinds_and_parents(line for line in before if re.match(r"qdisc bfifo (?!.*4e5(1:c|2:e) )", line))
+    assert kinds_and_parents(before - after) == fifos
+    assert kinds_and_parents(after - before) == [fifo.replace("bfifo", "tbf") for fifo in fifos]
 
 
 def pods_of(daemon):
@@ -124,14 +127,14 @@ def left_by_release(rig, released):
 @shapes
 @replays_kernel_objects
 @each_of([FIRST])
-def test_kernel_objects_are_adopted_and_only_the_leaf_with_a_low_limit_is_replaced(rig, left_by_release):
+def test_kernel_objects_are_adopted_and_only_leaf_qdiscs_are_replaced(rig, left_by_release):
     # These digests of nft bytecode hold only for the kernel and nft that made them. The live upgrade below has its own.
     (left_by_release.paths.state / "backends/tc/rules.json").unlink()
     before = kernel_objects(rig)
     left_by_release.start()
     wait_until(lambda: "api" in pods_of(left_by_release) and kernel_objects(rig) != before)
     assert left_by_release.stop() == 0
-    assert_only_the_slow_leaf_was_replaced(before, kernel_objects(rig))
+    assert_only_the_leaves_began_to_split(before, kernel_objects(rig))
 
 
 @shapes
@@ -190,14 +193,11 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(relea
         with assert_no_loss(rig.pod("web"), rig.wire):
             assert daemon.stop() == 0
             daemon.start()
-            wait_until(lambda: "qdisc tbf" in rig.node.run(["tc", "qdisc", "show"]).stdout)
+            wait_until(lambda: rig.node.run(["tc", "qdisc", "show"]).stdout.count("qdisc bfifo") == 2)
         for flow in flows:
             flow.check()
     overrides = daemon.client.get("/v1/overrides")["overrides"]
     assert daemon.stop() == 0
     assert "htb 4e51:10d " in rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
-    if released == FIRST:
-        assert_only_the_slow_leaf_was_replaced(before, kernel_objects(rig))
-    else:
-        assert kernel_objects(rig) == before
+    assert_only_the_leaves_began_to_split(before, kernel_objects(rig))
     assert [one["uid"] for one in overrides] == ["workload:batch"]

@@ -26,7 +26,7 @@ from tests.system.edgenode import M, datapaths
 pytestmark = [pytest.mark.kernel("veth", "tbf", "bridge", "u32"), pytest.mark.serial, pytest.mark.emulable]
 
 LINE_BPS, TOTAL_BPS = 100 * M, 98 * M
-LEVELS = {"service": Level.L1, "db": Level.L0, "batch1": Level.L2, "batch2": Level.L2}
+LEVELS = {"service": Level.L1, "db": Level.L0, "cache": Level.L1, "batch1": Level.L2, "batch2": Level.L2}
 DOWNLOADS, FETCHES = Job(64), Job(16, object_bytes=M)
 on_tc = pytest.mark.parametrize("datapath", datapaths("tc"))
 on_both = pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
@@ -81,6 +81,12 @@ def assert_line_drains(rig):
 def root_rate(rig):
     shown = rig.node.run(["tc", "class", "show", "dev", "netqos-ifb", "classid", "4e52:1"]).stdout
     return re.search(r"rate (\S+)", shown)[1]
+
+
+def queue_lengths(rig):
+    """Return each leaf's options, of which only the length can change."""
+    qdiscs = json.loads(rig.node.run(["tc", "-json", "-raw", "qdisc", "show", "dev", "netqos-ifb"]).stdout)
+    return {qdisc["parent"]: qdisc["options"] for qdisc in qdiscs if "parent" in qdisc}
 
 
 @on_both
@@ -140,6 +146,44 @@ def test_the_lines_queue_drains_beside_the_hosts_downloads(datapath):
 
 
 @on_both
+def test_no_level_gives_up_headroom_for_a_service_in_a_lower_one(datapath):
+    with node(datapath) as daemon, batch_job(DOWNLOADS, [daemon.rig.pod("db")], daemon.rig.wire):
+        pause(3)
+        assert not any(sampled(lambda: ingress(daemon)["headroom_bps"], 2))
+
+
+@on_tc
+@pytest.mark.kernel("bbr")
+def test_only_the_pods_that_overload_get_long_queues_and_only_while_they_do(datapath):
+    with node(datapath) as daemon:
+        rig, usual = daemon.rig, queue_lengths(daemon.rig)
+
+        def lengthened():
+            return sum(length != usual[leaf] for leaf, length in queue_lengths(rig).items())
+
+        with batch_job(Job(4), [rig.pod("cache")], rig.wire):
+            with downloading(rig, Job(128, "bbr")):
+                wait_until(lengthened, timeout_s=10)
+                pause(2)
+                assert lengthened() == 2
+            wait_until(lambda: not lengthened(), timeout_s=10)
+
+
+@on_tc
+def test_a_service_that_fills_its_cache_gets_no_long_queue(datapath):
+    with node(datapath) as daemon:
+        rig, cache = daemon.rig, daemon.rig.pod("cache")
+
+        def check():
+            with thin_flow(rig.wire, cache, cache.address, HEARTBEAT) as ask:
+                assert ask(3).result().percentile_s(50) < 0.02
+
+        with batch_job(DOWNLOADS, [cache], rig.wire):
+            pause(3)
+            assert_unless_stalled(check)
+
+
+@on_both
 def test_batch_work_alone_keeps_the_whole_total(datapath):
     with node(datapath, has_service=False) as daemon, downloading(daemon.rig):
         assert not any(sampled(lambda: ingress(daemon)["headroom_bps"], 3))
@@ -167,13 +211,13 @@ def test_a_few_steady_downloads_lose_next_to_nothing(datapath, job, line_bps):
 def test_headroom_takes_no_guarantee(datapath):
     with node(datapath) as daemon, BulkFlows() as flows:
         rig = daemon.rig
-        db, batch = (
+        cache, batch = (
             flows.open(rig.pod(name), rig.wire, rig.wire.address, streams=32, is_download=True)
-            for name in ("db", "batch1")
+            for name in ("cache", "batch1")
         )
         flows.start()
         wait_until(lambda: ingress(daemon)["headroom_bps"])
-        shares = {db: 0.4, batch: 0.3}
+        shares = {cache: 0.3, batch: 0.3}
         expected = {
             port: at_least(0.95 * share * TOTAL_BPS, burst_bytes=GSO_BYTES) for port, share in shares.items()
         }

@@ -3,7 +3,6 @@
 The tests of a backend share one daemon, because a start is expensive in the emulator.
 """
 
-import contextlib
 import re
 import socket
 
@@ -45,8 +44,8 @@ def on(*names):
     return pytest.mark.parametrize("daemon", datapaths(*names), indirect=True, scope="module")
 
 
-@contextlib.contextmanager
-def ordinary_node(datapath):
+@pytest.fixture(scope="module")
+def daemon(request):
     with Rig(("web", "db", "free", "limited", "jumbo"), network=Network(overlay=True)) as rig:
         add_private_nic(rig, ("free", "limited"), jumbo_pods=("jumbo",))
         add_node_ports(rig)
@@ -57,21 +56,8 @@ def ordinary_node(datapath):
             *(workload(rig, name, Level.L1) for name in ("db", "free")),
             *(workload(rig, name, Level.L1, limits={"ingress": LIMIT_BPS}) for name in ("limited", "jumbo")),
         ]
-        with recommended(rig, datapath, workloads, tx_bps=EGRESS_BPS, rx_bps=TOTAL_BPS) as daemon:
+        with recommended(rig, request.param, workloads, tx_bps=EGRESS_BPS, rx_bps=TOTAL_BPS) as daemon:
             yield daemon
-
-
-@pytest.fixture(scope="module")
-def daemon(request):
-    with ordinary_node(request.param) as daemon:
-        yield daemon
-
-
-@pytest.fixture(params=datapaths("tc", "ebpf"))
-def own_daemon(request):
-    """After a flood has starved a pod, the daemon takes headroom for a minute, so later tests would miss the total."""
-    with ordinary_node(request.param) as daemon:
-        yield daemon
 
 
 def assert_flows(flows, expected):
@@ -146,15 +132,15 @@ def test_forwarded_tcp_does_not_look_like_a_bypass(daemon):
         )
 
 
-def test_forwarded_udp_that_takes_a_guarantee_is_reported(own_daemon):
-    rig = own_daemon.rig
+@on("tc", "ebpf")
+def test_forwarded_udp_that_takes_a_guarantee_is_reported_and_costs_no_later_download(daemon):
+    rig = daemon.rig
     flood = UdpFlood(rig.wire, (rig.node.address6, NODE_PORT), Datagrams(rate_bps=17 * M, segments=1))
     with rig.remote.entered():
         sink = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
 
     def findings():
-        status = own_daemon.client.get("/v1/status")
-        return {(found["code"], found["subject"]) for found in status["findings"]}
+        return {(found["code"], found["subject"]) for found in daemon.client.get("/v1/status")["findings"]}
 
     with sink, BulkFlows() as flows:
         sink.bind(("", NODE_PORT))
@@ -166,6 +152,12 @@ def test_forwarded_udp_that_takes_a_guarantee_is_reported(own_daemon):
             wait_until(lambda: ("host-downloads-unshaped", "ingress L0") in findings())
         finally:
             flood.stop()
+    # The starved download has looked like a service, for which headroom is taken.
+    with BulkFlows() as flows:
+        later = download(flows, rig, rig.pod("db"), rig.wire.address, streams=8)
+        flows.start()
+        pause(10)
+        assert_rates(flows.received, {later: near(TOTAL_BPS)}, settle_s=0, windows=2, window_s=1)
 
 
 @both_families

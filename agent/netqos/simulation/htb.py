@@ -3,7 +3,7 @@
 The scheduler follows net/sched/sch_htb.c (Linux 6.x) wherever that affects shares. Tokens are times, so they survive
 a rate change. A leaf borrows from the nearest ancestor that has tokens, by `prio` and then by `quantum`, and every
 class on the path is charged. A leaf within its own rate or burst therefore sends regardless of its parents. Packet
-sizes and transmission times are not modelled.
+sizes, transmission times and the own rates of light pods are not modelled.
 
 The class parameters duplicate `netqos_tc.htb.params`, which this package must not import;
 `tests/unit/netqos_tc/htb/test_simulation_matches.py` keeps them equal. Names ending in `_bps` are bits per second;
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from netqos.model.desired import Band
 from netqos.model.host_ingress import DOWNLOADS_UID
@@ -30,8 +30,8 @@ FRAME = 1518.0
 GSO = 69_676.0
 """The largest GSO packet at an MTU of 1500, as HTB counts it; a queue that does not split them holds at least one."""
 
-QUANTUM = 15_000.0
-DOWNLOADS_QUANTUM = 4 * QUANTUM
+DOWNLOADS_WEIGHT = 4
+MAX_TURN_S = 0.002
 QUEUE_S = 0.020
 INNER_BURST_S = 0.002
 MIN_INNER_BURST = L0_LEAF_BURST = 16.0 * 1024
@@ -202,7 +202,8 @@ class Tree:
                 _PLACEHOLDER,
                 self.levels[member.level],
                 prio=member.level.value,
-                quantum=DOWNLOADS_QUANTUM if member.name == DOWNLOADS_UID else QUANTUM,
+                quantum=_quantum(bands[member.level])
+                * (DOWNLOADS_WEIGHT if member.name == DOWNLOADS_UID else 1),
             )
             for member in members
         ]
@@ -230,8 +231,10 @@ class Tree:
         count = sum(member.level is level for member in self._members) + (level is Level.L1)
         guarantee_bps = max(bands[level].guarantee_bps, MIN_BPS)
         ceiling_bps = max(bands[level].ceiling_bps, MIN_BPS)
-        most_bps = ceiling_bps if member.limit_bps is None else min(ceiling_bps, member.limit_bps)
-        return leaf_shape(level, leaf_bps(level, guarantee_bps, count), most_bps)
+        max_bps = ceiling_bps if member.limit_bps is None else min(ceiling_bps, member.limit_bps)
+        shape = leaf_shape(level, leaf_bps(level, guarantee_bps, count), max_bps)
+        saved_bytes = min(shape.ceil * QUEUE_S, 2 * _quantum(bands[level]))
+        return replace(shape, cburst=max(shape.cburst, saved_bytes))
 
     def lend(self, l0_ceiling_bps: int, room_bps: int | None = None) -> None:
         """Apply a decision as a backend that lends does: L0's ceiling and, given a room, the total and L0's rate."""
@@ -304,6 +307,11 @@ def queue_bytes(rate_bps: int) -> float:
     return min(max(rate_bps / 8 * QUEUE_S, packets * GSO), 32.0 * 1024 * 1024)
 
 
+def _quantum(band: Band) -> float:
+    """Mirror the tc backend: a leaf's turn is one GSO packet, or one frame in a slow level."""
+    return FRAME if band.ceiling_bps / 8 * MAX_TURN_S < GSO else GSO
+
+
 def _leaf_queue_bytes(band: Band, limit_bps: int | None) -> float:
     """Mirror the tc backend: under a low ceiling the queue splits GSO packets and holds 20 ms, or 3 to 5 frames."""
     ceiling_bps = min(band.ceiling_bps, limit_bps or band.ceiling_bps)
@@ -311,7 +319,8 @@ def _leaf_queue_bytes(band: Band, limit_bps: int | None) -> float:
     if ceiling_bytes < GSO:
         return max(ceiling_bytes, min(max(2 * ceiling_bytes // FRAME, 3), 5) * FRAME)
     assured_bps = _assured_bps(band, limit_bps)
-    return queue_bytes(assured_bps if limit_bps is None else min(ceiling_bps, 4 * assured_bps))
+    length = queue_bytes(assured_bps if limit_bps is None else min(ceiling_bps, 4 * assured_bps))
+    return max(length, 2 * _quantum(band))
 
 
 def _assured_bps(band: Band, limit_bps: int | None) -> int:

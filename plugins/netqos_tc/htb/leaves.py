@@ -154,8 +154,11 @@ class TreeParameters:
         )
 
     def _fifo(self, level: Level, limit: int) -> LeafQueueSpec:
-        fifo = self._bfifo(limit)
-        return self._tbf(fifo) if self.splits(level) else fifo
+        """TCP keeps a queue only partly full, so one that holds less than two turns misses its share."""
+        if self.splits(level):
+            return self._tbf(self._bfifo(limit))
+        takes_turns = self.bands is not None and self.has_tbf
+        return self._bfifo(max(limit, 2 * self.quantum(level)) if takes_turns else limit)
 
     def _bfifo(self, limit: int) -> LeafQueueSpec:
         return LeafQueueSpec(limit=queue_lengths.with_small_packet_room(limit, mtu=self.mtu))
@@ -218,11 +221,10 @@ class LeafFactory:
 
     def shape(self, level: Level, rate_bps: int, ceil_bps: int) -> Shape:
         """Shape a class below a level. Its cburst covers two turns, or a low ceiling would be missed in a full level."""
-        mtu = self.parameters.mtu
-        shape = params.leaf_shape(level, rate_bps, ceil_bps, mtu=mtu)
+        shape = params.leaf_shape(level, rate_bps, ceil_bps, mtu=self.parameters.mtu)
         if self.parameters.bands is None:
             return shape
-        saved_bytes = rounds.round_bytes(ceil_bps, 2 * self.quanta[level], mtu=mtu)
+        saved_bytes = rounds.saved_bytes(ceil_bps, self.quanta[level])
         return replace(shape, cbuffer=max(shape.cbuffer, params.burst_ticks(saved_bytes, shape.ceil)))
 
     def leaf(self, level: Level, shape: Shape, *, prio: int, weight: int = 1) -> ClassSpec:

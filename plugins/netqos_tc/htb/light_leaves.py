@@ -45,8 +45,8 @@ class LeafTraffic(NamedTuple):
 class History:
     """The state of one tree, by minor: each active leaf's recent rate, and when each full class was last seen so.
 
-    `light_rates` are the recent rates of the light leaves. `shortfalls` has the busy leaves with a limit, and how far
-    each is below its share, or above if negative. A low limit has a short queue, which may not fill a whole turn.
+    `light_rates` are the recent rates of the light leaves. `shortfalls` has the leaves with a limit, and how far each
+    is below its share, or above if negative. A low limit has a short queue or quantum, and so short turns.
     """
 
     recent_rates: Mapping[int, float] = field(default_factory=dict)
@@ -80,7 +80,7 @@ def step(
         share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
         if rate < LIGHT_SHARE * share:
             light[leaf] = rate
-        elif share and leaf in traffic and tree.is_limited(leaf):
+        if share and leaf in traffic and tree.is_limited(leaf):
             shortfalls[leaf] = _shortfall(traffic[leaf], min(share, tree.classes[leaf].ceil))
     return History(recent_rates=recent, full_at_s=full_at_s, light_rates=light, shortfalls=shortfalls)
 

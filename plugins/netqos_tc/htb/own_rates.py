@@ -1,7 +1,7 @@
 """Give light leaves a rate of their own. HTB serves a leaf within its rate before any leaf that borrows.
 
 Such a leaf also ignores its parents. So all rates below a level stay within half of its guarantee, and those below a
-shared limit within half of that limit. The planned rates, which include the rules' minimums, come first. Each burst
+limit within that limit. The planned rates, which include the rules' minimums, come first. Each burst
 is in proportion to its rate, which bounds their sum too.
 
 Rates are bytes per second.
@@ -42,10 +42,12 @@ def grant(tree: Hierarchy, history: History, applied: Mapping[int, ClassSpec]) -
         return applied[leaf].rate - tree.classes[leaf].rate if leaf in applied else 0
 
     light = _within_overshoot(tree, history, applied.keys())
-    needs = {leaf: _step_above(MARGIN * recent) for leaf, recent in light.items()} | {
-        leaf: current(leaf) + shortfall for leaf, shortfall in history.shortfalls.items()
-    }
-    desired = needs | {leaf: _light_rate(recent, current(leaf)) for leaf, recent in light.items()}
+    needs = {leaf: current(leaf) + shortfall for leaf, shortfall in history.shortfalls.items()}
+    desired = dict(needs)
+    for leaf, recent in light.items():
+        topped_up = needs[leaf] if history.shortfalls.get(leaf, 0) > 0 else 0
+        needs[leaf] = max(topped_up, _step_above(MARGIN * recent))
+        desired[leaf] = max(topped_up, _light_rate(recent, current(leaf)))
     rates = {
         leaf: min(rate, tree.classes[leaf].ceil - tree.classes[leaf].rate)
         for leaf, rate in desired.items()
@@ -95,9 +97,7 @@ def _light_rate(recent: float, current: int) -> int:
 
 
 def _budget(minor: int, spec: ClassSpec) -> int:
-    if minor in handles.INNER:
-        return spec.rate // 2
-    return spec.ceil // 2 if minor in handles.SHARED_LIMITS else spec.ceil
+    return spec.rate // 2 if minor in handles.INNER else spec.ceil
 
 
 def _fit(rates: Mapping[int, float], needs: Mapping[int, float], budget: int) -> Mapping[int, float]:

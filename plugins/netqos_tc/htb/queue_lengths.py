@@ -28,6 +28,7 @@ LOCAL_QUEUE: Final = 4 * 1024 * 1024
 FAIR_FLOWS: Final = 64
 """The fq_codel flows per leaf. 64 take 4.4 KiB; the default of 1024 would take 70 KiB per workload."""
 
+_MEGA: Final = 1_000_000
 _GSO_PAYLOAD: Final = 64 * 1024
 _SEGMENT_HEADERS: Final = 72
 """IPv6 and TCP headers with timestamps; IPv4 and UDP headers are smaller."""
@@ -109,12 +110,12 @@ def fair_target_us(rate_bps: int, *, target_ms: int, mtu: int) -> int:
 
 @lru_cache(maxsize=8192)
 def queue_bytes(rate_bps: int, *, target_ms: int, mtu: int) -> int:
-    """Return a bfifo's length: `target_ms` at the rate; at least one GSO packet, or two from 28 Mbit/s.
+    """Return a bfifo's length: `target_ms` at the rate; at least one GSO packet, or two from 50 Mbit/s.
 
     With 20 ms of the guarantee, all levels settle within 50 ms and keep 98.3 percent in the worst second; with 100
     ms of the total they kept 67. The default pfifo counts 64 KB packets, which gave 971 ms of delay at 10 Mbit/s.
     """
-    packets = 2 if bytes_per_s(rate_bps) * QUEUE_MS // 1000 >= gso_bytes(mtu) else 1
+    packets = 2 if rate_bps >= 50 * _MEGA else 1
     target_bytes = bytes_per_s(rate_bps) * target_ms // 1000
     return min(max(target_bytes, packets * gso_bytes(mtu)), _MAX_QUEUE)
 

@@ -31,11 +31,13 @@ def factory_below(
     )
     narrowed = PerLevel(*(band if other is level else bands[other] for other in Level))
     own = leaf_factory(replace(tree.parameters, bands=narrowed), members, ruled_pods)
-    # The budget of the whole level still applies, and the quantum is also a pod's weight in that level.
+    # The quantum is also a pod's weight in its level. `netqos_tc.htb.own_rates` makes up for a smaller one.
+    turn_bytes = rounds.turn_bytes(limit_bps, mtu=tree.parameters.mtu)
+    # The budget of the whole level still applies.
     return replace(
         own,
         shared=shared,
-        quanta=tree.quanta.map(lambda size: rounds.shared_quantum(limit_bps, size, mtu=tree.parameters.mtu)),
+        quanta=tree.quanta.map(lambda size: min(size, turn_bytes)),
         rates=PerLevel(
             *(min(pair, key=lambda rates: rates.pod_bps) for pair in zip(own.rates, tree.rates, strict=True))
         ),

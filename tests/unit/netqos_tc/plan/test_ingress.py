@@ -99,9 +99,9 @@ def test_the_ingress_tree() -> None:
         0x11: (0x4E520001, 1200 * M, 4 * G, None, None, None),
         0x12: (0x4E520001, 800 * M, 3 * G, None, None, None),
         0xE: (0x4E520000, 1000 * G, 1000 * G, 0, 60_000, 4_194_304),
-        0x11F: (0x4E520011, 146_480, 4 * G, 1, 15_000, 3_000_369),
-        web: (0x4E520010, 1_953_120, 4 * G, 0, 15_000, 5_000_363),
-        bulk: (0x4E520012, 97_656, 30 * M, 2, 15_000, 75_321),
+        0x11F: (0x4E520011, 146_480, 4 * G, 1, 69_676, 3_000_369),
+        web: (0x4E520010, 1_953_120, 4 * G, 0, 69_676, 5_000_363),
+        bulk: (0x4E520012, 97_656, 30 * M, 2, 69_676, 140_423),
     }
     assert model.specs[RootKey(IFB)] == RootSpec(default_minor=handles.LOCAL)
     assert model.specs[LinkKey(IFB)] == LinkSpec()

@@ -189,7 +189,8 @@ def test_behind_an_overflowing_link_l2_queues_longer_unless_a_time_is_configured
         (M, 300 * M, True, "tbf", 5677),
         (10 * M, 300 * M, True, "tbf", 25_359),
         (None, 10 * M, True, "tbf", 25_359),
-        (28 * M, 300 * M, True, "bfifo", 70_779),
+        (28 * M, 300 * M, True, "bfifo", 140_423),
+        (None, 270 * M, True, "tbf", 70_779),
         (M, 300 * M, False, "bfifo", 70_779),
     ],
 )
@@ -204,16 +205,22 @@ def test_a_leaf_splits_gso_packets_under_any_low_ceiling(
     assert (queue.kind, queue.limit) == (kind, limit)
 
 
-def test_the_pods_of_an_overload_share_one_queue_length():
-    def pod_queue(overloading_pods):
-        pod = states.pod("ns/job", Level.L2, addresses=["10.1.0.7"], cgroup=None)
-        desired = replace(states.node([pod]), overloading_pods=overloading_pods)
-        specs = plan_desired.build_layout(desired, TcObserved(), Options(), KernelFeatures()).specs
-        return next(
-            spec.limit
-            for key, spec in specs.items()
-            if is_queue(key, spec) and key.ifindex == handles.IFB_INDEX and key.minor >= handles.FIRST_POD
+def test_only_the_pods_of_an_overload_get_long_queues_which_share_one_length():
+    def pod_queues(count):
+        job, other = (
+            states.pod(f"ns/{name}", Level.L2, addresses=[address], cgroup=None)
+            for name, address in (("job", "10.1.0.7"), ("other", "10.1.0.8"))
         )
+        overloading = frozenset([job.uid] if count else [])
+        desired = replace(states.node([job, other]), overloading=overloading, overloading_pods=count)
+        layout = plan_desired.build_layout(desired, TcObserved(), Options(), KernelFeatures())
+        limits = {
+            pod.uid: layout.specs[QueueKey(handles.IFB_INDEX, minor)].limit
+            for minor, pod in layout.placed.pods.items()
+        }
+        return limits[job.uid], limits[other.uid]
 
-    assert pod_queue(1) == pod_queue(2) > pod_queue(4)
-    assert pod_queue(4) == pytest.approx(2 * pod_queue(8), rel=0.01)
+    job, other = zip(*map(pod_queues, (0, 1, 2, 4, 8)), strict=True)
+    assert job[1] == job[2] > job[3] > job[4] > job[0]
+    assert job[3] == pytest.approx(2 * job[4], rel=0.01)
+    assert set(other) == {job[0]}

@@ -1,0 +1,70 @@
+"""The start and the end of long ingress queues, on the decisions of the real control step."""
+
+import pytest
+
+from netqos.engine.bystanders import Receiver
+from netqos.engine.control.reasons import DecisionContext
+from netqos.engine.overload import Overload, Symptoms, step
+from netqos.model.levels import Level
+from tests.unit.engine.control.test_headroom import Node, losing
+
+CHECK_S = 0.25
+UNDRAINED = losing(0.3)
+JOB, CACHE = Receiver(Level.L2, 1, drops=100), Receiver(Level.L1, 1, drops=100)
+
+
+class Ingress:
+    def __init__(self, **receivers):
+        self._node, self._state, self._now_s, self.receivers = Node(), Overload(), 0, receivers
+
+    def long_queues_after(self, seconds, arriving):
+        for _ in range(round(seconds / CHECK_S)):
+            self._node.run(CHECK_S, arriving)
+            self._now_s += CHECK_S
+            symptoms = Symptoms.of(DecisionContext(self._node.decision, self._node.policy, self._node.state))
+            self._state = step(
+                self._state, self._now_s, symptoms, receivers=self.receivers, bulk=self.receivers.keys()
+            )
+        return self._state.pods
+
+
+@pytest.mark.parametrize(("dropped", "pods"), [(0.06, set()), (0.15, {"job"})])
+def test_only_heavy_drops_lengthen_a_queue(dropped, pods):
+    assert Ingress(job=JOB).long_queues_after(1.5, losing(dropped)) == pods
+
+
+def test_the_start_of_a_job_lengthens_no_queue_although_it_takes_all_headroom():
+    ingress = Ingress(job=JOB)
+    ingress.long_queues_after(0.5, losing(0.3))
+    assert not ingress.long_queues_after(10, losing(0.04))
+
+
+def test_only_the_pods_that_lose_the_packets_get_a_long_queue():
+    ingress = Ingress(job=JOB, calm=JOB._replace(drops=5), system=JOB._replace(level=Level.L0))
+    assert ingress.long_queues_after(2, UNDRAINED) == {"job"}
+
+
+@pytest.mark.parametrize(("arriving", "pods"), [(losing(0.15), set()), (UNDRAINED, {"cache"})])
+def test_l1_gets_a_long_queue_only_if_headroom_does_not_drain_the_line(arriving, pods):
+    assert Ingress(cache=CACHE).long_queues_after(2, arriving) == pods
+
+
+def test_l1_gets_no_long_queue_if_that_of_l2_is_enough():
+    ingress = Ingress(job=JOB, cache=CACHE)
+    assert ingress.long_queues_after(1.5, UNDRAINED) == {"job"}
+    assert ingress.long_queues_after(10, losing(0.05)) == {"job"}
+
+
+def test_a_long_queue_ends_with_its_pods_downloads_although_headroom_goes_on():
+    ingress = Ingress(job=JOB, other=JOB)
+    assert ingress.long_queues_after(2, losing(0.15)) == {"job", "other"}
+    del ingress.receivers["job"]
+    assert ingress.long_queues_after(CHECK_S, losing(0.05)) == {"other"}
+
+
+def test_long_queues_end_a_minute_after_the_last_headroom():
+    ingress = Ingress(job=JOB)
+    ingress.long_queues_after(2, losing(0.15))
+    assert ingress.long_queues_after(70, losing(0.03))
+    assert ingress.long_queues_after(55, losing(0))
+    assert not ingress.long_queues_after(10, losing(0))

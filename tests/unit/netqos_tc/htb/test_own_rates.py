@@ -1,0 +1,132 @@
+"""Which leaves count as light, and the rates that they get. Rates are bits per second."""
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from netqos.model.desired import Band
+from netqos.model.levels import Level, PerLevel
+from netqos_tc.htb import light_leaves, own_rates, params
+from netqos_tc.htb.hierarchy import Hierarchy
+from netqos_tc.htb.leaves import Member, SharedClass, TreeParameters
+from netqos_tc.htb.light_leaves import History, LeafTraffic
+from netqos_tc.htb.tree import build_tree
+from netqos_tc.model import handles
+
+M = 10**6
+FIRST = handles.FIRST_POD
+PLAIN = Member(level=Level.L1, limit_bps=None)
+SHARED = SharedClass(handles.SHARED_LIMITS[0], Level.L1, 20 * M)
+
+
+class Link:
+    """A tree whose pods are numbered from 0."""
+
+    def __init__(self, members, total_bps=200 * M):
+        bands = PerLevel(40, 30, 30).map(
+            lambda percent: Band(guarantee_bps=total_bps * percent // 100, ceiling_bps=total_bps)
+        )
+        parameters = TreeParameters(ifindex=7, mtu=1500, total_bps=total_bps, bands=bands)
+        self.tree = Hierarchy(build_tree(parameters, dict(enumerate(members, FIRST)), {}))
+        self.granted, self._history, self._now_s = {}, History(), 0
+
+    def second(self, rates_bps, *, has_waited=True):
+        """Return the own rates after a second of this traffic."""
+        self._now_s += 1
+        traffic = {
+            leaf: LeafTraffic(bps / 8, has_waited and bps > 6 * M)
+            for leaf, bps in enumerate(rates_bps, FIRST)
+            if bps
+        }
+        self._history = light_leaves.step(self._history, self.tree, traffic, now_s=self._now_s, interval_s=1)
+        self.granted = own_rates.grant(self.tree, self._history, self.granted)
+        return {leaf - FIRST: 8 * spec.rate for leaf, spec in self.granted.items()}
+
+    def burst_bytes(self, pod):
+        spec = self.granted[FIRST + pod]
+        return params.burst_bytes(spec.buffer, spec.rate)
+
+
+@pytest.mark.parametrize("jobs", [1, 6, 16])
+def test_a_service_gets_twice_its_rate_and_a_burst_of_several_messages(jobs):
+    link = Link([PLAIN] * 110)
+    (service_bps,) = link.second([6 * M, *[194 * M / jobs] * jobs]).values()
+    assert 12 * M <= service_bps <= 18 * M
+    assert link.burst_bytes(0) > 100_000
+
+
+def test_a_rare_message_fits_the_burst():
+    link = Link([PLAIN] * 3)
+    link.second([100_000, 100 * M, 100 * M])
+    assert link.burst_bytes(0) > 40_000
+
+
+@pytest.mark.parametrize(
+    ("members", "rates_bps", "has_waited"),
+    [
+        pytest.param([PLAIN] * 2, [M, 150 * M], False, id="no pod waits"),
+        pytest.param([PLAIN] * 2, [M, 30 * M], True, id="bursts within the guarantee"),
+        pytest.param([PLAIN, replace(PLAIN, limit_bps=100 * M)], [M, 100 * M], True, id="a pod at its limit"),
+        pytest.param([PLAIN, replace(PLAIN, level=Level.L2)], [M, 199 * M], True, id="another level"),
+        pytest.param([PLAIN, replace(PLAIN, shared=SHARED)] * 2, [M, 10 * M] * 2, True, id="a shared limit"),
+        pytest.param([replace(PLAIN, level=Level.L2)] * 2, [M, 199 * M], True, id="L2"),
+        pytest.param([PLAIN] * 4, [45 * M, 50 * M, 50 * M, 55 * M], True, id="all are busy"),
+    ],
+)
+def test_no_rate_is_written_where_it_helps_no_pod(members, rates_bps, has_waited):
+    assert Link(members).second(rates_bps, has_waited=has_waited) == {}
+
+
+def test_a_service_under_a_full_shared_limit_gets_a_rate():
+    assert Link([replace(PLAIN, shared=SHARED)] * 3).second([M, 9.5 * M, 9.5 * M]).keys() == {0}
+
+
+def test_a_steady_service_keeps_one_rate_until_the_level_has_room():
+    link = Link([PLAIN] * 3)
+    rates = [link.second([bps, 97 * M, 97 * M]) for bps in (6 * M, 5 * M, 5.8 * M, 4.5 * M, 6 * M)]
+    assert rates == [rates[0]] * 5
+    assert link.second([6 * M], has_waited=False) == {}
+
+
+def test_a_pod_that_alternates_between_light_and_greedy_gets_no_more_than_its_share():
+    link, share_bps, sent = Link([PLAIN] * 17), 12 * M, []
+    own_bps = 0
+    for _ in range(200):
+        sent.append(share_bps + own_bps if own_bps else 0.6 * share_bps)
+        own_bps = link.second([sent[-1], *[share_bps] * 16]).get(0, 0)
+    assert max(sent) > 1.5 * share_bps
+    assert sum(sent) / len(sent) <= share_bps
+
+
+def test_a_limited_pod_whose_turns_fall_short_is_topped_up_to_its_share():
+    link, own_bps = Link([replace(PLAIN, limit_bps=25 * M), *[PLAIN] * 15], 300 * M), 0
+    for _ in range(4):
+        own_bps = link.second([15 * M + own_bps, *[19 * M] * 15]).get(0, 0)
+    assert 15 * M + own_bps == pytest.approx(19 * M, rel=0.03)
+
+
+def test_few_leaves_that_send_whole_gso_packets_get_a_rate_and_the_busiest_first():
+    rates = Link([PLAIN] * 110, 1000 * M).second([6 * M, *[600_000] * 100, *[200 * M] * 4])
+    assert 0 in rates
+    assert len(rates) * 68_000 * 8 <= 0.015 * 1000 * M
+
+
+@given(
+    total_mbps=st.sampled_from([20, 100, 300, 1000, 25_000]),
+    is_sharing=st.lists(st.booleans(), min_size=60, max_size=60),
+    seconds=st.lists(st.lists(st.floats(0, 0.02), min_size=58, max_size=58), min_size=1, max_size=3),
+)
+def test_rates_and_bursts_stay_within_their_budgets(total_mbps, is_sharing, seconds):
+    total_bps = total_mbps * M
+    link = Link([replace(PLAIN, shared=SHARED) if shares else PLAIN for shares in is_sharing], total_bps)
+    for fractions in seconds:
+        link.second([total_bps * fraction for fraction in (0.4, 0.4, *fractions)])
+        classes = {**link.tree.classes, **link.granted}
+        for parent, budget_bps in ((handles.LEVELS[Level.L1], 0.15 * total_bps), (SHARED.minor, 20 * M)):
+            below = [classes[leaf] for leaf, path in link.tree.ancestors.items() if parent in path]
+            assert 8 * sum(spec.rate for spec in below) <= budget_bps
+            added_bytes = sum(params.burst_bytes(spec.buffer, spec.rate) - 3036 for spec in below)
+            assert 8 * added_bytes <= 0.1 * budget_bps
+        assert all(spec.rate <= spec.ceil for spec in link.granted.values())
