@@ -6,9 +6,10 @@ the class removes the rate, and so does the next daemon's first plan.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from netqos.errors import Retryable
 from netqos.linux.netlink import NetlinkSocket
 from netqos_tc.counters import ClassDump
 from netqos_tc.htb import light_leaves, own_rates
@@ -39,6 +40,7 @@ class Balancer:
         self._last: ClassDump | None = None
         self._histories: dict[int, History] = {}
         self._changes: dict[ClassKey, _Change] = {}
+        self._in_debt: set[ClassKey] = set()
 
     @property
     def is_active(self) -> bool:
@@ -66,7 +68,7 @@ class Balancer:
             ifindex: light_leaves.step(
                 self._histories.get(ifindex, History()),
                 tree,
-                _traffic(last, dump, ifindex),
+                self._traffic(last, dump, ifindex),
                 now_s=dump.at_s,
                 interval_s=dump.at_s - last.at_s,
             )
@@ -74,12 +76,30 @@ class Balancer:
         }
         before = set(self._changes)
         await self._write(dict(self._granted(trees, observed)))
-        queues = {
-            key: observed.get(QueueKey(key.ifindex, key.minor)) for key in self._changes.keys() - before
-        }
-        raised = {key: queue for key, queue in queues.items() if isinstance(queue, LeafQueueSpec)}
-        if not await token_debt.clear(self._route, raised):
-            self._cache.invalidate()
+        await self._clear_debts(self._changes.keys() - (before - self._in_debt), observed)
+
+    async def _clear_debts(self, keys: Iterable[ClassKey], observed: Mapping[Key, Spec]) -> None:
+        queues = {key: observed.get(QueueKey(key.ifindex, key.minor)) for key in keys}
+        try:
+            self._in_debt = await token_debt.clear(
+                self._route, {key: queue for key, queue in queues.items() if isinstance(queue, LeafQueueSpec)}
+            )
+        except Retryable:
+            self._cache.invalidate()  # the next drift check repairs the leaf
+
+    def _own_rate(self, key: ClassKey) -> int:
+        change = self._changes.get(key)
+        return 0 if change is None else change.applied.rate - change.planned.rate
+
+    def _traffic(self, last: ClassDump, dump: ClassDump, ifindex: int) -> dict[int, LeafTraffic]:
+        traffic = {}
+        for key, now in dump.counters.items():
+            before = last.counters.get(key) if key.ifindex == ifindex else None
+            if before is not None and (now.sent_bytes > before.sent_bytes or now.backlog_bytes):
+                rate = max(now.sent_bytes - before.sent_bytes, 0) / (dump.at_s - last.at_s)
+                has_waited = now.backlog_bytes > 0 or now.drops > before.drops
+                traffic[key.minor] = LeafTraffic(rate, has_waited, self._own_rate(key))
+        return traffic
 
     def _granted(
         self, trees: Mapping[int, Hierarchy], observed: Mapping[Key, Spec]
@@ -112,15 +132,3 @@ class Balancer:
                     self._changes[key] = granted[key]
                 else:
                     del self._changes[key]
-
-
-def _traffic(last: ClassDump, dump: ClassDump, ifindex: int) -> dict[int, LeafTraffic]:
-    traffic = {}
-    for key, now in dump.counters.items():
-        before = last.counters.get(key) if key.ifindex == ifindex else None
-        if before is not None and now.sent_bytes > before.sent_bytes:
-            rate = (now.sent_bytes - before.sent_bytes) / (dump.at_s - last.at_s)
-            traffic[key.minor] = LeafTraffic(
-                rate, has_waited=now.backlog_bytes > 0 or now.drops > before.drops
-            )
-    return traffic

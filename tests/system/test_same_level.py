@@ -3,6 +3,7 @@
 import contextlib
 import re
 import socket
+import time
 
 import pytest
 
@@ -82,7 +83,7 @@ def test_a_light_pod_does_not_wait_and_only_its_class_is_written_while_the_level
     """The service has sent before the load, so its leaf starts with a token debt."""
     with node(total_bps, "service") as daemon:
         rig, service, classid = daemon.rig, daemon.rig.pod("service"), egress_class(daemon, "service")
-        planned_bps, status = own_rate_bps(rig, classid), daemon.client.get("/v1/status")["backends"]["tc"]
+        planned_bps, started_s = own_rate_bps(rig, classid), time.monotonic()
         with thin_flow(rig.wire, service, service.address, MESSAGE) as ask:
             idle_s = ask(2).result().percentile_s(90)
             assert own_rate_bps(rig, classid) == planned_bps
@@ -95,10 +96,28 @@ def test_a_light_pod_does_not_wait_and_only_its_class_is_written_while_the_level
                 assert_unless_stalled(check)
                 assert own_rate_bps(rig, classid) >= 8 * M
                 assert all(own_rate_bps(rig, egress_class(daemon, name)) == planned_bps for name in JOBS)
-                assert not daemon.client.get("/v1/plan")["backends"][0]["operations"]
+                assert not daemon.client.get("/v1/plan")["plans"][0]["operations"]
         wait_until(lambda: own_rate_bps(rig, classid) == planned_bps, timeout_s=10)
-        after = daemon.client.get("/v1/status")["backends"]["tc"]
-        assert (after["repairs"], after["operations"]) == (0, status["operations"])
+        elapsed_s = time.monotonic() - started_s
+        assert daemon.client.get("/v1/status")["backends"]["tc"]["applied_age_s"] >= elapsed_s - 0.1
+
+
+def test_an_own_rate_comes_back_after_a_new_limit_and_after_a_repair():
+    with node(200 * M, "service") as daemon, uploading(daemon.rig):
+        rig, service, classid = daemon.rig, daemon.rig.pod("service"), egress_class(daemon, "service")
+
+        def has_rate_and_limit():
+            shown = rig.node.run(["tc", "class", "show", "dev", rig.uplink, "classid", classid]).stdout
+            return re.search(r"rate \d{4,}Kbit ceil 90Mbit", shown)
+
+        with thin_flow(rig.wire, service, service.address, MESSAGE) as ask:
+            ask(120)
+            wait_until(lambda: own_rate_bps(rig, classid) > M, timeout_s=10)
+            daemon.client.put("/v1/overrides/workload:service", {"egress": "90M", "ttl": "1h"})
+            wait_until(has_rate_and_limit, timeout_s=10)
+            rig.node.run(["tc", "qdisc", "del", "dev", rig.uplink, "root"])
+            wait_until(has_rate_and_limit, timeout_s=10)
+        assert "monitor-failed" not in daemon.paths.log.read_text()
 
 
 def test_a_pod_that_turns_greedy_loses_its_rate_and_a_restart_removes_a_stale_one():

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from netqos.engine.bystanders import Receiver
+from netqos.engine.bystanders import Receiver, at_limit
 from netqos.engine.control.reasons import DecisionContext
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level
@@ -23,7 +23,7 @@ CONFIRMATION_S: Final = 0.7
 """A symptom has to last this long, because the start of any job causes heavy drops."""
 
 HOLD_S: Final = 60.0
-"""Long queues end after this long without any headroom, even if the pods' downloads go on."""
+"""A long queue ends after this long without any headroom, and in L1 after this long in any case."""
 
 DROP_SHARE: Final = 0.2
 """A pod causes an overload if it loses at least this fraction of what the pod with the most drops does."""
@@ -48,12 +48,22 @@ class Symptoms(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Overload:
-    """The `pods` with a long queue, the start of each current symptom, and the last time with headroom."""
+    """The pods with a long queue, the start of each current symptom, and the last time with headroom.
 
-    pods: frozenset[PodUid] = frozenset()
+    `batch` has those of L2, and `services` those of L1, which got theirs at `services_since_s`.
+    """
+
+    batch: frozenset[PodUid] = frozenset()
+    services: frozenset[PodUid] = frozenset()
+    services_since_s: float = 0.0
     heavy_since_s: float | None = None
     undrained_since_s: float | None = None
     headroom_at_s: float = 0.0
+
+    @property
+    def pods(self) -> frozenset[PodUid]:
+        """All pods with a long queue."""
+        return self.batch | self.services
 
 
 def step(
@@ -72,20 +82,32 @@ def step(
     def causes(level: Level, start_s: float | None) -> set[PodUid]:
         if start_s is None or now_s - start_s < CONFIRMATION_S:
             return set()
-        threshold = max(DROP_SHARE * max((pod.drops for pod in receivers.values()), default=0), 1)
-        return {uid for uid, pod in receivers.items() if pod.level is level and pod.drops >= threshold} & bulk
+        return _droppers(receivers, level) & bulk
 
     heavy_since_s = since_s(state.heavy_since_s, lasts=symptoms.has_heavy_drops)
     undrained_since_s = since_s(
         state.undrained_since_s, lasts=symptoms.has_heavy_drops and symptoms.is_undrained
     )
     headroom_at_s = now_s if symptoms.has_headroom else state.headroom_at_s
-    pods = state.pods & bulk if now_s - headroom_at_s < HOLD_S else frozenset()
-    if batch := causes(Level.L2, heavy_since_s) - pods:
-        pods, undrained_since_s = pods | batch, None  # their long queues may be enough
+    batch = state.batch & bulk if now_s - headroom_at_s < HOLD_S else frozenset()
+    # A long queue hides whether it is still needed. L1 tries without when another cause ends, and now and then.
+    is_still_needed = state.pods <= bulk and now_s - state.services_since_s < HOLD_S
+    services = state.services if is_still_needed else frozenset()
+    if added := causes(Level.L2, heavy_since_s) - batch:
+        batch, undrained_since_s = batch | added, None  # their long queues may be enough
     return Overload(
-        pods=pods | causes(Level.L1, undrained_since_s),
+        batch=batch,
+        services=services | causes(Level.L1, undrained_since_s),
+        services_since_s=state.services_since_s if services else now_s,
         heavy_since_s=heavy_since_s,
         undrained_since_s=undrained_since_s,
         headroom_at_s=headroom_at_s,
     )
+
+
+def _droppers(receivers: Mapping[PodUid, Receiver], level: Level) -> set[PodUid]:
+    """Return a level's pods with many drops. A pod at its limit sets no standard, because a flood may be the reason."""
+    limited = at_limit(receivers)
+    drops = (pod.drops for uid, pod in receivers.items() if pod.level is not Level.L0 and uid not in limited)
+    threshold = max(DROP_SHARE * max(drops, default=0), 1)
+    return {uid for uid, pod in receivers.items() if pod.level is level and pod.drops >= threshold}

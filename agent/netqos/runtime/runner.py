@@ -215,15 +215,11 @@ class BackendRunner:
             return None
 
     async def balance(self) -> bool:
-        """Call `Balancing.balance` while the last pass has succeeded. Its exceptions propagate."""
+        """Call `Balancing.balance`, whose exceptions propagate. After a failed pass, only ask to be called again."""
         async with self._lock, asyncio.timeout(DEADLINE_S):
-            backend = self.backend
-            return (
-                isinstance(backend, Balancing)
-                and self.is_working
-                and not self._is_closed
-                and await backend.balance()
-            )
+            if self._is_closed or not (self.is_available and isinstance(self.backend, Balancing)):
+                return False
+            return self._problem is not None or await self.backend.balance()
 
     def view(self) -> BackendView:
         """Return the backend's status."""

@@ -132,7 +132,9 @@ class TreeParameters:
             return _fq_codel(rate_bps, target_ms=self.codel_ms, mtu=self.mtu)
         target_ms = self.queue_ms or queue_lengths.QUEUE_MS
         return self._split_queue(ceiling_bps, target_ms=target_ms) or self._fifo(
-            level, queue_lengths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu)
+            level,
+            queue_lengths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu),
+            ceiling_bps=ceiling_bps,
         )
 
     def workload_queue(
@@ -151,14 +153,16 @@ class TreeParameters:
         return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or self._fifo(
             level,
             queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, target_ms=self.long_queue_ms, mtu=self.mtu),
+            ceiling_bps=ceiling_bps,
         )
 
-    def _fifo(self, level: Level, limit: int) -> LeafQueueSpec:
+    def _fifo(self, level: Level, limit: int, *, ceiling_bps: int) -> LeafQueueSpec:
         """TCP keeps a queue only partly full, so one that holds less than two turns misses its share."""
         if self.splits(level):
             return self._tbf(self._bfifo(limit))
-        takes_turns = self.bands is not None and self.has_tbf
-        return self._bfifo(max(limit, 2 * self.quantum(level)) if takes_turns else limit)
+        quantum = self.quantum(level)
+        fills_turns = self.bands is not None and rounds.saved_bytes(ceiling_bps, quantum) >= quantum
+        return self._bfifo(max(limit, 2 * quantum) if fills_turns else limit)
 
     def _bfifo(self, limit: int) -> LeafQueueSpec:
         return LeafQueueSpec(limit=queue_lengths.with_small_packet_room(limit, mtu=self.mtu))

@@ -35,10 +35,11 @@ _WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()}
 
 
 class LeafTraffic(NamedTuple):
-    """A leaf's rate over an interval, and whether it dropped packets or had a backlog at the end."""
+    """A leaf's rate over an interval, whether it dropped packets or had a backlog at the end, and its own rate."""
 
     rate: float
     has_waited: bool
+    own_rate: float = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,7 +75,14 @@ def step(
     full_at_s = {minor: at_s for minor, at_s in history.full_at_s.items() if now_s - at_s < HOLD_S}
     causes = (_cause_of_wait(leaf, tree, below) for leaf, moved in traffic.items() if moved.has_waited)
     full_at_s |= {minor: now_s for minor in causes if minor is not None}
-    busy_rates = {minor: _busy_rate(below[minor].items()) for minor in full_at_s}
+    # A level's share is what a leaf gets by taking turns. Below a limit, own rates can be most of the traffic.
+    borrowed = {leaf: max(moved.rate - moved.own_rate, 0) for leaf, moved in traffic.items()}
+    busy_rates = {
+        minor: _busy_rate(
+            (leaf, borrowed[leaf] if minor in handles.INNER else rate) for leaf, rate in below[minor].items()
+        )
+        for minor in full_at_s
+    }
     light, shortfalls = {}, {}
     for leaf, rate in recent.items():
         share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
@@ -104,7 +112,7 @@ def _cause_of_wait(leaf: int, tree: Hierarchy, below: Mapping[int, Mapping[int, 
 
 
 def _busy_rate(leaves: Iterable[tuple[int, float]]) -> float:
-    """Return the rate of the leaf that sent the median byte. The highest rate may include a leaf's own rate."""
+    """Return the rate of the leaf that sent the median byte, which neither many light leaves nor one outlier moves."""
     rates = sorted((rate / HOST_WEIGHT if leaf in _WEIGHTED else rate, rate) for leaf, rate in leaves)
     remaining = sum(rate for _share, rate in rates) / 2
     for share, rate in rates:

@@ -31,6 +31,10 @@ BURST_S, MAX_BURST_BYTES = 0.1, 140_000
 MESSAGE_RATE: Final = 2**19
 """At this rate the burst holds a message of 32 kB and some small ones. Any light leaf gets it if the budget lasts."""
 
+_MAX_TOP_UP: Final = 4
+"""A leaf that is below its share gets at most this multiple of its rate, because it may want no more."""
+
+_MIN_PACKET_SHARE: Final = 0.25
 _STEP: Final = 2**0.5
 _L2: Final = handles.LEVELS[Level.L2]
 
@@ -42,7 +46,10 @@ def grant(tree: Hierarchy, history: History, applied: Mapping[int, ClassSpec]) -
         return applied[leaf].rate - tree.classes[leaf].rate if leaf in applied else 0
 
     light = _within_overshoot(tree, history, applied.keys())
-    needs = {leaf: current(leaf) + shortfall for leaf, shortfall in history.shortfalls.items()}
+    needs = {
+        leaf: min(current(leaf) + shortfall, _MAX_TOP_UP * history.recent_rates[leaf])
+        for leaf, shortfall in history.shortfalls.items()
+    }
     desired = dict(needs)
     for leaf, recent in light.items():
         topped_up = needs[leaf] if history.shortfalls.get(leaf, 0) > 0 else 0
@@ -67,7 +74,8 @@ def _within_overshoot(tree: Hierarchy, history: History, granted: Set[int]) -> d
     """Return the recent rates of the light leaves that may have an own rate.
 
     A leaf with any tokens sends one whole packet beyond its burst. These packets together may take as long as the
-    bursts. The busiest leaves come first, because the planned rate serves the quietest.
+    bursts. A quiet leaf is expected to send at most a second of its traffic, but a quarter of the largest packet.
+    The busiest leaves come first, because the planned rate serves the quietest.
     """
     spare = {level: _budget(level, tree.classes[level]) * BURST_S for level in handles.LEVELS.values()}
     chosen = {}
@@ -77,7 +85,8 @@ def _within_overshoot(tree: Hierarchy, history: History, granted: Set[int]) -> d
         reverse=True,
     )
     for leaf, recent in ranked:
-        level, packet_bytes = tree.ancestors[leaf][-1], min(tree.classes[leaf].quantum or 0, recent)
+        level, largest_bytes = tree.ancestors[leaf][-1], tree.classes[leaf].quantum or 0
+        packet_bytes = min(max(recent, _MIN_PACKET_SHARE * largest_bytes), largest_bytes)
         if _can_gain(leaf, tree) and packet_bytes <= spare[level]:
             spare[level] -= packet_bytes
             chosen[leaf] = recent

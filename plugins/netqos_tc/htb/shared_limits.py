@@ -1,7 +1,7 @@
 """Build the class of a namespace's shared limit, and fit the classes below it.
 
 A class within its own rate ignores its parents. So the limit is only the class's ceiling, or it would be taken from
-other levels; and the rates below it stay within half of it, as those below a level stay within half of its guarantee.
+other levels; and the planned rates below it stay within half of it, as those below a level stay within half of its guarantee.
 """
 
 from __future__ import annotations
@@ -33,11 +33,14 @@ def factory_below(
     own = leaf_factory(replace(tree.parameters, bands=narrowed), members, ruled_pods)
     # The quantum is also a pod's weight in its level. `netqos_tc.htb.own_rates` makes up for a smaller one.
     turn_bytes = rounds.turn_bytes(limit_bps, mtu=tree.parameters.mtu)
+    quanta = (
+        tree.quanta.map(lambda size: min(size, turn_bytes)) if own.parameters.splits(level) else tree.quanta
+    )
     # The budget of the whole level still applies.
     return replace(
         own,
         shared=shared,
-        quanta=tree.quanta.map(lambda size: min(size, turn_bytes)),
+        quanta=quanta,
         rates=PerLevel(
             *(min(pair, key=lambda rates: rates.pod_bps) for pair in zip(own.rates, tree.rates, strict=True))
         ),

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
+from netqos.errors import Retryable
 from netqos.linux.netlink import Message, NetlinkSocket
 from netqos_tc.htb.params import TICK_NS
 from netqos_tc.kernel.tc import htb, leaf_qdiscs
@@ -26,13 +27,13 @@ _TOLERATED_DEBT: Final = _TICKS_PER_S // 4
 _MAX_REFILL: Final = _TICKS_PER_S // 40
 """The ceiling's bucket is refilled too. A pod that has spent its burst must not get it back."""
 
-_ATTEMPTS, _PAUSE_S = 8, 0.002
+_ATTEMPTS, _PAUSE_S = 8, 0.004
 
 
-async def clear(route: NetlinkSocket, leaves: Mapping[ClassKey, LeafQueueSpec]) -> bool:
-    """Clear the debts of these leaves, which have these qdiscs. Return False if a write failed.
+async def clear(route: NetlinkSocket, leaves: Mapping[ClassKey, LeafQueueSpec]) -> set[ClassKey]:
+    """Clear the debts of these leaves, which have these qdiscs, and return the leaves that were never empty.
 
-    A leaf that is never empty keeps its debt.
+    Raises `Retryable` if a write failed, which can leave a leaf without its qdisc.
     """
     pending = dict(leaves)
     for _ in range(_ATTEMPTS):
@@ -40,12 +41,12 @@ async def clear(route: NetlinkSocket, leaves: Mapping[ClassKey, LeafQueueSpec]) 
             found = await route.find(htb.get_class(key.ifindex, key.minor), errno.ENOENT, errno.ENODEV)
             if found is None or htb.read_tokens(found)[0] > -_TOLERATED_DEBT:
                 del pending[key]
-            elif _can_refill(found) and not await _refill(route, key, found, pending.pop(key)):
-                return False
+            elif _can_refill(found):
+                await _refill(route, key, found, pending.pop(key))
         if not pending:
             break
         await asyncio.sleep(_PAUSE_S)
-    return True
+    return set(pending)
 
 
 def _can_refill(message: Message) -> bool:
@@ -53,11 +54,12 @@ def _can_refill(message: Message) -> bool:
     return not leaf.counters.backlog_bytes and leaf.spec.cbuffer - ctokens <= _MAX_REFILL
 
 
-async def _refill(route: NetlinkSocket, key: ClassKey, message: Message, queue: LeafQueueSpec) -> bool:
+async def _refill(route: NetlinkSocket, key: ClassKey, message: Message, queue: LeafQueueSpec) -> None:
     child = replace(htb.read_class(message).spec, parent=handles.class_id(key.minor, key.ifindex))
     requests = [
         htb.make_class(key.ifindex, handles.TRANSIENT, child),
         htb.delete_class(key.ifindex, handles.TRANSIENT),
         leaf_qdiscs.make(key.ifindex, key.minor, queue),
     ]
-    return not any(await route.write(requests))
+    if error := next(filter(None, await route.write(requests)), None):
+        raise Retryable(f"cannot clear the token debt of class {key.minor:x}: {error.message}")

@@ -68,3 +68,18 @@ def test_long_queues_end_a_minute_after_the_last_headroom():
     assert ingress.long_queues_after(70, losing(0.03))
     assert ingress.long_queues_after(55, losing(0))
     assert not ingress.long_queues_after(10, losing(0))
+
+
+def test_l1_tries_without_its_long_queue_when_another_cause_ends_and_after_a_minute():
+    ingress = Ingress(job=JOB, cache=CACHE)
+    assert ingress.long_queues_after(3, UNDRAINED) == {"job", "cache"}
+    del ingress.receivers["job"]
+    assert not ingress.long_queues_after(1, losing(0.05))
+    assert ingress.long_queues_after(2, UNDRAINED) == {"cache"}
+    assert ingress.long_queues_after(55, losing(0.05))
+    assert not ingress.long_queues_after(10, losing(0.05))
+
+
+def test_a_flood_to_a_limited_pod_does_not_hide_a_job():
+    flooded = Receiver(Level.L1, 1, limit_bps=1, drops=20_000)
+    assert Ingress(job=JOB, flooded=flooded).long_queues_after(1.5, losing(0.15)) == {"job"}

@@ -14,8 +14,8 @@ class BalancingMonitor(Monitor):
     """Up to `PODS_PER_S` pods, the readings that are taken for the peaks are recent enough."""
 
     def reset(self) -> None:
-        """Assume that no pod waits."""
-        self._is_active = False
+        """Balance at least once more, so that no adjustment stays behind after a failure."""
+        self._is_active = True
 
     async def check(self, sources: Sources) -> float:
         """Balance if a level may be full. The control loop cannot tell that of a shared limit."""

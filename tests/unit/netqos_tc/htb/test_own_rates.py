@@ -32,17 +32,20 @@ class Link:
         self.tree = Hierarchy(build_tree(parameters, dict(enumerate(members, FIRST)), {}))
         self.granted, self._history, self._now_s = {}, History(), 0
 
-    def second(self, rates_bps, *, has_waited=True):
+    def second(self, rates_bps, *, has_waited=True, waits_from_bps=6 * M):
         """Return the own rates after a second of this traffic."""
         self._now_s += 1
         traffic = {
-            leaf: LeafTraffic(bps / 8, has_waited and bps > 6 * M)
+            leaf: LeafTraffic(bps / 8, has_waited and bps > waits_from_bps, self._own_rate(leaf))
             for leaf, bps in enumerate(rates_bps, FIRST)
             if bps
         }
         self._history = light_leaves.step(self._history, self.tree, traffic, now_s=self._now_s, interval_s=1)
         self.granted = own_rates.grant(self.tree, self._history, self.granted)
         return {leaf - FIRST: 8 * spec.rate for leaf, spec in self.granted.items()}
+
+    def _own_rate(self, leaf):
+        return self.granted[leaf].rate - self.tree.classes[leaf].rate if leaf in self.granted else 0
 
     def burst_bytes(self, pod):
         spec = self.granted[FIRST + pod]
@@ -105,6 +108,19 @@ def test_a_limited_pod_whose_turns_fall_short_is_topped_up_to_its_share():
     for _ in range(4):
         own_bps = link.second([15 * M + own_bps, *[19 * M] * 15]).get(0, 0)
     assert 15 * M + own_bps == pytest.approx(19 * M, rel=0.03)
+
+
+def test_a_limited_pod_that_joins_a_single_job_ends_with_an_equal_share():
+    link = Link([replace(PLAIN, limit_bps=150 * M), PLAIN])
+    own_bps = link.second([20 * M, 180 * M])[0]
+    assert link.second([100 * M + own_bps / 2, 100 * M - own_bps / 2]).get(0, 0) < M
+
+
+def test_a_light_pod_with_a_limit_that_has_waited_leaves_a_service_its_burst():
+    link = Link([PLAIN, replace(PLAIN, limit_bps=100 * M), *[PLAIN] * 6])
+    for _ in range(10):
+        link.second([100_000, M, *[33 * M] * 6], waits_from_bps=0)
+        assert link.burst_bytes(0) > 40_000
 
 
 def test_few_leaves_that_send_whole_gso_packets_get_a_rate_and_the_busiest_first():
