@@ -12,6 +12,16 @@
 #define MILLISECOND 1000000LL
 #define SECOND (1000 * MILLISECOND)
 
+/* The levels' rates and the pods' shares are recomputed this often. */
+#define EPOCH MILLISECOND
+
+/* Fractions have this many bits. */
+#define FRACTION_SHIFT 12
+#define WHOLE (1 << FRACTION_SHIFT)
+
+/* Data fills a level or a shared limit for up to two horizons, and the packets that skip its queue for this many. */
+#define MAX_HORIZONS 3
+
 /* A cost is nanoseconds per byte with this many fractional bits, so that a packet needs no division. */
 #define COST_SHIFT 20
 
@@ -34,6 +44,16 @@ static __always_inline __s64 max(__s64 a, __s64 b)
 static __always_inline __s64 clamp(__s64 value, __s64 low, __s64 high)
 {
 	return min(max(value, low), high);
+}
+
+static __always_inline __u64 fraction(__u64 part, __u64 whole)
+{
+	return min((part << FRACTION_SHIFT) / whole, WHOLE);
+}
+
+static __always_inline __s64 average(__u64 old, __u64 sample, __u64 weight)
+{
+	return (old * (WHOLE - weight) + sample * weight) >> FRACTION_SHIFT;
 }
 
 static __always_inline __u64 cost_of(__u64 rate)
@@ -72,4 +92,13 @@ static __always_inline bool spend(__s64 *budget, __s64 now, __s64 burst, __s64 t
 static __always_inline bool is_stale(__s64 backlog, __s64 horizon, __u64 cost)
 {
 	return backlog > 2 * horizon + time_of(MAX_BURST_BYTES, cost);
+}
+
+/* Empty a stale backlog of a level or a shared limit, and return whether it was. */
+static __always_inline bool forgive(struct backlog *backlog, __s64 now, __s64 horizon, __u64 cost)
+{
+	if (!is_stale(ONCE(backlog->clock) - now - (MAX_HORIZONS - 2) * horizon, horizon, cost))
+		return false;
+	ONCE(backlog->clock) = now;
+	return true;
 }

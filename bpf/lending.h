@@ -4,28 +4,13 @@
 
 #include "clock.h"
 
-#define EPOCH MILLISECOND
 #define AVERAGING_TIME (10 * MILLISECOND)
-
-/* Fractions have this many bits. */
-#define FRACTION_SHIFT 12
-#define WHOLE (1 << FRACTION_SHIFT)
 
 /* Each CPU reports the host's ingress in steps of this size, so that small packets write no shared memory. */
 #define HOST_STEP_BYTES 4096
 
 /* Bytes that may be between the uplink and the pods, where they look like the host's. */
 #define IN_TRANSIT_BYTES (256 << 10)
-
-static __always_inline __u64 fraction(__u64 part, __u64 whole)
-{
-	return min((part << FRACTION_SHIFT) / whole, WHOLE);
-}
-
-static __always_inline __s64 average(__u64 old, __u64 sample, __u64 weight)
-{
-	return (old * (WHOLE - weight) + sample * weight) >> FRACTION_SHIFT;
-}
 
 /* Add this CPU's count of the host's ingress to the point, once it has changed by a step. */
 static __always_inline void report_host_bytes(struct totals *totals, __u32 index)
@@ -55,16 +40,12 @@ static __always_inline __u64 host_rate(struct point *point, __u64 elapsed)
 /* Return the rate at which a level's virtual queue was served since the last epoch. */
 static __always_inline __u64 level_rate(struct point *point, int i, __s64 horizon, __s64 now, __s64 elapsed)
 {
-	struct level *level = &point->levels[i];
+	struct backlog *level = &point->levels[i].backlog;
 	__s64 backlog = max(ONCE(level->clock) - now, 0);
 	__s64 served = ONCE(level->booked) - backlog;
 	__u64 busy = fraction(clamp(served - point->served[i], 0, elapsed), elapsed);
 
-	point->served[i] = served;
-	if (is_stale(backlog, horizon, point->cost[i])) {
-		ONCE(level->clock) = now;
-		point->served[i] += backlog;
-	}
+	point->served[i] = forgive(level, now, horizon, point->cost[i]) ? served + backlog : served;
 	return point->rate[i] * busy >> FRACTION_SHIFT;
 }
 
@@ -84,7 +65,7 @@ static __always_inline __s64 begin_epoch(struct point *point, __s64 now)
 }
 
 /* A level yields to all that the levels above it use, and to the guaranteed use of those below. */
-static __always_inline void set_rates(struct point *point, const struct policy *policy, __s64 headroom, __s64 now)
+static __always_inline bool set_rates(struct point *point, const struct policy *policy, __s64 headroom, __s64 now)
 {
 	__s64 elapsed = begin_epoch(point, now);
 	__s64 *use = point->use;
@@ -92,7 +73,7 @@ static __always_inline void set_rates(struct point *point, const struct policy *
 	__u64 weight;
 
 	if (elapsed <= 0)
-		return;
+		return false;
 	weight = fraction(elapsed, AVERAGING_TIME);
 	point->host_use = average(point->host_use, host_rate(point, elapsed), weight);
 #pragma unroll
@@ -110,16 +91,17 @@ static __always_inline void set_rates(struct point *point, const struct policy *
 		point->rate[i] = clamp(left[i], policy->guarantee[i], policy->ceiling[i]);
 		ONCE(point->cost[i]) = cost_of(point->rate[i]);
 	}
+	return true;
 }
 
-/* Recompute a point's rates if that is due, and return 0. */
+/* Recompute a point's rates if that is due, and return whether it was. */
 VERIFIED_ONCE int lend(__u32 point_index, __s64 now)
 {
 	const struct headroom *headroom = element(&nq_headroom, point_index);
 	const struct policy *policy = element(&nq_policies, point_index);
 	struct point *point = element(&nq_points, point_index);
 
-	if (headroom && policy && point && now >= ONCE(point->due))
-		set_rates(point, policy, now < headroom->expires ? headroom->rate : 0, now);
-	return 0;
+	if (!headroom || !policy || !point || now < ONCE(point->due))
+		return false;
+	return set_rates(point, policy, now < headroom->expires ? headroom->rate : 0, now);
 }

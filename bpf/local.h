@@ -53,7 +53,7 @@ static __always_inline void settle(const struct packet *packet, const struct sid
 	if (!side->slot || (is_dropped && wait != DROP))
 		return;
 	if (!is_dropped)
-		charge_limit(packet, side->slot, side->queue, side->burst);
+		charge_limit(side->slot, side->queue, packet->bytes, packet->now - side->burst);
 	count(side->counters, packet->bytes, segments, wait);
 }
 

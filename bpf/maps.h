@@ -15,9 +15,15 @@
 
 #define LEVELS 3
 #define DOMAINS 8 /* independent sets of levels: one for each uplink or pool of uplinks */
+#define POINT_BITS 4 /* of index_of(domain, direction) */
 #define SLOTS 1024
 #define MAX_RULES 64
 #define SENDERS 32768
+#define PERIODS 64 /* of a calendar */
+
+/* The fair queues of the levels come before those of the shared limits. */
+#define LEVEL_QUEUES_PER_POINT 4
+#define LEVEL_QUEUES (DOMAINS * 2 * LEVEL_QUEUES_PER_POINT)
 
 enum direction { TX, RX };
 
@@ -79,7 +85,8 @@ struct slot {
 	__u64 minimum_cost; /* 0: no minimum */
 	__u16 parent;       /* a rule's pod */
 	__u8 level;
-	__u8 is_used;
+	__u8 is_used : 1;
+	__u8 is_overloading : 1; /* only together with is_used, because older programs read the whole byte */
 	__u8 limits_local; /* the limit also covers traffic between the node's pods */
 	__u8 by_flow;      /* its connections are recorded in nq_flows */
 	__u8 has_extras;   /* its entry in nq_extras is valid */
@@ -91,7 +98,7 @@ struct slot {
 struct shared_limit {
 	__u64 cost;
 	__s64 horizon;
-	__u64 queue;     /* its index in nq_shared_queue */
+	__u64 queue;     /* its index in nq_fair_queues, after LEVEL_QUEUES */
 	__u64 requested; /* user space only */
 };
 
@@ -164,18 +171,18 @@ struct owner {
 
 /* Written by the programs. The padding keeps data that different CPUs write in different cache lines. */
 
-/* A leaky bucket. */
-struct bucket {
-	__s64 bytes;
-	__s64 updated;
+/* The packets of all pods in a level or a shared limit. */
+struct backlog {
+	__s64 clock;
+	__s64 booked;      /* all the time ever added to the clock */
+	__s64 express;     /* the budget for the ACKs and thin flows that skip the queue */
+	__u64 reserved[2]; /* older programs write these */
+	__s64 began;       /* when a packet last found no backlog */
 };
 
 struct level {
-	__s64 clock;
-	__s64 booked;  /* all the time ever added to the clock */
-	__s64 express; /* the budget for the ACKs and small packets that skip the queue */
-	struct bucket light; /* the data of all light pods */
-	__u64 padding[11];
+	struct backlog backlog;
+	__u64 padding[10];
 };
 
 /* A shaping point: one direction of one domain. */
@@ -201,28 +208,38 @@ struct point {
 	__s64 host_use;
 };
 
-/* A pod's part of a backlog. It was `time` at `from`, and is taken to drain evenly `until` then. */
-struct share {
-	__s64 time;
-	__s64 from;
-	__s64 until;
-};
-
-/* The virtual queue of a shared limit. */
-struct shared_queue {
-	__s64 clock;
-	__s64 express;   /* the budget for the packets that skip the queue */
-	__s64 busy;      /* the number of busy pods in the current period, */
-	__s64 were_busy; /* and in the last one */
-	__s64 period_end;
+/* How the backlog of a level or a shared limit is divided among its pods. */
+struct fair_queue {
+	/* The fluid model, which is written once an epoch. */
+	__s64 served;
+	__s64 updated;             /* the time of `served` */
+	__s64 speed;               /* how fast `served` advances on average, where FULL_SPEED is real time */
+	__s64 late_part;           /* the fraction of the members' weight that is late */
+	__u32 waiting[SLOTS / 32]; /* a bit for each member that may have a backlog */
+	__s64 overloaded_until;    /* an overloading pod may have packets waiting */
 	__u64 padding[3];
+
+	struct backlog backlog; /* of a shared limit; a level's is in its point */
+	__s64 light;            /* clock of all light pods */
+
+	/* The calendar. */
+	__s64 full_until;
+	__s64 taken_until[PERIODS];
 };
 
-/* A pod's state in that queue. */
-struct sharer {
-	struct share share;
-	__s64 clock; /* at an equal share of the limit */
-	__s64 counted_until;
+/* A pod in a fair queue. */
+struct member {
+	__s64 finish; /* the value of `served` at which its backlog ends */
+	__s64 light;  /* a clock in that time too, which is far ahead unless the pod is light */
+	__s64 alone;  /* what the queue's clock would be without the other pods */
+	__s64 leaves; /* departure of its latest packet that was not light */
+	__u64 queue_id;
+};
+
+/* The flows with one hash, while their slot has packets waiting. */
+struct waiting_flow {
+	__s64 clock; /* at the rate of a thin flow */
+	__s64 last;  /* departure of the latest delayed packet */
 };
 
 /* The virtual queue of one slot in one direction. */
@@ -230,16 +247,15 @@ struct queue {
 	__s64 limit;      /* clock of the slot's limit */
 	__s64 last;       /* departure of the latest delayed packet */
 	__s64 hold;       /* ingress: the slot's ACKs leave no earlier */
-	struct share share; /* of its level's backlog */
-	__s64 thin;        /* budgets */
+	__u64 reserved[3]; /* older programs write these */
+	__s64 small;       /* budgets */
 	__s64 level_acks;
 	__s64 limit_acks;
 	__s64 minimum;
 	__s64 packets; /* clock of the pod's packet rate */
-	__s64 alone;   /* what the level's clock would be without the other pods */
-	struct bucket light;
+	__u64 reserved2[3];
 	__u64 limit_hits; /* segments that the pod's limit or packet rate delayed or dropped; only user space reads it */
-	__u64 padding;
+	__s64 thin_bytes; /* what its thin flows may still send ahead of its other flows */
 };
 
 /* A connection of the host, with the addresses and ports that it has on the wire. */
@@ -294,11 +310,11 @@ MAP(nq_extras, BPF_MAP_TYPE_ARRAY, __u32, struct extras, SLOTS * 2, 0);
 MAP(nq_queues, BPF_MAP_TYPE_ARRAY, __u32, struct queue, SLOTS * 2, 0);
 MAP(nq_counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counters, SLOTS * 2, 0);
 MAP(nq_shared, BPF_MAP_TYPE_ARRAY, __u32, struct shared_limit, SLOTS * 2, 0);
-MAP(nq_sharers, BPF_MAP_TYPE_ARRAY, __u32, struct sharer, SLOTS * 2, 0);
 MAP(nq_rule_ids, BPF_MAP_TYPE_ARRAY, __u32, __u32, SLOTS * 2, 0); /* 0: no rules */
 
-/* By `queue` of a struct shared_limit. */
-MAP(nq_shared_queue, BPF_MAP_TYPE_ARRAY, __u32, struct shared_queue, SLOTS * 2, 0);
+/* Only the programs use these. fluid.h has their indices. */
+MAP(nq_fair_queues, BPF_MAP_TYPE_ARRAY, __u32, struct fair_queue, LEVEL_QUEUES + SLOTS * 2, 0);
+MAP(nq_members, BPF_MAP_TYPE_ARRAY, __u32, struct member, (DOMAINS * 2 + 2) * SLOTS, 0);
 
 /* Classification: an ifindex, an address or a cgroup id gives a slot. */
 MAP(nq_uplinks, BPF_MAP_TYPE_HASH, __u32, struct uplink, 64, 0);
@@ -310,8 +326,9 @@ MAP(nq_cgroups, BPF_MAP_TYPE_HASH, __u64, __u32, 4096, 0);
 MAP(nq_siblings, BPF_MAP_TYPE_HASH, struct address, struct sibling, 4096, 0);
 MAP(nq_flows, BPF_MAP_TYPE_LRU_HASH, struct flow_key, struct flow, 65536, 0);
 
-/* The clock of each flow that the host sends, by its hash. Only the programs use it. */
+/* By a flow's hash: the clock of each that the host sends, and those of any slot. Only the programs use them. */
 MAP(nq_senders, BPF_MAP_TYPE_ARRAY, __u32, __s64, SENDERS, 0);
+MAP(nq_waiting, BPF_MAP_TYPE_ARRAY, __u32, struct waiting_flow, SENDERS, 0);
 
 /* Rules, by the id in nq_rule_ids. */
 MAP(nq_rule_sets, BPF_MAP_TYPE_HASH, __u32, struct rule_set, SLOTS * 4, BPF_F_NO_PREALLOC);

@@ -1,95 +1,70 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* The limit that the pods of a namespace share in a level.
- *
- * One clock enforces the limit, and as in a level, a pod may queue only as much as the room that is left. That alone
- * would favour a pod with many flows, because TCP queues only a few packets for each. So every pod also has a clock that
- * runs at an equal share of the limit, and its packets leave at the earlier of the two.
- */
+/* The limit that the pods of a namespace share in a level: a fair queue at a fixed rate. */
 #pragma once
 
-#include "shares.h"
+#include "fair.h"
+#include "packet.h"
 
-/* The ACKs and minimums that skip the queue use at most this part of the limit together. */
-#define SHARED_EXPRESS_PART 2
-
-/* The pods' own clocks leave about this part of the limit to the pods that are not busy. */
-#define SPARE_PART 16
-
-static __always_inline struct sharer *sharer_of(const struct slot *slot, __u32 index)
+/* Describe a packet's arrival at its shared limit, and return that limit or NULL. A rule uses its pod's share. */
+static __always_inline const struct shared_limit *arrive_shared(struct arrival *arrival, const struct packet *packet,
+								__u32 point_index)
 {
-	return element(&nq_sharers, slot->parent ? index_of(slot->parent, index & 1) : index);
+	const struct shared_limit *limit = element(&nq_shared, index_of(packet->slot, point_index & 1));
+	const struct policy *policy = element(&nq_policies, point_index);
+	struct fair_queue *queue;
+
+	if (!limit || !policy)
+		return NULL;
+	arrival->queue_id = LEVEL_QUEUES + limit->queue;
+	arrival->slot = packet->pod;
+	arrival->member = member_of(arrival->queue_id, arrival->slot);
+	queue = element(&nq_fair_queues, arrival->queue_id);
+	if (!queue || !arrival->member)
+		return NULL;
+	arrival->backlog = &queue->backlog;
+	arrival->now = packet->now;
+	arrival->wait = max(ONCE(queue->backlog.clock) - packet->now, 0);
+	arrival->time = time_of(packet->bytes, limit->cost);
+	arrival->min_wait = packet->min_wait;
+	arrival->horizon = max(limit->horizon, policy->horizon);
+	return limit;
 }
 
-/* Return how long a slot's shared limit delays a packet, or DROP. This charges only the budget for skipping. */
-VERIFIED_ONCE __s64 shared_wait(__u32 index, __s64 now, __u32 bytes, __u32 is_ack, __s64 level_horizon)
+/* Forgive a slot's shared limit a stale backlog, advance its model if that is due, and return 0. */
+VERIFIED_ONCE int advance_shared(__u32 index, __s64 now, __s64 level_horizon)
 {
 	const struct shared_limit *limit = element(&nq_shared, index);
-	const struct slot *slot = element(&nq_slots, index);
-	const struct queue *own = element(&nq_queues, index);
-	struct shared_queue *queue;
-	struct sharer *sharer;
-	__s64 wait, horizon;
+	struct fair_queue *queue = limit ? element(&nq_fair_queues, LEVEL_QUEUES + limit->queue) : NULL;
 
-	if (!limit || !slot || !own)
+	if (!limit || !queue || now < ONCE(queue->updated) + EPOCH)
 		return 0;
-	queue = element(&nq_shared_queue, limit->queue);
-	sharer = sharer_of(slot, index);
-	if (!queue || !sharer)
-		return 0;
-	wait = ONCE(queue->clock) - now;
-	if (wait <= 0)
-		return 0;
-	horizon = max(limit->horizon, level_horizon);
-	if (is_stale(wait, horizon, limit->cost)) {
-		ONCE(queue->clock) = now;
-		return 0;
-	}
-	if ((is_ack || (slot->minimum_cost && ONCE(own->minimum) <= now)) &&
-	    spend(&queue->express, now, horizon, time_of(bytes, limit->cost) * SHARED_EXPRESS_PART))
-		return 0;
-	if (share_at(&sharer->share, now) > horizon - wait)
-		return DROP;
-	return clamp(ONCE(sharer->clock) - now, 0, wait);
+	forgive(&queue->backlog, now, max(limit->horizon, level_horizon), limit->cost);
+	return advance(LEVEL_QUEUES + limit->queue, now, max(limit->horizon, level_horizon));
 }
 
-/* Return the number of pods that have lately been ahead of their own clock, and count this one if `is_busy`. */
-static __always_inline __u64 count_busy(struct shared_queue *queue, struct sharer *sharer, __s64 now, __s64 period,
-					bool is_busy)
+/* Return a packet's turn in its shared limit. This charges only the budgets for skipping the queue. */
+VERIFIED_ONCE __s64 find_shared_turn(__u32 point_index, PACKET_WORDS)
 {
-	if (now >= ONCE(queue->period_end)) {
-		ONCE(queue->period_end) = now + period;
-		ONCE(queue->were_busy) = ONCE(queue->busy);
-		ONCE(queue->busy) = 0;
-	}
-	if (is_busy && now >= ONCE(sharer->counted_until)) {
-		ONCE(sharer->counted_until) = ONCE(queue->period_end);
-		__sync_fetch_and_add(&queue->busy, 1);
-	}
-	return clamp(max(ONCE(queue->were_busy), ONCE(queue->busy)), 1, SLOTS);
+	const struct packet copy = packet_of(first, second, third, fourth), *packet = &copy;
+	struct arrival arrival;
+	const struct shared_limit *limit = arrive_shared(&arrival, packet, point_index);
+	bool is_free = packet->is_ack || packet->is_within_minimum;
+
+	if (!limit || !arrival.wait)
+		return 0;
+	if ((is_free || packet->is_thin) && spend_express(&arrival))
+		return is_free ? TURN_FREE : TURN_THIN;
+	return find_turn(&arrival, packet, limit->cost);
 }
 
-/* Charge a packet that leaves after the result of shared_wait(), and return 0. */
-VERIFIED_ONCE int charge_shared(__u32 index, __s64 now, __u32 bytes, __s64 wait, __s64 level_horizon)
+/* Charge a packet to its shared limit, and return its wait there. The lower bits of `point_and_turn` are the point. */
+VERIFIED_ONCE __s64 take_shared_turn(__s64 point_and_turn, PACKET_WORDS)
 {
-	const struct shared_limit *limit = element(&nq_shared, index);
-	const struct slot *slot = element(&nq_slots, index);
-	struct shared_queue *queue;
-	struct sharer *sharer;
-	__u64 time, own_time;
-	__s64 start;
+	const struct packet packet = packet_of(first, second, third, fourth);
+	__u32 point_index = point_and_turn & (DOMAINS * 2 - 1);
+	struct arrival arrival;
 
-	if (!limit || !slot)
+	if (!arrive_shared(&arrival, &packet, point_index))
 		return 0;
-	queue = element(&nq_shared_queue, limit->queue);
-	sharer = sharer_of(slot, index);
-	if (!queue || !sharer)
-		return 0;
-	time = time_of(bytes, limit->cost);
-	start = max(min(ONCE(sharer->clock), ONCE(queue->clock)), now);
-	own_time = time * count_busy(queue, sharer, now, max(limit->horizon, level_horizon), start > now);
-	ONCE(sharer->clock) = start + own_time + own_time / SPARE_PART;
-	book(&queue->clock, now, time);
-	if (wait)
-		add_to_share(&sharer->share, share_at(&sharer->share, now), now, wait, time);
-	return 0;
+	return take_turn(&arrival, point_and_turn >> POINT_BITS, packet.is_policed);
 }

@@ -14,7 +14,7 @@ from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import median
 from netqos.rig.namespaces import scratch_folder
 from netqos_ebpf.kernel.datapath import Datapath
-from netqos_ebpf.kernel.values import FIRST_SLOT, Mode, Policy, Uplink
+from netqos_ebpf.kernel.values import FIRST_SLOT, Downloads, Mode, Policy, Uplink
 from testbed.bpf import programs
 from testbed.bpf.programs import LOOPBACK, TCP, G
 from testbed.environment import ROOT
@@ -60,7 +60,7 @@ def ebpf_host_cost(options: Options) -> list[Figure]:
 
         figures = [figure("unused", program) for program in _FRAMES]
         current.uplinks.set(LOOPBACK, Uplink(has_flows=True))
-        current.set_downloads_level(Level.L1)
+        current.set_downloads(Downloads(level=Level.L1))
         figures += [figure("hostIngress", program) for program in _FRAMES]
         figures += [
             figure(f"hostIngress, {_CONNECTIONS} connections", program, connections=_CONNECTIONS)

@@ -11,7 +11,7 @@ from netqos.backend.identity import subject_of
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
-from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Program, Slot
+from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Downloads, Program, Slot
 from netqos_ebpf.plan.objects import DOWNLOADS, DeviceKey, HookKey, IngressPlace, Layout, Observed, SlotKey
 
 
@@ -41,9 +41,10 @@ def downloads(
     counters: Mapping[tuple[int, Direction], Counters], layout: Layout, observed: Observed
 ) -> dict[PodUid, tuple[LeafCounters, ...]]:
     """Return the counters of the host's downloads, if they are shaped."""
-    level = observed.specs.get(DOWNLOADS)
-    if not isinstance(level, Level) or DOWNLOADS not in layout.specs:
+    spec = observed.specs.get(DOWNLOADS)
+    if not isinstance(spec, Downloads) or DOWNLOADS not in layout.specs:
         return {}
+    level = spec.level
     shaping = f"slot {DOWNLOADS_SLOT} in {level.name} ({layout.modes[Direction.RX].value}) {IngressPlace.FLOW.value}"
     way = PacketWay(
         (", ".join(layout.uplinks.values()), shaping, "the host"), ("the host's other TCP connections",)

@@ -108,8 +108,8 @@ def _entries(datapath: Datapath) -> dict[Key, object]:
     specs.update((DeviceKey(ifindex), slot) for ifindex, slot in datapath.devices.items().items())
     specs.update((AddressKey(address), slot) for address, slot in datapath.addresses.items().items())
     specs.update((CgroupKey(number), slot) for number, slot in datapath.cgroups.items().items())
-    if (level := datapath.downloads_level()) is not None:
-        specs[DOWNLOADS] = level
+    if (downloads := datapath.downloads()) is not None:
+        specs[DOWNLOADS] = downloads
     return specs
 
 

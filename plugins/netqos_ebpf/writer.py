@@ -13,14 +13,13 @@ from netqos.backend import StateStore, takeover
 from netqos.backend.saved_roots import SavedRoots, document_name
 from netqos.errors import NetqosError
 from netqos.linux.netlink import NetlinkSocket
-from netqos.model.levels import Level
 from netqos.model.plan import SKIPPED, ApplyResult, Failure, Operation
 from netqos_ebpf import foreign_fq, fq
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pins
 from netqos_ebpf.kernel.datapath import Datapath, Table
 from netqos_ebpf.kernel.errors import DeviceGone
-from netqos_ebpf.kernel.values import Policy, Slot
+from netqos_ebpf.kernel.values import Downloads, Policy, Slot
 from netqos_ebpf.plan.diff import Edit
 from netqos_ebpf.plan.objects import (
     AddressKey,
@@ -137,7 +136,7 @@ def _write_entry(datapath: Datapath, key: EntryKey, edit: Edit) -> None:  # noqa
         case SiblingKey():
             datapath.set_sibling(key.address, cast("int | None", edit.after))
         case DownloadsKey():
-            datapath.set_downloads_level(cast("Level | None", edit.after))
+            datapath.set_downloads(cast("Downloads | None", edit.after))
         case CgroupKey():
             _store(datapath.cgroups, key.cgroup_id, edit.after)
         case _:

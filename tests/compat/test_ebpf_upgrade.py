@@ -1,5 +1,7 @@
 """The daemon takes over the maps, programs and links that a released daemon pinned."""
 
+from dataclasses import replace
+
 import pytest
 
 from netqos.model.levels import Direction, Level
@@ -70,3 +72,25 @@ def test_limits_hold_after_an_upgrade_and_cleanup_leaves_nothing_of_the_release(
             assert daemon.stop() == 0
             rig.node.run(netqosctl(daemon, ["cleanup", "--config", str(daemon.paths.config)]), timeout_s=90)
             assert footprint(rig, bpffs) == untouched
+
+
+@each_of(RELEASES[-1:])
+def test_the_last_release_takes_the_maps_back_with_an_overloading_pod(released, tmp_path):
+    with Rig(pods=("batch",)) as rig, private_bpffs() as bpffs:
+        options = {"ebpf": {"pinPath": str(bpffs / "netqos")}}
+        batch = workload(rig, "batch", Level.L2, limits={"egress": "2M", "ingress": "2M"})
+        daemon = Daemon(rig, document(rig, {}, workloads=[batch], backends=["ebpf"], backendOptions=options))
+        daemon.start()
+        wait_until(lambda: is_settled(daemon), 60)
+        assert daemon.stop() == 0
+        with Datapath.existing(bpffs / "netqos") as datapath:
+            for number, slot in datapath.slots().items():
+                datapath.set_slot(number, replace(slot, is_overloading=True))
+        before = maps_and_slots(bpffs)
+        daemon.start(env=released.unpack(tmp_path))
+        try:
+            wait_until(lambda: is_settled(daemon), 60)
+            assert maps_and_slots(bpffs) == before
+            assert_limited(rig)
+        finally:
+            assert daemon.stop() == 0

@@ -30,6 +30,7 @@ from netqos_ebpf.kernel.values import (
     SLOTS,
     UNKNOWN_SLOT,
     Counters,
+    Downloads,
     Lending,
     Policy,
     Slot,
@@ -228,19 +229,23 @@ class Datapath:
         else:
             self._maps["nq_siblings"].set(key, layout.SIBLING.pack(_check_slot(slot), False))  # noqa: FBT003 - a field
 
-    def downloads_level(self) -> Level | None:
-        """Return the level of the host's downloads, or None if they are not shaped."""
+    def downloads(self) -> Downloads | None:
+        """Return the settings of the host's downloads, or None if they are not shaped."""
         slot = self._read_slot(DOWNLOADS_SLOT, b"")
-        return slot.level.rx if slot.by_flow else None
+        return Downloads(level=slot.level.rx, is_overloading=slot.is_overloading) if slot.by_flow else None
 
-    def set_downloads_level(self, level: Level | None) -> None:
-        """Shape the host's downloads in a level, or stop doing so.
+    def set_downloads(self, downloads: Downloads | None) -> None:
+        """Shape the host's downloads, or stop doing so.
 
         Their slot has no entry in `nq_owners`, which a release without this slot would fail to delete.
         """
-        levels = PerDirection(tx=Level.L0, rx=Level.L0 if level is None else level)
         slot = Slot(
-            owner="", level=levels, parent=HOST_SLOT, direction=Direction.RX, by_flow=level is not None
+            owner="",
+            level=PerDirection(tx=Level.L0, rx=downloads.level if downloads else Level.L0),
+            parent=HOST_SLOT,
+            direction=Direction.RX,
+            by_flow=downloads is not None,
+            is_overloading=downloads is not None and downloads.is_overloading,
         )
         self._write_settings(DOWNLOADS_SLOT, slot)
 

@@ -44,6 +44,7 @@ SIBLING: Final = struct.Struct("=H?x")
 HEADROOM: Final = struct.Struct("=qq")
 _POLICY: Final = struct.Struct("=10Q10Q")
 _SLOT: Final = struct.Struct("=QqQHBB????QQ")
+_IS_USED, _IS_OVERLOADING = 1, 2
 _EXTRAS: Final = struct.Struct("=QqqQQ")
 _SHARED_LIMIT: Final = struct.Struct("=QqQQ")
 _UPLINK: Final = struct.Struct("=4B")
@@ -60,8 +61,8 @@ MAPS: Final = {
     "nq_extras": MapShape(ARRAY, 4, _EXTRAS.size, SLOTS * 2),
     "nq_queues": MapShape(ARRAY, 4, QUEUE.size, SLOTS * 2),
     "nq_shared": MapShape(ARRAY, 4, _SHARED_LIMIT.size, SLOTS * 2),
-    "nq_shared_queue": MapShape(ARRAY, 4, 64, SLOTS * 2),
-    "nq_sharers": MapShape(ARRAY, 4, 40, SLOTS * 2),
+    "nq_fair_queues": MapShape(ARRAY, 4, 768, DOMAINS * 8 + SLOTS * 2),
+    "nq_members": MapShape(ARRAY, 4, 40, (DOMAINS * 2 + 2) * SLOTS),
     "nq_counters": MapShape(PERCPU_ARRAY, 4, COUNTERS.size, SLOTS * 2),
     "nq_rule_ids": MapShape(ARRAY, 4, 4, SLOTS * 2),
     "nq_uplinks": MapShape(HASH, 4, _UPLINK.size, 64),
@@ -71,6 +72,7 @@ MAPS: Final = {
     "nq_siblings": MapShape(HASH, 16, SIBLING.size, 4096),
     "nq_flows": MapShape(LRU_HASH, 40, 32, 65536),
     "nq_senders": MapShape(ARRAY, 4, 8, 32768),
+    "nq_waiting": MapShape(ARRAY, 4, 16, 32768),
     "nq_rule_sets": MapShape(HASH, 4, RULE_SET.size, SLOTS * 4),
     "nq_matches": MapShape(LPM_TRIE, MATCH_KEY.size, 8, 262144),
     "nq_owners": MapShape(HASH, 4, _OWNER_BYTES, SLOTS),
@@ -84,8 +86,9 @@ ADDED_MAPS: Final = frozenset(
         "nq_senders",
         "nq_headroom",
         "nq_shared",
-        "nq_shared_queue",
-        "nq_sharers",
+        "nq_fair_queues",
+        "nq_members",
+        "nq_waiting",
     }
 )
 """The maps that the first release of this layout lacks. Its pins are complete without them."""
@@ -207,9 +210,10 @@ def encode_slot(slot: Slot, direction: Direction) -> bytes:
     if slot.parent not in {0, HOST_SLOT}:
         check_range(f"the parent slot of {slot.owner}", slot.parent, FIRST_SLOT, SLOTS - 1)
     horizon = min(_MIN_LIMIT_QUEUE_BYTES * 8 * _SECOND // limit_bps, _SECOND) if limit_bps else 0
+    flags = _IS_USED | _IS_OVERLOADING * slot.is_overloading if slot.direction in {None, direction} else 0
     return _SLOT.pack(
         *(_cost(limit_bps), horizon, _cost(minimum_bps), slot.parent),
-        *(slot.level[direction].value, slot.direction in {None, direction}, slot.limits_local, slot.by_flow),
+        *(slot.level[direction].value, flags, slot.limits_local, slot.by_flow),
         bool(slot.packet_rate[direction] or slot.burst_bytes[direction]),
         bool(slot.shared_bps[direction]),
         *(limit_bps or 0, minimum_bps or 0),
@@ -275,6 +279,7 @@ def decode_slot(
         by_flow=fields.rx[7],
         shared_bps=sharing.map(lambda pair: pair[1] or None),
         shared_queue=(sharing.tx[0] or sharing.rx[0]) // 2,
+        is_overloading=bool((fields.tx[5] | fields.rx[5]) & _IS_OVERLOADING),
     )
 
 

@@ -106,7 +106,8 @@ class Slot:
     the level. With `limits_local`, a pod's limits also cover its traffic with the node's other pods. With `by_flow`,
     the connections that it sends on are learned, and their ingress is shaped on the uplink. `owner` is free text of at
     most 64 bytes. Only a pod has a `packet_rate` and `burst_bytes`, which also cover its rules. All slots with
-    one `shared_queue`, a number from 1 to below `SLOTS`, stay within `shared_bps` together.
+    one `shared_queue`, a number from 1 to below `SLOTS`, stay within `shared_bps` together. If a slot
+    `is_overloading`, its ingress may wait for twice the horizon in mode HOLD.
     """
 
     owner: str
@@ -121,6 +122,15 @@ class Slot:
     by_flow: bool = False
     shared_bps: PerDirection[int | None] = NO_LIMITS
     shared_queue: int = 0
+    is_overloading: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Downloads:
+    """The settings of the host's downloads. `is_overloading` is as in a `Slot`."""
+
+    level: Level
+    is_overloading: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,7 +7,7 @@ from typing import Final
 
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth
-from netqos_ebpf.kernel.values import Policy, Slot, Tunnel, Uplink
+from netqos_ebpf.kernel.values import Downloads, Policy, Slot, Tunnel, Uplink
 from netqos_ebpf.plan.objects import (
     FQ_FLOW_LIMIT,
     FQ_LIMIT,
@@ -31,6 +31,7 @@ from netqos_ebpf.plan.objects import (
     UplinkKey,
 )
 
+_OVERLOADING: Final = "twice the ingress horizon"
 _REMOVALS: Final[Mapping[type[Key], str]] = {
     DatapathKey: "unloaded, and their pins removed",
     HookKey: "detached",
@@ -89,6 +90,8 @@ def _spec(key: Key, spec: object) -> str:
         return _policy(spec)
     if isinstance(spec, Slot):
         return _slot(spec)
+    if isinstance(spec, Downloads):
+        return f"{spec.level.name}, {_OVERLOADING}" if spec.is_overloading else spec.level.name
     if isinstance(spec, Uplink):
         return _uplink(spec)
     if isinstance(key, LookupKey):
@@ -97,7 +100,7 @@ def _spec(key: Key, spec: object) -> str:
         return f"first on the {key.program.hook} hook"
     if isinstance(key, QdiscKey | FqLimitsKey):
         return f"limit {FQ_LIMIT}, flow_limit {FQ_FLOW_LIMIT}, orphan_mask {FQ_ORPHAN_MASK} on each queue"
-    return "loaded" if isinstance(key, DatapathKey) else spec.name if isinstance(spec, Level) else str(spec)
+    return "loaded" if isinstance(key, DatapathKey) else str(spec)
 
 
 def _uplink(uplink: Uplink) -> str:
@@ -140,4 +143,5 @@ def _slot(slot: Slot) -> str:
     ]
     scope = ["also within the node"] if slot.limits_local else []
     scope += ["ingress by connection"] if slot.by_flow else []
+    scope += [_OVERLOADING] if slot.is_overloading else []
     return ", ".join((slot.owner, slot.level[slot.direction or Direction.TX].name, *rates, *scope))

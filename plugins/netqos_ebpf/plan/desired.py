@@ -33,6 +33,7 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
     )
     layout.add(DATAPATH, PRESENT)
     shaped = levels.add_uplinks(desired, options, queues)
+    desired = levels.with_long_queues(desired, options, layout)
     slots.add_slots(desired, identity.identifiable(desired, layout.findings), observed, layout)
     identity.add_lookups(desired, layout)
     new = new_devices.find(desired, observed.network, observed.pairs)

@@ -18,7 +18,6 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth
 from netqos.model.traffic import Unit
-from netqos_ebpf.kernel.layout import effective_horizon_ns
 from netqos_ebpf.kernel.values import DOMAINS, Mode, Policy, Program, Uplink
 from netqos_ebpf.plan.objects import PRESENT, HookKey, Layout, PolicyKey, UplinkKey
 from netqos_ebpf.plan.options import Options
@@ -59,6 +58,15 @@ def add_uplinks(desired: DesiredState, options: Options, queues: QueuePlanner) -
             if options.needs_fq and queues.obstacle(ifindex) is None:
                 queues.add(ifindex, one.name)
     return shaped
+
+
+def with_long_queues(desired: DesiredState, options: Options, layout: Layout) -> DesiredState:
+    """Keep the overloading pods only if they may queue for longer: in mode hold, with the default horizon.
+
+    That mode delays the pods' ACKs and not their data, so the longer horizon costs fq little memory.
+    """
+    is_allowed = layout.modes.get(Direction.RX) is Mode.HOLD and options.horizon_ns is None
+    return desired if is_allowed else replace(desired, overloading=frozenset())
 
 
 def _groups(uplinks: Sequence[DesiredUplink], direction: Direction) -> list[list[DesiredUplink]]:
@@ -127,11 +135,7 @@ def _policy(
     horizon_ns = None if mode is Mode.POLICE else horizon_ns
     if bands is None:
         return Policy(mode=mode, horizon_ns=horizon_ns)
-    policy = Policy(mode=mode, total_bps=total_bps, levels=bands, horizon_ns=horizon_ns)
-    if mode is Mode.HOLD and desired.overloading_pods and horizon_ns is None:
-        # This mode delays the pods' ACKs and not their data, so the longer horizon costs fq little memory.
-        return replace(policy, horizon_ns=2 * effective_horizon_ns(policy))
-    return policy
+    return Policy(mode=mode, total_bps=total_bps, levels=bands, horizon_ns=horizon_ns)
 
 
 def _check_shared_total(direction: Direction, group: Sequence[DesiredUplink], layout: Layout) -> None:

@@ -108,7 +108,7 @@ class SiblingKey:
 
 @dataclass(frozen=True, slots=True)
 class DownloadsKey:
-    """The slot of the host's downloads; the spec is their `Level`."""
+    """The slot of the host's downloads; the spec is a `Downloads`."""
 
 
 @dataclass(frozen=True, slots=True)

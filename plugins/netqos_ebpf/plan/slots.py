@@ -63,6 +63,7 @@ def add_slots(desired: DesiredState, pods: Sequence[DesiredPod], observed: Obser
             burst_bytes=pod.burst_bytes,
             limits_local=limits_local,
             by_flow=is_shaped_by_flow(pod, desired),
+            is_overloading=pod.uid in desired.overloading,
         )
         if pod.shared_limit is not None and (queue := queues[pod.shared_limit]):
             slot = replace(slot, shared_bps=pod.shared_limit.bps, shared_queue=queue)
@@ -143,6 +144,7 @@ def _add_rules(
                 direction=direction,
                 shared_bps=parent.shared_bps,
                 shared_queue=parent.shared_queue,
+                is_overloading=parent.is_overloading and direction is Direction.RX,
             )
             layout.add(SlotKey(number), slot, subject_of(pod))
             layout.rule_slots[number] = key.slot, index

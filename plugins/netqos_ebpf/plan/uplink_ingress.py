@@ -14,10 +14,10 @@ from netqos.backend.identity import subject_of
 from netqos.linux.link_kinds import SIBLING_KINDS
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
-from netqos.model.host_ingress import DOWNLOADS_SUBJECT, downloads_level
+from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID, downloads_level
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction
-from netqos_ebpf.kernel.values import Mode, Program, Slot, Uplink
+from netqos_ebpf.kernel.values import Downloads, Mode, Program, Slot, Uplink
 from netqos_ebpf.plan.locations import Locations
 from netqos_ebpf.plan.objects import (
     DOWNLOADS,
@@ -40,7 +40,8 @@ def add_uplink_ingress(desired: DesiredState, found: Locations, queues: QueuePla
     layout.ingress_places |= dict.fromkeys(by_flow, IngressPlace.FLOW)
     subjects = [subject_of(layout.pods[slot]) for slot in (*by_flow, *found.siblings)]
     if (level := downloads_level(desired)) is not None:
-        layout.add(DOWNLOADS, level, DOWNLOADS_SUBJECT)
+        downloads = Downloads(level=level, is_overloading=DOWNLOADS_UID in desired.overloading)
+        layout.add(DOWNLOADS, downloads, DOWNLOADS_SUBJECT)
         subjects.append(DOWNLOADS_SUBJECT)
     _add_siblings(desired, found, queues)
     has_flows, has_siblings = bool(subjects), bool(found.siblings)

@@ -15,7 +15,17 @@ from netqos.model.levels import Direction, Level, PerDirection
 from netqos.rig.processes import run_tool
 from netqos_ebpf.kernel import errors, layout, pins
 from netqos_ebpf.kernel.datapath import OBJECT_FILE, Datapath, remove
-from netqos_ebpf.kernel.values import FIRST_SLOT, SLOTS, Mode, Policy, Program, Slot, Tunnel, Uplink
+from netqos_ebpf.kernel.values import (
+    FIRST_SLOT,
+    SLOTS,
+    Downloads,
+    Mode,
+    Policy,
+    Program,
+    Slot,
+    Tunnel,
+    Uplink,
+)
 from testbed.bpf.node import attach_all, counted, deliver
 from testbed.bpf.programs import G, M, bands, compiled, slot
 from testbed.environment import ROOT
@@ -60,7 +70,9 @@ def test_second_process_finds_the_same_objects_and_settings(root):
         direction=RX,
         limits_local=True,
         by_flow=True,
+        is_overloading=True,
     )
+    downloads = Downloads(level=Level.L2, is_overloading=True)
     uplink = Uplink(
         tx_domain=7,
         rx_domain=2,
@@ -82,7 +94,7 @@ def test_second_process_finds_the_same_objects_and_settings(root):
         first.addresses.delete("10.0.0.2")
         first.addresses.delete("10.0.0.2")
         first.set_sibling("fd00::1", 18)
-        first.set_downloads_level(Level.L2)
+        first.set_downloads(downloads)
         before = ids(first)
     for reopen in (Datapath.open, Datapath.existing):
         with reopen(root) as second:
@@ -93,7 +105,7 @@ def test_second_process_finds_the_same_objects_and_settings(root):
             assert second.uplinks.items() == {3: uplink}
             assert second.cgroups.items() == {2**40: 17}
             assert second.addresses.items() == {"10.0.0.1": 18, "fd00::1": 18}
-            assert (second.siblings(), second.downloads_level()) == ({"fd00::1": (18, False)}, Level.L2)
+            assert (second.siblings(), second.downloads()) == ({"fd00::1": (18, False)}, downloads)
 
 
 def test_deleted_pin_is_noticed_and_the_other_maps_are_kept(root):

@@ -133,10 +133,10 @@ def test_flood_of_acks_neither_starves_data_nor_exceeds_the_limit(path):
 
 
 @pytest.mark.parametrize("addresses", [("10.0.0.1", "10.0.0.2"), ("fd00::1", "fd00::2")])
-def test_only_a_bare_ack_overtakes_its_pods_data(path, addresses):
+def test_only_a_bare_ack_overtakes_the_data_of_its_flow(path, addresses):
     levels(path, 10 * M)
     path.set_slot(POD, slot(limit_bps=M))
-    send(path, repeat=80)
+    send(path, data=frame(*addresses, protocol=TCP, payload=1176), repeat=80)
     assert send(path, data=frame(*addresses, protocol=TCP, payload=0))[:2] == (PASS, 0)
     assert send(path, data=frame(*addresses, protocol=TCP, payload=1)).tstamp
     assert send(path, data=frame(*addresses, protocol=TCP, payload=0, flags=SYN | 0x10)).tstamp

@@ -17,6 +17,7 @@ from netqos_ebpf.kernel.values import (
     DOWNLOADS_SLOT,
     FIRST_SLOT,
     HOST_SLOT,
+    Downloads,
     Mode,
     Policy,
     SlotRule,
@@ -49,7 +50,7 @@ FLOW = struct.Struct("=qqqI4x")
 def host(path):
     """Programs whose frames belong to a socket of the host. Downloads are in L2, and a second may be queued."""
     path.uplinks.set(LOOPBACK, Uplink(has_flows=True, has_siblings=True))
-    path.set_downloads_level(Level.L2)
+    path.set_downloads(Downloads(level=Level.L2))
     path.set_slot(WORKLOAD, slot(limit_bps=100 * K, by_flow=True))
     path.set_policy(0, RX, Policy(mode=Mode.HOLD, total_bps=M, levels=bands(M), horizon_ns=SECOND))
     for number in (CRITICAL_SLOT, WORKLOAD):

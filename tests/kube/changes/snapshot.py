@@ -91,6 +91,6 @@ def _ebpf_lines(node):
                     for key, number in table.items().items()
                 ),
                 *(f"sibling {address}" for address in datapath.siblings()),
-                f"downloads {datapath.downloads_level()}",
+                f"downloads {datapath.downloads()}",
                 *(f"{hook.program} on {hook.ifindex} by {hook.kind}" for hook in datapath.hooks.attached()),
             ]

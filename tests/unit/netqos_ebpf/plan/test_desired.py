@@ -11,17 +11,18 @@ from netqos.errors import Rejected
 from netqos.linux.root_qdisc import Root
 from netqos.linux.topology import Device, Route, Routes
 from netqos.model import inputs
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.plan import Verb
 from netqos.model.rules import IpMatch, Rule
 from netqos.testing import states
 from netqos.testing.states import M
-from netqos_ebpf.kernel.layout import effective_horizon_ns
 from netqos_ebpf.kernel.values import Mode, Program, Tunnel
 from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
-from netqos_ebpf.plan.diff import after_operations, make_operations
+from netqos_ebpf.plan.diff import after_operations, make_operations, touches_levels
 from netqos_ebpf.plan.objects import (
+    DOWNLOADS,
     DeviceKey,
     FqLimitsKey,
     HookKey,
@@ -81,15 +82,23 @@ def test_with_fq_everything_is_enforced():
     assert made.pods[made.specs[DeviceKey(12)]].name == "batch/crunch"
 
 
-@pytest.mark.parametrize(
-    ("given", "factor"),
-    [({}, 2), ({"horizon": "30ms"}, 1), ({"ingress": "edt"}, 1), ({"ingress": "police"}, 1)],
-)
-def test_overloaded_ingress_lengthens_only_the_default_horizon_of_hold(given, factor):
-    calm, overloaded = (layout(replace(NODE, overloading_pods=count), **given) for count in (0, 1))
-    tx, rx = PolicyKey(0, TX), PolicyKey(0, RX)
-    assert effective_horizon_ns(overloaded.specs[rx]) == factor * effective_horizon_ns(calm.specs[rx])
-    assert overloaded.specs[tx] == calm.specs[tx]
+@pytest.mark.parametrize("given", [{"horizon": "30ms"}, {"ingress": "edt"}, {"ingress": "police"}])
+def test_an_overload_lengthens_only_the_default_horizon_of_hold(given):
+    overloaded = replace(NODE, overloading=frozenset(pod.uid for pod in NODE.pods))
+    assert layout(overloaded, **given).specs == layout(**given).specs
+
+
+def test_an_overload_writes_only_the_slots_of_its_causes_and_does_not_pause_the_loop():
+    calm = replace(NODE, host_ingress=Level.L1)
+    before = layout(calm)
+    number, pod = max(before.pods.items())
+    overloaded = replace(calm, overloading=frozenset({pod.uid, DOWNLOADS_UID}))
+    operations, _ = make_operations(
+        overloaded, layout(overloaded), Observed(ours=before.specs, network=ROUTED)
+    )
+    written = {one.payload.key: one.payload.after.is_overloading for one in operations}
+    assert written == {SlotKey(number): True, DOWNLOADS: True}
+    assert not touches_levels(operations)
 
 
 @pytest.mark.parametrize(

@@ -67,7 +67,7 @@ def test_downloads_are_shaped_only_after_the_critical_cgroups_are_known():
     edits = {one.payload.key: one.payload for one in created}
     assert list(edits).index(CgroupKey(5)) < list(edits).index(DOWNLOADS)
     assert CgroupKey(5) in edits[DOWNLOADS].needs
-    assert (observed.specs[DOWNLOADS], lookups(observed.specs)) == (Level.L2, (True, False))
+    assert (observed.specs[DOWNLOADS].level, lookups(observed.specs)) == (Level.L2, (True, False))
     read = {(DOWNLOADS_SLOT, RX): Counters(bytes=9)}
     (leaf,) = counters.downloads(read, layout(desired, observed=observed), observed)[DOWNLOADS_UID]
     assert (leaf.direction, leaf.sent_bytes) == (RX, 9)

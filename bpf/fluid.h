@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* Divide the backlog of a level or a shared limit among its pods, as if it served all waiting pods at equal rates.
+ *
+ * This is the fluid model of weighted fair queueing. `served` is its virtual time: the service that a pod has had if it
+ * was always waiting. A member's backlog is its `finish` minus that.
+ *
+ * A member is late if that backlog has ended while its packets still wait for the calendar. It keeps its share
+ * meanwhile. The others would otherwise keep the calendar full, and a pod with a small window would wait as in a FIFO.
+ */
+#pragma once
+
+#include "clock.h"
+
+/* Each step of the search drops the members that have finished, so few are needed. The next epoch continues it. */
+#define SEARCH_STEPS 4
+
+#define FULL_SPEED (1 << 24)
+
+/* weigh() packs three sums: from the top, the backlog, the weight that is late and the weight that has a backlog. */
+#define WEIGHT_BITS 11
+
+/* The host's downloads get the share of this many pods, so that a storage read loses fewer packets beside a pull. */
+#define DOWNLOADS_WEIGHT 4
+
+static __always_inline __u64 weight_of(__u32 slot)
+{
+	return slot == SLOT_DOWNLOADS ? DOWNLOADS_WEIGHT : 1;
+}
+
+static __always_inline __u32 level_queue(__u32 point_index, __u32 level)
+{
+	return point_index * LEVEL_QUEUES_PER_POINT + level;
+}
+
+static __always_inline struct backlog *backlog_of(__u32 queue_id, struct fair_queue *queue)
+{
+	struct point *point;
+
+	if (queue_id >= LEVEL_QUEUES)
+		return &queue->backlog;
+	point = element(&nq_points, queue_id / LEVEL_QUEUES_PER_POINT);
+	return point ? &point->levels[level_index(queue_id % LEVEL_QUEUES_PER_POINT)].backlog : NULL;
+}
+
+/* A slot is a member of one level at each point, and of one shared limit in each direction. */
+static __always_inline struct member *member_of(__u32 queue_id, __u32 slot)
+{
+	__u32 row = queue_id < LEVEL_QUEUES ? queue_id / LEVEL_QUEUES_PER_POINT : DOMAINS * 2 + queue_id % 2;
+
+	return element(&nq_members, row * SLOTS + slot);
+}
+
+/* If the queue has been empty since its last update, serve everything that it had before. A packet that finds no
+ * backlog writes nothing here, so that it costs little.
+ */
+static __always_inline void catch_up(struct fair_queue *queue, const struct backlog *backlog, __s64 horizon)
+{
+	__s64 began = ONCE(backlog->began), elapsed = began - ONCE(queue->updated);
+
+	if (elapsed <= 0)
+		return;
+	ONCE(queue->updated) = began;
+	ONCE(queue->served) += elapsed;
+	ONCE(queue->speed) = average(ONCE(queue->speed), FULL_SPEED, fraction(min(elapsed, horizon), horizon));
+	ONCE(queue->full_until) =
+		max(ONCE(queue->full_until), min(ONCE(backlog->clock), began + MAX_HORIZONS * horizon));
+}
+
+/* Return a member's part of the three sums, or 0 if it has finished. */
+VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 now)
+{
+	const struct member *member = member_of(queue_id, slot);
+	__s64 left;
+
+	if (!member || member->queue_id != queue_id)
+		return 0;
+	left = min(ONCE(member->finish) - served, 2 * SECOND);
+	if (left > 0)
+		return ((left << 2 * WEIGHT_BITS) + 1) * weight_of(slot);
+	return ONCE(member->leaves) > now ? weight_of(slot) << WEIGHT_BITS : 0;
+}
+
+/* Weigh the members in one word of `waiting`, and remove those that have finished. */
+VERIFIED_ONCE __u64 weigh_word(__u32 queue_id, __u32 word, __s64 served, __s64 now)
+{
+	struct fair_queue *queue = element(&nq_fair_queues, queue_id);
+	__u64 sum = 0, part;
+	__u32 *waiting;
+
+	if (!queue)
+		return 0;
+	waiting = &queue->waiting[word % (SLOTS / 32)];
+	for (__u32 bit = 0; bit < 32; bit++) {
+		if (!(ONCE(*waiting) & 1U << bit))
+			continue;
+		part = weigh(queue_id, word * 32 + bit, served, now);
+		if (!part)
+			ONCE(*waiting) &= ~(1U << bit);
+		sum += part;
+	}
+	return sum;
+}
+
+/* Advance `served` until the members' backlogs add up to `backlog`, and return the weight of those that still wait. */
+static __always_inline __u64 serve(__u32 queue_id, struct fair_queue *queue, __s64 backlog, __s64 now)
+{
+	__s64 served = ONCE(queue->served);
+	__u64 weight = 0, late = 0;
+
+	for (int step = 0; step < SEARCH_STEPS; step++) {
+		__u64 sum = 0, before = weight;
+
+		for (int word = 0; word < SLOTS / 32; word++)
+			if (ONCE(queue->waiting[word]))
+				sum += weigh_word(queue_id, word, served, now);
+		weight = sum % (1 << WEIGHT_BITS);
+		late = (sum >> WEIGHT_BITS) % (1 << WEIGHT_BITS);
+		if (!weight || weight == before)
+			break;
+		served += (__u64)max((sum >> 2 * WEIGHT_BITS) - backlog, 0) / weight;
+	}
+	ONCE(queue->served) = served;
+	ONCE(queue->late_part) = late ? fraction(late, weight + late) : 0;
+	return weight + late;
+}
+
+/* Bring a queue's model up to date, and return 0. This is due once an epoch while the queue has a backlog. */
+VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon)
+{
+	struct fair_queue *queue = element(&nq_fair_queues, queue_id);
+	struct backlog *backlog = queue ? backlog_of(queue_id, queue) : NULL;
+	__s64 elapsed, unused;
+	__u64 weight;
+
+	if (!queue || !backlog || ONCE(backlog->clock) <= now)
+		return 0;
+	catch_up(queue, backlog, horizon);
+	elapsed = clamp(now - ONCE(queue->updated), 0, horizon);
+
+	/* The clock also counts the shares of late members. */
+	unused = elapsed * ONCE(queue->late_part) >> FRACTION_SHIFT;
+	__sync_fetch_and_add(&backlog->clock, unused);
+	__sync_fetch_and_add(&backlog->booked, unused);
+	ONCE(queue->updated) = now;
+
+	/* An average, because a sudden change would leave a gap between the departures of every pod. */
+	weight = serve(queue_id, queue, ONCE(backlog->clock) - now, now);
+	ONCE(queue->speed) = average(ONCE(queue->speed), FULL_SPEED / (weight ?: 1), fraction(elapsed, horizon));
+	return 0;
+}

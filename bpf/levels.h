@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* A level: a fair queue at the rate that lending.h sets, which some packets skip. */
+#pragma once
+
+#include "fair.h"
+#include "packet.h"
+
+/* Express packets skip their level's queue and are charged to it afterwards. Each budget is a part of the level's rate. */
+#define ACK_PART 16   /* one slot's bare ACKs */
+#define SMALL_PART 64 /* one slot's small packets, while it has nothing waiting */
+#define SMALL_BYTES 3000
+
+/* Check whether control frames or a critical service are within their own budget, which no pod can spend. */
+static __always_inline bool is_protected(const struct packet *packet, const struct policy *policy, struct queue *queue)
+{
+	if (packet->slot != SLOT_CONTROL && packet->slot != SLOT_CRITICAL)
+		return false;
+	if (packet->is_within_minimum) /* a thin flow, which has spent this budget already */
+		return true;
+	if (packet->slot == SLOT_CRITICAL && !packet->is_ack && ONCE(queue->last) > packet->now)
+		return false;
+	return spend(&queue->minimum, packet->now, packet->horizon, time_of(packet->bytes, policy->protected_cost));
+}
+
+/* Return TURN_FREE or TURN_THIN for a packet that skips its level's queue, or else 0. */
+static __always_inline __s64 express_turn(const struct packet *packet, const struct arrival *arrival,
+					  struct queue *queue, __u64 cost)
+{
+	__s64 now = packet->now, time = arrival->time;
+
+	if (packet->is_within_minimum)
+		return arrival->wait <= MAX_HORIZONS * arrival->horizon ? TURN_FREE : 0;
+	if (packet->is_ack)
+		return spend(&queue->level_acks, now, arrival->horizon, time * ACK_PART) && spend_express(arrival) ?
+			       TURN_FREE :
+			       0;
+	if (!packet->is_thin && (packet->bytes > SMALL_BYTES || ONCE(queue->last) > now ||
+				 !spend(&queue->small, now, time_of(SMALL_BYTES, cost) * SMALL_PART, time * SMALL_PART)))
+		return 0;
+	return spend_express(arrival) ? TURN_THIN : 0;
+}
+
+/* Charge the packet to its level and return how long the level delays it, or return DROP. `sharer` is the slot whose
+ * share of the level it uses.
+ */
+VERIFIED_ONCE __s64 enter_level(__u64 queue_and_sharer, PACKET_WORDS)
+{
+	struct packet copy = packet_of(first, second, third, fourth), *packet = &copy;
+	struct arrival arrival = { .queue_id = queue_and_sharer / SLOTS, .slot = queue_and_sharer % SLOTS };
+	__u32 point_index = arrival.queue_id / LEVEL_QUEUES_PER_POINT;
+	__u64 level = level_index(arrival.queue_id % LEVEL_QUEUES_PER_POINT), cost;
+	const struct policy *policy = element(&nq_policies, point_index);
+	struct point *point = element(&nq_points, point_index);
+	__s64 turn = 0;
+
+	arrival.member = member_of(arrival.queue_id, arrival.slot);
+	if (!policy || !point || !arrival.member)
+		return 0;
+	cost = ONCE(point->cost[level]);
+	arrival.backlog = &point->levels[level].backlog;
+	arrival.now = packet->now;
+	arrival.wait = max(ONCE(arrival.backlog->clock) - packet->now, 0);
+	arrival.time = time_of(packet->bytes + packet->added_bytes, cost);
+	arrival.min_wait = packet->min_wait;
+	arrival.horizon = packet->horizon = policy->horizon;
+	if (arrival.wait) {
+		struct queue *queue = element(&nq_queues, index_of(packet->slot, point_index & 1));
+
+		if (!queue)
+			return 0;
+		turn = is_protected(packet, policy, queue) ? TURN_FREE : express_turn(packet, &arrival, queue, cost);
+		turn = turn ?: find_turn(&arrival, packet, cost);
+		if (turn == DROP)
+			return DROP;
+	}
+	return take_turn(&arrival, turn, packet->is_policed);
+}

@@ -1,0 +1,57 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* What the shaper knows about a packet, and how that is passed to a VERIFIED_ONCE function. */
+#pragma once
+
+#include "maps.h"
+
+/* In place of a wait. */
+#define DROP (-1)
+
+struct packet {
+	__u16 slot;
+	__u16 pod;         /* the slot, or that of a rule's pod */
+	__u32 bytes;       /* on the wire, with the headers of every segment */
+	__u32 added_bytes; /* the headers that a tunnel will add, which count towards the level only */
+	__u32 min_wait;    /* to keep its order, and for the limits that it has passed */
+	__u16 segments;
+	bool skips_level;
+	bool is_ack;
+	bool is_within_minimum;
+	bool is_thin;        /* it may pass the other flows of its slot */
+	bool is_overloading; /* its slot may queue for two horizons */
+	bool is_policed;
+	__s64 now;
+
+	/* Outside the words. */
+	__s64 horizon;
+	bool may_overtake; /* it need not leave after its slot's earlier packets */
+	bool must_wait;    /* ingress whose ACKs cannot be held, so that MODE_HOLD works like MODE_EDT */
+	bool has_level;
+};
+
+#define MAX_MIN_WAIT 0xffffffffLL
+
+_Static_assert(__builtin_offsetof(struct packet, horizon) == 4 * sizeof(__u64), "a field is outside the words");
+
+#define PACKET_WORDS __u64 first, __u64 second, __u64 third, __u64 fourth
+
+static __always_inline struct packet packet_of(PACKET_WORDS)
+{
+	union {
+		__u64 words[4];
+		struct packet packet;
+	} copy = { .words = { first, second, third, fourth } };
+
+	return copy.packet;
+}
+
+/* Read one of the words. A cast would break C's aliasing rules. */
+static __always_inline __u64 word_of(const struct packet *packet, int index)
+{
+	__u64 word;
+
+	__builtin_memcpy(&word, __builtin_assume_aligned((const char *)packet + index * sizeof(word), 8), sizeof(word));
+	return word;
+}
+
+#define WORDS_OF(packet) word_of(packet, 0), word_of(packet, 1), word_of(packet, 2), word_of(packet, 3)

@@ -1,0 +1,144 @@
+"""Shares and delays within a level and a shared limit, with simulated senders on a virtual clock."""
+
+from dataclasses import replace
+
+import pytest
+
+from netqos.model.levels import Direction, Level, PerDirection
+from netqos_ebpf.kernel.datapath import Datapath
+from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, FIRST_SLOT, Downloads, Mode, Policy
+from testbed.bpf.programs import G, M, bands, compiled, slot
+from testbed.bpf.simulation import FRAME, Simulation
+
+TX, RX = Direction
+TOTAL_BPS = 200 * M
+SERVICE, *PODS = range(FIRST_SLOT, FIRST_SLOT + 60)
+MESSAGE = (15_140, 18_500)
+START_S, END_S = 2, 4
+
+
+@pytest.fixture(scope="module")
+def virtual_time_object(tmp_path_factory):
+    return compiled("virtual_time.bpf.c", tmp_path_factory.mktemp("bpf"))
+
+
+@pytest.fixture
+def path(virtual_time_object):
+    with Datapath.open(None, object_file=virtual_time_object) as datapath:
+        for number in (SERVICE, *PODS):
+            datapath.set_slot(number, slot())
+        yield datapath
+
+
+def simulate(path, direction=TX, total_bps=TOTAL_BPS):
+    mode = Mode.EDT if direction is TX else Mode.HOLD
+    path.set_policy(
+        0, direction, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps, (40, 30, 30)))
+    )
+    return Simulation(path, 1.02 * total_bps, direction)
+
+
+def share_limit(path, limit_bps):
+    for number in (SERVICE, *PODS):
+        path.set_slot(number, slot(shared_bps=PerDirection(tx=limit_bps, rx=limit_bps), shared_queue=1))
+
+
+def bps(*flows):
+    return sum(flow.bps(START_S, END_S) for flow in flows)
+
+
+@pytest.mark.parametrize("direction", Direction)
+@pytest.mark.parametrize("is_shared", [False, True], ids=["level", "shared limit"])
+def test_neither_windows_nor_packet_sizes_decide_a_share(path, direction, is_shared):
+    if is_shared:
+        share_limit(path, TOTAL_BPS)
+    node = simulate(path, direction, 10 * G if is_shared else TOTAL_BPS)
+    pods = [
+        [node.window(PODS[0], 2, 20_000, grows=True) for _ in range(16)],
+        [node.window(PODS[1], 8, grows=True)],
+        [node.window(PODS[2], 2)],
+        [node.window(PODS[3], 10, FRAME)],
+        [node.window(PODS[4], 4, 8000)],
+    ]
+    node.run(END_S)
+    rates = [bps(*flows) for flows in pods]
+    assert rates == pytest.approx([TOTAL_BPS / 5] * 5, rel=0.15)
+    assert sum(rates) == pytest.approx(TOTAL_BPS, rel=0.02)
+
+
+def test_limited_pods_get_their_limit_and_the_others_the_rest(path):
+    for number in PODS[:10]:
+        path.set_slot(number, slot(limit_bps=12 * M))
+    node = simulate(path)
+    flows = [node.window(number, 3) for number in PODS[:12]]
+    node.run(END_S)
+    assert [bps(flow) for flow in flows] == pytest.approx([12 * M] * 10 + [40 * M] * 2, rel=0.05)
+
+
+def test_the_hosts_downloads_get_the_share_of_four_pods(path):
+    path.set_downloads(Downloads(level=Level.L1))
+    node = simulate(path, RX)
+    downloads = node.window(DOWNLOADS_SLOT, 8)
+    pod = [node.window(PODS[0], 2, 20_000, grows=True) for _ in range(16)]
+    node.run(END_S)
+    assert (bps(downloads), bps(*pod)) == pytest.approx((0.8 * TOTAL_BPS, 0.2 * TOTAL_BPS), rel=0.05)
+
+
+@pytest.mark.parametrize("count", [1, 6, 16])
+@pytest.mark.parametrize("limit_bps", [None, 50 * M], ids=["unlimited", "limited"])
+def test_a_light_pod_waits_neither_in_its_level_nor_on_the_line(path, count, limit_bps):
+    """A limit of 50M spaces the message's two packets by 2.4 ms."""
+    path.set_slot(SERVICE, slot(limit_bps=limit_bps))
+    node = simulate(path)
+    service = [node.messages(SERVICE, [1090], 0.011), node.messages(SERVICE, MESSAGE, 0.05)]
+    uploads = [node.window(number, max(2, 40 // count), grows=True) for number in PODS[:count]]
+    node.run(END_S)
+    assert max(flow.delay_ms(95, START_S) for flow in service) < 5
+    assert bps(*service, *uploads) == pytest.approx(TOTAL_BPS, rel=0.01)
+
+
+def test_pods_that_turn_greedy_at_once_put_only_a_few_messages_on_top_of_their_level(path):
+    path.set_slot(SERVICE, slot(Level.L2))
+    node = simulate(path)
+    batch = node.window(SERVICE, 5)
+    crowd = [node.window(PODS[0], 10), *(node.window(number, 3, start_s=START_S) for number in PODS[1:51])]
+    node.run(END_S)
+    for step in range(20):
+        window = (START_S + step / 10, START_S + (step + 1) / 10)
+        assert sum(flow.bps(*window) for flow in crowd) < 0.7 * TOTAL_BPS + 40 * M
+    assert bps(batch) == pytest.approx(0.3 * TOTAL_BPS, rel=0.02)
+
+
+@pytest.mark.parametrize("held_by", ["level", "limit", "shared limit"])
+def test_a_thin_flow_passes_the_bulk_flows_of_its_pod_which_keep_their_order(path, held_by):
+    rate_bps = TOTAL_BPS if held_by == "level" else 50 * M
+    if held_by == "limit":
+        path.set_slot(SERVICE, slot(limit_bps=rate_bps))
+    elif held_by == "shared limit":
+        share_limit(path, rate_bps)
+    node = simulate(path)
+    bulk = [node.window(SERVICE, 10, 6000, grows=True) for _ in range(64)]
+    thin = node.messages(SERVICE, [1090], 0.011, start_s=1)
+    node.run(END_S)
+    assert all(flow.drops for flow in bulk)
+    assert (thin.drops, thin.delay_ms(99) < 2) == (0, True)
+    assert all(flow.sent == sorted(flow.sent) for flow in bulk)
+    assert bps(thin, *bulk) == pytest.approx(rate_bps, rel=0.02)
+
+
+def test_many_thin_flows_get_their_pod_no_larger_share(path):
+    node = simulate(path, total_bps=20 * M)
+    bulk, other = node.window(PODS[0], 20, 6000), node.window(PODS[1], 10, 6000)
+    thin = [node.messages(PODS[0], [1000], 0.05, start_s=number / 2000) for number in range(100)]
+    node.run(END_S)
+    assert (bps(bulk, *thin), bps(other)) == pytest.approx((10 * M, 10 * M), rel=0.05)
+
+
+def test_only_an_overloading_pod_queues_for_two_horizons(path):
+    """Two greedy pods wait for two thirds of the horizon, which is 120 ms."""
+    path.set_slot(PODS[0], replace(slot(), is_overloading=True))
+    node = simulate(path, RX)
+    cause, other = (node.messages(number, [30_000], 0.001) for number in PODS[:2])
+    node.run(END_S)
+    assert (cause.delay_ms(50, START_S), other.delay_ms(50, START_S)) == pytest.approx((160, 80), rel=0.15)
+    assert bps(cause) == pytest.approx(bps(other), rel=0.05)
