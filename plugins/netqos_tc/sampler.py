@@ -22,8 +22,10 @@ from netqos.linux import links, netlink, tc
 from netqos.linux.netlink import KernelError, Message, Request
 from netqos.model.ids import IfName
 from netqos.model.levels import Level, PerLevel
+from netqos.model.quantities import bits_per_s
 from netqos.model.traffic import DEVICE_WINDOW_S, Unit, UnitSample
 from netqos_tc.classifier import edge_table
+from netqos_tc.htb import rounds
 from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.htb.params import ETHERNET_BYTES
 from netqos_tc.kernel.dropped_bytes import DroppedBytes, with_segment_headers
@@ -153,7 +155,9 @@ class TreeSampler:
         counters = [nft.get_counter(name, nft.EDGE) for name in edge_table.COUNTERS]
         self._edge_counters = None if netfilter is None else Query(netfilter, counters, optional=True)
         self._edge_totals = EdgeTotals()
-        self._dropped = DroppedBytes(tree.planned.mtu)
+        mtu = tree.planned.mtu
+        splits = any(rounds.must_split(bits_per_s(level.ceil), mtu=mtu) for level in tree.planned.levels)
+        self._dropped = DroppedBytes(mtu, splits=splits)
 
     def sample(self, written: AdjustableClasses) -> UnitSample:
         """Read the counters. Also raises `Retryable`, within `CHECK_S`, if a class differs from `written`."""
@@ -203,7 +207,7 @@ class TreeSampler:
         return now_s
 
     def _read_arrived_bytes(self) -> int:
-        """Return the bytes that the levels sent, hold or dropped. Only new drops cost a read."""
+        """Return the bytes that the levels sent, hold or dropped. Only possible drops cost a read."""
         if self._dropped.is_outdated(self._root):
             redirected = sum(map(redirect.read_action_bytes, self._actions.run()))
             replies = self._edge_counters.run() if self._edge_counters is not None else []

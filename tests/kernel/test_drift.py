@@ -233,8 +233,10 @@ def _listed(rig: Rig) -> list[str]:
     others = rig.node.run(["tc", "filter", "show", "dev", rig.uplink, "parent", "4e51:"]).stdout
     queues = rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
     table = without_flows(rig.node.run(["nft", "-s", "list", "table", "inet", "netqos"]).stdout)
-    kept = [line for line in classes.splitlines() if not line.startswith("class htb 4e51:10 ")]
-    lines = [re.sub(r"(bfifo|leaf) \w+:", r"\1", line) for line in (*kept, *queues.splitlines())]
+    kept = [
+        line for line in classes.splitlines() if not line.startswith(("class htb 4e51:10 ", "class tbf "))
+    ]
+    lines = [re.sub(r"(bfifo|tbf|leaf) \w+:", r"\1", line) for line in (*kept, *queues.splitlines())]
     filters = [re.sub(r"fh \S+|key ht \S+", "", line) for line in others.splitlines()]
     return sorted([*lines, *filters, *table.splitlines()])
 

@@ -21,23 +21,33 @@ def with_segment_headers(size: int, packets: int, *, mtu: int) -> int:
 class DroppedBytes:
     """`total` grows by the bytes that were redirected to the IFB, and that its root qdisc neither sent nor holds."""
 
-    def __init__(self, mtu: int) -> None:
-        """Start without a reading."""
+    def __init__(self, mtu: int, *, splits: bool = False) -> None:
+        """`splits` means that a level splits GSO packets. If a leaf accepts part of one, the root counts no drop."""
         self.total = 0
         self._packet_bytes = gso_bytes(mtu)
-        self._drops: int | None = None
-        self._missing_bytes = self._other_nic_bytes = 0
+        self._splits = splits
+        self._root: tc.Counters | None = None
+        self._missing_bytes = self._other_nic_bytes = self._added_bytes = 0
 
     def is_outdated(self, root: tc.Counters) -> bool:
-        """Check whether packets were dropped since the last reading."""
-        return root.drops != self._drops
+        """Check whether packets may have been dropped since the last reading."""
+        last = self._root
+        may_hide_drops = self._splits and last is not None and (root.backlog_bytes or last.backlog_bytes)
+        return last is None or root.drops != last.drops or bool(may_hide_drops)
 
     def add(self, root: tc.Counters, redirected_bytes: int, *, other_nic_bytes: int) -> None:
         """Add a reading. A packet that arrived between its two parts counts as dropped until the next one."""
-        missing_bytes = redirected_bytes - root.sent_bytes - root.backlog_bytes
+        last, missing_bytes = self._root, redirected_bytes - root.sent_bytes - root.backlog_bytes
         # The drops of a limit on another NIC have crossed no uplink, but the root qdisc counts them too.
-        if self._drops is not None and other_nic_bytes == self._other_nic_bytes:
+        if last is not None and other_nic_bytes == self._other_nic_bytes:
             # These bounds keep a counter that has restarted from looking like traffic.
-            max_bytes = (max(0, root.drops - self._drops) + 1) * self._packet_bytes
-            self.total += min(max(missing_bytes - self._missing_bytes, -self._packet_bytes), max_bytes)
-        self._drops, self._missing_bytes, self._other_nic_bytes = root.drops, missing_bytes, other_nic_bytes
+            packets = max(0, root.drops - last.drops) + 1
+            min_bytes = -self._packet_bytes
+            if self._splits:
+                packets += max(0, root.sent_packets - last.sent_packets) + root.backlog_packets
+                min_bytes = min(min_bytes, -self._added_bytes)
+            self._added_bytes = min(
+                max(missing_bytes - self._missing_bytes, min_bytes), packets * self._packet_bytes
+            )
+            self.total += self._added_bytes
+        self._root, self._missing_bytes, self._other_nic_bytes = root, missing_bytes, other_nic_bytes

@@ -32,5 +32,14 @@ def test_a_restarted_counter_moves_the_total_by_at_most_the_dropped_packets(redi
     assert dropped_between(redirected_bytes) == packets * gso_bytes(MTU)
 
 
+def test_segments_that_a_splitting_leaf_drops_count_although_the_root_has_no_new_drop():
+    dropped = DroppedBytes(MTU, splits=True)
+    dropped.add(FIRST, 1_007_000, other_nic_bytes=0)
+    partly_accepted = SECOND._replace(sent_packets=66, drops=FIRST.drops)
+    assert dropped.is_outdated(partly_accepted)
+    dropped.add(partly_accepted, 1_327_000, other_nic_bytes=0)
+    assert dropped.total == 200_000
+
+
 def test_a_gro_packet_counts_as_its_frames():
     assert with_segment_headers(10 * 1448 + 52, 1, mtu=MTU) == 10 * 1514
