@@ -14,7 +14,7 @@ from bench.scenarios import agent
 from bench.scenarios.judging import Run, Window, column
 from bench.scenarios.model import HOST, Phase, Scenario, Service, Transfer
 from netqos.model.levels import Direction
-from netqos.rig.meter import ETHERNET_HEADER, TCP, Framing, Meter, Source
+from netqos.rig.meter import TCP_WITH_ACKS, Meter, Source
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
@@ -30,13 +30,6 @@ Schedule = Mapping[Phase, tuple[float, float]]
 _UNSHAPED: Schedule = {Phase.BEFORE: (0.7, 1.3), Phase.DURING: (0.7, 1.3)}
 _SHAPED: Schedule = {Phase.BEFORE: (3, 2.1), Phase.DURING: (3, 2.4), Phase.AFTER: (10, 2.1)}
 _POLL_S = 1
-
-
-class _WithAcks(Framing):
-    """Also counts packets without payload, because the ACKs of a transfer use the other direction's total."""
-
-    def ethernet_bytes(self, ip_bytes: int, packets: int) -> float:
-        return max(super().ethernet_bytes(ip_bytes, packets), ip_bytes + ETHERNET_HEADER * packets)
 
 
 def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
@@ -92,13 +85,12 @@ def _run_phases(
 
 def _sources(rig: Rig, scenario: Scenario) -> dict[str, Source]:
     """Count packets where they arrive. TCP's own counters stand still after a loss, and then jump."""
-    framing = _WithAcks(headers=TCP.headers, payload=TCP.payload)
-    host = Source(address=rig.node.address, framing=framing)
+    host = Source(address=rig.node.address, framing=TCP_WITH_ACKS)
     return {
         column(HOST, Direction.TX): host,
         column(HOST, Direction.RX): replace(host, at=rig.node, is_target=True),
         **{
-            column(pod.name, direction): arriving(rig, pod.name, direction, framing=framing)
+            column(pod.name, direction): arriving(rig, pod.name, direction, framing=TCP_WITH_ACKS)
             for pod in scenario.pods
             for direction in Direction
         },

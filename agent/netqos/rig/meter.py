@@ -15,7 +15,7 @@ import socket
 import struct
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import product
 from types import TracebackType
 from typing import Self
@@ -103,10 +103,14 @@ def _counter(data: bytes) -> tuple[str, tuple[int, int]]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Framing:
-    """A source's packet layout: bytes of IP and transport headers, and payload bytes of a full packet."""
+    """A source's packet layout: bytes of IP and transport headers, and payload bytes of a full packet.
+
+    With `counts_acks`, packets without payload count too, as they do in a shaper.
+    """
 
     headers: int
     payload: int
+    counts_acks: bool = False
 
     @property
     def frame(self) -> int:
@@ -116,7 +120,8 @@ class Framing:
     def ethernet_bytes(self, ip_bytes: int, packets: int) -> float:
         """Convert nft's byte and (GSO) packet counts to Ethernet bytes."""
         payload = max(0, ip_bytes - packets * self.headers)
-        return payload * self.frame / self.payload
+        full_frames = payload * self.frame / self.payload
+        return max(full_frames, ip_bytes + ETHERNET_HEADER * packets) if self.counts_acks else full_frames
 
     @property
     def goodput(self) -> float:
@@ -136,6 +141,7 @@ def udp_framing(payload: int, *, family: int = 4) -> Framing:
 
 
 TCP = tcp_framing()
+TCP_WITH_ACKS = replace(TCP, counts_acks=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import math
+import operator
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import accumulate, permutations, product
 from pathlib import Path
 from typing import Protocol
 
@@ -12,7 +15,8 @@ from netqos.cli.demo.scenario import GREEDY, LOOKUP, Phase, Scenario, pod_name, 
 from netqos.cli.demo.show import Moment
 from netqos.cli.demo.verdict import Recording, Span
 from netqos.model.levels import Direction, Level
-from netqos.rig.meter import Meter
+from netqos.rig.analysis import Series
+from netqos.rig.meter import TCP_WITH_ACKS, Meter
 from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
 from netqos.rig.stalls import StallWitness
@@ -46,6 +50,12 @@ def play(scenario: Scenario, rig: Rig, node: Node, show: Callable[[Moment], None
         series_name(direction, level): arriving(rig, pod_name(GREEDY[level].name, direction), direction)
         for direction in scenario.sides
         for level in Level
+    } | {
+        _acks_name(direction, level): arriving(
+            rig, pod_name(GREEDY[level].name, other), direction, framing=TCP_WITH_ACKS
+        )
+        for direction, other in permutations(scenario.sides, 2)
+        for level in Level
     }
     with _flows(rig, scenario) as flows, Meter(rig.wire, sources, interval_s=_READ_EVERY_S) as meter:
         probe = start_echo(
@@ -58,8 +68,29 @@ def play(scenario: Scenario, rig: Rig, node: Node, show: Callable[[Moment], None
         with StallWitness() as witness:
             spans = tuple(runner.run(number, phase) for number, phase in enumerate(scenario.phases, 1))
         time.sleep(2 * _READ_EVERY_S)  # one more sample, to cover the end of the last phase
-        series = meter.stop()
+        series = _with_acks(meter.stop(), scenario, spans)
         return Recording(spans=spans, series=series, delays=probe.result(timeout_s=10), stalls=witness.stalls)
+
+
+def _acks_name(direction: Direction, level: Level) -> str:
+    return f"{series_name(direction, level)} ACKs"
+
+
+def _with_acks(series: Series, scenario: Scenario, spans: Sequence[Span]) -> Series:
+    """Add to each level the ACKs for its other direction, which take up to 4% of that direction's rate.
+
+    They belong to another pod, so they are left out from the time at which the level's workload has a limit.
+    """
+    counts = {}
+    for direction, level in product(scenario.sides, Level):
+        name, limited = series_name(direction, level), GREEDY[level].name
+        until_s = min((span.start_s for span in spans if limited in span.phase.limits_bps), default=math.inf)
+        all_acks = series.counts.get(_acks_name(direction, level), (0.0,) * len(series.at_s))
+        acks = accumulate(
+            (count * (at_s < until_s) for at_s, count in zip(series.at_s, all_acks, strict=True)), max
+        )
+        counts[name] = tuple(map(operator.add, series.counts[name], acks))
+    return Series(at_s=series.at_s, counts=counts)
 
 
 class _PhaseRunner:
