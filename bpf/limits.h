@@ -120,12 +120,14 @@ VERIFIED_ONCE int charge_pod(__u32 index, __s64 now, __u32 bytes, __u32 segments
 	return 0;
 }
 
-/* Count a packet that its pod's limit or packet rate drops, or delays by `own_wait` and for longer than its level. */
+/* Count a packet that its pod's limit or packet rate drops, or delays by `own_wait`. In a full level, `level_wait`
+ * includes that time, so the limit must cause most of it.
+ */
 VERIFIED_ONCE int count_limit_hit(__u32 queue_index, __u32 segments, __s64 own_wait, __s64 level_wait, __u32 is_policed)
 {
 	struct queue *queue;
 
-	if (own_wait != DROP && (own_wait <= level_wait + MIN_LIMIT_WAIT || is_policed))
+	if (own_wait != DROP && (own_wait <= (level_wait >> 1) + MIN_LIMIT_WAIT || is_policed))
 		return 0;
 	queue = element(&nq_queues, queue_index);
 	if (queue)

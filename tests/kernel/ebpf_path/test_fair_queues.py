@@ -38,8 +38,8 @@ def simulate(path, direction=TX, total_bps=TOTAL_BPS):
     return Simulation(path, 1.02 * total_bps, direction)
 
 
-def share_limit(path, limit_bps):
-    for number in (SERVICE, *PODS):
+def share_limit(path, limit_bps, numbers=(SERVICE, *PODS)):
+    for number in numbers:
         path.set_slot(number, slot(shared_bps=PerDirection(tx=limit_bps, rx=limit_bps), shared_queue=1))
 
 
@@ -73,6 +73,33 @@ def test_limited_pods_get_their_limit_and_the_others_the_rest(path):
     flows = [node.window(number, 3) for number in PODS[:12]]
     node.run(END_S)
     assert [bps(flow) for flow in flows] == pytest.approx([12 * M] * 10 + [40 * M] * 2, rel=0.05)
+
+
+def test_in_a_full_level_only_a_limit_below_the_share_counts_hits(path):
+    low, high = PODS[:2]
+    path.set_slot(low, slot(limit_bps=20 * M))
+    path.set_slot(high, slot(limit_bps=100 * M))
+    node = simulate(path)
+    for number in PODS[:6]:
+        node.window(number, 4)
+    node.run(END_S)
+    hits, counters = path.limit_hits(), path.counters()
+    assert hits[low, TX] > 0.9 * counters[low, TX].packets
+    assert hits.get((high, TX), 0) < 0.05 * counters[high, TX].packets
+
+
+@pytest.mark.parametrize(
+    ("limit_bps", "shares_bps"), [(30 * M, (10 * M, 85 * M)), (150 * M, (40 * M, 40 * M))]
+)
+def test_pods_under_a_shared_limit_in_a_full_level_get_the_smaller_share(path, limit_bps, shares_bps):
+    share_limit(path, limit_bps, PODS[:3])
+    node = simulate(path)
+    flows = [
+        node.window(number, packets, 20_000) for number, packets in zip(PODS, (3, 6, 20, 6, 30), strict=False)
+    ]
+    node.run(END_S)
+    assert [bps(flow) for flow in flows] == pytest.approx([shares_bps[0]] * 3 + [shares_bps[1]] * 2, rel=0.15)
+    assert bps(*flows) == pytest.approx(TOTAL_BPS, rel=0.03)
 
 
 def test_the_hosts_downloads_get_the_share_of_four_pods(path):
