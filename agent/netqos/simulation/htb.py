@@ -30,6 +30,7 @@ FRAME = 1518.0
 GSO = 69_676.0
 """The largest GSO packet at an MTU of 1500, as HTB counts it; a queue that does not split them holds at least one."""
 
+QUANTUM = GSO
 DOWNLOADS_WEIGHT = 4
 MAX_TURN_S = 0.002
 QUEUE_S = 0.020
@@ -309,7 +310,7 @@ def queue_bytes(rate_bps: int) -> float:
 
 def _quantum(band: Band) -> float:
     """Mirror the tc backend: a leaf's turn is one GSO packet, or one frame in a slow level."""
-    return FRAME if band.ceiling_bps / 8 * MAX_TURN_S < GSO else GSO
+    return FRAME if band.ceiling_bps / 8 * MAX_TURN_S < GSO else QUANTUM
 
 
 def _leaf_queue_bytes(band: Band, limit_bps: int | None) -> float:
