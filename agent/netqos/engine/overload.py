@@ -43,7 +43,11 @@ class Symptoms(NamedTuple):
             return cls()
         headroom = context.state.headroom
         excess_bps = headroom.mean_excess_bps(context.decision.room_bps or context.policy.total_bps)
-        return cls(True, excess_bps > HEAVY_DROPS * context.policy.max_headroom_bps, headroom.flooded_s > 0)
+        return cls(
+            has_headroom=True,
+            has_heavy_drops=excess_bps > HEAVY_DROPS * context.policy.max_headroom_bps,
+            is_undrained=headroom.flooded_s > 0,
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

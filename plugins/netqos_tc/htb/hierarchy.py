@@ -24,7 +24,7 @@ class Hierarchy:
 
     @cached_property
     def classes(self) -> Mapping[int, ClassSpec]:
-        """The classes by minor, without the loop's adjustments. A level's rate is this device's part of its guarantee."""
+        """The classes by minor, without the loop's adjustments. A level has this device's part of its guarantee."""
         planned = self._tree.adjustable
         assert planned is not None
         return {

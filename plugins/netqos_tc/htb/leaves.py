@@ -224,7 +224,7 @@ class LeafFactory:
         return replace(self, parameters=replace(self.parameters, long_queue_ms=long_queue_ms))
 
     def shape(self, level: Level, rate_bps: int, ceil_bps: int) -> Shape:
-        """Shape a class below a level. Its cburst covers two turns, or a low ceiling would be missed in a full level."""
+        """Shape a class below a level. Its cburst covers two turns, so that it reaches its ceiling in a full level."""
         shape = params.leaf_shape(level, rate_bps, ceil_bps, mtu=self.parameters.mtu)
         if self.parameters.bands is None:
             return shape

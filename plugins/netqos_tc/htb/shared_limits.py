@@ -1,7 +1,7 @@
 """Build the class of a namespace's shared limit, and fit the classes below it.
 
 A class within its own rate ignores its parents. So the limit is only the class's ceiling, or it would be taken from
-other levels; and the planned rates below it stay within half of it, as those below a level stay within half of its guarantee.
+other levels; and the planned rates below it stay within half of it, like those below a level.
 """
 
 from __future__ import annotations
