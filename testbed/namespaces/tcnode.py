@@ -57,11 +57,11 @@ class ShapedNode:
             rx=states.direction(None),
         )
 
-    def both(self, *pods: DesiredPod) -> DesiredState:
+    def both(self, *pods: DesiredPod, total_bps: int = TOTAL_BPS) -> DesiredState:
         """Return a desired state with guarantees of 50/30/20 percent of unequal totals in both directions."""
-        rx_bps = TOTAL_BPS * 6 // 10
-        up = states.uplink(index=self.ifindex, tx_bps=TOTAL_BPS, rx_bps=rx_bps)
-        return states.node(pods, uplinks=(up,), tx=states.direction(TOTAL_BPS), rx=states.direction(rx_bps))
+        rx_bps = total_bps * 6 // 10
+        up = states.uplink(index=self.ifindex, tx_bps=total_bps, rx_bps=rx_bps)
+        return states.node(pods, uplinks=(up,), tx=states.direction(total_bps), rx=states.direction(rx_bps))
 
     def pod(
         self,

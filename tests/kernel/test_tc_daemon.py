@@ -51,9 +51,9 @@ def tc(rig: Rig, command: str) -> str:
 
 
 def parents(rig: Rig) -> dict[str, str]:
-    """Return the uplink's classes with their parents."""
-    words = [line.split() for line in tc(rig, f"class show dev {rig.uplink}").splitlines()]
-    return {one[2]: one[4] if one[3] == "parent" else "root" for one in words}
+    """Return the uplink's HTB classes with their parents."""
+    rows = [line.split() for line in tc(rig, f"class show dev {rig.uplink}").splitlines()]
+    return {row[2]: row[4] if row[3] == "parent" else "root" for row in rows if row[1] == "htb"}
 
 
 def findings(daemon: Daemon) -> dict[str, str]:

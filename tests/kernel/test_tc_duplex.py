@@ -15,10 +15,10 @@ pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-soc
 UDP_SEGMENT = 103
 
 
-def limited(node, limit_bps):
+def limited(node, limit_bps, **total):
     address = node.rig.pod("web").address
     pod = states.pod("ns/web", Level.L1, addresses=[address], tx_bps=limit_bps, rx_bps=limit_bps, cgroup=None)
-    return node.both(pod)
+    return node.both(pod, **total)
 
 
 def send_one_gso_packet(address, segments):
@@ -39,10 +39,17 @@ async def test_a_low_limit_queues_three_frames_of_a_gso_packet_and_counts_the_re
         assert [one.drops for one in leaves if one.direction is direction] == [37]
 
 
-async def test_the_leaf_qdisc_follows_the_limit_and_is_read_back():
+async def test_the_leaf_qdisc_follows_the_limit_and_the_total_and_is_read_back():
     with shaped_node("web") as node:
-        for limit_bps, kind in ((M, "tbf"), (10 * M, "tbf"), (50 * M, "bfifo"), (27 * M, "tbf")):
-            await node.apply_state(limited(node, limit_bps))
+        for limit_mbps, total_mbps, kind in (
+            (1, 1000, "tbf"),
+            (10, 1000, "tbf"),
+            (50, 1000, "bfifo"),
+            (50, 200, "tbf"),
+            (50, 1000, "bfifo"),
+            (27, 1000, "tbf"),
+        ):
+            await node.apply_state(limited(node, limit_mbps * M, total_bps=total_mbps * M))
             assert not await node.apply_state(node.desired)
             minor = await node.minor("web")
             for device, major in (("up0", "4e51"), (handles.IFB_NAME, "4e52")):

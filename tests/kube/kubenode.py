@@ -55,7 +55,11 @@ class Node:
             r"leaf \S+ ", "", self.rig.node.run(["tc", "class", "show", "dev", self.rig.uplink]).stdout
         )
         return "\n".join(
-            sorted(line for line in text.splitlines() if not line.startswith("class htb 4e51:10 "))
+            sorted(
+                line
+                for line in text.splitlines()
+                if not line.startswith(("class htb 4e51:10 ", "class tbf "))
+            )
         )
 
 
