@@ -183,6 +183,17 @@ def test_a_service_that_fills_its_cache_gets_no_long_queue(datapath):
             assert_unless_stalled(check)
 
 
+@on_tc
+def test_headroom_ends_soon_after_the_light_traffic_for_which_it_was_taken(datapath):
+    with node(datapath, has_service=False) as daemon, downloading(daemon.rig):
+        rig, service = daemon.rig, daemon.rig.pod("service")
+        with thin_flow(rig.wire, service, service.address, HEARTBEAT) as ask:
+            ask(120)
+            wait_until(lambda: ingress(daemon)["headroom_bps"])
+        pause(8)
+        assert not any(sampled(lambda: ingress(daemon)["headroom_bps"], 2))
+
+
 @on_both
 def test_batch_work_alone_keeps_the_whole_total(datapath):
     with node(datapath, has_service=False) as daemon, downloading(daemon.rig):
