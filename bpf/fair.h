@@ -94,9 +94,12 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 
 	if (wait_alone(arrival) >= arrival->wait)
 		return false;
-	/* A pod that waits anyway, mostly for its limit, leaves half of the budget to the others. */
+	/* Pods that wait anyway, mostly for their limits, leave half of the budget to the others. They have a clock of their
+	 * own for what they exceed, or a crowd of them would keep sending on top of the level.
+	 */
 	if (arrival->min_wait > message &&
-	    (now + arrival->min_wait >= ONCE(queue->full_until) || 2 * (ONCE(queue->light) - now) > burst))
+	    (!conforms(&queue->delayed_light, now, arrival->time * ALL_LIGHT_PART, burst) ||
+	     now + arrival->min_wait >= ONCE(queue->full_until) || 2 * (ONCE(queue->light) - now) > burst))
 		return false;
 	return conforms(&queue->light, now, arrival->time * ALL_LIGHT_PART, burst);
 }

@@ -217,7 +217,8 @@ struct fair_queue {
 	__s64 late_part;           /* the fraction of the members' weight that is late */
 	__u32 waiting[SLOTS / 32]; /* a bit for each member that may have a backlog */
 	__s64 overloaded_until;    /* an overloading pod may have packets waiting */
-	__u64 padding[3];
+	__s64 delayed_light;       /* clock of the light pods that wait anyway */
+	__u64 padding[2];
 
 	struct backlog backlog; /* of a shared limit; a level's is in its point */
 	__s64 light;            /* clock of all light pods */
