@@ -23,8 +23,11 @@
 /* All light pods together use at most this part, after a burst of one message plus this time. Their packets leave
  * beside those that already have a departure time, so a longer burst would queue outside the node.
  */
-#define ALL_LIGHT_PART 2
+#define ALL_LIGHT_PART 3
 #define ALL_LIGHT_BURST (2 * MILLISECOND)
+
+/* While this many pods wait, the light ones get half of that part. Most are then the start of another burst. */
+#define CROWD 8
 
 /* The packets that skip the queue without being a light pod's use at most this part together. */
 #define EXPRESS_PART 2
@@ -87,10 +90,18 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
 	return queue;
 }
 
+/* Return the fraction by which the queue is faster than a waiting member of weight 1. */
+static __always_inline __u64 slowdown(const struct arrival *arrival, const struct fair_queue *queue)
+{
+	return max((__u64)FULL_SPEED * WHOLE / max(ONCE(queue->speed), FULL_SPEED / (2 * SLOTS)),
+		   weight_of(arrival->slot) * WHOLE);
+}
+
 /* Check whether a light pod's packet skips the other pods' packets, and charge the budget for that. */
 static __always_inline bool overtakes(const struct arrival *arrival, struct fair_queue *queue, __s64 message)
 {
-	__s64 now = arrival->now, burst = (message + ALL_LIGHT_BURST) * ALL_LIGHT_PART;
+	__s64 part = slowdown(arrival, queue) >= CROWD * WHOLE ? 2 * ALL_LIGHT_PART : ALL_LIGHT_PART;
+	__s64 now = arrival->now, burst = (message + ALL_LIGHT_BURST) * part;
 
 	if (wait_alone(arrival) >= arrival->wait)
 		return false;
@@ -98,17 +109,10 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 	 * own for what they exceed, or a crowd of them would keep sending on top of the level.
 	 */
 	if (arrival->min_wait > message &&
-	    (!conforms(&queue->delayed_light, now, arrival->time * ALL_LIGHT_PART, burst) ||
+	    (!conforms(&queue->delayed_light, now, arrival->time * part, burst) ||
 	     now + arrival->min_wait >= ONCE(queue->full_until) || 2 * (ONCE(queue->light) - now) > burst))
 		return false;
-	return conforms(&queue->light, now, arrival->time * ALL_LIGHT_PART, burst);
-}
-
-/* Return the fraction by which the queue is faster than a waiting member of weight 1. */
-static __always_inline __u64 slowdown(const struct arrival *arrival, const struct fair_queue *queue)
-{
-	return max((__u64)FULL_SPEED * WHOLE / max(ONCE(queue->speed), FULL_SPEED / (2 * SLOTS)),
-		   weight_of(arrival->slot) * WHOLE);
+	return conforms(&queue->light, now, arrival->time * part, burst);
 }
 
 /* Return the wait of a packet at its pod's share of the queue's rate, TURN_LIGHT or DROP.
@@ -130,7 +134,8 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	is_light = !packet->is_ack &&
 		   conforms(&member->light, served, arrival->time + arrival->time / (UNUSED_PART - 1ULL),
 			    message + message / (UNUSED_PART - 1ULL));
-	if (is_light && arrival->wait <= 2 * horizon && overtakes(arrival, queue, message))
+	/* What skips a longer backlog would queue outside the node, and delay every level. */
+	if (is_light && 2 * (arrival->wait + arrival->time) <= 3 * horizon && overtakes(arrival, queue, message))
 		return TURN_LIGHT;
 	own = clamp(ONCE(member->finish) - served, 0, MAX_DEBT);
 	wait = (__u64)own * slowdown(arrival, queue) >> FRACTION_SHIFT;
