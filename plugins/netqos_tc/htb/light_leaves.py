@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import pairwise
+from statistics import fmean
 from typing import Final, NamedTuple
 
 from netqos_tc.htb.hierarchy import Hierarchy
@@ -29,9 +31,11 @@ So a pod that has used its own rate on top of its share loses as much again befo
 HOLD_S: Final = 4.0
 """A class counts as full for this long after its leaves last waited, because their queues are only sampled."""
 
+WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
+"""The host's leaves, which have the share of several pods."""
+
 _IDLE_RATE: Final = 100
 _TOLERANCE: Final = 0.03
-_WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
 
 
 class LeafTraffic(NamedTuple):
@@ -75,14 +79,7 @@ def step(
     full_at_s = {minor: at_s for minor, at_s in history.full_at_s.items() if now_s - at_s < HOLD_S}
     causes = (_cause_of_wait(leaf, tree, below) for leaf, moved in traffic.items() if moved.has_waited)
     full_at_s |= {minor: now_s for minor in causes if minor is not None}
-    # A level's share is what a leaf gets by taking turns. Below a limit, own rates can be most of the traffic.
-    borrowed = {leaf: max(moved.rate - moved.own_rate, 0) for leaf, moved in traffic.items()}
-    busy_rates = {
-        minor: _busy_rate(
-            (leaf, borrowed[leaf] if minor in handles.INNER else rate) for leaf, rate in below[minor].items()
-        )
-        for minor in full_at_s
-    }
+    busy_rates = {minor: _share(minor, {leaf: traffic[leaf] for leaf in below[minor]}) for minor in full_at_s}
     light, shortfalls = {}, {}
     for leaf, rate in recent.items():
         share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
@@ -101,19 +98,29 @@ def _shortfall(moved: LeafTraffic, share: float) -> float:
 
 def _cause_of_wait(leaf: int, tree: Hierarchy, below: Mapping[int, Mapping[int, float]]) -> int | None:
     """Return the lowest class above a leaf that is full. Return None if there is none, or the leaf is at its limit."""
-    *inner, level = leaf, *tree.ancestors[leaf]
-    level_spec = tree.classes[level]
-    for minor in inner:
+    level = tree.ancestors[leaf][-1]
+    for minor, parent in pairwise((leaf, *tree.ancestors[leaf])):
         ceil = tree.classes[minor].ceil
-        if ceil < level_spec.ceil and sum(below[minor].values()) >= REACHED * ceil:
+        if ceil < tree.classes[parent].ceil and sum(below[minor].values()) >= REACHED * ceil:
             return None if minor == leaf else minor
     # Within its guarantee a level waits only for its own bursts.
-    return level if sum(below[level].values()) >= REACHED * level_spec.rate else None
+    return level if sum(below[level].values()) >= REACHED * tree.classes[level].rate else None
+
+
+def _share(minor: int, traffic: Mapping[int, LeafTraffic]) -> float:
+    """Return the share of a busy leaf below a full class. In a level, that is what it gets by taking turns.
+
+    Below a limit, own rates can be most of the traffic, so the share is the mean rate of the leaves that take turns.
+    """
+    borrowed = {leaf: max(moved.rate - moved.own_rate, 0) for leaf, moved in traffic.items()}
+    by_turns = _busy_rate(borrowed.items())
+    busy = [traffic[leaf].rate for leaf, rate in borrowed.items() if rate >= LIGHT_SHARE * by_turns]
+    return by_turns if minor in handles.INNER or not busy else fmean(busy)
 
 
 def _busy_rate(leaves: Iterable[tuple[int, float]]) -> float:
     """Return the rate of the leaf that sent the median byte, which neither many light leaves nor one outlier moves."""
-    rates = sorted((rate / HOST_WEIGHT if leaf in _WEIGHTED else rate, rate) for leaf, rate in leaves)
+    rates = sorted((rate / HOST_WEIGHT if leaf in WEIGHTED else rate, rate) for leaf, rate in leaves)
     remaining = sum(rate for _share, rate in rates) / 2
     for share, rate in rates:
         remaining -= rate

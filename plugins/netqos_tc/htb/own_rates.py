@@ -18,7 +18,7 @@ from typing import Final
 from netqos.model.levels import Level
 from netqos_tc.htb import params
 from netqos_tc.htb.hierarchy import Hierarchy
-from netqos_tc.htb.light_leaves import History
+from netqos_tc.htb.light_leaves import WEIGHTED, History
 from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
 
@@ -95,8 +95,7 @@ def _within_overshoot(tree: Hierarchy, history: History, granted: Set[int]) -> d
 
 def _can_gain(leaf: int, tree: Hierarchy) -> bool:
     """The host has its leaves for thin flows. L2 is promised no short delay, but its pods must reach their limits."""
-    is_hosts = leaf in handles.HOST_LEAVES or leaf in handles.DOWNLOADS.values()
-    return not is_hosts and (tree.ancestors[leaf][-1] != _L2 or tree.is_limited(leaf))
+    return leaf not in WEIGHTED and (tree.ancestors[leaf][-1] != _L2 or tree.is_limited(leaf))
 
 
 def _light_rate(recent: float, current: int) -> int:

@@ -36,7 +36,7 @@ class Link:
         """Return the own rates after a second of this traffic."""
         self._now_s += 1
         traffic = {
-            leaf: LeafTraffic(bps / 8, has_waited and bps > waits_from_bps, self._own_rate(leaf))
+            leaf: LeafTraffic(bps / 8, has_waited and bps > waits_from_bps, self.own_rate(leaf))
             for leaf, bps in enumerate(rates_bps, FIRST)
             if bps
         }
@@ -44,7 +44,7 @@ class Link:
         self.granted = own_rates.grant(self.tree, self._history, self.granted)
         return {leaf - FIRST: 8 * spec.rate for leaf, spec in self.granted.items()}
 
-    def _own_rate(self, leaf):
+    def own_rate(self, leaf):
         return self.granted[leaf].rate - self.tree.classes[leaf].rate if leaf in self.granted else 0
 
     def burst_bytes(self, pod):
@@ -82,8 +82,9 @@ def test_no_rate_is_written_where_it_helps_no_pod(members, rates_bps, has_waited
     assert Link(members).second(rates_bps, has_waited=has_waited) == {}
 
 
-def test_a_service_under_a_full_shared_limit_gets_a_rate():
-    assert Link([replace(PLAIN, shared=SHARED)] * 3).second([M, 9.5 * M, 9.5 * M]).keys() == {0}
+@pytest.mark.parametrize("jobs", [1, 2])
+def test_a_service_under_a_full_shared_limit_gets_a_rate(jobs):
+    assert Link([replace(PLAIN, shared=SHARED)] * 3).second([M, *[19 * M / jobs] * jobs]).keys() == {0}
 
 
 def test_a_steady_service_keeps_one_rate_until_the_level_has_room():
@@ -114,6 +115,18 @@ def test_a_limited_pod_that_joins_a_single_job_ends_with_an_equal_share():
     link = Link([replace(PLAIN, limit_bps=150 * M), PLAIN])
     own_bps = link.second([20 * M, 180 * M])[0]
     assert link.second([100 * M + own_bps / 2, 100 * M - own_bps / 2]).get(0, 0) < M
+
+
+def test_the_faster_of_two_jobs_under_a_shared_limit_loses_its_own_rate():
+    """The slower job's queue happens to be empty at each reading, so it gets no rate that would make up for it."""
+    link = Link([replace(PLAIN, shared=SHARED)] * 2)
+    link.second([3 * M, 17 * M])
+    leads_bps = []
+    for _ in range(4):
+        leads_bps.append(8 * (link.own_rate(FIRST) - link.own_rate(FIRST + 1)))
+        link.second([10 * M + leads_bps[-1] / 2, 10 * M - leads_bps[-1] / 2], waits_from_bps=10 * M)
+    assert leads_bps[0] > 4 * M
+    assert leads_bps[1:] == pytest.approx([bps / 2 for bps in leads_bps[:-1]], rel=0.01)
 
 
 def test_a_light_pod_with_a_limit_that_has_waited_leaves_a_service_its_burst():
