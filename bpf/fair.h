@@ -87,6 +87,9 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
 		member->finish = member->light = 0;
 		member->queue_id = arrival->queue_id;
 	}
+	/* A pod that had a long queue when a crowd arrived would pay for it with seconds of drops, and TCP would back off. */
+	if (arrival->now - max(ONCE(member->alone), ONCE(member->leaves)) > arrival->horizon)
+		ONCE(member->finish) = 0;
 	return queue;
 }
 
@@ -103,7 +106,8 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 	__s64 part = slowdown(arrival, queue) >= CROWD * WHOLE ? 2 * ALL_LIGHT_PART : ALL_LIGHT_PART;
 	__s64 now = arrival->now, burst = (message + ALL_LIGHT_BURST) * part;
 
-	if (wait_alone(arrival) >= arrival->wait)
+	/* Skipping gains nothing if the backlog is the pod's own, or ends before the pod's earlier packets leave. */
+	if (wait_alone(arrival) >= arrival->wait || ONCE(arrival->member->leaves) > now + arrival->wait)
 		return false;
 	/* Pods that wait anyway, mostly for their limits, leave half of the budget to the others. They have a clock of their
 	 * own for what they exceed, or a crowd of them would keep sending on top of the level.
@@ -144,7 +148,10 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	room = (horizon << (arrival->now < ONCE(queue->overloaded_until))) - arrival->wait;
 	if (own > room || wait + own > horizon << packet->is_overloading)
 		return DROP;
-	return is_light || packet->is_ack ? 0 : max(ONCE(queue->updated) + wait - arrival->now, 1);
+	if (is_light || packet->is_ack)
+		return 0;
+	ONCE(queue->last_turn) = max(ONCE(queue->last_turn), ONCE(queue->updated) + wait + arrival->time);
+	return max(ONCE(queue->updated) + wait - arrival->now, 1);
 }
 
 /* Add a packet to its pod's backlog. */
@@ -165,21 +172,23 @@ static __always_inline void add_to_member(const struct arrival *arrival)
 /* Charge a packet, and return its wait. `turn` is a result of find_turn() or another TURN_ value. */
 static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn, bool is_policed)
 {
-	__s64 now = arrival->now, alone = wait_alone(arrival), wait = 0;
+	__s64 now = arrival->now, alone = wait_alone(arrival), wait = 0, grace = (__u64)arrival->horizon / LATE_PART;
+	/* A pod's packets can outlast the backlog. Without the calendar, its next ones would all leave with the last. */
+	bool is_behind = !arrival->wait && arrival->min_wait && ONCE(arrival->member->leaves) + grace > now;
 
-	ONCE(arrival->member->alone) = now + alone + arrival->time;
-	if (!arrival->wait) {
+	if (!arrival->wait)
 		ONCE(arrival->backlog->began) = now;
-	} else {
+	if (arrival->wait || is_behind) {
 		/* A packet that skips the queue takes the first free time too, which lets the link catch up. */
 		if (!is_policed)
 			wait = reserve(arrival->queue_id, now, turn < 0 ? now : now + max(turn, arrival->min_wait),
 				       arrival->time, arrival->horizon) - now;
 		if (turn != TURN_FREE)
 			add_to_member(arrival);
-		if (turn > 0)
-			ONCE(arrival->member->leaves) = now + wait - (__u64)arrival->horizon / LATE_PART;
+		if (turn > 0 || is_behind)
+			ONCE(arrival->member->leaves) = now + wait - grace;
 	}
+	ONCE(arrival->member->alone) = now + alone + arrival->time;
 	book(&arrival->backlog->clock, now, arrival->time);
 	__sync_fetch_and_add(&arrival->backlog->booked, arrival->time);
 	return turn == TURN_LIGHT ? alone : turn < 0 ? 0 : wait;

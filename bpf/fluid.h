@@ -42,6 +42,14 @@ static __always_inline struct backlog *backlog_of(__u32 queue_id, struct fair_qu
 	return point ? &point->levels[level_index(queue_id % LEVEL_QUEUES_PER_POINT)].backlog : NULL;
 }
 
+/* Check for packets that have yet to leave. They can outlast the backlog, if the pods that slowed them have finished. */
+static __always_inline bool has_late_packets(__u32 queue_id, __s64 now)
+{
+	const struct fair_queue *queue = element(&nq_fair_queues, queue_id);
+
+	return queue && ONCE(queue->last_turn) > now;
+}
+
 /* A slot is a member of one level at each point, and of one shared limit in each direction. */
 static __always_inline struct member *member_of(__u32 queue_id, __u32 slot)
 {

@@ -2,7 +2,7 @@
 /* Lending between the levels: measure what each level uses, and set the rate of each from what the others leave. */
 #pragma once
 
-#include "clock.h"
+#include "fluid.h"
 
 #define AVERAGING_TIME (10 * MILLISECOND)
 
@@ -65,7 +65,8 @@ static __always_inline __s64 begin_epoch(struct point *point, __s64 now)
 }
 
 /* A level yields to all that the levels above it use, and to the guaranteed use of those below. */
-static __always_inline bool set_rates(struct point *point, const struct policy *policy, __s64 headroom, __s64 now)
+static __always_inline bool set_rates(struct point *point, __u32 point_index, const struct policy *policy, __s64 headroom,
+				      __s64 now)
 {
 	__s64 elapsed = begin_epoch(point, now);
 	__s64 *use = point->use;
@@ -77,8 +78,11 @@ static __always_inline bool set_rates(struct point *point, const struct policy *
 	weight = fraction(elapsed, AVERAGING_TIME);
 	point->host_use = average(point->host_use, host_rate(point, elapsed), weight);
 #pragma unroll
-	for (int i = 0; i < LEVELS; i++)
-		use[i] = average(use[i], level_rate(point, i, policy->horizon, now, elapsed), weight);
+	for (int i = 0; i < LEVELS; i++) {
+		__u64 rate = level_rate(point, i, policy->horizon, now, elapsed);
+
+		use[i] = average(use[i], has_late_packets(level_queue(point_index, i), now) ? point->rate[i] : rate, weight);
+	}
 
 	total = policy->total - point->host_use - headroom;
 	kept1 = min(use[1], policy->guarantee[1]);
@@ -103,5 +107,5 @@ VERIFIED_ONCE int lend(__u32 point_index, __s64 now)
 
 	if (!headroom || !policy || !point || now < ONCE(point->due))
 		return false;
-	return set_rates(point, policy, now < headroom->expires ? headroom->rate : 0, now);
+	return set_rates(point, point_index, policy, now < headroom->expires ? headroom->rate : 0, now);
 }

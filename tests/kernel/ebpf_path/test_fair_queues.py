@@ -136,6 +136,31 @@ def test_pods_that_turn_greedy_at_once_put_only_a_few_messages_on_top_of_their_l
     assert bps(batch) == pytest.approx(0.3 * TOTAL_BPS, rel=0.02)
 
 
+@pytest.mark.parametrize("packets", [2, 3, 4])
+def test_the_line_stays_empty_when_a_crowd_ends(path, packets):
+    """The greedy pod's packets were given late departures in the crowd, and still wait after the level's backlog."""
+    path.set_slot(SERVICE, slot(Level.L2))
+    node = simulate(path, total_bps=98 * M)
+    node.window(SERVICE, 5)
+    node.window(PODS[0], packets)
+    heartbeat = node.messages(PODS[1], [666], 0.005)
+    for number in PODS[2:52]:
+        node.window(number, 3, 7570, start_s=1, end_s=START_S)
+    node.run(START_S + 0.7)
+    assert heartbeat.delay_ms(90, START_S) < 5
+
+
+def test_a_pod_that_had_a_long_queue_is_not_shut_out_by_a_crowd(path):
+    """Its first retransmission comes after 200 ms. At its new share, the queue would take a second to pay for."""
+    node = simulate(path, total_bps=98 * M)
+    node.window(PODS[0], 12, end_s=1)
+    retransmissions = node.messages(PODS[0], [3 * FRAME], 0.1, start_s=1.3)
+    for number in PODS[1:21]:
+        node.window(number, 3, 7570, start_s=1)
+    node.run(2)
+    assert (len(retransmissions.sent), retransmissions.drops) == (7, 0)
+
+
 @pytest.mark.parametrize("held_by", ["level", "limit", "shared limit"])
 def test_a_thin_flow_passes_the_bulk_flows_of_its_pod_which_keep_their_order(path, held_by):
     rate_bps = TOTAL_BPS if held_by == "level" else 50 * M
