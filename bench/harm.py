@@ -1,4 +1,4 @@
-"""harm: a node's ordinary traffic without netqos, and with each kernel backend at the recommended settings."""
+"""harm: a node's ordinary traffic without netqos, and with each kernel backend and `node.hostIngress`."""
 
 import contextlib
 import math
@@ -22,17 +22,18 @@ from testbed.namespaces.ordinarynode import (
     OVERLAY_NODE_PORT,
     add_node_ports,
     add_private_nic,
+    contained,
     private_address,
-    recommended,
 )
-from testbed.namespaces.thinflows import DNS, HEARTBEAT, STORAGE_READ, thin_flow
+from testbed.namespaces.thinflows import DNS, HEARTBEAT, LARGE_LIST, STORAGE_READ, thin_flow
 from testbed.podnetworks.catalog import POD_NETWORKS
 
 TOTAL_BPS, PRIVATE_BPS = 50_000_000, 80_000_000
 LINE_BPS = round(TOTAL_BPS / 0.98)
 WITHOUT = "without netqos"
-LOSS, DELAY, RATE = "% lost", "ms, p95", "% of the capacity"
+LOSS, DELAY, MEDIAN, RATE = "% lost", "ms, p95", "ms, p50", "% of the capacity"
 BULK_PODS = tuple(f"bulk{index}" for index in range(10))
+_NFS_PORT, _REGISTRY_PORT, _API_PORTS = 2049, 5000, (443, 6443)
 _SETTLE_S, _MEASURE_S = 0.7, 1.0
 _FULL_QUEUE_S, _REQUESTS_S = 2.0, 8.0
 """Behind a full queue, a TCP flow completes ten requests a second. With only twenty, the p95 would be the slowest."""
@@ -41,8 +42,12 @@ _FULL_QUEUE_S, _REQUESTS_S = 2.0, 8.0
 def harm(options):
     """Measure every case, print the table for the manual, and return the figures."""
     results = defaultdict(lambda: defaultdict(list))
-    backends = (WITHOUT, "tc", *(["ebpf"] if find("bpf").is_present else []))
-    for case in options.chosen(["node", *POD_NETWORKS]):
+    kinds = ("tc", "ebpf") if find("bpf").is_present else ("tc",)
+    variants = [f"{backend} {setting}" for backend in kinds for setting in ("off", "auto", "l1")]
+    names = options.chosen(f"{case}, {variant}" for case in ("node", *POD_NETWORKS) for variant in variants)
+    cases, chosen = zip(*(name.split(", ") for name in names), strict=True)
+    backends = (WITHOUT, *dict.fromkeys(chosen))
+    for case in dict.fromkeys(cases):
         needs = POD_NETWORKS[case].features if case in POD_NETWORKS else ("vxlan",)
         if missing := [feature for feature in needs if not find(feature).is_present]:
             say(f"harm: {case} is left out, because this machine lacks {', '.join(missing)}")
@@ -57,7 +62,10 @@ def harm(options):
 
 @contextlib.contextmanager
 def _enforced(rig, backend):
-    """Give the uplink a line rate in both directions, and run netqosd unless this is the baseline."""
+    """Give the uplink a line rate in both directions, and run netqosd unless this is the baseline.
+
+    `backend` ends with the value of `node.hostIngress`, as in `tc auto`.
+    """
     limit_line(rig.wire, "wire0", LINE_BPS)
     batch(rig.wire, ["link add line up type ifb"])
     limit_line(rig.wire, "line", LINE_BPS)
@@ -66,7 +74,10 @@ def _enforced(rig, backend):
     workloads = [workload(rig, name, Level.L1) for name in rig.pods]
     with contextlib.ExitStack() as stack:
         if backend != WITHOUT:
-            stack.enter_context(recommended(rig, backend, workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS))
+            name, setting = backend.split()
+            stack.enter_context(
+                contained(rig, name, workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS, host_ingress=setting)
+            )
         yield stack
 
 
@@ -76,16 +87,17 @@ def _node(backend):
         add_node_ports(rig)
         limit_line(rig.wire, "wire1", PRIVATE_BPS)
         with _enforced(rig, backend) as stack:
-            downloads = [
-                _bulk(rig, place, is_download=True) for place in (rig.node, *map(rig.pod, BULK_PODS))
-            ]
+            pull = _bulk(rig, rig.node, is_download=True, port=_REGISTRY_PORT)
+            downloads = [pull, *(_bulk(rig, rig.pod(name), is_download=True) for name in BULK_PODS)]
             yield from _lone_flows(rig, downloads)
-            asked = {"DNS": DNS, "heartbeat": HEARTBEAT, "storage read": STORAGE_READ}
+            yield from _large_lists(rig, downloads)
+            asked = {"DNS": (DNS, 0), "heartbeat": (HEARTBEAT, 0), "storage read": (STORAGE_READ, _NFS_PORT)}
             thin = {
-                name: thin_flow(rig.node, rig.wire, rig.wire.address, kind) for name, kind in asked.items()
+                name: thin_flow(rig.node, rig.wire, rig.wire.address, kind, port=port)
+                for name, (kind, port) in asked.items()
             }
             thin["NodePort request"] = thin_flow(
-                rig.wire, rig.remote, rig.node.address, HEARTBEAT, node_port=OVERLAY_NODE_PORT
+                rig.wire, rig.remote, rig.node.address, HEARTBEAT, port=OVERLAY_NODE_PORT
             )
             thin = {name: stack.enter_context(flow) for name, flow in thin.items()}
             loads = {
@@ -98,6 +110,18 @@ def _node(backend):
                 _rate_bps, results = _measure(bulk, thin, settle_s=_FULL_QUEUE_S, measure_s=_REQUESTS_S)
                 for name, delays in results.items():
                     yield from _thin_rows(f"{name}; {load}", delays, can_lose=name == "DNS")
+
+
+def _large_lists(rig, downloads):
+    """Time a kubelet's list of 1 MB. Managed clusters have their API server on port 443, like a registry."""
+    loads = {"idle link": [], "ten pods download": downloads[1:], "ten pods and the host download": downloads}
+    for port in _API_PORTS:
+        with thin_flow(rig.node, rig.wire, rig.wire.address, LARGE_LIST, port=port) as ask:
+            for load, bulk in loads.items():
+                _rate_bps, results = _measure(
+                    bulk, {"list": ask}, settle_s=_FULL_QUEUE_S, measure_s=_REQUESTS_S if bulk else 2
+                )
+                yield f"list from port {port}; {load}", MEDIAN, 1000 * results["list"].percentile_s(50)
 
 
 def _lone_flows(rig, downloads):
@@ -173,7 +197,9 @@ def _table(results, backends):
     rows = defaultdict(list)
     for (what, unit), runs in results.items():
         rows[what].append([unit, *(_cell(unit, runs, backend) for backend in backends)])
-    titles = [name if name != "ebpf" or find("fq").is_present else "ebpf, police" for name in backends]
+    titles = [
+        name if find("fq").is_present else name.replace("ebpf", "ebpf without fq,") for name in backends
+    ]
     lines = [["traffic", "unit", *titles], ["---"] * (2 + len(backends))]
     lines += [[what, *map(" / ".join, zip(*parts, strict=True))] for what, parts in rows.items()]
     return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)

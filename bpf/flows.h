@@ -28,8 +28,26 @@ static __always_inline bool is_shaped_by_flow(__u32 number)
 	return slot && slot->by_flow;
 }
 
+/* netqos.model.host_ingress has the same ports. */
+static __always_inline bool is_pull(const struct headers *headers, __be16 remote_port)
+{
+	return headers->protocol == IPPROTO_TCP &&
+	       (remote_port == bpf_htons(80) || remote_port == bpf_htons(443) || remote_port == bpf_htons(5000));
+}
+
+static __always_inline bool has_connections(const struct uplink *uplink)
+{
+	return uplink->has_flows || uplink->has_pulls;
+}
+
+/* Check whether a packet's connection can be in the table. */
+static __always_inline bool is_tracked(const struct uplink *uplink, const struct headers *headers, __be16 remote_port)
+{
+	return uplink->has_flows ? has_ports(headers) : is_pull(headers, remote_port);
+}
+
 /* Record the slot of an outgoing packet's connection, and return whether the connection is a download. */
-static __noinline bool learn(const struct headers *headers, __u32 slot)
+static __noinline bool learn(const struct uplink *uplink, const struct headers *headers, __u32 slot)
 {
 	struct flow_key key = { headers->source, headers->destination, headers->source_port, headers->destination_port,
 				headers->protocol };
@@ -37,7 +55,8 @@ static __noinline bool learn(const struct headers *headers, __u32 slot)
 	__s64 now;
 
 	/* Only TCP can be a download: the host's UDP includes the tunnels that carry pods' traffic. */
-	if (slot == SLOT_HOST && headers->protocol == IPPROTO_TCP)
+	if (slot == SLOT_HOST &&
+	    (uplink->has_pulls ? is_pull(headers, headers->destination_port) : headers->protocol == IPPROTO_TCP))
 		slot = SLOT_DOWNLOADS;
 	if (!is_shaped_by_flow(slot)) {
 		if (flow)
@@ -66,13 +85,14 @@ static __noinline bool learn(const struct headers *headers, __u32 slot)
  * A bare ACK must be held for its connection's ingress. So inside an overlay its headers replace `headers`, and that of
  * a download gets SLOT_DOWNLOADS, which stands for SLOT_HOST on egress.
  */
-static __always_inline __u32 learn_flow(struct __sk_buff *skb, struct headers *headers, __u32 slot)
+static __always_inline __u32 learn_flow(struct __sk_buff *skb, const struct uplink *uplink, struct headers *headers,
+					__u32 slot)
 {
-	bool is_download = has_ports(headers) && learn(headers, slot);
+	bool is_download = is_tracked(uplink, headers, headers->destination_port) && learn(uplink, headers, slot);
 	struct headers inner = *headers;
 
-	if (parse_inner(skb, &inner) && has_ports(&inner)) {
-		is_download = learn(&inner, slot);
+	if (parse_inner(skb, &inner) && is_tracked(uplink, &inner, inner.destination_port)) {
+		is_download = learn(uplink, &inner, slot);
 		if (inner.is_ack)
 			*headers = inner;
 	}
@@ -108,11 +128,12 @@ static __noinline __u32 recall(const struct headers *headers, __u32 bytes)
 }
 
 /* Like recall(), but also inside an overlay, whose inner headers then replace `headers`. */
-static __always_inline __u32 slot_by_flow(struct __sk_buff *skb, struct headers *headers, __u32 bytes)
+static __always_inline __u32 slot_by_flow(struct __sk_buff *skb, const struct uplink *uplink, struct headers *headers,
+					  __u32 bytes)
 {
-	__u32 slot = has_ports(headers) ? recall(headers, bytes) : SLOT_NONE;
+	__u32 slot = is_tracked(uplink, headers, headers->source_port) ? recall(headers, bytes) : SLOT_NONE;
 
-	if (!slot && parse_inner(skb, headers) && has_ports(headers))
+	if (!slot && parse_inner(skb, headers) && is_tracked(uplink, headers, headers->source_port))
 		slot = recall(headers, bytes);
 	return slot;
 }

@@ -119,12 +119,13 @@ enum tunnel {
 	TUNNEL_OTHER_NIC, /* is above no uplink, and has no programs: only the limits apply to what pods receive from it */
 };
 
-/* The two flags save the lookups on a node that has no use for them. Older programs ignore these bits. */
+/* The flags save the lookups on a node that has no use for them. Older programs ignore these bits. */
 struct uplink {
 	__u8 tx_domain;
 	__u8 rx_domain : 3;
 	__u8 has_flows : 1;
 	__u8 has_siblings : 1;
+	__u8 has_pulls : 1; /* only connections to the ports of image pulls can be downloads */
 	__u8 header_bytes; /* of the link layer */
 	__u8 tunnel;       /* enum tunnel */
 };
@@ -218,7 +219,8 @@ struct fair_queue {
 	__u32 waiting[SLOTS / 32]; /* a bit for each member that may have a backlog */
 	__s64 overloaded_until;    /* an overloading pod may have packets waiting */
 	__s64 delayed_light;       /* clock of the light pods that wait anyway */
-	__u64 padding[2];
+	__s64 last_turn;           /* the latest departure that a pod's own backlog has caused */
+	__u64 padding;
 
 	struct backlog backlog; /* of a shared limit; a level's is in its point */
 	__s64 light;            /* clock of all light pods */

@@ -53,7 +53,7 @@ static __always_inline __u32 noted_rule(const struct __sk_buff *skb, const struc
 	return slot | (headers->is_ack ? TAG_ACK : 0);
 }
 
-/* Charge TCP that leaves the node again, as for a NodePort, to L1's ingress. This is on with the host's downloads. */
+/* Charge TCP that leaves the node again, as for a NodePort, to L1's ingress. This is on with all of the host's downloads. */
 static __always_inline int shape_forwarded(struct __sk_buff *skb)
 {
 	struct packet packet = { .slot = SLOT_UNKNOWN, .must_wait = true };
@@ -64,7 +64,7 @@ static __always_inline int shape_forwarded(struct __sk_buff *skb)
 	if (!is_from_wire(tag) || !is_shaped_by_flow(SLOT_DOWNLOADS))
 		return PASS;
 	uplink = element(&nq_uplinks, skb->ifindex);
-	if (!uplink)
+	if (!uplink || uplink->has_pulls)
 		return PASS;
 	parse(skb, uplink->header_bytes, &headers);
 	parse_inner(skb, &headers);
@@ -113,8 +113,8 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 			return PASS;
 		if (!tag || is_charged) {
 			slot = slot_of_untagged(skb, uplink, &headers);
-			if (uplink->has_flows && !ONCE(skb->ingress_ifindex))
-				slot = learn_flow(skb, &headers, slot);
+			if (has_connections(uplink) && !ONCE(skb->ingress_ifindex))
+				slot = learn_flow(skb, uplink, &headers, slot);
 			tag = noted_rule(skb, &headers, slot) ?: egress_tag(skb, &headers, slot);
 		}
 		if (tunnel == TUNNEL_OVERLAY) {
@@ -202,7 +202,7 @@ static __always_inline int from_wire(struct __sk_buff *skb)
 		return PASS;
 	}
 	/* On an overlay's device, the uplink has already read the inner headers. */
-	if (!(uplink->has_flows || uplink->has_siblings) || uplink->tunnel == TUNNEL_OVERLAY) {
+	if (!(has_connections(uplink) || uplink->has_siblings) || uplink->tunnel == TUNNEL_OVERLAY) {
 		count_arrival(skb, uplink);
 		return PASS;
 	}
@@ -214,7 +214,7 @@ static __always_inline int from_wire(struct __sk_buff *skb)
 	}
 	bytes = count_arrival(skb, uplink);
 	if (!slot) {
-		slot = uplink->has_flows ? slot_by_flow(skb, &headers, bytes) : SLOT_NONE;
+		slot = has_connections(uplink) ? slot_by_flow(skb, uplink, &headers, bytes) : SLOT_NONE;
 		if (!slot)
 			return PASS;
 		bytes = flow_bytes(skb, &headers, bytes);

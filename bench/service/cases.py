@@ -9,7 +9,7 @@ from itertools import product
 
 from bench.figures import Figure, Target, at_least, at_most
 from bench.options import Options, congestions, say
-from bench.service import latency, same_level, settings
+from bench.service import latency, pulls, same_level, settings
 from bench.service.latency import Quantity
 from bench.service.shapers import BACKENDS, CAKE, STATIC, UNSHAPED, missing
 from bench.shapers import M
@@ -57,6 +57,8 @@ def _cases() -> Iterator[Case]:
             yield Case(str(load), shaper, partial(latency.beside, load), targets)
         for shared, shaper in product(same_level.loads(line_bps, congestion), (UNSHAPED, CAKE, *BACKENDS)):
             yield Case(str(shared), shaper, partial(same_level.beside, shared), shared.targets(shaper))
+        for pull, shaper in product(pulls.loads(line_bps, congestion), (UNSHAPED, *BACKENDS)):
+            yield Case(str(pull), shaper, partial(pulls.beside, pull), pulls.TARGETS)
     for shaper in (UNSHAPED, STATIC, *BACKENDS):
         yield Case("beside small packets", shaper, settings.beside_small_packets)
         yield Case("1 MB at a limit of 10M", shaper, settings.large_response)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -114,7 +115,7 @@ def node(line_bps: int, shaper: str, levels: Mapping[str, Level], *, crowd_pods:
 
 
 def time_beside(rig: Rig, job: Job, pods: Sequence[str], *, empty_s: float = 1) -> Timings:
-    """Time the requests on the empty line, and again from 3 s after these pods start the job."""
+    """Time the requests on the empty line, and again from 3 s after these pods start the job. Without pods, the host does."""
     loaded_s = time.monotonic() + empty_s
     start_s = loaded_s + _SETTLE_S
     end_s = start_s + _MEASURED_S
@@ -123,11 +124,11 @@ def time_beside(rig: Rig, job: Job, pods: Sequence[str], *, empty_s: float = 1) 
         for name, (request, pause_s) in REQUESTS.items()
     }
     time.sleep(empty_s)
-    with batch_job(job, [rig.pod(name) for name in pods], rig.wire):
+    with batch_job(job, [rig.pod(name) for name in pods] or [rig.node], rig.wire):
         time.sleep(_SETTLE_S)
-        before, before_s = _delivered_bits(rig, job), time.monotonic()
+        before, before_s = _delivered_bits(rig, job, is_hosts=not pods), time.monotonic()
         delays = {name: client.result() for name, client in clients.items()}
-        rate_bps = (_delivered_bits(rig, job) - before) / (time.monotonic() - before_s)
+        rate_bps = (_delivered_bits(rig, job, is_hosts=not pods) - before) / (time.monotonic() - before_s)
     return Timings(
         empty={name: timed.between(loaded_s - _MAX_EMPTY_S, loaded_s) for name, timed in delays.items()},
         loaded={name: timed.between(start_s, end_s) for name, timed in delays.items()},
@@ -135,8 +136,15 @@ def time_beside(rig: Rig, job: Job, pods: Sequence[str], *, empty_s: float = 1) 
     )
 
 
-def _delivered_bits(rig: Rig, job: Job) -> float:
+def _delivered_bits(rig: Rig, job: Job, *, is_hosts: bool) -> float:
     """Count what has reached the job's far side, in full frames. A veth counts a GSO packet's headers once."""
+    if is_hosts:
+        sockets = rig.node.run(["ss", "--tcp", "--info", "dport", str(job.port)]).stdout
+        return (
+            8
+            * sum(map(int, re.findall(r"bytes_received:(\d+)", sockets)))
+            * (1 + _HEADER_BYTES / _SEGMENT_BYTES)
+        )
     namespace, side = (rig.wire, "rx") if job.is_upload else (rig.node, "tx")
     links = json.loads(namespace.run(["ip", "-json", "-statistics", "link", "show", "type", "veth"]).stdout)
     counters = [link["stats64"][side] for link in links if link["ifname"] != rig.uplink]

@@ -9,8 +9,8 @@
 # own in node.uplinks. If the device reports no link speed, add an upper bound: auto 10G.
 #node:
 #  bandwidth: auto
-#  # Recommended: shape the host's downloads, such as image pulls, in L1. Without components/host-cgroups this also
-#  # shapes large reads of the kubelet and of network storage.
+#  # By default only downloads from the ports 80, 443 and 5000 are shaped, such as image pulls. l1 shapes all of the
+#  # host's downloads, including reads from network storage.
 #  hostIngress: l1
 
 kubernetes:

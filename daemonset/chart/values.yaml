@@ -14,9 +14,8 @@ config: {}
 #  policy:
 #    enable: true
 #  node:
-#    # Recommended: give the host's downloads, such as image pulls, a class in L1 (or l2; the default is off). The
-#    # default DaemonSet cannot see the host's cgroups, so this also shapes large reads of the kubelet and of network
-#    # storage. Connections under 32 kB/s are never shaped.
+#    # By default (auto) only the host's downloads from the ports 80, 443 and 5000 are shaped, such as image pulls. l1 or
+#    # l2 shapes all of them, including reads from network storage, and off none.
 #    hostIngress: l1
 #  kubernetes:
 #    publishStatus: true   # grants patch on nodes; from Kubernetes 1.30, only of one annotation on its own

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -53,6 +54,7 @@ def probe(name: str, root: Path, state: StateStore) -> Capabilities:
         sees_redirects=True,
         only_observes=True,
         host_ingress=True,
+        pulls_up_to_bps=math.inf,
         packet_rates=True,
         bursts=True,
         shared_limits=True,

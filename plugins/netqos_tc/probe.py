@@ -33,6 +33,9 @@ from netqos_tc.model.edits import Edit
 from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec
 from netqos_tc.plan.desired import KernelFeatures
 
+MAX_PULLS_BPS: Final = 10 * 10**9
+"""Above this total, a job on the host network that reads over HTTPS would be slowed by the IFB's one lock."""
+
 _CLONE_NEWNET: Final = 0x40000000  # include/uapi/linux/sched.h
 _LOOPBACK: Final = 1
 _UNKNOWN_KIND: Final = errno.ENOENT
@@ -299,6 +302,7 @@ async def probe(
     )
     cgroup_support = cgroup_support or CgroupMatchSupport(cgroups=False)
     edge_refusal = probe_nft.edge_refusal(nft) if is_available else ""
+    has_edge = is_available and results.ingress and not edge_refusal
     capabilities = Capabilities(
         available=is_available,
         enforces=_directions(results) if is_available else frozenset(),
@@ -311,7 +315,8 @@ async def probe(
         shared_limits=is_available,
         findings=findings,
         degraded="" if has_fib else "the kernel lacks the nftables fib expression",
-        host_ingress=is_available and results.ingress and not edge_refusal,
+        host_ingress=has_edge,
+        pulls_up_to_bps=MAX_PULLS_BPS if has_edge else 0,
     )
     return capabilities, KernelFeatures(
         u32=results.u32 is not Support.NO,

@@ -23,12 +23,16 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 class Job(NamedTuple):
-    """`flows` connections at a time. With `object_bytes`, each ends after that many, and another takes its place."""
+    """`flows` connections at a time. With `object_bytes`, each ends after that many, and another takes its place.
+
+    `port` is the sender's, which needs a single sender.
+    """
 
     flows: int
     congestion: str = "cubic"
     object_bytes: int | None = None
     is_upload: bool = False
+    port: int = 0
 
 
 @contextlib.contextmanager
@@ -77,7 +81,7 @@ class _Transfers:
 
     def _listen(self, sender, job):
         with sender.entered():
-            listener = socket.create_server((sender.address, 0), backlog=1024)
+            listener = socket.create_server((sender.address, job.port), backlog=1024)
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, job.congestion.encode())
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 4 * _CHUNK_BYTES)
 

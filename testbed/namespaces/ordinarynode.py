@@ -25,13 +25,13 @@ class ContainedDaemon(Daemon):
 
 
 @contextlib.contextmanager
-def recommended(rig, datapath, workloads, *, tx_bps, rx_bps):
-    """Run netqosd with the recommended settings: the default policy, and `hostIngress: l1`.
+def contained(rig, datapath, workloads, *, tx_bps, rx_bps, host_ingress=None):
+    """Run netqosd as in the default DaemonSet, with the default policy.
 
     `datapath` is a backend, or `ebpf-police`.
     """
     backend, _, mode = datapath.partition("-")
-    node = {"bandwidth": {"tx": tx_bps, "rx": rx_bps}, "hostIngress": "l1"}
+    node = {"bandwidth": {"tx": tx_bps, "rx": rx_bps}, "hostIngress": host_ingress}
     with backend_sections(backend) as sections, contextlib.ExitStack() as stack:
         if mode:
             sections["backendOptions"][backend] |= {"egress": mode, "ingress": mode}

@@ -24,10 +24,11 @@ class Exchange(NamedTuple):
 DNS = Exchange(socket.SOCK_DGRAM, 60, 200, 0.01)
 HEARTBEAT = Exchange(socket.SOCK_STREAM, 600, 600, 0.04)
 STORAGE_READ = Exchange(socket.SOCK_STREAM, 100, 16_000, 0.02)
+LARGE_LIST = Exchange(socket.SOCK_STREAM, 600, 1_000_000, 0.2)
 
 
 @contextlib.contextmanager
-def thin_flow(client, server, address, exchange, *, node_port=0):
+def thin_flow(client, server, address, exchange, *, port=0):
     """Connect to `address` in `server`. Yield a function that sends requests for some seconds, in a `Call`."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with contextlib.ExitStack() as stack:
@@ -35,7 +36,7 @@ def thin_flow(client, server, address, exchange, *, node_port=0):
             far = stack.enter_context(socket.socket(family, exchange.kind))
         with client.entered():
             near = stack.enter_context(socket.socket(family, exchange.kind))
-        far.bind(("" if node_port else address, node_port))
+        far.bind(("" if port else address, port))
         is_stream = exchange.kind == socket.SOCK_STREAM
         if is_stream:
             far.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -5,12 +5,15 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.meter import Meter, Source
+from netqos.rig.node import Rig
 from netqos.rig.session import Session
 from netqos.rig.traffic import Traffic
 from testbed.rates import assert_rates, at_least
-from tests.compat.release import RELEASES, each_of
+from testbed.waiting import wait_until
+from tests.compat.release import RELEASES, Release, each_of
 from tests.losses import assert_no_loss
-from tests.system.edgenode import M, datapaths, edge_node, tcp_limit
+from tests.system.edgenode import NEEDS, M, datapaths, edge_node, tcp_limit
+from tests.system.pulls import pulling, wait_for_data, wait_until_shaped
 
 pytestmark = [
     pytest.mark.kernel("veth", "tbf", "nft", "cgroup", "tool:iperf3"),
@@ -53,3 +56,19 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(released, data
                 assert_rates(meter, expected, within_s=10, settle_s=0, windows=1, window_s=1)
             for flow in flows.values():
                 flow.check()
+
+
+@pytest.mark.parametrize(
+    "backend", [pytest.param("tc", marks=NEEDS["tc"]), pytest.param("ebpf", marks=NEEDS["ebpf-police"])]
+)
+def test_a_pull_continues_unshaped_after_a_rollback_to_0_4_0(backend, tmp_path):
+    with Rig(["web"]) as rig, pulling(rig, backends=[backend]) as (daemon, flows):
+        assert daemon.stop() == 0
+        daemon.start(env=Release("5c80f287").unpack(tmp_path))
+        wait_until(lambda: daemon.runs(backend))
+        wait_for_data(flows)
+        assert daemon.status()["host_downloads"]["level"] is None
+        assert "netqos_edge" not in rig.node.run(["nft", "list", "tables"]).stdout
+        assert daemon.stop() == 0
+        daemon.start()
+        wait_until_shaped(daemon)

@@ -15,6 +15,7 @@ from testbed.rates import assert_rates
 from tests.node.registry import PORT, registry_on_wire
 from tests.system.edgenode import M, tcp_limit
 from tests.system.flowtable import full_flow_table
+from tests.system.pulls import shaped_bytes
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -121,3 +122,14 @@ def test_a_pull_is_shaped_and_completes_despite_failures(scene, registry, backen
         create_pod(scene, "critical", small)
         scene.pods.wait_running("critical")
         assert received_bytes(meter) > before + M
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_by_default_a_pull_is_shaped_although_the_runtimes_cgroup_is_visible(scene, registry, backend):
+    image = registry.publish(f"default-{backend}", 5 * M)
+    agent = scene.start_agent(configuration(backend) | {"node": {"bandwidth": {"tx": "100M", "rx": "100M"}}})
+    critical = str(agent.client.get("/v1/node")["critical_cgroups"])
+    assert ("kubelet.service" in critical, "containerd.service" in critical) == (True, False)
+    create_pod(scene, "pulled", image)
+    scene.pods.wait_running("pulled")
+    wait_until(lambda: shaped_bytes(agent) > 4 * M, "the pull is counted as a download", 30)

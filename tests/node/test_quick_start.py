@@ -14,20 +14,24 @@ from types import SimpleNamespace
 import pytest
 
 from netqos.rig.faults.relay import Relay
+from netqos.rig.meter import Meter, Source
 from netqos.rig.traffic import Traffic
 from testbed.apiserver.kube import CORE, NODES, Kube
 from testbed.environment import ROOT
 from testbed.node.cluster import Cluster
 from testbed.node.footprint import footprint
 from testbed.node.peers import peers_behind_line
-from testbed.node.pods import Pods
+from testbed.node.pods import IDLE, Pods
 from testbed.node.reachable import reachable_node
-from testbed.waiting import eventually, wait_until
+from testbed.node.realnode import WIRE_DEVICE
+from testbed.waiting import eventually, pause, wait_until
+from tests.node.registry import PORT, registry_on_wire
 from tests.release.registry import registry
 from tests.tutorials import Shell
 
 M = 10**6
 LINE_BPS = 60 * M
+IMAGE_BYTES = 70 * M
 
 
 @pytest.fixture
@@ -81,6 +85,57 @@ def start_bulk_pod(site):
         annotations={"koordinator.sh/ingress-bandwidth": "2M"},
     )
     return pods
+
+
+def line_queue_s(node):
+    """Return the wait in the line's queue towards the node."""
+    (qdisc,) = json.loads(
+        node.wire.run(f"tc -json -statistics qdisc show dev {WIRE_DEVICE} root".split()).stdout
+    )
+    return 8 * qdisc["backlog"] / LINE_BPS
+
+
+def queue_during_a_pull_s(site, image):
+    """Return the line's queue in three quarters of the seconds 3 to 6 of a pull, after which its pod must start."""
+    node, name = site.node, image.rpartition("/")[2].partition(":")[0]
+    pods = Pods(node, Kube(node.api, "default", node=node.name))
+    site.cluster.wait_for_account("default")
+    with Meter(node.node, {"pull": Source(source_port=PORT)}) as meter:
+
+        def pulled_bytes():
+            return max(meter.series().counts["pull"], default=0)
+
+        pods.create(name, containers=[{"name": "main", "image": image, "command": list(IDLE)}])
+        wait_until(lambda: pulled_bytes() > M, 60)
+        pause(3)
+        samples = []
+        for _ in range(30):
+            samples.append(line_queue_s(node))
+            pause(0.1)
+        assert pulled_bytes() < IMAGE_BYTES
+    pods.wait_running(name)
+    return sorted(samples)[22]
+
+
+@pytest.mark.serial
+@pytest.mark.timeout(900)
+def test_the_lines_queue_drains_while_containerd_pulls_an_image(site, tmp_path):
+    node, run = site.node, site.run
+    release, install, _measure, set_total, _status, _throttled, enforce, *_ = readme_commands(
+        site.host, node.name
+    )
+    run(f"{release} --output {tmp_path / 'dist'} --plain-http")
+    run(f"{install} --plain-http")
+    run(set_total.replace("TOTAL", f"{0.97 * LINE_BPS / M:g}M"))
+    with registry_on_wire(node, tmp_path) as images:
+        node.wire.run(["ip", "route", "replace", node.node.address, "dev", WIRE_DEVICE, "congctl", "cubic"])
+        assert queue_during_a_pull_s(site, images.publish("observed", IMAGE_BYTES)) > 0.02
+        run(enforce)
+        wait_until(lambda: site.cluster.client.get("/v1/status")["host_downloads"]["enforced_by"])
+        assert "only from the ports 80, 443, 5000" in " ".join(
+            run(f"kubectl netqos status {node.name}").split()
+        )
+        assert queue_during_a_pull_s(site, images.publish("enforced", IMAGE_BYTES)) < 0.005
 
 
 @pytest.mark.serial

@@ -113,8 +113,8 @@ _FORMS = {
     "parse_level": (text("[lL][012]"), "l0, l1 or l2"),
     "default_level": (text("[lL][12]"), "l1 or l2"),
     "host_ingress_level": (
-        {"anyOf": [{"const": False}, text("(?i:off|false|l[12])")]},
-        "off, l1 or l2",
+        {"anyOf": [{"const": False}, text("(?i:auto|off|false|l[12])")]},
+        "auto, off, l1 or l2",
     ),
     "total": (
         {"anyOf": [text(rf"{_AUTO}\s*"), text(rf"({_AUTO}\s+)?({_QUANTITY})", "number", allOf=[_IN_RANGE])]},

@@ -93,11 +93,12 @@ def _first_of(names: list[str]) -> str:
 
 
 def downloads_not_shaped(desired: DesiredState, reason: str, hint: str) -> list[Finding]:
-    """Report that the host's downloads do not get the class that `node.hostIngress` asks for."""
+    """Report that the host's downloads do not get the class that `node.hostIngress` asks for. `auto` promises none."""
     if (level := downloads_level(desired)) is None:
         return []
-    message = f"node.hostIngress is {level.name.lower()}, but the host's downloads are not shaped: {reason}"
-    return [warning(DOWNLOADS_NOT_SHAPED, DOWNLOADS_SUBJECT, message, hint=hint)]
+    severity, setting = (info, "auto") if desired.has_only_pulls else (warning, level.name.lower())
+    message = f"node.hostIngress is {setting}, but the host's downloads are not shaped: {reason}"
+    return [severity(DOWNLOADS_NOT_SHAPED, DOWNLOADS_SUBJECT, message, hint=hint)]
 
 
 def ingress_partly_covered(pod: DesiredPod, traffic: str) -> Finding:

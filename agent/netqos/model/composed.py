@@ -115,6 +115,7 @@ class Composition:
     """The result of `compose`. `findings` concern the node; a pod's findings are in its `PodView`.
 
     `baseline_bps` is the bandwidth that the node sustains, if its total is only available in bursts.
+    `pulls_obstacle` says why `node.hostIngress: auto` shapes nothing, if so.
     """
 
     desired: DesiredState
@@ -123,6 +124,7 @@ class Composition:
     findings: tuple[Finding, ...]
     last_good: LastGood
     baseline_bps: int | None = None
+    pulls_obstacle: str = ""
 
 
 EMPTY_LAST_GOOD = LastGood()

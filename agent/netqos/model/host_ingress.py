@@ -22,6 +22,9 @@ THIN_BYTES_PER_S: Final = 32_000
 THIN_BURST_BYTES: Final = 32_000
 """A connection of the host counts as a download only above this rate and burst, so SSH and watches never wait."""
 
+PULL_PORTS: Final = (80, 443, 5000)
+"""The remote ports of image pulls. With `node.hostIngress: auto`, only connections to them can be downloads."""
+
 
 def downloads_level(desired: DesiredState) -> Level | None:
     """Return the level of the host's downloads, or None if they get no class. Without ingress levels they get none."""

@@ -18,6 +18,7 @@ from netqos.engine.backoff import Pacing
 from netqos.engine.capacity.limits import Limits, limit_composition
 from netqos.engine.compose import compose
 from netqos.engine.control.state import LoopPolicy, loop_policy
+from netqos.engine.node.pulls import with_pulls
 from netqos.engine.pods.cache import PodCache
 from netqos.host.clock import Clock
 from netqos.host.network.bypass import REDIRECT_CODES, TERWAY_FILTER_CODE
@@ -27,6 +28,7 @@ from netqos.model.desired import MAX_OVERLOADING_PODS, NOTHING, DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
+from netqos.model.levels import Direction
 from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
@@ -163,9 +165,13 @@ class Reconciler:
         """Reconcile every backend that has a new desired state, drift, or a retry due."""
         started_s = self._clock.monotonic()
         waiting, self._waiting = self._waiting, []
-        desired, delivered = self._desired_now(), self.inputs.delivered.value
+        self._choose_mode()
         self.mode.commit()
         await self._select_backends()
+        for runner in self._enforcing_runners():
+            if not runner.cannot_run:  # the desired state depends on what a new backend can do
+                await runner.probe()
+        desired, delivered = self._desired_now(), self.inputs.delivered.value
         results: dict[str, ApplyResult] = {}
         if self.mode.is_enforcing:
             await self._enforce(desired, results, forced=bool(waiting))
@@ -182,9 +188,11 @@ class Reconciler:
 
     async def preview(self) -> tuple[Plan, ...]:
         """Return each backend's plan without applying it."""
-        desired, enabled = self._desired_now(), await self._select_backends()
+        self._choose_mode()
+        enabled = await self._select_backends()
         for runner in self.backend_set.runners.values():
             await runner.probe()
+        desired = self._desired_now()
         if self.mode.is_observing:
             desired = NOTHING
         elif not self.mode.is_enforcing:
@@ -318,10 +326,16 @@ class Reconciler:
             "use the ebpf backend, or tc on Linux 5.16 or newer; or set node.hostIngress: off",
         )
 
-    def _desired_now(self) -> DesiredState:
-        """Update the mode, and return the state to enforce, which says how much of it depends on a missing source."""
-        desired = self._compose().desired
+    def _choose_mode(self) -> None:
         self.mode.choose(self.inputs.settings.value.mode, self.inputs.mode_label.value)
+
+    def _enforcing_runners(self) -> list[BackendRunner]:
+        names = self.enabled_backends() if self.mode.is_enforcing else ()
+        return [runner for name, runner in self.backend_set.runners.items() if name in names]
+
+    def _desired_now(self) -> DesiredState:
+        """Return the state to enforce, which says how much of it depends on a missing source."""
+        desired = self._compose().desired
         return desired if desired.complete else with_completeness(desired, self.completeness)
 
     def _compose(self) -> Composition:
@@ -332,7 +346,12 @@ class Reconciler:
             *(inputs.node, inputs.bandwidth_annotation, inputs.delivered, inputs.path_limits),
             inputs.overloading,
         )
-        values = (overrides, *(cell.value for cell in cells))
+        pulls_up_to_bps = {
+            runner.backend.name: runner.capabilities.pulls_up_to_bps
+            for runner in self._enforcing_runners()
+            if runner.capabilities is not None and Direction.RX in runner.capabilities.enforces
+        }
+        values = ((overrides, pulls_up_to_bps), *(cell.value for cell in cells))
         if self.composition is not None and _are_same(values, self._composed_from):
             return self.composition
         composed = compose(
@@ -349,6 +368,8 @@ class Reconciler:
             complete=inputs.delivered.value is Completeness.ALL,
             memo=self._pod_cache,
         )
+        if inputs.settings.value.host_ingress == "auto":
+            composed = with_pulls(composed, pulls_up_to_bps)
         self.unlimited_composition, self.last_good = composed, composed.last_good
         if overloading := inputs.overloading.value:
             count = min(len(overloading), MAX_OVERLOADING_PODS)
@@ -395,7 +416,7 @@ class Reconciler:
 
 
 def _are_same(inputs: tuple[object, ...], earlier: tuple[object, ...]) -> bool:
-    """Compare the overrides (the first element) by value and the cells' values by identity."""
+    """Compare the first elements by value, and the others, which come from cells, by identity."""
     return inputs[0] == earlier[0] and all(map(operator.is_, inputs[1:], earlier[1:]))
 
 

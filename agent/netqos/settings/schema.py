@@ -128,9 +128,9 @@ class NodeSection(Section):
     host_ingress: HostIngress = Field(
         default=_SETTINGS.host_ingress,
         description=(
-            "The level of the host's downloads, such as image pulls: `off` (not shaped), `l1` (recommended) or `l2`. "
-            "Connections under 32 kB/s are never shaped. The default DaemonSet cannot see the host's cgroups, so "
-            "there this also shapes large reads of the kubelet and of network storage."
+            "Which downloads of the host are shaped. `auto`: those from the ports 80, 443 and 5000, such as image "
+            "pulls, in L1. `l1` or `l2`: all, network storage included, in that level. `off`: none. Connections under "
+            "32 kB/s are never shaped."
         ),
     )
 

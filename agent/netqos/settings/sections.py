@@ -6,7 +6,7 @@ The value types wrap the parsers in `netqos.parsing`, so a file and an annotatio
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Any, ClassVar, TypeVar
+from typing import Annotated, Any, ClassVar, Literal, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PlainValidator, model_validator
 from pydantic.alias_generators import to_camel
@@ -68,15 +68,15 @@ def ceiling_amount(value: object) -> Amount:
     return amount
 
 
-def host_ingress_level(value: object) -> Level | None:
-    """Parse `off`, `l1` or `l2`. False also means `off`, because YAML 1.1 (Helm) reads a bare `off` as false."""
+def host_ingress_level(value: object) -> Level | Literal["auto"] | None:
+    """Parse `auto`, `off`, `l1` or `l2`. False means `off`, because YAML 1.1 (Helm) reads a bare `off` as false."""
     word = str(value).lower() if isinstance(value, (str, bool)) else ""
-    if word not in {"off", "false", "l1", "l2"}:
+    if word not in {"auto", "off", "false", "l1", "l2"}:
         raise Rejected(
-            f"{format_value(value)}; allowed: off, l1 or l2",
-            hint="write l1 to shape the host's downloads; unshaped, they count as L0",
+            f"{format_value(value)}; allowed: auto, off, l1 or l2",
+            hint="auto shapes image pulls, and l1 all of the host's downloads; unshaped, they count as L0",
         )
-    return Level.parse(word)
+    return "auto" if word == "auto" else Level.parse(word)
 
 
 def default_level(value: object) -> Level:
@@ -102,7 +102,7 @@ PolicyAmount = Annotated[Amount, parsed_by(parse_amount)]
 PolicyCeiling = Annotated[Amount, parsed_by(ceiling_amount)]
 LevelName = Annotated[Level, parsed_by(parse_level)]
 DefaultLevel = Annotated[Level, parsed_by(default_level)]
-HostIngress = Annotated[Level | None, parsed_by(host_ingress_level)]
+HostIngress = Annotated[Level | Literal["auto"] | None, parsed_by(host_ingress_level)]
 DnsName = Annotated[str, parsed_by(scalars.dns_name)]
 WorkloadName = Annotated[str, parsed_by(scalars.short_name)]
 Glob = Annotated[

@@ -181,7 +181,7 @@ class Settings:
     baseline: int | Literal["auto"] | None = None
     mode: Mode = Mode.ENFORCE
     allow_small_total: bool = False
-    host_ingress: Level | None = None
+    host_ingress: Level | Literal["auto"] | None = "auto"
     policy: NodePolicy = NodePolicy(source="file")
     pod_packet_rates: PerLevel[PerDirection[int | None]] = field(
         default=PerLevel(NO_LIMITS, NO_LIMITS, NO_LIMITS)
@@ -204,3 +204,8 @@ class Settings:
     on_exit: OnExit = OnExit.KEEP
     places: Mapping[AmountKey, FileLocation] = field(default_factory=dict)
     notices: tuple[Finding, ...] = ()
+
+    @property
+    def host_level(self) -> Level | None:
+        """The level of all of the host's downloads. `auto` has none, because it depends on the backend."""
+        return self.host_ingress if isinstance(self.host_ingress, Level) else None

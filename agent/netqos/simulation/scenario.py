@@ -69,7 +69,7 @@ class HostTrafficSection(Section):
 
     rx: Bandwidth | None = Field(
         default=None,
-        description="Ingress of the host in bits/s; with `node.hostIngress`, its demand.",
+        description="Ingress of the host in bits/s; with `node.hostIngress: l1` or `l2`, its demand.",
     )
 
 
@@ -204,7 +204,7 @@ def _scenario(settings: Settings, section: ScenarioSection) -> Scenario:
         length_s=_length_s(section),
         traffic=PerDirection(
             tx=_traffic(section, Direction.TX),
-            rx=_with_downloads(_traffic(section, Direction.RX), settings.host_ingress),
+            rx=_with_downloads(_traffic(section, Direction.RX), settings.host_level),
         ),
     )
 

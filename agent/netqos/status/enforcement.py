@@ -22,7 +22,7 @@ from netqos.model.levels import Direction, Level
 from netqos.model.mode import Mode
 from netqos.status.evidence import evidence_of
 from netqos.status.findings import Findings
-from netqos.status.host_ingress import configured_level
+from netqos.status.host_ingress import configured_level, why_off
 from netqos.status.view import AgentView, BackendView
 
 WORKING_STATES = ("ok", "degraded")
@@ -88,7 +88,7 @@ class Enforcement:
     def downloads(self) -> Verdict:
         """Check whether the host's downloads are shaped in their level."""
         if self.view.composition is not None and configured_level(self.view) is None:
-            return Verdict(obstacle="node.hostIngress is off")
+            return Verdict(obstacle=why_off(self.view.composition))
         verdict = self.levels(Direction.RX)
         denials = {
             name: f"{name} cannot shape them on this node"

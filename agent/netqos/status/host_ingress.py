@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from netqos.backend.coverage import INGRESS_PARTLY_COVERED, ingress_partly_covered
-from netqos.model.composed import AppliedLimit, Choice, PodView
+from netqos.model.composed import AppliedLimit, Choice, Composition, PodView
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
-from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID, THIN_BYTES_PER_S
+from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID, PULL_PORTS, THIN_BYTES_PER_S
 from netqos.model.levels import Level, PerDirection
 from netqos.status.view import AgentView
 
@@ -21,16 +21,29 @@ def configured_level(view: AgentView) -> Level | None:
     return view.composition.desired.host_ingress if view.composition is not None else None
 
 
+def ports(view: AgentView) -> tuple[int, ...]:
+    """Return the only remote ports whose connections count as downloads, or none if all do."""
+    return PULL_PORTS if view.composition is not None and view.composition.desired.has_only_pulls else ()
+
+
+def why_off(composition: Composition) -> str:
+    """Say why the host's downloads have no level."""
+    obstacle = composition.pulls_obstacle
+    return f"node.hostIngress is auto, and {obstacle}" if obstacle else "node.hostIngress is off"
+
+
 def downloads_view(view: AgentView) -> PodView:
     """Describe the host's downloads as a workload. Without a class they count as L0."""
     level = configured_level(view)
+    is_auto = bool(ports(view) or (view.composition is not None and view.composition.pulls_obstacle))
+    setting = "auto" if is_auto else level.name.lower() if level else "off"
     return PodView(
         uid=DOWNLOADS_UID,
         namespace="",
         name=DOWNLOADS_UID,
         level=level or Level.L0,
         level_source=_KEY,
-        level_choices=(Choice(source=_KEY, value=level.name.lower() if level else "off", verdict="used"),),
+        level_choices=(Choice(source=_KEY, value=setting, verdict="used"),),
         limits=PerDirection(tx=_NO_LIMIT, rx=_NO_LIMIT),
         addresses=(),
         cgroup=None,
@@ -57,9 +70,11 @@ def workload_gaps(pod: DesiredPod) -> Finding:
 def downloads_gaps(desired: DesiredState) -> Finding:
     """Say which ingress of the host does not count as a download."""
     critical = ", ".join(path for path, _ in desired.critical_cgroups) or "none is visible"
+    remote = f" to the ports {', '.join(map(str, PULL_PORTS))}" if desired.has_only_pulls else ""
     return info(
         INGRESS_PARTLY_COVERED,
         DOWNLOADS_SUBJECT,
-        f"only the host's TCP connections above {THIN_BYTES_PER_S // 1000} kB/s count, except for those of pods, "
-        f"workloads and the critical cgroups ({critical}); a kubelet in none of these has its large reads shaped too",
+        f"only the host's TCP connections{remote} above {THIN_BYTES_PER_S // 1000} kB/s count, except for those of "
+        f"pods, workloads and the critical cgroups ({critical}); a kubelet in none of these can have its large reads "
+        "shaped too",
     )

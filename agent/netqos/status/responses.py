@@ -89,6 +89,7 @@ def _host_downloads(view: AgentView) -> schema.HostDownloadsWire:
         level=convert.level_name(level) if level else None,
         enforced_by=list(verdict.by),
         not_enforced=verdict.obstacle,
+        ports=list(host_ingress.ports(view)),
     )
 
 

@@ -48,7 +48,11 @@ _IS_USED, _IS_OVERLOADING = 1, 2
 _EXTRAS: Final = struct.Struct("=QqqQQ")
 _SHARED_LIMIT: Final = struct.Struct("=QqQQ")
 _UPLINK: Final = struct.Struct("=4B")
-_HAS_FLOWS, _HAS_SIBLINGS = DOMAINS, DOMAINS << 1  # the bits above the ingress domain
+_HAS_FLOWS, _HAS_SIBLINGS, _HAS_PULLS = (
+    DOMAINS,
+    DOMAINS << 1,
+    DOMAINS << 2,
+)  # the bits above the ingress domain
 _POINT: Final = struct.Struct("=q120xq120xq120x128x128x8xq24x3q3q8xq")
 _OWNER_BYTES: Final = 64
 
@@ -293,7 +297,9 @@ def encode_uplink(uplink: Uplink) -> bytes:
     """Encode a `struct uplink`."""
     tx, rx = (check_range("a domain", one, 0, DOMAINS - 1) for one in (uplink.tx_domain, uplink.rx_domain))
     header_bytes = _ETHERNET_HEADER_BYTES if uplink.is_ethernet else 0
-    flags = _HAS_FLOWS * uplink.has_flows | _HAS_SIBLINGS * uplink.has_siblings
+    flags = (
+        _HAS_FLOWS * uplink.has_flows | _HAS_SIBLINGS * uplink.has_siblings | _HAS_PULLS * uplink.has_pulls
+    )
     return _UPLINK.pack(tx, rx | flags, header_bytes, uplink.tunnel.value if uplink.tunnel else 0)
 
 
@@ -308,6 +314,7 @@ def decode_uplink(value: bytes) -> Uplink:
         tunnel=tunnel,
         has_flows=bool(rx & _HAS_FLOWS),
         has_siblings=bool(rx & _HAS_SIBLINGS),
+        has_pulls=bool(rx & _HAS_PULLS),
     )
 
 

@@ -87,7 +87,8 @@ class Uplink:
     """An uplink, or a tunnel above one, and its domains.
 
     With `has_flows`, its programs learn and look up the host's connections. With `has_siblings`, they look up the
-    addresses of ipvlan and macvlan pods.
+    addresses of ipvlan and macvlan pods. With `has_pulls`, they look up the connections to the ports of image pulls,
+    and no others count as the host's downloads.
     """
 
     tx_domain: int = 0
@@ -96,6 +97,7 @@ class Uplink:
     tunnel: Tunnel | None = None
     has_flows: bool = False
     has_siblings: bool = False
+    has_pulls: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

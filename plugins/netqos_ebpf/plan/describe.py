@@ -110,6 +110,7 @@ def _uplink(uplink: Uplink) -> str:
         f"{uplink.tunnel.name.lower()} tunnel" if uplink.tunnel else "",
         f"egress domain {uplink.tx_domain}, ingress domain {uplink.rx_domain}",
         "shapes the host's connections" if uplink.has_flows else "",
+        "shapes image pulls" if uplink.has_pulls else "",
         "shapes ipvlan and macvlan pods" if uplink.has_siblings else "",
     )
     return ", ".join(filter(None, parts))

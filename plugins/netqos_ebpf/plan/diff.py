@@ -203,7 +203,9 @@ def _follows_network(edit: Edit) -> bool:
     if isinstance(before, Slot) and isinstance(after, Slot):
         return replace(before, by_flow=after.by_flow) == after
     if isinstance(before, Uplink) and isinstance(after, Uplink):
-        return replace(before, has_flows=after.has_flows, has_siblings=after.has_siblings) == after
+        return after == replace(
+            before, has_flows=after.has_flows, has_siblings=after.has_siblings, has_pulls=after.has_pulls
+        )
     if not (isinstance(before, Policy) and isinstance(after, Policy)):
         return False
     return before.mode is not after.mode and (before.total_bps, before.levels) == (

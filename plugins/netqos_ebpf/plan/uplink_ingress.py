@@ -10,7 +10,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import cast
 
+from netqos.backend.coverage import downloads_not_shaped
 from netqos.backend.identity import subject_of
+from netqos.backend.takeover import Obstacle
 from netqos.linux.link_kinds import SIBLING_KINDS
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
@@ -39,20 +41,49 @@ def add_uplink_ingress(desired: DesiredState, found: Locations, queues: QueuePla
     by_flow = [slot for slot, pod in layout.pods.items() if is_shaped_by_flow(pod, desired)]
     layout.ingress_places |= dict.fromkeys(by_flow, IngressPlace.FLOW)
     subjects = [subject_of(layout.pods[slot]) for slot in (*by_flow, *found.siblings)]
-    if (level := downloads_level(desired)) is not None:
-        downloads = Downloads(level=level, is_overloading=DOWNLOADS_UID in desired.overloading)
-        layout.add(DOWNLOADS, downloads, DOWNLOADS_SUBJECT)
+    has_downloads = _add_downloads(desired, queues)
+    has_pulls = has_downloads and desired.has_only_pulls
+    if has_downloads and not has_pulls:
         subjects.append(DOWNLOADS_SUBJECT)
     _add_siblings(desired, found, queues)
     has_flows, has_siblings = bool(subjects), bool(found.siblings)
     if not desired.complete:  # what a missing source may still ask for stays shaped
-        has_flows |= DOWNLOADS in observed.specs or any(slot.by_flow for slot in observed.slots.values())
+        if DOWNLOADS in observed.specs and not has_downloads:
+            has_pulls = any(isinstance(spec, Uplink) and spec.has_pulls for spec in observed.specs.values())
+            has_flows |= not has_pulls
+        has_flows |= any(slot.by_flow for slot in observed.slots.values())
         has_siblings |= any(isinstance(key, SiblingKey) for key in observed.specs)
+    concerns = [*subjects, DOWNLOADS_SUBJECT] if has_pulls else subjects
     for key in map(UplinkKey, layout.uplinks):
         uplink = cast("Uplink", layout.specs[key])
-        layout.add(key, replace(uplink, has_flows=has_flows, has_siblings=has_siblings), *subjects)
+        layout.add(
+            key,
+            replace(uplink, has_flows=has_flows, has_siblings=has_siblings, has_pulls=has_pulls),
+            *concerns,
+        )
     if subjects:
-        layout.findings += _without_fq(desired, queues)
+        layout.findings += (
+            warning(
+                "not-enforced-guarantees",
+                Direction.RX.value,
+                f"guarantees are not enforced against the host and the ipvlan and macvlan pods on {name}, because "
+                f"{obstacle.reason}",
+                hint=obstacle.hint,
+            )
+            for name, obstacle in _without_fq(desired, queues)
+        )
+
+
+def _add_downloads(desired: DesiredState, queues: QueuePlanner) -> bool:
+    """Add the slot of the host's downloads if they are shaped, and return whether they are."""
+    if (level := downloads_level(desired)) is None:
+        return False
+    for _name, obstacle in _without_fq(desired, queues) if desired.has_only_pulls else ():
+        queues.layout.findings += downloads_not_shaped(desired, obstacle.reason, obstacle.hint)
+        return False
+    downloads = Downloads(level=level, is_overloading=DOWNLOADS_UID in desired.overloading)
+    queues.layout.add(DOWNLOADS, downloads, DOWNLOADS_SUBJECT)
+    return True
 
 
 def _add_siblings(desired: DesiredState, found: Locations, queues: QueuePlanner) -> None:
@@ -106,15 +137,11 @@ def _not_seen(pod: DesiredPod, routes: Mapping[str, int], observed: Observed) ->
     )
 
 
-def _without_fq(desired: DesiredState, queues: QueuePlanner) -> Iterator[Finding]:
-    """Report the uplinks that cannot hold ACKs. In the other modes, that already decides the mode."""
+def _without_fq(desired: DesiredState, queues: QueuePlanner) -> Iterator[tuple[str, Obstacle]]:
+    """Yield the uplinks that cannot hold ACKs. In the other modes, that already decides the mode."""
     layout = queues.layout
     if layout.modes[Direction.RX] is not Mode.EDT or desired.directions.rx.levels is None:
         return
     for ifindex, name in layout.uplinks.items():
         if obstacle := queues.obstacle(ifindex):
-            message = (
-                f"guarantees are not enforced against the host and the ipvlan and macvlan pods on {name}, because "
-                f"{obstacle.reason}"
-            )
-            yield warning("not-enforced-guarantees", Direction.RX.value, message, hint=obstacle.hint)
+            yield name, obstacle

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from netqos.model.host_ingress import THIN_BURST_BYTES, THIN_BYTES_PER_S
+from netqos.model.host_ingress import PULL_PORTS, THIN_BURST_BYTES, THIN_BYTES_PER_S
 from netqos.model.levels import Direction, PerDirection
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier.matches import ip
@@ -145,6 +145,7 @@ class EdgeTraffic:
     - `workloads`: the ingress leaf minor for each egress class whose connections are recorded.
     - `has_udp`: their UDP flows are recorded too.
     - `downloads`: the minor of the leaf for the host's downloads, or 0. With it, forwarded TCP is shaped too.
+    - `has_only_pulls`: only connections to `PULL_PORTS` can be downloads, and forwarded TCP is not shaped.
     - `unshaped`: the leaves of workloads of which only the packets that a rule selects are redirected.
     - `chains`: the rules of these pods and workloads.
     - `pod_devices`: the name of each pod's device on which packets with an ingress class are redirected, by ifindex.
@@ -155,6 +156,7 @@ class EdgeTraffic:
     workloads: Mapping[int, int] = field(default_factory=dict)
     has_udp: bool = True
     downloads: int = 0
+    has_only_pulls: bool = False
     unshaped: tuple[int, ...] = ()
     chains: Mapping[RulesKey, RulesSpec] = field(default_factory=dict)
     pod_devices: Mapping[int, str] = field(default_factory=dict)
@@ -212,12 +214,8 @@ def _outgoing(traffic: EdgeTraffic, device: HookedDevice) -> Iterator[str]:
     has_rules = any(key.direction is Direction.TX for key in traffic.chains)
     if traffic.addresses.tx and device.is_uplink:
         yield from _by_address(Direction.TX, "goto pod_rules" if has_rules else "accept")
-    for priority, name in _RECORDED_IN.items() if traffic.downloads else ():
-        # Only TCP, or the outer flow of a tunnel would be a download. A SYN-ACK or reset may have no full socket,
-        # and then has the host's class even on a critical connection.
-        condition = f"meta priority {priority} tcp flags & (syn | rst) == 0"
-        for version in _VERSIONS:
-            yield f"{condition} update @{name}{version} {{ {_connection(version, Direction.TX)} }} accept"
+    if traffic.downloads:
+        yield from _to_download_chain(traffic, "dport", "downloads_out")
     if traffic.workloads:
         yield f"meta priority @{LEARNED} goto learn"
 
@@ -227,11 +225,32 @@ def _incoming(traffic: EdgeTraffic, device: HookedDevice) -> Iterator[str]:
         yield from _by_address(Direction.RX, "goto pod_in")
     for name, condition, version in _flow_maps() if traffic.workloads else ():
         yield f"{condition} {_SET_PRIORITY} {_short_connection(version, Direction.RX)} map @{name} goto {name}_in"
-    for version in _VERSIONS if traffic.downloads else ():
-        yield f"meta l4proto tcp {_connection(version, Direction.RX)} @host{version} goto host{version}_in"
+    if traffic.downloads:
+        yield from _to_download_chain(traffic, "sport", "downloads_in")
+
+
+def _to_download_chain(traffic: EdgeTraffic, remote_port: str, chain: str) -> Iterator[str]:
+    """Select only TCP, or the outer flow of a tunnel would be a download."""
+    if traffic.has_only_pulls:
+        yield from (f"tcp {remote_port} {port} jump {chain}" for port in PULL_PORTS)
+    else:
+        yield f"meta l4proto tcp jump {chain}"
+
+
+def _downloads_out(traffic: EdgeTraffic) -> Iterator[str]:
+    for priority, name in _RECORDED_IN.items():
+        # A SYN-ACK or reset may have no full socket, and then has the host's class even on a critical connection.
+        condition = f"meta priority {priority} tcp flags & (syn | rst) == 0"
+        for version in _VERSIONS if name == "host" or not traffic.has_only_pulls else ():
+            yield f"{condition} update @{name}{version} {{ {_connection(version, Direction.TX)} }} accept"
+
+
+def _downloads_in(traffic: EdgeTraffic) -> Iterator[str]:
+    for version in _VERSIONS:
+        yield f"{_connection(version, Direction.RX)} @host{version} goto host{version}_in"
     # A packet that has passed the IFB skips the egress hook. So ACKs stay out, and record the opposite direction.
-    for version in _VERSIONS if traffic.downloads else ():
-        is_forwarded = f"meta l4proto tcp {_connection(version, Direction.RX)} @forwarded{version}"
+    for version in () if traffic.has_only_pulls else _VERSIONS:
+        is_forwarded = f"{_connection(version, Direction.RX)} @forwarded{version}"
         yield f"meta length > {_ACK_BYTES} {is_forwarded} {_SET_PRIORITY} {_UNKNOWN} goto to_ifb"
 
 
@@ -261,6 +280,8 @@ def _shared_chains(traffic: EdgeTraffic) -> Iterator[tuple[str, list[str]]]:
             (f"{name}_in", list(_workload_in(name, version))) for name, _condition, version in _flow_maps()
         )
     if traffic.downloads:
+        yield "downloads_out", list(_downloads_out(traffic))
+        yield "downloads_in", list(_downloads_in(traffic))
         yield from ((f"host{version}_in", list(_host_in(version))) for version in _VERSIONS)
 
 

@@ -83,7 +83,8 @@ def build(
         PerDirection(tx=minors if is_shaped.tx else {}, rx=minors if is_shaped.rx else {}),
     )
     if has_ingress:
-        traffic = replace(traffic, pod_devices=_without_clsact(desired, observed, placed))
+        without_clsact = _without_clsact(desired, observed, placed)
+        traffic = replace(traffic, pod_devices=without_clsact, has_only_pulls=desired.has_only_pulls)
     findings = [] if has_ingress else list(without_ifb(desired))
     if opaque := [tunnel.name for tunnel in desired.tunnels if tunnel.kind not in KNOWN_FLOW_KINDS]:
         traffic = replace(traffic, has_udp=False)

@@ -1,12 +1,15 @@
 """`node.hostIngress` from the file to the desired state, and which of the host's sockets get an ingress class."""
 
+import math
 from dataclasses import replace
 
 import pytest
 
 from netqos.backend import LeafCounters
+from netqos.engine.node.pulls import with_pulls
 from netqos.model.desired import UNSHAPED
 from netqos.model.host_ingress import DOWNLOADS_UID, downloads_level, is_shaped
+from netqos.model.inputs import Tunnel
 from netqos.model.levels import Direction, Level
 from netqos.parsing.issues import InvalidConfiguration
 from netqos.runtime.monitors.evidence.escapes import classes_of
@@ -25,16 +28,50 @@ def settings(value, *, enable=True):
 
 @pytest.mark.parametrize(
     ("value", "level"),
-    [("off", None), ('"OFF"', None), ("false", None), ("null", None), ("l1", Level.L1), ("L2", Level.L2)],
+    [("off", None), ('"OFF"', None), ("false", None), ("l1", Level.L1), ("L2", Level.L2)],
 )
 def test_the_key_gives_the_downloads_a_level_while_there_are_levels(value, level):
     assert downloads_level(composed(settings=settings(value)).desired) is level
     assert downloads_level(composed(settings=settings(value, enable=False)).desired) is None
 
 
+@pytest.mark.parametrize("value", ["auto", "AUTO", "null"])
+def test_auto_is_the_default_and_shapes_only_pulls(value):
+    parsed = settings(value)
+    desired = with_pulls(composed(settings=parsed), {"tc": 1000 * M}).desired
+    assert (parsed.host_ingress, downloads_level(desired), desired.has_only_pulls) == ("auto", Level.L1, True)
+
+
+def test_auto_shapes_the_runtime_but_not_the_kubelet():
+    cgroups = (("/system.slice/containerd.service", 1), ("/system.slice/kubelet.service", 2))
+    found = composed(settings=settings("auto"), node=replace(NODE, critical_cgroups=cgroups))
+    assert with_pulls(found, {"tc": math.inf}).desired.critical_cgroups == cgroups[1:]
+    assert with_pulls(found, {"tc": 0}).desired.critical_cgroups == cgroups
+
+
+@pytest.mark.parametrize(
+    ("max_totals_bps", "enable", "kind", "obstacle"),
+    [
+        ({"ebpf": math.inf}, True, "wireguard", ""),
+        ({"ebpf": math.inf}, True, "tun", "a process carries the tunnel vpn0"),
+        ({"tc": 999 * M}, True, "wireguard", "tc shapes pulls only up to a total of 999M"),
+        ({"tc": 1000 * M, "terway": 0}, True, "wireguard", "terway cannot shape pulls on this node"),
+        ({"tc": 1000 * M}, False, "wireguard", "the ingress levels are not enforced"),
+        ({}, True, "wireguard", "the ingress levels are not enforced"),
+    ],
+)
+def test_auto_is_off_where_it_cannot_work_or_would_harm(max_totals_bps, enable, kind, obstacle):
+    node = replace(NODE, tunnels=(Tunnel(name="vpn0", index=9, mtu=1400, kind=kind),))
+    found = with_pulls(composed(settings=settings("auto", enable=enable), node=node), max_totals_bps)
+    assert (found.pulls_obstacle, downloads_level(found.desired)) == (
+        obstacle,
+        None if obstacle else Level.L1,
+    )
+
+
 @pytest.mark.parametrize("value", ["l0", "true", "on", "0", "[l1]", '""'])
 def test_other_values_are_rejected(value):
-    with pytest.raises(InvalidConfiguration, match=r"node\.hostIngress.*allowed: off, l1 or l2"):
+    with pytest.raises(InvalidConfiguration, match=r"node\.hostIngress.*allowed: auto, off, l1 or l2"):
         settings(value)
 
 

@@ -387,7 +387,7 @@ async def test_isolated_change_is_applied_without_delay(host: Host, monkeypatch:
     task.cancel()
 
 
-@pytest.mark.parametrize(("level", "is_reported"), [(Level.L1, True), (None, False)])
+@pytest.mark.parametrize(("level", "is_reported"), [(Level.L1, True), (None, False), ("auto", False)])
 async def test_a_backend_that_ignores_host_ingress_leads_to_a_finding(host, level, is_reported):
     agent = host.start(replace(ON, host_ingress=level))
     await agent.run()

@@ -13,6 +13,7 @@ from netqos.engine.control import host_traffic
 from netqos.engine.control.host_traffic import RoomState
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, derive_reasons
 from netqos.engine.control.state import LoopPolicy, Onset, UnitState
+from netqos.engine.node.pulls import with_pulls
 from netqos.model.composed import EMPTY_LAST_GOOD, AppliedLimit, Choice, Composition, PodView
 from netqos.model.desired import Band, DesiredPod, DesiredState
 from netqos.model.evidence import Evidence, TrafficVerdict
@@ -548,3 +549,9 @@ class SampleAgent:
             await asyncio.sleep(self.delay_s)
         if self.failure is not None:
             raise self.failure
+
+
+def with_auto(max_totals_bps):
+    """Return the view under `node.hostIngress: auto`, with backends that shape pulls up to these totals."""
+    off = with_downloads(None)
+    return replace(off, composition=with_pulls(off.composition, max_totals_bps))

@@ -1,6 +1,7 @@
 """Status, `explain`, `top` and the metrics show the host's ingress, and say what is not shaped."""
 
 import json
+import math
 from dataclasses import replace
 
 import pytest
@@ -19,7 +20,7 @@ from netqos.testing import states
 from tests.compat import clients
 from tests.unit.cli.daemon import running
 from tests.unit.status import sample
-from tests.unit.status.sample import CLOCK, DESIRED, DOWNLOADS, TC, M, SampleAgent, with_downloads
+from tests.unit.status.sample import CLOCK, DESIRED, DOWNLOADS, TC, M, SampleAgent, with_auto, with_downloads
 
 ABLE = with_downloads().backends["tc"]
 OLD_KERNEL = coverage.downloads_not_shaped(with_downloads().composition.desired, "no egress hook", "upgrade")
@@ -60,7 +61,17 @@ def test_status_names_the_level_or_the_obstacle(netqosctl):
     policing = replace(ABLE, findings=(warning("not-enforced-guarantees", "rx", "no fq"),))
     assert "host downloads in L1, ceiling only" in netqosctl(with_downloads(tc=policing), "status")[1]
     shown = json.loads(netqosctl(with_downloads(), "status --json")[1])["host_downloads"]
-    assert shown == {"level": "L1", "enforced_by": ["tc"], "not_enforced": ""}
+    assert shown == {"level": "L1", "enforced_by": ["tc"], "not_enforced": "", "ports": []}
+
+
+def test_status_says_what_auto_shapes_or_why_nothing(netqosctl):
+    shown = netqosctl(with_auto({"tc": math.inf}), "status")[1]
+    assert "host downloads in L1, by tc, only from the ports 80, 443, 5000" in shown
+    shown = netqosctl(with_auto({"tc": M}), "status")[1]
+    assert (
+        "host downloads not shaped: node.hostIngress is auto, and tc shapes pulls only up to a total of 1M"
+        in shown
+    )
 
 
 def test_explain_shows_the_class_of_the_downloads_and_what_it_leaves_out(netqosctl):

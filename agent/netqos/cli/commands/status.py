@@ -159,6 +159,8 @@ def _show_downloads(screen: Screen, downloads: Json | None, ingress: Json, *, ha
             f"in {downloads['level']}, ",
             Span(f"by {', '.join(downloads['enforced_by'])}", "good"),
         ]
+        if ports := downloads["ports"]:
+            state.append(f", only from the ports {', '.join(map(str, ports))}")
         screen.prose("  host downloads ", *state, hang=4)
     elif has_ceilings and downloads["not_enforced"] == ingress["not_enforced"]:
         screen.prose(f"  host downloads in {downloads['level']}, ", Span("ceiling only", "warn"), hang=4)

@@ -17,5 +17,10 @@ def critical_cgroups(node: NodeFacts, pods: Iterable[PodFacts]) -> tuple[tuple[C
     return tuple(
         (path, number)
         for path, number in sorted(node.critical_cgroups)
-        if number not in named or path.rpartition("/")[2] not in RUNTIME_UNITS
+        if number not in named or not is_runtime(path)
     )
+
+
+def is_runtime(path: CgroupPath) -> bool:
+    """Check for the unit of a container runtime that has no kubelet in it."""
+    return path.rpartition("/")[2] in RUNTIME_UNITS

@@ -23,7 +23,7 @@ from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.guarantees import INTERVAL_S
 from netqos.status.enforcement import Enforcement
 from netqos.status.guarantees import MET_FRACTION
-from netqos.status.host_ingress import configured_level
+from netqos.status.host_ingress import configured_level, ports
 from netqos.status.means import Mean
 from netqos.status.view import AgentView
 
@@ -65,8 +65,7 @@ class DownloadsMonitor(Monitor):
         self.findings = ()
         self._reported: _Shortage | None = None
         self._proven_s = 0.0
-        self._level: Level | None = None
-        self._has_checked = False
+        self._setting: tuple[Level | None, tuple[int, ...]] | None = None
         self._configured_s = -math.inf
 
     async def check(self, sources: Sources) -> float:
@@ -76,10 +75,10 @@ class DownloadsMonitor(Monitor):
 
     def update(self, view: AgentView) -> None:
         """Update the finding."""
-        level = configured_level(view)
-        if self._has_checked and level is not self._level:  # the seconds under the old setting prove nothing
+        setting = configured_level(view), ports(view)
+        if self._setting not in {None, setting}:  # the seconds under the old setting prove nothing
             self._configured_s, self._reported = view.now_s, None
-        self._level, self._has_checked = level, True
+        self._setting = setting
         is_relevant = Enforcement(view).levels(Direction.RX).by
         self._reported = self._select(view) if is_relevant else None
         self.findings = (_finding(self._reported, view),) if self._reported else ()
@@ -175,7 +174,17 @@ def _cause(view: AgentView) -> tuple[str, str]:
             "backend, or tc on Linux 5.16"
         )
     if configured_level(view) is None:
-        return "downloads of the host", "set node.hostIngress: l1, which shapes them and forwarded TCP in L1"
+        obstacle = view.composition.pulls_obstacle if view.composition is not None else ""
+        return (
+            "downloads of the host",
+            "set node.hostIngress: l1, which shapes them and forwarded TCP in L1"
+            + (f"; auto shapes nothing here, because {obstacle}" if obstacle else ""),
+        )
+    if pull_ports := ports(view):
+        return "traffic that node.hostIngress: auto does not cover", (
+            f"auto shapes only downloads from the ports {', '.join(map(str, pull_ports))}. For a mirror on another "
+            "port, network storage or forwarded TCP, set node.hostIngress: l1"
+        )
     return "traffic that node.hostIngress does not cover", (
         "look for UDP that the node forwards or receives, and for downloads of critical services or of L0 pods on "
         "the host network; for a UDP Service, set externalTrafficPolicy: Local or limit the sender"

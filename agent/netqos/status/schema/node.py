@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from netqos.status.schema.base import FindingWire, LevelName, NodeDirection
 from netqos.status.schema.loop import LoopWire, UplinkPathWire
@@ -68,12 +68,14 @@ class DirectionWire:
 class HostDownloadsWire:
     """The class of the host's downloads. `level` is null if `node.hostIngress` is off.
 
-    `not_enforced` is empty if they are shaped, and otherwise gives the reason.
+    `not_enforced` is empty if they are shaped, and otherwise gives the reason. With `auto`, `ports` has the only remote
+    ports that count, or `level` is null.
     """
 
     level: LevelName | None
     enforced_by: list[str]
     not_enforced: str
+    ports: list[int] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -115,3 +115,21 @@ def test_ingress_edt_needs_fq_on_the_uplink_for_the_hosts_downloads():
     network, denied = with_root("tbf", 0x10000), ("not-enforced-guarantees", "rx")
     assert denied not in codes(layout(NODE, network, ingress="edt"))
     assert denied in codes(layout(replace(NODE, host_ingress=Level.L1), network, ingress="edt"))
+
+
+def test_pulls_turn_on_only_their_own_lookups_which_stay_until_the_policy_is_known():
+    pulls = replace(NODE, host_ingress=Level.L1, has_only_pulls=True)
+    _, _, observed = step(pulls, Observed(network=ROUTED))
+    for desired in (pulls, replace(NODE, complete=False)):
+        uplink = layout(desired, observed=observed).specs[UplinkKey(UPLINK)]
+        assert (uplink.has_pulls, uplink.has_flows) == (True, False)
+
+
+def test_pulls_that_cannot_be_held_are_left_alone_without_a_warning():
+    pulls = replace(NODE, host_ingress=Level.L1, has_only_pulls=True)
+    made = layout(pulls, with_root("tbf", 0x10000), ingress="edt")
+    severities = {
+        finding.code: finding.severity.value for finding in made.findings if finding.subject != "tx"
+    }
+    assert (DOWNLOADS in made.specs, severities["host-ingress-not-enforced"]) == (False, "info")
+    assert ("not-enforced-guarantees", "rx") not in codes(made)

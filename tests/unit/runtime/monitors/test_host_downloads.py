@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.engine.node.pulls import with_pulls
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.runtime.monitors.host_downloads import KEEP_S, DownloadsMonitor
@@ -114,3 +115,12 @@ def test_traffic_that_the_remedy_does_not_cover_is_reported_with_another_step():
 
 def test_the_seconds_before_the_first_check_count():
     assert findings(after(STARVED, level=Level.L1))
+
+
+@pytest.mark.parametrize(
+    ("max_total_bps", "reason"), [(10**12, "on another port"), (M, "only up to a total of 1M")]
+)
+def test_under_auto_a_shortage_gets_its_reason_and_the_next_step(max_total_bps, reason):
+    off = after(STARVED)
+    (finding,) = findings(replace(off, composition=with_pulls(off.composition, {"tc": max_total_bps})))
+    assert (reason in finding.hint, "set node.hostIngress: l1" in finding.hint) == (True, True)

@@ -1,0 +1,123 @@
+"""The default `node.hostIngress` shapes the host's pulls and nothing else, and breaks no connection."""
+
+import pytest
+
+from netqos.cli.doctor.firewall import SAVE
+from netqos.model.host_ingress import PULL_PORTS
+from netqos.model.levels import Level
+from netqos.rig.daemon import workload
+from netqos.rig.devices import batch
+from netqos.rig.networks import NETWORKS, Network
+from netqos.rig.node import Rig
+from netqos.rig.session import Session
+from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.line import limit_line
+from testbed.namespaces.ordinarynode import NODE_PORT, add_node_ports, contained
+from testbed.podnetworks.catalog import POD_NETWORKS
+from testbed.waiting import wait_until
+from tests.kernel.ebpf.tunnels import TUNNEL, process_tunnel
+from tests.system.edgenode import NEEDS, M, datapaths
+from tests.system.pulls import BULK_BYTES, download, pulling, shaped_bytes, wait_for_data, wait_until_shaped
+
+pytestmark = pytest.mark.kernel("veth", "tbf", "nft")
+
+LINE_BPS = 20 * M
+NFS_PORT = 2049
+
+
+@pytest.mark.parametrize("datapath", datapaths("tc", "ebpf-police"))
+def test_only_the_hosts_own_downloads_from_web_ports_are_shaped(datapath):
+    with Rig(["web"], network=Network(overlay=True, masquerade=True)) as rig:
+        add_node_ports(rig)
+        limit_line(rig.wire, "wire0", LINE_BPS)
+        workloads = [workload(rig, "web", Level.L0)]
+        with contained(rig, datapath, workloads, tx_bps=2 * LINE_BPS, rx_bps=2 * LINE_BPS) as daemon:
+            with BulkFlows() as others:
+                download(others, rig, NFS_PORT)
+                others.open(rig.wire, rig.node, rig.node.address, port=443)
+                others.open(rig.wire, rig.remote, rig.node.address, port=NODE_PORT)
+                others.open(rig.pod("web"), rig.wire, rig.wire.address, port=80, is_download=True)
+                others.start()
+                wait_for_data(others)
+                l1 = daemon.client.get("/v1/status")["directions"]["rx"]["levels"]["L1"]
+            assert (shaped_bytes(daemon), l1["mean_rate_bps"]) == (0, 0)
+            goal = BULK_BYTES
+            for port, address in zip(
+                PULL_PORTS, (rig.wire.address, rig.wire.address6, rig.wire.address), strict=True
+            ):
+                with BulkFlows() as flows:
+                    download(flows, rig, port, address)
+                    flows.start()
+                    wait_until(lambda goal=goal: shaped_bytes(daemon) > goal)
+                    goal += 1.5 * flows.received()[port]  # more than this download can have added
+            shown = daemon.client.get("/v1/status")["host_downloads"]
+            assert (shown["level"], shown["ports"]) == ("L1", [80, 443, 5000])
+
+
+def case(name, network, *features):
+    return pytest.param(network, id=name, marks=pytest.mark.kernel(*features, "nft-egress"))
+
+
+@pytest.mark.parametrize(
+    "network", [case(name, network, *network.features) for name, network in POD_NETWORKS.items()]
+)
+def test_a_pull_is_shaped_beside_each_pod_network(network):
+    with network.build(["web"]) as rig, pulling(rig) as (daemon, flows):
+        assert daemon.runs(network.backend)
+        wait_for_data(flows)
+
+
+@pytest.mark.parametrize(
+    "network", [case(name, NETWORKS[name], *NETWORKS[name].features) for name in ("routed", "vlan-on-bond")]
+)
+@NEEDS["tc"]
+def test_no_ordinary_event_breaks_a_connection(network):
+    with Rig(["web"], network=network) as rig, Session(rig.node, rig.wire):
+        node = {"bandwidth": {"tx": "30M", "rx": "30M"}, "uplinks": [rig.uplink, "extra*"]}
+        with pulling(rig, node=node) as (daemon, flows):
+            saved = rig.node.run(["nft", "list", "ruleset"]).stdout
+            assert "table netdev netqos_edge" in saved
+            events = {
+                "a firewall reload": lambda: rig.node.run(["nft", "flush", "ruleset"]),
+                "a reload with stale tables": lambda: rig.node.run(
+                    ["nft", "-f", "-"], text=f"flush ruleset\n{saved}"
+                ),
+                "a NIC comes": lambda: batch(rig.node, ["link add extra0 up type veth peer name far0"]),
+                "it goes": lambda: batch(rig.node, ["link del extra0"]),
+                "the IFB is deleted": lambda: batch(rig.node, ["link del netqos-ifb"]),
+            }
+            for event in events.values():
+                event()
+                wait_for_data(flows)
+                wait_until(lambda: daemon.runs("tc"))
+                wait_until_shaped(daemon)
+            daemon.kill()
+            events["the IFB is deleted"]()
+            wait_for_data(flows)
+
+
+@NEEDS["tc"]
+def test_a_firewall_that_is_saved_as_documented_loads_at_boot():
+    with Rig(["web"]) as rig, pulling(rig):
+        rig.node.run(["nft", "add table inet firewall"])
+        saved = rig.node.run(["sh", "-c", SAVE]).stdout
+        loaded = rig.node.run(["unshare", "--net", "sh", "-c", "nft -f - && nft list tables"], text=saved)
+        assert loaded.stdout.splitlines() == ["table inet firewall"]
+
+
+@pytest.mark.kernel("tun")
+@NEEDS["tc"]
+def test_it_ends_without_a_warning_above_10g_and_beside_a_tunnel_in_a_process():
+    with Rig(["web"]) as rig, pulling(rig) as (daemon, flows):
+
+        def is_off(reason):
+            shown = daemon.status()["host_downloads"]
+            tables = rig.node.run(["nft", "list", "tables"]).stdout
+            return shown["level"] is None and reason in shown["not_enforced"] and "netqos_edge" not in tables
+
+        with process_tunnel(rig):
+            wait_until(lambda: is_off(f"a process carries the tunnel {TUNNEL}"))
+            wait_for_data(flows)
+        daemon.configure({"node": {"bandwidth": {"tx": "30M", "rx": "25G"}}})
+        wait_until(lambda: is_off("only up to a total of 10G"))
+        assert not [code for code in daemon.problems() if code.startswith("host-")]
