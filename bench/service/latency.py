@@ -115,7 +115,7 @@ def node(line_bps: int, shaper: str, levels: Mapping[str, Level], *, crowd_pods:
 
 
 def time_beside(rig: Rig, job: Job, pods: Sequence[str], *, empty_s: float = 1) -> Timings:
-    """Time the requests on the empty line, and again from 3 s after these pods start the job. Without pods, the host does."""
+    """Time the requests on the empty line, and again from 3 s after these pods, or else the host, start the job."""
     loaded_s = time.monotonic() + empty_s
     start_s = loaded_s + _SETTLE_S
     end_s = start_s + _MEASURED_S

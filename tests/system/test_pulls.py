@@ -75,24 +75,22 @@ def test_no_ordinary_event_breaks_a_connection(network):
     with Rig(["web"], network=network) as rig, Session(rig.node, rig.wire):
         node = {"bandwidth": {"tx": "30M", "rx": "30M"}, "uplinks": [rig.uplink, "extra*"]}
         with pulling(rig, node=node) as (daemon, flows):
-            saved = rig.node.run(["nft", "list", "ruleset"]).stdout
+            saved = rig.node.run(["nft", "--terse", "list", "ruleset"]).stdout
             assert "table netdev netqos_edge" in saved
-            events = {
-                "a firewall reload": lambda: rig.node.run(["nft", "flush", "ruleset"]),
-                "a reload with stale tables": lambda: rig.node.run(
-                    ["nft", "-f", "-"], text=f"flush ruleset\n{saved}"
-                ),
-                "a NIC comes": lambda: batch(rig.node, ["link add extra0 up type veth peer name far0"]),
-                "it goes": lambda: batch(rig.node, ["link del extra0"]),
-                "the IFB is deleted": lambda: batch(rig.node, ["link del netqos-ifb"]),
-            }
-            for event in events.values():
-                event()
+            events = [
+                ("nft -f -", "flush ruleset"),
+                ("nft -f -", f"flush ruleset\n{saved}"),
+                ("ip -batch -", "link add extra0 up type veth peer name far0"),
+                ("ip -batch -", "link del extra0"),
+                ("ip -batch -", "link del netqos-ifb"),
+            ]
+            for command, text in events:
+                rig.node.run(command.split(), text=f"{text}\n")
                 wait_for_data(flows)
                 wait_until(lambda: daemon.runs("tc"))
                 wait_until_shaped(daemon)
             daemon.kill()
-            events["the IFB is deleted"]()
+            batch(rig.node, ["link del netqos-ifb"])
             wait_for_data(flows)
 
 
