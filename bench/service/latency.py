@@ -36,6 +36,8 @@ REQUESTS = {
     "32 kB write": (redis.write(_LARGE_BYTES), 0.05),
 }
 """Each client's request, and its pause in seconds."""
+STARTED_S = 4
+"""Long enough for the daemon to finish starting, and then for a p95 of the large requests on the empty line."""
 _SETTLE_S, _MEASURED_S = 3, 5
 _MAX_EMPTY_S = 2
 """Earlier requests on the empty line are a warm-up."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from bench.figures import at_least, at_most
-from bench.service.latency import SMALL_READ, USE, Quantity, added_p95, node, time_beside
+from bench.service.latency import SMALL_READ, STARTED_S, USE, Quantity, added_p95, node, time_beside
 from netqos.model.quantities import format_bandwidth
 from testbed.namespaces.batchjobs import Job
 
@@ -33,7 +33,7 @@ def loads(line_bps: int, congestion: str) -> list[Load]:
 def beside(load: Load, shaper: str) -> dict[Quantity, float]:
     """Measure Redis beside the pull."""
     with node(load.line_bps, shaper, {}) as rig:
-        timings = time_beside(rig, load.job, ())
+        timings = time_beside(rig, load.job, (), empty_s=STARTED_S)
     figures = timings.figures(load.line_bps, added=[SMALL_READ])
     figures[_PULL_RATE] = figures.pop(USE)
     return figures

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from bench import crowd
 from bench.figures import Target, at_least, at_most
 from bench.service import redis
-from bench.service.latency import REQUESTS, SMALL_READ, USE, Quantity, added_p95, node, time_beside
+from bench.service.latency import REQUESTS, SMALL_READ, STARTED_S, USE, Quantity, added_p95, node, time_beside
 from bench.service.shapers import TC
 from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
@@ -18,8 +18,6 @@ from testbed.namespaces.batchjobs import Job
 _NODE_PODS = 110
 _LIGHT_PODS = 50
 """The pods that exchange datagrams. With Redis, they use under 6% of a line of 200M."""
-_EMPTY_S = 4
-"""Long enough for the daemon to finish starting, and then for a p95 of the large requests."""
 _MAX_S = 60
 _MEDIAN = (f"{SMALL_READ}, p50", "ms")
 _LINE_QUEUE_MS = 20
@@ -63,7 +61,7 @@ def beside(load: Load, shaper: str) -> dict[Quantity, float]:
     with node(load.line_bps, shaper, levels, crowd_pods=_NODE_PODS - len(levels)) as rig:
         light = rig.wire.fork(crowd.send_datagrams, _LIGHT_PODS, until_s=time.monotonic() + _MAX_S)
         try:
-            timings = time_beside(rig, load.job, pods, empty_s=_EMPTY_S)
+            timings = time_beside(rig, load.job, pods, empty_s=STARTED_S)
         finally:
             light.kill()
     median_ms = 1000 * timings.loaded[SMALL_READ].percentile_s(50)
