@@ -17,6 +17,8 @@
 /* A message of 128 KiB with its headers, and some small packets beside it. */
 #define MESSAGE_BYTES (160 << 10)
 
+#define GSO_BYTES 70000
+
 /* A light pod leaves at least this part of an equal share unused, after a burst of one message. */
 #define UNUSED_PART 8
 
@@ -31,9 +33,6 @@
 
 /* The packets that skip the queue without being a light pod's use at most this part together. */
 #define EXPRESS_PART 2
-
-/* A pod is late only after this part of the horizon: two periods of the calendar, which a packet often waits. */
-#define LATE_PART 10
 
 /* A packet at a fair queue. */
 struct arrival {
@@ -87,9 +86,6 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
 		member->finish = member->light = 0;
 		member->queue_id = arrival->queue_id;
 	}
-	/* A pod that had a long queue when a crowd arrived would pay for it with seconds of drops, and TCP would back off. */
-	if (arrival->now - max(ONCE(member->alone), ONCE(member->leaves)) > arrival->horizon)
-		ONCE(member->finish) = 0;
 	return queue;
 }
 
@@ -100,6 +96,22 @@ static __always_inline __u64 slowdown(const struct arrival *arrival, const struc
 		   weight_of(arrival->slot) * WHOLE);
 }
 
+/* Return a pod's backlog, after forgiving what it could not have queued at its present share. That part dates from
+ * before a crowd arrived, and would cost the pod seconds of drops.
+ */
+static __always_inline __s64 own_backlog(const struct arrival *arrival, const struct fair_queue *queue, __s64 horizon,
+					 __u64 cost)
+{
+	struct member *member = arrival->member;
+	__u64 silent = clamp(arrival->now - ONCE(member->alone), 0, MAX_DEBT), factor = slowdown(arrival, queue);
+	__s64 queued = ((__u64)horizon << FRACTION_SHIFT) / factor + max(time_of(GSO_BYTES, cost), arrival->time);
+	__s64 served = ONCE(queue->served), latest = served + max(queued - (silent << FRACTION_SHIFT) / factor, 0);
+
+	if (ONCE(member->finish) > latest)
+		ONCE(member->finish) = latest;
+	return max(ONCE(member->finish) - served, 0);
+}
+
 /* Check whether a light pod's packet skips the other pods' packets, and charge the budget for that. */
 static __always_inline bool overtakes(const struct arrival *arrival, struct fair_queue *queue, __s64 message)
 {
@@ -107,7 +119,7 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 	__s64 now = arrival->now, burst = (message + ALL_LIGHT_BURST) * part;
 
 	/* Skipping gains nothing if the backlog is the pod's own, or ends before the pod's earlier packets leave. */
-	if (wait_alone(arrival) >= arrival->wait || ONCE(arrival->member->leaves) > now + arrival->wait)
+	if (wait_alone(arrival) >= arrival->wait || ONCE(arrival->member->departure) > now + arrival->wait)
 		return false;
 	/* Pods that wait anyway, mostly for their limits, leave half of the budget to the others. They have a clock of their
 	 * own for what they exceed, or a crowd of them would keep sending on top of the level.
@@ -141,7 +153,7 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	/* What skips a longer backlog would queue outside the node, and delay every level. */
 	if (is_light && 2 * (arrival->wait + arrival->time) <= 3 * horizon && overtakes(arrival, queue, message))
 		return TURN_LIGHT;
-	own = clamp(ONCE(member->finish) - served, 0, MAX_DEBT);
+	own = own_backlog(arrival, queue, horizon << packet->is_overloading, cost);
 	wait = (__u64)own * slowdown(arrival, queue) >> FRACTION_SHIFT;
 	if (packet->is_overloading)
 		ONCE(queue->overloaded_until) = arrival->now + 2 * horizon;
@@ -172,23 +184,25 @@ static __always_inline void add_to_member(const struct arrival *arrival)
 /* Charge a packet, and return its wait. `turn` is a result of find_turn() or another TURN_ value. */
 static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn, bool is_policed)
 {
-	__s64 now = arrival->now, alone = wait_alone(arrival), wait = 0, grace = (__u64)arrival->horizon / LATE_PART;
-	/* A pod's packets can outlast the backlog. Without the calendar, its next ones would all leave with the last. */
-	bool is_behind = !arrival->wait && arrival->min_wait && ONCE(arrival->member->leaves) + grace > now;
+	__s64 now = arrival->now, alone = wait_alone(arrival), wait = 0;
+	/* Whether the packet waits for one that this queue has delayed, rather than for a limit. It then needs a time in the
+	 * calendar even after the backlog has ended, or all such packets would leave together.
+	 */
+	bool is_following = arrival->min_wait && now + arrival->min_wait <= ONCE(arrival->member->departure);
 
+	ONCE(arrival->member->alone) = now + alone + arrival->time;
 	if (!arrival->wait)
 		ONCE(arrival->backlog->began) = now;
-	if (arrival->wait || is_behind) {
+	if (arrival->wait || is_following) {
 		/* A packet that skips the queue takes the first free time too, which lets the link catch up. */
 		if (!is_policed)
 			wait = reserve(arrival->queue_id, now, turn < 0 ? now : now + max(turn, arrival->min_wait),
 				       arrival->time, arrival->horizon) - now;
 		if (turn != TURN_FREE)
 			add_to_member(arrival);
-		if (turn > 0 || is_behind)
-			ONCE(arrival->member->leaves) = now + wait - grace;
+		if (is_following ? turn >= 0 : turn > 0 && turn >= arrival->min_wait)
+			ONCE(arrival->member->departure) = now + max(wait, arrival->min_wait);
 	}
-	ONCE(arrival->member->alone) = now + alone + arrival->time;
 	book(&arrival->backlog->clock, now, arrival->time);
 	__sync_fetch_and_add(&arrival->backlog->booked, arrival->time);
 	return turn == TURN_LIGHT ? alone : turn < 0 ? 0 : wait;

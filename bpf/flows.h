@@ -35,7 +35,7 @@ static __always_inline bool is_pull(const struct headers *headers, __be16 remote
 	       (remote_port == bpf_htons(80) || remote_port == bpf_htons(443) || remote_port == bpf_htons(5000));
 }
 
-static __always_inline bool has_connections(const struct uplink *uplink)
+static __always_inline bool tracks_any_flows(const struct uplink *uplink)
 {
 	return uplink->has_flows || uplink->has_pulls;
 }

@@ -14,6 +14,9 @@
 /* Each step of the search drops the members that have finished, so few are needed. The next epoch continues it. */
 #define SEARCH_STEPS 4
 
+/* A pod is late only by more than this part of the horizon: two periods of the calendar, which a packet often waits. */
+#define LATE_PART 10
+
 #define FULL_SPEED (1 << 24)
 
 /* weigh() packs three sums: from the top, the backlog, the weight that is late and the weight that has a backlog. */
@@ -43,7 +46,7 @@ static __always_inline struct backlog *backlog_of(__u32 queue_id, struct fair_qu
 }
 
 /* Check for packets that have yet to leave. They can outlast the backlog, if the pods that slowed them have finished. */
-static __always_inline bool has_late_packets(__u32 queue_id, __s64 now)
+static __always_inline bool has_packets_to_leave(__u32 queue_id, __s64 now)
 {
 	const struct fair_queue *queue = element(&nq_fair_queues, queue_id);
 
@@ -75,7 +78,7 @@ static __always_inline void catch_up(struct fair_queue *queue, const struct back
 }
 
 /* Return a member's part of the three sums, or 0 if it has finished. */
-VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 now)
+VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 late_after)
 {
 	const struct member *member = member_of(queue_id, slot);
 	__s64 left;
@@ -85,11 +88,11 @@ VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 now)
 	left = min(ONCE(member->finish) - served, 2 * SECOND);
 	if (left > 0)
 		return ((left << 2 * WEIGHT_BITS) + 1) * weight_of(slot);
-	return ONCE(member->leaves) > now ? weight_of(slot) << WEIGHT_BITS : 0;
+	return ONCE(member->departure) > late_after ? weight_of(slot) << WEIGHT_BITS : 0;
 }
 
 /* Weigh the members in one word of `waiting`, and remove those that have finished. */
-VERIFIED_ONCE __u64 weigh_word(__u32 queue_id, __u32 word, __s64 served, __s64 now)
+VERIFIED_ONCE __u64 weigh_word(__u32 queue_id, __u32 word, __s64 served, __s64 late_after)
 {
 	struct fair_queue *queue = element(&nq_fair_queues, queue_id);
 	__u64 sum = 0, part;
@@ -101,7 +104,7 @@ VERIFIED_ONCE __u64 weigh_word(__u32 queue_id, __u32 word, __s64 served, __s64 n
 	for (__u32 bit = 0; bit < 32; bit++) {
 		if (!(ONCE(*waiting) & 1U << bit))
 			continue;
-		part = weigh(queue_id, word * 32 + bit, served, now);
+		part = weigh(queue_id, word * 32 + bit, served, late_after);
 		if (!part)
 			ONCE(*waiting) &= ~(1U << bit);
 		sum += part;
@@ -110,7 +113,7 @@ VERIFIED_ONCE __u64 weigh_word(__u32 queue_id, __u32 word, __s64 served, __s64 n
 }
 
 /* Advance `served` until the members' backlogs add up to `backlog`, and return the weight of those that still wait. */
-static __always_inline __u64 serve(__u32 queue_id, struct fair_queue *queue, __s64 backlog, __s64 now)
+static __always_inline __u64 serve(__u32 queue_id, struct fair_queue *queue, __s64 backlog, __s64 late_after)
 {
 	__s64 served = ONCE(queue->served);
 	__u64 weight = 0, late = 0;
@@ -120,7 +123,7 @@ static __always_inline __u64 serve(__u32 queue_id, struct fair_queue *queue, __s
 
 		for (int word = 0; word < SLOTS / 32; word++)
 			if (ONCE(queue->waiting[word]))
-				sum += weigh_word(queue_id, word, served, now);
+				sum += weigh_word(queue_id, word, served, late_after);
 		weight = sum % (1 << WEIGHT_BITS);
 		late = (sum >> WEIGHT_BITS) % (1 << WEIGHT_BITS);
 		if (!weight || weight == before)
@@ -152,7 +155,7 @@ VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon)
 	ONCE(queue->updated) = now;
 
 	/* An average, because a sudden change would leave a gap between the departures of every pod. */
-	weight = serve(queue_id, queue, ONCE(backlog->clock) - now, now);
+	weight = serve(queue_id, queue, ONCE(backlog->clock) - now, now + (__u64)horizon / LATE_PART);
 	ONCE(queue->speed) = average(ONCE(queue->speed), FULL_SPEED / (weight ?: 1), fraction(elapsed, horizon));
 	return 0;
 }

@@ -81,7 +81,9 @@ static __always_inline bool set_rates(struct point *point, __u32 point_index, co
 	for (int i = 0; i < LEVELS; i++) {
 		__u64 rate = level_rate(point, i, policy->horizon, now, elapsed);
 
-		use[i] = average(use[i], has_late_packets(level_queue(point_index, i), now) ? point->rate[i] : rate, weight);
+		if (has_packets_to_leave(level_queue(point_index, i), now))
+			rate = point->rate[i];
+		use[i] = average(use[i], rate, weight);
 	}
 
 	total = policy->total - point->host_use - headroom;

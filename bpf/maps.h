@@ -232,10 +232,10 @@ struct fair_queue {
 
 /* A pod in a fair queue. */
 struct member {
-	__s64 finish; /* the value of `served` at which its backlog ends */
-	__s64 light;  /* a clock in that time too, which is far ahead unless the pod is light */
-	__s64 alone;  /* what the queue's clock would be without the other pods */
-	__s64 leaves; /* departure of its latest packet that was not light */
+	__s64 finish;    /* the value of `served` at which its backlog ends */
+	__s64 light;     /* a clock in that time too, which is far ahead unless the pod is light */
+	__s64 alone;     /* what the queue's clock would be without the other pods */
+	__s64 departure; /* of its latest packet that waited for its share, rather than for a limit */
 	__u64 queue_id;
 };
 

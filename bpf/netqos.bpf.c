@@ -113,7 +113,7 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 			return PASS;
 		if (!tag || is_charged) {
 			slot = slot_of_untagged(skb, uplink, &headers);
-			if (has_connections(uplink) && !ONCE(skb->ingress_ifindex))
+			if (tracks_any_flows(uplink) && !ONCE(skb->ingress_ifindex))
 				slot = learn_flow(skb, uplink, &headers, slot);
 			tag = noted_rule(skb, &headers, slot) ?: egress_tag(skb, &headers, slot);
 		}
@@ -202,7 +202,7 @@ static __always_inline int from_wire(struct __sk_buff *skb)
 		return PASS;
 	}
 	/* On an overlay's device, the uplink has already read the inner headers. */
-	if (!(has_connections(uplink) || uplink->has_siblings) || uplink->tunnel == TUNNEL_OVERLAY) {
+	if (!(tracks_any_flows(uplink) || uplink->has_siblings) || uplink->tunnel == TUNNEL_OVERLAY) {
 		count_arrival(skb, uplink);
 		return PASS;
 	}
@@ -214,7 +214,7 @@ static __always_inline int from_wire(struct __sk_buff *skb)
 	}
 	bytes = count_arrival(skb, uplink);
 	if (!slot) {
-		slot = has_connections(uplink) ? slot_by_flow(skb, uplink, &headers, bytes) : SLOT_NONE;
+		slot = tracks_any_flows(uplink) ? slot_by_flow(skb, uplink, &headers, bytes) : SLOT_NONE;
 		if (!slot)
 			return PASS;
 		bytes = flow_bytes(skb, &headers, bytes);

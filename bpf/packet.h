@@ -22,7 +22,7 @@ struct packet {
 	bool is_policed;
 	__s64 now;
 
-	/* Outside the words. */
+	/* These are not in the four scalar arguments of PACKET_WORDS. */
 	__s64 horizon;
 	bool may_overtake; /* it need not leave after its slot's earlier packets */
 	bool must_wait;    /* ingress whose ACKs cannot be held, so that MODE_HOLD works like MODE_EDT */

@@ -8,7 +8,7 @@ from netqos.model.levels import Direction, Level, PerDirection
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, FIRST_SLOT, Downloads, Mode, Policy
 from testbed.bpf.programs import G, M, bands, compiled, slot
-from testbed.bpf.simulation import FRAME, Simulation
+from testbed.bpf.simulation import FRAME, GSO, Simulation
 
 TX, RX = Direction
 TOTAL_BPS = 200 * M
@@ -73,6 +73,24 @@ def test_limited_pods_get_their_limit_and_the_others_the_rest(path):
     flows = [node.window(number, 3) for number in PODS[:12]]
     node.run(END_S)
     assert [bps(flow) for flow in flows] == pytest.approx([12 * M] * 10 + [40 * M] * 2, rel=0.05)
+
+
+def test_a_pod_that_waits_for_its_limit_reserves_no_share_of_its_level(path):
+    path.set_slot(SERVICE, slot(limit_bps=20 * M))
+    node = simulate(path)
+    limited, greedy = node.messages(SERVICE, [60_000] * 5, 0.125), node.window(PODS[0], 10)
+    node.run(END_S)
+    assert bps(limited, greedy) == pytest.approx(TOTAL_BPS, rel=0.03)
+
+
+def test_a_flood_of_large_packets_gets_no_larger_share_of_a_slow_queue(path):
+    share_limit(path, 10 * M)
+    node = simulate(path, total_bps=100 * M)
+    flood = node.messages(SERVICE, [GSO], 0.005)
+    for number in PODS[:9]:
+        node.window(number, 10, FRAME)
+    node.run(8)
+    assert flood.bps(START_S, 8) == pytest.approx(M, rel=0.25)
 
 
 def test_in_a_full_level_only_a_limit_below_the_share_counts_hits(path):
