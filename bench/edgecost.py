@@ -1,7 +1,8 @@
 """edge-cost: the CPU time that shaping the host's ingress and macvlan pods adds to a 64-byte datagram.
 
 Several nodes take turns, and the sender's CPU time is measured as in `packet-cost`. The nodes run the previous
-release and this version without these features, this version with them, and the same with 50,000 flows.
+release and this version without these features, this version with them, and the same with 50,000 flows. One more
+has `node.hostIngress: auto`, and carries TCP that is no pull.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ class _Nodes:
     unused: Rig
     used: Rig
     crowded: Rig
+    auto: Rig
 
 
 def backends() -> tuple[str, ...]:
@@ -58,7 +60,22 @@ def edge_cost(options: Options) -> list[Figure]:
                     figures += _figures(
                         f"{backend}, {title}, {direction.pod_word}", _turns(nodes, pod, direction, options)
                     )
+            figures += (_auto_figure(backend, nodes, direction, options) for direction in Direction)
     return figures
+
+
+def _auto_figure(backend: str, nodes: _Nodes, direction: Direction, options: Options) -> Figure:
+    turns = [
+        [_send_segments_ns(rig, direction) for rig in (nodes.auto, nodes.unused)]
+        for _ in range(8 * _TURNS * options.runs)
+    ]
+    return Figure(
+        bench="edge-cost",
+        what=f"{backend}, the host's TCP on another port, {direction.pod_word}: auto, more than off",
+        unit="ns",
+        runs=(median([auto - off for auto, off in turns]),),
+        target=at_most(500),
+    )
 
 
 def _turns(nodes: _Nodes, pod: str, direction: Direction, options: Options) -> dict[str, list[float]]:
@@ -104,10 +121,10 @@ def _nodes(backend: str) -> Iterator[_Nodes]:
     with contextlib.ExitStack() as stack:
         release_env = unpack(_RELEASE, stack.enter_context(scratch_folder("release")))
 
-        def node(*, is_used: bool = False, env: Mapping[str, str] | None = None) -> Rig:
+        def node(host_ingress: str = "off", *, env: Mapping[str, str] | None = None) -> Rig:
             rig = stack.enter_context(_rig())
             daemon = Daemon(
-                rig, _document(rig, is_used=is_used) | stack.enter_context(backend_sections(backend))
+                rig, _document(rig, host_ingress) | stack.enter_context(backend_sections(backend))
             )
             daemon.start(timeout_s=_START_S, env=env)
             stack.callback(daemon.kill)
@@ -117,8 +134,9 @@ def _nodes(backend: str) -> Iterator[_Nodes]:
             bare=stack.enter_context(_rig()),
             released=node(env=release_env),
             unused=node(),
-            used=node(is_used=True),
-            crowded=node(is_used=True),
+            used=node("l1"),
+            crowded=node("l1"),
+            auto=node("auto"),
         )
 
 
@@ -129,15 +147,16 @@ def _rig() -> Iterator[Rig]:
         yield rig
 
 
-def _document(rig: Rig, *, is_used: bool) -> Document:
+def _document(rig: Rig, host_ingress: str) -> Document:
     """Configure rates so high that no packet waits. The features are in use once a workload needs them."""
     limits = {one.pod_word: "5G" for one in Direction}
     node: Document = {"bandwidth": {one.value: "10G" for one in Direction}}
     return {
-        "node": node | ({"hostIngress": "l1"} if is_used else {}),
+        "node": node | {"hostIngress": host_ingress},
         "policy": {"enable": True},
         "workloads": [
-            workload(rig, name, Level.L1, limits=limits) for name in (_TITLES if is_used else [_VETH])
+            workload(rig, name, Level.L1, limits=limits)
+            for name in (_TITLES if host_ingress == "l1" else [_VETH])
         ],
     }
 
@@ -169,3 +188,20 @@ def _send_ns(rig: Rig, pod: str, direction: Direction) -> float:
         for _ in range(_PACKETS):
             sender.send(data)
         return (time.thread_time_ns() - began_ns) / _PACKETS
+
+
+def _send_segments_ns(rig: Rig, direction: Direction) -> float:
+    """Return the time for each packet of a TCP connection of the host, in which every segment is acknowledged."""
+    with rig.wire.entered():
+        listener = socket.create_server((rig.wire.address, 0))
+    with rig.node.entered():
+        near = socket.create_connection(listener.getsockname())
+    with listener, near, listener.accept()[0] as far:
+        sender, receiver = (near, far) if direction is Direction.TX else (far, near)
+        sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        began_ns, data = time.thread_time_ns(), bytes(64)
+        for _ in range(_PACKETS):
+            receiver.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+            sender.send(data)
+            receiver.recv(len(data))
+        return (time.thread_time_ns() - began_ns) / (2 * _PACKETS)

@@ -22,8 +22,8 @@ from testbed.namespaces.ordinarynode import (
     OVERLAY_NODE_PORT,
     add_node_ports,
     add_private_nic,
-    contained,
     private_address,
+    running_agent,
 )
 from testbed.namespaces.thinflows import DNS, HEARTBEAT, LARGE_LIST, STORAGE_READ, thin_flow
 from testbed.podnetworks.catalog import POD_NETWORKS
@@ -76,7 +76,7 @@ def _enforced(rig, backend):
         if backend != WITHOUT:
             name, setting = backend.split()
             stack.enter_context(
-                contained(rig, name, workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS, host_ingress=setting)
+                running_agent(rig, name, workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS, host_ingress=setting)
             )
         yield stack
 

@@ -40,9 +40,9 @@ node:
   # Accept a total under 10M. Such a value is usually a unit mistake and can starve the node.
   allowSmallTotal: false
 
-  # The level of the host's downloads, such as image pulls: off, l1 (recommended) or l2. With off they are not shaped,
-  # and take their bandwidth from the pods. Connections under 32 kB/s are never shaped. The default DaemonSet cannot
-  # see the host's cgroups, so there this also shapes large reads of the kubelet and of network storage.
+  # Which downloads of the host are shaped. off: none, so they take their bandwidth from the pods. auto (recommended):
+  # those from the ports 80, 443 and 5000, such as image pulls, in L1. l1 or l2: those from any port, such as network
+  # storage. Connections under 32 kB/s and the critical services are never shaped.
   hostIngress: off
 
 # Guarantees, ceilings and permissions. A NodeSLO overrides the amounts value by value.

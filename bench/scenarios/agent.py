@@ -23,10 +23,9 @@ _LEVEL_ANNOTATION = "koordinator.sh/net-qos-class"
 
 @contextmanager
 def shaping(rig: Rig, scenario: Scenario, backend: str) -> Iterator[Daemon]:
-    """Run a ready daemon with the default policy. The host's downloads are in L1 if the scenario has any."""
+    """Run a ready daemon with the README's settings. The host's downloads are in L1 if the scenario has any."""
     node: Document = {"bandwidth": {"tx": scenario.total_bps, "rx": scenario.total_bps}}
-    if any(transfer.name == HOST for transfer in scenario.transfers):
-        node["hostIngress"] = "l1"
+    node["hostIngress"] = "l1" if any(transfer.name == HOST for transfer in scenario.transfers) else "auto"
     with ExitStack() as stack:
         document: Document = {"node": node, "policy": {"enable": True}}
         document |= stack.enter_context(backend_sections(backend))

@@ -1,4 +1,4 @@
-"""Redis's response times while the host pulls an image, under the default `node.hostIngress`."""
+"""Redis's response times while the host pulls an image, under `node.hostIngress: auto`."""
 
 from __future__ import annotations
 

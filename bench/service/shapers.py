@@ -55,7 +55,7 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
 def _config(rig: Rig, setup: Setup) -> dict[str, object]:
     limits = {name: {"egress": bps, "egressBurst": "2M"} for name, bps in setup.limits_bps.items()}
     return {
-        "node": {"bandwidth": {"tx": setup.total_bps, "rx": setup.total_bps}},
+        "node": {"bandwidth": {"tx": setup.total_bps, "rx": setup.total_bps}, "hostIngress": "auto"},
         "policy": {"enable": True, "levels": setup.level_settings},
         "workloads": [
             *(

@@ -9,9 +9,8 @@
 # own in node.uplinks. If the device reports no link speed, add an upper bound: auto 10G.
 #node:
 #  bandwidth: auto
-#  # By default only downloads from the ports 80, 443 and 5000 are shaped, such as image pulls. l1 shapes all of the
-#  # host's downloads, including reads from network storage.
-#  hostIngress: l1
+#  # Recommended: shape the host's downloads from the ports 80, 443 and 5000, such as image pulls, in L1.
+#  hostIngress: auto
 
 kubernetes:
   enable: true

@@ -14,9 +14,9 @@ config: {}
 #  policy:
 #    enable: true
 #  node:
-#    # By default (auto) only the host's downloads from the ports 80, 443 and 5000 are shaped, such as image pulls. l1 or
-#    # l2 shapes all of them, including reads from network storage, and off none.
-#    hostIngress: l1
+#    # Recommended: shape the host's downloads from the ports 80, 443 and 5000, such as image pulls, in L1. l1 or l2
+#    # shapes those from any port, such as network storage. The default is off.
+#    hostIngress: auto
 #  kubernetes:
 #    publishStatus: true   # grants patch on nodes; from Kubernetes 1.30, only of one annotation on its own
 #    publishLoad: true     # grants writing the node's own Lease, for the controller (Kubernetes 1.30)

@@ -25,8 +25,8 @@ class ContainedDaemon(Daemon):
 
 
 @contextlib.contextmanager
-def contained(rig, datapath, workloads, *, tx_bps, rx_bps, host_ingress=None):
-    """Run netqosd as in the default DaemonSet, with the default policy.
+def running_agent(rig, datapath, workloads, *, tx_bps, rx_bps, host_ingress="auto"):
+    """Run netqosd as in the default DaemonSet, with the README's settings.
 
     `datapath` is a backend, or `ebpf-police`.
     """

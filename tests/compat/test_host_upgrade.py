@@ -1,5 +1,7 @@
 """An upgrade that begins to shape the host's ingress interrupts no connection of the host."""
 
+import json
+
 import pytest
 
 from netqos.model.levels import Level
@@ -8,12 +10,13 @@ from netqos.rig.meter import Meter, Source
 from netqos.rig.node import Rig
 from netqos.rig.session import Session
 from netqos.rig.traffic import Traffic
+from netqos_ebpf.kernel.datapath import Datapath
 from testbed.rates import assert_rates, at_least
 from testbed.waiting import wait_until
 from tests.compat.release import RELEASES, Release, each_of
 from tests.losses import assert_no_loss
 from tests.system.edgenode import NEEDS, M, datapaths, edge_node, tcp_limit
-from tests.system.pulls import pulling, wait_for_data, wait_until_shaped
+from tests.system.pulls import NODE, pulling, wait_for_data, wait_until_shaped
 
 pytestmark = [
     pytest.mark.kernel("veth", "tbf", "nft", "cgroup", "tool:iperf3"),
@@ -64,11 +67,16 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(released, data
 def test_a_pull_continues_unshaped_after_a_rollback_to_0_4_0(backend, tmp_path):
     with Rig(["web"]) as rig, pulling(rig, backends=[backend]) as (daemon, flows):
         assert daemon.stop() == 0
+        document = json.loads(daemon.paths.config.read_text())
+        daemon.configure(document | {"node": NODE | {"hostIngress": "off"}})
         daemon.start(env=Release("5c80f287").unpack(tmp_path))
         wait_until(lambda: daemon.runs(backend))
         wait_for_data(flows)
-        assert daemon.status()["host_downloads"]["level"] is None
+        if backend == "ebpf":
+            with Datapath.existing(daemon.bpffs / "netqos") as datapath:
+                assert datapath.downloads() is None
         assert "netqos_edge" not in rig.node.run(["nft", "list", "tables"]).stdout
         assert daemon.stop() == 0
+        daemon.configure(document)
         daemon.start()
         wait_until_shaped(daemon)

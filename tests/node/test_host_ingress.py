@@ -125,9 +125,11 @@ def test_a_pull_is_shaped_and_completes_despite_failures(scene, registry, backen
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_by_default_a_pull_is_shaped_although_the_runtimes_cgroup_is_visible(scene, registry, backend):
+def test_auto_shapes_a_pull_although_the_runtimes_cgroup_is_visible(scene, registry, backend):
     image = registry.publish(f"default-{backend}", 5 * M)
-    agent = scene.start_agent(configuration(backend) | {"node": {"bandwidth": {"tx": "100M", "rx": "100M"}}})
+    agent = scene.start_agent(
+        configuration(backend) | {"node": {"bandwidth": {"tx": "100M", "rx": "100M"}, "hostIngress": "auto"}}
+    )
     critical = str(agent.client.get("/v1/node")["critical_cgroups"])
     assert ("kubelet.service" in critical, "containerd.service" in critical) == (True, False)
     create_pod(scene, "pulled", image)

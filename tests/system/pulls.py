@@ -8,6 +8,7 @@ from testbed.namespaces.bulkflows import BulkFlows
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import installed
 
+NODE = {"bandwidth": {"tx": "30M", "rx": "30M"}, "hostIngress": "auto"}
 BULK_BYTES = 600_000
 """Far more than a connection receives before it counts as a download."""
 
@@ -34,10 +35,13 @@ def wait_until_shaped(daemon):
 
 
 @contextlib.contextmanager
-def pulling(rig, **document):
-    """Yield the default installation and a pull that it shapes. The connection is older than the daemon."""
+def pulling(rig, *, node=None, **document):
+    """Yield the README's installation and a pull that it shapes. The connection is older than the daemon."""
     workloads = [workload(rig, name, Level.L1) for name in rig.pods]
-    with installed(rig, workloads=workloads, **document) as daemon, BulkFlows() as flows:
+    with (
+        installed(rig, workloads=workloads, node=NODE | (node or {}), **document) as daemon,
+        BulkFlows() as flows,
+    ):
         download(flows, rig, 443)
         daemon.start()
         flows.start()

@@ -17,7 +17,7 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from testbed.namespaces.batchjobs import Job, batch_job
 from testbed.namespaces.bulkflows import BulkFlows
-from testbed.namespaces.ordinarynode import contained
+from testbed.namespaces.ordinarynode import running_agent
 from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
 from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause, wait_until
@@ -33,13 +33,13 @@ on_both = pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
 
 
 @contextlib.contextmanager
-def node(datapath, *, line_bps=LINE_BPS, has_service=True, host_ingress=None):
+def node(datapath, *, line_bps=LINE_BPS, has_service=True, host_ingress="auto"):
     with Rig(tuple(LEVELS), network=Network(hop=True)) as rig:
         add_line(rig, line_bps)
         workloads = [workload(rig, name, level) for name, level in LEVELS.items()]
         with (
             thin_flow(rig.wire, rig.pod("service"), rig.pod("service").address, HEARTBEAT) as ask,
-            contained(
+            running_agent(
                 rig, datapath, workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS, host_ingress=host_ingress
             ) as daemon,
         ):

@@ -10,7 +10,7 @@ from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from testbed.namespaces.bulkflows import BulkFlows
-from testbed.namespaces.ordinarynode import contained
+from testbed.namespaces.ordinarynode import running_agent
 from testbed.namespaces.thinflows import HEARTBEAT, Exchange, thin_flow
 from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause
@@ -30,7 +30,7 @@ def rig():
     with Rig(tuple(LEVELS), network=Network(hop=True)) as rig:
         add_line(rig, LINE_BPS)
         workloads = [workload(rig, name, level) for name, level in LEVELS.items()]
-        with contained(rig, "ebpf", workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS):
+        with running_agent(rig, "ebpf", workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS):
             yield rig
 
 

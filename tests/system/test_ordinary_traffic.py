@@ -23,8 +23,8 @@ from testbed.namespaces.ordinarynode import (
     OVERLAY_NODE_PORT,
     add_node_ports,
     add_private_nic,
-    contained,
     private_address,
+    running_agent,
 )
 from testbed.namespaces.thinflows import DNS, thin_flow
 from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
@@ -56,7 +56,7 @@ def daemon(request):
             *(workload(rig, name, Level.L1) for name in ("db", "free")),
             *(workload(rig, name, Level.L1, limits={"ingress": LIMIT_BPS}) for name in ("limited", "jumbo")),
         ]
-        with contained(
+        with running_agent(
             rig, request.param, workloads, tx_bps=EGRESS_BPS, rx_bps=TOTAL_BPS, host_ingress="l1"
         ) as daemon:
             yield daemon

@@ -1,4 +1,4 @@
-"""The default `node.hostIngress` shapes the host's pulls and nothing else, and breaks no connection."""
+"""`node.hostIngress: auto` shapes the host's pulls and nothing else, and breaks no connection."""
 
 import pytest
 
@@ -12,17 +12,29 @@ from netqos.rig.node import Rig
 from netqos.rig.session import Session
 from testbed.namespaces.bulkflows import BulkFlows
 from testbed.namespaces.line import limit_line
-from testbed.namespaces.ordinarynode import NODE_PORT, add_node_ports, contained
+from testbed.namespaces.ordinarynode import NODE_PORT, add_node_ports, running_agent
 from testbed.podnetworks.catalog import POD_NETWORKS
 from testbed.waiting import wait_until
 from tests.kernel.ebpf.tunnels import TUNNEL, process_tunnel
 from tests.system.edgenode import NEEDS, M, datapaths
-from tests.system.pulls import BULK_BYTES, download, pulling, shaped_bytes, wait_for_data, wait_until_shaped
+from tests.system.pulls import (
+    BULK_BYTES,
+    NODE,
+    download,
+    pulling,
+    shaped_bytes,
+    wait_for_data,
+    wait_until_shaped,
+)
 
 pytestmark = pytest.mark.kernel("veth", "tbf", "nft")
 
 LINE_BPS = 20 * M
 NFS_PORT = 2049
+
+
+def ingress_bps(daemon, level):
+    return daemon.client.get("/v1/status")["directions"]["rx"]["levels"][level]["mean_rate_bps"] or 0
 
 
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf-police"))
@@ -31,7 +43,7 @@ def test_only_the_hosts_own_downloads_from_web_ports_are_shaped(datapath):
         add_node_ports(rig)
         limit_line(rig.wire, "wire0", LINE_BPS)
         workloads = [workload(rig, "web", Level.L0)]
-        with contained(rig, datapath, workloads, tx_bps=2 * LINE_BPS, rx_bps=2 * LINE_BPS) as daemon:
+        with running_agent(rig, datapath, workloads, tx_bps=2 * LINE_BPS, rx_bps=2 * LINE_BPS) as daemon:
             with BulkFlows() as others:
                 download(others, rig, NFS_PORT)
                 others.open(rig.wire, rig.node, rig.node.address, port=443)
@@ -39,8 +51,8 @@ def test_only_the_hosts_own_downloads_from_web_ports_are_shaped(datapath):
                 others.open(rig.pod("web"), rig.wire, rig.wire.address, port=80, is_download=True)
                 others.start()
                 wait_for_data(others)
-                l1 = daemon.client.get("/v1/status")["directions"]["rx"]["levels"]["L1"]
-            assert (shaped_bytes(daemon), l1["mean_rate_bps"]) == (0, 0)
+                wait_until(lambda: ingress_bps(daemon, "L0") > M)
+                assert (shaped_bytes(daemon), ingress_bps(daemon, "L1")) == (0, 0)
             goal = BULK_BYTES
             for port, address in zip(
                 PULL_PORTS, (rig.wire.address, rig.wire.address6, rig.wire.address), strict=True
@@ -73,8 +85,9 @@ def test_a_pull_is_shaped_beside_each_pod_network(network):
 @NEEDS["tc"]
 def test_no_ordinary_event_breaks_a_connection(network):
     with Rig(["web"], network=network) as rig, Session(rig.node, rig.wire):
-        node = {"bandwidth": {"tx": "30M", "rx": "30M"}, "uplinks": [rig.uplink, "extra*"]}
+        node = {"uplinks": [rig.uplink, "extra*"]}
         with pulling(rig, node=node) as (daemon, flows):
+            # nft cannot load its own listing of a meter's elements, whatever node.hostIngress says.
             saved = rig.node.run(["nft", "--terse", "list", "ruleset"]).stdout
             assert "table netdev netqos_edge" in saved
             events = [
@@ -116,6 +129,6 @@ def test_it_ends_without_a_warning_above_10g_and_beside_a_tunnel_in_a_process():
         with process_tunnel(rig):
             wait_until(lambda: is_off(f"a process carries the tunnel {TUNNEL}"))
             wait_for_data(flows)
-        daemon.configure({"node": {"bandwidth": {"tx": "30M", "rx": "25G"}}})
+        daemon.configure({"node": NODE | {"bandwidth": {"tx": "30M", "rx": "25G"}}})
         wait_until(lambda: is_off("only up to a total of 10G"))
         assert not [code for code in daemon.problems() if code.startswith("host-")]

@@ -14,7 +14,7 @@ from netqos.rig.networks import NETWORKS, Network
 from netqos.rig.node import Rig
 from testbed.namespaces.batchjobs import Job, batch_job
 from testbed.namespaces.bulkflows import BulkFlows
-from testbed.namespaces.ordinarynode import contained
+from testbed.namespaces.ordinarynode import running_agent
 from testbed.namespaces.thinflows import DNS, Exchange, thin_flow
 from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause, wait_until
@@ -36,7 +36,7 @@ def node(total_bps, *others, limits=None):
             workload(rig, name, Level.L2 if name == "batch" else Level.L1, limits=limits.get(name, {}))
             for name in names
         ]
-        with contained(rig, "tc", workloads, tx_bps=total_bps, rx_bps=total_bps) as daemon:
+        with running_agent(rig, "tc", workloads, tx_bps=total_bps, rx_bps=total_bps) as daemon:
             yield daemon
 
 
@@ -155,7 +155,7 @@ def test_a_pods_uploads_cost_it_at_most_a_percent_of_its_dns_queries(pod):
     with Rig(("listed", "unlisted"), network=NETWORKS["bridge-masquerade"]) as rig:
         workloads = [workload(rig, "listed", Level.L1)]
         with (
-            contained(rig, "tc", workloads, tx_bps=50 * M, rx_bps=50 * M),
+            running_agent(rig, "tc", workloads, tx_bps=50 * M, rx_bps=50 * M),
             thin_flow(rig.pod(pod), rig.wire, rig.wire.address, DNS._replace(gap_s=0.004)) as ask,
             batch_job(Job(8, is_upload=True), [rig.pod(pod)], rig.wire),
         ):

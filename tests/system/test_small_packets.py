@@ -6,7 +6,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.node import Rig
 from testbed.namespaces.batchjobs import Job, batch_job
-from testbed.namespaces.ordinarynode import contained
+from testbed.namespaces.ordinarynode import running_agent
 from testbed.namespaces.thinflows import DNS, thin_flow
 from testbed.rates import assert_unless_stalled
 from testbed.waiting import pause
@@ -24,7 +24,7 @@ def daemon(request):
             workload(rig, "listed", Level.L1),
             workload(rig, "limited", Level.L1, limits={"egress": "20M"}),
         ]
-        with contained(rig, request.param, workloads, tx_bps=50 * M, rx_bps=50 * M) as daemon:
+        with running_agent(rig, request.param, workloads, tx_bps=50 * M, rx_bps=50 * M) as daemon:
             yield daemon
 
 

@@ -16,7 +16,7 @@ from netqos.rig.daemon import Daemon, document, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from testbed.namespaces.batchjobs import Job, batch_job
-from testbed.namespaces.ordinarynode import contained
+from testbed.namespaces.ordinarynode import running_agent
 from testbed.namespaces.thinflows import Exchange, thin_flow
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import M, datapaths
@@ -78,7 +78,7 @@ def test_a_pod_that_waits_for_its_own_limits_is_listed_and_one_that_waits_for_it
     responses = Exchange(socket.SOCK_STREAM, 100, 200_000, 0.6)
     with Rig(pods=tuple(limits)) as rig, Traffic(rig) as traffic, contextlib.ExitStack() as stack:
         workloads = [workload(rig, name, level, limits=own) for name, (level, own) in limits.items()]
-        daemon = stack.enter_context(contained(rig, datapath, workloads, tx_bps=40 * M, rx_bps=40 * M))
+        daemon = stack.enter_context(running_agent(rig, datapath, workloads, tx_bps=40 * M, rx_bps=40 * M))
         for pod in map(rig.pod, ("bursts", "spared")):
             stack.enter_context(thin_flow(rig.wire, pod, pod.address, responses))(60)
         traffic.udp("packets", Datagrams(rate_bps=5 * M, segments=1)).start()

@@ -39,8 +39,8 @@ class Capabilities:
         sees_redirects: It also classifies packets that a program or filter redirects past nftables.
         only_observes: Its fast path's `adjust` writes nothing, so its loop needs no real-time scheduling.
         host_ingress: It gives the host's downloads a class of their own (`netqos.model.host_ingress`).
-        pulls_up_to_bps: The highest ingress total at which it should shape pulls by default, or 0. Above 0, it
-            honours `DesiredState.has_only_pulls`.
+        pulls_up_to_bps: The highest ingress total at which `node.hostIngress: auto` is on; 0 means never. Above 0,
+            the backend honours `DesiredState.has_only_pulls`.
         packet_rates: It enforces `DesiredPod.packet_rates`.
         bursts: It grants `DesiredPod.burst_bytes`.
         shared_limits: It enforces `DesiredPod.shared_limit`.

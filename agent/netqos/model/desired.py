@@ -136,7 +136,8 @@ class DesiredState:
     `missing_uplinks` names configured devices that do not exist; it explains an empty `uplinks`. `routing` gives the
     egress devices for each source address. With `limits_within_node`, traffic that stays on the node also counts
     towards the pods' limits, but towards no level. `host_ingress` is the configured level of the host's downloads;
-    `netqos.model.host_ingress` says when it applies. With `has_only_pulls`, only connections to its `PULL_PORTS` count.
+    `netqos.model.host_ingress` says when it applies. With `has_only_pulls`, only connections to the remote
+    ports `netqos.model.host_ingress.PULL_PORTS` are downloads.
 
     `overloading` has the pods of L1 and L2 whose downloads keep losing packets although headroom is taken, and can
     include `netqos.model.host_ingress.DOWNLOADS_UID`. A backend should slow their senders by delay rather than by

@@ -117,6 +117,7 @@ class Reconciler:
         self._pacing: dict[str, Pacing] = {}
         self._targets: dict[str, DesiredState] = {}
         self._composed_from: tuple[object, ...] = ()
+        self._composed_for_pulls: dict[str, float] | None = None
         self._waiting: list[asyncio.Future[Mapping[str, ApplyResult]]] = []
         self._event_s: float | None = None
         self._saved = Completeness.NONE if last_good == EMPTY_LAST_GOOD else Completeness.POLICY
@@ -165,13 +166,9 @@ class Reconciler:
         """Reconcile every backend that has a new desired state, drift, or a retry due."""
         started_s = self._clock.monotonic()
         waiting, self._waiting = self._waiting, []
-        self._choose_mode()
-        self.mode.commit()
-        await self._select_backends()
-        for runner in self._enforcing_runners():
-            if not runner.cannot_run:  # the desired state depends on what a new backend can do
-                await runner.probe()
-        desired, delivered = self._desired_now(), self.inputs.delivered.value
+        desired, delivered = await self._prepare()
+        if self._pulls_up_to_bps() != self._composed_for_pulls:
+            desired, delivered = await self._prepare()
         results: dict[str, ApplyResult] = {}
         if self.mode.is_enforcing:
             await self._enforce(desired, results, forced=bool(waiting))
@@ -188,7 +185,6 @@ class Reconciler:
 
     async def preview(self) -> tuple[Plan, ...]:
         """Return each backend's plan without applying it."""
-        self._choose_mode()
         enabled = await self._select_backends()
         for runner in self.backend_set.runners.values():
             await runner.probe()
@@ -239,6 +235,27 @@ class Reconciler:
             *(self._succession.findings() if self.mode.is_enforcing else ()),
             *self._host_ingress_findings(),
         )
+
+    async def _prepare(self) -> tuple[DesiredState, Completeness]:
+        """Read the inputs, and choose the mode and the backends for them."""
+        desired, delivered = self._desired_now(), self.inputs.delivered.value
+        self.mode.commit()
+        await self._select_backends()
+        if self.mode.is_enforcing and self._pulls_up_to_bps() is not None:
+            for runner in self.backend_set.runners.values():
+                if not runner.cannot_run:
+                    await runner.probe()
+        return desired, delivered
+
+    def _pulls_up_to_bps(self) -> dict[str, float] | None:
+        """Return what `node.hostIngress: auto` depends on, or None without it. A backend that stands in counts too."""
+        if self.inputs.settings.value.host_ingress != "auto":
+            return None
+        return {
+            name: runner.capabilities.pulls_up_to_bps
+            for name, runner in self.backend_set.runners.items()
+            if self.mode.is_enforcing and runner.capabilities and Direction.RX in runner.capabilities.enforces
+        }
 
     async def _select_backends(self) -> tuple[str, ...]:
         slo = self.inputs.slo.value
@@ -326,15 +343,9 @@ class Reconciler:
             "use the ebpf backend, or tc on Linux 5.16 or newer; or set node.hostIngress: off",
         )
 
-    def _choose_mode(self) -> None:
-        self.mode.choose(self.inputs.settings.value.mode, self.inputs.mode_label.value)
-
-    def _enforcing_runners(self) -> list[BackendRunner]:
-        names = self.enabled_backends() if self.mode.is_enforcing else ()
-        return [runner for name, runner in self.backend_set.runners.items() if name in names]
-
     def _desired_now(self) -> DesiredState:
-        """Return the state to enforce, which says how much of it depends on a missing source."""
+        """Update the mode, and return the state to enforce, which says how much of it depends on a missing source."""
+        self.mode.choose(self.inputs.settings.value.mode, self.inputs.mode_label.value)
         desired = self._compose().desired
         return desired if desired.complete else with_completeness(desired, self.completeness)
 
@@ -346,13 +357,12 @@ class Reconciler:
             *(inputs.node, inputs.bandwidth_annotation, inputs.delivered, inputs.path_limits),
             inputs.overloading,
         )
-        pulls_up_to_bps = {
-            runner.backend.name: runner.capabilities.pulls_up_to_bps
-            for runner in self._enforcing_runners()
-            if runner.capabilities is not None and Direction.RX in runner.capabilities.enforces
-        }
-        values = ((overrides, pulls_up_to_bps), *(cell.value for cell in cells))
-        if self.composition is not None and _are_same(values, self._composed_from):
+        values, pulls_up_to_bps = (overrides, *(cell.value for cell in cells)), self._pulls_up_to_bps()
+        if (
+            self.composition is not None
+            and pulls_up_to_bps == self._composed_for_pulls
+            and _are_same(values, self._composed_from)
+        ):
             return self.composition
         composed = compose(
             settings=inputs.settings.value,
@@ -368,7 +378,7 @@ class Reconciler:
             complete=inputs.delivered.value is Completeness.ALL,
             memo=self._pod_cache,
         )
-        if inputs.settings.value.host_ingress == "auto":
+        if pulls_up_to_bps is not None:
             composed = with_pulls(composed, pulls_up_to_bps)
         self.unlimited_composition, self.last_good = composed, composed.last_good
         if overloading := inputs.overloading.value:
@@ -376,7 +386,7 @@ class Reconciler:
             desired = replace(composed.desired, overloading=overloading, overloading_pods=count)
             composed = replace(composed, desired=desired)
         self.composition = limit_composition(composed, inputs.path_limits.value, inputs.settings.value)
-        self._composed_from = values
+        self._composed_from, self._composed_for_pulls = values, pulls_up_to_bps
         return self.composition
 
     async def _reconcile_if_needed(
@@ -416,7 +426,7 @@ class Reconciler:
 
 
 def _are_same(inputs: tuple[object, ...], earlier: tuple[object, ...]) -> bool:
-    """Compare the first elements by value, and the others, which come from cells, by identity."""
+    """Compare the overrides (the first element) by value and the cells' values by identity."""
     return inputs[0] == earlier[0] and all(map(operator.is_, inputs[1:], earlier[1:]))
 
 

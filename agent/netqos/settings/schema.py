@@ -128,9 +128,9 @@ class NodeSection(Section):
     host_ingress: HostIngress = Field(
         default=_SETTINGS.host_ingress,
         description=(
-            "Which downloads of the host are shaped. `auto`: those from the ports 80, 443 and 5000, such as image "
-            "pulls, in L1. `l1` or `l2`: all, network storage included, in that level. `off`: none. Connections under "
-            "32 kB/s are never shaped."
+            "Which downloads of the host are shaped: `off`; `auto` (recommended) for those from the ports 80, 443 and "
+            "5000, such as image pulls, in L1; `l1` or `l2` for those from any port, such as network storage. "
+            "Connections under 32 kB/s and the critical services are never shaped."
         ),
     )
 

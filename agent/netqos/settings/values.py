@@ -181,7 +181,7 @@ class Settings:
     baseline: int | Literal["auto"] | None = None
     mode: Mode = Mode.ENFORCE
     allow_small_total: bool = False
-    host_ingress: Level | Literal["auto"] | None = "auto"
+    host_ingress: Level | Literal["auto"] | None = None
     policy: NodePolicy = NodePolicy(source="file")
     pod_packet_rates: PerLevel[PerDirection[int | None]] = field(
         default=PerLevel(NO_LIMITS, NO_LIMITS, NO_LIMITS)

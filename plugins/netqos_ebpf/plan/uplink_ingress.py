@@ -78,7 +78,8 @@ def _add_downloads(desired: DesiredState, queues: QueuePlanner) -> bool:
     """Add the slot of the host's downloads if they are shaped, and return whether they are."""
     if (level := downloads_level(desired)) is None:
         return False
-    for _name, obstacle in _without_fq(desired, queues) if desired.has_only_pulls else ():
+    obstacle = next((obstacle for _name, obstacle in _without_fq(desired, queues)), None)
+    if obstacle and desired.has_only_pulls:
         queues.layout.findings += downloads_not_shaped(desired, obstacle.reason, obstacle.hint)
         return False
     downloads = Downloads(level=level, is_overloading=DOWNLOADS_UID in desired.overloading)

@@ -28,15 +28,15 @@ def settings(value, *, enable=True):
 
 @pytest.mark.parametrize(
     ("value", "level"),
-    [("off", None), ('"OFF"', None), ("false", None), ("l1", Level.L1), ("L2", Level.L2)],
+    [("off", None), ('"OFF"', None), ("false", None), ("null", None), ("l1", Level.L1), ("L2", Level.L2)],
 )
 def test_the_key_gives_the_downloads_a_level_while_there_are_levels(value, level):
     assert downloads_level(composed(settings=settings(value)).desired) is level
     assert downloads_level(composed(settings=settings(value, enable=False)).desired) is None
 
 
-@pytest.mark.parametrize("value", ["auto", "AUTO", "null"])
-def test_auto_is_the_default_and_shapes_only_pulls(value):
+@pytest.mark.parametrize("value", ["auto", "AUTO"])
+def test_auto_shapes_only_pulls(value):
     parsed = settings(value)
     desired = with_pulls(composed(settings=parsed), {"tc": 1000 * M}).desired
     assert (parsed.host_ingress, downloads_level(desired), desired.has_only_pulls) == ("auto", Level.L1, True)

@@ -165,7 +165,7 @@ def _show_downloads(screen: Screen, downloads: Json | None, ingress: Json, *, ha
     elif has_ceilings and downloads["not_enforced"] == ingress["not_enforced"]:
         screen.prose(f"  host downloads in {downloads['level']}, ", Span("ceiling only", "warn"), hang=4)
     else:
-        verdict = Span("not shaped", "warn" if downloads["level"] else "dim")
+        verdict = Span("not shaped", "warn" if downloads["level"] and not downloads["ports"] else "dim")
         screen.prose("  host downloads ", verdict, f": {downloads['not_enforced']}", hang=4)
 
 

@@ -19,7 +19,7 @@ def with_pulls(composed: Composition, max_totals_bps: Mapping[str, float]) -> Co
     """
     if obstacle := _obstacle(composed.desired, max_totals_bps):
         return replace(composed, pulls_obstacle=obstacle)
-    # The runtime makes the pulls, and a critical cgroup's downloads are never shaped. Its egress stays in L0.
+    # The runtime makes the pulls, and a critical cgroup's downloads are never shaped.
     critical = tuple(
         (path, number) for path, number in composed.desired.critical_cgroups if not is_runtime(path)
     )

@@ -33,6 +33,11 @@ HISTORY_S: Final = 40.0
 KEEP_S: Final = 600.0
 """A warning outlasts its cause, because an image pull is usually over before anybody looks."""
 
+_SET_L1: Final = (
+    "set node.hostIngress: l1. If `netqosctl explain host:downloads` then lists the container runtime as critical, "
+    "name its unit under `workloads`"
+)
+
 _FULL, _DOWNLOADING = 0.9, 0.1
 """Fractions of the total: from the first on the link is full, and from the second on the host is downloading."""
 
@@ -173,17 +178,20 @@ def _cause(view: AgentView) -> tuple[str, str]:
             "limit them in the container runtime or the registry mirror; node.hostIngress needs the ebpf "
             "backend, or tc on Linux 5.16"
         )
+    obstacle = view.composition.pulls_obstacle if view.composition is not None else ""
+    if obstacle:
+        return "downloads of the host", f"auto shapes nothing here, because {obstacle}; {_SET_L1}"
     if configured_level(view) is None:
-        obstacle = view.composition.pulls_obstacle if view.composition is not None else ""
         return (
             "downloads of the host",
-            "set node.hostIngress: l1, which shapes them and forwarded TCP in L1"
-            + (f"; auto shapes nothing here, because {obstacle}" if obstacle else ""),
+            f"set node.hostIngress: auto, which shapes image pulls. For other downloads, {_SET_L1}",
         )
+    if obstacle := Enforcement(view).downloads().obstacle:
+        return "downloads of the host", f"remove the reason that they are not shaped: {obstacle}"
     if pull_ports := ports(view):
         return "traffic that node.hostIngress: auto does not cover", (
-            f"auto shapes only downloads from the ports {', '.join(map(str, pull_ports))}. For a mirror on another "
-            "port, network storage or forwarded TCP, set node.hostIngress: l1"
+            f"auto shapes only the ports {', '.join(map(str, pull_ports))}, and no critical service, such as k3s with "
+            f"its runtime. For a mirror on another port, network storage or forwarded TCP, {_SET_L1}"
         )
     return "traffic that node.hostIngress does not cover", (
         "look for UDP that the node forwards or receives, and for downloads of critical services or of L0 pods on "

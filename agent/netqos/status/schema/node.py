@@ -68,8 +68,8 @@ class DirectionWire:
 class HostDownloadsWire:
     """The class of the host's downloads. `level` is null if `node.hostIngress` is off.
 
-    `not_enforced` is empty if they are shaped, and otherwise gives the reason. With `auto`, `ports` has the only remote
-    ports that count, or `level` is null.
+    `not_enforced` is empty if they are shaped, and otherwise gives the reason. With `auto`, `ports` lists the
+    remote ports whose connections count. Where `auto` shapes nothing, `level` is null too.
     """
 
     level: LevelName | None
