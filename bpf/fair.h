@@ -17,8 +17,6 @@
 /* A message of 128 KiB with its headers, and some small packets beside it. */
 #define MESSAGE_BYTES (160 << 10)
 
-#define GSO_BYTES 70000
-
 /* A light pod leaves at least this part of an equal share unused, after a burst of one message. */
 #define UNUSED_PART 8
 
@@ -86,6 +84,11 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
 		member->finish = member->light = 0;
 		member->queue_id = arrival->queue_id;
 	}
+	/* Forgive the backlog of a pod that has passed nothing for a horizon, if it is paid for at the shares that the pod had
+	 * when it sent. A crowd that arrives later would otherwise turn it into seconds of drops.
+	 */
+	if (arrival->now > max(ONCE(member->paid), max(ONCE(member->alone), ONCE(member->departure)) + arrival->horizon))
+		ONCE(member->finish) = 0;
 	return queue;
 }
 
@@ -94,22 +97,6 @@ static __always_inline __u64 slowdown(const struct arrival *arrival, const struc
 {
 	return max((__u64)FULL_SPEED * WHOLE / max(ONCE(queue->speed), FULL_SPEED / (2 * SLOTS)),
 		   weight_of(arrival->slot) * WHOLE);
-}
-
-/* Return a pod's backlog, after forgiving what it could not have queued at its present share. That part dates from
- * before a crowd arrived, and would cost the pod seconds of drops.
- */
-static __always_inline __s64 own_backlog(const struct arrival *arrival, const struct fair_queue *queue, __s64 horizon,
-					 __u64 cost)
-{
-	struct member *member = arrival->member;
-	__u64 silent = clamp(arrival->now - ONCE(member->alone), 0, MAX_DEBT), factor = slowdown(arrival, queue);
-	__s64 queued = ((__u64)horizon << FRACTION_SHIFT) / factor + max(time_of(GSO_BYTES, cost), arrival->time);
-	__s64 served = ONCE(queue->served), latest = served + max(queued - (silent << FRACTION_SHIFT) / factor, 0);
-
-	if (ONCE(member->finish) > latest)
-		ONCE(member->finish) = latest;
-	return max(ONCE(member->finish) - served, 0);
 }
 
 /* Check whether a light pod's packet skips the other pods' packets, and charge the budget for that. */
@@ -153,7 +140,7 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	/* What skips a longer backlog would queue outside the node, and delay every level. */
 	if (is_light && 2 * (arrival->wait + arrival->time) <= 3 * horizon && overtakes(arrival, queue, message))
 		return TURN_LIGHT;
-	own = own_backlog(arrival, queue, horizon << packet->is_overloading, cost);
+	own = clamp(ONCE(member->finish) - served, 0, MAX_DEBT);
 	wait = (__u64)own * slowdown(arrival, queue) >> FRACTION_SHIFT;
 	if (packet->is_overloading)
 		ONCE(queue->overloaded_until) = arrival->now + 2 * horizon;
@@ -170,11 +157,17 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 static __always_inline void add_to_member(const struct arrival *arrival)
 {
 	struct fair_queue *queue = join(arrival);
+	__u64 time = (__u64)arrival->time / weight_of(arrival->slot), factor, own;
 	__u32 *waiting, bit = 1U << arrival->slot % 32;
+	struct member *member = arrival->member;
 
 	if (!queue)
 		return;
-	book(&arrival->member->finish, ONCE(queue->served), (__u64)arrival->time / weight_of(arrival->slot));
+	book(&member->finish, ONCE(queue->served), time);
+	own = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
+	factor = slowdown(arrival, queue);
+	ONCE(member->paid) = min(max(ONCE(member->paid), arrival->now) + (time * factor >> FRACTION_SHIFT),
+				 arrival->now + (own * factor >> FRACTION_SHIFT));
 	/* If another CPU overwrites the bit, the pod's next packet sets it again. */
 	waiting = &queue->waiting[arrival->slot % SLOTS / 32];
 	if (!(ONCE(*waiting) & bit))
@@ -190,7 +183,6 @@ static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn
 	 */
 	bool is_following = arrival->min_wait && now + arrival->min_wait <= ONCE(arrival->member->departure);
 
-	ONCE(arrival->member->alone) = now + alone + arrival->time;
 	if (!arrival->wait)
 		ONCE(arrival->backlog->began) = now;
 	if (arrival->wait || is_following) {
@@ -203,6 +195,7 @@ static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn
 		if (is_following ? turn >= 0 : turn > 0 && turn >= arrival->min_wait)
 			ONCE(arrival->member->departure) = now + max(wait, arrival->min_wait);
 	}
+	ONCE(arrival->member->alone) = now + alone + arrival->time;
 	book(&arrival->backlog->clock, now, arrival->time);
 	__sync_fetch_and_add(&arrival->backlog->booked, arrival->time);
 	return turn == TURN_LIGHT ? alone : turn < 0 ? 0 : wait;

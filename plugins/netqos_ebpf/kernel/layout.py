@@ -66,7 +66,7 @@ MAPS: Final = {
     "nq_queues": MapShape(ARRAY, 4, QUEUE.size, SLOTS * 2),
     "nq_shared": MapShape(ARRAY, 4, _SHARED_LIMIT.size, SLOTS * 2),
     "nq_fair_queues": MapShape(ARRAY, 4, 768, DOMAINS * 8 + SLOTS * 2),
-    "nq_members": MapShape(ARRAY, 4, 40, (DOMAINS * 2 + 2) * SLOTS),
+    "nq_members": MapShape(ARRAY, 4, 48, (DOMAINS * 2 + 2) * SLOTS),
     "nq_counters": MapShape(PERCPU_ARRAY, 4, COUNTERS.size, SLOTS * 2),
     "nq_rule_ids": MapShape(ARRAY, 4, 4, SLOTS * 2),
     "nq_uplinks": MapShape(HASH, 4, _UPLINK.size, 64),
