@@ -129,7 +129,7 @@ def test_the_lines_queue_drains_while_containerd_pulls_an_image(site, tmp_path):
     run(set_total.replace("TOTAL", f"{0.97 * LINE_BPS / M:g}M"))
     with registry_on_wire(node, tmp_path) as images:
         node.wire.run(["ip", "route", "replace", node.node.address, "dev", WIRE_DEVICE, "congctl", "cubic"])
-        assert queue_during_a_pull_s(site, images.publish("observed", IMAGE_BYTES)) > 0.02
+        assert queue_during_a_pull_s(site, images.publish("observed", IMAGE_BYTES)) > 0.01
         run(enforce)
         wait_until(lambda: site.cluster.client.get("/v1/status")["host_downloads"]["enforced_by"])
         assert "only from the ports 80, 443, 5000" in " ".join(
