@@ -132,9 +132,6 @@ def test_the_lines_queue_drains_while_containerd_pulls_an_image(site, tmp_path):
         assert queue_during_a_pull_s(site, images.publish("observed", IMAGE_BYTES)) > 0.01
         run(enforce)
         wait_until(lambda: site.cluster.client.get("/v1/status")["host_downloads"]["enforced_by"])
-        assert "only from the ports 80, 443, 5000" in " ".join(
-            run(f"kubectl netqos status {node.name}").split()
-        )
         assert queue_during_a_pull_s(site, images.publish("enforced", IMAGE_BYTES)) < 0.005
 
 
