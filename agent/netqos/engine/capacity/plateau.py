@@ -129,7 +129,15 @@ def _extend(state: PlateauState, plateau: Plateau) -> PlateauState:
     window = state.windows[-1]
     since_s = window.at_s if state.since_s is None else state.since_s
     lossy_at_s = tuple(at_s for at_s in state.lossy_at_s if window.at_s - at_s <= LOSSY_WITHIN_S)
-    if window.losses and 8 * window.losses.losing_bytes >= MIN_LOSING_SHARE * window.sum_bps * window.span_s:
+    if _is_lossy(window):
         lossy_at_s = (*lossy_at_s, window.at_s)[-LOSSY_WINDOWS:]
     state = replace(state, since_s=since_s, lossy_at_s=lossy_at_s)
     return replace(state, found=plateau) if is_lasting(state) and len(lossy_at_s) == LOSSY_WINDOWS else state
+
+
+def _is_lossy(window: Window) -> bool:
+    """If more traffic waits on this node than has losses, the node's own limits explain the steady rate."""
+    losses = window.losses
+    if losses is None or losses.losing_bytes <= losses.queued_bytes:
+        return False
+    return 8 * losses.losing_bytes >= MIN_LOSING_SHARE * window.sum_bps * window.span_s

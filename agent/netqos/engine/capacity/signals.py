@@ -91,13 +91,14 @@ class Losses:
 
     One lost packet may cause many reports. `workloads` counts the workloads with at least one report.
     A workload outside Kubernetes counts as a namespace of its own. `losing_bytes` is the traffic of the workloads that
-    lost a packet and do not wait on this node.
+    lost a packet and do not wait on this node, and `queued_bytes` that of all which do wait.
     """
 
     answers: PerLevel[int] = ZEROS
     packets: PerLevel[int] = ZEROS
     workloads: int = 0
     losing_bytes: int = 0
+    queued_bytes: int = 0
     reports_by_namespace: Mapping[str, int] = field(default_factory=dict)
     packets_by_namespace: Mapping[tuple[str, Level], int] = field(default_factory=dict)
 

@@ -29,7 +29,7 @@ class _Reading:
 
     `reports` and `leaves` are cumulative. `packets` counts the packets since the previous reading,
     and `dropping` lists the queues that dropped some in that time. `unqueued_bytes` is the traffic in that time of the
-    workloads whose packets mostly did not wait.
+    workloads whose packets mostly did not wait, and `queued_bytes` that of the others.
     """
 
     leaves: Mapping[PodUid, Sequence[LeafCounters]]
@@ -37,6 +37,7 @@ class _Reading:
     packets: Counter[Key] = field(default_factory=Counter)
     dropping: frozenset[Key] = frozenset()
     unqueued_bytes: Mapping[Key, int] = field(default_factory=dict)
+    queued_bytes: Mapping[Direction, int] = field(default_factory=dict)
     has_previous: bool = True
 
 
@@ -124,8 +125,16 @@ def _next_reading(
         for key, count in sent_bytes.items()
         if key not in backlogged and 2 * delays[key] < packets[key]
     }
+    queued: Counter[Direction] = Counter()
+    for key in sent_bytes.keys() - unqueued.keys():
+        queued[key[1]] += max(0, sent_bytes[key])
     return _Reading(
-        reports=reports, leaves=leaves, packets=packets, dropping=dropping, unqueued_bytes=unqueued
+        reports=reports,
+        leaves=leaves,
+        packets=packets,
+        dropping=dropping,
+        unqueued_bytes=unqueued,
+        queued_bytes=queued,
     )
 
 
@@ -154,6 +163,7 @@ def _losses(
         packets=PerLevel(*packets),
         workloads=workloads,
         losing_bytes=losing_bytes,
+        queued_bytes=now.queued_bytes.get(direction, 0),
         reports_by_namespace=reports_by_namespace,
         packets_by_namespace=packets_by_namespace,
     )

@@ -11,14 +11,17 @@ class Link:
     def __init__(self, baseline_bps=None):
         self.state, self.now_s, self.baseline_bps = PlateauState(), 0.0, baseline_bps
 
-    def run(self, seconds, *mbps, losing_share=1.0, loss_every_s=5, total_bps=1000 * M):
+    def run(self, seconds, *mbps, losing_share=1.0, queued_share=0.0, loss_every_s=5, total_bps=1000 * M):
         """Cycle through the rates. Losses show only while they are counted."""
         for number in range(int(seconds / WINDOW_S)):
             self.now_s += WINDOW_S
             rate_bps = mbps[number % len(mbps)] * M
             share = losing_share if self.now_s % loss_every_s == 0 else 0
             losses = (
-                Losses(losing_bytes=int(share * rate_bps * WINDOW_S / 8))
+                Losses(
+                    losing_bytes=int(share * rate_bps * WINDOW_S / 8),
+                    queued_bytes=int(queued_share * rate_bps * WINDOW_S / 8),
+                )
                 if wants_losses(self.state)
                 else None
             )
@@ -42,6 +45,11 @@ def test_a_plateau_with_recurring_losses_is_found(loss_every_s, within_s):
 )
 def test_other_traffic_is_not_reported(mbps, losing_share):
     assert Link().run(300, *mbps, losing_share=losing_share) is None
+
+
+def test_a_pod_at_its_limit_beside_a_service_with_losses_is_not_reported():
+    assert Link().run(300, 26, losing_share=0.22, queued_share=0.78) is None
+    assert Link().run(300, 26, losing_share=0.78, queued_share=0.22)
 
 
 def test_neither_a_short_burst_nor_a_rate_of_yesterday_hides_a_plateau():

@@ -177,6 +177,6 @@ async def test_a_workload_that_waits_on_the_node_is_no_sign_of_a_slow_line(
     async def counters():
         return {BULK.uid: (replace(_leaf(TX, 20, 0), **waiting),)}
 
-    assert (await harness.tracker.read(NODE, counters, limited_by_cni=limited_by_cni))[
-        TX
-    ].losing_bytes == losing_bytes
+    losses = (await harness.tracker.read(NODE, counters, limited_by_cni=limited_by_cni))[TX]
+    assert losses.queued_bytes == (15_000 if waiting else 0)
+    assert losses.losing_bytes == losing_bytes
