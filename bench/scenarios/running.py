@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from bench import crowd
 from bench.line import add_line
+from bench.options import say
 from bench.scenarios import agent
 from bench.scenarios.judging import Run, Window, column
 from bench.scenarios.model import HOST, Phase, Scenario, Service, Transfer
@@ -51,6 +52,8 @@ def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
             # Warnings on the idle node describe this machine, such as a feature that its kernel lacks.
             expected = agent.warnings(daemon)
             shaped = _run_phases(rig, scenario, _SHAPED, lambda: agent.warnings(daemon))
+            for line in agent.total_changes(daemon):
+                say(f"  {line}")
     warnings = {subject: message for subject, message in shaped.warnings.items() if subject not in expected}
     return unshaped, replace(shaped, warnings=warnings)
 
