@@ -60,7 +60,7 @@ def warnings(daemon: Daemon) -> dict[str, str]:
 
 
 def total_changes(daemon: Daemon) -> list[str]:
-    """Return the log's lines about the capacity estimator's probes and limits, which explain a link that is not full."""
+    """Return the log's lines about the estimator's probes and limits, which explain a link that is not full."""
     return [
         line for line in daemon.paths.log.read_text(encoding="utf-8").splitlines() if "total-moved" in line
     ]
