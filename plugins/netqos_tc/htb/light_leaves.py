@@ -82,6 +82,8 @@ def step(
     busy_rates = {minor: _share(minor, {leaf: traffic[leaf] for leaf in below[minor]}) for minor in full_at_s}
     light, shortfalls = {}, {}
     for leaf, rate in recent.items():
+        if history.full_at_s and leaf not in history.recent_rates and traffic[leaf].has_waited:
+            continue  # a job that began during the interval looks slower than it is
         share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
         if rate < LIGHT_SHARE * share:
             light[leaf] = rate

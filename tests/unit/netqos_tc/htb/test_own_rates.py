@@ -129,6 +129,13 @@ def test_the_faster_of_two_jobs_under_a_shared_limit_loses_its_own_rate():
     assert leads_bps[1:] == pytest.approx([bps / 2 for bps in leads_bps[:-1]], rel=0.01)
 
 
+def test_a_job_that_joins_a_full_shared_limit_gets_no_rate_for_its_first_partial_second():
+    link = Link([replace(PLAIN, shared=SHARED)] * 2)
+    link.second([20 * M])
+    assert link.second([16 * M, 4 * M], waits_from_bps=0) == {}
+    assert link.second([10 * M, 10 * M]) == {}
+
+
 def test_a_light_pod_with_a_limit_that_has_waited_leaves_a_service_its_burst():
     link = Link([PLAIN, replace(PLAIN, limit_bps=100 * M), *[PLAIN] * 6])
     for _ in range(10):
