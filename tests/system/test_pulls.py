@@ -1,11 +1,13 @@
 """`node.hostIngress: auto` shapes the host's pulls and nothing else, and breaks no connection."""
 
+import re
+
 import pytest
 
 from netqos.cli.doctor.firewall import SAVE
 from netqos.model.host_ingress import PULL_PORTS
 from netqos.model.levels import Level
-from netqos.rig.daemon import workload
+from netqos.rig.daemon import netqosctl, workload
 from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS, Network
 from netqos.rig.node import Rig
@@ -17,6 +19,7 @@ from testbed.podnetworks.catalog import POD_NETWORKS
 from testbed.waiting import wait_until
 from tests.kernel.ebpf.tunnels import TUNNEL, process_tunnel
 from tests.system.edgenode import NEEDS, M, datapaths
+from tests.system.podnetworks.installation import installed
 from tests.system.pulls import (
     BULK_BYTES,
     NODE,
@@ -132,3 +135,17 @@ def test_it_ends_without_a_warning_above_10g_and_beside_a_tunnel_in_a_process():
         daemon.configure({"node": NODE | {"bandwidth": {"tx": "30M", "rx": "25G"}}})
         wait_until(lambda: is_off("only up to a total of 10G"))
         assert not [code for code in daemon.problems() if code.startswith("host-")]
+
+
+@NEEDS["tc"]
+def test_status_says_why_nothing_is_shaped_while_observing_and_without_levels():
+    with Rig(["web"]) as rig, installed(rig, node=NODE | {"mode": "observe"}) as daemon:
+        daemon.start()
+
+        def says(reason):
+            shown = " ".join(rig.node.run(netqosctl(daemon, ["status"]), check=False).stdout.split())
+            return re.search(f"host downloads not shaped: .{{0,30}}{reason}", shown)
+
+        wait_until(lambda: says("observ"))
+        daemon.configure({"node": NODE, "policy": {"enable": False}})
+        wait_until(lambda: says("network QoS is off"))

@@ -254,7 +254,7 @@ class Reconciler:
         return {
             name: runner.capabilities.pulls_up_to_bps
             for name, runner in self.backend_set.runners.items()
-            if self.mode.is_enforcing and runner.capabilities and Direction.RX in runner.capabilities.enforces
+            if runner.capabilities and Direction.RX in runner.capabilities.enforces
         }
 
     async def _select_backends(self) -> tuple[str, ...]:

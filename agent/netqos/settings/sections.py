@@ -74,7 +74,7 @@ def host_ingress_level(value: object) -> Level | Literal["auto"] | None:
     if word not in {"auto", "off", "false", "l1", "l2"}:
         raise Rejected(
             f"{format_value(value)}; allowed: auto, off, l1 or l2",
-            hint="write auto to shape image pulls; unshaped, the host's downloads count as L0",
+            hint="write auto to shape image pulls in L1",
         )
     return "auto" if word == "auto" else Level.parse(word)
 

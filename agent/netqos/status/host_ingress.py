@@ -22,8 +22,10 @@ def configured_level(view: AgentView) -> Level | None:
 
 
 def ports(view: AgentView) -> tuple[int, ...]:
-    """Return the only remote ports whose connections count as downloads, or none if all do."""
-    return PULL_PORTS if view.composition is not None and view.composition.desired.has_only_pulls else ()
+    """Return the remote ports of `node.hostIngress: auto`, or none under another setting."""
+    composition = view.composition
+    is_auto = composition is not None and (composition.desired.has_only_pulls or composition.pulls_obstacle)
+    return PULL_PORTS if is_auto else ()
 
 
 def why_off(composition: Composition) -> str:
@@ -35,8 +37,7 @@ def why_off(composition: Composition) -> str:
 def downloads_view(view: AgentView) -> PodView:
     """Describe the host's downloads as a workload. Without a class they count as L0."""
     level = configured_level(view)
-    is_auto = bool(ports(view) or (view.composition is not None and view.composition.pulls_obstacle))
-    setting = "auto" if is_auto else level.name.lower() if level else "off"
+    setting = "auto" if ports(view) else level.name.lower() if level else "off"
     return PodView(
         uid=DOWNLOADS_UID,
         namespace="",
@@ -70,11 +71,11 @@ def workload_gaps(pod: DesiredPod) -> Finding:
 def downloads_gaps(desired: DesiredState) -> Finding:
     """Say which ingress of the host does not count as a download."""
     critical = ", ".join(path for path, _ in desired.critical_cgroups) or "none is visible"
-    remote = f" to the ports {', '.join(map(str, PULL_PORTS))}" if desired.has_only_pulls else ""
+    remote = f" with the remote ports {', '.join(map(str, PULL_PORTS))}" if desired.has_only_pulls else ""
     return info(
         INGRESS_PARTLY_COVERED,
         DOWNLOADS_SUBJECT,
         f"only the host's TCP connections{remote} above {THIN_BYTES_PER_S // 1000} kB/s count, except for those of "
-        f"pods, workloads and the critical cgroups ({critical}); a kubelet in none of these can have its large reads "
+        f"pods, workloads and the critical cgroups ({critical}); a kubelet outside these can have its large reads "
         "shaped too",
     )

@@ -47,22 +47,22 @@ def test_auto_shapes_the_runtime_but_not_the_kubelet():
     found = composed(settings=settings("auto"), node=replace(NODE, critical_cgroups=cgroups))
     assert with_pulls(found, {"tc": math.inf}).desired.critical_cgroups == cgroups[1:]
     assert with_pulls(found, {"tc": 0}).desired.critical_cgroups == cgroups
+    found = composed(settings=settings("auto", enable=False), node=replace(NODE, critical_cgroups=cgroups))
+    assert with_pulls(found, {"tc": math.inf}).desired.critical_cgroups == cgroups
 
 
 @pytest.mark.parametrize(
-    ("max_totals_bps", "enable", "kind", "obstacle"),
+    ("max_totals_bps", "kind", "obstacle"),
     [
-        ({"ebpf": math.inf}, True, "wireguard", ""),
-        ({"ebpf": math.inf}, True, "tun", "a process carries the tunnel vpn0"),
-        ({"tc": 999 * M}, True, "wireguard", "tc shapes pulls only up to a total of 999M"),
-        ({"tc": 1000 * M, "terway": 0}, True, "wireguard", "terway cannot shape pulls on this node"),
-        ({"tc": 1000 * M}, False, "wireguard", "the ingress levels are not enforced"),
-        ({}, True, "wireguard", "the ingress levels are not enforced"),
+        ({"ebpf": math.inf}, "wireguard", ""),
+        ({"ebpf": math.inf}, "tun", "a process carries the tunnel vpn0"),
+        ({"tc": 999 * M}, "wireguard", "tc shapes pulls only up to a total of 999M"),
+        ({"tc": 1000 * M, "terway": 0}, "wireguard", "terway cannot shape pulls on this node"),
     ],
 )
-def test_auto_is_off_where_it_cannot_work_or_would_harm(max_totals_bps, enable, kind, obstacle):
+def test_auto_is_off_where_it_cannot_work_or_would_harm(max_totals_bps, kind, obstacle):
     node = replace(NODE, tunnels=(Tunnel(name="vpn0", index=9, mtu=1400, kind=kind),))
-    found = with_pulls(composed(settings=settings("auto", enable=enable), node=node), max_totals_bps)
+    found = with_pulls(composed(settings=settings("auto"), node=node), max_totals_bps)
     assert (found.pulls_obstacle, downloads_level(found.desired)) == (
         obstacle,
         None if obstacle else Level.L1,

@@ -151,8 +151,8 @@ def show_path(screen: Screen, path: Json) -> None:
 
 
 def _show_downloads(screen: Screen, downloads: Json | None, ingress: Json, *, has_ceilings: bool) -> None:
-    """Print the level of the host's downloads. That they have none matters only beside enforced levels."""
-    if downloads is None or not (downloads["level"] or ingress["enforced_by"]):
+    """Print the level of the host's downloads. That they are off matters only beside enforced levels."""
+    if downloads is None or not (downloads["level"] or downloads["ports"] or ingress["enforced_by"]):
         return
     if downloads["enforced_by"]:
         state: list[Span | str] = [

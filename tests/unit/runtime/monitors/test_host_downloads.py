@@ -88,7 +88,7 @@ def test_headroom_counts_towards_a_full_link():
 def test_the_finding_gives_the_figures_and_a_step_that_works_here():
     (found,) = findings(after(STARVED))
     assert "host (80M) filled the link, and the level got 20M of its guarantee of 40M" in found.message
-    assert found.hint.startswith("set node.hostIngress: l1")
+    assert found.hint.startswith("set node.hostIngress: auto")
     assert findings(after(STARVED, tc=TC))[0].hint.startswith("limit them in the container runtime")
 
 
