@@ -36,8 +36,6 @@ _SEGMENT_HEADERS: Final = 72
 LONG_QUEUE_MS: Final = 40
 OVERLOAD_QUEUES_MS: Final = 320
 """The queues of an overloading job's pods, together."""
-PULL_QUEUE_MS: Final = 100
-"""Registries often send with BBR, which overflows a short queue. A pull's own delay does not matter."""
 _MAX_LONG_QUEUE_MS: Final = 400
 _MAX_STRETCH: Final = 4
 """A long queue may take this multiple of its target while its leaf gets only the guarantee."""

@@ -28,7 +28,7 @@ from netqos_tc.classifier import edge_table
 from netqos_tc.classifier.edge_table import EdgeTraffic, HookedDevice
 from netqos_tc.htb.leaves import Member
 from netqos_tc.htb.placement import Placement
-from netqos_tc.htb.queue_lengths import PULL_QUEUE_MS
+from netqos_tc.htb.queue_lengths import LONG_QUEUE_MS
 from netqos_tc.model import handles
 from netqos_tc.model.keys import EdgeKey
 from netqos_tc.model.observed import TcObserved
@@ -189,7 +189,8 @@ def _host_members(desired: DesiredState, placed: Placement) -> dict[int, Member]
         if host_ingress.is_shaped(pod, desired)
     }
     if (level := host_ingress.downloads_level(desired)) is not None:
-        long_queue_ms = PULL_QUEUE_MS if desired.has_only_pulls else None
+        # Registries often send with BBR, which overflows a short queue. A pull's own delay does not matter.
+        long_queue_ms = LONG_QUEUE_MS if desired.has_only_pulls else None
         members[handles.DOWNLOADS[level]] = Member(level=level, limit_bps=None, long_queue_ms=long_queue_ms)
     return members
 
