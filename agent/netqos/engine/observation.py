@@ -216,7 +216,7 @@ def _level_bytes(desired: DesiredState, direction: Direction, moved: Moved) -> P
     pod_bytes = sum(by_level.values())
     if pod_bytes > link_bytes:
         return PerLevel(*(count * link_bytes // pod_bytes for count in by_level.values()))
-    # Without shaping, pulls cannot be told from the host's other traffic.
+    # The devices' counters do not separate pulls from the host's other traffic.
     host_level = desired.host_ingress if direction is Direction.RX and not desired.has_only_pulls else None
     by_level[host_level or Level.L0] += link_bytes - pod_bytes
     return PerLevel(*by_level.values())

@@ -48,11 +48,8 @@ _IS_USED, _IS_OVERLOADING = 1, 2
 _EXTRAS: Final = struct.Struct("=QqqQQ")
 _SHARED_LIMIT: Final = struct.Struct("=QqQQ")
 _UPLINK: Final = struct.Struct("=4B")
-_HAS_FLOWS, _HAS_SIBLINGS, _HAS_PULLS = (
-    DOMAINS,
-    DOMAINS << 1,
-    DOMAINS << 2,
-)  # the bits above the ingress domain
+# The bits above the ingress domain.
+_HAS_FLOWS, _HAS_SIBLINGS, _HAS_PULLS = DOMAINS, DOMAINS << 1, DOMAINS << 2
 _POINT: Final = struct.Struct("=q120xq120xq120x128x128x8xq24x3q3q8xq")
 _OWNER_BYTES: Final = 64
 

@@ -116,8 +116,10 @@ def _share(minor: int, traffic: Mapping[int, LeafTraffic]) -> float:
     """
     borrowed = {leaf: max(moved.rate - moved.own_rate, 0) for leaf, moved in traffic.items()}
     by_turns = _busy_rate(borrowed.items())
+    if minor in handles.INNER:
+        return by_turns
     busy = [traffic[leaf].rate for leaf, rate in borrowed.items() if rate >= LIGHT_SHARE * by_turns]
-    return by_turns if minor in handles.INNER or not busy else fmean(busy)
+    return fmean(busy) if busy else by_turns
 
 
 def _busy_rate(leaves: Iterable[tuple[int, float]]) -> float:
