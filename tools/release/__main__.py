@@ -41,7 +41,7 @@ def main() -> None:
     if destination:
         print(
             f"helm install netqos oci://{destination.chart} --namespace netqos-system --create-namespace --wait",
-            "--set config.node.mode=observe,config.policy.enable=true",
+            "--set config.node.mode=observe,config.policy.enable=true,config.node.hostIngress=auto",
             *destination.helm_flags,
         )
 
