@@ -45,7 +45,7 @@ from netqos_ebpf.plan.slots import owner_of
 
 _ORDER: Final = (
     *(DatapathKey, QdiscKey, FqLimitsKey, SlotKey, RulesKey, AddressKey, SiblingKey, CgroupKey),
-    *(DeviceKey, DownloadsKey, PolicyKey, UplinkKey, OtherLayoutsKey, HookKey),
+    *(DeviceKey, PolicyKey, UplinkKey, DownloadsKey, OtherLayoutsKey, HookKey),
 )
 _DENIES: Final = {
     Program.FROM_POD: "egress",
@@ -169,6 +169,8 @@ def _needs(key: Key, after: object, layout: Layout, observed: Observed) -> Itera
 def _position(edit: Edit) -> tuple[bool, int, bool]:
     rank, slot = _ORDER.index(type(edit.key)), edit.after or edit.before
     is_rule = isinstance(slot, Slot) and slot.parent != 0
+    if edit.after is None and edit.key == DOWNLOADS:
+        return False, 0, False  # while the uplinks still confine it to image pulls
     if edit.after is None and edit.key != OTHER_LAYOUTS:
         return True, -rank, not is_rule
     return False, rank, is_rule

@@ -133,3 +133,12 @@ def test_pulls_that_cannot_be_held_are_left_alone_without_a_warning():
     }
     assert (DOWNLOADS in made.specs, severities["host-ingress-not-enforced"]) == (False, "info")
     assert ("not-enforced-guarantees", "rx") not in codes(made)
+
+
+def test_no_step_to_or_from_auto_shapes_all_downloads():
+    pulls = replace(NODE, host_ingress=Level.L1, has_only_pulls=True)
+    _, _, observed = step(NODE, Observed(network=ROUTED))
+    turned_on, _, observed = step(pulls, observed)
+    turned_off, _, _ = step(NODE, observed)
+    assert [operation.payload.key for operation in turned_on] == [UplinkKey(UPLINK), DOWNLOADS]
+    assert [operation.payload.key for operation in turned_off] == [DOWNLOADS, UplinkKey(UPLINK)]
