@@ -23,7 +23,7 @@ CONFIRMATION_S: Final = 0.7
 """A symptom has to last this long, because the start of any job causes heavy drops."""
 
 HOLD_S: Final = 60.0
-"""A long queue ends after this long without any headroom, and in L1 after this long in any case."""
+"""A long queue ends after this long in which no headroom was needed, and in L1 after this long in any case."""
 
 DROP_SHARE: Final = 0.2
 """A pod causes an overload if it loses at least this fraction of what the pod with the most drops does."""
@@ -44,7 +44,7 @@ class Symptoms(NamedTuple):
         headroom = context.state.headroom
         excess_bps = headroom.mean_excess_bps(context.decision.room_bps or context.policy.total_bps)
         return cls(
-            has_headroom=True,
+            has_headroom=headroom.bps != context.policy.min_headroom_bps,
             has_heavy_drops=excess_bps > HEAVY_DROPS * context.policy.max_headroom_bps,
             is_undrained=headroom.flooded_s > 0,
         )

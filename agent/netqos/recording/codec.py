@@ -23,11 +23,11 @@ Unpack = Callable[[object], Any]
 
 ADDED_FIELDS: Mapping[str, tuple[str, ...]] = {
     "Decision": ("headroom_bps: int",),
-    "LoopPolicy": ("max_headroom_bps: int",),
+    "LoopPolicy": ("max_headroom_bps: int", "min_headroom_bps: int"),
     "UnitSample": ("arrived_bytes: int | None",),
     "UnitState": ("headroom: HeadroomState",),
 }
-"""The last fields of each type, which recordings before 0.4.0 lack. Their defaults give those releases' decisions."""
+"""The last fields of each type, which earlier recordings lack. Their defaults give those releases' decisions."""
 
 _SCALARS: Mapping[Any, tuple[str, Callable[[object], bool]]] = {
     bool: ("true or false", lambda tree: type(tree) is bool),
@@ -123,7 +123,7 @@ def _record(kind: type, args: tuple[Any, ...]) -> Unpack:
     type_arguments = dict(zip(getattr(kind, "__parameters__", ()), args, strict=True))
     hints = get_type_hints(kind)
     parts = [(name, _unpacker(type_arguments.get(hints[name], hints[name]))) for name in _field_names(kind)]
-    lengths = {len(parts), len(parts) - len(ADDED_FIELDS.get(kind.__name__, ()))}
+    lengths = range(len(parts) - len(ADDED_FIELDS.get(kind.__name__, ())), len(parts) + 1)
 
     def unpack_one(tree: object) -> object:
         if not isinstance(tree, list) or len(tree) not in lengths:

@@ -40,13 +40,15 @@ def recording_schema() -> dict[str, list[str]]:
     return {**schema_of(Taken), **schema_of(Steering)}
 
 
-def _first_schema() -> dict[str, list[str]]:
-    """Return the schema of the recordings before 0.4.0."""
-    return {
+def _readable_schemas() -> list[dict[str, list[str]]]:
+    """Return the schemas of this version, of 0.4.0, and of the releases before that."""
+    current = recording_schema()
+    first = {
         name: [field for field in fields if field not in ADDED_FIELDS.get(name, ())]
-        for name, fields in recording_schema().items()
+        for name, fields in current.items()
         if name != HeadroomState.__name__
     }
+    return [current, current | {"LoopPolicy": [*first["LoopPolicy"], "max_headroom_bps: int"]}, first]
 
 
 def schema_differences(found: object) -> list[str]:
@@ -213,7 +215,7 @@ class RoundReader:
                 f"unsupported recording version {actual}; only version {VERSION} is supported",
                 hint=version_hint(entry),
             )
-        if entry.get("forms") not in (recording_schema(), _first_schema()):
+        if entry.get("forms") not in _readable_schemas():
             messages = "; ".join(schema_differences(entry.get("forms")))
             message = f"the recording's schema differs from this version's: {messages}"
             raise Rejected(message, hint=version_hint(entry))

@@ -92,6 +92,7 @@ def _unit_policy(
         hold_s=loop.hold_s,
         # A recorded 0 stays, because the recording does not say whether there was a bystander.
         max_headroom_bps=policy.max_headroom_bps and round(total_bps * loop.ingress_headroom),
+        min_headroom_bps=policy.min_headroom_bps * now_bps // recorded_bps,
         most_bps=None if policy.most_bps is None else policy.most_bps * now_bps // recorded_bps,
     )
 

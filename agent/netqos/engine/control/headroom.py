@@ -70,6 +70,12 @@ The long queues of an overload need up to 2 s to slow BBR.
 MIN_BACKOFF_S, MAX_BACKOFF_S = 5.0, 20.0
 """A longer pause would let a tenant turn the headroom off with a rare flood."""
 
+LONG_QUEUE_MARGIN = 0.08
+"""The fraction of the total that stays unused beside a long queue.
+
+Its senders lose nothing, so arrivals look harmless. But their windows are large, and their bursts queue on a full line.
+"""
+
 _NO_RATES = PerLevel(0, 0, 0)
 
 
@@ -103,7 +109,7 @@ class HeadroomState:
         return round(self.mean_load * room_bps) - sum(self.mean_rates_bps)
 
 
-def update(
+def update(  # noqa: PLR0913 - parts of the policy, whose module imports this one
     state: HeadroomState,
     sample: UnitSample,
     *,
@@ -111,6 +117,7 @@ def update(
     host_bps: int,
     bands: PerLevel[Band],
     max_bps: int,
+    min_bps: int = 0,
 ) -> HeadroomState:
     """Process one sample.
 
@@ -139,7 +146,7 @@ def update(
     is_trial = (
         now_s >= state.needed_until_s and limit_bps > QUEUE_SIGN * room_bps and room_bps >= MIN_TRIAL_BPS
     )
-    if is_trial and state.bps and max(load, state.mean_load) < FULL_LOAD:
+    if is_trial and state.bps and not min_bps and max(load, state.mean_load) < FULL_LOAD:
         return replace(state, bps=0, flooded_s=0.0, retry_at_s=now_s + RETRY_S)
     is_useless = (
         state.bps > 0 and state.bps >= limit_bps - GROWTH * room_bps and state.mean_load >= FLOOD_LOAD
@@ -147,11 +154,8 @@ def update(
     flooded_s = state.flooded_s + window_s if is_useless else 0.0
     if flooded_s >= FLOOD_S:
         return _back_off(state, now_s)
-    return replace(
-        state,
-        bps=max(0, min(_desired_bps(state, room_bps, now_s=now_s, window_s=window_s), limit_bps)),
-        flooded_s=flooded_s,
-    )
+    desired_bps = _desired_bps(state, room_bps, now_s=now_s, window_s=window_s, min_bps=min_bps)
+    return replace(state, bps=max(0, min(desired_bps, limit_bps)), flooded_s=flooded_s)
 
 
 def _add_window(state: HeadroomState, base: UnitSample, sample: UnitSample, load: float) -> HeadroomState:
@@ -186,7 +190,7 @@ def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) ->
     return round((1 - MIN_LENT) * room_bps) - guaranteed_bps
 
 
-def _desired_bps(state: HeadroomState, room_bps: int, *, now_s: float, window_s: float) -> int:
+def _desired_bps(state: HeadroomState, room_bps: int, *, now_s: float, window_s: float, min_bps: int) -> int:
     if state.mean_load < IDLE_LOAD:
         return 0
     is_full = state.full_windows >= FULL_WINDOWS and state.mean_load >= FULL_MEAN_LOAD
@@ -195,7 +199,7 @@ def _desired_bps(state: HeadroomState, room_bps: int, *, now_s: float, window_s:
         if is_full and now_s >= max(state.retry_at_s, state.paused_until_s)
         else -DECAY_PER_S * window_s
     )
-    return state.bps + round(change * room_bps)
+    return max(state.bps + round(change * room_bps), min(state.bps, min_bps))
 
 
 def _back_off(state: HeadroomState, now_s: float) -> HeadroomState:

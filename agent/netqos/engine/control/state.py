@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from netqos.engine.control.headroom import HeadroomState
+from netqos.engine.control.headroom import LONG_QUEUE_MARGIN, HeadroomState
 from netqos.engine.control.host_traffic import RoomState
 from netqos.model.desired import Band, DesiredDirection, DesiredState
 from netqos.model.levels import Direction, PerLevel
@@ -32,7 +32,8 @@ class LoopPolicy:
     - `enter`, `enter_backlogged` and `leave` are fractions of the total.
     - `is_shared`: the total and the bands belong to several uplinks together (`netqos.engine.control.shared_total`).
       `most_bps` is then this uplink's own capacity, or None if it can carry the whole total.
-    - `max_headroom_bps`: the limit of the ingress headroom (`netqos.engine.control.headroom`).
+    - `max_headroom_bps`: the limit of the ingress headroom (`netqos.engine.control.headroom`). On a busy link,
+      it does not shrink below `min_headroom_bps`.
     """
 
     total_bps: int
@@ -46,6 +47,7 @@ class LoopPolicy:
     is_shared: bool = False
     most_bps: int | None = None
     max_headroom_bps: int = 0
+    min_headroom_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -138,6 +140,7 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
     bands = scale_bands(direction, total_bps)
     if total_bps is None or bands is None:
         return None
+    has_long_queues = desired.overloading and unit.direction is Direction.RX
     return LoopPolicy(
         total_bps=total_bps,
         bands=bands,
@@ -150,6 +153,7 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
         is_shared=pool_bps is not None,
         most_bps=None if pool_bps is None else most_bps,
         max_headroom_bps=_max_headroom_bps(unit, loop, total_bps=total_bps, cut_bps=direction.cut_bps),
+        min_headroom_bps=round(LONG_QUEUE_MARGIN * total_bps) if has_long_queues else 0,
     )
 
 

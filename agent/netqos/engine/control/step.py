@@ -169,6 +169,7 @@ def _next_state(
         host_bps=host.kept_bps,
         bands=policy.bands,
         max_bps=policy.max_headroom_bps,
+        min_bps=policy.min_headroom_bps,
     )
     contention, onset, calm_since_s = _detect_contention(
         state, policy, now_s, rates=rates, backlogged=backlogged, usable_bps=policy.total_bps - withheld.bps

@@ -166,3 +166,14 @@ def test_none_is_taken_if_it_is_off_or_for_egress(policy):
     node = Node()
     node.policy = policy
     assert max(node.run(2, losing(0.1))) == 0
+
+
+def test_a_margin_stays_beside_a_long_queue_and_ends_with_it():
+    node = Node()
+    node.run(1, losing(0.3))
+    node.policy = policy_of(replace(DESIRED, overloading=frozenset({"job"})))
+    node.run(4, losing(0))
+    node.state = replace(node.state, headroom=node.state.headroom.for_new_senders())
+    assert set(node.run(10, losing(0))) == {0.08}
+    node.policy = policy_of()
+    assert node.run(0.1, losing(0))[-1] == 0
