@@ -61,7 +61,6 @@ from bench.onsets import onsets
 from bench.options import Options, print_error, say, trace
 from bench.outputs import require_writable, save
 from bench.packetcost import packet_cost
-from bench.peaks import peak_cost
 from bench.predictions import predictions
 from bench.queries import queries
 from bench.reachable import node_reachable
@@ -72,7 +71,7 @@ from bench.service.cases import service
 from bench.shaping import local, shaping_cost
 from bench.streams import streams
 from bench.uplinks import uplinks
-from bench.usage import kubectl_recommend, throttle_cost
+from bench.usage import kubectl_recommend
 from bench.wake import wake_up
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected, Unsupported
@@ -107,7 +106,6 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "bottleneck": bottleneck,
     "bbr": bbr,
     "burst": burst,
-    "peak-cost": peak_cost,
     "loop-cost": loop_cost,
     "evidence": evidence_cost,
     "lateness": lateness,
@@ -135,7 +133,6 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "kubectl-recommend": kubectl_recommend,
     "observe-cost": observe_cost,
     "observe-switch": observe_switch,
-    "throttle-cost": throttle_cost,
     "cluster-reviews": cluster_reviews,
     "cluster-expander": cluster_expander,
     "cluster-quota": cluster_quota,

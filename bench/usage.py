@@ -1,9 +1,7 @@
-"""throttle-cost and kubectl-recommend: the agent's cost of measuring throttling, and the time of `recommend`."""
+"""kubectl-recommend: the time that `recommend` takes on a large cluster."""
 
 from __future__ import annotations
 
-import asyncio
-import json
 import math
 import os
 import re
@@ -11,28 +9,15 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlencode
 from urllib.request import ProxyHandler, build_opener
 
-from bench import crowd
 from bench.figures import Figure, at_most
 from bench.options import Options
 from netqos.cli.kubectl.commands.recommend.usage import p95_query
-from netqos.host.clock import SystemClock
-from netqos.host.network.pod_traffic import PodTraffic
-from netqos.model.composed import PodView
-from netqos.rig.daemon import Paths, complete_config
-from netqos.rig.node import Rig
-from netqos.runtime.counters import Counters
-from netqos.runtime.host_facts import HostFacts
-from netqos.runtime.monitors.throttling import INTERVAL_S, ThrottleMonitor
-from netqos.runtime.wiring import Hooks, make_components
-from netqos.settings.loader import parse_documents
-from netqos.telemetry.logs import Logs
 from testbed import debian
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.programs import find_programs
@@ -41,68 +26,7 @@ from testbed.backfill import DAY_S, backfilled
 from testbed.cluster.objects import deployment, deployments_path
 from testbed.conda.programs import program
 
-_NODE_PODS, _READINGS = 500, 10
 _WORKLOADS, _REPLICAS, _SCRAPE_S = 400, 5, 120
-
-
-def throttle_cost(options: Options) -> list[Figure]:
-    """Measure a reading of 500 limited pods on tc, at the interval of a quiet node and of a throttling one."""
-    with Rig(pods=(crowd.NAME,)) as rig:
-        document = crowd.config(crowd.workloads(_NODE_PODS, limit=lambda _number: "1M"))
-        text = json.dumps(complete_config(rig, Paths(rig.folder), document))
-        runs = [
-            rig.node.fork(lambda: asyncio.run(_read(text))).result(timeout_s=600) for _ in range(options.runs)
-        ]
-    quiet_s = ThrottleMonitor().interval_s(_NODE_PODS)
-    return [
-        Figure(
-            bench="throttle-cost",
-            what=what,
-            unit="% of a core",
-            runs=tuple(100 * run[index] / interval_s for run in runs),
-            target=target,
-            baseline=tuple(100 * run[2] / interval_s for run in runs),
-            baseline_name="reading the class counters as often",
-        )
-        for what, index, interval_s, target in (
-            ("idle", 0, quiet_s, at_most(0.3)),
-            ("read and evaluated every second", 1, INTERVAL_S, at_most(3)),
-        )
-    ]
-
-
-async def _read(config: str) -> list[float]:
-    """Return the CPU seconds of an unchanged reading, of one that is evaluated, and of the backend's part."""
-    settings, clock = parse_documents([("netqos.yaml", config)]), SystemClock()
-    Logs(replace(settings.log, level="warning")).install()
-    parts = make_components(settings, clock, Hooks())
-    await HostFacts(parts.node, settings, clock).read(parts.inputs)
-    await parts.reconciler.run_pass()
-    pods, runner = parts.reconciler.composition.pods, parts.reconciler.backend_set.runners["tc"]
-    monitor = ThrottleMonitor()
-    counters = Counters(parts.reconciler, PodTraffic(clock.monotonic, parts.state), clock.monotonic)
-
-    async def check(listed: Sequence[PodView]) -> None:
-        monitor.add(listed, await counters.get(0))
-
-    await check(pods)
-    assert len({uid for uid, _ in monitor.state.readings}) == _NODE_PODS
-    used_s = [0.0, 0.0, 0.0]
-    # A list never equals the tuple before it, so the monitor evaluates the second reading.
-    works = (
-        lambda: check(pods),
-        lambda: check(list(pods)),
-        runner.counters,
-    )
-    for _ in range(_READINGS):
-        await check(pods)
-        for index, work in enumerate(works):
-            await asyncio.sleep(0.2)
-            started_s = time.thread_time()
-            await work()
-            used_s[index] += time.thread_time() - started_s
-    await parts.reconciler.close()
-    return [one / _READINGS for one in used_s]
 
 
 def _daily(age_s: float) -> float:

@@ -13,6 +13,7 @@ VERSION: str = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8
 
 _IMAGE_TAG = r"\bnetqos:"
 _COPIES = {
+    "README.md": r"--version ",
     "agent/netqos/__init__.py": r'^__version__ = "',
     "daemonset/Containerfile": rf'{_IMAGE_TAG}|image\.version="',
     "daemonset/base/daemonset.yaml": _IMAGE_TAG,

@@ -49,8 +49,6 @@ _LEVELS_BY_MINOR = {minor: level for level, minor in handles.LEVELS.items()}
 _DROPPING_KINDS = frozenset({TBF, FQ_CODEL})
 """The leaf qdiscs that also drop what they have accepted. fq_codel's drops are combined like a tbf's."""
 
-_GSO_SEGMENTS = 45
-
 _ClassKey = tuple[int, int]
 """A device index and a classid."""
 
@@ -183,22 +181,25 @@ class LeafCounterReader:
             }
         )
         for ((uid, key), counted), drops in zip(leaves.items(), all_drops, strict=True):
-            hits = self._ceiling_hits(uid, key, counted) + rate_drops.get((uid, key), 0)
-            is_complete = drops == counted.drops and not hits
-            counters = counted if is_complete else replace(counted, drops=drops, limit_hits=hits)
+            counters = self._with_limit(uid, key, counted)
+            if drops != counted.drops:
+                hits = counters.limit_hits + rate_drops.get((uid, key), 0)
+                counters = replace(counters, drops=drops, limit_hits=hits)
             by_pod[uid] = (*by_pod.get(uid, ()), counters)
         return by_pod
 
-    def _ceiling_hits(self, uid: PodUid, key: _ClassKey, counted: LeafCounters) -> int:
-        """Return at most how many segments ran into a pod's limit. A rule's ceiling may be its maximum instead.
+    def _with_limit(self, uid: PodUid, key: _ClassKey, counted: LeafCounters) -> LeafCounters:
+        """Add what shows that a pod waits for its limit. A rule's ceiling may be its maximum instead.
 
-        HTB counts an overlimit for each packet that uses up its class's own ceiling, also for a whole GSO packet.
+        HTB counts an overlimit for each packet that uses up its class's tokens. The next frame of a split packet then
+        waits. But a whole GSO packet is often all of a message, so there only a backlog shows a wait.
         """
         if not counted.delays or counted.rule is not None or (uid, counted.direction) not in self._limited:
-            return 0
+            return counted
         queue = self._specs.get(QueueKey(key[0], handles.minor_of(key[1])))
-        is_split = isinstance(queue, LeafQueueSpec) and queue.kind == TBF
-        return counted.delays * (1 if is_split else _GSO_SEGMENTS)
+        if isinstance(queue, LeafQueueSpec) and queue.kind == TBF:
+            return replace(counted, limit_hits=counted.delays)
+        return replace(counted, limit_backlog_bytes=counted.backlog_bytes)
 
     def _limiter_drops(self, queue_drops: Mapping[_ClassKey, int]) -> dict[tuple[PodUid, Direction], int]:
         """Return what each pod's limiters dropped. The pod's first leaf in that direction reports it."""

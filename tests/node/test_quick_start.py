@@ -121,7 +121,7 @@ def queue_during_a_pull_s(site, image):
 @pytest.mark.timeout(900)
 def test_the_lines_queue_drains_while_containerd_pulls_an_image(site, tmp_path):
     node, run = site.node, site.run
-    release, install, _measure, set_total, _status, _throttled, enforce, *_ = readme_commands(
+    release, install, _measure, set_total, _status, _throttled, _move_jobs, enforce, *_ = readme_commands(
         site.host, node.name
     )
     run(f"{release} --output {tmp_path / 'dist'} --plain-http")
@@ -140,7 +140,7 @@ def test_the_lines_queue_drains_while_containerd_pulls_an_image(site, tmp_path):
 def test_install_observing_measure_set_the_total_enforce_measure_and_back_out(site, tmp_path):
     node, cluster, run = site.node, site.cluster, site.run
     release, install, measure, set_total, status, throttled, *rest = readme_commands(site.host, node.name)
-    enforce, measure_again, check, back_out = rest[:4]
+    move_jobs, enforce, measure_again, check, back_out = rest[:5]
     run(f"{release} --output {tmp_path / 'dist'} --plain-http")
     written = sorted(path.suffix or path.name for path in (tmp_path / "dist").iterdir())
     assert written == [".json", ".tar", ".tgz", ".whl", "SHA256SUMS"]
@@ -172,6 +172,7 @@ def test_install_observing_measure_set_the_total_enforce_measure_and_back_out(si
         assert re.search(link, " ".join(run(f"{status} {node.name}").split()))
         assert kernel_objects(node) == untouched
 
+        run(f"{move_jobs} --plain-http")
         run(enforce)
         after = json.loads(run(f"{measure_again} --yes -o json 2>/dev/null"))
         assert (after["mode"], after["command"]) == ("enforce", ""), after

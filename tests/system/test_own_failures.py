@@ -55,9 +55,9 @@ def test_a_taken_instance_lock_is_a_finding(rig):
 
 
 def test_a_failing_monitor_is_a_finding(rig):
-    daemon = with_bug(rig, "netqos.runtime.monitors.peaks.PeakMonitor.check")
+    daemon = with_bug(rig, "netqos.runtime.monitors.usage.UsageMonitor.check")
     daemon.start()
-    assert eventually(lambda: subjects(daemon, "monitor-failed") == ["monitor peaks"])
+    assert eventually(lambda: subjects(daemon, "monitor-failed") == ["monitor usage"])
     assert daemon.stop() == 0
     assert "Traceback" in daemon.log_end(100)
 

@@ -10,9 +10,11 @@ import urllib.request
 
 import pytest
 
+from bench.line import add_line
 from netqos.model.levels import Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, document, workload
+from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from testbed.namespaces.batchjobs import Job, batch_job
@@ -37,9 +39,13 @@ def throttled_seconds(rig):
         }
 
 
+def ctl(daemon, *arguments):
+    program = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket)]
+    return subprocess.check_output([*program, *arguments], text=True)
+
+
 def top(daemon, *flags):
-    ctl = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket)]
-    return subprocess.check_output([*ctl, "top", "--count=1", "--throttled", *flags], text=True)
+    return ctl(daemon, "top", "--count=1", "--throttled", *flags)
 
 
 @pytest.mark.parametrize("backend", ["tc", "ebpf"])
@@ -89,5 +95,52 @@ def test_a_pod_that_waits_for_its_own_limits_is_listed_and_one_that_waits_for_it
         egress = {pod["name"]: pod["limits"]["egress"] for pod in daemon.client.get("/v1/pods")["pods"]}
         assert 0.15 < egress["bursts"]["waiting_share"] < 0.6
         assert (egress["bursts"]["throttled_share"], egress["packets"]["throttled_share"]) == (0, None)
-        rows = re.findall(r"^(\w+) +L[12] .* \d+% out ", top(daemon, "--sort-by=name"), re.MULTILINE)
+        rows = re.findall(r"^(\w+) +L[12] .* \d+% out\b", top(daemon, "--sort-by=name"), re.MULTILINE)
         assert rows == ["bursts", "packets"]
+        assert {name: list(egress[name]["held_shares"]) for name in ("packets", "level1", "level2")} == {
+            "packets": ["packet-rate"],
+            "level1": ["level"],
+            "level2": ["level"],
+        }
+
+
+@pytest.mark.serial
+def test_a_service_whose_messages_use_up_its_tokens_without_waiting_is_not_throttled():
+    with Rig(pods=("web",)) as rig, Traffic(rig) as traffic:
+        workloads = [workload(rig, "web", Level.L1, limits={"egress": "30M"})]
+        config = document(rig, {}, workloads=workloads, policy={"enable": False})
+        config["node"]["bandwidth"] = {"tx": "1G", "rx": "1G"}  # fast enough to send whole GSO packets
+        daemon = Daemon(rig, config)
+        daemon.start()
+        traffic.udp("web", Datagrams(rate_bps=10 * M, segments=40)).start()
+        pause(10)
+        (pod,) = daemon.client.get("/v1/pods?counters=true")["pods"]
+        assert sum(leaf["sent_bytes"] for leaf in pod["counters"]) > 10 * M
+        assert pod["limits"]["egress"]["waiting_share"] < 0.15
+        daemon.stop()
+
+
+@pytest.mark.serial
+@pytest.mark.parametrize("mode", ["enforce", "observe"])
+def test_a_service_among_unlabelled_jobs_is_led_to_the_cure(mode):
+    names = ("redis", "job1", "job2", "job3")
+    with Rig(pods=names, network=Network(hop=True)) as rig:
+        add_line(rig, 41 * M)
+        config = document(
+            rig, {}, workloads=[workload(rig, name, Level.L1) for name in names], policy={"enable": True}
+        )
+        config["node"] |= {"mode": mode, "bandwidth": {"tx": 40 * M, "rx": 40 * M}}
+        daemon = Daemon(rig, config)
+        daemon.start()
+        with batch_job(Job(4, is_upload=True), list(map(rig.pod, names)), rig.wire):
+            wait_until(lambda: "level-crowded" in ctl(daemon, "status"), 40)
+            if mode == "enforce":
+                assert re.search(
+                    r"^redis +L1 .* \d+% out, level ", ctl(daemon, "top", "--count=1"), re.MULTILINE
+                )
+                assert "no pod is throttled\n4 pods wait for their level" in top(daemon)
+                sentence = " ".join(ctl(daemon, "explain", "redis").split("\n\n")[0].split())
+                assert re.match(
+                    r"Its egress of \S+M is held back by its level L1, while job\d uses .* to L2", sentence
+                )
+        daemon.stop()

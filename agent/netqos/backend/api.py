@@ -87,7 +87,8 @@ class LeafCounters:
         level: The level in which the kernel counts this traffic; None if that is unknown.
         device: The device of the shaping point (`Unit.device`), which `guarantee-missed` needs with several uplinks.
         limit_hits: The packets that the pod's own limit or packet rate delayed or dropped, counted like
-            `sent_packets`. It may be an upper bound, and is 0 if the backend cannot tell.
+            `sent_packets`. It is 0 if the backend cannot tell.
+        limit_backlog_bytes: The backlog, if the pod's own limit may be its cause but does not show in `limit_hits`.
     """
 
     direction: Direction
@@ -103,6 +104,7 @@ class LeafCounters:
     level: Level | None = None
     device: str = ""
     limit_hits: int = 0
+    limit_backlog_bytes: int = 0
 
 
 class FastPath(Protocol):

@@ -76,6 +76,7 @@ _EFFECTS: Final = {
     "xdp-may-bypass": Effect(basis=Basis.GUESS),
     SHAPING_BYPASSED: Effect(basis=Basis.TRAFFIC),
     "direct-packets": Effect(basis=Basis.TRAFFIC, yields_to_verdict=True),
+    "level-crowded": Effect(basis=Basis.TRAFFIC),
     "guarantee-missed": Effect(basis=Basis.TRAFFIC),
     "unclassed-past-the-stack": Effect(basis=Basis.TRAFFIC),
     "counters-disagree": Effect(basis=Basis.TRAFFIC),

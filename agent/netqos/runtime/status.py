@@ -83,7 +83,7 @@ class RunningAgent:
             reconciler.all_runners(),
             {**monitors.evidence.escapes.findings, **monitors.excess.escapes},
         )
-        observation = monitors.observer.state if reconciler.mode.is_observing else None
+        observation = monitors.usage.observation if reconciler.mode.is_observing else None
         return AgentView(
             version=netqos.__version__,
             node=reconciler.inputs.node.value.name,
@@ -101,16 +101,13 @@ class RunningAgent:
             are_overrides_persisted=self._are_overrides_persisted(),
             findings=(*reconciler.findings(), *self._extra_findings()),
             paths=self._paths(),
-            peaks_bps=monitors.peaks.peaks_bps,
+            peaks_bps=monitors.usage.peaks.bps,
             allowance_packets=monitors.allowances.packets,
             rates=self._rates,
             override_changes=tuple(self._trail.changes),
             escapes=escapes,
             evidence=monitors.evidence.verdicts,
-            throttling=observation.throttling if observation else monitors.throttling.state,
-            shared_throttled_shares=(
-                observation.shared_throttled_shares if observation else monitors.shared_limits.shares
-            ),
+            usage=monitors.usage.history_in(is_observing=reconciler.mode.is_observing),
             sustained=monitors.sustained.links,
             mode=reconciler.mode.mode,
             mode_source=reconciler.mode.source,

@@ -33,6 +33,7 @@ from netqos.runtime.kubernetes import make_kube_sources
 from netqos.runtime.loop.priority import RealtimePriority
 from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.monitors.base import Sources
+from netqos.runtime.monitors.controls import Controls
 from netqos.runtime.monitors.registry import Monitors
 from netqos.runtime.reconciler import PassReport
 from netqos.runtime.status import RunningAgent
@@ -123,7 +124,7 @@ class Supervisor:
         self._host = HostFacts(self._parts.node, settings, clock)
         self._traffic = PodTraffic(clock.monotonic, self._parts.state)
         self._counters = Counters(self._parts.reconciler, self._traffic, clock.monotonic)
-        self._monitors = Monitors(clock, self._rates)
+        self._monitors = Monitors(clock, self._rates, Controls(self._parts.reconciler))
         self._kube = make_kube_sources(self._parts, self._host, settings)
         self._checkpoints = CheckpointWriter(
             self._parts, self._kube, config=source.path, documents=first.value.documents

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from netqos.backend import LeafCounters, PacketWay
 from netqos.engine.capacity.state import LimitChange
+from netqos.engine.usage.record import Cause
 from netqos.model.composed import AppliedExtra, Choice, PodView
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding
@@ -252,14 +253,20 @@ def _rule(number: int, rule: Rule, direction: Direction, not_enforced: str) -> s
 def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) -> schema.LimitWire:
     limit, verdict = pod_view.limits[direction], enforcement.limit(pod_view, direction)
     view, key = enforcement.view, (pod_view.uid, direction)
+    usage, cause = view.usage, view.usage.cause(key)
+    can_wait = (limit.bps or pod_view.packet_rates[direction].value) and not view.observation
     return schema.LimitWire(
         packet_rate=pod_view.packet_rates[direction].value,
         packet_rate_enforced=bool(enforcement.packet_rate(pod_view, direction).by),
         burst_bytes=pod_view.bursts[direction].value,
-        throttled_share=view.throttling.share(key),
-        waiting_share=None if view.observation else view.throttling.waiting_share(key),
+        throttled_share=usage.at_limit_share(key) if limit.bps else None,
+        waiting_share=usage.share(key, Cause.LIMIT, Cause.PACKET_RATE) if can_wait else None,
         shared_bps=pod_view.shared_bps(direction),
-        shared_throttled_share=view.shared_throttled_shares.get(key),
+        shared_throttled_share=usage.share(key, Cause.SHARED_LIMIT)
+        if pod_view.shared_bps(direction)
+        else None,
+        held_by=cause.value if cause else "",
+        held_shares={cause.value: share for cause, share in usage.shares(key).items()},
         bps=limit.bps,
         source=limit.source,
         enforced_by=list(verdict.by),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from netqos.engine.observation import LinkUse, Observation
+from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.model.composed import Composition
 from netqos.model.levels import Direction
 from netqos.status import convert, schema

@@ -5,26 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final
 
 from netqos.backend import LeafCounters
+from netqos.engine.usage.record import Key, PodCounters
 from netqos.host.network.pod_traffic import DeviceReading
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 
-Key = tuple[PodUid, Direction]
 Leaves = Mapping[PodUid, tuple[LeafCounters, ...]]
-
-
-class PodCounters(NamedTuple):
-    """The sums over a pod's leaves in one direction, or their increases. `backlog_bytes` is always the current one."""
-
-    sent_bytes: int = 0
-    sent_packets: int = 0
-    drops: int = 0
-    delays: int = 0
-    backlog_bytes: int = 0
-    limit_hits: int = 0
 
 
 _ZERO: Final = PodCounters()
@@ -48,9 +37,9 @@ class Reading:
         return self._sums.get((uid, direction))
 
     def since(self, earlier: Reading) -> dict[Key, PodCounters]:
-        """Return the increases of the leaves that both readings have, and nothing across two epochs.
+        """Return the increases by pod and direction, and nothing across two epochs.
 
-        A leaf that is new or was recreated is left out, because the time in which it counted is unknown.
+        A leaf that is new or was recreated adds nothing, because the time in which it counted is unknown.
         """
         increases: dict[Key, PodCounters] = {}
         if earlier.epoch != self.epoch:
@@ -59,8 +48,7 @@ class Reading:
             before = {(leaf.where, leaf.direction, leaf.rule): leaf for leaf in earlier.leaves.get(uid, ())}
             for leaf in leaves:
                 old = before.get((leaf.where, leaf.direction, leaf.rule))
-                if old is not None and (moved := increase(old, leaf)) is not None:
-                    _add(increases, (uid, leaf.direction), moved)
+                _add(increases, (uid, leaf.direction), (old and increase(old, leaf)) or _ZERO)
         return increases
 
     @cached_property
@@ -91,6 +79,7 @@ def increase(old: LeafCounters, new: LeafCounters) -> PodCounters | None:
         new.delays - old.delays,
         new.backlog_bytes,
         max(0, new.limit_hits - old.limit_hits),  # it can restart with a new limit
+        new.limit_backlog_bytes,
     )
     return moved if min(moved) >= 0 else None
 

@@ -12,7 +12,7 @@ from netqos.model.health import Finding
 from netqos.model.host_ingress import DOWNLOADS_UID, is_shaped
 from netqos.model.inputs import SourceState
 from netqos.model.levels import Direction, Level
-from netqos.status import convert, decisions, evidence, host_ingress, observation, schema, summaries
+from netqos.status import convert, decisions, evidence, held, host_ingress, observation, schema, summaries
 from netqos.status.counter_deltas import CounterReading
 from netqos.status.enforcement import Enforcement, Verdict
 from netqos.status.findings import Findings
@@ -225,6 +225,7 @@ def explain(
     override = next((one for one in view.overrides if one.uid == pod.uid), None)
     return schema.ExplainWire(
         pod=convert.pod(pod, enforcement, counters),
+        summary=held.describe(view, pod),
         mode=view.mode.value,
         choices={
             "level": convert.choices(pod.level_choices),

@@ -13,9 +13,9 @@ from netqos.backend import Capabilities
 from netqos.engine.capacity.state import LimitChange, Shortfall
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, explain_as_applied
 from netqos.engine.control.rounds import Taken
-from netqos.engine.observation import Observation
 from netqos.engine.sustained import Sustained
-from netqos.engine.throttling import Throttling
+from netqos.engine.usage.history import History
+from netqos.engine.usage.observation import Observation
 from netqos.host.clock import Clock
 from netqos.model.composed import Composition
 from netqos.model.evidence import Evidence
@@ -177,8 +177,7 @@ class AgentView:
     override_changes: tuple[OverrideChange, ...] = ()
     escapes: Mapping[tuple[PodUid, Direction], Finding] = field(default_factory=dict)
     evidence: Mapping[tuple[PodUid, Direction], Evidence] = field(default_factory=dict)
-    throttling: Throttling = field(default_factory=Throttling)
-    shared_throttled_shares: Mapping[tuple[PodUid, Direction], float] = field(default_factory=dict)
+    usage: History = field(default_factory=History)
     sustained: PerDirection[Sustained] = field(default=PerDirection(tx=Sustained(), rx=Sustained()))
     peaks_bps: Callable[[], Mapping[tuple[PodUid, Direction], int]] = dict
     allowance_packets: Mapping[tuple[str, str], int] = field(default_factory=dict)

@@ -10,7 +10,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from netqos.backend import LeafCounters
-from netqos.engine.observation import Observation
+from netqos.engine.usage.observation import Observation
+from netqos.engine.usage.record import Cause
 from netqos.model.composed import PodView
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_UID
@@ -57,7 +58,7 @@ def _measure(view: AgentView, counters: Leaves, moment: Moment) -> Iterator[Samp
     yield from _shared_limits(pods[:MAX_PODS])
     yield from _host_downloads(view, counters.get(DOWNLOADS_UID, ()))
     if view.observation is not None:
-        yield from _observation(view.observation, pods[:MAX_PODS])
+        yield from _observation(view.observation)
     yield from _sources(view, moment)
     for backend in view.backends.values():
         yield from _backend(backend, moment)
@@ -159,8 +160,7 @@ def _pods(view: AgentView, pods: list[PodView], counters: Leaves) -> Iterator[Sa
                     yield Sample("netqos_pod_limit_escaped", (*labels, direction_label), 1)
             verdict = evidence_of(view, pod.uid, direction).verdict
             yield Sample("netqos_pod_evidence", (*labels, direction_label, verdict.value), 1)
-            if throttled := view.throttling.pods.get((pod.uid, direction)):
-                yield Sample("netqos_pod_throttled_seconds", (*labels, direction_label), throttled.total_s)
+            yield from _held(view, pod, direction)
             pod_counters = [one for one in counters.get(pod.uid, ()) if one.direction is direction]
             if pod_counters:
                 peak_bps = peaks_bps.get((pod.uid, direction), 0)
@@ -176,16 +176,34 @@ def _shared_limits(pods: list[PodView]) -> Iterator[Sample]:
                 yield Sample("netqos_shared_limit_bits_per_second", labels, bps)
 
 
-def _observation(observation: Observation, pods: list[PodView]) -> Iterator[Sample]:
+def _held(view: AgentView, pod: PodView, direction: Direction) -> Iterator[Sample]:
+    """A series starts at zero once its cause can apply, and stays with the pod once it has counted."""
+    usage, key, labels = view.usage, (pod.uid, direction), (pod.uid, pod.namespace, pod.name, direction.value)
+    is_measured = key in usage.since_s
+    if key in usage.at_limit_s or (is_measured and pod.limits[direction].bps):
+        name = "netqos_pod_above_limit_seconds" if view.observation else "netqos_pod_throttled_seconds"
+        yield Sample(name, labels, usage.at_limit_s.get(key, 0.0))
+    if view.observation or view.composition is None:
+        return
+    settings = {
+        Cause.LIMIT: pod.limits[direction].bps,
+        Cause.PACKET_RATE: pod.packet_rates[direction].value,
+        Cause.SHARED_LIMIT: pod.shared_bps(direction),
+        Cause.LEVEL: view.composition.desired.directions[direction].levels,
+    }
+    for cause, setting in settings.items():
+        if (key, cause) in usage.held_s or (is_measured and setting):
+            yield Sample(
+                "netqos_pod_held_seconds", (*labels, cause.value), usage.held_s.get((key, cause), 0.0)
+            )
+
+
+def _observation(observation: Observation) -> Iterator[Sample]:
     for direction in Direction:
         use = observation.links[direction]
         yield Sample("netqos_link_full_seconds", (direction.value,), use.full_s)
         for level in Level if use.has_levels else ():
             yield Sample("netqos_link_full_bytes", (direction.value, level.name), use.full_bytes[level])
-        for pod in pods:
-            if above := observation.throttling.pods.get((pod.uid, direction)):
-                labels = (pod.uid, pod.namespace, pod.name, direction.value)
-                yield Sample("netqos_pod_above_limit_seconds", labels, above.total_s)
 
 
 def _host_downloads(view: AgentView, leaves: Sequence[LeafCounters]) -> Iterator[Sample]:

@@ -7,7 +7,7 @@ from collections import Counter, deque
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from netqos.engine.observation import LinkUse, Observation
+from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.koordinator.load import IDLE_FACTOR, MAX_PODS, DirectionLoad, Load, PodLoad
 from netqos.model.composed import Composition
 from netqos.model.evidence import TrafficVerdict

@@ -175,6 +175,13 @@ METRICS: tuple[Metric, ...] = (
         "direction",
     ),
     _counter(
+        "pod_held_seconds",
+        "Time in which a pod was held back, by cause: limit, packet-rate, shared-limit or level.",
+        *POD_LABELS,
+        "direction",
+        "cause",
+    ),
+    _counter(
         "pod_throttled_seconds",
         "Time in which a pod moved at least 90% of its limit and had packets delayed or dropped.",
         *POD_LABELS,

@@ -2,8 +2,10 @@
 
 import pytest
 
-from netqos.engine.observation import Moved, Observation, step
-from netqos.model.levels import PerDirection
+from netqos.engine.usage import history
+from netqos.engine.usage.observation import Moved, Observation, step
+from netqos.engine.usage.record import Interval, Link, PodCounters, uses
+from netqos.model.levels import Direction, PerDirection
 from netqos.model.mode import Mode
 from netqos.status.view import LoopView
 from tests.compat.clients import netqosctl
@@ -18,11 +20,18 @@ def observing():
     idle, full = Moved({uplink: 0}, {CRUNCH: 0, WEB: 0}), Moved({uplink: 125 * M}, {CRUNCH: 100 * M, WEB: 0})
     for egress in (idle, full, full, full):
         state = step(state, DESIRED, PerDirection(tx=egress, rx=idle), 1.0)
+    sent = uses(
+        DESIRED,
+        Direction.TX,
+        {(CRUNCH, Direction.TX): PodCounters(300 * M)},
+        3,
+        link=Link(observed_bps=1000 * M),
+    )
     return with_downloads(
         mode=Mode.OBSERVE,
         mode_source="label",
         observation=state,
-        throttling=state.throttling,
+        usage=history.step(history.History(), Interval(end_s=3, uses=PerDirection(tx=sent, rx={})), {CRUNCH}),
         loop=LoopView(),
     )
 
@@ -42,7 +51,14 @@ def observing():
             ],
         ),
         ("top --count=1 --throttled", ["observing (label)", "L2 800 Mbit/s", "batch/crunch", "100% out"]),
-        ("explain batch/crunch", ["observing", "above the limit for 100%"]),
+        (
+            "explain batch/crunch",
+            [
+                "Its egress of 800M would be held back by its own limit",
+                "observing",
+                "above the limit for 100%",
+            ],
+        ),
         ("limit batch/crunch --level=l1 --for=5m", ["no effect yet"]),
     ],
 )

@@ -5,6 +5,7 @@ import pytest
 from netqos.host.network.pod_traffic import PodTraffic
 from netqos.runtime.counters import Counters
 from netqos.runtime.loop.streams import Feeds
+from netqos.runtime.monitors.controls import Controls
 from netqos.runtime.monitors.registry import Monitors
 from netqos.runtime.status import RunningAgent
 from netqos.status.means import RateLog
@@ -21,7 +22,7 @@ async def agent_of():
         traffic = PodTraffic(clock.monotonic, daemon.host.state)
         stack.callback(traffic.close)
         daemon.counters = Counters(daemon.reconciler, traffic, clock.monotonic)
-        daemon.monitors = Monitors(clock, rates)
+        daemon.monitors = Monitors(clock, rates, Controls(daemon.reconciler))
         stack.push_async_callback(daemon.monitors.close)
         return RunningAgent(
             reconciler=daemon.reconciler,

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from netqos.backend import LeafCounters
-from netqos.engine.observation import LinkUse, Observation
+from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.koordinator.load import DirectionLoad, Load, PodLoad, decode_load, encode_load
 from netqos.model.health import info, warning
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel

@@ -20,8 +20,8 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
-from netqos.engine.observation import Observation
-from netqos.engine.throttling import Throttled, Throttling
+from netqos.engine.usage.history import History
+from netqos.engine.usage.observation import Observation
 from netqos.errors import Retryable
 from netqos.model.desired import SharedLimit
 from netqos.model.health import Finding, warning
@@ -203,15 +203,15 @@ def test_a_shared_limit_has_one_series_for_all_its_pods() -> None:
 
 def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
     escapes = {(pod.uid, one): warning("limit-escaped", pod.subject, "") for pod in PODS for one in Direction}
-    throttling = Throttling(pods=dict.fromkeys(escapes, Throttled(0)))
+    usage = History(since_s=dict.fromkeys(escapes, 0))
     samples = list(
         measure(
-            with_downloads(escapes=escapes, throttling=throttling, allowance_packets={("eth0", "pps"): 3}),
+            with_downloads(escapes=escapes, usage=usage, allowance_packets={("eth0", "pps"): 3}),
             {**COUNTERS, DOWNLOADS_UID: (DOWNLOADS,)},
             Moment.now(CLOCK),
         )
     )
-    samples += measure(view(observation=Observation(throttling=throttling)), COUNTERS, Moment.now(CLOCK))
+    samples += measure(view(observation=Observation(), usage=usage), COUNTERS, Moment.now(CLOCK))
     samples += measure(with_shared_limit(), {}, Moment.now(CLOCK))
     table = {metric.name: metric for metric in METRICS}
     recorded = [family.name for family in Recorder().registry.collect()]

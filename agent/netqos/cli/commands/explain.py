@@ -61,10 +61,14 @@ def run(call: Call) -> int:
 def show(screen: Screen, answer: Json) -> None:
     """Print the explanation as text."""
     pod = answer["pod"]
+    if answer["summary"]:
+        screen.prose(answer["summary"])
+        screen.line()
     if pod["uid"] == DOWNLOADS_UID:
+        is_shaped = any(item["enforced"] for item in answer["enforcement"])
         screen.prose(
             Span(pod["name"], "head"),
-            f"  {pod['level']}  the host's own downloads, such as image pulls",
+            f"  {pod['level'] if is_shaped else 'not shaped'}  the host's own downloads, such as image pulls",
             hang=2,
         )
         _show_level(screen, answer)

@@ -254,6 +254,8 @@ def _throttling(pod: Json) -> Json:
             "share": pod["limits"][word]["throttled_share"],
             "waiting_share": pod["limits"][word]["waiting_share"],
             "shared_share": pod["limits"][word]["shared_throttled_share"],
+            "held_by": pod["limits"][word]["held_by"],
+            "held_shares": pod["limits"][word]["held_shares"],
             "drops": sum(one["drops"] for one in pod["counters"] or () if one["direction"] == key),
         }
         for word, key in (("egress", "tx"), ("ingress", "rx"))

@@ -9,6 +9,8 @@ from typing import NamedTuple
 from netqos.cli.client import Json
 from netqos.cli.output.screen import Span
 
+_SUFFIXES = {"limit": "", "packet-rate": ", packets", "shared-limit": ", shared"}
+
 
 class Figures(NamedTuple):
     """The values by which a pod is sorted. Rates are per second; None is unknown."""
@@ -40,10 +42,28 @@ def held_share(limit: Json) -> float | None:
 
 
 def throttled_cell(egress: Json, ingress: Json) -> Span:
-    """Format the larger throttled share of a pod's two limits with its direction: `85% out`, or `85% in, shared`."""
-    if held_share(egress) is None and held_share(ingress) is None:
+    """Format the cause that held a pod for longest: `85% out` for its own limit, or else as in `85% in, level`."""
+    shares = [
+        (share, direction + _SUFFIXES.get(cause, f", {cause}"))
+        for limit, direction in ((egress, "out"), (ingress, "in"))
+        for cause, share in _shares(limit).items()
+    ]
+    if not shares:
         return Span("-", "dim")
-    limit, direction = max((egress, "out"), (ingress, "in"), key=lambda side: held_share(side[0]) or 0)
+    share, text = max(shares, key=lambda entry: entry[0])
+    return Span(f"{math.ceil(round(100 * share, 1))}% {text}", "warn") if share else Span("0%")
+
+
+def level_note(pods: Iterable[Iterable[Json]]) -> str:
+    """Say how many pods wait for their level, given each pod's two limits; empty if none does."""
+    waiting = sum(any(limit["held_by"] == "level" for limit in limits) for limits in pods)
+    subject = "1 pod waits for its level" if waiting == 1 else f"{waiting} pods wait for their level"
+    return f"{subject}; see top without --throttled" if waiting else ""
+
+
+def _shares(limit: Json) -> dict[str, float]:
+    """A daemon before 0.5.0 has no `held_shares`."""
     share = held_share(limit)
-    cause = ", shared" if share == limit["shared_throttled_share"] else ""
-    return Span(f"{math.ceil(round(100 * share, 1))}% {direction}{cause}", "warn") if share else Span("0%")
+    if limit["held_shares"] or share is None:
+        return dict(limit["held_shares"])
+    return {"shared-limit" if share == limit["shared_throttled_share"] else "limit": share}

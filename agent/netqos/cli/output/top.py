@@ -11,7 +11,7 @@ from netqos.cli.output.fit import Part, line_width
 from netqos.cli.output.format import rate, size
 from netqos.cli.output.screen import Column, Line, Screen, Span, can_show, prose_lines, table_lines
 from netqos.cli.output.summary import DIRECTION_NAMES, bottleneck_summary, full_name, headline, room
-from netqos.cli.output.throttling import Figures, held_share, throttled_cell
+from netqos.cli.output.throttling import Figures, held_share, level_note, throttled_cell
 
 Rated = tuple[Json, dict[str, float | None]]
 """A pod, and its rates by direction."""
@@ -92,6 +92,8 @@ def frame(
     rated = select_pods(before, now, sort_by=sort_by, only_throttled=only_throttled)
     if only_throttled and not rated:
         yield Part(BUSY_POD, "pods", [[Span("no pod is throttled", "dim")]])
+    if only_throttled and (note := level_note(pod["limits"].values() for pod in now.pods)):
+        yield Part(BUSY_POD, "pods", prose_lines([Span(note, "warn")], room=screen.columns, hang=2))
     if sort_by == "packets":
         rated = [(pod, packet_rates(before, pod, now.at_s)) for pod, _ in rated]
     yield from _pods(screen, rated, max_pods, in_packets=sort_by == "packets")

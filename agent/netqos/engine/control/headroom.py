@@ -109,7 +109,7 @@ class HeadroomState:
         return round(self.mean_load * room_bps) - sum(self.mean_rates_bps)
 
 
-def update(  # noqa: PLR0913 - parts of the policy, whose module imports this one
+def update(
     state: HeadroomState,
     sample: UnitSample,
     *,

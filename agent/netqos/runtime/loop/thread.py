@@ -48,7 +48,7 @@ class FastLoop:
         """
         self.settings = settings
         self.has_bystanders = False
-        """Whether ingress headroom would help a pod (`netqos.engine.bystanders`). Any thread may set it."""
+        """Whether ingress headroom would help a pod (`netqos.engine.usage.bystanders`). Any thread may set it."""
         self._on_lost = on_lost
         self._on_tick = on_tick
         self._on_idle = on_idle

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from netqos.backend import Balancing
+from netqos.model.levels import Direction
 from netqos.runtime.monitors.base import Monitor, Sources
-from netqos.runtime.monitors.peaks import JITTER, PODS_PER_S, SPAN_S
-from netqos.runtime.runner import BackendRunner
+from netqos.runtime.monitors.controls import Controls
+from netqos.runtime.monitors.usage import JITTER, PODS_PER_S, SPAN_S, UsageMonitor
 
 INTERVAL_S = 0.5
 
 
 class BalancingMonitor(Monitor):
-    """Up to `PODS_PER_S` pods, the readings that are taken for the peaks are recent enough."""
+    """Up to `PODS_PER_S` pods, the usual readings are recent enough."""
+
+    def __init__(self, usage: UsageMonitor, controls: Controls) -> None:
+        """`usage` takes the readings."""
+        super().__init__()
+        self._usage = usage
+        self._controls = controls
 
     def reset(self) -> None:
         """Balance at least once more, so that no adjustment stays behind after a failure."""
@@ -20,21 +26,14 @@ class BalancingMonitor(Monitor):
     async def check(self, sources: Sources) -> float:
         """Balance if a level may be full. The control loop cannot tell that of a shared limit."""
         composition = sources.reconciler.enforced_composition
-        runners = [
-            runner
-            for runner in sources.reconciler.backend_set.runners.values()
-            if isinstance(runner.backend, Balancing)
-        ]
-        if composition is None or not runners:
+        if composition is None:
             return INTERVAL_S
-        is_urgent = self._is_active or any(map(_is_loaded, runners))
+        decisions = [context.decision for context in sources.decisions(*Direction)]
+        is_urgent = self._is_active or any(
+            decision.contention or any(decision.backlogged) for decision in decisions
+        )
         if is_urgent:
-            await sources.counters.get((1 + JITTER) * max(SPAN_S, len(composition.pods) / PODS_PER_S))
+            await self._usage.refresh(sources, (1 + JITTER) * max(SPAN_S, len(composition.pods) / PODS_PER_S))
         if is_urgent or composition.desired.shared_limits:
-            self._is_active = True in [await runner.balance() for runner in runners]
+            self._is_active = await self._controls.balance()
         return INTERVAL_S
-
-
-def _is_loaded(runner: BackendRunner) -> bool:
-    decisions = runner.loop.view().decisions.values()
-    return any(decision.contention or any(decision.backlogged) for decision in decisions)

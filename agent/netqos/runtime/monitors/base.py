@@ -6,8 +6,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from netqos.engine.control.reasons import DecisionContext
 from netqos.host.clock import Clock
 from netqos.model.health import Finding
+from netqos.model.levels import Direction
 from netqos.runtime.counters import Counters
 from netqos.runtime.reconciler import Reconciler
 from netqos.status.view import AgentView
@@ -15,12 +17,19 @@ from netqos.status.view import AgentView
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sources:
-    """Everything that a monitor reads."""
+    """Everything that a monitor reads. It changes shaping only through `netqos.runtime.monitors.controls`."""
 
     counters: Counters
     reconciler: Reconciler
     view: Callable[[], AgentView]
     clock: Clock
+
+    def decisions(self, *directions: Direction) -> list[DecisionContext]:
+        """Return the control loops' latest decisions."""
+        views = (runner.loop.view() for runner in self.reconciler.backend_set.runners.values())
+        return [
+            context for view in views for unit, context in view.newest.items() if unit.direction in directions
+        ]
 
 
 class Monitor(ABC):

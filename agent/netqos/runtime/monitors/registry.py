@@ -10,17 +10,15 @@ from netqos.model.health import Finding, warning
 from netqos.runtime.monitors.allowances import AllowanceMonitor
 from netqos.runtime.monitors.balancing import BalancingMonitor
 from netqos.runtime.monitors.base import Monitor, Sources
+from netqos.runtime.monitors.controls import Controls
 from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
 from netqos.runtime.monitors.excess import ExcessMonitor
 from netqos.runtime.monitors.guarantees import GuaranteeMonitor
 from netqos.runtime.monitors.headroom import HeadroomMonitor
 from netqos.runtime.monitors.host_downloads import DownloadsMonitor
-from netqos.runtime.monitors.observer import Observer
-from netqos.runtime.monitors.peaks import PeakMonitor
-from netqos.runtime.monitors.shared_limits import SharedLimitMonitor
 from netqos.runtime.monitors.sustained import SustainedMonitor
-from netqos.runtime.monitors.throttling import ThrottleMonitor
 from netqos.runtime.monitors.tunnel_carriers import TunnelCarrierMonitor
+from netqos.runtime.monitors.usage import UsageMonitor
 from netqos.status.means import RateLog
 from netqos.telemetry.logs import get_logger
 
@@ -34,22 +32,19 @@ M = TypeVar("M", bound=Monitor)
 class Monitors:
     """All monitors. A new one needs only a line in the constructor."""
 
-    def __init__(self, clock: Clock, rates: RateLog) -> None:
+    def __init__(self, clock: Clock, rates: RateLog, controls: Controls) -> None:
         """Create the monitors in the current network namespace."""
         self._by_name: dict[str, Monitor] = {}
         self._failures: dict[str, Finding] = {}
+        self.usage = self._add("usage", UsageMonitor(rates))
         self._add("guarantees", GuaranteeMonitor())
         self.allowances = self._add("allowances", AllowanceMonitor())
-        self._add("balancing", BalancingMonitor())
+        self._add("balancing", BalancingMonitor(self.usage, controls))
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.excess = self._add("excess", ExcessMonitor())
-        self._add("headroom", HeadroomMonitor())
-        self.observer = self._add("observer", Observer(rates))
-        self.peaks = self._add("peaks", PeakMonitor())
-        self.shared_limits = self._add("namespaces", SharedLimitMonitor())
+        self._add("headroom", HeadroomMonitor(self.usage, controls))
         self.sustained = self._add("sustained", SustainedMonitor())
-        self.throttling = self._add("throttling", ThrottleMonitor())
         self._add("tunnels", TunnelCarrierMonitor())
 
     def findings(self) -> tuple[Finding, ...]:

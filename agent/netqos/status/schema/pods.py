@@ -21,6 +21,8 @@ class LimitWire:
     `packet_rate` is the pod's limit in packets per second, and `burst_bytes` its burst.
     `shared_bps` is the limit that the pod shares with its namespace's other pods in its level, and
     `shared_throttled_share` the share of the last minute in which that held it back, or would have while observing.
+    `held_by` is what holds the pod back now: limit, packet-rate, shared-limit, level, or empty for nothing.
+    `held_shares` has each of these causes that did so in the last minute, with its share of that time.
     """
 
     bps: int | None
@@ -34,6 +36,8 @@ class LimitWire:
     waiting_share: float | None = None
     shared_bps: int | None = None
     shared_throttled_share: float | None = None
+    held_by: str = ""
+    held_shares: dict[str, float]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -177,9 +181,11 @@ class ExplainWire:
     """How a pod got its level, limits and rules, from the candidate inputs to the kernel's counters.
 
     `now` gives its level's current allocation, for the directions in which the level is enforced for this pod.
+    `summary` says what holds the pod back now, and what to change.
     """
 
     pod: PodWire
+    summary: str = ""
     mode: str = "enforce"
     choices: dict[Literal["level", "egress", "ingress"], list[ChoiceWire]]
     extras: list[ExtraWire]

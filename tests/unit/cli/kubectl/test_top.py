@@ -10,16 +10,24 @@ from netqos.cli import ctl, interrupts
 from netqos.cli.commands import top as node_top
 from netqos.cli.kubectl.access.client import Kubectl
 from netqos.cli.kubectl.main import main
-from netqos.engine.throttling import PodReading, Throttled, Throttling
-from netqos.model.levels import Direction
+from netqos.engine.usage.history import History, step
+from netqos.engine.usage.record import Cause, Interval, Use
+from netqos.model.levels import Level, PerDirection
 from netqos.status.schema import base
 from tests.unit.cli.daemon import running
-from tests.unit.status.sample import CRUNCH, PODS, SampleAgent, view
+from tests.unit.status.sample import CRUNCH, PODS, WEB, SampleAgent, view
 
-KEY = CRUNCH, Direction.RX
-THROTTLING = Throttling(
-    at_s=100, readings={KEY: PodReading(1, 0, 0, False)}, pods={KEY: Throttled(0, 15, ((80, 95),))}
-)
+
+def usage():
+    """batch/crunch was at its limit for 15 s of the last minute, and the web pod has waited for its level since."""
+    limited = {CRUNCH: Use(Level.L2, 1, cause=Cause.LIMIT, held=1, is_at_limit=True)}
+    waiting = {WEB: Use(Level.L1, 1, cause=Cause.LEVEL, held=1)}
+    history = History()
+    for start_s, end_s, uses in ((0, 15, limited), (15, 60, waiting)):
+        history = step(
+            history, Interval(start_s=start_s, end_s=end_s, uses=PerDirection(tx={}, rx=uses)), {CRUNCH, WEB}
+        )
+    return history
 
 
 @pytest.fixture
@@ -31,7 +39,7 @@ def top(monkeypatch, capsys):
         }
         for one in PODS
     ]
-    with running(SampleAgent(view(throttling=THROTTLING))) as socket:
+    with running(SampleAgent(view(usage=usage()))) as socket:
 
         def in_agent(_kubectl, _agent, _program, *words):
             faster = ["--interval=0.05"] if "top" in words else []
@@ -48,6 +56,11 @@ def top(monkeypatch, capsys):
 def test_throttled_lists_only_that_pod_with_its_share(top):
     (row,) = top("--throttled", "--no-headers")[1].splitlines()
     assert (row.split()[0], row.split()[-3:]) == ("batch/crunch", ["25%", "in", "0"])
+
+
+def test_a_pod_that_waits_for_its_level_has_that_cause_and_is_counted(top):
+    assert "100% in, level" in top()[1]
+    assert "1 pod waits for its level" in top("--throttled")[2]
 
 
 def test_sort_by_dropped(top):

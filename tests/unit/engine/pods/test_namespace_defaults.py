@@ -7,11 +7,10 @@ import pytest
 from netqos.backend.coverage import extras_ignored
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.kinds import Defaults
-from netqos.engine.shared_use import held_pods
 from netqos.errors import Rejected
 from netqos.model.desired import SharedLimit
 from netqos.model.inputs import KubernetesQos
-from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.levels import Level, PerDirection
 from netqos.runtime.validation import config_warnings
 from netqos.settings.loader import parse_documents
 from tests.unit.engine.given import M, codes, composed, only, override, pod, workload
@@ -149,13 +148,3 @@ def test_the_controller_charges_the_level_that_the_agent_uses(levels, project_de
     template = {"spec": {"containers": [{"resources": {"requests": {"cpu": "1"}}}]}}
     claim = claim_of(template, "ci", settings(f"match: [ci], defaultLevel: l2, levels: {levels}"))
     assert claim.with_defaults(Defaults.model_validate({"level": project_default})).level is charged
-
-
-@pytest.mark.parametrize(("greedy_bps", "held"), [(17 * M, ["uid-of-a/greedy"]), (10 * M, [])])
-def test_only_busy_pods_under_a_reached_limit_count_as_held(greedy_bps, held):
-    pods = [pod("a/greedy"), pod("a/light"), pod("a/limited", {"koordinator.sh/egress-bandwidth": "2M"})]
-    rates_bps = {
-        (facts.uid, Direction.TX): bps for facts, bps in zip(pods, (greedy_bps, M / 10, 2 * M), strict=True)
-    }
-    desired = composed(pods, settings=settings(BOTH_KEYS)).desired
-    assert [uid for uid, _direction in held_pods(desired, rates_bps)] == held

@@ -14,7 +14,7 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count
 from netqos.cli.output.observation import THROTTLED_NOTE
 from netqos.cli.output.screen import Column, Screen, Span
-from netqos.cli.output.throttling import Figures, held_share, measures_throttling, throttled_cell
+from netqos.cli.output.throttling import Figures, held_share, level_note, measures_throttling, throttled_cell
 from netqos.cli.output.top import POD_PACKET_RATES, POD_RATES, THROTTLING
 from netqos.cli.values import POD_ORDERS
 from netqos.cluster.model.documents import dig, text
@@ -88,10 +88,13 @@ def run(session: Session) -> int:
     results = kubectl.on_each({text(pod, "spec", "nodeName") for pod in listed} - {""}, measure)
     errors = {node: result.message for node, result in results.items() if isinstance(result, Problem)}
     rows = [row for result in results.values() if not isinstance(result, Problem) for row in result]
+    note = level_note((row["egress"], row["ingress"]) for row in rows) if arguments.throttled else ""
     rows = [row for row in rows if not arguments.throttled or _figures(row).throttled]
     rows.sort(key=lambda row: _figures(row).sort_key(arguments.sort_by))
     state = "throttled" if arguments.throttled and listed else "running"
     session.emit({"pods": rows, "unreachable": errors}, partial(_show, session=session, state=state))
+    if note:
+        session.note(note)
     return session.report_unreachable(results)
 
 
@@ -125,6 +128,8 @@ def _row(pod: Json, known: Json, frame: Json) -> Json:
             "waiting_share": known["limits"][word]["waiting_share"],
             "shared_limit_bps": known["limits"][word]["shared_bps"],
             "shared_throttled_share": known["limits"][word]["shared_throttled_share"],
+            "held_by": known["limits"][word]["held_by"],
+            "held_shares": known["limits"][word]["held_shares"],
             "dropped_packets": dig(frame, "throttling", known["uid"], key, "drops"),
         }
         for word, key in (("egress", "tx"), ("ingress", "rx"))

@@ -2,7 +2,7 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.engine.observation import Excess, Moved, Observation, step
+from netqos.engine.usage.observation import Excess, Moved, Observation, step
 from netqos.model.desired import NOTHING, DesiredDirection, DesiredPod, DesiredUplink
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 
@@ -63,5 +63,4 @@ def test_the_hosts_downloads_count_in_their_level():
 def test_only_the_time_above_the_current_limit_counts():
     state = observe(node(), *((50, 0, mbps) for mbps in (0, 9.6, 32, 16, 10)))
     assert state.excesses[BATCH] == Excess(10 * M, 2, 32 * M)
-    assert (state.throttling.share(BATCH), state.throttling.share(("web", Direction.TX))) == (0.5, None)
     assert observe(node(limit_bps=40 * M), (50, 0, 32), state=state).excesses[BATCH].seconds == 0

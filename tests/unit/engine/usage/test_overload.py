@@ -2,15 +2,15 @@
 
 import pytest
 
-from netqos.engine.bystanders import Receiver
 from netqos.engine.control.reasons import DecisionContext
-from netqos.engine.overload import Overload, Symptoms, step
+from netqos.engine.usage.overload import Overload, Symptoms, step
+from netqos.engine.usage.record import Use
 from netqos.model.levels import Level
 from tests.unit.engine.control.test_headroom import Node, losing
 
 CHECK_S = 0.25
 UNDRAINED = losing(0.3)
-JOB, CACHE = Receiver(Level.L2, 1, drops=100), Receiver(Level.L1, 1, drops=100)
+JOB, CACHE = Use(Level.L2, 1, drops=100), Use(Level.L1, 1, drops=100)
 
 
 class Ingress:
@@ -81,5 +81,5 @@ def test_l1_tries_without_its_long_queue_when_another_cause_ends_and_after_a_min
 
 
 def test_a_flood_to_a_limited_pod_does_not_hide_a_job():
-    flooded = Receiver(Level.L1, 1, limit_bps=1, drops=20_000)
+    flooded = Use(Level.L1, 1, is_at_limit=True, drops=20_000)
     assert Ingress(job=JOB, flooded=flooded).long_queues_after(1.5, losing(0.15)) == {"job"}

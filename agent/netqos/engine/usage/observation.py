@@ -10,10 +10,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from netqos.engine import throttling
 from netqos.engine.capacity.baseline import is_near
-from netqos.engine.shared_use import held_pods
-from netqos.engine.throttling import Key, PodReading, Throttled, Throttling
+from netqos.engine.usage.record import Key
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
@@ -62,24 +60,13 @@ class Excess(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observation:
-    """The results of `observed_s` seconds.
-
-    In `throttling`, a pod counts as throttled while it is above its limit. In `shared_throttled`, a busy pod does while
-    its namespace is above their shared limit.
-    """
+    """The results of `observed_s` seconds."""
 
     observed_s: float = 0.0
     links: PerDirection[LinkUse] = field(default=PerDirection(tx=LinkUse(), rx=LinkUse()))
     excesses: Mapping[Key, Excess] = field(default_factory=dict)
-    throttling: Throttling = field(default_factory=Throttling)
     measured: frozenset[PodUid] = frozenset()
     shared_excesses: Mapping[SharedKey, Excess] = field(default_factory=dict)
-    shared_throttled: Mapping[Key, Throttled] = field(default_factory=dict)
-
-    @property
-    def shared_throttled_shares(self) -> dict[Key, float]:
-        """The share of the last minute in which each pod's shared limit would have held it back."""
-        return {key: throttled.share(self.observed_s) for key, throttled in self.shared_throttled.items()}
 
 
 def step(
@@ -91,15 +78,6 @@ def step(
     baseline_bps: int | None = None,
 ) -> Observation:
     """Add an interval of `elapsed_s` seconds."""
-    observed_s = state.observed_s + elapsed_s
-    readings: dict[Key, PodReading] = {}
-    excesses: dict[Key, Excess] = {}
-    for key, limit_bps, moved_bytes in _limited_pods(desired, moved):
-        rate_bps = round(8 * moved_bytes / elapsed_s)
-        excesses[key] = _extended(state.excesses.get(key), limit_bps, rate_bps, elapsed_s)
-        before = state.throttling.readings.get(key)
-        sent_bytes = moved_bytes + (before.sent_bytes if before else 0)
-        readings[key] = PodReading(limit_bps, sent_bytes, held=0, has_backlog=rate_bps > limit_bps)
     tx, rx = (
         _link_use(
             state.links[direction],
@@ -111,47 +89,23 @@ def step(
         )
         for direction in Direction
     )
-    measured = frozenset(moved.tx.pods or ())
-    shared = list(_shared_limits(desired, moved))
-    exceeded = {key for key, limit_bps, count in shared if 8 * count > limit_bps * elapsed_s}
     return Observation(
-        observed_s=observed_s,
+        observed_s=state.observed_s + elapsed_s,
         links=PerDirection(tx=tx, rx=rx),
-        excesses=excesses,
-        throttling=throttling.step(state.throttling, readings, measured, observed_s),
-        measured=measured,
-        shared_excesses={
-            key: _extended(state.shared_excesses.get(key), limit_bps, round(8 * count / elapsed_s), elapsed_s)
-            for key, limit_bps, count in shared
+        excesses={
+            key: _extended(state.excesses.get(key), limit_bps, count, elapsed_s)
+            for key, limit_bps, count in _limited_pods(desired, moved)
         },
-        shared_throttled=_shared_throttled(state, desired, moved, exceeded, elapsed_s=elapsed_s),
+        measured=frozenset(moved.tx.pods or ()),
+        shared_excesses={
+            key: _extended(state.shared_excesses.get(key), limit_bps, count, elapsed_s)
+            for key, limit_bps, count in _shared_limits(desired, moved)
+        },
     )
 
 
-def _shared_throttled(
-    state: Observation,
-    desired: DesiredState,
-    moved: PerDirection[Moved],
-    exceeded: set[SharedKey],
-    *,
-    elapsed_s: float,
-) -> dict[Key, Throttled]:
-    results: dict[Key, Throttled] = {}
-    rates_bps: dict[Key, float] = {}
-    for direction in Direction:
-        pod_bytes = moved[direction].pods or {}
-        for pod in desired.pods:
-            if pod.shared_limit and pod.shared_bps(direction) and pod.uid in pod_bytes:
-                key = pod.uid, direction
-                results[key] = state.shared_throttled.get(key) or Throttled(state.observed_s)
-                if (pod.shared_limit.namespace, pod.shared_limit.level, direction) in exceeded:
-                    rates_bps[key] = 8 * pod_bytes[pod.uid] / elapsed_s
-    for key in held_pods(desired, rates_bps):
-        results[key] = results[key].extended(state.observed_s, state.observed_s + elapsed_s)
-    return results
-
-
-def _extended(excess: Excess | None, limit_bps: int, rate_bps: int, elapsed_s: float) -> Excess:
+def _extended(excess: Excess | None, limit_bps: int, moved_bytes: int, elapsed_s: float) -> Excess:
+    rate_bps = round(8 * moved_bytes / elapsed_s)
     if excess is None or excess.limit_bps != limit_bps:
         excess = Excess(limit_bps, 0.0, 0)
     if rate_bps <= limit_bps:

@@ -11,8 +11,8 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from netqos.engine.bystanders import Receiver, at_limit
 from netqos.engine.control.reasons import DecisionContext
+from netqos.engine.usage.record import Use
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level
 
@@ -75,7 +75,7 @@ def step(
     now_s: float,
     symptoms: Symptoms,
     *,
-    receivers: Mapping[PodUid, Receiver],
+    receivers: Mapping[PodUid, Use],
     bulk: Set[PodUid],
 ) -> Overload:
     """Add an observation. `receivers` are those of the last interval. A long queue ends when its pod leaves `bulk`."""
@@ -109,9 +109,8 @@ def step(
     )
 
 
-def _droppers(receivers: Mapping[PodUid, Receiver], level: Level) -> set[PodUid]:
+def _droppers(receivers: Mapping[PodUid, Use], level: Level) -> set[PodUid]:
     """Return a level's pods with many drops. A pod at its limit sets no standard, because a flood may be the reason."""
-    limited = at_limit(receivers)
-    drops = (pod.drops for uid, pod in receivers.items() if pod.level is not Level.L0 and uid not in limited)
+    drops = (pod.drops for pod in receivers.values() if pod.level is not Level.L0 and not pod.is_at_limit)
     threshold = max(DROP_SHARE * max(drops, default=0), 1)
     return {uid for uid, pod in receivers.items() if pod.level is level and pod.drops >= threshold}

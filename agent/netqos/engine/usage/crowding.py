@@ -1,0 +1,84 @@
+"""Notice that L1 alone keeps filling a link. Its services then get no more than its jobs, and L2 would help them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+
+from netqos.engine.usage.record import BUSY_SHARE, Interval, Link, Use
+from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.health import Finding, info
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction, Level
+
+ALONE: Final = 0.75
+"""L1's pods fill a link alone from this fraction of its traffic. Beside a busy L2 they get 70% by default."""
+
+RAISE_S, GAP_S, KEEP_S = 10.0, 3.0, 600.0
+"""The link must be crowded for the first time, with no gap as long as the second. The finding outlasts the jobs."""
+
+_MAX_NAMED: Final = 3
+
+
+class Crowd(NamedTuple):
+    """When one direction was first and last seen crowded, and the finding with the busiest pods that it names."""
+
+    since_s: float
+    seen_s: float
+    finding: Finding | None = None
+    pods: frozenset[PodUid] = frozenset()
+
+
+def busiest(pods: Iterable[DesiredPod], uses: Mapping[PodUid, Use]) -> dict[str, float]:
+    """Return the rates of the few busiest namespaces, in order. A workload outside Kubernetes has its own name."""
+    rates_bps: dict[str, float] = defaultdict(float)
+    for pod in pods:
+        if pod.uid in uses and uses[pod.uid].rate_bps:
+            rates_bps[_namespace(pod)] += uses[pod.uid].rate_bps
+    ranked = sorted(rates_bps.items(), key=lambda entry: -entry[1])[:_MAX_NAMED]
+    return {name: bps for name, bps in ranked if bps >= BUSY_SHARE / 2 * ranked[0][1]}
+
+
+def step(
+    state: Crowd | None, desired: DesiredState, direction: Direction, interval: Interval, *, link: Link
+) -> Crowd | None:
+    """Add an interval. The finding ends at once when one of the pods that it names leaves L1."""
+    uses, now_s = interval.uses[direction], interval.end_s
+    if state is not None:
+        has_expired = interval.start_s - state.seen_s >= (KEEP_S if state.finding else GAP_S)
+        if has_expired or any(uses[uid].level is not Level.L1 for uid in state.pods & uses.keys()):
+            state = None
+    if not link.is_full or desired.directions[direction].levels is None:
+        return state
+    pods = [
+        pod for pod in desired.pods if pod.level is Level.L1 and pod.uid in uses and uses[pod.uid].rate_bps
+    ]
+    pods_bps = min(link.level_bps.l1, sum(uses[pod.uid].rate_bps for pod in pods))
+    if len(pods) < 2 or pods_bps <= ALONE * sum(link.level_bps):
+        return state
+    state = (state or Crowd(interval.start_s, now_s))._replace(seen_s=now_s)
+    first = max(pods, key=lambda pod: uses[pod.uid].rate_bps)
+    # Each new text is logged, so a finding stays as it is while it covers the busiest pod.
+    if now_s - state.since_s < RAISE_S or first.uid in state.pods:
+        return state
+    names = list(busiest(pods, uses))
+    named = frozenset(pod.uid for pod in pods if _namespace(pod) in names)
+    return state._replace(finding=_finding(direction, names, is_kubernetes="/" in first.name), pods=named)
+
+
+def _namespace(pod: DesiredPod) -> str:
+    return pod.name.partition("/")[0]
+
+
+def _finding(direction: Direction, names: list[str], *, is_kubernetes: bool) -> Finding:
+    return info(
+        "level-crowded",
+        f"{direction.pod_word} L1",
+        "L1 alone keeps filling the link, so a busy service gets no more than each job; "
+        f"the busiest {'namespaces' if is_kubernetes else 'workloads'}: {', '.join(names)}",
+        hint=f"if {names[0]} runs only batch jobs, give it this entry in policy.namespaces: "
+        f'{{match: ["{names[0]}"], defaultLevel: l2, levels: [l2]}}; or label single pods koordinator.sh/qosClass=BE'
+        if is_kubernetes
+        else f"if {names[0]} is a batch job, give it `level: l2` under `workloads`",
+    )

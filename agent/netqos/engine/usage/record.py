@@ -1,0 +1,222 @@
+"""Compute each pod's rate over an interval, and what held it back. Every output and monitor takes its answer from here.
+
+Rates are bits per second. docs/usage.md states the rules for users.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from netqos.model.desired import Band, DesiredPod, DesiredState, SharedLimit
+from netqos.model.host_ingress import DOWNLOADS_UID
+from netqos.model.ids import PodUid
+from netqos.model.inputs import NO_LIMITS
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+
+REACHED, EXCEEDED = 0.9, 1.1
+"""The fractions from which a guarantee or a limit counts as reached, and as exceeded."""
+
+BUSY_SHARE: Final = 0.2
+"""A busy pod gets at least this fraction of the highest rate in its group, also beside the host's fourfold weight."""
+
+MIN_HELD: Final = 0.01
+"""A shorter part of an interval is ignored."""
+
+Key = tuple[PodUid, Direction]
+
+
+class Cause(enum.Enum):
+    """What can hold a pod back. The values appear in JSON and in metrics."""
+
+    LIMIT = "limit"
+    PACKET_RATE = "packet-rate"
+    SHARED_LIMIT = "shared-limit"
+    LEVEL = "level"
+
+
+class PodCounters(NamedTuple):
+    """The sums over a pod's `LeafCounters` in one direction, or their increases. Backlogs are the current ones."""
+
+    sent_bytes: int = 0
+    sent_packets: int = 0
+    drops: int = 0
+    delays: int = 0
+    backlog_bytes: int = 0
+    limit_hits: int = 0
+    limit_backlog_bytes: int = 0
+
+
+class Use(NamedTuple):
+    """One pod's traffic in one direction. It waited for `cause` during the fraction `held` of the interval.
+
+    A pod that `is_bulk` took all that `cause` allows, even if it was not seen to wait. A pod that `is_at_limit` has
+    reached its own limit, although a shared limit that is no higher may be the cause.
+    """
+
+    level: Level
+    rate_bps: float
+    drops: int = 0
+    cause: Cause | None = None
+    held: float = 0.0
+    is_bulk: bool = False
+    is_at_limit: bool = False
+
+
+class Link(NamedTuple):
+    """One direction of the uplinks. `level_bps` includes traffic that belongs to no pod, such as the host's.
+
+    `observed_bps` is their rate while the agent observes, and else None.
+    """
+
+    is_full: bool = False
+    level_bps: PerLevel[int] = PerLevel(0, 0, 0)
+    observed_bps: float | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Interval:
+    """The use of every pod that has counters, between two monotonic times."""
+
+    start_s: float = 0.0
+    end_s: float = 0.0
+    uses: PerDirection[Mapping[PodUid, Use]] = field(default_factory=lambda: PerDirection(tx={}, rx={}))
+
+    @property
+    def seconds(self) -> float:
+        """Its length."""
+        return self.end_s - self.start_s
+
+
+def uses(
+    desired: DesiredState,
+    direction: Direction,
+    moved: Mapping[Key, PodCounters],
+    seconds: float,
+    *,
+    link: Link,
+) -> dict[PodUid, Use]:
+    """Judge the increases of an interval. While the agent observes, a pod is held by a limit that it exceeds."""
+    measured = [(pod, counters) for pod in _pods(desired) if (counters := moved.get((pod.uid, direction)))]
+    found = {pod.uid: Use(pod.level, 8 * sums.sent_bytes / seconds, sums.drops) for pod, sums in measured}
+    bands = desired.directions[direction].levels
+    group_causes = dict.fromkeys(_in_full_levels(found, bands, link) if bands else (), Cause.LEVEL)
+    for limit, pods in desired.shared_limits.items():
+        group_causes |= dict.fromkeys(
+            _at_shared_limit(found, limit, pods, direction, link=link), Cause.SHARED_LIMIT
+        )
+    for pod, counters in measured:
+        cause = group_causes.get(pod.uid)
+        if cause or pod.limits_bps[direction] or pod.packet_rates[direction]:
+            use = found[pod.uid]._replace(cause=cause)
+            found[pod.uid] = (
+                _enforced(use, pod, direction, counters, seconds=seconds)
+                if link.observed_bps is None
+                else _observed(use, pod, direction)
+            )
+    return found
+
+
+def _pods(desired: DesiredState) -> Sequence[DesiredPod]:
+    if desired.host_ingress is None:
+        return desired.pods
+    downloads = DesiredPod(
+        uid=DOWNLOADS_UID,
+        name=DOWNLOADS_UID,
+        level=desired.host_ingress,
+        limits_bps=NO_LIMITS,
+        rules=PerDirection(tx=(), rx=()),
+    )
+    return (*desired.pods, downloads)
+
+
+def _in_full_levels(found: Mapping[PodUid, Use], bands: PerLevel[Band], link: Link) -> list[PodUid]:
+    """Return the busy pods of the levels that would take more."""
+    if link.observed_bps is not None:
+        return []
+    members: dict[Level, dict[PodUid, float]] = defaultdict(dict)
+    for uid, use in found.items():
+        members[use.level][uid] = use.rate_bps
+    rates_bps = {level: max(sum(members[level].values()), link.level_bps[level]) for level in Level}
+
+    def is_full(level: Level) -> bool:
+        # A lower level borrows only what this one leaves. If it does, only this level's ceiling can be in the way.
+        lower = (other for other in Level if other.value > level.value)
+        is_lending = any(rates_bps[other] > EXCEEDED * bands[other].guarantee_bps for other in lower)
+        band = bands[level]
+        return rates_bps[level] >= REACHED * (
+            band.guarantee_bps if link.is_full and not is_lending else band.ceiling_bps
+        )
+
+    return [uid for level in filter(is_full, Level) for uid in _busy(members[level], rates_bps[level])]
+
+
+def _at_shared_limit(
+    found: Mapping[PodUid, Use],
+    limit: SharedLimit,
+    pods: Sequence[DesiredPod],
+    direction: Direction,
+    *,
+    link: Link,
+) -> list[PodUid]:
+    """Return the busy pods under a shared limit, if it is reached. It covers only what the uplinks carry."""
+    rates_bps = {pod.uid: found[pod.uid].rate_bps for pod in pods if pod.uid in found}
+    limit_bps, sum_bps = limit.bps[direction], sum(rates_bps.values())
+    if not limit_bps:
+        return []
+    if link.observed_bps is None:
+        return _busy(rates_bps, sum_bps) if sum_bps >= REACHED * limit_bps else []
+    # Unshaped pods can differ widely, so they are compared with the share that they would get.
+    share_bps = limit_bps / max(1, sum(map(bool, rates_bps.values())))
+    is_exceeded = min(sum_bps, link.observed_bps) > limit_bps
+    return [uid for uid, bps in rates_bps.items() if is_exceeded and bps >= BUSY_SHARE * share_bps]
+
+
+def _busy(rates_bps: Mapping[PodUid, float], sum_bps: float) -> list[PodUid]:
+    """The part of `sum_bps` that belongs to no pod counts as one more member."""
+    highest_bps = max([*rates_bps.values(), sum_bps - sum(rates_bps.values())])
+    return [uid for uid, bps in rates_bps.items() if bps and bps >= BUSY_SHARE * highest_bps]
+
+
+def _enforced(
+    use: Use, pod: DesiredPod, direction: Direction, counters: PodCounters, *, seconds: float
+) -> Use:
+    """`use.cause` is that of the pod's group. The pod's own limits come first if it has reached one."""
+    limit_bps, packet_rate = pod.limits_bps[direction], pod.packet_rates[direction]
+    loads = {
+        Cause.LIMIT: use.rate_bps / limit_bps if limit_bps else 0.0,
+        Cause.PACKET_RATE: counters.sent_packets / seconds / packet_rate if packet_rate else 0.0,
+    }
+    own = max(loads, key=loads.__getitem__)
+    if loads[own] >= REACHED and (own is Cause.PACKET_RATE or not _is_shared_lower(use, pod, direction)):
+        use = use._replace(cause=own)
+    if use.cause is not None:
+        has_waited = bool(counters.delays or counters.drops or counters.backlog_bytes)
+        return use._replace(held=float(has_waited), is_bulk=True, is_at_limit=loads[Cause.LIMIT] >= REACHED)
+    held = _held_in_bursts(counters, loads[own])
+    return use._replace(cause=own, held=held) if held >= MIN_HELD else use
+
+
+def _observed(use: Use, pod: DesiredPod, direction: Direction) -> Use:
+    is_above = 0 < (pod.limits_bps[direction] or 0) < use.rate_bps
+    cause = Cause.LIMIT if is_above and not _is_shared_lower(use, pod, direction) else use.cause
+    return use._replace(cause=cause, held=1.0, is_bulk=True, is_at_limit=is_above) if cause else use
+
+
+def _is_shared_lower(use: Use, pod: DesiredPod, direction: Direction) -> bool:
+    return use.cause is Cause.SHARED_LIMIT and (pod.shared_bps(direction) or 0) <= (
+        pod.limits_bps[direction] or 0
+    )
+
+
+def _held_in_bursts(counters: PodCounters, load: float) -> float:
+    """Return the part of the interval that the delayed packets take at the pod's limits.
+
+    Where those packets are not counted, the queue at the interval's end is a sample, which is right on average.
+    """
+    if counters.limit_backlog_bytes and counters.delays:
+        return 1.0
+    return load * min(1.0, counters.limit_hits / counters.sent_packets) if counters.sent_packets else 0.0

@@ -1,0 +1,43 @@
+import pytest
+
+from netqos.engine.usage.bystanders import Bystanders, step
+from netqos.engine.usage.record import Cause, Use
+from netqos.model.host_ingress import DOWNLOADS_UID
+from netqos.model.levels import Level
+
+L0, L1, L2 = Level
+
+
+def presence(*intervals, light_level=L1, bulk_level=L2):
+    state, seen = Bystanders(), []
+    for now_s, light, bulk in intervals:
+        receivers = dict.fromkeys(light, Use(light_level, 1)) | dict.fromkeys(
+            bulk, Use(bulk_level, 99, cause=Cause.LEVEL, is_bulk=True)
+        )
+        state = step(state, now_s, receivers, is_contended=True)
+        seen.append(state.is_present)
+    return seen
+
+
+def test_a_pod_is_a_bystander_until_shortly_after_its_traffic_has_ended():
+    seen = presence((0, ["web"], []), *((now_s, [], ["job"]) for now_s in (1, 4, 6)))
+    assert seen == [False, True, True, False]
+
+
+def test_a_service_with_rare_requests_stays_a_bystander_between_them():
+    seen = presence((0, ["web"], []), (25, ["web"], []), *((now_s, [], ["job"]) for now_s in (49, 74, 76)))
+    assert seen == [False, True, True, True, False]
+
+
+@pytest.mark.parametrize("light_level", Level)
+@pytest.mark.parametrize("bulk_level", Level)
+def test_no_level_gives_up_headroom_for_a_lower_one(light_level, bulk_level):
+    intervals = ((now_s, ["web"], ["job"]) for now_s in (0, 1))
+    seen = presence(*intervals, light_level=light_level, bulk_level=bulk_level)
+    assert seen[-1] == (light_level.value <= bulk_level.value)
+
+
+def test_the_start_and_end_of_a_download_and_the_host_make_no_bystander():
+    assert not any(
+        presence((0, ["job", DOWNLOADS_UID], []), (1, [], ["job"]), (11, ["job"], []), (21, [], []))
+    )

@@ -1,0 +1,121 @@
+"""The cause that each pod gets, and the notice of a crowded L1. Rates are bytes a second, of a total of 100."""
+
+from dataclasses import replace
+
+import pytest
+
+from netqos.engine.usage import crowding
+from netqos.engine.usage.record import Cause, Interval, Link, PodCounters, uses
+from netqos.model.desired import NOTHING, Band, DesiredDirection, SharedLimit
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.settings.loader import parse_documents
+from netqos.testing import states
+
+L0, L1, L2 = Level
+TX = Direction.TX
+BANDS = PerLevel(
+    *(Band(guarantee_bps=8 * low, ceiling_bps=8 * high) for low, high in ((40, 50), (30, 100), (30, 100)))
+)
+LEVELS = DesiredDirection(total_bps=800, levels=BANDS)
+FULL = Link(is_full=True)
+
+
+def node(pods, link=FULL, shared=None):
+    """Each pod is a level, a rate and perhaps a limit, and has a backlog."""
+    limit = shared and SharedLimit(namespace="a", level=L1, bps=PerDirection(tx=8 * shared, rx=None))
+    listed = [
+        replace(
+            states.pod(f"team{number}/pod", level, tx_bps=8 * own[0] if own else None), shared_limit=limit
+        )
+        for number, (level, _rate, *own) in enumerate(pods)
+    ]
+    desired = replace(NOTHING, pods=tuple(listed), directions=PerDirection(tx=LEVELS, rx=LEVELS))
+    moved = {
+        (pod.uid, TX): PodCounters(row[1], backlog_bytes=1) for pod, row in zip(listed, pods, strict=True)
+    }
+    return desired, uses(desired, TX, moved, 1.0, link=link)
+
+
+def causes(*arguments, **options):
+    return [use.cause for use in node(*arguments, **options)[1].values()]
+
+
+@pytest.mark.parametrize(
+    ("bulk", "others"),
+    [
+        pytest.param([(L2, 2)] * 50, [], id="many batch pods"),
+        pytest.param([(L1, 49)] * 2, [(L1, 2)], id="a service in their level"),
+        pytest.param([(L2, 15)] * 4, [(L1, 40)], id="a service above its guarantee"),
+        pytest.param([(L2, 80)], [(L0, 20)], id="a starved level"),
+        pytest.param([(L0, 40), (L1, 30), (L2, 30)], [], id="three greedy levels"),
+        pytest.param([(L2, 95), (L2, 5, 5)], [], id="a pod at its limit"),
+        pytest.param([(L0, 50), (L2, 50)], [], id="a level at its ceiling"),
+    ],
+)
+def test_bulk_pods_are_those_that_would_take_more(bulk, others):
+    assert [use.is_bulk for use in node(bulk + others)[1].values()] == [True] * len(bulk) + [False] * len(
+        others
+    )
+
+
+def test_on_a_link_with_room_only_its_ceiling_makes_a_level_the_cause():
+    assert causes([(L0, 50), (L1, 35)], Link()) == [Cause.LEVEL, None]
+
+
+@pytest.mark.parametrize(("rate", "cause"), [(10, Cause.LEVEL), (1, None)])
+def test_the_host_counts_as_a_member_of_its_level(rate, cause):
+    assert causes([(L0, rate), (L2, 50)], Link(is_full=True, level_bps=PerLevel(400, 0, 400)))[0] is cause
+
+
+@pytest.mark.parametrize(("greedy", "cause"), [(17, Cause.SHARED_LIMIT), (10, None)])
+def test_only_busy_pods_under_a_reached_limit_count_as_held(greedy, cause):
+    assert causes([(L1, greedy), (L1, 0.1), (L1, 2, 2)], Link(), shared=20) == [cause, None, Cause.LIMIT]
+
+
+def test_a_pod_at_two_equal_limits_keeps_its_throttled_time():
+    (use,) = node([(L1, 20, 20)], Link(), shared=20)[1].values()
+    assert (use.cause, use.is_at_limit) == (Cause.SHARED_LIMIT, True)
+
+
+def test_while_observing_only_a_limit_that_is_exceeded_counts():
+    full = Link(is_full=True, observed_bps=800)
+    assert causes([(L1, 10, 10), (L1, 11, 10), (L1, 79)], full) == [None, Cause.LIMIT, None]
+    assert causes([(L1, 30)], full, shared=20) == [Cause.SHARED_LIMIT]
+    assert causes([(L1, 30)], Link(observed_bps=8), shared=20) == [None]
+
+
+def crowded_after(*periods):
+    state, now_s = None, 0
+    for seconds, pods in periods:
+        level_bps = PerLevel(*(8 * sum(rate for own, rate in pods if own is level) for level in Level))
+        link = Link(sum(level_bps) >= 720, level_bps)
+        desired, found = node(pods, link)
+        for _ in range(seconds):
+            now_s += 1
+            interval = Interval(start_s=now_s - 1, end_s=now_s, uses=PerDirection(tx=found, rx={}))
+            state = crowding.step(state, desired, TX, interval, link=link)
+    return state and state.finding
+
+
+CROWD, CALM = [(L1, 14), (L1, 85), (L1, 1)], [(L1, 1)]
+
+
+def test_a_crowded_l1_names_the_busiest_namespaces_and_a_valid_setting():
+    finding = crowded_after((10, CROWD), (590, CALM))
+    assert (finding.severity.value, finding.message.rpartition(": ")[2]) == ("info", "team1, team0")
+    entry = finding.hint[finding.hint.index("{") : finding.hint.index("}") + 1]
+    assert "team1" in str(parse_documents([("netqos.yaml", f"policy: {{namespaces: [{entry}]}}")]))
+
+
+@pytest.mark.parametrize(
+    "periods",
+    [
+        pytest.param([(8, CROWD), (5, CALM)] * 5, id="short bursts"),
+        pytest.param([(60, [(L1, 100), (L1, 0)])], id="a job alone"),
+        pytest.param([(60, [(L1, 35), (L1, 35), (L2, 30)])], id="the jobs are in L2"),
+        pytest.param([(60, CROWD), (1, [(L1, 14), (L2, 85)])], id="a job has moved"),
+        pytest.param([(60, CROWD), (610, CALM)], id="long ago"),
+    ],
+)
+def test_no_other_node_is_crowded(periods):
+    assert not crowded_after(*periods)
