@@ -37,9 +37,9 @@ class Reading:
         return self._sums.get((uid, direction))
 
     def since(self, earlier: Reading) -> dict[Key, PodCounters]:
-        """Return the increases by pod and direction, and nothing across two epochs.
+        """Return the increases of the leaves that both readings have, and nothing across two epochs.
 
-        A leaf that is new or was recreated adds nothing, because the time in which it counted is unknown.
+        A leaf that is new or was recreated is left out, because the time in which it counted is unknown.
         """
         increases: dict[Key, PodCounters] = {}
         if earlier.epoch != self.epoch:
@@ -48,7 +48,8 @@ class Reading:
             before = {(leaf.where, leaf.direction, leaf.rule): leaf for leaf in earlier.leaves.get(uid, ())}
             for leaf in leaves:
                 old = before.get((leaf.where, leaf.direction, leaf.rule))
-                _add(increases, (uid, leaf.direction), (old and increase(old, leaf)) or _ZERO)
+                if old is not None and (moved := increase(old, leaf)) is not None:
+                    _add(increases, (uid, leaf.direction), moved)
         return increases
 
     @cached_property

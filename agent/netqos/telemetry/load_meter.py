@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from netqos.engine.usage.observation import LinkUse, Observation
+from netqos.engine.usage.record import Key, PodCounters
 from netqos.koordinator.load import IDLE_FACTOR, MAX_PODS, DirectionLoad, Load, PodLoad
 from netqos.model.composed import Composition
 from netqos.model.evidence import TrafficVerdict
@@ -15,7 +16,7 @@ from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.status.evidence import count_verdicts
 from netqos.status.findings import Findings
 from netqos.status.means import Mean, combine
-from netqos.status.reading import Key, PodCounters, Reading
+from netqos.status.reading import Reading
 from netqos.status.view import AgentView
 
 

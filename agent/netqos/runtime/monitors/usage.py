@@ -37,6 +37,8 @@ _MAX_AGE_S: Final = 0.1
 class UsageMonitor(Monitor):
     """Keeps `history`, `peaks` and `observation` up to date. Only the peaks outlast a change of the mode."""
 
+    _last: Reading | None
+
     def __init__(self, rates: RateLog) -> None:
         """`rates` has the levels' means, and gets their bytes while the agent observes."""
         super().__init__()
@@ -82,7 +84,7 @@ class UsageMonitor(Monitor):
     def _start_mode(self, *, is_observing: bool) -> None:
         self.history, self.observation, self.findings = History(), Observation(), ()
         self._is_observing = is_observing
-        self._last: Reading | None = None
+        self._last = None
         self._crowds: dict[Direction, Crowd | None] = dict.fromkeys(Direction)
 
     def _pause_s(self, pod_count: int) -> float:

@@ -55,7 +55,7 @@ class Node:
 )
 async def test_a_second_counts_at_the_limit_with_held_packets(growth, seconds):
     state = await Node().run(11, **growth)
-    assert (state.at_limit_s.get(KEY, 0), state.at_limit_share(KEY)) == (seconds, seconds / 10)
+    assert (state.at_limit_s.get(KEY, 0), state.at_limit_share(KEY) or 0) == (seconds, seconds / 10)
 
 
 @pytest.mark.parametrize(
