@@ -80,9 +80,11 @@ def assert_line_drains(rig):
     assert_unless_stalled(check)
 
 
-def root_rate(rig):
+def withholds(rig):
+    """Headroom lowers only the rate of the total. A reserve for host traffic lowers its ceiling too."""
     shown = rig.node.run(["tc", "class", "show", "dev", "netqos-ifb", "classid", "4e52:1"]).stdout
-    return re.search(r"rate (\S+)", shown)[1]
+    rate, ceiling = re.search(r"rate (\S+) .*ceil (\S+)", shown).groups()
+    return rate != ceiling
 
 
 def queue_lengths(rig):
@@ -256,16 +258,16 @@ def test_headroom_is_given_back_during_a_flood(datapath):
 @on_tc
 def test_headroom_is_no_drift_and_ends_with_the_daemon_or_its_successor(datapath):
     with node(datapath) as daemon:
-        rig, whole = daemon.rig, root_rate(daemon.rig)
+        rig = daemon.rig
         with downloading(rig):
             wait_until(lambda: ingress(daemon)["headroom_bps"] > 0.04 * TOTAL_BPS)
             pause(1)
             assert daemon.client.get("/v1/status")["backends"]["tc"]["repairs"] == 0
             assert daemon.stop() == 0
-            assert root_rate(rig) == whole
+            assert not withholds(rig)
             daemon.start()
             wait_until(lambda: ingress(daemon)["headroom_bps"] > 0.04 * TOTAL_BPS)
             daemon.kill()
-        assert root_rate(rig) != whole
+        assert withholds(rig)
         daemon.start()
-        wait_until(lambda: root_rate(rig) == whole)
+        wait_until(lambda: not withholds(rig))
