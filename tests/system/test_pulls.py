@@ -91,7 +91,11 @@ def test_no_ordinary_event_breaks_a_connection(network):
         node = {"uplinks": [rig.uplink, "extra*"]}
         with pulling(rig, node=node) as (daemon, flows):
             # nft cannot load its own listing of a meter's elements, whatever node.hostIngress says.
-            saved = rig.node.run(["nft", "--terse", "list", "ruleset"]).stdout
+            # Nor may it write the temporary tables that belong to the daemon's socket.
+            tables = ("inet netqos", "netdev netqos_edge")
+            saved = "".join(
+                rig.node.run(f"nft --terse list table {table}".split()).stdout for table in tables
+            )
             assert "table netdev netqos_edge" in saved
             events = [
                 ("nft -f -", "flush ruleset"),
