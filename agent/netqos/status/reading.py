@@ -17,6 +17,7 @@ Leaves = Mapping[PodUid, tuple[LeafCounters, ...]]
 
 
 _ZERO: Final = PodCounters()
+_UNUSED: Final = LeafCounters(direction=Direction.TX, sent_bytes=0, sent_packets=0, drops=0, backlog_bytes=0)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,36 +38,24 @@ class Reading:
         return self._sums.get((uid, direction))
 
     def since(self, earlier: Reading) -> dict[Key, PodCounters]:
-        """Return the increases of the leaves that both readings have, and nothing across two epochs.
-
-        A leaf that is new or was recreated is left out, because the time in which it counted is unknown.
-        """
-        increases: dict[Key, PodCounters] = {}
-        if earlier.epoch != self.epoch:
-            return increases
-        for uid, leaves in self.leaves.items():
-            before = {(leaf.where, leaf.direction, leaf.rule): leaf for leaf in earlier.leaves.get(uid, ())}
-            for leaf in leaves:
-                old = before.get((leaf.where, leaf.direction, leaf.rule))
-                if old is not None and (moved := increase(old, leaf)) is not None:
-                    _add(increases, (uid, leaf.direction), moved)
-        return increases
+        """Return the `increases`, or nothing across two epochs."""
+        return increases(earlier.leaves, self.leaves) if earlier.epoch == self.epoch else {}
 
     @cached_property
     def _sums(self) -> dict[Key, PodCounters]:
-        sums: dict[Key, PodCounters] = {}
-        for uid, leaves in self.leaves.items():
-            for leaf in leaves:
-                counters = PodCounters(
-                    leaf.sent_bytes,
-                    leaf.sent_packets,
-                    leaf.drops,
-                    leaf.delays,
-                    leaf.backlog_bytes,
-                    leaf.limit_hits,
-                )
-                _add(sums, (uid, leaf.direction), counters)
-        return sums
+        return increases({}, self.leaves, with_new=True)
+
+
+def increases(earlier: Leaves, later: Leaves, *, with_new: bool = False) -> dict[Key, PodCounters]:
+    """Leave out a leaf that was recreated or, by default, is new, because the time in which it counted is unknown."""
+    sums: dict[Key, PodCounters] = {}
+    for uid, leaves in later.items():
+        before = {(leaf.where, leaf.direction, leaf.rule): leaf for leaf in earlier.get(uid, ())}
+        for leaf in leaves:
+            old = before.get((leaf.where, leaf.direction, leaf.rule), _UNUSED if with_new else None)
+            if old is not None and (moved := increase(old, leaf)) is not None:
+                _add(sums, (uid, leaf.direction), moved)
+    return sums
 
 
 def increase(old: LeafCounters, new: LeafCounters) -> PodCounters | None:

@@ -8,36 +8,28 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
-from netqos.backend import LeafCounters
 from netqos.engine.capacity.signals import REPORTS_PER_LOSS, Losses
+from netqos.engine.usage.record import Key, PodCounters
 from netqos.errors import NetqosError
 from netqos.host.network.loss_counter import LossCounter
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
 from netqos.model.ids import IfName, PodUid
 from netqos.model.levels import Direction, Level, PerLevel
+from netqos.status.reading import Leaves, increases
 
-Counters = Callable[[], Awaitable[Mapping[PodUid, tuple[LeafCounters, ...]]]]
-Key = tuple[PodUid, Direction]
+Counters = Callable[[], Awaitable[Leaves]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Reading:
-    """One reading of the counters, by workload and direction.
+    """One reading. `reports` and `leaves` are cumulative, and `moved` has the increases since the previous one."""
 
-    `reports` and `leaves` are cumulative. `packets` counts the packets since the previous reading,
-    and `dropping` lists the queues that dropped some in that time. `unqueued_bytes` is the traffic in that time of the
-    workloads whose packets mostly did not wait, and `queued_bytes` that of the others.
-    """
-
-    leaves: Mapping[PodUid, Sequence[LeafCounters]]
+    leaves: Leaves
     reports: Counter[Key] = field(default_factory=Counter)
-    packets: Counter[Key] = field(default_factory=Counter)
-    dropping: frozenset[Key] = frozenset()
-    unqueued_bytes: Mapping[Key, int] = field(default_factory=dict)
-    queued_bytes: Mapping[Direction, int] = field(default_factory=dict)
+    moved: Mapping[Key, PodCounters] = field(default_factory=dict)
     has_previous: bool = True
 
 
@@ -80,16 +72,18 @@ class LossTracker:
             for address, count in by_address.items():
                 if address in owner:
                     reports[owner[address], direction] += count
-        before, self._reading = self._reading, _next_reading(self._reading, reports, await counters())
+        before, leaves = self._reading, await counters()
+        now = self._reading = _Reading(
+            leaves=leaves, reports=reports, moved=increases(before.leaves, leaves, with_new=True)
+        )
         if not before.has_previous:
             return {}
         pods = {pod.uid: pod for pod in whole.pods}
         limited = set(limited_by_cni)
-        unqueued = {
-            key: count for key, count in self._reading.unqueued_bytes.items() if key[0] not in limited
+        return {
+            direction: _losses(direction, before, now, pods, limited_by_cni=limited)
+            for direction in Direction
         }
-        now = replace(self._reading, unqueued_bytes=unqueued)
-        return {direction: _losses(direction, before, now, pods) for direction in Direction}
 
     def findings(self, *, needed: bool) -> tuple[Finding, ...]:
         """Report why losses cannot be counted, if they are `needed`."""
@@ -101,69 +95,42 @@ class LossTracker:
         return (info("losses-not-counted", "path", f"cannot count packet loss beyond the node: {reason}"),)
 
 
-def _next_reading(
-    before: _Reading, reports: Counter[Key], leaves: Mapping[PodUid, Sequence[LeafCounters]]
-) -> _Reading:
-    drops: Counter[Key] = Counter()
-    packets: Counter[Key] = Counter()
-    delays: Counter[Key] = Counter()
-    sent_bytes: Counter[Key] = Counter()
-    backlogged = {(uid, leaf.direction) for uid, now in leaves.items() for leaf in now if leaf.backlog_bytes}
-    for uid, now in leaves.items():
-        if now == (previous := before.leaves.get(uid, ())):
-            continue
-        for sign, counted in ((1, now), (-1, previous)):
-            for leaf in counted:
-                drops[uid, leaf.direction] += sign * leaf.drops
-                packets[uid, leaf.direction] += sign * leaf.sent_packets
-                delays[uid, leaf.direction] += sign * leaf.delays
-                sent_bytes[uid, leaf.direction] += sign * leaf.sent_bytes
-    dropping = frozenset(key for key, count in drops.items() if count)
-    # tc shows waiting packets as a backlog, and ebpf as delays.
-    unqueued = {
-        key: count
-        for key, count in sent_bytes.items()
-        if key not in backlogged and 2 * delays[key] < packets[key]
-    }
-    queued: Counter[Direction] = Counter()
-    for key in sent_bytes.keys() - unqueued.keys():
-        queued[key[1]] += max(0, sent_bytes[key])
-    return _Reading(
-        reports=reports,
-        leaves=leaves,
-        packets=packets,
-        dropping=dropping,
-        unqueued_bytes=unqueued,
-        queued_bytes=queued,
-    )
-
-
 def _losses(
-    direction: Direction, before: _Reading, now: _Reading, pods: Mapping[PodUid, DesiredPod]
+    direction: Direction,
+    before: _Reading,
+    now: _Reading,
+    pods: Mapping[PodUid, DesiredPod],
+    *,
+    limited_by_cni: set[PodUid],
 ) -> Losses:
     """Sum the losses of the active workloads that dropped nothing locally in the last two readings."""
-    dropping_locally = before.dropping | now.dropping
+    active = {key: moved for key, moved in now.moved.items() if key[1] is direction and any(moved)}
+    # tc shows waiting packets as a backlog, and ebpf as delays.
+    queued = {
+        key for key, moved in active.items() if moved.backlog_bytes or 2 * moved.delays >= moved.sent_packets
+    }
     reports, packets, workloads, losing_bytes = [0, 0, 0], [0, 0, 0], 0, 0
     reports_by_namespace: Counter[str] = Counter()
     packets_by_namespace: Counter[tuple[str, Level]] = Counter()
-    for key, sent in now.packets.items():
+    for key, moved in active.items():
         pod = pods.get(key[0])
-        if key[1] is not direction or key in dropping_locally or pod is None:
+        if moved.drops or before.moved.get(key, moved).drops or pod is None:
             continue
         new = now.reports[key] - before.reports[key]
         level, namespace = pod.level, pod.name.partition("/")[0]
         reports_by_namespace[namespace] += new
-        packets_by_namespace[namespace, level] += max(0, sent)
+        packets_by_namespace[namespace, level] += moved.sent_packets
         reports[level.value] += new
-        packets[level.value] += max(0, sent)
+        packets[level.value] += moved.sent_packets
         workloads += new > 0
-        losing_bytes += now.unqueued_bytes.get(key, 0) if new >= REPORTS_PER_LOSS else 0
+        if new >= REPORTS_PER_LOSS and key not in queued and pod.uid not in limited_by_cni:
+            losing_bytes += moved.sent_bytes
     return Losses(
         answers=PerLevel(*reports),
         packets=PerLevel(*packets),
         workloads=workloads,
         losing_bytes=losing_bytes,
-        queued_bytes=now.queued_bytes.get(direction, 0),
+        queued_bytes=sum(active[key].sent_bytes for key in queued),
         reports_by_namespace=reports_by_namespace,
         packets_by_namespace=packets_by_namespace,
     )
