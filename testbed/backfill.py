@@ -80,6 +80,7 @@ class History:
         egress,
         ingress=never,
         throttled=never,
+        held=None,
         days=(7, None),
         limit=None,
         level="L2",
@@ -93,6 +94,7 @@ class History:
         `egress` and `ingress` give bits per second, and `throttled` the share in egress, by the age in seconds. A
         direction that is None has no counters. `limit` is the egress limit's (source, bits per second).
         `burst` is the one-second peak in egress, and `mode` that of the pod's agent; an older agent has neither.
+        `held` has the share in egress for each cause, like `throttled`; an older agent has none.
         `is_exported` gives the labels of a scrape without honor_labels, and `cluster` an external label.
         """
         last_s = -3600 if days[1] is None else round(days[1] * DAY_S)
@@ -120,6 +122,9 @@ class History:
             if rate is not None:
                 series.append(("netqos_pod_sent_bytes_total", labels, _counter(span, rate, 1 / 8)))
                 series.append(("netqos_pod_throttled_seconds_total", labels, _counter(span, share, 1)))
+        for cause, share in (held or {}).items():
+            labels = {**pod, "direction": "tx", "cause": cause}
+            series.append(("netqos_pod_held_seconds_total", labels, _counter(span, share, 1)))
         if limit:
             labels = {**pod, "direction": "tx", "source": limit[0]}
             series.append(("netqos_pod_limit_bits_per_second", labels, _gauge(span, limit[1])))

@@ -159,6 +159,34 @@ def test_a_week_of_use_gives_limits_and_commands_that_apply_them(
     assert "kubectl" not in recommend("-n", shop, "-o", "patch")[1]
 
 
+def test_a_rate_that_something_else_held_down_gives_no_advice(recommend, objects, history):
+    shop, always = objects.namespace(), steady(1)
+    kept, lowered = ("keep", 100 * M), ("lower", 7.5 * M)
+    cases = {
+        "shared": (5, {"limit": steady(0), "shared-limit": always}, kept),
+        "packets": (5, {"packet-rate": always}, kept),
+        "level": (5, {"level": lambda age_s: 600 < age_s <= 720}, kept),
+        "near-its-limit": (80, {"limit": steady(0), "shared-limit": always}, kept),
+        "also-at-its-limit": (80, {"limit": steady(0.5), "level": steady(0.5)}, ("raise", 120 * M)),
+        "a-moment": (5, {"level": lambda age_s: 0.1 * (600 < age_s <= 660)}, lowered),
+        "before-the-window": (5, {"shared-limit": lambda age_s: age_s > 4000}, lowered),
+        "older-agent": (5, None, lowered),
+    }
+    for name, (mbps, held, _) in cases.items():
+        objects.api.create(deployments_path(shop), deployment(name, 0, egress="100M"))
+        history.pod(shop, name, ("Deployment", name), egress=steady(mbps * M), held=held, days=(0.1, None))
+    workloads = json.loads(recommend("-n", shop, "--window=1h", "-o", "json")[1])["workloads"]
+    egress = {workload["name"]: workload["egress"] for workload in workloads}
+    assert {name: (found["advice"], found["suggested_bps"]) for name, found in egress.items()} == {
+        name: expected for name, (_, _, expected) in cases.items()
+    }
+    _, script, notes = recommend("-n", shop, "--window=1h", "-o", "patch")
+    assert len(script.splitlines()) == 4
+    for name, cause in (("shared", "shared limit"), ("packets", "packet rate"), ("level", "level")):
+        assert cause in egress[name]["reason"]
+        assert egress[name]["reason"] in notes
+
+
 def add_service(objects, history, namespace, name, *, annotations=None, **more):
     """Add an L1 service that sends 4 MB every 20 s, and receives only the acknowledgements."""
     objects.api.create(deployments_path(namespace), deployment(name, 0, annotations=annotations))

@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from netqos.cli.kubectl.commands.recommend.usage import Use, period_s
 from netqos.cli.output.format import span
+from netqos.engine.usage.record import Cause
 
 ABOVE_P95, ABOVE_PEAK = 1.5, 1.2
 """Headroom. Even a peak is a mean over some time, within which traffic comes in bursts."""
@@ -25,6 +26,11 @@ _NO_BURSTS = (
     "agents export netqos_pod_peak_bits_per_second from version 0.3.0"
 )
 _ONLY_ACKS = "this may be only the ACKs of the other direction, which a limit here would slow"
+_OTHER_CAUSES = {
+    Cause.PACKET_RATE: "its packet rate",
+    Cause.SHARED_LIMIT: "its namespace's shared limit",
+    Cause.LEVEL: "its level",
+}
 
 Verdict = Literal["set", "raise", "lower", "keep", "too little data"]
 
@@ -58,12 +64,12 @@ def suggest(
         peak_bps = max(peak_bps, use.burst_bps or 0)
     needed_bps = max(ABOVE_P95 * p95_bps, ABOVE_PEAK * peak_bps)
     bps = round_up(max(needed_bps, MIN_LIMIT_BPS))
-    if limit_bps and bps >= (1 - TOLERANCE) * limit_bps:
-        return (
-            Suggestion(bps, "raise") if bps > (1 + TOLERANCE) * limit_bps else Suggestion(limit_bps, "keep")
-        )
-    if use.throttled_s:  # its use hides its demand
-        return Suggestion(limit_bps, "keep")
+    held_down = _explain_held(use)
+    if limit_bps and bps > (1 + TOLERANCE) * limit_bps and (Cause.LIMIT in use.held_by or not held_down):
+        return Suggestion(bps, "raise")
+    hides_demand = held_down or use.throttled_s
+    if hides_demand or (limit_bps and bps >= (1 - TOLERANCE) * limit_bps):
+        return Suggestion(limit_bps, "keep", held_down)
     if keeps_bursts and len(use.bursts_bps) * period_s(window_s) < needed_s:
         return Suggestion(limit_bps, "keep", _NO_BURSTS)
     if not limit_bps and needed_bps < MIN_LIMIT_BPS:
@@ -78,6 +84,15 @@ def _is_only_acks(use: Use, opposite: Use, *, keeps_bursts: bool) -> bool:
     if keeps_bursts:
         pairs.append((use.burst_bps, opposite.burst_bps))
     return bool(opposite.peak_bps) and all((own or 0) <= ACK_SHARE * (other or 0) for own, other in pairs)
+
+
+def _explain_held(use: Use) -> str:
+    """Name the causes other than its own limit that held the workload back; empty if there are none."""
+    causes = " and ".join(text for cause, text in _OTHER_CAUSES.items() if cause in use.held_by)
+    return causes and (
+        f"held back by {causes}, so its use hides its demand and no new limit is suggested; "
+        "once that has ended, a shorter --window leaves it out"
+    )
 
 
 def _explain_lack(use: Use, window_s: int, needed_s: float) -> str:

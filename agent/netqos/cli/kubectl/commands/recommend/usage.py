@@ -18,6 +18,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from netqos.cli.kubectl.commands.recommend.prometheus import Prometheus, Series
+from netqos.engine.usage.record import Cause
 from netqos.model.levels import Direction
 from netqos.model.mode import Mode
 
@@ -33,6 +34,9 @@ RARE_PERIODS, RARE_FROM_PERIODS = 2, 72
 
 A single event, such as a first download, can span two periods. A daily one has then occurred three times.
 """
+
+MIN_LEVEL_HELD_S = RATE_S / 10
+"""A pod's shorter wait for its level is passed over. Any download causes one, and it hardly lowers a mean."""
 
 _PARALLEL = 4
 _HOUR_S, _MIN_PERIODS = 3600, 48
@@ -59,7 +63,8 @@ class Use:
     """A workload's use in one direction.
 
     `periods` has the end of each period in which any pod had a rate, and `throttled_s` is the sum over the pods.
-    `limit_bps` is the highest limit of a running pod, apart from overrides.
+    `limit_bps` is the highest limit of a running pod, apart from overrides. `held_by` has the causes that held any pod
+    back; older agents report none.
 
     `bursts_bps` has the highest one-second rate in each period; older agents report none. `levels` and `modes` are
     those of the running pods, and `recent_s` is the longest time for which one of them has had data without a gap.
@@ -73,6 +78,7 @@ class Use:
     levels: set[str] = field(default_factory=set)
     modes: set[Mode] = field(default_factory=set)
     recent_s: int = 0
+    held_by: set[Cause] = field(default_factory=set)
 
     def add_bursts(self, bursts_bps: Iterable[tuple[float, float]]) -> None:
         """Keep the highest burst of each period."""
@@ -116,6 +122,7 @@ class _Measured:
     periods: set[float] = field(default_factory=set)
     bursts: list[Series] = field(default_factory=list)
     recent_s: int = 0
+    held_by: set[Cause] = field(default_factory=set)
 
 
 def combined(uses: Iterable[Use]) -> Use:
@@ -127,6 +134,7 @@ def combined(uses: Iterable[Use]) -> Use:
         whole.throttled_s += one.throttled_s
         whole.limit_bps = max(whole.limit_bps, one.limit_bps)
         whole.add_bursts(one.bursts_bps.items())
+        whole.held_by |= one.held_by
         whole.levels |= one.levels
         whole.modes |= one.modes
         whole.recent_s = max(whole.recent_s, one.recent_s)
@@ -191,7 +199,12 @@ def _read_pods(
     def use_of(pod: Series, direction: Direction) -> Use:
         key = _uid(pod), direction.value
         result = measured.get(key, _Measured())
-        use = Use(periods=result.periods, throttled_s=result.throttled_s, limit_bps=limits.get(key, 0))
+        use = Use(
+            periods=result.periods,
+            throttled_s=result.throttled_s,
+            limit_bps=limits.get(key, 0),
+            held_by=result.held_by,
+        )
         if result.periods:
             use.pods.append(PodUse(result.p95_bps, result.peak_bps, pod.values[0]))
         for series in result.bursts:
@@ -252,6 +265,11 @@ def _read_batch(
     throttled = f"increase(netqos_pod_throttled_seconds_total{{{scope}}}[{window_s}s])"
     for series in prometheus.query(throttled, time_s=end_s):
         measured[_key(series)].throttled_s += series.values[0]
+    for cause in Cause:
+        held = f'increase(netqos_pod_held_seconds_total{{{scope}, cause="{cause.value}"}}[{window_s}s])'
+        least_s = MIN_LEVEL_HELD_S if cause is Cause.LEVEL else 0
+        for series in prometheus.query(f"sum by (uid, direction) ({held}) > {least_s}", time_s=end_s):
+            measured[_key(series)].held_by.add(cause)
     return measured
 
 
