@@ -86,6 +86,7 @@ def test_one_batch_pod_on_a_slow_line_gives_a_warning_and_lowers_nothing(datapat
         (finding,) = shortfalls(daemon)
         assert finding["subject"] == direction.value
         assert 57 <= float(re.search(r"stays at (\S+)M", finding["message"])[1]) <= 63
+        assert all(cause in finding["message"] for cause in ("link", "peer"))
         assert "kubectl netqos measure" in finding["hint"]
         assert not any(path["steps"] for path in status(daemon)["paths"])
         link = status(daemon)["directions"][direction.value]
@@ -111,6 +112,18 @@ def test_steady_traffic_and_a_pod_at_its_limit_give_no_warning(datapath):
         pause(28)
         assert shortfalls(daemon) == []
         assert all(link["sustained_bps"] > 11 * M for link in status(daemon)["directions"].values())
+
+
+@pytest.mark.parametrize("datapath", datapaths("tc"))
+def test_a_slow_peer_gives_no_warning_if_the_link_was_faster_while_an_earlier_agent_observed(datapath):
+    with behind_line() as rig, batch_job(Job(4, is_upload=True), [rig.pod("batch")], rig.wire):
+        with agent(rig, datapath, mode="observe", bandwidth=both("10G")) as daemon:
+            wait_until(lambda: status(daemon)["directions"]["tx"]["sustained_s"] > 8)
+        set_line(rig, Direction.TX, LINE_BPS // 3)
+        with agent(rig, datapath, mode="enforce", bandwidth=both("10G")) as daemon:
+            pause(35)
+            assert shortfalls(daemon) == []
+            assert status(daemon)["directions"]["tx"]["sustained_bps"] < LINE_BPS / 2
 
 
 @pytest.mark.parametrize("datapath", datapaths("tc"))

@@ -1,4 +1,4 @@
-"""Typed access to the agent's state documents: last good inputs, configuration, path limits and overrides.
+"""Typed access to the agent's state documents: last good inputs, configuration, path limits, link rates and overrides.
 
 Values survive the JSON round trip unchanged. A document that fails validation is set aside and treated as absent.
 """
@@ -7,14 +7,18 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Mapping
 from typing import Annotated, Generic, Protocol, TypeVar
 
 from pydantic import AfterValidator, BeforeValidator, TypeAdapter, ValidationError
 
 from netqos.backend import StateStore
 from netqos.engine.capacity.limits import PathLimit
+from netqos.engine.sustained import Reached
+from netqos.host.state import MAX_NUMBER
 from netqos.model.composed import EMPTY_LAST_GOOD, LastGood
 from netqos.model.inputs import Override
+from netqos.model.levels import Direction
 from netqos.model.texts import format_value
 
 T = TypeVar("T")
@@ -85,6 +89,12 @@ class AgentCheckpoints:
         self.path_limits: PersistedValue[tuple[PathLimit, ...]] = PersistedValue(
             store, "path-limits", TypeAdapter(tuple[PathLimit, ...]), ()
         )
+        self.link_rates: PersistedValue[Mapping[Direction, tuple[Reached, ...]]] = PersistedValue(
+            store,
+            "link-rates",
+            TypeAdapter(dict[Direction, tuple[Annotated[Reached, AfterValidator(_require_range)], ...]]),
+            {},
+        )
         self.overrides: PersistedValue[tuple[Override, ...]] = PersistedValue(
             store,
             "overrides",
@@ -114,6 +124,13 @@ def _require_finite_expiry(override: Override) -> Override:
     if not (math.isfinite(override.expires_wall_s) and math.isfinite(override.expires_boot_s)):
         raise ValueError("an override must have a finite expiry time")
     return override
+
+
+def _require_range(rate: Reached) -> Reached:
+    """Validate numbers that were stored as text, and so escaped the store's bounds."""
+    if not (0 <= rate.bps <= MAX_NUMBER and 0 <= rate.wall_s <= MAX_NUMBER):
+        raise ValueError(f"a rate and its time must be between 0 and {MAX_NUMBER}")
+    return rate
 
 
 def _first_problem(problem: ValidationError) -> str:

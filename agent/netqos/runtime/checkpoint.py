@@ -38,7 +38,7 @@ DISK_WAIT_S = 1.0
 """How long a new configuration waits to be saved. A hung disk must not keep it from being applied."""
 
 RESYNC_S = 30.0
-"""Interval for rewriting unchanged state if its files have been deleted."""
+"""Interval for saving the link's rates, and for rewriting unchanged state if its files have been deleted."""
 
 RETRY_S = 2.0
 """Interval for retrying failed writes, for example while the disk is full."""
@@ -154,6 +154,7 @@ class CheckpointWriter:
                 await self._write(self._save_configuration)
                 await self._write(checkpoints.overrides.save, tuple(reconciler.overrides.active().values()))
                 await self._write(reconciler.backend_set.save)
+                await self._write(checkpoints.link_rates.save, self._parts.sustained.reached)
             if (newest := reconciler.last_good_to_save()) is not None:
                 last_good = await self._save_if_changed(checkpoints.last_good, newest, saved=last_good)
             limits = await self._save_if_changed(
@@ -171,6 +172,7 @@ class CheckpointWriter:
         if (last_good := self._parts.reconciler.last_good_to_save()) is not None:
             self._parts.checkpoints.last_good.save(last_good)
         self._parts.checkpoints.path_limits.save(to_stored(self._parts.capacity.confirmed_limits()))
+        self._parts.checkpoints.link_rates.save(self._parts.sustained.reached)
         if self._kube is not None:
             self._kube.save(at_end=True)
         self._parts.state.retry()

@@ -124,7 +124,7 @@ class Supervisor:
         self._host = HostFacts(self._parts.node, settings, clock)
         self._traffic = PodTraffic(clock.monotonic, self._parts.state)
         self._counters = Counters(self._parts.reconciler, self._traffic, clock.monotonic)
-        self._monitors = Monitors(clock, self._rates, Controls(self._parts.reconciler))
+        self._monitors = Monitors(clock, self._rates, Controls(self._parts.reconciler), self._parts.sustained)
         self._kube = make_kube_sources(self._parts, self._host, settings)
         self._checkpoints = CheckpointWriter(
             self._parts, self._kube, config=source.path, documents=first.value.documents

@@ -29,6 +29,7 @@ from netqos.runtime.backends import BackendSet, PublishedFiles, build_backends, 
 from netqos.runtime.loop.capacity import CapacityMonitor
 from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.mode_switch import ModeSwitch, is_from_older_release
+from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.reconciler import Inputs, PassReport, Reconciler, loop_policies
 from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import Settings
@@ -68,6 +69,7 @@ class Components:
     inputs: Inputs
     reconciler: Reconciler
     capacity: CapacityMonitor
+    sustained: SustainedMonitor
 
 
 def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Components:
@@ -93,8 +95,13 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         overloading=Cell(value=frozenset(), wake=wake),
         path_limits=Cell(from_stored(checkpoints.path_limits.load()), wake=wake),
     )
+    sustained = SustainedMonitor(checkpoints.link_rates.load())
     capacity = CapacityMonitor(
-        limits=inputs.path_limits, settings=inputs.settings, clock=clock, counter=loss_counter
+        limits=inputs.path_limits,
+        settings=inputs.settings,
+        clock=clock,
+        counter=loss_counter,
+        was_faster=sustained.was_faster,
     )
 
     def make_runner(backend: Backend) -> BackendRunner:
@@ -126,6 +133,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         inputs=inputs,
         reconciler=reconciler,
         capacity=capacity,
+        sustained=sustained,
     )
 
 

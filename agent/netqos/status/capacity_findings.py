@@ -52,15 +52,15 @@ def plateau_finding(direction: Direction, plateau: Plateau, *, total_bps: int) -
         if plateau.is_at_baseline
         else (
             "",
-            "find out what the link carries, as with `kubectl netqos measure NODE`, and set the total below it",
+            "find out what the link carries, as with `kubectl netqos measure NODE`, and keep the total below it",
         )
     )
     return warning(
         "total-not-reached",
         direction.value,
         f"the {direction.pod_word} total of {total} is not reached: throughput stays at {rate}{where} while packets "
-        "are lost beyond the node. If that is the link's limit, guarantees do not hold. The total is not lowered, "
-        "because one pod's own path could look the same",
+        "are lost beyond the node. Either the link carries no more, and guarantees do not hold, or a pod's peer "
+        "is slow or limited, which needs no change. The total is not lowered",
         hint=hint,
     )
 

@@ -7,6 +7,7 @@ from netqos.runtime.counters import Counters
 from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.monitors.controls import Controls
 from netqos.runtime.monitors.registry import Monitors
+from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.status import RunningAgent
 from netqos.status.means import RateLog
 from netqos.telemetry.logs import get_logger
@@ -22,7 +23,7 @@ async def agent_of():
         traffic = PodTraffic(clock.monotonic, daemon.host.state)
         stack.callback(traffic.close)
         daemon.counters = Counters(daemon.reconciler, traffic, clock.monotonic)
-        daemon.monitors = Monitors(clock, rates, Controls(daemon.reconciler))
+        daemon.monitors = Monitors(clock, rates, Controls(daemon.reconciler), SustainedMonitor({}))
         stack.push_async_callback(daemon.monitors.close)
         return RunningAgent(
             reconciler=daemon.reconciler,

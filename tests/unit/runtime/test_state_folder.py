@@ -50,7 +50,17 @@ ANY = st.recursive(
     max_leaves=12,
 )
 STATE = SourceState(freshness=Freshness.WAITING)
-NAMES = ("last-good", "configuration", "overrides", PODS, FRESH_TIMES, USED, document_name("up0"), DOCUMENT)
+NAMES = (
+    "last-good",
+    "configuration",
+    "overrides",
+    "link-rates",
+    PODS,
+    FRESH_TIMES,
+    USED,
+    document_name("up0"),
+    DOCUMENT,
+)
 
 TIMESTAMP_ENTRIES = st.fixed_dictionaries(
     {"wall_s": SCALARS, "boot_s": SCALARS, "boot_id": st.sampled_from(["boot-1", "x", 7])}
@@ -78,6 +88,7 @@ def read_all(folder: Path) -> StateFolder:
     agent = AgentCheckpoints(state)
     agent.last_good.load()
     agent.configuration.load()
+    agent.link_rates.load()
     OverrideStore(agent.overrides.load(), clock).next_expiry_s()
     checkpoints = KubeCheckpoint(state, clock)
     checkpoints.pods()

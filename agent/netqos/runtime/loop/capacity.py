@@ -56,14 +56,17 @@ class CapacityMonitor:
         settings: Cell[Settings],
         clock: Clock,
         counter: Callable[[], LossCounter | None],
+        was_faster: Callable[[Direction], bool],
     ) -> None:
         """Start from the persisted limits in `limits`.
 
         `counter` creates the loss counter when it is first needed, and returns None if losses cannot be counted.
+        `was_faster` says whether the uplinks were faster within the last day than they are now.
         """
         self._limits = limits
         self._settings = settings
         self._clock = clock
+        self._was_faster = was_faster
         self._decided: deque[DecisionContext] = deque(maxlen=MAX_QUEUED_DECISIONS)
         self._ticks: dict[Unit, list[Tick]] = {}
         self._states = {unit: PathState(limit_bps=limit.total_bps) for unit, limit in limits.value.items()}
@@ -263,9 +266,15 @@ class CapacityMonitor:
             uplink.load >= full_uplink.BUSY for uplink in loads
         )
         self._plateaus[direction] = (
-            plateau.without_plateau(state)
+            PlateauState()
             if has_full_uplink or self._baseline.is_lowered(direction)
-            else plateau.step(state, window, total_bps=total_bps or 0, baseline_bps=composed.baseline_bps)
+            else plateau.step(
+                state,
+                window,
+                total_bps=total_bps or 0,
+                baseline_bps=composed.baseline_bps,
+                was_faster=self._was_faster(direction),
+            )
         )
 
     def _step(self, unit: Unit, window: Window, policy: PathPolicy) -> None:

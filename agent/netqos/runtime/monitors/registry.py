@@ -32,7 +32,7 @@ M = TypeVar("M", bound=Monitor)
 class Monitors:
     """All monitors. A new one needs only a line in the constructor."""
 
-    def __init__(self, clock: Clock, rates: RateLog, controls: Controls) -> None:
+    def __init__(self, clock: Clock, rates: RateLog, controls: Controls, sustained: SustainedMonitor) -> None:
         """Create the monitors in the current network namespace."""
         self._by_name: dict[str, Monitor] = {}
         self._failures: dict[str, Finding] = {}
@@ -44,7 +44,7 @@ class Monitors:
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.excess = self._add("excess", ExcessMonitor())
         self._add("headroom", HeadroomMonitor(self.usage, controls))
-        self.sustained = self._add("sustained", SustainedMonitor())
+        self.sustained = self._add("sustained", sustained)
         self._add("tunnels", TunnelCarrierMonitor())
 
     def findings(self) -> tuple[Finding, ...]:

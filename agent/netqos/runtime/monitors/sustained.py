@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from netqos.engine import sustained
-from netqos.engine.sustained import Interval, Sustained
+from netqos.engine.sustained import Interval, Reached, Sustained
 from netqos.linux.links import LinkTraffic
 from netqos.model.desired import DesiredUplink
-from netqos.model.levels import PerDirection
+from netqos.model.levels import Direction, PerDirection
 from netqos.model.traffic import counter_increase, wire_bytes
 from netqos.runtime.monitors.base import Monitor, Sources
 
@@ -16,10 +16,22 @@ INTERVAL_S = 1.0
 
 
 class SustainedMonitor(Monitor):
-    """Keeps `links` up to date, for all uplinks together. It starts afresh when the mode or the uplinks change."""
+    """Keeps `links` up to date, for all uplinks together. It starts afresh when the mode or the uplinks change.
+
+    `reached` has the rates of the last day, and outlasts those changes.
+    """
+
+    def __init__(self, reached: Mapping[Direction, tuple[Reached, ...]]) -> None:
+        """Start from the persisted rates."""
+        super().__init__()
+        self.reached = reached
+
+    def was_faster(self, direction: Direction) -> bool:
+        """Return whether the uplinks were clearly faster within the last day than they are now."""
+        return sustained.was_faster(self.reached.get(direction, ()), self.links[direction])
 
     def reset(self) -> None:
-        """Forget the rates."""
+        """Forget the readings."""
         self.links = PerDirection(tx=Sustained(), rx=Sustained())
         self._setup: object = None
         self._last: Mapping[int, LinkTraffic] = {}
@@ -42,8 +54,20 @@ class SustainedMonitor(Monitor):
             self.links = PerDirection(
                 tx=stepped(self.links.tx, is_sent=True), rx=stepped(self.links.rx, is_sent=False)
             )
+            self._note_reached(sources.clock.wall())
         self._setup, self._last, self._last_s = setup, traffic, now_s
         return INTERVAL_S
+
+    def _note_reached(self, wall_s: float) -> None:
+        self.reached = {
+            direction: rates
+            for direction in Direction
+            if (
+                rates := sustained.note_reached(
+                    self.reached.get(direction, ()), self.links[direction], wall_s
+                )
+            )
+        }
 
     def _bits(self, uplink: DesiredUplink, traffic: Mapping[int, LinkTraffic], *, is_sent: bool) -> int:
         before, now = self._last[uplink.index][is_sent], traffic[uplink.index][is_sent]

@@ -1,5 +1,6 @@
 import pytest
 
+from netqos.engine import sustained
 from netqos.engine.capacity.plateau import PlateauState, step, wants_losses
 from netqos.engine.capacity.signals import WINDOW_S, Losses, Window
 from netqos.model.levels import PerLevel
@@ -10,6 +11,7 @@ M = 10**6
 class Link:
     def __init__(self, baseline_bps=None):
         self.state, self.now_s, self.baseline_bps = PlateauState(), 0.0, baseline_bps
+        self.uplink, self.reached = sustained.Sustained(), ()
 
     def run(self, seconds, *mbps, losing_share=1.0, queued_share=0.0, loss_every_s=5, total_bps=1000 * M):
         """Cycle through the rates. Losses show only while they are counted."""
@@ -28,7 +30,15 @@ class Link:
             window = Window(
                 at_s=self.now_s, span_s=WINDOW_S, rates_bps=PerLevel(0, 0, rate_bps), waiting=0, losses=losses
             )
-            self.state = step(self.state, window, total_bps=total_bps, baseline_bps=self.baseline_bps)
+            self.uplink = sustained.step(self.uplink, sustained.Interval(WINDOW_S, rate_bps * WINDOW_S))
+            self.reached = sustained.note_reached(self.reached, self.uplink, self.now_s)
+            self.state = step(
+                self.state,
+                window,
+                total_bps=total_bps,
+                baseline_bps=self.baseline_bps,
+                was_faster=sustained.was_faster(self.reached, self.uplink),
+            )
         return self.state.found
 
 
@@ -50,6 +60,24 @@ def test_other_traffic_is_not_reported(mbps, losing_share):
 def test_a_pod_at_its_limit_beside_a_service_with_losses_is_not_reported():
     assert Link().run(300, 26, losing_share=0.22, queued_share=0.78) is None
     assert Link().run(300, 26, losing_share=0.78, queued_share=0.22)
+
+
+@pytest.mark.parametrize("rest_mbps", [0, 1], ids=["idle", "a small service with losses"])
+def test_the_end_of_a_transfer_at_its_limit_is_not_reported(rest_mbps):
+    link = Link()
+    link.run(25, 30, losing_share=0, queued_share=1)
+    assert link.run(5, rest_mbps, loss_every_s=WINDOW_S) is None
+
+
+def test_a_rate_counts_for_a_day_although_a_higher_one_expires():
+    link = Link()
+    link.run(7, 900)
+    link.run(5, 0)
+    link.now_s += 20 * 3600
+    link.run(14, 700)
+    link.run(5, 0)
+    link.now_s += 20 * 3600
+    assert link.run(60, 60) is None
 
 
 def test_neither_a_short_burst_nor_a_rate_of_yesterday_hides_a_plateau():

@@ -48,7 +48,11 @@ class Harness:
         self.limits: Cell[Limits] = Cell(limits or {}, wake=wake)
         self.settings = Cell(settings, wake=wake)
         self.capacity = CapacityMonitor(
-            limits=self.limits, settings=self.settings, clock=self.clock, counter=lambda: None
+            limits=self.limits,
+            settings=self.settings,
+            clock=self.clock,
+            counter=lambda: None,
+            was_faster=lambda _direction: False,
         )
 
     async def pass_time(self, seconds: float, rates: PerLevel[int], *, waits: bool, headroom_bps=0) -> None:
