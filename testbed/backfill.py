@@ -135,6 +135,12 @@ class History:
             target |= {"namespace": "netqos-system", "pod": "netqos-abcde"}
         self._write(b"".join(_series(*parts, target) for parts in series))
 
+    def node_series(self, instance, name, value, **labels):
+        """Add the last hour of one series of an agent. A counter rises by `value` each second."""
+        span = self._now_s, range(3600, -3600, -self._scrape_s)
+        samples = _counter(span, lambda _age_s: value, 1) if name.endswith("_total") else _gauge(span, value)
+        self._write(_series(name, labels, samples, {"job": "netqos", "instance": instance}))
+
     def _write(self, request):
         """Send a WriteRequest as a Snappy block of one literal."""
         body = _varint(len(request)) + struct.pack("<BI", 63 << 2, len(request) - 1) + request

@@ -93,7 +93,9 @@ def test_every_dashboard_query_has_data_with_the_labels_of_its_legend(demo):
 
     targets = [one for panel in DASHBOARD["panels"] for one in panel.get("targets", ())]
     assert len(targets) > 20
-    assert [one["expr"] for one in targets if not works(one)] == []
+    # Shared limits need namespaces, which the demo lacks; test_dashboard.py has them.
+    [without_data] = [target["expr"] for target in targets if not works(target)]
+    assert "netqos_shared_limit_bits_per_second" in without_data
 
 
 def test_every_recording_rule_has_data(demo):
