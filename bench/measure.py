@@ -64,10 +64,14 @@ def measured(case: Case) -> dict[Direction, dict[str, Any]]:
             add_line(rig, case.line_bps)
         for is_upload in (False, True) if case.is_busy else ():
             stack.enter_context(batch_job(Job(8, is_upload=is_upload), [rig.pod("other")], rig.wire))
-        for namespace in (rig.pod("load"), rig.wire):
-            stack.enter_context(_serving(namespace))
-        readings = _follow(rig, schedule.plan(_PEERS))
+        readings = run_steps(rig, schedule.plan(_PEERS))
     return {direction: direction_result(readings, direction) for direction in Direction}
+
+
+def run_steps(rig: Rig, steps: Sequence[schedule.Step]) -> Readings:
+    """Run the load between the pod `load` and the wire. The readings are those of a node that observes."""
+    with _serving(rig.pod("load")), _serving(rig.wire):
+        return _follow(rig, steps)
 
 
 @contextlib.contextmanager

@@ -2,10 +2,15 @@
 
 import json
 import re
+from dataclasses import replace
 
 import pytest
 import yaml
 
+from bench.measure import run_steps
+from netqos.cli.kubectl.commands.measure import schedule
+from netqos.cli.kubectl.commands.measure.results import direction_result
+from netqos.model.levels import Direction
 from netqos.rig import daemon as daemons
 from netqos.rig.networks import Attachment, Network
 from netqos.rig.node import Rig
@@ -68,6 +73,22 @@ def test_explain_and_top_say_that_the_shared_limit_holds_a_pod_back(make_node, b
             explained,
         )
         assert "guarantee-missed" not in node.daemon.problems()
+
+
+@pytest.mark.serial
+def test_measure_finds_the_shared_limit_in_the_agents_record(make_node):
+    node = make_node()
+    node.kubelet.create("load", until=Stage.RUNNING)
+    start_namespace(node, "tc")
+    idle, egress, _ingress = schedule.plan(["first"])
+    readings = run_steps(node.rig, [idle, egress])
+    pod = json.loads(netqosctl(node, "explain", f"{node.kube.namespace}/load", "--json"))["pod"]
+    status = node.daemon.status()
+    result = direction_result(replace(readings, before=status, after=status, load_pod=pod), Direction.TX)
+    assert (result["limited_by"], "shared limit of 20M held" in result["reason"]) == ("pod-limit", True), (
+        result
+    )
+    assert readings.uplinks[0][0]["drivers"] == ["veth"]
 
 
 def test_observe_mode_lists_a_namespace_whose_pods_are_above_the_limit_together(make_node):

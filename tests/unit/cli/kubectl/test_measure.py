@@ -29,7 +29,19 @@ def status(mode="observe", total=10_000, ceiling=None, modes=None):
 
 
 def result(
-    direction=TX, *, own=60, alone=(60, 60), uplink=60, load=None, node=None, limit=None, others=None, **rest
+    direction=TX,
+    *,
+    own=60,
+    alone=(60, 60),
+    uplink=60,
+    load=None,
+    node=None,
+    limit=None,
+    others=None,
+    idle_ms=0.3,
+    loaded_ms=50,
+    drivers=("veth",),
+    **rest,
 ):
     """Rates are Mbit/s: of the load with all peers and with each alone, and of the uplink with all."""
     steps = schedule.plan(["a", "b"][: len(alone) or 1])
@@ -39,7 +51,8 @@ def result(
     def pair(rate):
         counted = {"eth0": [max(0, rate) * M // 2, max(0, rate) * M // 2 // 1514]}
         return [
-            {"at_s": at_s, "tx": each, "rx": each} for at_s, each in ((0, {"eth0": [0, 0]}), (4, counted))
+            {"at_s": at_s, "tx": each, "rx": each, "drivers": drivers}
+            for at_s, each in ((0, {"eth0": [0, 0]}), (4, counted))
         ]
 
     limits = {"bps": None, "source": "default", "packet_rate_enforced": False} | (limit or {})
@@ -51,14 +64,18 @@ def result(
             "a": idle,
             "b": idle,
         },
-        requests_s={"a": [[0.05]] * len(steps), "b": [[0.001, 0.002, 0.009]] * len(steps)},
+        requests_s={
+            "a": [[idle_ms / 1000], *[[loaded_ms / 1000]] * len(steps)],
+            "b": [[0.001, 0.002, 0.009]] * len(steps),
+        },
         uplinks=[
             pair(rate + (uplink - own if others is None else others(rate))) for rate in rates[: len(steps)]
         ],
         before=node or status(),
         after=node or status(),
         load_pod={"limits": {"egress": limits, "ingress": limits}},
-        **{"headroom_bps": 0, "mtus": {"eth0": 1500}} | rest,
+        mtus={f"eth{number}": 1500 for number in range(len(drivers))},
+        **{"headroom_bps": 0} | rest,
     )
     return direction_result(readings, direction)
 
@@ -88,7 +105,19 @@ def result(
         ({"load": {"softirq_share": 0.9}}, "cpu"),
         ({"load": {"stalled_share": 0.5}}, "cpu"),
         ({"uplink": 1}, "uplinks"),
-        ({"mtus": {"eth0": 1500, "eth1": 1500}}, "uplinks"),
+        ({"drivers": ("ixgbe", "ixgbe")}, "uplinks"),
+        ({"drivers": ("ena", "wireguard")}, "uplinks"),
+        ({"limit": {"shared_bps": 20 * M, "held_shares": {"shared-limit": 0.3}}}, "link"),
+        ({"node": status("enforce"), "limit": {"shared_bps": 80 * M, "held_shares": {}}}, "link"),
+        ({"node": status("enforce"), "limit": {"shared_bps": 500 * M}}, "link"),
+        ({"node": status("enforce"), "limit": {"bps": 200 * M, "held_shares": {"limit": 0.1}}}, "link"),
+        ({"node": status("enforce"), "limit": {"bps": 30 * M, "held_shares": {"limit": 0.3}}}, "pod-limit"),
+        (
+            {"node": status("enforce"), "limit": {"packet_rate": 9000, "held_shares": {"packet-rate": 0.3}}},
+            "pod-limit",
+        ),
+        ({"node": status("enforce", 70), "limit": {"held_shares": {"level": 0.3}}}, "total"),
+        ({"node": status("enforce", 70), "limit": {"held_shares": {"level": 0.02}}}, "link"),
         ({"own": 5, "uplink": 130, "load": {"loss_share": 0.3}}, "other-traffic"),
     ],
 )
@@ -116,6 +145,8 @@ def advice(tx, rx, total, *, source="file", limited_by=("link", "link")):
             "total_bps": total and total * M,
             "limited_by": by,
             "reason": by,
+            "idle_bps": 0,
+            "headroom_bps": 0,
         }
         for direction, rate, by in zip(Direction, (tx, rx), limited_by, strict=True)
     }
@@ -155,6 +186,74 @@ def test_a_direction_in_doubt_gets_no_total_and_so_no_annotation():
     assert (found["command"], found["suggested_bps"]["ingress"]) == ("", None)
     assert "The link carries at least 60M of ingress: cpu." in found["notes"]
     assert "{tx: 58.2M, rx: 1G}" in found["notes"][-1]
+
+
+def conclusion(**given):
+    """Return the suggested totals and the text, for the same readings in both directions."""
+    results = {direction: result(direction, **given) for direction in Direction}
+    found = advise("worker-1", results, dict.fromkeys(Direction, "file"))
+    return found["suggested_bps"], " ".join(found["notes"])
+
+
+@pytest.mark.parametrize("own", [20, 5], ids=["alone", "beside the namespace's pods"])
+@pytest.mark.parametrize(
+    "record", [{"held_shares": {"shared-limit": 0.3}}, {}], ids=["record", "older agent"]
+)
+def test_a_shared_limit_is_named_and_gives_no_total(own, record):
+    limit = {"shared_bps": 20 * M, **record}
+    totals, text = conclusion(own=own, alone=(own, own), uplink=20, node=status("enforce", 1000), limit=limit)
+    assert totals == {"egress": None, "ingress": None}
+    assert f"shared limit of 20M {'held' if record else 'may have held'}" in text
+
+
+def test_a_rate_that_headroom_lowered_gives_its_cause_and_no_total():
+    totals, text = conclusion(
+        own=43, alone=(43, 43), uplink=43, node=status("enforce", 58), headroom_bps=11_600_000
+    )
+    assert totals["ingress"] is None
+    assert "up to 11.6M of ingress unused" in text
+
+
+@pytest.mark.parametrize(
+    ("total", "shares", "is_certain"), [(61, {}, True), (70, {}, False), (70, {"level": 0.3}, True)]
+)
+def test_a_total_that_was_only_roughly_reached_is_certain_only_by_the_record(total, shares, is_certain):
+    node = status("enforce", total)
+    node["backends"]["files"] = {"lends": False, "modes": {}}
+    found = result(node=node, limit={"held_shares": shares})
+    assert (found["limited_by"], "may have" not in found["reason"]) == ("total", is_certain)
+
+
+def test_the_network_interfaces_of_an_ec2_instance_get_one_total():
+    totals, text = conclusion(drivers=("ena", "ena"))
+    assert (totals, "uplink" in text) == ({"egress": 58_200_000, "ingress": 58_200_000}, False)
+
+
+@pytest.mark.parametrize(
+    ("own", "idle_ms", "loaded_ms", "verdict"),
+    [
+        (60, 0.3, 0.5, "stayed fast"),
+        (60, 20, 21, "stayed fast"),
+        (60, 0.3, 5.1, "unclear"),
+        (60, 0.3, 5.5, "unclear"),
+        (60, 0.3, 30, "was slow"),
+        (30, 0.4, 0.5, "stayed fast"),
+        (30, 43, 44, "unclear"),
+        (30, 43, 49, "unclear"),
+        (30, 1, 30, "was slow"),
+    ],
+)
+def test_the_verdict_on_the_request_needs_a_clear_difference_from_an_idle_link(
+    own, idle_ms, loaded_ms, verdict
+):
+    _, text = conclusion(own=own, node=status("enforce", 60), idle_ms=idle_ms, loaded_ms=loaded_ms)
+    assert [words for words in ("stayed fast", "unclear", "was slow") if words in text] == [verdict]
+    assert ("not idle: it carried 30M of egress and 30M of ingress" in text) == (own == 30)
+
+
+def test_a_fast_request_says_nothing_about_jobs_in_its_own_level():
+    _, text = conclusion(node=status("enforce", 60), loaded_ms=0.5)
+    assert ("protects services" in text, "load in L2" in text, "equal share" in text) == (False, True, True)
 
 
 def peers_of(node, names):

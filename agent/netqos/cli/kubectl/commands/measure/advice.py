@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 
 from netqos.cli.client import Json
@@ -23,8 +24,11 @@ MAX_DIFFERENCE = 1.1
 
 BURST_NOTE = "On a cloud machine, a few seconds show the burst, not the baseline; see node.baseline."
 
-MAX_DELAY_S = 0.005
-"""A request that the load delays by less than this has stayed fast."""
+FAST_UNTIL_S, SLOW_FROM_S = 0.003, 0.01
+"""The load's delay of the median request. The gap keeps the spread between runs from giving opposite verdicts."""
+
+MAX_IDLE_SHARE = 0.1
+"""A link is idle up to this fraction of what it carried under load."""
 
 _OBSERVE = "To find the link's own rate, measure while the node observes."
 _NEXT_STEPS = {
@@ -33,7 +37,8 @@ _NEXT_STEPS = {
     "cpu": "Take the total from the NIC's speed or from your provider.",
     "peer": "Use two peers that are together faster than the node (--peer). If the peer's link is like the node's, "
     "that rate is the node's too.",
-    "uplinks": "Check node.uplinks, and give each uplink its own total there.",
+    "uplinks": "Check node.uplinks. If the uplinks share one allowance, as on most cloud machines, that rate is the "
+    "node's. Otherwise give each its own total there.",
     "other-traffic": "Measure again when the node is quiet.",
 }
 
@@ -70,9 +75,9 @@ def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direct
     }
 
 
-def format_carried(result: Json) -> str:
-    """Format a direction's rate with three digits."""
-    return short(float(f"{result['carried_bps']:.3g}"))
+def format_measured(bps: float) -> str:
+    """Format a rate with three digits."""
+    return short(float(f"{bps:.3g}"))
 
 
 def _verdict(result: Json) -> str:
@@ -98,22 +103,47 @@ def _doubts(results: Mapping[Direction, Json]) -> Iterator[str]:
         if result["limited_by"] != LINK:
             by_reason.setdefault(result["reason"], []).append(direction)
     for reason, directions in by_reason.items():
-        rates = " and ".join(
-            f"{format_carried(results[direction])} of {direction.pod_word}" for direction in directions
-        )
-        yield f"The link carries at least {rates}: {reason}."
-    if at_total := [result for result in results.values() if result["limited_by"] == "total"]:
+        yield f"The link carries at least {_rates(results, directions, 'carried_bps')}: {reason}."
+    if results[Direction.RX]["headroom_bps"]:
         yield (
-            "The request stayed fast, so the total protects services."
-            if all(map(_stayed_fast, at_total))
-            else f"The request was slow nevertheless, so the total may be too high. {_OBSERVE}"
+            f"The agent left up to {_rates(results, [Direction.RX], 'headroom_bps')} unused as headroom, to keep "
+            "requests such as this command's fast. A job alone gets that part too."
         )
+    busy = [
+        direction
+        for direction, result in results.items()
+        if result["idle_bps"] > MAX_IDLE_SHARE * result["carried_bps"]
+    ]
+    if busy:
+        yield f"The link was not idle: it carried {_rates(results, busy, 'idle_bps')} before the load."
+    if at_total := [result for result in results.values() if result["limited_by"] == "total"]:
+        yield _request_verdict(at_total, was_idle=not busy)
     yield from (step for limit, step in _NEXT_STEPS.items() if limit in _limits(results))
 
 
-def _stayed_fast(result: Json) -> bool:
-    idle_s, loaded_s = result["request_idle_s"]["p50"], result["request_loaded_s"]["p50"]
-    return loaded_s is not None and bool(loaded_s - (idle_s or 0) < MAX_DELAY_S)
+def _rates(results: Mapping[Direction, Json], directions: list[Direction], key: str) -> str:
+    return " and ".join(
+        f"{format_measured(results[direction][key])} of {direction.pod_word}" for direction in directions
+    )
+
+
+def _request_verdict(results: list[Json], *, was_idle: bool) -> str:
+    """Judge the slower direction. On a busy link, the time without the load may already include a queue."""
+    medians_s = [
+        (result["request_idle_s"]["p50"] or 0, result["request_loaded_s"]["p50"] or math.inf)
+        for result in results
+    ]
+    if any(loaded_s - idle_s >= SLOW_FROM_S for idle_s, loaded_s in medians_s):
+        return f"The request was slow nevertheless, so the total may be too high. {_OBSERVE}"
+    if all(loaded_s - (idle_s if was_idle else 0) < FAST_UNTIL_S for idle_s, loaded_s in medians_s):
+        return (
+            "A small request in L1 stayed fast beside the load in L2. Beside jobs in its own level, a busy service "
+            "gets only an equal share."
+        )
+    doubt = "It is unclear whether the total keeps requests fast"
+    if was_idle:
+        return f"{doubt}: the load added a few milliseconds, as a short queue or a busy CPU does. {_OBSERVE}"
+    return f"{doubt}, because their time on an idle link is unknown. {_NEXT_STEPS['other-traffic']}"
 
 
 def _limits(results: Mapping[Direction, Json]) -> set[str]:

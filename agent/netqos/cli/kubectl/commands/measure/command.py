@@ -13,7 +13,7 @@ from netqos.cli.commands.base import expect_schema
 from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready, name_of
 from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.commands.measure import schedule
-from netqos.cli.kubectl.commands.measure.advice import advise, format_carried
+from netqos.cli.kubectl.commands.measure.advice import advise, format_measured
 from netqos.cli.kubectl.commands.measure.results import direction_result
 from netqos.cli.kubectl.commands.measure.run import measure
 from netqos.cli.kubectl.probe_pods import next_nodes
@@ -116,7 +116,7 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     rows = [
         [
             direction,
-            format_carried(result),
+            format_measured(result["carried_bps"]),
             short(result["total_bps"]),
             _time(result["request_idle_s"]["p50"]),
             ", ".join(map(_time, result["request_loaded_s"].values())),

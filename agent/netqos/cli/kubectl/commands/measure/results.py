@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from netqos.cli.client import Json, Problem
 from netqos.cli.kubectl.commands.measure.run import Readings
 from netqos.cli.output.decisions import short
+from netqos.engine.usage.record import Cause
 from netqos.model.levels import Direction
 from netqos.model.traffic import counter_increase, wire_bytes
 
@@ -16,7 +17,7 @@ LINK = "link"
 """The value of `limited_by` if nothing but the node's link explains the rate."""
 
 REACHED, ROUGHLY_REACHED = 0.95, 0.7
-"""The fraction from which a setting counts as the limit: with a queue, and with a policer or terway-qos."""
+"""The fraction from which a setting counts as the limit: with a queue, and with a policer, headroom or terway-qos."""
 
 MAX_CPU_SHARE, MAX_STALLED_SHARE = 0.75, 0.3
 """Above these, a CPU is too busy, or the flows waited too long for their own ends instead of for the network."""
@@ -33,6 +34,12 @@ MIN_SUM_ALONE = 1.1
 MAX_CHANGE_ALONE = 0.2
 """They also do if other pods take up what one leaves: the uplinks' rate changes by less than this part of the load."""
 
+MIN_HELD_SHARE = 0.05
+"""A cause in the agent's record counts from this share of its minute, of which the shortest load takes 9%."""
+
+EC2_DRIVER = "ena"
+"""EC2 limits the instance and not each interface, so a load on one of them finds the node's total."""
+
 MIN_LOAD_BPS = 100_000
 
 _FRAME_BITS = 8 * 1514
@@ -46,6 +53,11 @@ class _Rates:
     loss_share: float
     uplinks_bps: float
     carried_bps: float
+
+    @property
+    def sent_bps(self) -> float:
+        """The rate to compare with a setting. The losses may be the shaper's, which the uplinks have not counted."""
+        return max(self.own_bps, self.uplinks_bps)
 
 
 def direction_result(readings: Readings, direction: Direction) -> Json:
@@ -64,6 +76,8 @@ def direction_result(readings: Readings, direction: Direction) -> Json:
     return {
         "carried_bps": round(rates.carried_bps),
         "total_bps": readings.before["directions"][direction.value]["total_bps"],
+        "idle_bps": round(_uplinks_bps(readings, 0, direction)),
+        "headroom_bps": _headroom_bps(readings, direction),
         "limited_by": limited_by,
         "reason": reason,
         "request_idle_s": _percentiles(readings.requests_s[fastest][0]),
@@ -81,6 +95,15 @@ def _rates(readings: Readings, number: int, direction: Direction) -> _Rates:
             hint="check the MTU of the pod network, and whether a flood fills the link",
         )
     loss_share = sum(load["loss_share"] * load["rate_bps"] for load in loads) / own_bps
+    uplinks_bps = _uplinks_bps(readings, number, direction)
+    # An uplink also counts the egress that the line then drops. All traffic in that queue loses about the same share.
+    arrived_bps = uplinks_bps * (1 - loss_share) if direction is Direction.TX else uplinks_bps
+    return _Rates(
+        own_bps=own_bps, loss_share=loss_share, uplinks_bps=uplinks_bps, carried_bps=max(own_bps, arrived_bps)
+    )
+
+
+def _uplinks_bps(readings: Readings, number: int, direction: Direction) -> float:
     first, last = readings.uplinks[number]
     uplink_bytes = sum(
         wire_bytes(
@@ -89,43 +112,68 @@ def _rates(readings: Readings, number: int, direction: Direction) -> _Rates:
         )
         for name, counters in first[direction.value].items()
     )
-    uplinks_bps = 8 * uplink_bytes / max(last["at_s"] - first["at_s"], readings.steps[number].seconds / 2)
-    # An uplink also counts the egress that the line then drops. All traffic in that queue loses about the same share.
-    arrived_bps = uplinks_bps * (1 - loss_share) if direction is Direction.TX else uplinks_bps
-    return _Rates(
-        own_bps=own_bps, loss_share=loss_share, uplinks_bps=uplinks_bps, carried_bps=max(own_bps, arrived_bps)
-    )
+    seconds: float = max(last["at_s"] - first["at_s"], readings.steps[number].seconds / 2)
+    return 8 * uplink_bytes / seconds
+
+
+def _headroom_bps(readings: Readings, direction: Direction) -> int:
+    return readings.headroom_bps if direction is Direction.RX else 0
 
 
 def _settings(readings: Readings, direction: Direction, rates: _Rates) -> Iterator[tuple[str, str]]:
-    """Yield the settings that the load reached."""
-    status, limit = readings.after, readings.load_pod["limits"][direction.pod_word]
-    is_enforcing = status["mode"] == "enforce"
-    is_exact = all(
-        backend["lends"] and backend["modes"].get(direction.value) != "police"
-        for backend in status["backends"].values()
-    )
-    reached = REACHED if is_exact else ROUGHLY_REACHED
-    # The capacity estimator can lower the total during the load.
-    before, after = readings.before["directions"][direction.value], status["directions"][direction.value]
-    if is_enforcing and after["total_bps"] and after["levels"]["L2"]["ceiling_bps"] is not None:
-        total_bps = min(before["total_bps"] or math.inf, after["total_bps"])
-        headroom_bps = readings.headroom_bps if direction is Direction.RX else 0
-        # The losses may be the shaper's own here, which the uplinks have not counted.
-        sent_bps = max(rates.own_bps, rates.uplinks_bps)
-        if sent_bps >= reached * (total_bps - headroom_bps):
-            yield "total", f"the enforced total{' and its headroom' if headroom_bps else ''} held it"
-        # Other pods share the ceiling, and their level is not known.
-        if sent_bps >= reached * (ceiling_bps := after["levels"]["L2"]["ceiling_bps"]):
-            yield "ceiling", f"L2's ceiling of {short(ceiling_bps)} may have held it"
-    # A CNI can enforce a limit while the agent observes.
-    if limit["bps"] and ROUGHLY_REACHED <= rates.own_bps / limit["bps"] <= 1 / ROUGHLY_REACHED:
+    """Yield the settings that held the load, by the agent's record or because the rate reached them.
+
+    The record alone is not enough: an older agent has none, and it does not cover a CNI's limits or terway-qos.
+    """
+    limit, is_enforcing = readings.load_pod["limits"][direction.pod_word], readings.after["mode"] == "enforce"
+    # An observing agent records what would have held the pod.
+    shares = limit.get("held_shares", {}) if is_enforcing else {}
+    causes = {cause for cause in Cause if shares.get(cause.value, 0) >= MIN_HELD_SHARE}
+    if Cause.SHARED_LIMIT in causes:
+        yield "pod-limit", f"the namespace's shared limit of {short(limit['shared_bps'])} held it"
+    if is_enforcing:
+        yield from _levels(readings, direction, rates, has_waited=Cause.LEVEL in causes)
+    # The record also counts short bursts, which do not lower a rate that is far below the limit.
+    of_limit = rates.own_bps / (limit["bps"] or math.inf)
+    if of_limit >= ROUGHLY_REACHED and (Cause.LIMIT in causes or of_limit <= 1 / ROUGHLY_REACHED):
         yield "pod-limit", f"the pod's limit of {short(limit['bps'])} ({limit['source']}) held it"
-    if (
+    if Cause.PACKET_RATE in causes or (
         limit["packet_rate_enforced"]
         and rates.own_bps >= ROUGHLY_REACHED * limit["packet_rate"] * _FRAME_BITS
     ):
         yield "pod-limit", f"the pod's packet rate of {short(limit['packet_rate'])} held it"
+    if is_enforcing and (shared_bps := limit.get("shared_bps")):
+        # The uplinks' other traffic may be that of the same namespace.
+        reached = REACHED if "held_shares" in limit else ROUGHLY_REACHED
+        if rates.sent_bps >= reached * shared_bps:
+            yield "pod-limit", f"the namespace's shared limit of {short(shared_bps)} may have held it"
+    if Cause.LEVEL in causes:
+        yield "total", "the load waited for L2's share of the enforced total"
+
+
+def _levels(
+    readings: Readings, direction: Direction, rates: _Rates, *, has_waited: bool
+) -> Iterator[tuple[str, str]]:
+    """Yield the enforced total and L2's ceiling, if the rate reached them. `has_waited` is from the agent's record."""
+    before, after = (status["directions"][direction.value] for status in (readings.before, readings.after))
+    if not after["total_bps"] or (ceiling_bps := after["levels"]["L2"]["ceiling_bps"]) is None:
+        return
+    is_exact = all(
+        backend["lends"] and backend["modes"].get(direction.value) != "police"
+        for backend in readings.after["backends"].values()
+    )
+    reached = REACHED if is_exact else ROUGHLY_REACHED
+    # The capacity estimator can lower the total during the load.
+    total_bps = min(before["total_bps"] or math.inf, after["total_bps"])
+    # Headroom is taken only after arrivals have reached the total, so a lower rate is not the link's.
+    headroom_bps = _headroom_bps(readings, direction)
+    if rates.sent_bps >= (ROUGHLY_REACHED if headroom_bps else reached) * (total_bps - headroom_bps):
+        is_certain = has_waited or rates.sent_bps >= REACHED * (total_bps - headroom_bps)
+        subject = "the enforced total and its headroom" if headroom_bps else "the enforced total"
+        yield "total", f"{subject} {'held' if is_certain else 'may have held'} it"
+    # Other pods share the ceiling, and their level is not known.
+    if rates.sent_bps >= reached * ceiling_bps:
+        yield "ceiling", f"L2's ceiling of {short(ceiling_bps)} may have held it"
 
 
 def _machines(readings: Readings, number: int) -> Iterator[tuple[str, str]]:
@@ -145,7 +193,7 @@ def _path(
     peers = [node for node in readings.loads if node != readings.node]
     if rates.uplinks_bps < MIN_ON_UPLINKS * rates.own_bps:
         yield "uplinks", "the load did not pass the node's uplinks"
-    if len(readings.mtus) > 1:
+    if len(readings.mtus) > 1 and set(readings.uplinks[0][0]["drivers"]) != {EC2_DRIVER}:
         yield "uplinks", "the load may not have filled each of the node's uplinks"
     has_other_traffic = rates.own_bps < (1 - MAX_OTHER_SHARE) * rates.carried_bps
     if direction is Direction.TX and has_other_traffic and rates.loss_share > MAX_LOSS_SHARE:

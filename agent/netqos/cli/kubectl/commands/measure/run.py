@@ -37,7 +37,8 @@ class Readings:
     """What a run saw. `uplinks`, and each node's `loads` and `requests_s`, have an entry for each step.
 
     `loads` are the results of `traffic.send_load` by node, and `uplinks` the two readings around the step. `before`
-    and `after` are the node's status. `load_pod` is the agent's explanation of its L2 pod. `mtus` has each uplink.
+    and `after` are the node's status. `load_pod` is the agent's explanation of its L2 pod after the load.
+    `mtus` has each uplink.
     """
 
     node: str
@@ -60,10 +61,10 @@ def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequ
     with probe_pods(session, program) as pods:
         session.note(f"starting {2 * len(agents)} pods")
         run = _Run(session, pods, agents, node)
-        load_pod = run.confirm_levels()
+        run.confirm_levels()
         before = kubectl.ask(agent, "status")
         loads, requests_s, uplinks = run.follow(steps, before["directions"]["tx"]["devices"])
-        after = kubectl.ask(agent, "status")
+        load_pod, after = run.explain_load(), kubectl.ask(agent, "status")
     since = f"--since={round(steps[-1].end_s + _SPARE_S)}s"
     decisions = (
         kubectl.ask(agent, "history", "--all", "--direction=ingress", since)["decisions"]
@@ -95,9 +96,13 @@ class _Run:
         self._servers = {name: pods.wait_running(pod) for name, pod in services.items()}
         self._client = self._servers.pop(node)
 
-    def confirm_levels(self) -> Json:
-        """Wait until the agent has both pods of the node in their levels. Return its explanation of the L2 pod."""
+    def confirm_levels(self) -> None:
+        """Wait until the agent has both pods of the node in their levels."""
         self._confirm_level(self._client, Level.L1)
+        self.explain_load()
+
+    def explain_load(self) -> Json:
+        """Return the agent's explanation of the node's L2 pod, with what held it back in the last minute."""
         return self._confirm_level(self._loads[self._node], Level.L2)
 
     def _confirm_level(self, pod: Json, level: Level) -> Json:

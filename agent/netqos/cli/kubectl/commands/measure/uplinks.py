@@ -3,6 +3,7 @@
 The agent's container runs this file's source, because it is in the host's network. It changes nothing.
 """
 
+import array
 import fcntl
 import json
 import socket
@@ -12,6 +13,7 @@ import time
 from pathlib import Path
 
 SIOCGIFMTU = 0x8921  # netdevice(7)
+SIOCETHTOOL, ETHTOOL_GDRVINFO, DRVINFO_BYTES = 0x8946, 3, 196  # linux/ethtool.h
 
 
 def mtu(device: str) -> int:
@@ -21,8 +23,21 @@ def mtu(device: str) -> int:
     return int(struct.unpack_from("16xi", reply)[0])
 
 
+def driver(device: str) -> str:
+    """Return the driver's name as `ethtool -i` does; empty if the device reports none."""
+    info = array.array("B", struct.pack("I", ETHTOOL_GDRVINFO).ljust(DRVINFO_BYTES, b"\0"))
+    try:
+        with socket.socket() as any_socket:
+            fcntl.ioctl(
+                any_socket, SIOCETHTOOL, struct.pack("16sP16x", device.encode(), info.buffer_info()[0])
+            )
+    except OSError:
+        return ""
+    return info.tobytes()[4:].partition(b"\0")[0].decode(errors="replace")
+
+
 def read(devices: list[str], at_s: float) -> dict[str, object]:
-    """Wait until `at_s`. Return the time, and each device's MTU, and its bytes and packets by direction."""
+    """Wait until `at_s`. Return the time, and each device's MTU and driver, and its bytes and packets by direction."""
     time.sleep(max(0, at_s - time.monotonic()))
     lines = Path("/proc/net/dev").read_text(encoding="utf-8", errors="replace").splitlines()[2:]
     rows = {name.strip(): fields.split() for name, _, fields in (line.rpartition(":") for line in lines)}
@@ -30,7 +45,12 @@ def read(devices: list[str], at_s: float) -> dict[str, object]:
         key: {name: list(map(int, rows[name][column : column + 2])) for name in devices if name in rows}
         for key, column in (("rx", 0), ("tx", 8))
     }
-    return {"at_s": time.monotonic(), "mtus": {name: mtu(name) for name in counters["tx"]}, **counters}
+    return {
+        "at_s": time.monotonic(),
+        "mtus": {name: mtu(name) for name in counters["tx"]},
+        "drivers": list(map(driver, counters["tx"])),
+        **counters,
+    }
 
 
 if __name__ == "__main__":
