@@ -92,8 +92,10 @@ def test_status_reads_leases_and_keeps_the_end_of_long_names(netqos, kube, monke
     publish(kube, "long-" * 20 + "end7")
     code, out, _ = netqos("status")
     assert code == 0
-    assert rows(out)[1] == "a 10G* 1.2G 457M 8G 10G 1.2G 457M 8G 1W"
-    assert "end7" in rows(out)[2]
+    assert rows(out)[0].startswith("health 2 warnings on 2 nodes")
+    header = rows(out).index("") + 1
+    assert rows(out)[header + 1] == "a 10G* 1.2G 457M 8G 10G 1.2G 457M 8G 1W"
+    assert "end7" in rows(out)[header + 2]
     [node] = yaml.safe_load(netqos("status", "a", "-o", "yaml")[1])["nodes"]
     assert node["egress"]["rates_bps"]["L0"] == 1_234_567_890
 

@@ -19,6 +19,7 @@ def describe(view: AgentView) -> schema.ObservationWire | None:
     observation, composition = view.observation, view.composition
     if observation is None or composition is None:
         return None
+    unmeasured = [pod for pod in composition.pods if pod.uid not in observation.measured]
     return schema.ObservationWire(
         observed_s=round(observation.observed_s, 3),
         backends=[
@@ -34,7 +35,8 @@ def describe(view: AgentView) -> schema.ObservationWire | None:
         },
         above_limit=_above_limit(observation, composition),
         above_shared_limit=_above_shared_limit(observation),
-        unmeasured_pods=sum(pod.uid not in observation.measured for pod in composition.pods),
+        unmeasured_pods=len(unmeasured),
+        host_network_pods=sum(pod.host_network for pod in unmeasured if pod.namespace),
         scope=SCOPE,
     )
 

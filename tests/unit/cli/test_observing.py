@@ -1,5 +1,7 @@
 """What the commands and the metrics show for an observing agent."""
 
+from dataclasses import replace
+
 import pytest
 
 from netqos.engine.usage import history
@@ -67,6 +69,16 @@ def test_a_command_shows_the_mode_and_nothing_as_enforced(capsys, line, expected
         code, out = netqosctl(socket, capsys, line)
     assert (code, [text for text in expected if text not in out]) == (0, []), out
     assert "by tc" not in out
+
+
+@pytest.mark.parametrize("host_network", [True, False])
+def test_a_pod_on_the_host_network_such_as_the_agent_lacks_no_device(capsys, host_network):
+    view = observing()
+    pod = replace(view.composition.pods[0], uid="other", namespace="netqos-system", host_network=host_network)
+    view = replace(view, composition=replace(view.composition, pods=(pod,)))
+    with running(SampleAgent(view)) as socket:
+        assert ("1 pod without a device" in netqosctl(socket, capsys, "status")[1]) != host_network
+        assert '"unmeasured_pods": 1' in netqosctl(socket, capsys, "status --json")[1]
 
 
 def test_the_metrics_have_the_observation_and_no_series_that_an_alert_would_take_for_a_fault():

@@ -10,7 +10,7 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.evidence import verdict_counts
 from netqos.cli.output.findings import joined, show_findings
 from netqos.cli.output.format import count, milliseconds, rate, span
-from netqos.cli.output.observation import show_observation
+from netqos.cli.output.observation import show_observations
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.summary import (
     ALL_UPLINKS,
@@ -76,8 +76,7 @@ def show(screen: Screen, status: Json) -> None:
         if direction_key == "rx":
             _show_downloads(screen, status["host_downloads"], direction, has_ceilings="rx" in ceiling_only)
     if observation := status["observation"]:
-        show_observation(screen, observation, status["directions"], node=status["node"])
-        screen.prose("  ", Span(observation["scope"], "dim"), hang=2)
+        show_observations(screen, {status["node"]: observation}, {status["node"]: status["directions"]})
     screen.line()
     sources = list(_sources(status["sources"]))
     screen.prose("sources   ", *joined(sources or ["none"]), hang=10)

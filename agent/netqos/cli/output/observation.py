@@ -17,47 +17,66 @@ NEVER_FULL_NOTE = "a full link shows only under the right total; `kubectl netqos
 THROTTLED_NOTE = "observing: nothing is enforced, and throttled means above the limit that the pod would get"
 
 
-def show_observation(screen: Screen, observation: Json, directions: Json, *, node: str) -> None:
+def show_observations(
+    screen: Screen, observations: Json, directions: Json, *, is_detailed: bool = True
+) -> None:
     """Print the backend that would run, how often the link was full, and the pods above their limits.
 
-    `directions` has the totals and the highest sustained rates, as in the node's status.
+    Both mappings are by node. `directions` has the totals and the highest sustained rates, as in a node's status.
+    Nodes with the same lines share them.
     """
-    screen.line()
-    screen.prose(
-        Span(f"if {node} enforced", "head"), f"  observed for {span(observation['observed_s'])}", hang=2
-    )
-    for label, text in _lines(observation, directions):
-        screen.prose(f"  {label:<13}", text, hang=15)
+    blocks: dict[tuple[tuple[str, Span | str], ...], list[str]] = {}
+    for node, observation in observations.items():
+        blocks.setdefault(tuple(_lines(observation, directions[node], is_detailed=is_detailed)), []).append(
+            node
+        )
+    for lines, nodes in blocks.items():
+        observed = span(min(observations[node]["observed_s"] for node in nodes))
+        screen.line()
+        screen.prose(Span(f"if {', '.join(nodes)} enforced", "head"), f"  observed for {observed}", hang=2)
+        for label, text in lines:
+            screen.prose(f"  {label:<13}", text, hang=15)
+    if any(
+        not (link["full_s"] or _has_reached_total(directions[node][key]))
+        for node, observation in observations.items()
+        for key, link in observation["links"].items()
+    ):
+        screen.prose("  ", Span(NEVER_FULL_NOTE, "dim"), hang=2)
+    if observations and is_detailed:
+        screen.prose("  ", Span(next(iter(observations.values()))["scope"], "dim"), hang=2)
 
 
-def _lines(observation: Json, directions: Json) -> Iterator[tuple[str, Span | str]]:
+def _lines(observation: Json, directions: Json, *, is_detailed: bool) -> Iterator[tuple[str, Span | str]]:
     yield "backend", ", ".join(observation["backends"]) or Span("none can run here; see the findings", "bad")
     for key, link in observation["links"].items():
         parts = (
             _full_link(link, directions[key], observation["observed_s"]),
-            sustained_rate(directions[key]),
+            sustained_rate(directions[key]) if is_detailed else "",
             _at_baseline(link),
         )
         yield DIRECTION_NAMES[key], "; ".join(filter(None, parts))
-    if any(
-        not (link["full_s"] or _has_reached_total(directions[key]))
-        for key, link in observation["links"].items()
-    ):
-        yield "", Span(NEVER_FULL_NOTE, "dim")
     pods = [_above_limit(entry["pod"], entry) for entry in observation["above_limit"]]
     namespaces = [
         _above_limit(f"namespace {entry['namespace']} in {entry['level']},", entry)
         for entry in observation["above_shared_limit"]
     ]
-    for number, text in enumerate([*_first(namespaces), *_first(pods)] or ["no pod"]):
+    for number, text in enumerate(
+        [*_first(namespaces), *_first(pods)] or (["no pod"] if is_detailed else [])
+    ):
         yield "" if number else "above limit", text
     unmeasured = [
         f"the pods' {DIRECTION_NAMES[key]}, which a program delivers past their devices"
         for key, link in observation["links"].items()
         if not link["has_levels"]
     ]
-    if observation["unmeasured_pods"] and observation["observed_s"]:
-        unmeasured.append(f"{count(observation['unmeasured_pods'], 'pod')} without a device")
+    # Every node has pods on the host network. An older agent does not count them apart, so its number says nothing.
+    on_host = observation["host_network_pods"]
+    if (
+        on_host is not None
+        and observation["observed_s"]
+        and (others := observation["unmeasured_pods"] - on_host)
+    ):
+        unmeasured.append(f"{count(others, 'pod')} without a device")
     if unmeasured:
         yield "not measured", "; ".join(unmeasured)
 

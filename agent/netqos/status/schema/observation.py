@@ -50,7 +50,7 @@ class ObservationWire:
 
     `backends` are those that would run. `above_limit` and `above_shared_limit` have the longest time first.
     `unmeasured_pods` counts the pods and workloads without a device of their own, and `scope` describes what the
-    devices' counters cover.
+    devices' counters cover. `host_network_pods` of them are pods on the host network, such as the agent.
     """
 
     observed_s: float
@@ -59,4 +59,5 @@ class ObservationWire:
     above_limit: list[AboveLimitWire]
     above_shared_limit: list[AboveSharedLimitWire]
     unmeasured_pods: int
+    host_network_pods: int
     scope: str

@@ -24,6 +24,17 @@ def finding(code, severity="warning"):
     }
 
 
+def observing(full_s=0):
+    observation = ResponseObject(
+        observed_s=10,
+        backends=["tc"],
+        links={key: ResponseObject(full_s=full_s, shares={"L2": 1}) for key in ("tx", "rx")},
+        unmeasured_pods=1,
+        scope="rates come from devices",
+    )
+    return {"mode": "observe", "observation": observation}
+
+
 @pytest.fixture
 def cluster(monkeypatch):
     """Provide the nodes by name, each with its agent's answers. Every Lease has the warning `slow`."""
@@ -58,8 +69,10 @@ def test_findings_are_listed_by_code_with_their_nodes(cluster, capsys):
     cluster["b"] = {"findings": [finding("slow")], "pods": [{"findings": [finding("invalid", "error")]}]}
     cluster["c"] = None
     assert main(["status", "--ask-all"]) == 0
-    assert " ".join(capsys.readouterr().out.split()).partition("W warnings ")[2] == (
-        "agents 0.2.0 (3 pods) QoS off 1 node (a) controller not installed health errors on 1 node (b) "
+    out = " ".join(capsys.readouterr().out.split())
+    assert out.startswith("health errors on 1 node (b); 3 warnings on 3 nodes (a, b, c) NODE")
+    assert out.partition("W warnings ")[2] == (
+        "agents 0.2.0 (3 pods) QoS off 1 node (a) "
         "error invalid on 1 node (b) eth0: about invalid -> fix it "
         "warning slow on 3 nodes (a, b, c) eth0: about slow -> fix it "
         "no details from 1 node (c): timeout"
@@ -92,20 +105,11 @@ def test_wait_outlasts_a_missing_agent_and_an_error_but_not_a_warning(cluster, m
 def test_observing_nodes_are_healthy_and_the_most_affected_are_described(cluster, monkeypatch, capsys):
     monkeypatch.setattr(Kubectl, "items", lambda *_, **__: [])
     for full_s, node in enumerate("abcd"):
-        observation = {
-            "observed_s": 10,
-            "backends": ["tc"],
-            "above_limit": [],
-            "above_shared_limit": [],
-            "unmeasured_pods": 0,
-            "scope": "",
-        }
-        links = {"tx": ResponseObject(full_s=full_s, shares={"L2": 1})}
-        cluster[node] = {"mode": "observe", "observation": {**observation, "links": links}}
+        cluster[node] = observing(full_s)
     cluster["e"] = {}
     assert main(["status", "--wait"]) == 0
     lines = [line.split() for line in capsys.readouterr().out.splitlines() if line]
-    assert [words[-1] for words in lines[1:6]] == ["observing"] * 4 + ["ok"]
+    assert [words[-1] for words in lines[2:7]] == ["observing"] * 4 + ["ok"]
     assert [words[1] for words in lines if words[0] == "if"] == ["d", "c", "b"]
 
 
@@ -113,3 +117,44 @@ def test_bypassed_pods_are_counted_but_fail_no_wait(cluster, capsys):
     cluster.update(a={"evidence": {"bypassed": 3}}, b={"evidence": {"bypassed": 1}}, c={})
     assert main(["status", "--wait", "--ask-all"]) == 0
     assert "health 4 pods bypassed on 2 nodes (a, b)" in " ".join(capsys.readouterr().out.split())
+
+
+def test_notes_count_the_listed_findings_and_json_those_of_the_agent(cluster, capsys):
+    cluster["a"] = {"findings": [finding("slow"), finding("slow")]}
+    cluster["b"] = {"pods": [{"findings": [finding("invalid")]}]}
+    main(["status", "--ask-all", "--no-headers"])
+    assert [line.split()[-1] for line in capsys.readouterr().out.splitlines()] == ["1W", "1W"]
+    answer = status.collect(Kubectl(flags=(), agent_namespace="", timeout_s=60), asks_all=True)
+    assert ([row["findings"]["warning"] for row in answer["nodes"]], answer["healthy"]) == ([2, 0], True)
+
+
+def test_the_warnings_of_a_lease_without_codes_are_counted(cluster, monkeypatch, capsys):
+    cluster["a"] = None
+    decode = status.decode_load
+    monkeypatch.setattr(status, "decode_load", lambda text: replace(decode(text), codes={}))
+    main(["status"])
+    assert " ".join(capsys.readouterr().out.split()).startswith("health 1 warning on 1 node (a) NODE")
+
+
+def test_a_crowded_level_is_shown_with_its_hint_and_is_no_warning(cluster, capsys):
+    cluster["a"] = {"findings": [finding("level-crowded", "info"), finding("uplink-is-bond", "info")]}
+    assert main(["status", "--wait"]) == 0
+    out = " ".join(capsys.readouterr().out.split())
+    assert out.startswith("health ok; 1 suggestion below NODE")
+    assert ("about level-crowded -> fix it" in out, "uplink-is-bond" in out) == (True, False)
+
+
+@pytest.mark.parametrize("words", [["a"], ["-o", "wide"]])
+def test_background_is_shown_only_on_request(cluster, monkeypatch, capsys, words):
+    monkeypatch.setattr(Kubectl, "items", lambda *_, **__: [])
+    notes = [finding(code, "info") for code in ("uplink-speed-unknown", "nodeslo-kind-missing")]
+    cluster.update({node: observing() | {"findings": notes} for node in "abc"})
+    background = ["uplink-speed-unknown", "rates come from", "not installed", "no pod"]
+    main(["status"])
+    out = capsys.readouterr().out
+    assert len(out.splitlines()) <= 20, out
+    assert [text for text in [*background, "without a device"] if text in out] == []
+    assert ("if a, b, c enforced" in out, "2 info findings" in out) == (True, True)
+    main(["status", *words])
+    out = capsys.readouterr().out
+    assert [text for text in background if text not in out] == []

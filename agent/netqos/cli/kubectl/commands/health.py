@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
 from netqos.cli.client import Json, NotFound, Problem
@@ -10,7 +11,7 @@ from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready
 from netqos.cli.kubectl.commands.version import describe, versions_of
 from netqos.cli.output.findings import SEVERITY_STYLE, text_order
 from netqos.cli.output.format import count, cut_middle, rate
-from netqos.cli.output.observation import show_observation
+from netqos.cli.output.observation import show_observations
 from netqos.cli.output.screen import Screen, Span
 from netqos.cli.output.summary import DIRECTION_NAMES, sustained_rate
 from netqos.cluster.model.documents import count as number
@@ -23,6 +24,16 @@ MAX_NAMED = 3
 MAX_NAME_COLUMNS = 63
 CLOCK_SKEW_S = 30
 OK, NOT_INSTALLED, UNKNOWN, UNHEALTHY = "ok", "not installed", "unknown", "unhealthy"
+SUGGESTIONS = frozenset(
+    {
+        "level-crowded",
+        "host-downloads-unshaped",
+        "total-lowered",
+        "baseline-not-used",
+        "configuration-ignored",
+    }
+)
+"""The info findings that call for a change. The others are background, which only the detailed output lists."""
 
 
 def findings_of(status: Json) -> list[Json]:
@@ -111,8 +122,32 @@ def problems(
         yield "the controller is unhealthy"
 
 
-def show(screen: Screen, answer: Json) -> None:
-    """Print the summary and the findings."""
+def listed_counts(answer: Json) -> dict[str, Counter[str]]:
+    """Count each node's entries in the list of findings by severity. An older agent's Lease has only its own counts."""
+    listed: dict[str, Counter[str]] = defaultdict(Counter)
+    for finding in answer["findings"]:
+        for node in finding["nodes"]:
+            listed[node][finding["severity"]] += 1
+    return {row["node"]: listed[row["node"]] or Counter(row.get("findings")) for row in answer["nodes"]}
+
+
+def show_headline(screen: Screen, answer: Json) -> None:
+    """Print the problems, and count what fails no `--wait`. That includes a bypass, which a tenant can cause."""
+    parts = list(answer["problems"])
+    if warned := {
+        node: counts["warning"] for node, counts in listed_counts(answer).items() if counts["warning"]
+    }:
+        parts.append(f"{count(sum(warned.values()), 'warning')} on {_nodes(list(warned))}")
+    if bypassed := {row["node"]: row["bypassed_pods"] for row in answer["nodes"] if row.get("bypassed_pods")}:
+        parts.append(f"{count(sum(bypassed.values()), 'pod')} bypassed on {_nodes(list(bypassed))}")
+    suggestions = sum(finding["severity"] == "info" for finding in filter(_needs_action, answer["findings"]))
+    below = f"; {count(suggestions, 'suggestion')} below" if suggestions else ""
+    screen.prose(Span(f"{'health':<12}", "head"), "; ".join(parts) or "ok", below, hang=12)
+    screen.line()
+
+
+def show(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
+    """Print the summary and the findings. Unless `is_detailed`, leave out what calls for no action."""
     controller = answer["controller"]
     observing = [row["node"] for row in answer["nodes"] if row.get("mode") == "observe"]
     lines = {
@@ -121,15 +156,26 @@ def show(screen: Screen, answer: Json) -> None:
         "headroom": _headroom(answer["nodes"]),
         "QoS off": _nodes(answer["qos_off"]) if answer["qos_off"] else "",
         "controller": ": ".join(filter(None, (controller["state"], controller["detail"]))),
-        "health": _health(answer),
     }
+    if controller["state"] == NOT_INSTALLED and not is_detailed:
+        del lines["controller"]
     screen.line()
     for label, line in lines.items():
         if line:
             screen.prose(Span(f"{label:<12}", "head"), line, hang=12)
-    _show_sustained(screen, answer)
-    _show_observations(screen, answer, len(observing))
-    for finding in sorted(answer["findings"], key=text_order):
+    if is_detailed:
+        _show_sustained(screen, answer)
+    _show_observations(screen, answer, len(observing), is_detailed=is_detailed)
+    _show_findings(screen, answer, is_detailed=is_detailed)
+
+
+def _needs_action(finding: Json) -> bool:
+    return finding["severity"] != "info" or finding["code"] in SUGGESTIONS
+
+
+def _show_findings(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
+    shown = [finding for finding in answer["findings"] if is_detailed or _needs_action(finding)]
+    for finding in sorted(shown, key=text_order):
         screen.line()
         severity = Span(finding["severity"], SEVERITY_STYLE[finding["severity"]])
         screen.prose(severity, " ", Span(finding["code"], "head"), f" on {_nodes(finding['nodes'])}", hang=4)
@@ -142,6 +188,9 @@ def show(screen: Screen, answer: Json) -> None:
         screen.prose(Span(f"no details from {_nodes(nodes)}: {reason}", "warn"), hang=2)
         if hint := answer["hints"].get(nodes[0]):
             screen.prose("  ", Span(f"-> {hint}", "dim"), hang=5)
+    if hidden := len(answer["findings"]) - len(shown):
+        screen.line()
+        screen.prose(Span(f"-o wide adds {count(hidden, 'info finding')}", "dim"))
 
 
 def _headroom(rows: Sequence[Json]) -> str:
@@ -150,14 +199,6 @@ def _headroom(rows: Sequence[Json]) -> str:
         return ""
     amount, nodes = rate(max(taken.values())), _nodes(list(taken))
     return f"up to {amount} of ingress stays unused on {nodes}, to keep other pods fast"
-
-
-def _health(answer: Json) -> str:
-    """List the problems and count the bypassed pods. Those fail no `--wait`, because a tenant could cause one."""
-    parts = list(answer["problems"])
-    if bypassed := {row["node"]: row["bypassed_pods"] for row in answer["nodes"] if row.get("bypassed_pods")}:
-        parts.append(f"{count(sum(bypassed.values()), 'pod')} bypassed on {_nodes(list(bypassed))}")
-    return "; ".join(parts) or "ok"
 
 
 def _show_sustained(screen: Screen, answer: Json) -> None:
@@ -169,7 +210,7 @@ def _show_sustained(screen: Screen, answer: Json) -> None:
                 screen.prose(Span(f"{'link':<12}", "head"), text, hang=12)
 
 
-def _show_observations(screen: Screen, answer: Json, observing: int) -> None:
+def _show_observations(screen: Screen, answer: Json, observing: int, *, is_detailed: bool) -> None:
     """Print what enforcement would change, for the nodes on which it would change most."""
     observations = answer["observations"]
 
@@ -179,12 +220,10 @@ def _show_observations(screen: Screen, answer: Json, observing: int) -> None:
         above = len(found["above_limit"]) + len(found["above_shared_limit"])
         return bool(found["backends"]), -above, -full_s, node
 
-    shown = sorted(observations, key=impact)[:MAX_NAMED]
-    for node in shown:
-        show_observation(screen, observations[node], answer["sustained"][node], node=node)
-    if shown:
-        more = "; to see another observing node, name it" if observing > len(shown) else ""
-        screen.prose("  ", Span(observations[shown[0]]["scope"] + more, "dim"), hang=2)
+    shown = {node: observations[node] for node in sorted(observations, key=impact)[:MAX_NAMED]}
+    show_observations(screen, shown, answer["sustained"], is_detailed=is_detailed)
+    if 0 < len(shown) < observing:
+        screen.prose("  ", Span("to see another observing node, name it", "dim"), hang=2)
 
 
 def _nodes(names: Sequence[str]) -> str:

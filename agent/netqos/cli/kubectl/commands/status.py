@@ -276,13 +276,16 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     legend = f"capacity, then {means} means by level, in bit/s; * contention; E errors, W warnings"
     if is_wide:
         legend += "; a level shows its rate/guarantee; HOST IN is the host's unshaped ingress"
-    rows = [_cells(row, is_wide=is_wide)[: len(columns)] for row in answer["nodes"]]
+    counts = health.listed_counts(answer)
+    rows = [_cells(row, counts[row["node"]], is_wide=is_wide)[: len(columns)] for row in answer["nodes"]]
+    if not session.arguments.no_headers:
+        health.show_headline(screen, answer)
     session.table(columns, rows, legend if means else "")
     if not session.arguments.no_headers:
-        health.show(screen, answer)
+        health.show(screen, answer, is_detailed=is_wide or bool(session.arguments.nodes))
 
 
-def _cells(row: Json, *, is_wide: bool) -> list[Span | str]:
+def _cells(row: Json, findings: Counter[str], *, is_wide: bool) -> list[Span | str]:
     if not row["source"]:
         note = "no agent" if row["error"] == _NO_AGENT else "no reply"
         return [row["node"], *["-"] * 8, Span(note, "bad"), *["-"] * len(_WIDE_COLUMNS)]
@@ -294,7 +297,9 @@ def _cells(row: Json, *, is_wide: bool) -> list[Span | str]:
         for level in Level:
             rate, guarantee = (row[word][key].get(level.name) for key in ("rates_bps", "guarantees_bps"))
             cells.append(number(rate) + (f"/{short(guarantee)}" if is_wide and guarantee is not None else ""))
-    counts = [f"{row['findings'][each]}{each[0].upper()}" for each in SEVERITIES[:2] if row["findings"][each]]
+    counts = [
+        f"{findings[severity]}{severity[0].upper()}" for severity in SEVERITIES[:2] if findings[severity]
+    ]
     counts += ["observing"] if row["mode"] == "observe" else []
     return [
         *cells,
