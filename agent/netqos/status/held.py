@@ -2,16 +2,38 @@
 
 from __future__ import annotations
 
-from typing import assert_never
+from collections.abc import Iterator
+from typing import Final, NamedTuple, assert_never
 
 from netqos.engine.usage.crowding import busiest
-from netqos.engine.usage.record import Cause
+from netqos.engine.usage.record import REACHED, Cause
 from netqos.model.composed import PodView
-from netqos.model.desired import NOTHING
+from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth, rounded
 from netqos.status.view import AgentView
+
+_HOST: Final = "the host"
+_MAX_USERS, _MIN_USER = 3, 0.02
+"""So many other users of the link are named, if each has this fraction of the total."""
+
+
+class _User(NamedTuple):
+    name: str
+    level: Level
+    bps: float
+
+
+def possible_causes(view: AgentView, pod: PodView, direction: Direction) -> set[Cause]:
+    """Return the causes whose settings a pod has."""
+    settings = {
+        Cause.LIMIT: pod.limits[direction].bps,
+        Cause.PACKET_RATE: pod.packet_rates[direction].value,
+        Cause.SHARED_LIMIT: pod.shared_bps(direction),
+        Cause.LEVEL: view.composition and view.composition.desired.directions[direction].levels,
+    }
+    return {cause for cause, setting in settings.items() if setting}
 
 
 def describe(view: AgentView, pod: PodView) -> str:
@@ -20,7 +42,11 @@ def describe(view: AgentView, pod: PodView) -> str:
     measured = [direction for direction in Direction if (pod.uid, direction) in usage.since_s]
     if not measured:
         return "Its traffic is not measured, so netqos cannot tell what holds it back."
-    held = {direction: cause for direction in measured if (cause := usage.cause((pod.uid, direction)))}
+    held = {
+        direction: cause
+        for direction in measured
+        if (cause := usage.cause((pod.uid, direction))) in possible_causes(view, pod, direction) and cause
+    }
     if held:
         return " ".join(_sentence(view, pod, direction, cause) for direction, cause in held.items())
     if view.observation:
@@ -29,21 +55,22 @@ def describe(view: AgentView, pod: PodView) -> str:
 
 
 def _sentence(view: AgentView, pod: PodView, direction: Direction, cause: Cause) -> str:
-    use = view.usage.latest.uses[direction].get(pod.uid)
+    use = view.usage.waits[pod.uid, direction][-1].use
     verb = "would be" if view.observation else "is"
-    start = f"Its {direction.pod_word} of {_rate(use.rate_bps if use else 0)} {verb} held back by"
+    start = f"Its {direction.pod_word} of {_rate(use.rate_bps)} {verb} held back by"
     match cause:
         case Cause.LIMIT:
             limit = pod.limits[direction]
-            burst = "" if use and use.is_bulk else ", or give it a burst"
+            burst = "" if use.is_bulk else ", or give it a burst"
             return f"{start} its own limit of {_rate(limit.bps or 0)}: raise that ({limit.source}){burst}."
         case Cause.PACKET_RATE:
             rate = pod.packet_rates[direction]
             return f"{start} its packet rate of {rate.value or 0} a second: raise that ({rate.source})."
         case Cause.SHARED_LIMIT:
-            return f"{start} {_shared_limit(view, pod, direction)}: raise sharedLimits in policy.namespaces."
+            own = ", and its own limit" if use.is_at_limit else ""
+            return f"{start} {_shared_limit(view, pod, direction)}: raise sharedLimits in policy.namespaces{own}."
         case Cause.LEVEL:
-            return f"{start} its level {pod.level.name}, {_level(view, pod, direction)}."
+            return f"{start} its level {pod.level.name}{_level(view, pod, direction)}."
         case _:
             assert_never(cause)
 
@@ -61,19 +88,47 @@ def _shared_limit(view: AgentView, pod: PodView, direction: Direction) -> str:
 
 def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
     desired = view.composition.desired if view.composition else NOTHING
-    others = {
-        uid: use for uid, use in view.usage.latest.uses[direction].items() if use.is_bulk and uid != pod.uid
-    }
-    users = busiest(desired.pods, others)
-    if DOWNLOADS_UID in others:
-        users[DOWNLOADS_UID] = others.pop(DOWNLOADS_UID).rate_bps
-    if not users:
-        return "which has no more to give: raise the level's ceiling, or the total if the link is faster"
-    named = " and ".join(f"{name} uses {_rate(bps)}" for name, bps in users.items())
-    if pod.level is Level.L2 or all(use.level is not pod.level for use in others.values()):
-        return f"while {named}: raise the level's guarantee or ceiling, or limit the others"
-    setting = "defaultLevel in policy.namespaces" if pod.namespace else "level under workloads"
-    return f"while {named}: move the batch jobs to L2 ({setting})"
+    uses, node = view.usage.latest.uses[direction], desired.directions[direction]
+    users = [
+        user
+        for user in _users(view, desired, pod, direction)
+        if user.bps >= _MIN_USER * (node.total_bps or 0)
+    ]
+    users = sorted(users, key=lambda user: -user.bps)[:_MAX_USERS]
+    named = " and ".join(f"{user.name} uses {_rate(user.bps)} in {user.level.name}" for user in users)
+    level_bps = sum(use.rate_bps for use in uses.values() if use.level is pod.level)
+    ceiling_bps = node.levels[pod.level].ceiling_bps if node.levels else 0
+    if rivals := [
+        user.name for user in users if user.level is pod.level is not Level.L2 and user.name != _HOST
+    ]:
+        setting = "defaultLevel in policy.namespaces" if pod.namespace else "level under workloads"
+        if rivals[0] == pod.namespace:
+            setting = "the label koordinator.sh/qosClass=BE"
+        step = f"if {rivals[0]} runs batch jobs, move them to L2 ({setting})"
+    elif ceiling_bps < (node.total_bps or 0) and level_bps >= REACHED * ceiling_bps:
+        step = f"raise the level's ceiling of {_rate(ceiling_bps)}"
+    elif any(user.level is not pod.level for user in users):
+        step = "raise the level's guarantee, or limit the others"
+    else:
+        step = "limit the others" if users else "the link is full, so raise the total if it can carry more"
+    return f", while {named}: {step}" if users else f": {step}"
+
+
+def _users(view: AgentView, desired: DesiredState, pod: PodView, direction: Direction) -> Iterator[_User]:
+    """Yield each level's busiest namespaces, without this pod, and the host."""
+    uses = view.usage.latest.uses[direction]
+    for level in Level:
+        others = (other for other in desired.pods if other.level is level and other.uid != pod.uid)
+        yield from (_User(name, level, bps) for name, bps in busiest(others, uses).items())
+    if (downloads := uses.get(DOWNLOADS_UID)) and pod.uid != DOWNLOADS_UID:
+        yield _User(_HOST, downloads.level, downloads.rate_bps)
+    means = [
+        view.rates.around(decision)
+        for unit, decision in view.loop.decisions.items()
+        if unit.direction is direction
+    ]
+    pods_bps = sum(use.rate_bps for use in uses.values() if use.level is Level.L0)
+    yield _User(_HOST, Level.L0, sum(mean.rates_bps.l0 + mean.host_bps for mean in means) - pods_bps)
 
 
 def _rate(bps: float) -> str:

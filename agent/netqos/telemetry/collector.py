@@ -24,6 +24,7 @@ from netqos.status.enforcement import Enforcement
 from netqos.status.evidence import evidence_of
 from netqos.status.findings import Findings
 from netqos.status.guarantees import missed_levels
+from netqos.status.held import possible_causes
 from netqos.status.host_ingress import configured_level, pods_and_downloads
 from netqos.status.reading import Leaves
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
@@ -183,16 +184,9 @@ def _held(view: AgentView, pod: PodView, direction: Direction) -> Iterator[Sampl
     if key in usage.at_limit_s or (is_measured and pod.limits[direction].bps):
         name = "netqos_pod_above_limit_seconds" if view.observation else "netqos_pod_throttled_seconds"
         yield Sample(name, labels, usage.at_limit_s.get(key, 0.0))
-    if view.observation or view.composition is None:
-        return
-    settings = {
-        Cause.LIMIT: pod.limits[direction].bps,
-        Cause.PACKET_RATE: pod.packet_rates[direction].value,
-        Cause.SHARED_LIMIT: pod.shared_bps(direction),
-        Cause.LEVEL: view.composition.desired.directions[direction].levels,
-    }
-    for cause, setting in settings.items():
-        if (key, cause) in usage.held_s or (is_measured and setting):
+    possible = possible_causes(view, pod, direction) if is_measured else set()
+    for cause in () if view.observation else Cause:
+        if (key, cause) in usage.held_s or cause in possible:
             yield Sample(
                 "netqos_pod_held_seconds", (*labels, cause.value), usage.held_s.get((key, cause), 0.0)
             )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
@@ -17,6 +18,9 @@ ALONE: Final = 0.75
 
 RAISE_S, GAP_S, KEEP_S = 10.0, 3.0, 600.0
 """The link must be crowded for the first time, with no gap as long as the second. The finding outlasts the jobs."""
+
+_MAX_LINK_RATIO: Final = 1.25
+"""While observing, rates include traffic within the node. That must be the reason for this multiple of the link's."""
 
 _MAX_NAMED: Final = 3
 
@@ -54,8 +58,11 @@ def step(
     pods = [
         pod for pod in desired.pods if pod.level is Level.L1 and pod.uid in uses and uses[pod.uid].rate_bps
     ]
+    active_count, max_bps = len(pods), _MAX_LINK_RATIO * (link.observed_bps or math.inf)
+    is_doubtful = sum(uses[pod.uid].rate_bps for pod in pods) > max_bps
+    pods = [pod for pod in pods if uses[pod.uid].rate_bps <= max_bps]
     pods_bps = min(link.level_bps.l1, sum(uses[pod.uid].rate_bps for pod in pods))
-    if len(pods) < 2 or pods_bps <= ALONE * sum(link.level_bps):
+    if active_count < 2 or pods_bps <= ALONE * sum(link.level_bps):
         return state
     state = (state or Crowd(interval.start_s, now_s))._replace(seen_s=now_s)
     first = max(pods, key=lambda pod: uses[pod.uid].rate_bps)
@@ -64,20 +71,24 @@ def step(
         return state
     names = list(busiest(pods, uses))
     named = frozenset(pod.uid for pod in pods if _namespace(pod) in names)
-    return state._replace(finding=_finding(direction, names, is_kubernetes="/" in first.name), pods=named)
+    return state._replace(
+        finding=_finding(direction, names, is_kubernetes="/" in first.name, is_doubtful=is_doubtful),
+        pods=named,
+    )
 
 
 def _namespace(pod: DesiredPod) -> str:
     return pod.name.partition("/")[0]
 
 
-def _finding(direction: Direction, names: list[str], *, is_kubernetes: bool) -> Finding:
+def _finding(direction: Direction, names: list[str], *, is_kubernetes: bool, is_doubtful: bool) -> Finding:
     return info(
         "level-crowded",
         f"{direction.pod_word} L1",
         "L1 alone keeps filling the link, so a busy service gets no more than each job; "
-        f"the busiest {'namespaces' if is_kubernetes else 'workloads'}: {', '.join(names)}",
-        hint=f"if {names[0]} runs only batch jobs, give it this entry in policy.namespaces: "
+        f"the busiest {'namespaces' if is_kubernetes else 'workloads'}: {', '.join(names)}"
+        + (" (their traffic within the node counts too)" if is_doubtful else ""),
+        hint=f"if {names[0]} runs only batch jobs, make this its first entry in policy.namespaces: "
         f'{{match: ["{names[0]}"], defaultLevel: l2, levels: [l2]}}; or label single pods koordinator.sh/qosClass=BE'
         if is_kubernetes
         else f"if {names[0]} is a batch job, give it `level: l2` under `workloads`",

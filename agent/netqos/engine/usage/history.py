@@ -49,8 +49,12 @@ class History:
         return {cause: share for cause in causes if (share := self.share(key, cause, window_s=window_s))}
 
     def cause(self, key: Key) -> Cause | None:
-        """Return what holds a pod now."""
+        """Return what holds a pod now. A pod that was last seen to wait at quite another rate has been released."""
         shares = self.shares(key, NOW_S)
+        if shares and (last := self.waits[key][-1].use).is_bulk:
+            now = self.latest.uses[key[1]].get(key[0], last)
+            if not now.is_bulk and not last.rate_bps / 2 < now.rate_bps < 2 * last.rate_bps:
+                return None
         return max(shares, key=shares.__getitem__, default=None)
 
     def _share(self, key: Key, counts: Callable[[Use], bool], window_s: float) -> float | None:

@@ -44,7 +44,7 @@ class Symptoms(NamedTuple):
         headroom = context.state.headroom
         excess_bps = headroom.mean_excess_bps(context.decision.room_bps or context.policy.total_bps)
         return cls(
-            has_headroom=headroom.bps != context.policy.min_headroom_bps,
+            has_headroom=headroom.bps > context.policy.min_headroom_bps,
             has_heavy_drops=excess_bps > HEAVY_DROPS * context.policy.max_headroom_bps,
             is_undrained=headroom.flooded_s > 0,
         )

@@ -6,6 +6,7 @@ Rates are bits per second. docs/usage.md states the rules for users.
 from __future__ import annotations
 
 import enum
+import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -21,7 +22,10 @@ REACHED, EXCEEDED = 0.9, 1.1
 """The fractions from which a guarantee or a limit counts as reached, and as exceeded."""
 
 BUSY_SHARE: Final = 0.2
-"""A busy pod gets at least this fraction of the highest rate in its group, also beside the host's fourfold weight."""
+"""A busy pod gets this fraction of its level's highest rate, or of an equal share of its shared limit."""
+
+MIN_DELAYED: Final = 0.1
+"""A pod without a queue of its own waits for its group if that delays more than this fraction of its packets."""
 
 MIN_HELD: Final = 0.01
 """A shorter part of an interval is ignored."""
@@ -117,6 +121,10 @@ def uses(
                 if link.observed_bps is None
                 else _observed(use, pod, direction)
             )
+        # A queue that overflows on a full link shows the level, unless a limit or a rule's maximum explains it.
+        is_overflowing = link.is_full and counters.drops and counters.backlog_bytes
+        if is_overflowing and found[pod.uid].cause is None and not pod.rules[direction]:
+            found[pod.uid] = found[pod.uid]._replace(cause=Cause.LEVEL, held=1.0)
     return found
 
 
@@ -151,7 +159,13 @@ def _in_full_levels(found: Mapping[PodUid, Use], bands: PerLevel[Band], link: Li
             band.guarantee_bps if link.is_full and not is_lending else band.ceiling_bps
         )
 
-    return [uid for level in filter(is_full, Level) for uid in _busy(members[level], rates_bps[level])]
+    def busy(level: Level) -> list[PodUid]:
+        own = members[level]
+        host_bps = rates_bps[level] - sum(own.values()) if level is Level.L0 else 0
+        least_bps = BUSY_SHARE * max([*own.values(), host_bps])
+        return [uid for uid, bps in own.items() if bps and bps >= least_bps]
+
+    return [uid for level in filter(is_full, Level) for uid in busy(level)]
 
 
 def _at_shared_limit(
@@ -163,22 +177,16 @@ def _at_shared_limit(
     link: Link,
 ) -> list[PodUid]:
     """Return the busy pods under a shared limit, if it is reached. It covers only what the uplinks carry."""
-    rates_bps = {pod.uid: found[pod.uid].rate_bps for pod in pods if pod.uid in found}
-    limit_bps, sum_bps = limit.bps[direction], sum(rates_bps.values())
-    if not limit_bps:
-        return []
-    if link.observed_bps is None:
-        return _busy(rates_bps, sum_bps) if sum_bps >= REACHED * limit_bps else []
-    # Unshaped pods can differ widely, so they are compared with the share that they would get.
-    share_bps = limit_bps / max(1, sum(map(bool, rates_bps.values())))
-    is_exceeded = min(sum_bps, link.observed_bps) > limit_bps
-    return [uid for uid, bps in rates_bps.items() if is_exceeded and bps >= BUSY_SHARE * share_bps]
-
-
-def _busy(rates_bps: Mapping[PodUid, float], sum_bps: float) -> list[PodUid]:
-    """The part of `sum_bps` that belongs to no pod counts as one more member."""
-    highest_bps = max([*rates_bps.values(), sum_bps - sum(rates_bps.values())])
-    return [uid for uid, bps in rates_bps.items() if bps and bps >= BUSY_SHARE * highest_bps]
+    rates_bps = {pod.uid: use.rate_bps for pod in pods if (use := found.get(pod.uid)) and use.rate_bps}
+    limit_bps, sum_bps = limit.bps[direction] or math.inf, sum(rates_bps.values())
+    is_reached = (
+        sum_bps >= REACHED * limit_bps
+        if link.observed_bps is None
+        else min(sum_bps, link.observed_bps) > limit_bps
+    )
+    return [
+        uid for uid, bps in rates_bps.items() if is_reached and bps >= BUSY_SHARE * limit_bps / len(rates_bps)
+    ]
 
 
 def _enforced(
@@ -194,7 +202,10 @@ def _enforced(
     if loads[own] >= REACHED and (own is Cause.PACKET_RATE or not _is_shared_lower(use, pod, direction)):
         use = use._replace(cause=own)
     if use.cause is not None:
-        has_waited = bool(counters.delays or counters.drops or counters.backlog_bytes)
+        # A packet that only used up the tokens of the pod's own limit shows no wait for its group.
+        by_group = counters.delays - counters.limit_hits > MIN_DELAYED * counters.sent_packets
+        is_delayed = counters.delays if loads[own] >= REACHED else by_group
+        has_waited = bool(is_delayed or counters.drops or counters.backlog_bytes)
         return use._replace(held=float(has_waited), is_bulk=True, is_at_limit=loads[Cause.LIMIT] >= REACHED)
     held = _held_in_bursts(counters, loads[own])
     return use._replace(cause=own, held=held) if held >= MIN_HELD else use

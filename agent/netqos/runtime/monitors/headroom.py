@@ -35,7 +35,8 @@ class HeadroomMonitor(Monitor):
         """Check the control loops' latest decisions, and the latest interval if it is new."""
         contexts, before = sources.decisions(Direction.RX), self._bystanders
         is_contended = any(context.decision.contention for context in contexts)
-        if is_contended and self._awaits_reading(sources.clock.monotonic()):
+        is_on = sources.reconciler.inputs.settings.value.loop.ingress_headroom > 0
+        if is_on and is_contended and self._awaits_reading(sources.clock.monotonic()):
             await self._usage.refresh(sources, URGENT_READING_S)
         interval = self._usage.history.latest
         if contexts and interval.end_s > before.at_s:

@@ -215,13 +215,19 @@ def test_a_rate_that_headroom_lowered_gives_its_cause_and_no_total():
 
 
 @pytest.mark.parametrize(
-    ("total", "shares", "is_certain"), [(61, {}, True), (70, {}, False), (70, {"level": 0.3}, True)]
+    ("total", "limit", "expected"),
+    [
+        (61, {"held_shares": {}}, ("total", True)),
+        (70, {"held_shares": {"level": 0.3}}, ("total", True)),
+        (70, {"held_shares": {}}, ("link", True)),
+        (70, {}, ("total", False)),
+    ],
 )
-def test_a_total_that_was_only_roughly_reached_is_certain_only_by_the_record(total, shares, is_certain):
+def test_the_record_decides_on_a_total_that_was_only_roughly_reached(total, limit, expected):
     node = status("enforce", total)
     node["backends"]["files"] = {"lends": False, "modes": {}}
-    found = result(node=node, limit={"held_shares": shares})
-    assert (found["limited_by"], "may have" not in found["reason"]) == ("total", is_certain)
+    found = result(node=node, limit=limit)
+    assert (found["limited_by"], "may have" not in found["reason"]) == expected
 
 
 def test_the_network_interfaces_of_an_ec2_instance_get_one_total():

@@ -4,12 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.engine.usage import crowding
+from netqos.engine.usage import crowding, history
 from netqos.engine.usage.record import Cause, Interval, Link, PodCounters, uses
 from netqos.model.desired import NOTHING, Band, DesiredDirection, SharedLimit
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.settings.loader import parse_documents
+from netqos.status.held import describe
+from netqos.status.view import LoopView
 from netqos.testing import states
+from tests.unit.status.sample import PODS, view
 
 L0, L1, L2 = Level
 TX = Direction.TX
@@ -82,6 +85,68 @@ def test_while_observing_only_a_limit_that_is_exceeded_counts():
     assert causes([(L1, 10, 10), (L1, 11, 10), (L1, 79)], full) == [None, Cause.LIMIT, None]
     assert causes([(L1, 30)], full, shared=20) == [Cause.SHARED_LIMIT]
     assert causes([(L1, 30)], Link(observed_bps=8), shared=20) == [None]
+
+
+def test_a_starved_pod_under_a_shared_limit_is_held():
+    assert causes([(L1, 17), (L1, 3)], Link(), shared=20) == [Cause.SHARED_LIMIT] * 2
+
+
+@pytest.mark.parametrize(
+    ("other", "signs", "held"),
+    [
+        pytest.param((L1, 38), {"delays": 3}, 0, id="empty tokens"),
+        pytest.param((L1, 38), {"delays": 90}, 1, id="delayed by ebpf"),
+        pytest.param((L2, 38), {"drops": 1, "backlog_bytes": 1}, 1, id="an overflow while L2 borrows"),
+    ],
+)
+def test_what_shows_a_wait_for_the_level(other, signs, held):
+    desired, (service, job) = node([(L1, 62, 200), other])
+    moved = {(service, TX): PodCounters(62, 100, **signs), (job, TX): PodCounters(38)}
+    use = uses(desired, TX, moved, 1.0, link=FULL)[service]
+    assert (use.cause, use.held) == (Cause.LEVEL, held)
+
+
+def sentence(*seconds):
+    """Explain the first pod after these intervals."""
+    usage = history.History()
+    for start_s, pods in enumerate(seconds):
+        desired, found = node(pods)
+        usage = history.step(
+            usage,
+            Interval(start_s=start_s, end_s=start_s + 1, uses=PerDirection(tx=found, rx={})),
+            found.keys(),
+        )
+    first = desired.pods[0]
+    snapshot = view(usage=usage, composition=replace(view().composition, desired=desired), loop=LoopView())
+    return describe(snapshot, replace(PODS[0], uid=first.uid, level=first.level, namespace="team0"))
+
+
+@pytest.mark.parametrize(
+    ("pods", "parts"),
+    [
+        ([(L1, 50), (L1, 50)], ["team1 uses 400 in L1", "if team1 runs batch jobs"]),
+        ([(L2, 40), (L1, 60)], ["team1 uses 480 in L1", "guarantee"]),
+        ([(L1, 70), (L2, 30)], ["team1 uses 240 in L2", "guarantee"]),
+        ([(L0, 50), (L2, 50)], ["ceiling of 400"]),
+        ([(L1, 100)], ["raise the total"]),
+    ],
+)
+def test_explain_names_the_other_users_and_a_step_that_helps(pods, parts):
+    text = sentence(pods)
+    assert all(part in text for part in parts), text
+
+
+def test_a_transfer_that_has_ended_is_not_held():
+    assert sentence([(L1, 100)], [(L1, 0)]) == sentence([(L1, 0)])
+
+
+def test_traffic_within_an_observing_node_does_not_hide_the_job():
+    link = Link(True, PerLevel(0, 760, 0), observed_bps=760)
+    desired, found = node([(L1, 2000), (L1, 95)], link)
+    crowd = crowding.step(
+        None, desired, TX, Interval(end_s=10, uses=PerDirection(tx=found, rx={})), link=link
+    )
+    assert ("team0" in crowd.finding.message, '["team1"]' in crowd.finding.hint) == (False, True)
 
 
 def crowded_after(*periods):

@@ -158,9 +158,12 @@ def _levels(
     before, after = (status["directions"][direction.value] for status in (readings.before, readings.after))
     if not after["total_bps"] or (ceiling_bps := after["levels"]["L2"]["ceiling_bps"]) is None:
         return
+    # The published files count as a backend that does not lend. Without the record, a rough match is the safer one.
+    has_record = "held_shares" in readings.load_pod["limits"][direction.pod_word]
     is_exact = all(
         backend["lends"] and backend["modes"].get(direction.value) != "police"
-        for backend in readings.after["backends"].values()
+        for name, backend in readings.after["backends"].items()
+        if not (has_record and name == "files")
     )
     reached = REACHED if is_exact else ROUGHLY_REACHED
     # The capacity estimator can lower the total during the load.

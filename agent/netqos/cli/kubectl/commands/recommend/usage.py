@@ -35,8 +35,8 @@ RARE_PERIODS, RARE_FROM_PERIODS = 2, 72
 A single event, such as a first download, can span two periods. A daily one has then occurred three times.
 """
 
-MIN_LEVEL_HELD_S = RATE_S / 10
-"""A pod's shorter wait for its level is passed over. Any download causes one, and it hardly lowers a mean."""
+MIN_LEVEL_HELD_S, MIN_LEVEL_HELD_SHARE = RATE_S / 10, 0.01
+"""A pod's wait for its level counts from this time, and this share of its periods. Any download causes a short one."""
 
 _PARALLEL = 4
 _HOUR_S, _MIN_PERIODS = 3600, 48
@@ -269,7 +269,11 @@ def _read_batch(
         held = f'increase(netqos_pod_held_seconds_total{{{scope}, cause="{cause.value}"}}[{window_s}s])'
         least_s = MIN_LEVEL_HELD_S if cause is Cause.LEVEL else 0
         for series in prometheus.query(f"sum by (uid, direction) ({held}) > {least_s}", time_s=end_s):
-            measured[_key(series)].held_by.add(cause)
+            pod = measured[_key(series)]
+            if cause is not Cause.LEVEL or series.values[0] >= MIN_LEVEL_HELD_SHARE * len(
+                pod.periods
+            ) * period_s(window_s):
+                pod.held_by.add(cause)
     return measured
 
 
