@@ -21,7 +21,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from netqos.engine.capacity.probes import Change, evaluate_downward, evaluate_upward, should_abort, target_bps
-from netqos.engine.capacity.signals import MIN_PLATEAU, PathPolicy, PathSignals, Window, summarize
+from netqos.engine.capacity.signals import (
+    MIN_PLATEAU,
+    REPORTS_PER_LOSS,
+    PathPolicy,
+    PathSignals,
+    Window,
+    summarize,
+)
 from netqos.engine.capacity.state import (
     MARGIN_PERCENT,
     MAX_WINDOWS,
@@ -33,12 +40,16 @@ from netqos.engine.capacity.state import (
     Reason,
     update_shortfall,
 )
+from netqos.model.levels import Level
 
 SETTLE_S = 0.7
 """The time for a new limit to reach the kernel and for senders to adapt to it."""
 
 STARVED_MARGIN_PERCENT = 95
 """The probe's percentage of a rate that is not a plateau. Aggressive flows inflate that rate by what they lose."""
+
+STRAY_LOSS = 0.02
+"""Up to this many loss reports for each packet, a level's losses may be stray ones."""
 
 IDLE = 0.02
 """Below this fraction of the total the unit is idle, and its windows are discarded."""
@@ -152,7 +163,11 @@ def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) 
     is_plateau = signals.stands_still(applied, policy) and (
         signals.is_losing or signals.is_starving(guarantees)
     )
-    if not is_plateau and not signals.robbed(guarantees):
+    starved = signals.robbed(guarantees)
+    # A light service is below its guarantee too. While the total is reached, its odd lost packet shows no bottleneck.
+    if signals.binds(applied):
+        starved = frozenset(level for level in starved if not _has_stray_losses(level, signals, state))
+    if not is_plateau and not starved:
         return None
     percent = MARGIN_PERCENT if is_plateau else STARVED_MARGIN_PERCENT
     target = target_bps(signals, applied, policy, percent=percent, helped_bps=state.helped_bps)
@@ -160,6 +175,14 @@ def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) 
     if target is None or applied - target <= state.windows[-1].headroom_bps:
         return None
     return Probe(applied_bps=target, before=signals, loss_share=signals.loss_share)
+
+
+def _has_stray_losses(level: Level, signals: PathSignals, state: PathState) -> bool:
+    """Check that a level's losses are few and rare, and that it is neither starting nor slowed by them."""
+    windows = state.windows[-MIN_WINDOWS:]
+    lossy_count = sum(window.losses.answers[level] >= REPORTS_PER_LOSS for window in windows if window.losses)
+    is_steady = 2 * signals.lowest_bps[level] >= max(window.rates_bps[level] for window in windows)
+    return is_steady and 2 * lossy_count < len(windows) and signals.level_losses[level] <= STRAY_LOSS
 
 
 def _record_change(before: PathState, change: Change, at_s: float, policy: PathPolicy) -> Outcome:

@@ -111,6 +111,23 @@ def test_no_probe_replaces_headroom_with_a_smaller_cut(headroom_mbps, reason):
     assert (change and change.reason) is reason
 
 
+@pytest.mark.parametrize(
+    ("reports", "reason"),
+    [
+        ((0, 0, 8, 0, 5, 0), None),
+        ((4, 0, 4, 0, 4, 0), Reason.TRY_LOWER),
+        ((0, 0, 90, 0, 0, 0), Reason.TRY_LOWER),
+    ],
+    ids=["stray", "recurring", "heavy"],
+)
+def test_a_light_services_stray_loss_starts_no_probe_while_the_total_is_reached(reports, reason):
+    state = PathState()
+    for number, count in enumerate(reports, 1):
+        row: Row = ((0, 6, 194), 1.0, (0, count, 0), (0, 670, 700))
+        state, change = estimator.step(state, window(row, 100 + number * WINDOW_S), FIXED)
+    assert (change and change.reason) is reason
+
+
 def test_heavy_loss_is_reported_even_near_the_total() -> None:
     steps, states = run_estimator(INGRESS_194, FIXED)
     assert steps == [(Reason.TRY_LOWER, 186), (Reason.NOT_PROVEN, 200)]
