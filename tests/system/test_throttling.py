@@ -96,7 +96,7 @@ def test_a_pod_that_waits_for_its_own_limits_is_listed_and_one_that_waits_for_it
         assert 0.15 < egress["bursts"]["waiting_share"] < 0.6
         assert (egress["bursts"]["throttled_share"], egress["packets"]["throttled_share"]) == (0, None)
         rows = re.findall(r"^(\w+) +L[12] .* \d+% out\b", top(daemon, "--sort-by=name"), re.MULTILINE)
-        assert rows == ["bursts", "packets"]
+        assert rows == ["bursts", "packets"], str(egress)
         assert {name: list(egress[name]["held_shares"]) for name in ("packets", "level1", "level2")} == {
             "packets": ["packet-rate"],
             "level1": ["level"],

@@ -45,7 +45,8 @@ def describe(view: AgentView, pod: PodView) -> str:
     held = {
         direction: cause
         for direction in measured
-        if (cause := usage.cause((pod.uid, direction))) in possible_causes(view, pod, direction) and cause
+        for cause in possible_causes(view, pod, direction)
+        if cause is usage.cause((pod.uid, direction))
     }
     if held:
         return " ".join(_sentence(view, pod, direction, cause) for direction, cause in held.items())

@@ -194,6 +194,9 @@ def _enforced(
 ) -> Use:
     """`use.cause` is that of the pod's group. The pod's own limits come first if it has reached one."""
     limit_bps, packet_rate = pod.limits_bps[direction], pod.packet_rates[direction]
+    was_limited = counters.limit_hits or counters.drops or (counters.delays and counters.backlog_bytes)
+    if pod.burst_bytes[direction] and not was_limited:
+        limit_bps = None  # within its burst, a pod reaches that rate unhindered
     loads = {
         Cause.LIMIT: use.rate_bps / limit_bps if limit_bps else 0.0,
         Cause.PACKET_RATE: counters.sent_packets / seconds / packet_rate if packet_rate else 0.0,

@@ -120,3 +120,10 @@ async def test_the_counters_of_another_backend_are_no_increase():
     node = Node()
     await node.run(2)
     assert (await node.run(1, epoch=1, sent_bytes=10**6, drops=9)).at_limit_s.get(KEY, 0) == 0
+
+
+@pytest.mark.parametrize(("hits", "shares"), [(0, {}), (5, {Cause.LIMIT: 1})])
+async def test_a_pod_within_its_burst_is_not_held_by_its_limit(hits, shares):
+    pods = (replace(LIMITED, burst_bytes=replace(LIMITED.burst_bytes, tx=5000)),)
+    state = await Node().run(3, pods=pods, sent_bytes=1100, sent_packets=10, delays=5, limit_hits=hits)
+    assert state.shares(KEY) == shares
