@@ -291,3 +291,22 @@ def test_the_server_sends_only_for_the_token(port, token, answered):
     with socket.create_connection(("127.0.0.1", port), 5) as client:
         client.sendall(token + b"r" + b"?" * bool(answered))
         assert len(client.recv(100)) == answered
+
+
+@pytest.mark.parametrize(("loaded_ms", "carried"), [(0.5, 57), (50, 42.75)])
+def test_the_shapers_own_drops_do_not_lower_the_carried_rate(loaded_ms, carried):
+    found = result(
+        own=5,
+        alone=(5, 5),
+        uplink=57,
+        load={"loss_share": 0.25},
+        node=status("enforce", 57),
+        loaded_ms=loaded_ms,
+    )
+    assert found["carried_bps"] == pytest.approx(carried * M, rel=0.01)
+
+
+def test_a_node_whose_egress_is_in_doubt_gets_a_command_for_a_symmetric_link():
+    totals, text = conclusion(own=30, alone=(30, 30), load={"loss_share": 0.25})
+    assert totals == {"egress": None, "ingress": 58_200_000}
+    assert "node.koordinator.sh/network-bandwidth=58.2M --overwrite" in text

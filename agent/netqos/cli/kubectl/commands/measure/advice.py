@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Mapping
 
 from netqos.cli.client import Json
-from netqos.cli.kubectl.commands.measure.results import LINK
+from netqos.cli.kubectl.commands.measure.results import FAST_UNTIL_S, LINK, SLOW_FROM_S
 from netqos.cli.output.decisions import short
 from netqos.engine.node.totals import ANNOTATION, BANDWIDTH_KEY, FILE, MIN_TOTAL_BPS, UNKNOWN
 from netqos.model.levels import Direction
@@ -23,9 +23,6 @@ MAX_DIFFERENCE = 1.1
 """Up to this ratio, two rates count as about the same."""
 
 BURST_NOTE = "On a cloud machine, a few seconds show the burst, not the baseline; see node.baseline."
-
-FAST_UNTIL_S, SLOW_FROM_S = 0.003, 0.01
-"""The load's delay of the median request. The gap keeps the spread between runs from giving opposite verdicts."""
 
 MAX_IDLE_SHARE = 0.1
 """A link is idle up to this fraction of what it carried under load."""
@@ -57,15 +54,14 @@ def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direct
         totals = {}
     elif len(totals) == len(Direction) and max(totals.values()) <= MAX_DIFFERENCE * min(totals.values()):
         totals = dict.fromkeys(Direction, min(totals.values()))
-        amount = format_bandwidth(totals[Direction.TX])
-        command = f"kubectl annotate node {node} {BANDWIDTH_KEY}={amount} --overwrite"
+        command = _annotate(node, totals[Direction.TX])
         notes.append(f"{next(iter(verdicts))} To correct it:")
     else:
         # A direction that was not found keeps its total.
         both = {
             direction: totals.get(direction, result["total_bps"]) for direction, result in results.items()
         }
-        notes += [*verdicts, _by_direction(node, both, sources)]
+        notes += [*verdicts, *_if_symmetric(node, results, totals), _by_direction(node, both, sources)]
     if any(bps < MIN_TOTAL_BPS for bps in totals.values()):
         notes.insert(0, f"A total under {short(MIN_TOTAL_BPS)} also needs node.allowSmallTotal.")
     return {
@@ -152,6 +148,19 @@ def _limits(results: Mapping[Direction, Json]) -> set[str]:
 
 def _subject(directions: list[Direction]) -> str:
     return f"{directions[0].pod_word} " if len(directions) == 1 else ""
+
+
+def _annotate(node: str, total_bps: int) -> str:
+    return f"kubectl annotate node {node} {BANDWIDTH_KEY}={format_bandwidth(total_bps)} --overwrite"
+
+
+def _if_symmetric(
+    node: str, results: Mapping[Direction, Json], totals: Mapping[Direction, int]
+) -> Iterator[str]:
+    """Offer the one total that was found for both directions, unless the other has carried more."""
+    total_bps, *others = totals.values()
+    if not others and all(result["carried_bps"] <= MAX_DIFFERENCE * total_bps for result in results.values()):
+        yield f"If the link is symmetric, as most are, run `{_annotate(node, total_bps)}`. If not:"
 
 
 def _by_direction(node: str, totals: Mapping[Direction, int | None], sources: Mapping[Direction, str]) -> str:

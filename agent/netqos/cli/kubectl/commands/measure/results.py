@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from statistics import median
 
 from netqos.cli.client import Json, Problem
 from netqos.cli.kubectl.commands.measure.run import Readings
@@ -40,6 +41,9 @@ MIN_HELD_SHARE = 0.05
 EC2_DRIVER = "ena"
 """EC2 limits the instance and not each interface, so a load on one of them finds the node's total."""
 
+FAST_UNTIL_S, SLOW_FROM_S = 0.003, 0.01
+"""The load's delay of the median request. The gap keeps the spread between runs from giving opposite verdicts."""
+
 MIN_LOAD_BPS = 100_000
 
 _FRAME_BITS = 8 * 1514
@@ -67,21 +71,25 @@ def direction_result(readings: Readings, direction: Direction) -> Json:
     by_peer = {readings.steps[number].peers[0]: _rates(readings, number, direction) for number in alone}
     # A slow peer's own link is full too, so the requests to the faster one show this node's queue.
     fastest = max(by_peer, key=lambda peer: by_peer[peer].own_bps, default=readings.steps[together].peers[0])
+    settings = list(_settings(readings, direction, rates))
     limits = (
-        *_settings(readings, direction, rates),
+        *settings,
         *_machines(readings, together),
         *_path(readings, direction, rates, list(by_peer.values())),
     )
     limited_by, reason = next(iter(limits), (LINK, ""))
+    idle_s, loaded_s = (readings.requests_s[fastest][number] for number in (0, together))
+    # If a setting held the load and nothing queued on the line, the losses were the shaper's, ahead of the uplinks.
+    is_line_clear = settings and loaded_s and median(loaded_s) - min([*idle_s, *loaded_s]) < FAST_UNTIL_S
     return {
-        "carried_bps": round(rates.carried_bps),
+        "carried_bps": round(rates.sent_bps if is_line_clear else rates.carried_bps),
         "total_bps": readings.before["directions"][direction.value]["total_bps"],
         "idle_bps": round(_uplinks_bps(readings, 0, direction)),
         "headroom_bps": _headroom_bps(readings, direction),
         "limited_by": limited_by,
         "reason": reason,
-        "request_idle_s": _percentiles(readings.requests_s[fastest][0]),
-        "request_loaded_s": _percentiles(readings.requests_s[fastest][together]),
+        "request_idle_s": _percentiles(idle_s),
+        "request_loaded_s": _percentiles(loaded_s),
     }
 
 
