@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple, assert_never
 
-from netqos.engine.usage.crowding import busiest
+from netqos.engine.usage.crowding import CROWDED, busiest
 from netqos.engine.usage.record import REACHED, Cause
 from netqos.model.composed import PodView
 from netqos.model.desired import NOTHING, DesiredState
@@ -51,7 +51,9 @@ def describe(view: AgentView, pod: PodView) -> str:
     if held:
         return " ".join(_sentence(view, pod, direction, cause) for direction, cause in held.items())
     if view.observation:
-        return "netqos only observes, and no limit would hold it back now."
+        crowded = [finding for finding in view.findings if finding.code == CROWDED and pod.level is Level.L1]
+        advice = f" But {crowded[0].message}. To cure that: {crowded[0].hint}." if crowded else ""
+        return f"netqos only observes, and no limit would hold it back now.{advice}"
     return "No limit or level holds it back now."
 
 
@@ -107,9 +109,9 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
             setting = "the label koordinator.sh/qosClass=BE"
         step = f"if {rivals[0]} runs batch jobs, move them to L2 ({setting})"
     elif ceiling_bps < (node.total_bps or 0) and level_bps >= REACHED * ceiling_bps:
-        step = f"raise the level's ceiling of {_rate(ceiling_bps)}"
+        step = f"raise the level's ceiling of {_rate(ceiling_bps)} (policy.levels)"
     elif any(user.level is not pod.level for user in users):
-        step = "raise the level's guarantee, or limit the others"
+        step = "if it needs more, change the guarantees (policy.levels), or limit the others"
     else:
         step = "limit the others" if users else "the link is full, so raise the total if it can carry more"
     return f", while {named}: {step}" if users else f": {step}"

@@ -13,6 +13,8 @@ from netqos.model.health import Finding, info
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
 
+CROWDED: Final = "level-crowded"
+
 ALONE: Final = 0.75
 """L1's pods fill a link alone from this fraction of its traffic. Beside a busy L2 they get 70% by default."""
 
@@ -83,12 +85,12 @@ def _namespace(pod: DesiredPod) -> str:
 
 def _finding(direction: Direction, names: list[str], *, is_kubernetes: bool, is_doubtful: bool) -> Finding:
     return info(
-        "level-crowded",
+        CROWDED,
         f"{direction.pod_word} L1",
         "L1 alone keeps filling the link, so a busy service gets no more than each job; "
-        f"the busiest {'namespaces' if is_kubernetes else 'workloads'}: {', '.join(names)}"
+        f"the busiest {'namespaces' if is_kubernetes else 'workloads'}, in order: {', '.join(names)}"
         + (" (their traffic within the node counts too)" if is_doubtful else ""),
-        hint=f"if {names[0]} runs only batch jobs, make this its first entry in policy.namespaces: "
+        hint=f"if {names[0]} runs only batch jobs, put this at the top of policy.namespaces: "
         f'{{match: ["{names[0]}"], defaultLevel: l2, levels: [l2]}}; or label single pods koordinator.sh/qosClass=BE'
         if is_kubernetes
         else f"if {names[0]} is a batch job, give it `level: l2` under `workloads`",
