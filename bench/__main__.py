@@ -50,13 +50,13 @@ from bench.lateness import lateness
 from bench.limits import limit_accuracy
 from bench.linkstorm import link_storm
 from bench.livechanges import live_changes
-from bench.loopcost import loop_cost
+from bench.loopcost.states import loop_cost
 from bench.loss import class_changes, move, take_over
 from bench.many import many
 from bench.measure import measure
 from bench.nodeagent import node_agent
 from bench.nodepods import node_pods
-from bench.observe import observe_cost, observe_switch
+from bench.observe import observe_switch
 from bench.onsets import onsets
 from bench.options import Options, print_error, say, trace
 from bench.outputs import require_writable, save
@@ -131,7 +131,6 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "measure": measure,
     "kubectl-status": kubectl_status,
     "kubectl-recommend": kubectl_recommend,
-    "observe-cost": observe_cost,
     "observe-switch": observe_switch,
     "cluster-reviews": cluster_reviews,
     "cluster-expander": cluster_expander,
@@ -153,6 +152,7 @@ LONG = frozenset(
         "kube-reconnects",
         "kube-quiet",
         "kube-churn",
+        "loop-cost",
         "node-pods",
         "node-agent",
         "scenarios",
@@ -168,6 +168,7 @@ WITH_CASES = (
     "edge-cost",
     "harm",
     "host-connections",
+    "loop-cost",
     "measure",
     "node-pods",
     "onset",
@@ -209,6 +210,7 @@ def measure(argv: Sequence[str]) -> int:
         reconnects=arguments.reconnects,
         minutes=arguments.minutes,
         cases=tuple(arguments.case),
+        base=arguments.base,
     )
     try:
         require_writable((arguments.json, arguments.markdown))
@@ -264,6 +266,12 @@ def _parser() -> argparse.ArgumentParser:
         metavar="TEXT",
         help="run only the cases whose name contains TEXT, in which * matches anything (repeatable); "
         f"for {', '.join(WITH_CASES)}",
+    )
+    parser.add_argument(
+        "--base",
+        default=Options().base,
+        metavar="COMMIT",
+        help="the commit that loop-cost runs beside the working tree (default: %(default)s, which is 0.4.0)",
     )
     parser.add_argument(
         "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"

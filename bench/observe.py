@@ -1,11 +1,10 @@
-"""observe-cost and observe-switch: the CPU of an observing agent, and the time that the Node's label takes to act.
+"""observe-switch: the time that the Node's label takes to act.
 
 The agent follows a real API server. Each pod has its own veth pair and a limit in both directions.
 """
 
 from __future__ import annotations
 
-import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -13,7 +12,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench import crowd
-from bench.cost import cpu_s
 from bench.figures import Figure, at_most
 from bench.kubenode import cluster
 from bench.options import Options
@@ -25,8 +23,7 @@ from netqos.rig.node import Rig
 from testbed.apiserver.kube import NODES, Kube
 from testbed.waiting import wait_until
 
-_COST_PODS, _SWITCH_PODS = 500, 110
-_WINDOW_S = 10.0
+_SWITCH_PODS = 110
 _LIMITS = {"koordinator.sh/egress-bandwidth": "10M", "koordinator.sh/ingress-bandwidth": "16k"}
 
 
@@ -54,30 +51,6 @@ class _Node:
         """Check whether every limit is enforced."""
         pods = self.daemon.client.get("/v1/pods")["pods"]
         return all(limit["enforced_by"] for pod in pods for limit in pod["limits"].values())
-
-
-def observe_cost(options: Options) -> list[Figure]:
-    """Measure the whole daemon's CPU, with idle pods and with every pod above its ingress limit."""
-    with _observing_node(_COST_PODS, "auto") as node:
-        idle = tuple(_percent(node.daemon) for _ in range(options.runs))
-        sender = node.rig.node.fork(_exceed_the_limits)
-        try:
-            wait_until(
-                lambda: len(node.daemon.client.get("/v1/status")["observation"]["above_limit"]) == _COST_PODS
-            )
-            busy = tuple(_percent(node.daemon) for _ in range(options.runs))
-        finally:
-            sender.kill()
-    return [
-        Figure(
-            bench="observe-cost",
-            what=f"{_COST_PODS} pods, {what}",
-            unit="% of a core",
-            runs=runs,
-            target=at_most(3),
-        )
-        for what, runs in (("idle", idle), ("all above their limit", busy))
-    ]
 
 
 def observe_switch(options: Options) -> list[Figure]:
@@ -132,18 +105,3 @@ def _observing_node(pods: int, backend: str) -> Iterator[_Node]:
 
         wait_until(measures_every_pod)
         yield _Node(kube, rig, daemon, pins)
-
-
-def _percent(daemon: Daemon) -> float:
-    before_s, started_s = cpu_s(daemon.pid), time.monotonic()
-    time.sleep(_WINDOW_S)
-    return 100 * (cpu_s(daemon.pid) - before_s) / (time.monotonic() - started_s)
-
-
-def _exceed_the_limits() -> None:
-    """Send about 45 kbit/s to every pod."""
-    with socket.socket(type=socket.SOCK_DGRAM) as sender:
-        while True:
-            for address in crowd.addresses(_COST_PODS):
-                sender.sendto(bytes(1400), (address, 9))
-            time.sleep(0.25)

@@ -22,7 +22,7 @@ class Options:
     """Repetition counts. A figure is the median of `runs` measurements.
 
     `minutes` sets the length of the long-running benchmarks; None selects each one's default. `cases` holds the
-    patterns of `--case`.
+    patterns of `--case`, and `base` is the commit to compare with.
     """
 
     runs: int = 3
@@ -31,6 +31,7 @@ class Options:
     reconnects: int = 1000
     minutes: int | None = None
     cases: tuple[str, ...] = ()
+    base: str = "5c80f287"
 
     def chosen(self, cases: Iterable[T]) -> list[T]:
         """Return the cases whose text contains one of the patterns, or all of them without a pattern.

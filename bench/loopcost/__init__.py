@@ -1,0 +1,1 @@
+"""loop-cost: the CPU time of the whole daemon, beside an earlier commit."""
