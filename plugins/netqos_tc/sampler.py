@@ -1,8 +1,7 @@
 """Read an HTB tree's counters for the control loop, at a cost that does not depend on the number of leaves.
 
 A sample reads the three level classes and the root qdisc. For the IFB it also reads the uplinks' receive counters, once
-in `DEVICE_WINDOW_S`, because not all packets for the node itself reach the IFB. While the root qdisc's counters stand
-still, so do those of its classes, and the classes are read only once in `CHECK_S`.
+in `DEVICE_WINDOW_S`, because not all packets for the node itself reach the IFB.
 
 The loop has its own thread and a plain non-blocking socket, with requests that pyroute2 encodes once. Through
 `AsyncIPRoute` the same reads take 16% of a core instead of 0.8%. The kernel replies to each request, in a datagram of
@@ -37,8 +36,8 @@ from netqos_tc.model import handles
 SETTLED_S: Final = 0.4
 """How long a new sampler tolerates foreign changes, because replacing it costs a full observation."""
 
-CHECK_S: Final = 0.3
-"""The interval between checks for foreign changes to the loop's classes, the same as between drift checks."""
+CHECK_S: Final = 0.2
+"""The interval between checks for foreign changes to the loop's classes. A settled loop checks at every tick."""
 
 _DATAGRAM: Final = 8192
 _LEVELS: Final = tuple(handles.LEVELS[level] for level in Level)
@@ -63,15 +62,14 @@ class Query:
             raise Retryable("no reply from the kernel: a class or its device is gone") from None
         except OSError as error:
             raise Retryable(f"netlink: {error.strerror}") from error
-        replies = []
+        if self._optional:
+            return [message for message in messages if message.type != netlink.ERROR]
         for message in messages:
             code, text = netlink.error_of(message) if message.type == netlink.ERROR else (0, "")
-            if not code:
-                replies.append(message)
-            elif not self._optional:
+            if code:
                 failure = KernelError(code=code, text=text)
                 raise Retryable(f"{failure.name}: {failure.message}: the tree or its device is gone")
-        return replies
+        return messages
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,11 +129,9 @@ class TreeSampler:
         self._settled_s = monotonic() + SETTLED_S
         self._window_end_s = self._check_due_s = -math.inf
         self._level_bytes = PerLevel(0, 0, 0)
-        self._root = tc.Counters(sent_bytes=-1)  # differs from the first reading
+        self._root = tc.Counters()
         self._local = tc.Counters()
         """The IFB's leaf for traffic within the node, which is not shaped. Zero on other devices."""
-        self._is_idle = False
-        """Whether the root qdisc's counters were the same before and after the classes were last read."""
         self._offered_bytes = 0
         self._root_when_offered: tc.Counters | None = None
         self._last_seen: dict[int, bytes] = {}
@@ -148,7 +144,6 @@ class TreeSampler:
         if tree.receivers:
             requests.append(htb.get_class(tree.ifindex, handles.LOCAL))
         self._counters = Query(sock, requests)
-        self._root_only = Query(sock, [htb.get_root(tree.ifindex)])
         self._receivers = Query(sock, [links.get_traffic(ifindex) for ifindex in tree.receivers])
         self._actions = Query(sock, redirect.get_actions(), optional=True)
         self._other_nics = Query(sock, [htb.get_class(tree.ifindex, handles.OTHER_NICS)], optional=True)
@@ -156,12 +151,13 @@ class TreeSampler:
         self._edge_counters = None if netfilter is None else Query(netfilter, counters, optional=True)
         self._edge_totals = EdgeTotals()
         mtu = tree.planned.mtu
-        splits = any(rounds.must_split(bits_per_s(level.ceil), mtu=mtu) for level in tree.planned.levels)
+        ceilings_bps = tree.planned.levels.map(lambda level: bits_per_s(level.ceil))
+        splits = any(rounds.must_split(level, ceilings_bps[level], mtu=mtu) for level in Level)
         self._dropped = DroppedBytes(mtu, splits=splits)
 
     def sample(self, written: AdjustableClasses) -> UnitSample:
         """Read the counters. Also raises `Retryable`, within `CHECK_S`, if a class differs from `written`."""
-        now_s = self._monotonic() if self._is_still_idle() else self._read_tree(written)
+        now_s = self._read_tree(written)
         arrived_bytes = self._read_arrived_bytes() if self._tree.receivers else None
         device_bytes = None
         if self._tree.receivers and now_s >= self._window_end_s:
@@ -187,17 +183,11 @@ class TreeSampler:
         l0, l1, l2 = (htb.read_class(reply).spec.ceil for reply in self._counters.run()[: len(_LEVELS)])
         return PerLevel(l0, l1, l2)
 
-    def _is_still_idle(self) -> bool:
-        if not self._is_idle or self._monotonic() >= self._check_due_s:
-            return False
-        return htb.read_counters(*self._root_only.run()) == self._root
-
     def _read_tree(self, written: AdjustableClasses) -> float:
         """Read the classes and the root qdisc, and return the time of the reading."""
         replies, now_s = self._counters.run(), self._monotonic()
         count = len(self._minors)
-        root = htb.read_counters(replies[count])
-        self._root, self._is_idle = root, root == self._root and not root.backlog_packets
+        self._root = htb.read_counters(replies[count])
         self._level_bytes = PerLevel(*map(htb.read_sent_bytes, replies[: len(_LEVELS)]))
         if self._tree.receivers:
             self._local = htb.read_counters(replies[count + 1])

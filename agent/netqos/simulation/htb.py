@@ -35,6 +35,7 @@ DOWNLOADS_WEIGHT = 4
 MAX_TURN_S = 0.002
 QUEUE_S = 0.020
 INNER_BURST_S = 0.002
+MESSAGE_BURST = 48.0 * 1024
 MIN_INNER_BURST = L0_LEAF_BURST = 16.0 * 1024
 MIN_BPS = 8_000
 MEGA = 1_000_000
@@ -264,12 +265,14 @@ class Tree:
 
 
 def inner_shape(rate: float, ceil: float) -> Shape:
-    """Return the parameters of the root or a level class, with bursts of 2 ms."""
+    """Return the parameters of the root or a level class, with bursts of 2 ms, and room for a message."""
 
     def burst(byte_rate: float) -> float:
         return max(byte_rate * INNER_BURST_S, MIN_INNER_BURST)
 
-    return Shape(rate=rate, ceil=ceil, burst=burst(rate), cburst=burst(ceil))
+    return Shape(
+        rate=rate, ceil=ceil, burst=max(burst(rate), min(burst(ceil), MESSAGE_BURST)), cburst=burst(ceil)
+    )
 
 
 def leaf_shape(level: Level, rate_bps: int, ceil_bps: int) -> Shape:

@@ -37,6 +37,7 @@ HOST_WEIGHT: Final = 4
 
 _INNER_BURST_MS: Final = 2
 _MIN_INNER_BURST: Final = 16 * 1024
+_MESSAGE_BURST: Final = 48 * 1024
 _L0_LEAF_BURST: Final = 16 * 1024
 _MEGA: Final = 1_000_000
 
@@ -85,12 +86,17 @@ def inner_shape(rate_bps: int, ceil_bps: int, *, mtu: int) -> Shape:
 
 
 def inner_at(rate: int, ceil: int, *, mtu: int) -> Shape:
-    """Shape an inner class as `inner_shape` does, from bytes per second."""
+    """Shape an inner class as `inner_shape` does, from bytes per second.
+
+    A whole GSO packet passes on any tokens, but the frames of a split one would wait for the other levels' packets once
+    the burst is spent. So the burst holds a message of 32 kB, if that takes at most 2 ms at the ceiling.
+    """
+    cburst = inner_burst(ceil, mtu=mtu)
     return Shape(
         rate=rate,
         ceil=ceil,
-        buffer=burst_ticks(inner_burst(rate, mtu=mtu), rate),
-        cbuffer=burst_ticks(inner_burst(ceil, mtu=mtu), ceil),
+        buffer=burst_ticks(max(inner_burst(rate, mtu=mtu), min(cburst, _MESSAGE_BURST)), rate),
+        cbuffer=burst_ticks(cburst, ceil),
     )
 
 
