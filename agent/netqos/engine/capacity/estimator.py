@@ -22,6 +22,8 @@ from dataclasses import replace
 
 from netqos.engine.capacity.probes import Change, evaluate_downward, evaluate_upward, should_abort, target_bps
 from netqos.engine.capacity.signals import (
+    BACKLOG_LOW,
+    BACKLOG_PARTIAL,
     MIN_PLATEAU,
     REPORTS_PER_LOSS,
     PathPolicy,
@@ -51,6 +53,12 @@ STARVED_MARGIN_PERCENT = 95
 STRAY_LOSS = 0.02
 """Up to this many loss reports for each packet, a level's losses may be stray ones."""
 
+OVERSHOOT = 1.03
+"""From this multiple of the applied total, the node itself has overfilled the path, and its losses show no bottleneck.
+
+That happens with departure times when a level starts: the packets of the others have their times already.
+"""
+
 IDLE = 0.02
 """Below this fraction of the total the unit is idle, and its windows are discarded."""
 
@@ -74,12 +82,10 @@ def wants_losses(state: PathState, policy: PathPolicy) -> bool:
     )
     if signals.stands_still(applied, policy):
         all_windows = summarize(state.windows)
-        return (
-            is_counting_period
-            or not is_long
-            or not all_windows.stands_still(applied, policy)
-            or all_windows.is_losing
-        )
+        # A link that the node's own queue holds hovers around a plateau's threshold, and no crossing is news.
+        is_own = all_windows.waiting > BACKLOG_PARTIAL and signals.waiting > BACKLOG_LOW
+        is_lasting = is_long and (is_own or all_windows.stands_still(applied, policy))
+        return is_counting_period or not is_lasting or all_windows.is_losing
     if signals.sum_bps < MIN_PLATEAU * applied:
         return is_long and summarize(state.windows).stands_still(applied, policy)
     if state.limit_bps is not None and now_s >= state.raise_at_s - COUNT_LOSSES_S and signals.binds(applied):
@@ -103,6 +109,10 @@ def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
         state = replace(state, reserved=frozenset())
     if window.sum_bps < IDLE * policy.total_bps and not state.is_in_doubt:
         return (replace(state, windows=()) if state.windows else state), None
+    # Loss reports arrive up to a window after their cause.
+    highest_bps = max(recent.sum_bps for recent in (*state.windows[-1:], window))
+    if not policy.arrives and highest_bps >= OVERSHOOT * state.applied_bps(policy.total_bps):
+        window = replace(window, losses=None)
     state = replace(state, windows=(*state.windows, window)[-MAX_WINDOWS:])
     state = replace(state, shortfall=update_shortfall(state, window, policy))
     if state.trial is None:

@@ -128,6 +128,30 @@ def test_a_light_services_stray_loss_starts_no_probe_while_the_total_is_reached(
     assert (change and change.reason) is reason
 
 
+@pytest.mark.parametrize(("l2_mbps", "reason"), [(79.3, None), (66.3, Reason.TRY_LOWER)])
+def test_losses_while_the_node_itself_exceeds_the_total_start_no_probe(l2_mbps, reason):
+    """Measured with ebpf when uploads start in L1, beside L2's packets that already have their departure times."""
+    steady: Row = ((0.3, 6.5, 192.9), 1.0, (0, 0, 0), (22, 290, 0))
+    rows = [*[steady] * 5, ((0.6, 133.1, l2_mbps), 1.0, (0, 33, 20), (543, 2295, 601))]
+    rows.append(((0.6, 133.5, 65.9), 1.0, (0, 12, 0), (329, 3079, 1156)))
+    state, reasons = PathState(), []
+    for number, row in enumerate(rows, 1):
+        state, change = estimator.step(state, window(row, 100 + number * WINDOW_S), FIXED)
+        reasons += [change.reason] if change else []
+    assert reasons == ([reason] if reason else [])
+
+
+@pytest.mark.parametrize(("waiting", "share"), [(0.8, 4.5 / 20), (0.1, 1)], ids=["own queue", "no queue"])
+def test_losses_are_counted_only_periodically_on_a_link_that_the_node_holds(waiting, share):
+    """A single upload's rate sags now and then, which looks like a new plateau each time."""
+    state, counted = PathState(), []
+    for number in range(100):
+        row: Row = ((0, 0, 168 if number % 12 < 2 else 194), waiting, None, None)
+        state, _change = estimator.step(state, window(row, number * WINDOW_S), FIXED)
+        counted.append(estimator.wants_losses(state, FIXED))
+    assert sum(counted[20:]) / 80 == pytest.approx(share, abs=0.2 if share == 1 else 0.05)
+
+
 def test_heavy_loss_is_reported_even_near_the_total() -> None:
     steps, states = run_estimator(INGRESS_194, FIXED)
     assert steps == [(Reason.TRY_LOWER, 186), (Reason.NOT_PROVEN, 200)]
