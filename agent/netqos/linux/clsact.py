@@ -47,8 +47,10 @@ class Clsact:
 
     async def qdiscs(self) -> dict[int, str]:
         """Return `clsact` or `ingress` for each ifindex that has such a qdisc."""
-        found = map(tc.decode_qdisc, await self._dump(dump_qdiscs()))
-        return {qdisc.device: qdisc.kind for qdisc in found if qdisc.parent == tc.CLSACT}
+        bodies = (
+            body for body in await self._dump(dump_qdiscs()) if tc.TCMSG.unpack_from(body)[3] == tc.CLSACT
+        )
+        return {qdisc.device: qdisc.kind for qdisc in map(tc.decode_qdisc, bodies)}
 
     async def filters(self, ifindex: int, hook: str) -> list[tc.Filter]:
         """Return a hook's filters in the order in which they run. An `ingress` qdisc lists its own for both hooks."""

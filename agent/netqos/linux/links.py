@@ -81,6 +81,7 @@ class Link:
         return self.flags & IFF_UP != 0 and self.flags & IFF_LOWER_UP != 0
 
 
+@lru_cache(maxsize=64)
 def get_link(index: int, name: str = "") -> Request:
     """Request one link without its statistics. If `index` is 0, look it up by its name or an alternative name."""
     key = "IFLA_IFNAME" if len(name.encode()) < _IFNAMSIZ else "IFLA_ALT_IFNAME"
@@ -131,6 +132,7 @@ def link_index(body: bytes) -> int:
     return int(IFINFOMSG.unpack_from(body)[2])
 
 
+@lru_cache(maxsize=2048)  # every new pod causes a dump of all links
 def decode_link(body: bytes) -> Link:
     """Decode an RTM_NEWLINK or RTM_DELLINK message."""
     _family, _type, index, flags, _change = IFINFOMSG.unpack_from(body)

@@ -20,7 +20,7 @@ from pyroute2.netlink import NETLINK_ADD_MEMBERSHIP, NLMSG_OVERRUN, SOL_NETLINK
 
 from netqos.linux import netlink
 
-MIN_INTERVAL_S = 0.005
+MIN_INTERVAL_S = 0.025
 """The minimum time between two callbacks. Notifications wait in the socket meanwhile."""
 
 _SO_ATTACH_FILTER: Final = 26  # include/uapi/asm-generic/socket.h
@@ -130,7 +130,7 @@ class Subscription:
 
 
 class CoalescingReader:
-    """Calls back as soon as a descriptor is readable, then at most once per `REST_S`. The callback must drain it."""
+    """Calls back as soon as a descriptor is readable, then at most once per `MIN_INTERVAL_S`, to drain it."""
 
     def __init__(self, descriptor: int, callback: Callable[[], None]) -> None:
         """Watch the descriptor in the running event loop."""

@@ -1,7 +1,9 @@
-"""Netlink transport on pyroute2's asyncio API, and the attribute walker that decodes replies.
+"""The netlink transport, and the attribute walker that decodes replies.
 
-pyroute2's message classes encode requests (`Request.of`). Replies stay bytes (`Message`), and callers read the few
-attributes they need with `attributes`. Layouts are from include/uapi/linux/netlink.h.
+pyroute2's message classes encode requests (`Request.of`), and its asyncio API sends the writes. Reads use the socket
+directly: the kernel produces their replies within `send` and `recv`, so a trip through the event loop only costs time.
+Replies stay bytes (`Message`), and callers read the few attributes they need with `attributes`. Layouts are from
+include/uapi/linux/netlink.h.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, Generic, NamedTuple, Self, TypeVar
 
 from pyroute2 import AsyncIPRoute
@@ -22,7 +25,6 @@ from pyroute2.netlink import (
     NETLINK_EXT_ACK,
     NETLINK_NETFILTER,
     NETLINK_ROUTE,
-    NLM_F_MULTI,
     SOL_NETLINK,
     nla,
     nlmsg,
@@ -61,7 +63,8 @@ _RECEIVE_BUFFER: Final = 4 * 1024 * 1024
 _DATAGRAM: Final = 64 * 1024  # the kernel sends dumps in datagrams of at most 32 KiB
 _ATTEMPTS: Final = 8
 _BATCH: Final = 64
-_MAX_SEQUENCE: Final = 2**32 - 1
+_READ_SEQUENCE: Final = 2**32 - 1
+_MAX_SEQUENCE: Final = _READ_SEQUENCE - 1
 _TIMEOUT_S: Final = 10.0
 _BUSY: Final = frozenset({errno.EBUSY, errno.EAGAIN, errno.EINTR})
 
@@ -190,7 +193,8 @@ class NetlinkSocket:
         Raises `RequestFailed` if the kernel rejects it, and `Retryable` if it never completes.
         """
         for _ in range(_ATTEMPTS):
-            (reply,) = await self._exchange([request], DUMP)
+            await asyncio.sleep(0)  # a series of dumps must not keep other tasks waiting
+            reply = await self._read(request, DUMP)
             if reply.is_interrupted or _is_busy(reply.error):
                 continue
             return reply.checked(request)
@@ -208,7 +212,7 @@ class NetlinkSocket:
 
         The result is also None if the kernel accepts the request but sends no object, as for a built-in qdisc.
         """
-        (reply,) = await self._exchange([request], ACK)
+        reply = await self._read(request, ACK)
         if reply.error is not None and reply.error.code in absent:
             return None
         return next(iter(reply.checked(request)), None)
@@ -261,6 +265,27 @@ class NetlinkSocket:
                 break
         return error
 
+    async def _read(self, request: Request, flags: int) -> _Reply:
+        reply = _Reply()
+        async with self._lock_of_running_loop():
+            try:
+                self._socket.send(_read_frame(request, flags))
+                while not reply.is_complete:
+                    reply.add_datagram(self._socket.recv(_DATAGRAM))
+            except OSError as error:
+                raise Retryable(f"netlink: {error.strerror}") from error
+            finally:
+                if not reply.is_complete:
+                    _discard_replies(self._socket)
+        return reply
+
+    def _lock_of_running_loop(self) -> asyncio.Lock:
+        loop = asyncio.get_running_loop()
+        if loop is not self._loop:
+            self._detach()
+            self._loop, self._lock = loop, asyncio.Lock()
+        return self._lock
+
     async def _exchange(self, requests: Sequence[Request], flags: int) -> Sequence[_Reply]:
         """Send requests in one datagram and wait for the complete reply to each."""
         async with self._session() as endpoint:
@@ -271,11 +296,7 @@ class NetlinkSocket:
     @contextlib.asynccontextmanager
     async def _session(self) -> AsyncIterator[_Endpoint]:
         """Hold the socket for one exchange. An exchange that is cut short takes its unread replies with it."""
-        loop = asyncio.get_running_loop()
-        if loop is not self._loop:
-            self._detach()
-            self._loop, self._lock = loop, asyncio.Lock()
-        async with self._lock:
+        async with self._lock_of_running_loop():
             is_complete = False
             try:
                 async with asyncio.timeout(_TIMEOUT_S):
@@ -314,6 +335,18 @@ def open_socket(protocol: int = NETLINK_ROUTE) -> socket.socket:
     return opened
 
 
+def _discard_replies(opened: socket.socket) -> None:
+    """Read what an abandoned request has left in a socket. This also finishes its dump."""
+    with contextlib.suppress(OSError):
+        while True:
+            opened.recv(_DATAGRAM)
+
+
+@lru_cache(maxsize=256)
+def _read_frame(request: Request, flags: int) -> bytes:
+    return request.frame(_READ_SEQUENCE, flags=flags)
+
+
 class _EncodedMessage(nlmsg):  # type: ignore[misc]  # pyroute2 has no types
     """A message whose body is already encoded, so that one `Request` can be sent many times."""
 
@@ -321,7 +354,7 @@ class _EncodedMessage(nlmsg):  # type: ignore[misc]  # pyroute2 has no types
 
 
 class _Reply:
-    """Collects the reply to one request through pyroute2's `parser=` hook.
+    """Collects the reply to one request: a read's from its datagrams, and a write's through pyroute2's `parser=` hook.
 
     pyroute2's own decoding of a large dump is about 20 times slower than `attributes`, and leaves cyclic garbage.
     """
@@ -332,19 +365,25 @@ class _Reply:
         self.messages: list[Message] = []
         self.error: KernelError | None = None
         self.is_interrupted = False
+        self.is_complete = False
+
+    def add_datagram(self, datagram: bytes) -> None:
+        for message in messages(datagram):
+            if message.sequence == _READ_SEQUENCE:  # any other answers an abandoned write
+                self._add(message)
 
     def parse(self, data: bytes, offset: int, length: int) -> dict[str, object] | None:
-        _length, kind, flags, sequence, _port = HEADER.unpack_from(data, offset)
-        message = Message(kind, flags, sequence, data[offset + HEADER.size : offset + length])
-        self.is_interrupted |= bool(flags & DUMP_INTERRUPTED)
-        if kind in {ERROR, DONE}:
+        self._add(only_message(bytes(data[offset : offset + length])))
+        return {"header": {"type": DONE}} if self.is_complete else None
+
+    def _add(self, message: Message) -> None:
+        if message.flags & DUMP_INTERRUPTED:
+            self.is_interrupted = True
+        if message.type in {ERROR, DONE}:
             code, detail = error_of(message) if message.body else (0, "")
-            self.error = KernelError(code=code, text=detail) if code else None
-            return {"header": {"type": DONE}}
-        self.messages.append(message)
-        # pyroute2 keeps reading only if each datagram yields a message that is flagged as one of several.
-        is_last = offset + length + HEADER.size > len(data)
-        return {"header": {"type": kind, "flags": NLM_F_MULTI}} if is_last else None
+            self.error, self.is_complete = KernelError(code=code, text=detail) if code else None, True
+        else:
+            self.messages.append(message)
 
     def checked(self, request: Request) -> list[Message]:
         if self.error is not None:
@@ -382,9 +421,7 @@ class _Endpoint:
         self._lifetime = self._close_with_loop()
 
     async def start(self) -> None:
-        with contextlib.suppress(BlockingIOError):
-            while True:  # discard replies to an abandoned exchange; this also finishes its dump
-                self._socket.recv(_DATAGRAM)
+        _discard_replies(self._socket)
         await anext(self._lifetime)
         await self._pyroute2.setup_endpoint()
 
@@ -486,10 +523,11 @@ def error_of(message: Message) -> tuple[int, str]:
 
 def attribute(buffer: bytes, kind: int, offset: int = 0) -> bytes:
     """Return the first attribute of type `kind` from `offset` on, or b"" if there is none."""
-    while offset + 4 <= len(buffer):
-        length, found = _ATTRIBUTE.unpack_from(buffer, offset)
-        if length < 4 or offset + length > len(buffer):
-            raise ValueError(f"netlink attribute of {length} bytes where {len(buffer) - offset} are left")
+    unpack, end = _ATTRIBUTE.unpack_from, len(buffer)
+    while offset + 4 <= end:
+        length, found = unpack(buffer, offset)
+        if length < 4 or offset + length > end:
+            raise ValueError(f"netlink attribute of {length} bytes where {end - offset} are left")
         if found & _TYPE_MASK == kind:
             return buffer[offset + 4 : offset + length]
         offset += (length + 3) & ~3

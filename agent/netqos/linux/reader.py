@@ -1,6 +1,6 @@
 """Query the links, routes, rules and traffic-control objects of one network namespace.
 
-pyroute2 encodes and carries the requests; `links`, `routes` and `tc` decode the replies.
+pyroute2 encodes the requests; `links`, `routes` and `tc` decode the replies.
 """
 
 from __future__ import annotations

@@ -10,6 +10,7 @@ import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from pyroute2.netlink import rtnl
@@ -77,6 +78,7 @@ class TableLookup:
     needs_split_default: bool = False
 
 
+@lru_cache(maxsize=2)
 def dump_routes(family: int) -> Request:
     """Request the routes of all tables. Filtering by table needs strict checking, which affects every other dump."""
     message = rtmsg()
@@ -104,6 +106,7 @@ def decode_default_route(body: bytes) -> DefaultRoute | None:
     return route if devices or route.nexthop else None
 
 
+@lru_cache(maxsize=4096)  # every new pod causes a dump of all routes
 def decode_route(body: bytes) -> Route | None:
     """Decode a unicast route of the main table. Other, link-local and dead routes yield None."""
     family, length, _source, tos, table, _protocol, _scope, kind, _flags = _RTMSG.unpack_from(body)

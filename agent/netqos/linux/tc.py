@@ -256,14 +256,18 @@ def decode_actions(listed: bytes) -> tuple[Action, ...]:
     )
 
 
+def decode_action_bytes(listed: bytes) -> int:
+    """Decode only the byte counter of the one action in a list."""
+    ((_order, action),) = each_attribute(listed)
+    return decode_sent_bytes(attribute(action, _TCA_ACT_STATS))
+
+
 def decode_counters(stats: bytes) -> Counters:
     """Decode the value of TCA_STATS2 or TCA_ACT_STATS."""
     basic, queue = attribute(stats, _TCA_STATS_BASIC), attribute(stats, _TCA_STATS_QUEUE)
     sent_bytes, sent_packets = _STATS_BASIC.unpack_from(basic) if basic else (0, 0)
     queued, backlog, drops, _requeues, overlimits = _STATS_QUEUE.unpack_from(queue) if queue else (0,) * 5
-    return Counters(
-        sent_bytes, sent_packets, drops, backlog_bytes=backlog, backlog_packets=queued, overlimits=overlimits
-    )
+    return Counters(sent_bytes, sent_packets, drops, backlog, queued, overlimits)
 
 
 def decode_sent_bytes(stats: bytes) -> int:

@@ -30,6 +30,18 @@ REQUEST = Request(rtnl.RTM_GETTCLASS, 0, b"")
 LINKS = Request.of(rtnl.RTM_GETLINK, 0, ifinfmsg())
 
 
+class AnsweredSocket(socket.socket):
+    """A socket whose peer replies within `send`, as the kernel does."""
+
+    on_send = None
+
+    def send(self, data, flags=0):
+        sent = super().send(data, flags)
+        if self.on_send:
+            self.on_send()
+        return sent
+
+
 class ScriptedKernel:
     """Plays replies that a real kernel cannot be made to send. The script has one entry per datagram received."""
 
@@ -37,6 +49,9 @@ class ScriptedKernel:
         self.script = list(script)
         self.batch_sizes = []
         client, self._peer = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        client = AnsweredSocket(fileno=client.detach())
+        client.setblocking(False)
+        client.on_send = self._reply
         client.bind("")
         with mock.patch.object(netlink, "open_socket", return_value=client):
             self.socket = NetlinkSocket.route()
@@ -135,8 +150,21 @@ async def test_a_reply_to_an_earlier_request_is_ignored(scripted):
 async def test_a_missing_reply_times_out_and_the_socket_recovers(scripted):
     sock = scripted([[]], [[ack()]]).socket
     with mock.patch.object(netlink, "_TIMEOUT_S", 0.1), pytest.raises(Retryable, match="no netlink reply"):
-        await sock.get(REQUEST)
+        await sock.write([REQUEST])
     assert await sock.write([REQUEST]) == [None]
+
+
+async def test_an_unfinished_read_leaves_nothing_for_the_next(scripted):
+    sock = scripted([[OBJECT]], [[DONE]]).socket
+    with pytest.raises(Retryable):
+        await sock.dump(REQUEST)
+    assert await sock.dump(REQUEST) == []
+
+
+async def test_a_read_ignores_the_reply_to_an_abandoned_write(scripted):
+    kernel = scripted([[OBJECT, ack()]])
+    kernel.send(7, *ack(errno.EINVAL))
+    assert (await kernel.socket.get(REQUEST)).body == b"body"
 
 
 async def test_a_transaction_reports_the_request_that_failed(scripted):

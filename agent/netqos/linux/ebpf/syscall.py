@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import errno
+import math
 import os
 import struct
 from collections.abc import Iterator
@@ -146,8 +147,11 @@ class Map:
                 key = following.raw
                 yield key
 
-    def items(self, first: int | None = None) -> list[tuple[bytes, bytes]]:
-        """Return all entries of a hash or an array, or only the `first` of an array, read with one system call."""
+    def items(self, first: int | None = None, *, is_trimmed: bool = False) -> list[tuple[bytes, bytes]]:
+        """Return all entries of a hash or an array, or only the `first` of an array, read with one system call.
+
+        With `is_trimmed`, the zeroed entries at an array's end are left out.
+        """
         key_bytes, value_bytes, entries = (
             self._shape.key_bytes,
             self.value_bytes,
@@ -166,6 +170,8 @@ class Map:
             ctypes.string_at(buffers[1], count * key_bytes),
             ctypes.string_at(buffers[2], count * value_bytes),
         )
+        if is_trimmed:
+            count = math.ceil(len(values.rstrip(b"\0")) / value_bytes)
         return [
             (keys[i * key_bytes : (i + 1) * key_bytes], values[i * value_bytes : (i + 1) * value_bytes])
             for i in range(count)
