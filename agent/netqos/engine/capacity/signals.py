@@ -15,6 +15,9 @@ from netqos.model.levels import Level, PerLevel
 WINDOW_S = 0.5
 ZEROS = PerLevel(0, 0, 0)
 
+MIN_VARIANCE_TICKS = 4
+"""The variances of fewer ticks, as of a settled loop, would show competition by chance."""
+
 MIN_PLATEAU, MIN_COMPETING_PLATEAU = 0.5, 0.05
 """The lowest plateau, as a fraction of the total, that may be a bottleneck: in general, and when levels compete."""
 
@@ -137,6 +140,7 @@ def make_window(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None
     def mean(level: Level) -> int:
         return round(sum(tick.rates_bps[level] * tick.elapsed_s for tick in ticks) / span_s)
 
+    varying = ticks if len(ticks) >= MIN_VARIANCE_TICKS else ticks[:1]
     return Window(
         at_s=at_s,
         span_s=span_s,
@@ -144,8 +148,8 @@ def make_window(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None
         waiting=sum(tick.elapsed_s for tick in ticks if tick.waits) / span_s,
         beside_bps=round(sum(tick.beside_bps * tick.elapsed_s for tick in ticks) / span_s),
         headroom_bps=round(sum(tick.headroom_bps * tick.elapsed_s for tick in ticks) / span_s),
-        sum_variance=variance([sum(tick.rates_bps) for tick in ticks]),
-        level_variance=sum(variance([tick.rates_bps[level] for tick in ticks]) for level in Level),
+        sum_variance=variance([sum(tick.rates_bps) for tick in varying]),
+        level_variance=sum(variance([tick.rates_bps[level] for tick in varying]) for level in Level),
         losses=losses,
     )
 
@@ -332,7 +336,7 @@ def summarize(windows: Sequence[Window]) -> PathSignals:
 
 
 def _variance_ratio(windows: Sequence[Window]) -> float:
-    """Compare variances between ticks, or between windows if the tick interval leaves one tick in most windows."""
+    """Compare variances between ticks, or between windows if most windows have too few ticks."""
     if 2 * sum(window.level_variance > 0 for window in windows) > len(windows):
         return sum(window.sum_variance for window in windows) / sum(
             window.level_variance for window in windows

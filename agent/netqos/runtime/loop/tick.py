@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from netqos.backend import FastPath, Withholding
+from netqos.engine.control import settling
 from netqos.engine.control.reasons import DecisionContext, decision_contexts
 from netqos.engine.control.rounds import Steering, Taken, decide
 from netqos.engine.control.state import (
@@ -22,6 +23,7 @@ from netqos.engine.control.state import (
     with_applied_values,
 )
 from netqos.errors import NetqosError
+from netqos.model.levels import Direction
 from netqos.model.traffic import Unit
 from netqos.settings.values import LoopSettings
 
@@ -85,6 +87,7 @@ class Controller:
         self._withholding: Withholding | None = None
         self._without_headroom: Mapping[Unit, LoopPolicy] = {}
         self._state = Steering(states={})
+        self._settles_s: dict[Direction, float] = {}
         self._schedule = Schedule({}, 0.0)
 
     @property
@@ -98,6 +101,7 @@ class Controller:
         states = {unit: self._resume(path, unit, policy) for unit, policy in policies.items()}
         self._state = Steering(states=states, sharing=self._state.sharing)
         self._schedule = Schedule(policies, now_s)
+        self._settles_s = dict.fromkeys(Direction, now_s + settling.SETTLE_S)
         self._withholding = path if isinstance(path, Withholding) else None
         self._without_headroom = {
             unit: replace(policy, max_headroom_bps=0) for unit, policy in policies.items()
@@ -124,7 +128,12 @@ class Controller:
             return None
         policies = attachment.policies if has_bystanders else self._without_headroom
         decided = self._run_round(attachment.path, policies, due)
-        intervals_s = {unit: self._interval_s(attachment.path, unit, settings) for unit in due}
+        for context in decided:
+            direction = context.decision.unit.direction
+            self._settles_s[direction] = max(
+                self._settles_s[direction], now_s + settling.full_pace_s(context)
+            )
+        intervals_s = {unit: self._interval_s(attachment.path, unit, settings, now_s) for unit in due}
         self._schedule.advance(intervals_s, now_s)
         return decided
 
@@ -141,8 +150,14 @@ class Controller:
         if self._withholding is not None and sample is not None and sample.arrived_bytes is not None:
             self.writes += self._withholding.withhold(sample.unit, headroom_bps)
 
-    def _interval_s(self, path: FastPath, unit: Unit, settings: LoopSettings) -> float:
-        return max(path.pace_s(unit), tick_interval_s(self._state.states[unit], settings))
+    def _interval_s(self, path: FastPath, unit: Unit, settings: LoopSettings, now_s: float) -> float:
+        state = self._state.states[unit]
+        interval_s = max(path.pace_s(unit), tick_interval_s(state, settings))
+        settled_s = settling.CONTENDED_INTERVAL_S if state.contention else settling.INTERVAL_S
+        if now_s < self._settles_s[unit.direction] or settled_s <= interval_s:
+            return interval_s
+        # Settled units tick on one grid, so that they share their wake-ups.
+        return max(interval_s, settled_s + COALESCE_S - (now_s + COALESCE_S) % settled_s)
 
     def _resume(self, path: FastPath, unit: Unit, policy: LoopPolicy) -> UnitState:
         """Combine the unit's previous state, if any, with the values read back from the fast path."""

@@ -107,8 +107,8 @@ def test_a_rate_just_above_the_baseline_is_a_recovery_only_without_losses():
 
 
 def test_levels_compete_across_uplinks():
-    first = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, bps, 0), waits=False) for bps in (10, 30)]
-    second = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, 0, bps), waits=False) for bps in (90, 70)]
+    first = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, bps, 0), waits=False) for bps in (10, 30) * 2]
+    second = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, 0, bps), waits=False) for bps in (90, 70) * 2]
     added = make_window(add_ticks([first, [], second]), 1)
     assert (added.sum_bps, added.sum_variance, added.level_variance) == (100, 0, 200)
 

@@ -27,9 +27,14 @@ def test_host_traffic_counts_towards_the_total_rate() -> None:
     assert result.sum_bps == 211
 
 
+def test_the_few_ticks_of_a_settled_loop_show_no_competition() -> None:
+    window = make_window([tick(100, 0, 300), tick(300, 0, 100)], 1.0)
+    assert summarize([window]).median_trading == 1.0
+
+
 def test_competing_levels_have_a_low_variance_ratio() -> None:
-    trading = make_window([tick(100, 0, 300), tick(300, 0, 100), tick(200, 0, 200)], 1.0)
-    correlated = make_window([tick(100, 0, 100), tick(300, 0, 300), tick(200, 0, 200)], 1.0)
+    trading = make_window([tick(100, 0, 300), tick(300, 0, 100), tick(200, 0, 200)] * 2, 1.0)
+    correlated = make_window([tick(100, 0, 100), tick(300, 0, 300), tick(200, 0, 200)] * 2, 1.0)
     assert trading is not None
     assert correlated is not None
     assert (summarize([trading]).trading, summarize([correlated]).trading) == (0.0, 2.0)

@@ -95,7 +95,7 @@ def policy(*, is_shared: bool = False) -> LoopPolicy:
     return LoopPolicy(total_bps=TOTAL_BPS, bands=levels, lends=True, headroom=0.0, is_shared=is_shared)
 
 
-def run(path: VirtualPath, until_s: float, given: LoopPolicy | None = None) -> list[Decision]:
+def run(path: VirtualPath, until_s: float, given: LoopPolicy | None = None, **options) -> list[Decision]:
     """Run a controller on the path with every tick on time, and return its decisions."""
     controller, decisions = Controller(), list[Decision]()
     controller.attach(
@@ -103,21 +103,73 @@ def run(path: VirtualPath, until_s: float, given: LoopPolicy | None = None) -> l
     )
     while controller.next_s <= until_s:
         path.advance_to(max(controller.next_s, path.now_s))
-        decisions += (one.decision for one in controller.tick(path.now_s, LOOP) or ())
+        decisions += (one.decision for one in controller.tick(path.now_s, LOOP, **options) or ())
     return decisions
 
 
-def test_an_idle_unit_is_sampled_at_every_interval():
+def ticks_per_s(path, given):
+    """Count the wake-ups of ten seconds, after five in which the loop may settle."""
+    decisions = run(path, 15.001, given)
+    return len({decision.at_s for decision in decisions if decision.at_s > 5.001}) / 10
+
+
+def test_a_calm_node_wakes_the_loop_four_times_a_second():
     path = VirtualPath({TX: constant(), RX: constant(l2=100)})
     decisions = run(path, 20.01)
-    assert path.samples == {TX: 401, RX: 401}
-    assert max(later.at_s - earlier.at_s for earlier, later in pairwise(decisions)) == pytest.approx(0.05)
+    assert path.samples == {TX: 113, RX: 113}
+    assert all(units == {TX, RX} for units in path.sampled_units)
+    assert max(later.at_s - earlier.at_s for earlier, later in pairwise(decisions)) == pytest.approx(0.25)
     assert decisions[-1].rates_bps.l2 == pytest.approx(100 * M, abs=200)
+
+
+@pytest.mark.parametrize(
+    ("rates", "given", "expected"),
+    [
+        (constant(l1=400), policy(), 20),
+        (constant(l1=40, l2=10), policy(), 20),
+        (constant(5, 10, 985), policy(), 10),
+        (constant(500, 300, 200), policy(), 50),
+        (constant(), replace(policy(), lends=False), 20),
+        (constant(), policy(is_shared=True), 20),
+    ],
+    ids=["loaded", "two levels", "L2 fills the link", "L0 is held", "no lending", "shared total"],
+)
+def test_the_loop_keeps_its_pace_where_a_late_tick_would_cost(rates, given, expected):
+    assert ticks_per_s(VirtualPath({TX: rates}), given) == pytest.approx(expected, abs=0.2)
+
+
+class IngressPath(VirtualPath):
+    """The multiple `arriving` of the levels' bytes arrives, and the host receives `host_bps` beside them."""
+
+    arriving, host_bps = 1.0, 0
+
+    def _sample(self, unit):
+        sample = super()._sample(unit)
+        arrived = round(self.arriving * sum(sample.level_bytes))
+        host = round(self.host_bps * self.now_s / 8)
+        return replace(sample, arrived_bytes=arrived, offered_bytes=arrived, device_bytes=arrived + host)
+
+
+@pytest.mark.parametrize(("arriving", "host_bps", "expected"), [(1, 0, 10), (1.05, 0, 50), (1, 50 * M, 50)])
+def test_headroom_and_host_traffic_get_the_contended_interval(arriving, host_bps, expected):
+    path = IngressPath({RX: constant(0, 10, 980)})
+    path.arriving, path.host_bps = arriving, host_bps
+    decisions = run(path, 3, replace(policy(), max_headroom_bps=200 * M), has_bystanders=True)
+    assert sum(decision.at_s > 2.5 for decision in decisions) == pytest.approx(expected / 2, abs=1)
+
+
+def test_l0_gets_freed_bandwidth_within_two_ticks_however_long_it_was_held():
+    def rates(now_s):
+        return constant(500, 300, 200)(now_s) if now_s < 30 else constant(500)(now_s)
+
+    decisions = run(VirtualPath({TX: rates}), 30.5)
+    freed_s = next(one.at_s for one in decisions if one.at_s > 29 and one.ceilings_bps.l0 == TOTAL_BPS)
+    assert 30 < freed_s <= 30 + 2 * LOOP.contended_interval_s
 
 
 def test_each_unit_has_its_own_interval() -> None:
     """TX is in contention, RX at half load, and the backend allows UP1 one sample a second."""
-    rates = {TX: constant(0, 300, 690), RX: constant(l1=500), UP1: constant(l1=500)}
+    rates = {TX: constant(500, 300, 190), RX: constant(l1=500), UP1: constant(l1=500)}
     path = VirtualPath(rates, paces={UP1: 1.0})
     run(path, 4.0)
     assert 195 <= path.samples[TX] <= 203
@@ -158,7 +210,7 @@ def test_a_new_policy_applies_before_the_next_scheduled_tick() -> None:
     begins_ms=st.integers(1000, 2000) | st.integers(5600, 6600),
     after=st.tuples(st.integers(480, 500), st.integers(290, 300), st.integers(190, 1000)),
 )
-def test_contention_is_detected_within_two_intervals(before, begins_ms, after):
+def test_contention_is_detected_within_two_intervals_or_250_ms_later_on_a_calm_link(before, begins_ms, after):
     """L2 sends `before` Mbit/s until the levels fill the link. The first sample after that may be diluted."""
     begins_s = begins_ms / 1000
 
@@ -172,7 +224,7 @@ def test_contention_is_detected_within_two_intervals(before, begins_ms, after):
             super().advance_to(now_s)
 
     detected_s = next(one.at_s for one in run(Exact({TX: rates}), begins_s + 0.5) if one.contention)
-    assert begins_s < detected_s <= begins_s + 2 * LOOP.interval_s
+    assert begins_s < detected_s <= begins_s + 2 * LOOP.interval_s + (0.25 if before < 334 else 0)
 
 
 def test_memory_stays_flat_over_ten_thousand_ticks() -> None:
