@@ -24,7 +24,7 @@ from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Operation, Plan
 from netqos_tc import probe
 from netqos_tc.balancer import Balancer
-from netqos_tc.counters import ClassDump, DropTotals, LeafCounterReader, QueueDrops
+from netqos_tc.counters import ClassDump, LastReading, LeafCounterReader
 from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.diagnostics.checks import BypassDetector, CounterChecks
 from netqos_tc.diagnostics.edge_matches import EdgeMatches
@@ -42,11 +42,12 @@ from netqos_tc.kernel.sandboxes import SandboxDetector
 from netqos_tc.kernel.tc.bpf_classifier import BpfClassifier
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
-from netqos_tc.model.keys import EdgeKey, Key, LimiterKey
+from netqos_tc.model.keys import ClassKey, EdgeKey, Key, LimiterKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import Spec
-from netqos_tc.plan.desired import KernelFeatures, PlanScope, make_plan
+from netqos_tc.plan.desired import KernelFeatures, PlanScope, TcPlan, make_plan
 from netqos_tc.plan.findings import is_obstructed
+from netqos_tc.plan.verification import LastPlan
 
 TRUSTED_S: Final = 0.3
 """How long the agent may plan from an observation without a drift check: one drift poll interval."""
@@ -135,11 +136,11 @@ class TcBackend:
         self._observed = TcObserved()
         self._expected: Mapping[Key, Spec] = {}
         self._scope = PlanScope()
+        self._last_plan: LastPlan | None = None
         self._ownership = Ownership()
         self._leaf_counters: LeafCounterReader | None = None
         self._class_dump: ClassDump | None = None
-        self._drops = DropTotals()
-        self._queue_drops = QueueDrops()
+        self._last_readings: dict[ClassKey, LastReading] = {}
         self._saved_roots = SavedRoots(context.state)
         self._net_classes = NetClsHierarchy.find(Path(context.cgroup_root))
         self._net_classes_seen = NetClsSnapshot()
@@ -227,8 +228,14 @@ class TcBackend:
         It also records which devices and pods the plan covers, for later drift checks and counter reads.
         """
         current = observed if isinstance(observed, TcObserved) else TcObserved(findings=observed.findings)
-        planned = make_plan(desired, current, self._options, self._features)
-        self._scope, self._leaf_counters = PlanScope.of(desired, planned.layout), None
+        last = self._last_plan
+        if last is not None and last.is_carried_out(desired, current, self._features):
+            planned = TcPlan(layout=last.plan.layout, operations=())
+        else:
+            planned = make_plan(desired, current, self._options, self._features)
+            self._scope = PlanScope.of(desired, planned.layout)
+        self._last_plan = LastPlan(desired, current, self._features, planned) if planned.operations else None
+        self._leaf_counters = None
         self._expected = still_expected(self._expected, current.specs, edits.keys(planned.operations))
         if self._kernel is not None:
             self._kernel.ports.wanted = self._scope.bridged
@@ -303,10 +310,10 @@ class TcBackend:
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Read the counters of every pod's leaf and rule classes, on each device."""
         if self._leaf_counters is None:
-            self._leaf_counters = LeafCounterReader(self._observed, self._scope, self._queue_drops)
+            self._leaf_counters = LeafCounterReader(self._observed, self._scope, self._last_readings)
         kernel = self._open()
         self._class_dump = await ClassDump.read(kernel.route, self._observed.names, self._context.monotonic)
-        return await self._leaf_counters.read(self._class_dump, kernel.route, kernel.netfilter, self._drops)
+        return await self._leaf_counters.read(self._class_dump, kernel.route, kernel.netfilter)
 
     async def balance(self) -> bool:
         """Update the light leaves' own rates from the last reading of the counters."""

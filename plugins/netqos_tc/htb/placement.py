@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 
 from netqos.model.desired import DesiredPod, DesiredState, SharedLimit
 from netqos.model.inputs import NO_LIMITS
@@ -20,7 +21,7 @@ from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ElementSpec, Spec
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Placement:
     """The workloads by leaf minor, the map elements, and the workloads that have rules.
 
@@ -43,12 +44,12 @@ class Placement:
         shared = SharedClass(self.shared[pod.shared_limit], pod.level, pod.shared_bps(direction))
         return replace(member, shared=shared)
 
-    @property
+    @cached_property
     def sources(self) -> Mapping[int, tuple[str, ...]]:
         """The source addresses of each workload, by leaf minor."""
         return self._addresses(Direction.TX)
 
-    @property
+    @cached_property
     def destinations(self) -> Mapping[int, tuple[str, ...]]:
         """The destination addresses of each workload, by leaf minor."""
         return self._addresses(Direction.RX)

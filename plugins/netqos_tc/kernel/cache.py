@@ -3,7 +3,8 @@
 Reading everything takes tens of milliseconds at 500 pods, so objects are read again only when they may have changed:
 
 - After netqos writes a few per-pod objects, those objects are read back. After any other write, everything is.
-- A foreign rtnetlink event invalidates the traffic control objects. A new nftables generation invalidates the table.
+- A foreign rtnetlink event invalidates its device if that is a pod's, and otherwise all traffic control objects.
+- A new nftables generation invalidates the table.
 - The edge table is also read with the traffic control objects, because a chain vanishes with its device without
   a new generation.
 - Every `RESYNC_S` the traffic control objects are read regardless, in case the kernel sent no event.
@@ -17,6 +18,7 @@ from dataclasses import replace
 from typing import Final
 
 from netqos.backend import StateStore
+from netqos.linux.netlink import Message
 from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.kernel.monitor import TopologyMonitor
 from netqos_tc.kernel.nftables.nft_reader import TableDump
@@ -39,10 +41,10 @@ from netqos_tc.model.keys import (
 )
 from netqos_tc.model.specs import ClassSpec, EdgeSpec, Spec
 
-RESYNC_S: Final = 10.0
+RESYNC_S: Final = 60.0
 
 _MAX_SINGLE_READS: Final = 64
-"""Above this many written objects, one dump is cheaper than reading each of them."""
+"""Above this many objects or devices, one dump is cheaper than reading each of them."""
 
 
 class KernelCache:
@@ -61,6 +63,8 @@ class KernelCache:
         self._monotonic = monotonic
         self._inventory = Inventory()
         self._is_stale = True
+        self._stale_devices: set[int] = set()
+        self._adjustable: Mapping[int, AdjustableClasses] = {}
         self._read_at_s = -math.inf
         self._table: dict[Key, Spec] = {}
         self._table_dump: TableDump | None = None
@@ -73,15 +77,17 @@ class KernelCache:
         self._digests = (reader.table.digests, reader.edge.digests)
         for digests in self._digests:
             digests.load(state)
+        monitor.is_known = self._is_known
 
     async def observe(self, watched: Collection[int]) -> Inventory:
         """Return the current objects, as a copy. `watched` are devices whose routes matter if they go down."""
         self._is_baseline = False
         changed_hooks = await self._monitor.refresh(watched)
         self._reader.hooks.forget(changed_hooks)
-        touched = self._monitor.take_touched()
-        self._is_stale |= changed_hooks != frozenset() or touched != frozenset() or self._is_resync_due()
-        if self._is_stale or not await self._read_unannounced():
+        self._invalidate_devices(changed_hooks)
+        self._invalidate_devices(self._monitor.take_touched())
+        self._is_stale |= self._is_resync_due()
+        if self._is_stale or not await self._read_stale_devices() or not await self._read_unannounced():
             await self._read_inventory()
         await self._read_table()
         if self._has_written:
@@ -103,10 +109,10 @@ class KernelCache:
         """
         if not self._is_baseline:
             return True
-        self._is_baseline = False
+        self._is_baseline, self._adjustable = False, adjustable
         inventory, table, edge = self._inventory, self._table, self._edge
         touched = self._monitor.take_touched()
-        self._is_stale |= touched != frozenset()
+        self._invalidate_devices(touched)
         if self._is_resync_due():
             # The state directory may have been removed.
             self._save_digests(force=True)
@@ -120,7 +126,7 @@ class KernelCache:
 
     def begin_write(self, keys: Collection[Key]) -> None:
         """Note that these objects are about to be written. Call `invalidate` or `read_back` afterwards."""
-        self._is_baseline, self._has_written = False, True
+        self._is_baseline, self._has_written, self._adjustable = False, True, {}
         self._reader.hooks.forget(
             key.ifindex for key in keys if isinstance(key, RedirectKey | LimiterKey | ProgramKey)
         )
@@ -145,11 +151,45 @@ class KernelCache:
             await self._read_back_table(in_table, commits)
         self._is_baseline = True
 
+    def _is_known(self, event: Message) -> bool:
+        """Check whether an event shows no change, or only one that the control loop may have made."""
+        if self._is_stale:
+            return False
+        found = self._inventory.managed_class(event)
+        if found is not None and found.minor in handles.INNER and found.ifindex in self._adjustable:
+            inner = _inner_classes(self._inventory, found.ifindex) | {found.minor: found.spec}
+            return self._adjustable[found.ifindex].is_loop_state(inner)
+        return self._inventory.shows(event)
+
+    def _invalidate_devices(self, devices: Collection[int] | None) -> None:
+        """Read these devices again at the next `observe`, or everything for None."""
+        self._stale_devices.update(devices or ())
+        if devices is None or len(self._stale_devices) > _MAX_SINGLE_READS:
+            self._is_stale = True
+            self._stale_devices.clear()
+
+    async def _read_stale_devices(self) -> bool:
+        """Read the pods' devices that had an event. Return False if everything must be read."""
+        while self._stale_devices:
+            self._is_stale = True  # in case the read fails
+            if not await self._reader.update_pod_device(self._inventory, self._stale_devices.pop()):
+                return False
+            self._is_stale = False
+            self._forget_edge()
+        return True
+
+    def _forget_edge(self) -> None:
+        if self._edge is not None:
+            self._edge_generation = None
+
     async def _read_back_trees(self, keys: Collection[Key]) -> None:
         leaves = [
             key for key in keys if isinstance(key, ClassKey | QueueKey) and handles.is_allocated(key.minor)
         ]
-        if len(leaves) < len(keys) or len(keys) > _MAX_SINGLE_READS:
+        redirected = [key.ifindex for key in keys if isinstance(key, RedirectKey)]
+        self._invalidate_devices(redirected)
+        is_local = len(leaves) + len(redirected) == len(keys) <= _MAX_SINGLE_READS
+        if not is_local or (redirected and (self._is_stale or not await self._read_stale_devices())):
             self._monitor.take_touched()
             await self._read_inventory()
             return
@@ -180,11 +220,11 @@ class KernelCache:
 
     async def _read_inventory(self) -> None:
         self._is_stale = True
+        self._stale_devices.clear()
         started_s = self._monotonic()
         self._inventory = await self._reader.inventory()
         self._is_stale, self._read_at_s = False, started_s
-        if self._edge is not None:
-            self._edge_generation = None
+        self._forget_edge()
 
     async def _read_unannounced(self) -> bool:
         """Read what changes without an event: direct packet counts and the loop's classes. False if any is gone."""

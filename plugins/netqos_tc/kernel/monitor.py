@@ -1,7 +1,8 @@
 """Track routes and devices, and foreign changes to qdiscs, classes and filters, through rtnetlink events.
 
 Events queue in the socket and are drained when the backend asks, so a burst does not wake the daemon. The backend's
-own writes are recognized by their netlink port. If events are lost (ENOBUFS), everything counts as changed.
+own writes are recognized by their netlink port, and a foreign read by `is_known`. If events are lost (ENOBUFS),
+everything counts as changed.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import socket
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from ipaddress import ip_address
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -36,6 +37,7 @@ _HOOK_EVENTS: Final = frozenset(
     {rtnl.RTM_NEWQDISC, rtnl.RTM_DELQDISC, rtnl.RTM_NEWTFILTER, rtnl.RTM_DELTFILTER}
 )
 _TC_EVENTS: Final = _HOOK_EVENTS | {rtnl.RTM_NEWTCLASS, rtnl.RTM_DELTCLASS}
+_STATE_EVENTS: Final = frozenset({rtnl.RTM_NEWQDISC, rtnl.RTM_NEWTCLASS})
 _HOOK_PARENTS: Final = frozenset({tc.CLSACT, *tc.HOOKS.values()})
 
 _BRIDGE_SYSCTLS: Final = {
@@ -49,6 +51,8 @@ class TopologyMonitor:
 
     def __init__(self, route: NetlinkSocket) -> None:
         """Subscribe to events. Traffic control changes made through `route` are ignored; the caller closes it."""
+        self.is_known: Callable[[Message], bool] = lambda _event: False
+        """Checks whether a qdisc or class is already known as its event describes it."""
         self._route = route
         self._dropped = [
             *(
@@ -143,7 +147,7 @@ class TopologyMonitor:
                 self._on_link(event, latest_links)
             elif event.type in _ACTION_EVENTS:
                 self._changed_hooks = None
-            elif event.type in _TC_EVENTS:
+            elif event.type in _TC_EVENTS and not (event.type in _STATE_EVENTS and self.is_known(event)):
                 self._on_tc(event)
         self._is_stale = self._is_stale or any(map(self._changes_topology, latest_links.values()))
 

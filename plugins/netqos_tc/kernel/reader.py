@@ -7,10 +7,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
+from pyroute2.netlink import rtnl
+
 from netqos.linux import links, tc, tc_requests
 from netqos.linux.clsact import program_name
 from netqos.linux.links import Link
-from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed
+from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed, text
 from netqos.linux.qdiscs import by_device, dump_qdiscs, root_of
 from netqos.linux.root_qdisc import Root
 from netqos.linux.tc import Filter, Qdisc
@@ -66,6 +68,44 @@ class Inventory:
     foreign_ifb: str | None = None
     attached: tuple[LimiterKey | ProgramKey, ...] = ()
 
+    def shows(self, event: Message) -> bool:
+        """Check whether a notification describes a class or qdisc just as it is known.
+
+        The kernel multicasts its reply to another process's read too, and nothing marks that as a read.
+        """
+        if event.type == rtnl.RTM_NEWTCLASS:
+            found = self.managed_class(event)
+            return found is not None and self.specs.get(ClassKey(found.ifindex, found.minor)) == found.spec
+        qdisc = tc.decode_qdisc(event.body)
+        # The reply to a request by handle has no parent. Any qdisc but the root then matches nothing below.
+        qdisc = replace(qdisc, parent=qdisc.parent or tc.ROOT)
+        ifindex, parent = qdisc.device, qdisc.parent
+        if parent == tc.CLSACT:
+            hook = self.hooks.get(ifindex)
+            return hook is not None and hook.has_clsact == (qdisc.kind == "clsact")
+        if is_managed_root(qdisc):
+            return self.specs.get(RootKey(ifindex)) == htb.read_root_spec(qdisc)
+        if self._is_in_tree(ifindex, parent):
+            known = self.specs.get(QueueKey(ifindex, handles.minor_of(parent)))
+            return known == leaf_qdiscs.read(qdisc.kind, qdisc.options)
+        root = self.roots.get(ifindex) if parent == tc.ROOT else None
+        return root is not None and (root.kind, root.handle, root.options) == (
+            qdisc.kind,
+            qdisc.handle,
+            qdisc.options,
+        )
+
+    def managed_class(self, event: Message) -> HtbClass | None:
+        """Decode a notification if it describes a class of a managed tree."""
+        _family, ifindex, handle, _parent, _info = tc.TCMSG.unpack_from(event.body)
+        is_htb_class = (
+            event.type == rtnl.RTM_NEWTCLASS and text(tc.attribute_of(event.body, tc.TCA_KIND)) == "htb"
+        )
+        return htb.read_class(event) if is_htb_class and self._is_in_tree(ifindex, handle) else None
+
+    def _is_in_tree(self, ifindex: int, classid: int) -> bool:
+        return ifindex in self.links and handles.major_of(classid) == handles.kind_on(ifindex).major
+
     def redirects(self) -> dict[int, RedirectSpec]:
         """Return the redirects by device."""
         found = ((ifindex, self.specs.get(RedirectKey(ifindex))) for ifindex in self.hooks)
@@ -106,6 +146,13 @@ class ClsactReader:
             if qdisc.parent == tc.CLSACT
         }
         return self._cached
+
+    async def read_device(self, ifindex: int, qdisc: Qdisc | None) -> Clsact | None:
+        """Read one device's filters again. `qdisc` is its clsact qdisc, if it has one."""
+        self._cached.pop(ifindex, None)
+        if qdisc is not None:
+            self._cached[ifindex] = await self._read(qdisc)
+        return self._cached.get(ifindex)
 
     async def has_clsact(self, ifindex: int) -> bool:
         """Check whether a device has a clsact qdisc."""
@@ -175,6 +222,34 @@ class Reader:
             if root.device != handles.IFB_INDEX or found.foreign_ifb is None:
                 await self._add_tree(found, root, qdiscs)
         return found
+
+    async def update_pod_device(self, found: Inventory, ifindex: int) -> bool:
+        """Read one device into `found`, as `inventory` would. The device may be gone.
+
+        Return False if it has or had more than a redirect, or is one of the backend's own. That needs `inventory`.
+        """
+        is_own = ifindex == handles.IFB_INDEX or ifindex > handles.LIMITER_IFB_BASE
+        had_more = ifindex in found.links or any(key.ifindex == ifindex for key in found.attached)
+        if is_own or had_more or LinkKey(handles.IFB_INDEX) not in found.specs:
+            return False
+        requests = (tc_requests.get_qdisc_at(ifindex, parent) for parent in (tc.ROOT, tc.CLSACT))
+        replies = [await _find(self._route, request) for request in requests]
+        qdiscs = [tc.decode_qdisc(reply.body) for reply in replies if reply is not None]
+        if any(qdisc.parent == tc.ROOT and qdisc.kind != "noqueue" for qdisc in qdiscs):
+            return False
+        hook = next((qdisc for qdisc in qdiscs if qdisc.parent == tc.CLSACT), None)
+        clsact = await self.hooks.read_device(ifindex, hook)
+        # Earlier observations share `roots`.
+        found.roots = {index: root for index, root in found.roots.items() if index != ifindex}
+        found.roots |= _foreign_roots(qdiscs)
+        found.hooks.pop(ifindex, None)
+        found.specs.pop(RedirectKey(ifindex), None)
+        if clsact is None:
+            return True
+        found.hooks[ifindex] = clsact.hook
+        if clsact.redirect is not None:
+            found.specs[RedirectKey(ifindex)] = clsact.redirect
+        return not clsact.programs and clsact.limiter_target is None
 
     async def foreign_root(self, ifindex: int) -> Root | None:
         """Read a device's foreign root qdisc, as `inventory` reports it."""

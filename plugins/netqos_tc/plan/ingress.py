@@ -35,6 +35,7 @@ from netqos_tc.plan.edge import Edge
 from netqos_tc.plan.other_nics import OtherNics
 
 CODE: Final = "not-enforced-ingress"
+_NO_HOOK: Final = Hook()
 _UNCONFIRMED: Final = "has no device on this node, and none of its packets has passed an uplink"
 
 
@@ -278,7 +279,7 @@ def _redirects(
     redirects: dict[Key, RedirectSpec] = {}
     findings = []
     for device in sorted(devices):
-        key, hook = RedirectKey(device), observed.hooks.get(device, Hook())
+        key, hook = RedirectKey(device), observed.hooks.get(device, _NO_HOOK)
         reason = obstacle(hook)
         if reason:
             findings.append(_hook_finding(observed, device, reason))

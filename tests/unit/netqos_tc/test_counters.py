@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Hashable
 
 from netqos.linux.topology import Device, Route, Routes
-from netqos_tc.counters import DropTotals, PacketPaths
+from netqos_tc.counters import Drops
 from netqos_tc.kernel.tc.htb import HtbClass
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RedirectSpec
+from netqos_tc.packet_paths import PacketPaths
 
 WEB = "10.1.0.7"
 MINOR = 0x1001
@@ -106,14 +108,15 @@ def test_a_bridge_shows_the_pods_port_if_it_is_known() -> None:
     }
 
 
+def totals(readings):
+    drops = [Drops(), *(Drops(*counts) for counts in readings)]
+    return list(itertools.accumulate(now.since(before) for before, now in itertools.pairwise(drops)))
+
+
 def test_drops_are_counted_once_while_a_tbf_comes_and_goes():
-    totals = DropTotals()
     readings = [(7289, 0), (7289, 0), (7299, 25), (7299, 0), (7300, 0), (2, 0)]
-    seen = [totals.update({("u", (2, 1)): (*one, 0)})[0] for one in readings]
-    assert seen == [7289, 7289, 7314, 7314, 7315, 7317]
+    assert totals(readings) == [7289, 7289, 7314, 7314, 7315, 7317]
 
 
 def test_the_drops_of_a_limiter_are_added_and_outlive_it():
-    totals = DropTotals()
-    readings = [(5, 0, 0), (6, 0, 100), (6, 0, 0), (6, 0, 3)]
-    assert [totals.update({("u", (2, 1)): one})[0] for one in readings] == [5, 106, 106, 109]
+    assert totals([(5, 0, 0), (6, 0, 100), (6, 0, 0), (6, 0, 3)]) == [5, 106, 106, 109]

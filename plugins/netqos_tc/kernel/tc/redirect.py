@@ -140,8 +140,7 @@ def get_actions() -> tuple[Request, ...]:
 
 def read_action_bytes(message: Message) -> int:
     """Return the byte counter from the reply to one of `get_actions`."""
-    (action,) = tc.decode_actions(attribute(message.body, uapi.TCA_ACT_TAB, uapi.TCAMSG_SIZE))
-    return tc.decode_sent_bytes(action.stats)
+    return tc.decode_action_bytes(attribute(message.body, uapi.TCA_ACT_TAB, uapi.TCAMSG_SIZE))
 
 
 def delete_redirect(ifindex: int, hook: str = "egress") -> Request:
