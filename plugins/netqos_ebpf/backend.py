@@ -33,8 +33,11 @@ from netqos_ebpf.plan.objects import HookKey, Key, Layout, Observed, PolicyKey, 
 from netqos_ebpf.threads import in_thread
 from netqos_ebpf.writer import Writer
 
-RECHECK_S: Final = 3.0
+RECHECK_S: Final = 10.0
 """The interval of full drift checks. Changes to maps and tcx links cause no event."""
+
+_RECENT_S: Final = 0.1
+"""An observation within this time of a drift check reuses its reading."""
 
 PIN_PATH_VARIABLE: Final = "NETQOS_EBPF_PIN_PATH"
 """Replaces the default of `pinPath`. The manifests mount bpffs elsewhere, as AppArmor denies writes to /sys."""
@@ -60,6 +63,8 @@ class EbpfBackend:
         self._expected: Mapping[Key, object] = {}
         self._layout = Layout()
         self._read_s = 0.0
+        self._changed: Observed | None = None
+        """The reading in which the last drift check found a change, until it is observed."""
 
     @property
     def name(self) -> str:
@@ -81,7 +86,14 @@ class EbpfBackend:
 
     async def observe(self) -> Observed:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""
-        self._observed = replace(await self._read(), expected=self._expected)
+        found, self._changed = self._changed, None
+        if (
+            found is None
+            or self._context.monotonic() - self._read_s > _RECENT_S
+            or self._network().is_stale()
+        ):
+            found = await self._read()
+        self._observed = replace(found, expected=self._expected)
         return self._observed
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
@@ -105,7 +117,7 @@ class EbpfBackend:
         """Apply a plan. A failed operation blocks only the operations that depend on it."""
         if not plan:
             return ApplyResult()
-        state = self._context.state
+        state, self._changed = self._context.state, None
         if self._options.pod_namespaces is not None:
             state.save(_POD_NAMESPACES, self._options.pod_namespaces)
         writer = Writer(
@@ -125,7 +137,9 @@ class EbpfBackend:
         if now_s - self._read_s >= RECHECK_S:
             network.invalidate()
         if network.is_stale():
-            return await self._read() == self._observed
+            found = await self._read()
+            self._changed = None if found == self._observed else found
+            return self._changed is None
         expected = {key: spec for key, spec in self._observed.specs.items() if isinstance(key, PolicyKey)}
         return reader.policies(self._handle.current()) == expected and not self._saved_roots.recheck(now_s)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 from netqos.backend import LeafCounters, PacketWay
 from netqos.backend.identity import subject_of
@@ -13,6 +14,8 @@ from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
 from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Downloads, Program, Slot
 from netqos_ebpf.plan.objects import DOWNLOADS, DeviceKey, HookKey, IngressPlace, Layout, Observed, SlotKey
+
+_UNUSED: Final = Counters()
 
 
 def by_pod(
@@ -65,7 +68,7 @@ def _leaf(
     rule: int | None,
     way: Callable[[], PacketWay] | None,
 ) -> LeafCounters:
-    one = counters.get((number, direction), Counters())
+    one = counters.get((number, direction), _UNUSED)
     return LeafCounters(
         direction=direction,
         sent_bytes=one.bytes,

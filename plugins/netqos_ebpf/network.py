@@ -13,11 +13,12 @@ from pyroute2.netlink import rtnl
 
 from netqos.backend.new_devices import PairTracker
 from netqos.linux import bpf, monitor
-from netqos.linux.links import Link, as_device
+from netqos.linux.links import Link, as_device, decode_link, link_index
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
 from netqos.linux.peer_addresses import PeerAddresses
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.routes import TABLE_MAIN
+from netqos.linux.tc import Qdisc, decode_qdisc
 from netqos_ebpf import fq
 from netqos_ebpf.plan.objects import Network
 
@@ -43,6 +44,8 @@ class NetworkCache:
         self._addresses = PeerAddresses(monotonic)
         self.pairs = PairTracker(monotonic)
         self._namespace_ids: dict[int, int] = {}
+        self._links: Mapping[int, Link] = {}
+        self._qdiscs: set[tuple[Qdisc, bytes]] = set()
         self._network: Network | None = None
 
     def close(self) -> None:
@@ -59,20 +62,31 @@ class NetworkCache:
 
     def is_stale(self) -> bool:
         """Check whether anything may have changed since the last `read`."""
-        if list(self._events.drain()):
+        events = list(self._events.drain())
+        if self._network is not None and not all(self._is_no_change(*event) for event in events):
             self.invalidate()
         return self._network is None
+
+    def _is_no_change(self, kind: int, body: bytes) -> bool:
+        """The kernel multicasts its reply to another process's read too, and nothing marks that as a read."""
+        if kind == rtnl.RTM_NEWQDISC:
+            return _settings(decode_qdisc(body)) in self._qdiscs
+        if kind == rtnl.RTM_NEWLINK and not body[0]:  # a bridge's events about its ports have a family
+            return self._links.get(link_index(body)) == decode_link(body)
+        return bool(kind == rtnl.RTM_NEWTCLASS)  # no plan depends on a class
 
     async def read(self, pod_namespaces: str | None) -> Network:
         """Return the network, with the peers of the pods whose namespaces are in the folder `pod_namespaces`."""
         if self.is_stale() or self._network is None:
-            links = await self._reader.links()
+            links = self._links = await self._reader.links()
+            qdiscs = await self._reader.qdiscs(skip_leaves_of=frozenset())
+            self._qdiscs = set(map(_settings, qdiscs))
             devices = {ifindex: as_device(link) for ifindex, link in links.items()}
             peers = await self._peers(links.values(), Path(pod_namespaces)) if pod_namespaces else {}
             self._network = Network(
                 devices=devices,
                 routes=await self._reader.main_routes(),
-                queues=await fq.read(self.route),
+                queues=fq.by_ifindex(qdiscs),
                 headerless=frozenset(
                     one.index for one in links.values() if len(one.mac) != _ETHERNET_ADDRESS
                 ),
@@ -106,6 +120,11 @@ class NetworkCache:
         except READ_ERRORS:
             return -1
         return int(struct.unpack("=i", attributes(reply.body, _RTGENMSG_BYTES)[_NETNSA_NSID])[0])
+
+
+def _settings(qdisc: Qdisc) -> tuple[Qdisc, bytes]:
+    """The reply to a request by handle has no parent, so that counts only for a default qdisc."""
+    return replace(qdisc, parent=0) if qdisc.handle else qdisc, qdisc.options
 
 
 def _needing_addresses(network: Network) -> dict[int, int]:

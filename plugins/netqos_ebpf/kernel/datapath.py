@@ -96,6 +96,8 @@ class Datapath:
         """Take ownership of the descriptors. Use `open` or `existing` instead."""
         self.descriptors = descriptors
         self._paths = pinned.paths(code) if pinned else {}
+        self._pin_folders = sorted({path.parent for path in self._paths.values()})
+        self._verified_listing: list[dict[str, int]] | None = None
         self._maps = maps = {name: Map(descriptors[name]) for name in layout.MAPS if name in descriptors}
         self._rules = RuleStore(maps)
         self.hooks = Hooks(pinned, descriptors, use_tcx=use_tcx)
@@ -163,6 +165,12 @@ class Datapath:
 
     def is_pinned(self) -> bool:
         """Check that every open map and program is still the one at its pin path."""
+        listing = [pins.inodes(folder) for folder in self._pin_folders]
+        if listing != self._verified_listing:
+            self._verified_listing = listing if self._has_pinned_objects() else None
+        return self._verified_listing is not None
+
+    def _has_pinned_objects(self) -> bool:
         for name in self._paths.keys() & self.descriptors.keys():
             try:
                 found = Descriptor.pinned(self._paths[name])
@@ -196,11 +204,9 @@ class Datapath:
 
     def slots(self) -> dict[int, Slot]:
         """Return the slots of pods and rules."""
-        found = {}
-        for key, owner in self._maps["nq_owners"].items():
-            (number,) = U32.unpack(key)
-            found[number] = self._read_slot(number, owner)
-        return found
+        owners = {U32.unpack(key)[0]: owner for key, owner in self._maps["nq_owners"].items()}
+        settings = dict(self._maps["nq_slots"].items(len(Direction) * (max(owners, default=0) + 1)))
+        return {number: self._read_slot(number, owner, settings) for number, owner in owners.items()}
 
     def set_slot(self, number: int, slot: Slot) -> None:
         """Create or change a slot, keeping its clocks and counters."""
@@ -231,7 +237,7 @@ class Datapath:
 
     def downloads(self) -> Downloads | None:
         """Return the settings of the host's downloads, or None if they are not shaped."""
-        slot = self._read_slot(DOWNLOADS_SLOT, b"")
+        slot = self._read_slot(DOWNLOADS_SLOT, b"", {})
         return Downloads(level=slot.level.rx, is_overloading=slot.is_overloading) if slot.by_flow else None
 
     def set_downloads(self, downloads: Downloads | None) -> None:
@@ -298,9 +304,10 @@ class Datapath:
         assert value is not None
         return value
 
-    def _read_slot(self, number: int, owner: bytes) -> Slot:
+    def _read_slot(self, number: int, owner: bytes, settings: Mapping[bytes, bytes]) -> Slot:
+        """`settings` has the entries of `nq_slots` that have been read already."""
         keys = PerDirection(tx=_key(number, Direction.TX), rx=_key(number, Direction.RX))
-        values = keys.map(lambda key: self._read("nq_slots", key))
+        values = keys.map(lambda key: settings.get(key) or self._read("nq_slots", key))
 
         def optional(array: str, is_valid: Callable[[bytes], bool]) -> PerDirection[bytes]:
             tx, rx = (

@@ -20,8 +20,13 @@ from netqos.linux.clsact import Clsact, IngressQdiscInTheWay, program_name
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Descriptor, attempting, missing_capabilities
 from netqos.linux.netlink import NetlinkSocket
-from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable, KernelError, MissingCapabilities
-from netqos_ebpf.kernel.pins import Pins
+from netqos_ebpf.kernel.errors import (
+    DeviceGone,
+    HookUnavailable,
+    KernelError,
+    MissingCapabilities,
+)
+from netqos_ebpf.kernel.pins import Pins, inodes
 from netqos_ebpf.kernel.values import Attachment, Program
 
 _T = TypeVar("_T")
@@ -45,6 +50,7 @@ class Hooks:
         """Use the caller's descriptors. Without `pins` a link would end with the process, so clsact is used."""
         self._pins = pins
         self._programs = programs
+        self._known_links: dict[tuple[str, int], Attachment] = {}
         self._link_pins = pins if use_tcx and has_tcx() else None
 
     def attached(self, netns: Path | None = None) -> tuple[Attachment, ...]:
@@ -57,7 +63,7 @@ class Hooks:
                 for hook in tc.HOOKS
                 for one in await self._filters(clsact, ifindex, hook)
             ]
-            return (*self._links(), *filters)
+            return (*self._links(keeps=netns is None), *filters)
 
         return _run("list the attached BPF programs", netns, read)
 
@@ -96,18 +102,40 @@ class Hooks:
             _run(f"detach {program.value} from ifindex {ifindex}", netns, change)
 
     def prune(self) -> None:
-        """Remove the pinned links of deleted devices, in all namespaces."""
+        """Remove the pinned links of deleted devices, in all namespaces. The last `attached` vouches for its links."""
+        if self._pins is None:
+            return
         with attempting("remove the links of deleted devices"):
-            for path, link in self._pins.managed("links") if self._pins else ():
+            unknown = [
+                name
+                for name, inode in inodes(self._pins.links).items()
+                if (name, inode) not in self._known_links
+            ]
+            for path, link in self._pins.opened(self._pins.links / name for name in unknown):
                 if not tcx.target(link)[1]:
                     path.unlink()
 
-    def _links(self) -> Iterator[Attachment]:
-        for path, link in self._pins.managed("links") if self._pins else ():
-            ifindex = tcx.target(link)[1]
-            program = next((one for one in Program if path.name.startswith(f"{one.value}-")), None)
-            if program and path.name == _link_name(ifindex, program) and (found := self._link(link, program)):
+    def _links(self, *, keeps: bool) -> Iterator[Attachment]:
+        """Yield this namespace's links. Opening one is slow, so with `keeps` only its hook's order is read again."""
+        if self._pins is None:
+            return
+        namespace = _namespace()
+        known, found_links = self._known_links if keeps else {}, {}
+        for name, inode in sorted(inodes(self._pins.links).items()):
+            found = _still_attached(known[name, inode]) if (name, inode) in known else None
+            if found := found or self._open_link(self._pins, name, namespace):
+                found_links[name, inode] = found
                 yield found
+        if keeps:
+            self._known_links = found_links
+
+    def _open_link(self, pins: Pins, name: str, namespace: int) -> Attachment | None:
+        program = next((one for one in Program if name.startswith(f"{one.value}-{namespace}-")), None)
+        found = None
+        for _path, link in pins.opened([pins.links / name] if program else ()):
+            if program and name == _link_name(tcx.target(link)[1], program):
+                found = self._link(link, program)
+        return found
 
     def _link(self, link: Descriptor, program: Program) -> Attachment | None:
         program_id, ifindex = tcx.target(link)
@@ -171,8 +199,18 @@ class Hooks:
             path.unlink()
 
 
+def _still_attached(known: Attachment) -> Attachment | None:
+    order = bpf.attached(known.ifindex, known.program.hook)
+    is_unchanged = known.program_id in order and known.is_first == (order[0] == known.program_id)
+    return known if is_unchanged else None
+
+
+def _namespace() -> int:
+    return Path("/proc/thread-self/ns/net").stat().st_ino
+
+
 def _link_name(ifindex: int, program: Program) -> str:
-    return f"{program.value}-{Path('/proc/thread-self/ns/net').stat().st_ino}-{ifindex}"
+    return f"{program.value}-{_namespace()}-{ifindex}"
 
 
 def _run(attempt: str, netns: Path | None, action: Callable[[Clsact], Awaitable[_T]]) -> _T:

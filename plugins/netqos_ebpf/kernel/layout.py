@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ipaddress
 import struct
+from functools import lru_cache
 from typing import Final
 
 from netqos.errors import Rejected
@@ -259,6 +260,7 @@ def has_shared_limit(value: bytes) -> bool:
     return bool(_SLOT.unpack(value)[9])
 
 
+@lru_cache(maxsize=SLOTS)  # every observation decodes all slots
 def decode_slot(
     owner: bytes, values: PerDirection[bytes], extras: PerDirection[bytes], shared: PerDirection[bytes]
 ) -> Slot:
@@ -324,6 +326,7 @@ def encode_address(text: str) -> bytes:
     return packed if len(packed) == 16 else IPV4_MAPPED + packed
 
 
+@lru_cache(maxsize=4096)
 def decode_address(key: bytes) -> str:
     """Decode a `struct address` into canonical text."""
     return str(ipaddress.ip_address(key.removeprefix(IPV4_MAPPED)))

@@ -17,7 +17,7 @@ import hashlib
 import os
 import re
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -162,14 +162,18 @@ class Pins:
     def managed(self, *folders: str) -> Iterator[tuple[Path, Descriptor]]:
         """Yield the managed pins in some folders. Each descriptor is open until the next is yielded."""
         for folder in folders:
-            for path in sorted((self._folder / folder).glob(f"{_FOLDERS[folder][1]}*")):
-                try:
-                    descriptor = self.open(path)
-                except ForeignPin:
-                    continue
-                if descriptor is not None:
-                    with contextlib.closing(descriptor):
-                        yield path, descriptor
+            yield from self.opened(sorted((self._folder / folder).glob("*")))
+
+    def opened(self, paths: Iterable[Path]) -> Iterator[tuple[Path, Descriptor]]:
+        """Do the same for some paths."""
+        for path in paths:
+            try:
+                descriptor = self.open(path) if path.name.startswith(_FOLDERS[path.parent.name][1]) else None
+            except ForeignPin:
+                continue
+            if descriptor is not None:
+                with contextlib.closing(descriptor):
+                    yield path, descriptor
 
     def remove(self) -> None:
         """Detach the links, and remove the managed pins and the folders that are then empty."""
@@ -179,6 +183,15 @@ class Pins:
             path.unlink()
         for folder in (*(self._folder / name for name in _FOLDERS), self._folder):
             _remove_if_empty(folder)
+
+
+def inodes(folder: Path) -> dict[str, int]:
+    """List a folder's pins. A pin cannot be changed, so the same inode means the same object."""
+    try:
+        with os.scandir(folder) as entries:
+            return {entry.name: entry.inode() for entry in entries}
+    except (FileNotFoundError, NotADirectoryError):
+        return {}
 
 
 def _open_pinned(path: Path) -> Descriptor | None:

@@ -43,7 +43,7 @@ class RuleStore:
 
     def digests(self) -> dict[tuple[int, Direction], str]:
         """Return the digest of the active rules of each slot and direction that has any."""
-        active = {key: set_id for key, set_id in self._ids.items() if any(set_id)}
+        active = {key: set_id for key, set_id in self._ids.items(is_trimmed=True) if any(set_id)}
         values = {key: self._sets.get(set_id) for key, set_id in active.items()}
         return {split_index(key): RULE_SET.unpack(value)[2].hex() for key, value in values.items() if value}
 
