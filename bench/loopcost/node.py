@@ -105,7 +105,11 @@ def running_node(server: ApiServer, build: Build, pods: int) -> Iterator[Node]:
             limits = {} if number % 10 else _LIMITS
             kube.create_pod(f"pod{number}", ips=[address], annotations={_LEVEL_ANNOTATION: "L1", **limits})
         document = {
-            "node": {"name": kube.node, "mode": build.mode, "bandwidth": {"tx": _TOTAL_BPS, "rx": _TOTAL_BPS}},
+            "node": {
+                "name": kube.node,
+                "mode": build.mode,
+                "bandwidth": {"tx": _TOTAL_BPS, "rx": _TOTAL_BPS},
+            },
             "policy": {"enable": True},
             "kubernetes": {"enable": True, "kubeconfig": str(server.access.kubeconfig)},
             "metrics": {"listen": _LISTEN},

@@ -67,7 +67,9 @@ def loop_cost(options: Options) -> list[Figure]:
         for pods, states in itertools.groupby(options.chosen(_STATES), key=lambda state: state.pods):
             with ExitStack() as stack:
                 server, _kube = stack.enter_context(cluster())
-                nodes = {build.name: stack.enter_context(running_node(server, build, pods)) for build in builds}
+                nodes = {
+                    build.name: stack.enter_context(running_node(server, build, pods)) for build in builds
+                }
                 time.sleep(_FIRST_SETTLE_S - _SETTLE_S)
                 for state in states:
                     say(f"loop-cost: {state}")
@@ -113,7 +115,9 @@ def _figures(state: _State, costs: Mapping[str, Sequence[_Cost]], base: str) -> 
             bench="loop-cost",
             what=f"{state}: CPU time of {name}",
             unit=f"of {other}'s",
-            runs=tuple(own.percent / cost.percent for own, cost in zip(costs[name], costs[other], strict=True)),
+            runs=tuple(
+                own.percent / cost.percent for own, cost in zip(costs[name], costs[other], strict=True)
+            ),
             target=at_most(state.target if name == "tc" else 1),
             note="; ".join(map(describe, (name, base) if name == "tc" else (name,))),
         )

@@ -71,11 +71,15 @@ class Inputs:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PassReport:
-    """The outcome of one pass. `event_to_applied_s` is None unless an event caused the pass and it wrote something."""
+    """The outcome of one pass. `event_to_applied_s` is None unless an event caused the pass and it wrote something.
+
+    A pass `is_quiet` if it was only a poll, and found nothing to do.
+    """
 
     results: Mapping[str, ApplyResult]
     event_to_applied_s: float | None
     took_s: float
+    is_quiet: bool = False
 
 
 class Reconciler:
@@ -421,6 +425,7 @@ class Reconciler:
                 results=results,
                 event_to_applied_s=now_s - event_s if applied and event_s is not None else None,
                 took_s=now_s - started_s,
+                is_quiet=event_s is None and not results,
             )
         )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import math
 import signal
 import sys
 from collections.abc import AsyncIterator
@@ -40,7 +41,7 @@ from netqos.runtime.status import RunningAgent
 from netqos.runtime.wiring import Components, Hooks, make_components
 from netqos.server.metrics import describe_stall, serve_metrics
 from netqos.server.socket import UnixListener, serve_status
-from netqos.sources.base import Snapshot, Wake
+from netqos.sources.base import POLL_INTERVAL_S, Snapshot, Wake
 from netqos.sources.config import ConfigSource
 from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 from netqos.sources.last_good import Configuration
@@ -55,6 +56,12 @@ from netqos.telemetry.transitions import Transitions
 SWITCH_INTERVAL_S = 0.0002
 """The longest that another thread may keep the GIL from the control loop (CPython's default is 5 ms)."""
 
+REPORT_INTERVAL_S = 2.0
+"""The longest time between two collections of the findings of monitors and sources."""
+
+YOUNG_OBJECTS = 5000
+"""The allocations between two collections. At CPython's 700, every reading and plan is scanned before it is freed."""
+
 
 async def serve(config: Path) -> None:
     """Run the daemon until SIGTERM or SIGINT.
@@ -62,6 +69,7 @@ async def serve(config: Path) -> None:
     Raise `Rejected` if there is no usable configuration, and `Fatal` if another daemon is running.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    gc.set_threshold(YOUNG_OBJECTS)
     clock = SystemClock()
     source = open_source(config, clock)
     snapshots = source.snapshots()
@@ -114,6 +122,7 @@ class Supervisor:
         self._metrics_finding: Finding | None = None
         self._snapshot = first
         self._is_frozen = False
+        self._report_due_s = -math.inf
         self._activity = ""
         self._feeds = Feeds()
         self._rates = RateLog()
@@ -271,6 +280,10 @@ class Supervisor:
         """Update metrics, logs, Events and readiness after a reconcile pass."""
         recorder = self._parts.recorder
         recorder.reconciled(took_s=report.took_s, event_to_applied_s=report.event_to_applied_s)
+        now_s = self._parts.clock.monotonic()
+        if report.is_quiet and now_s < self._report_due_s:
+            return
+        self._report_due_s = now_s + REPORT_INTERVAL_S - POLL_INTERVAL_S
         enforcement = Enforcement(self._agent.view())
         self._rates.set_unenforced(
             direction for direction in Direction if not enforcement.levels(direction).by
@@ -280,8 +293,8 @@ class Supervisor:
         if findings.reported != self._last_findings:
             self._last_findings = findings.reported
             recorder.observe_findings(findings.all)
-            self._transitions.observe_findings(findings.all, self._parts.clock.monotonic())
-        self._transitions.observe_sources(self._sources(), self._parts.clock.monotonic())
+            self._transitions.observe_findings(findings.all, now_s)
+        self._transitions.observe_sources(self._sources(), now_s)
         if self._kube is not None and self._parts.reconciler.composition is not None:
             self._kube.report(self._parts.reconciler.composition, enforcement.view)
         if self._activity != self._parts.reconciler.mode.activity:

@@ -31,7 +31,7 @@ class Finder(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _CacheEntry:
     pod: KubePod
     cgroup: Cgroup | None
@@ -70,7 +70,8 @@ class CgroupLocator:
         self, pod: KubePod, cgroup: Cgroup | None, known: _CacheEntry | None, now_s: float
     ) -> _CacheEntry:
         if known is not None and known.pod is pod and known.cgroup == cgroup:
-            return replace(known, checked_s=now_s)
+            known.checked_s = now_s
+            return known
         facts = _with_cgroup(pod, cgroup)
         if known is not None and known.facts == facts:
             facts = known.facts

@@ -28,11 +28,10 @@ class GuaranteeMonitor(Monitor):
     async def check(self, sources: Sources) -> float:
         """Count one more miss for each level that misses its guarantee now, and reset the others."""
         view = sources.view()
-        has_traffic = any(
-            any(view.rates.around(decision).rates_bps) for decision in view.loop.decisions.values()
-        )
-        # Each confirmation needs a reading of its own.
-        reading = await sources.counters.get(CONFIRM_INTERVAL_S / 2) if has_traffic or self._misses else None
+        samples = filter(None, (context.state.base for context in view.loop.newest.values()))
+        if not self._misses and not any(sample.backlogged for sample in samples):
+            return INTERVAL_S
+        reading = await sources.counters.get(CONFIRM_INTERVAL_S / 2)  # each confirmation needs its own
         missed = {
             (direction, level): 1
             for direction in Direction

@@ -26,6 +26,9 @@ RETRY_S: Final = 10.0
 SHOWN_S: Final = 60.0
 """How long a failure stays reported. The first checks after a reset compare nothing, so they prove little."""
 
+GRID_S: Final = 0.5
+"""A pause that is a multiple of this ends on a common grid, so that the monitors share their wake-ups."""
+
 M = TypeVar("M", bound=Monitor)
 
 
@@ -81,7 +84,8 @@ class Monitors:
                 pause_s, failed_s = RETRY_S, sources.clock.monotonic()
             if sources.clock.monotonic() - failed_s >= SHOWN_S:
                 self._failures.pop(name, None)
-            await asyncio.sleep(pause_s)
+            is_on_grid = pause_s % GRID_S == 0
+            await asyncio.sleep(pause_s - sources.clock.monotonic() % GRID_S if is_on_grid else pause_s)
 
 
 def _failure(name: str, problem: Exception) -> Finding:

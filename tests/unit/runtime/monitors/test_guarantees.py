@@ -24,7 +24,7 @@ TX = Direction.TX
 QUEUE = LeafCounters(direction=TX, sent_bytes=1, sent_packets=1, drops=0, backlog_bytes=3000)
 
 
-def measured(l2_bps, *, limit_bps=0, packet_rate=None):
+def measured(l2_bps, *, limit_bps=0, packet_rate=None, has_backlog=True):
     """Return a view in which L2, guaranteed 200M, sent this rate for a second. CRUNCH is its pod."""
     snapshot, rates = view(), RateLog()
     rates.add(replace(TICK.decision, elapsed_s=1.0, rates_bps=PerLevel(0, 0, l2_bps)), TICK.policy)
@@ -36,7 +36,12 @@ def measured(l2_bps, *, limit_bps=0, packet_rate=None):
         )
         for pod in snapshot.composition.pods
     )
-    return replace(snapshot, rates=rates, composition=replace(snapshot.composition, pods=pods))
+    sample = UnitSample(
+        unit=TICK.decision.unit, taken_at_s=0, level_bytes=PerLevel(0, 0, 0), backlogged=has_backlog
+    )
+    newest = {**snapshot.loop.newest, sample.unit: replace(TICK, state=replace(TICK.state, base=sample))}
+    composition, loop = replace(snapshot.composition, pods=pods), replace(snapshot.loop, newest=newest)
+    return replace(snapshot, rates=rates, composition=composition, loop=loop)
 
 
 @pytest.mark.parametrize(
@@ -91,6 +96,14 @@ def test_sent_bytes_add_up_the_ticks():
     snapshot.rates.add(replace(TICK.decision, elapsed_s=0.5, rates_bps=PerLevel(0, 0, 16 * M)), TICK.policy)
     assert snapshot.rates.sent_bytes(TX, Level.L2) == 11 * M
     assert snapshot.rates.sent_bytes(Direction.RX, Level.L2) == 0
+
+
+async def test_the_pods_are_not_read_while_nothing_waits():
+    async def all_counters():
+        pytest.fail("the pods were read")
+
+    snapshot = measured(100 * M, has_backlog=False)
+    assert await GuaranteeMonitor().check(sources(FakeClock(), all_counters, view=snapshot)) == 10
 
 
 async def test_only_an_unbroken_series_of_misses_is_a_finding():
