@@ -29,12 +29,15 @@ from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
 from netqos_ebpf.plan.diff import after_operations, edited_keys, make_operations, touches_levels
-from netqos_ebpf.plan.objects import HookKey, Key, Layout, Observed, PolicyKey, QdiscKey
+from netqos_ebpf.plan.objects import HookKey, Key, Layout, Observed, PolicyKey, QdiscKey, SiblingKey
 from netqos_ebpf.threads import in_thread
 from netqos_ebpf.writer import Writer
 
-RECHECK_S: Final = 10.0
-"""The interval of full drift checks. Changes to maps and tcx links cause no event."""
+RECHECK_S, AWAITING_RECHECK_S = 10.0, 3.0
+"""The interval of full drift checks, because changes to maps and tcx links cause no event.
+
+The shorter one applies while the first packet of a pod on ipvlan or macvlan would change a finding.
+"""
 
 _RECENT_S: Final = 0.1
 """An observation within this time of a drift check reuses its reading."""
@@ -134,7 +137,9 @@ class EbpfBackend:
         now_s, network = self._context.monotonic(), self._network()
         if await network.pairs.has_changed():
             return False
-        if now_s - self._read_s >= RECHECK_S:
+        if now_s - self._read_s >= AWAITING_RECHECK_S and (
+            now_s - self._read_s >= RECHECK_S or self._awaits_sibling()
+        ):
             network.invalidate()
         if network.is_stale():
             found = await self._read()
@@ -183,6 +188,10 @@ class EbpfBackend:
         if self._cache is not None:
             self._cache.close()
             self._cache = None
+
+    def _awaits_sibling(self) -> bool:
+        siblings = sum(isinstance(key, SiblingKey) for key in self._observed.specs)
+        return siblings > len(self._observed.seen_siblings)
 
     def _network(self) -> NetworkCache:
         if self._cache is None:

@@ -54,6 +54,11 @@ class UnitSample:
     dropped: int = 0
     arrived_bytes: int | None = None
 
+    @property
+    def has_backlog(self) -> bool:
+        """Whether packets wait anywhere. A backend may report that for the unit, or only for each level."""
+        return self.backlogged or any(self.level_backlogged or ())
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Glance:

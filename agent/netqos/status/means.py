@@ -1,6 +1,6 @@
 """Average the control loop's ticks into the one-second rates that people see.
 
-One tick covers 20 to 50 ms, in which HTB's bursts read as 120% of the link and a pause of TCP as nothing. The loop's
+A fast tick covers 20 to 50 ms, in which HTB's bursts read as 120% of the link and a pause of TCP as nothing. The loop's
 thread only queues its decisions here; a reader sums them into buckets of half a second.
 """
 

@@ -13,8 +13,11 @@ from netqos.engine.control.reasons import DecisionContext
 SETTLE_S, CONTENDED_SETTLE_S = 2.0, 0.4
 """The full pace outlasts its reason by this long. In contention even a settled loop is fast, so that is shorter."""
 
-INTERVAL_S, CONTENDED_INTERVAL_S = 0.25, 0.1
-"""The intervals of a settled direction, unless the configured ones are longer."""
+INTERVAL_S, CONTENDED_INTERVAL_S = 0.25, 0.11
+"""The intervals of a settled direction, unless the configured ones are longer.
+
+The second exceeds `DEVICE_WINDOW_S` by more than a tick's jitter, so that every tick measures host traffic.
+"""
 
 CALM_LOAD: Final = 1 / 3
 """Below this fraction of the total, or for L0 of its ceiling, a tick is calm.
@@ -35,7 +38,7 @@ def full_pace_s(context: DecisionContext) -> float:
     if decision.contention:
         is_urgent = _holds_l0(context) or _moves_headroom(context) or state.room.kept_bps
         return CONTENDED_SETTLE_S if is_urgent else 0.0
-    has_backlog = state.base is not None and state.base.backlogged
+    has_backlog = state.base is not None and state.base.has_backlog
     is_loaded = sum(decision.rates_bps) + state.room.kept_bps >= CALM_LOAD * policy.total_bps
     may_compete = sorted(decision.rates_bps)[-2] >= COMPETING_LOAD * policy.total_bps
     return SETTLE_S if decision.changed or has_backlog or is_loaded or may_compete else 0.0

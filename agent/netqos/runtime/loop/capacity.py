@@ -330,7 +330,7 @@ def _tick(context: DecisionContext, sample: UnitSample) -> Tick:
     # The rest of a shared total is with the other uplinks, and is no reserve for the host.
     room_bps = None if context.policy.is_shared else decision.room_bps
     host_bps = 0 if room_bps is None else max(0, context.policy.total_bps - room_bps)
-    waits = sample.backlogged or any(sample.level_backlogged or ())
+    waits = sample.has_backlog
     return Tick(
         elapsed_s=decision.elapsed_s,
         rates_bps=decision.rates_bps,

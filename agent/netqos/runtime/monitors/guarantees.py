@@ -29,7 +29,7 @@ class GuaranteeMonitor(Monitor):
         """Count one more miss for each level that misses its guarantee now, and reset the others."""
         view = sources.view()
         samples = filter(None, (context.state.base for context in view.loop.newest.values()))
-        if not self._misses and not any(sample.backlogged for sample in samples):
+        if not self._misses and not any(sample.has_backlog for sample in samples):
             return INTERVAL_S
         reading = await sources.counters.get(CONFIRM_INTERVAL_S / 2)  # each confirmation needs its own
         missed = {

@@ -127,7 +127,7 @@ def test_a_calm_node_wakes_the_loop_four_times_a_second():
     [
         (constant(l1=400), policy(), 20),
         (constant(l1=40, l2=10), policy(), 20),
-        (constant(5, 10, 985), policy(), 10),
+        (constant(5, 10, 985), policy(), 9.1),
         (constant(500, 300, 200), policy(), 50),
         (constant(), replace(policy(), lends=False), 20),
         (constant(), policy(is_shared=True), 20),
@@ -150,7 +150,7 @@ class IngressPath(VirtualPath):
         return replace(sample, arrived_bytes=arrived, offered_bytes=arrived, device_bytes=arrived + host)
 
 
-@pytest.mark.parametrize(("arriving", "host_bps", "expected"), [(1, 0, 10), (1.05, 0, 50), (1, 50 * M, 50)])
+@pytest.mark.parametrize(("arriving", "host_bps", "expected"), [(1, 0, 9.1), (1.05, 0, 50), (1, 50 * M, 50)])
 def test_headroom_and_host_traffic_get_the_contended_interval(arriving, host_bps, expected):
     path = IngressPath({RX: constant(0, 10, 980)})
     path.arriving, path.host_bps = arriving, host_bps

@@ -106,6 +106,13 @@ async def test_the_pods_are_not_read_while_nothing_waits():
     assert await GuaranteeMonitor().check(sources(FakeClock(), all_counters, view=snapshot)) == 10
 
 
+def test_a_backlog_that_is_reported_only_by_level_counts():
+    levels = PerLevel(False, False, True)
+    assert UnitSample(
+        unit=TICK.decision.unit, taken_at_s=0, level_bytes=PerLevel(0, 0, 0), level_backlogged=levels
+    ).has_backlog
+
+
 async def test_only_an_unbroken_series_of_misses_is_a_finding():
     monitor, snapshot = GuaranteeMonitor(), measured(100 * M)
 
