@@ -636,16 +636,18 @@ async def test_a_rule_replaced_under_the_same_comment_is_repaired(
     assert host.state.documents == {}
 
 
-async def test_counters_after_a_plan_decode_only_the_leaves_statistics(host: UplinkHost) -> None:
+async def test_counters_after_a_plan_decode_only_the_statistics_once(host: UplinkHost) -> None:
     """The next write waits for this read."""
     backend = host.backend()
     await converge(backend, DESIRED)
     backend.plan(DESIRED, await backend.observe())
     before = await backend.counters()
-    backend.plan(DESIRED, await backend.observe())
+    observed = await backend.observe()
+    backend.plan(DESIRED, observed)
     with (
         mock.patch.object(htb, "read_class", wraps=htb.read_class) as classes,
         mock.patch.object(htb, "read_counters", wraps=htb.read_counters) as statistics,
     ):
         assert await backend.counters() == before != {}
-    assert (classes.call_count, statistics.call_count) == (0, sum(map(len, before.values())))
+    class_count = sum(isinstance(key, ClassKey) for key in observed.specs)
+    assert (classes.call_count, statistics.call_count) == (0, class_count)

@@ -170,6 +170,7 @@ async def test_the_fast_path_counts_traffic_and_changes_only_the_ceiling() -> No
             assert without_ceiling(after) == without_ceiling(before)
             burst = params.burst_bytes(after[handles.L0].spec.cbuffer, ceil_bps // 8)
             assert burst >= params.inner_burst(ceil_bps // 8, mtu=1500)
+            assert after[handles.L0].spec.buffer == params.inner_shape(50 * M, ceil_bps, mtu=1500).buffer
         path.close()
 
 
@@ -191,7 +192,7 @@ async def test_the_first_packet_after_idle_ticks_is_counted_at_once() -> None:
 
 def without_ceiling(classes: Mapping[int, HtbClass]) -> dict[int, ClassSpec]:
     specs = {minor: one.spec for minor, one in classes.items()}
-    specs[handles.L0] = replace(specs[handles.L0], ceil=0, cbuffer=0)
+    specs[handles.L0] = replace(specs[handles.L0], ceil=0, buffer=0, cbuffer=0)
     return specs
 
 
