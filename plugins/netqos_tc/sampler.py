@@ -152,7 +152,7 @@ class TreeSampler:
         self._edge_totals = EdgeTotals()
         mtu = tree.planned.mtu
         ceilings_bps = tree.planned.levels.map(lambda level: bits_per_s(level.ceil))
-        splits = any(rounds.must_split(level, ceilings_bps[level], mtu=mtu) for level in Level)
+        splits = any(rounds.must_split(ceiling_bps, mtu=mtu) for ceiling_bps in ceilings_bps)
         self._dropped = DroppedBytes(mtu, splits=splits)
 
     def sample(self, written: AdjustableClasses) -> UnitSample:

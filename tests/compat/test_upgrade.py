@@ -89,39 +89,20 @@ def kernel_objects(rig):
     return {line for line in lines if not NOT_COMPARED.match(line)}
 
 
-def whole_packet_leaves(objects):
-    """List the leaves of L2 where its ceiling is at least 140M: they do not split GSO packets."""
-    text = "\n".join(objects)
-    return {
-        leaf
-        for level, ceiling in re.findall(r"class htb (4e5[12]:12) .* ceil (\d+)Mbit", text)
-        if int(ceiling) >= 140
-        for leaf in re.findall(rf"class htb (\S+) parent {level} ", text)
-    }
+def assert_only_the_leaves_began_to_split(before, after):
+    """Both totals are low enough for that. The control leaf and the local one are in no level.
 
+    The levels' classes stay, but get a larger burst.
+    """
+    before, after = (
+        {re.sub(r"(class htb 4e5[12]:1[12] .*) burst \S+", r"\1", line) for line in lines}
+        for lines in (before, after)
+    )
 
-def fifos_that_split(objects):
-    """List the bfifo qdiscs that this release replaces with tbf. The control and local leaves are in no level."""
-    kept = {"4e51:c", "4e52:e", *whole_packet_leaves(objects)}
-    fifos = re.findall(r"(qdisc bfifo .* parent (\S+) .*)", "\n".join(objects))
-    return {line for line, parent in fifos if parent not in kept}
-
-
-def without_resized_values(objects):
-    """Remove what an upgrade changes in place: a level's burst, and the room for two turns of whole packets."""
-    text = re.sub(r"(class htb 4e5[12]:1[12] .*) burst \S+", r"\1", "\n".join(objects))
-    for leaf in whole_packet_leaves(objects):
-        text = re.sub(rf"(class htb {leaf} .*) cburst \S+", r"\1", text)
-        text = re.sub(rf"(qdisc bfifo .* parent {leaf}) .*", r"\1", text)
-    return set(text.split("\n"))
-
-
-def assert_only_splitting_leaves_were_replaced(before, after):
     def kinds_and_parents(lines):
         return sorted(re.sub(r"qdisc (\w+) .* parent (\S+) .*", r"\1 \2", line) for line in lines)
 
-    fifos = kinds_and_parents(fifos_that_split(before))
-    before, after = without_resized_values(before), without_resized_values(after)
+    fifos = kinds_and_parents(line for line in before if re.match(r"qdisc bfifo (?!.*4e5(1:c|2:e) )", line))
     assert kinds_and_parents(before - after) == fifos
     assert kinds_and_parents(after - before) == [fifo.replace("bfifo", "tbf") for fifo in fifos]
 
@@ -160,7 +141,7 @@ def test_kernel_objects_are_adopted_and_only_leaf_qdiscs_are_replaced(rig, left_
     left_by_release.start()
     wait_until(lambda: "api" in pods_of(left_by_release) and kernel_objects(rig) != before)
     assert left_by_release.stop() == 0
-    assert_only_splitting_leaves_were_replaced(before, kernel_objects(rig))
+    assert_only_the_leaves_began_to_split(before, kernel_objects(rig))
 
 
 @shapes
@@ -212,7 +193,6 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(relea
     daemon.client.put("/v1/overrides/workload:batch", {"egress": "30M", "ingress": "30M", "ttl": "1h"})
     wait_until(lambda: rig.node.run(["tc", "class", "show", "dev", "netqos-ifb"]).stdout.count("ceil 30Mbit"))
     before = kernel_objects(rig)
-    kept_fifos = sum(line.startswith("qdisc bfifo") for line in before - fifos_that_split(before))
     with Traffic(rig) as traffic:
         flows = [traffic.tcp(pod, towards_pod=down) for pod in ("batch", "slow") for down in (False, True)]
         for flow in flows:
@@ -220,13 +200,11 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(relea
         with assert_no_loss(rig.pod("web"), rig.wire):
             assert daemon.stop() == 0
             daemon.start()
-            wait_until(
-                lambda: rig.node.run(["tc", "qdisc", "show"]).stdout.count("qdisc bfifo") == kept_fifos
-            )
+            wait_until(lambda: rig.node.run(["tc", "qdisc", "show"]).stdout.count("qdisc bfifo") == 2)
         for flow in flows:
             flow.check()
     overrides = daemon.client.get("/v1/overrides")["overrides"]
     assert daemon.stop() == 0
     assert "htb 4e51:10d " in rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
-    assert_only_splitting_leaves_were_replaced(before, kernel_objects(rig))
+    assert_only_the_leaves_began_to_split(before, kernel_objects(rig))
     assert [one["uid"] for one in overrides] == ["workload:batch"]

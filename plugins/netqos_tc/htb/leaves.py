@@ -120,7 +120,7 @@ class TreeParameters:
     def splits(self, level: Level) -> bool:
         """Check whether all leaves of a level split GSO packets."""
         can_split = self.has_tbf and self.codel_ms is None
-        return can_split and rounds.must_split(level, self.ceiling_bps(level), mtu=self.mtu)
+        return can_split and rounds.must_split(self.ceiling_bps(level), mtu=self.mtu)
 
     def quantum(self, level: Level) -> int:
         """Return the bytes that each leaf of a level may send per round: the size of the largest packet."""

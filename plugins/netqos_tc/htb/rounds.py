@@ -11,26 +11,22 @@ from __future__ import annotations
 
 from typing import Final
 
-from netqos.model.levels import Level, PerLevel
 from netqos.model.quantities import bytes_per_s
 from netqos_tc.htb.params import frame_bytes
 from netqos_tc.htb.queue_lengths import QUEUE_MS, gso_bytes
 
-MAX_TURN_MS: Final = PerLevel(l0=2, l1=2, l2=4)
-"""The longest time for which one leaf may delay the others. A GSO packet takes 2 ms at 280 Mbit/s.
-
-L2's pods are promised no short delay, and another level waits for at most one of their packets.
-"""
+MAX_TURN_MS: Final = 2
+"""The longest time for which one leaf may delay the others. A GSO packet takes this long at 280 Mbit/s."""
 
 
-def turn_bytes(level: Level, shared_bps: int, *, mtu: int) -> int:
+def turn_bytes(shared_bps: int, *, mtu: int) -> int:
     """Return the longest turn at a rate that several leaves share, and at least a frame."""
-    return max(bytes_per_s(shared_bps) * MAX_TURN_MS[level] // 1000, frame_bytes(mtu))
+    return max(bytes_per_s(shared_bps) * MAX_TURN_MS // 1000, frame_bytes(mtu))
 
 
-def must_split(level: Level, shared_bps: int, *, mtu: int) -> bool:
+def must_split(shared_bps: int, *, mtu: int) -> bool:
     """Check whether leaves that take turns at this rate have to split their GSO packets."""
-    return turn_bytes(level, shared_bps, mtu=mtu) < gso_bytes(mtu)
+    return turn_bytes(shared_bps, mtu=mtu) < gso_bytes(mtu)
 
 
 def saved_bytes(ceiling_bps: int, quantum: int) -> int:

@@ -32,7 +32,7 @@ def factory_below(
     narrowed = PerLevel(*(band if other is level else bands[other] for other in Level))
     own = leaf_factory(replace(tree.parameters, bands=narrowed), members, ruled_pods)
     # The quantum is also a pod's weight in its level. `netqos_tc.htb.own_rates` makes up for a smaller one.
-    turn_bytes = rounds.turn_bytes(level, limit_bps, mtu=tree.parameters.mtu)
+    turn_bytes = rounds.turn_bytes(limit_bps, mtu=tree.parameters.mtu)
     quanta = (
         tree.quanta.map(lambda size: min(size, turn_bytes)) if own.parameters.splits(level) else tree.quanta
     )

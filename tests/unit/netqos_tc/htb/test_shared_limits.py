@@ -60,23 +60,14 @@ def test_any_change_settles_with_the_rates_below_a_limit_inside_it(first, second
 
 @pytest.mark.parametrize("burst_bytes", [0, 1 << 20])
 @pytest.mark.parametrize(
-    ("level", "limit_bps", "quantum", "kind"),
-    [
-        (Level.L1, M, 1518, "tbf"),
-        (Level.L1, 30 * M, 7500, "tbf"),
-        (Level.L1, 270 * M, 67_500, "tbf"),
-        (Level.L1, 2000 * M, 69_676, "bfifo"),
-        (Level.L2, 130 * M, 65_000, "tbf"),
-        (Level.L2, 140 * M, 69_676, "bfifo"),
-    ],
+    ("limit_bps", "quantum", "kind"),
+    [(M, 1518, "tbf"), (30 * M, 7500, "tbf"), (270 * M, 67_500, "tbf"), (2000 * M, 69_676, "bfifo")],
 )
-def test_a_leaf_splits_gso_packets_unless_they_fit_its_quantum(
-    level, limit_bps, *, quantum, kind, burst_bytes
-):
+def test_a_leaf_splits_gso_packets_unless_they_fit_its_quantum(limit_bps, quantum, kind, burst_bytes):
     band = Band(guarantee_bps=3000 * M, ceiling_bps=10_000 * M)
     parameters = TreeParameters(ifindex=2, mtu=1500, total_bps=10_000 * M, bands=PerLevel(band, band, band))
-    shared = SharedClass(handles.SHARED_LIMITS[0], level, limit_bps)
-    member = Member(level=level, limit_bps=5000 * M, extras=Extras(0, burst_bytes), shared=shared)
+    shared = SharedClass(handles.SHARED_LIMITS[0], Level.L2, limit_bps)
+    member = Member(level=Level.L2, limit_bps=5000 * M, extras=Extras(0, burst_bytes), shared=shared)
     members = {0x1000: member}
     leaf, queue = factory_below(shared, leaf_factory(parameters, members, ()), members, ()).member(member)
     assert (leaf.quantum, queue.kind) == (quantum, kind)
