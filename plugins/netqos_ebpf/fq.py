@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -12,8 +12,8 @@ from netqos.errors import Retryable
 from netqos.linux import netlink
 from netqos.linux.links import u32
 from netqos.linux.netlink import KernelError, NetlinkSocket, Request, attributes
-from netqos.linux.qdiscs import by_device, dump_qdiscs, make_qdisc, read_qdiscs, root_of
-from netqos.linux.tc import CLSACT, ROOT, Qdisc, decode_qdisc
+from netqos.linux.qdiscs import dump_qdiscs, make_qdisc, read_qdiscs, root_of
+from netqos.linux.tc import CLSACT, ROOT, Qdisc
 from netqos_ebpf.plan.objects import FQ_FLOW_LIMIT, FQ_LIMIT, FQ_ORPHAN_MASK, ROOT_HANDLE, Queues
 
 _LOOPBACK: Final = 1
@@ -39,12 +39,12 @@ async def is_supported(route: NetlinkSocket) -> bool:
 
 async def read(route: NetlinkSocket) -> dict[int, Queues]:
     """Return the root qdisc of every device that has one."""
-    return by_ifindex(decode_qdisc(message.body) for message in await route.dump(dump_qdiscs()))
+    return summarize(read_qdiscs(await route.dump(dump_qdiscs())))
 
 
-def by_ifindex(qdiscs: Iterable[Qdisc]) -> dict[int, Queues]:
+def summarize(listed: Mapping[int, Sequence[Qdisc]]) -> dict[int, Queues]:
     """Summarize the qdiscs of each device that has a root qdisc."""
-    return {ifindex: queues for ifindex, listed in by_device(qdiscs).items() if (queues := queues_of(listed))}
+    return {ifindex: queues for ifindex, qdiscs in listed.items() if (queues := queues_of(qdiscs))}
 
 
 def queues_of(qdiscs: Sequence[Qdisc]) -> Queues | None:

@@ -16,6 +16,7 @@ from netqos.linux import bpf, monitor
 from netqos.linux.links import Link, as_device, decode_link, link_index
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
 from netqos.linux.peer_addresses import PeerAddresses
+from netqos.linux.qdiscs import by_device
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.routes import TABLE_MAIN
 from netqos.linux.tc import Qdisc, decode_qdisc
@@ -86,7 +87,7 @@ class NetworkCache:
             self._network = Network(
                 devices=devices,
                 routes=await self._reader.main_routes(),
-                queues=fq.by_ifindex(qdiscs),
+                queues=fq.summarize(by_device(qdiscs)),
                 headerless=frozenset(
                     one.index for one in links.values() if len(one.mac) != _ETHERNET_ADDRESS
                 ),

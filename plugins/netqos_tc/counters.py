@@ -23,7 +23,7 @@ from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.htb.classids import item_in, names_of, owner_in
 from netqos_tc.kernel import queue_drops
 from netqos_tc.kernel.nftables import nft
-from netqos_tc.kernel.queue_drops import Parent
+from netqos_tc.kernel.queue_drops import DROPPING_KINDS, Parent
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, QueueKey, RulesKey
@@ -183,8 +183,8 @@ class LeafCounterReader:
         """Decode only the header: this runs for every class after each plan, and the next write waits for it."""
         _family, ifindex, classid, parent, _info = tc.TCMSG.unpack_from(message.body)
         owner, device = self._owners[key.minor], self._observed.names[ifindex]
-        direction, queue = handles.kind_on(ifindex).direction, self._observed.specs.get(QueueKey(*key[:2]))
-        is_dropping = isinstance(queue, LeafQueueSpec) and queue.kind in queue_drops.DROPPING_KINDS
+        direction = handles.kind_on(ifindex).direction
+        queue = self._observed.specs.get(QueueKey(ifindex, key.minor))
         leaf = self._leaves[key] = _Leaf(
             uid=owner.uid,
             parent=(ifindex, classid),
@@ -194,7 +194,7 @@ class LeafCounterReader:
             level=self._levels.get(handles.minor_of(parent)),
             rule=owner.rule,
             way=partial(_packet_path, self._paths, message, device, owner),
-            queue=queue if is_dropping and isinstance(queue, LeafQueueSpec) else None,
+            queue=queue if isinstance(queue, LeafQueueSpec) and queue.kind in DROPPING_KINDS else None,
             # A rule's ceiling may be its maximum instead.
             is_limited=owner.rule is None and (owner.uid, direction) in self._scope.limited,
         )

@@ -66,8 +66,8 @@ class PacketPaths:
         minor = self._observed.elements[keys[0]].minor if keys and rule is not None else leaf.minor
         if (direction, minor) not in self._edge_leaves:
             return ""
-        key = "address" if any(one.map in ADDRESS_MAPS.values() for one in keys) else "connection"
-        return f"nft {handles.EDGE_TABLE} by {key}" + ("" if rule is None else f", rule {rule}")
+        basis = "address" if any(key.map in ADDRESS_MAPS.values() for key in keys) else "connection"
+        return f"nft {handles.EDGE_TABLE} by {basis}" + ("" if rule is None else f", rule {rule}")
 
     @cached_property
     def _edge_leaves(self) -> frozenset[tuple[Direction, int]]:

@@ -151,8 +151,7 @@ class TreeSampler:
         self._edge_counters = None if netfilter is None else Query(netfilter, counters, optional=True)
         self._edge_totals = EdgeTotals()
         mtu = tree.planned.mtu
-        ceilings_bps = tree.planned.levels.map(lambda level: bits_per_s(level.ceil))
-        splits = any(rounds.must_split(ceiling_bps, mtu=mtu) for ceiling_bps in ceilings_bps)
+        splits = any(rounds.must_split(bits_per_s(level.ceil), mtu=mtu) for level in tree.planned.levels)
         self._dropped = DroppedBytes(mtu, splits=splits)
 
     def sample(self, written: AdjustableClasses) -> UnitSample:

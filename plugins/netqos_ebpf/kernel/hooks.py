@@ -20,12 +20,7 @@ from netqos.linux.clsact import Clsact, IngressQdiscInTheWay, program_name
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Descriptor, attempting, missing_capabilities
 from netqos.linux.netlink import NetlinkSocket
-from netqos_ebpf.kernel.errors import (
-    DeviceGone,
-    HookUnavailable,
-    KernelError,
-    MissingCapabilities,
-)
+from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable, KernelError, MissingCapabilities
 from netqos_ebpf.kernel.pins import Pins, inodes
 from netqos_ebpf.kernel.values import Attachment, Program
 
@@ -130,10 +125,12 @@ class Hooks:
             self._known_links = found_links
 
     def _open_link(self, pins: Pins, name: str, namespace: int) -> Attachment | None:
-        program = next((one for one in Program if name.startswith(f"{one.value}-{namespace}-")), None)
+        program = next((kind for kind in Program if name.startswith(f"{kind.value}-{namespace}-")), None)
+        if program is None:
+            return None
         found = None
-        for _path, link in pins.opened([pins.links / name] if program else ()):
-            if program and name == _link_name(tcx.target(link)[1], program):
+        for _path, link in pins.opened([pins.links / name]):
+            if name == _link_name(tcx.target(link)[1], program):
                 found = self._link(link, program)
         return found
 
