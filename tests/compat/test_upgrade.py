@@ -89,11 +89,20 @@ def kernel_objects(rig):
     return {line for line in lines if not NOT_COMPARED.match(line)}
 
 
+def size_of(text):
+    """Convert a size that tc prints, such as 1600b or 16Kb."""
+    return int(text.rstrip("Kb")) * (1024 if text.endswith("Kb") else 1)
+
+
 def assert_only_the_leaves_began_to_split(before, after):
     """Both totals are low enough for that. The control leaf and the local one are in no level.
 
-    The levels' classes stay, but get a larger burst.
+    The classes of L1 and L2 stay, and their burst grows to their cburst, which is below a message at these totals.
     """
+    bursts = re.findall(r"class htb 4e5[12]:1[12] .* burst (\S+) cburst (\S+)", "\n".join(after))
+    assert len(bursts) == 4
+    for burst, cburst in bursts:
+        assert size_of(burst) == pytest.approx(size_of(cburst), rel=0.01)
     before, after = (
         {re.sub(r"(class htb 4e5[12]:1[12] .*) burst \S+", r"\1", line) for line in lines}
         for lines in (before, after)
