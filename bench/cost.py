@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from pathlib import Path
 
@@ -15,13 +14,12 @@ from netqos.rig.node import Rig
 
 _PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=200 * M, pods=_PODS)
-_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 
 def cpu_s(pid: int) -> float:
-    """Return a process's CPU time in seconds."""
-    fields = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS_PER_SECOND
+    """Return the CPU time of a process's threads in seconds. /proc/PID/stat has it only in steps of 10 ms."""
+    # A process's clock, as clock_getcpuclockid(3) returns it.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def memory(options: Options) -> list[Figure]:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from bench.cost import cpu_s
 from bench.figures import Figure, Target, at_most
 from bench.options import Options, say
 from testbed.apiserver.kube import Kube
@@ -94,9 +95,9 @@ def _idle_figures(cluster: Cluster, runs: int) -> list[Figure]:
     pid = cluster.pid()
     memory, cpu = [], []
     for _ in range(runs):
-        began_s, used_s = time.monotonic(), _cpu_s(pid)
+        began_s, used_s = time.monotonic(), cpu_s(pid)
         time.sleep(IDLE_S)
-        cpu.append(100 * (_cpu_s(pid) - used_s) / (time.monotonic() - began_s))
+        cpu.append(100 * (cpu_s(pid) - used_s) / (time.monotonic() - began_s))
         memory.append(_resident_bytes(pid) / _MIB)
     return [
         _figure(f"resident memory, {PODS} pods", "MiB", tuple(memory), at_most(120)),
@@ -126,10 +127,6 @@ def _start(cluster: Cluster) -> float:
 def _started_s(pid: int) -> float:
     """Return a process's start time in seconds since boot (proc_pid_stat(5), field 22)."""
     return int(_stat(pid)[19]) / os.sysconf("SC_CLK_TCK")
-
-
-def _cpu_s(pid: int) -> float:
-    return (int(_stat(pid)[11]) + int(_stat(pid)[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def _stat(pid: int) -> list[str]:

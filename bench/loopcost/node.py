@@ -54,11 +54,6 @@ class Node:
     daemon: Daemon
     _replaced: Iterator[int] = field(default_factory=itertools.count)
 
-    def cpu_s(self) -> float:
-        """Return the CPU time of the daemon's threads. /proc/PID/stat has it only in steps of 10 ms."""
-        # A process's clock, as clock_getcpuclockid(3) returns it.
-        return time.clock_gettime(~self.daemon.pid << 3 | 2)
-
     def wake_ups(self) -> int:
         """Return how often the daemon's present threads have gone to sleep."""
         files = Path(f"/proc/{self.daemon.pid}/task").glob("*/status")

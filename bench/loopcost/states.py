@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from bench.cost import cpu_s
 from bench.figures import Figure, at_most, number
 from bench.kubenode import cluster
 from bench.loopcost.node import Build, Node, running_node
@@ -85,13 +86,13 @@ def _measure(nodes: Mapping[str, Node], state: _State, runs: int) -> dict[str, l
         _spend(_SETTLE_S, list(nodes.values()), state)
         for _ in range(runs):
             start_s = time.monotonic()
-            before = {name: (node.cpu_s(), node.wake_ups()) for name, node in nodes.items()}
+            before = {name: (cpu_s(node.daemon.pid), node.wake_ups()) for name, node in nodes.items()}
             _spend(_WINDOW_S, list(nodes.values()), state)
             seconds = time.monotonic() - start_s
             for name, node in nodes.items():
                 node.daemon.check()
-                cpu_s, wake_ups = node.cpu_s() - before[name][0], node.wake_ups() - before[name][1]
-                costs[name].append(_Cost(100 * cpu_s / seconds, wake_ups / seconds))
+                used_s, wake_ups = cpu_s(node.daemon.pid) - before[name][0], node.wake_ups() - before[name][1]
+                costs[name].append(_Cost(100 * used_s / seconds, wake_ups / seconds))
     return costs
 
 
