@@ -30,6 +30,7 @@ from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
 from netqos_ebpf.plan.diff import after_operations, edited_keys, make_operations, touches_levels
 from netqos_ebpf.plan.objects import HookKey, Key, Layout, Observed, PolicyKey, QdiscKey, SiblingKey
+from netqos_ebpf.plan.verification import LastPlan
 from netqos_ebpf.threads import in_thread
 from netqos_ebpf.writer import Writer
 
@@ -65,6 +66,7 @@ class EbpfBackend:
         self._observed = Observed()
         self._expected: Mapping[Key, object] = {}
         self._layout = Layout()
+        self._last_plan: LastPlan | None = None
         self._read_s = 0.0
         self._changed: Observed | None = None
         """The reading in which the last drift check found a change, until it is observed."""
@@ -102,8 +104,11 @@ class EbpfBackend:
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """Return the ordered operations and each direction's mode. It also keeps the layout, for counter reads."""
         current = observed if isinstance(observed, Observed) else Observed()
-        self._layout = layout = make_layout(desired, current, self._options, has_fq=self._has_fq)
+        if self._last_plan is None or not self._last_plan.is_carried_out(desired, current):
+            self._layout = make_layout(desired, current, self._options, has_fq=self._has_fq)
+        layout = self._layout
         operations, deferred = make_operations(desired, layout, current)
+        self._last_plan = LastPlan(desired, current, layout, operations) if operations else None
         self._expected = still_expected(self._expected, current.specs, edited_keys(operations))
         if self._cache is not None:
             self._cache.pairs.watched = layout.withheld

@@ -1,7 +1,6 @@
 """The tc backend's work follows change: its dumps, plans and reads are counted."""
 
 import socket
-from collections import Counter
 from dataclasses import replace
 
 import pytest
@@ -20,6 +19,7 @@ from netqos_tc.model import handles
 from netqos_tc.sampler import Query
 from testbed.namespaces import tchost
 from testbed.namespaces.tcnode import send, shaped_node
+from tests.calls import Calls
 
 pytestmark = pytest.mark.kernel("veth", "htb", "tbf", "u32", "ifb", "nft", "nft-fib", "nft-socket")
 
@@ -46,20 +46,10 @@ async def node(clock):
 
 @pytest.fixture
 def work(node, monkeypatch):
-    counts = Counter()
-
-    def count(owner, name, label, amount=lambda *_arguments: 1):
-        function = getattr(owner, name)
-
-        def counted(*arguments):
-            counts[label] += amount(*arguments)
-            return function(*arguments)
-
-        monkeypatch.setattr(owner, name, counted)
-
-    count(Reader, "inventory", "dumps")
-    count(backend_module, "make_plan", "plans")
-    count(queue_drops, "read", "queues", lambda _route, parents: len(parents))
+    counts = Calls()
+    counts.watch(monkeypatch, Reader, "inventory", "dumps")
+    counts.watch(monkeypatch, backend_module, "make_plan", "plans")
+    counts.watch(monkeypatch, queue_drops, "read", "queues", amount=lambda _route, parents: len(parents))
     return counts
 
 

@@ -1,15 +1,17 @@
 """The ebpf backend's work follows change, and what it keeps between readings hides none."""
 
-from collections import Counter
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
 from netqos.linux import netlink, tc, tc_requests
 from netqos.linux.ebpf import tcx
 from netqos.testing.harness import converge
+from netqos_ebpf import backend as backend_module
 from netqos_ebpf import reader
 from netqos_ebpf.kernel.pins import Pins
+from tests.calls import Calls
 from tests.kernel.ebpf.host import NODE, UPLINK, Host
 
 pytestmark = pytest.mark.kernel("veth", "bpf")
@@ -28,19 +30,10 @@ async def node():
 
 @pytest.fixture
 def work(node, monkeypatch):
-    counts = Counter()
-
-    def count(owner, name):
-        function = getattr(owner, name)
-
-        def counted(*arguments, **options):
-            counts[name] += 1
-            return function(*arguments, **options)
-
-        monkeypatch.setattr(owner, name, counted)
-
-    count(reader, "read")
-    count(Pins, "open")
+    counts = Calls()
+    counts.watch(monkeypatch, reader, "read")
+    counts.watch(monkeypatch, Pins, "open")
+    counts.watch(monkeypatch, backend_module, "make_layout")
     return counts
 
 
@@ -70,3 +63,24 @@ async def test_a_link_that_was_detached_behind_its_pin_is_noticed(node):
     with closing(Pins(host.root).open(links[0][0])) as link:
         tcx.detach(link)
     assert len(before.keys() - (await backend.observe()).specs.keys()) == 1
+
+
+async def test_one_pods_change_takes_one_layout(node, work):
+    host, backend = node
+    for pods in (NODE.pods[1:], NODE.pods):
+        desired = replace(NODE, pods=pods)
+        work.clear()
+        assert (await converge(backend, desired)).operations
+        plan = backend.plan(desired, await backend.observe())
+        assert (work["make_layout"], plan.operations) == (1, ())
+        fresh = host.backend()
+        await fresh.probe()
+        assert plan == fresh.plan(desired, await fresh.observe())
+
+
+async def test_what_happens_during_a_write_is_planned_for(node):
+    host, backend = node
+    desired = replace(NODE, pods=NODE.pods[1:])
+    await converge(backend, desired)
+    host.namespace.run(["ip", "route", "replace", "10.88.0.11", "dev", "pod10"])
+    assert backend.plan(desired, await backend.observe()).operations

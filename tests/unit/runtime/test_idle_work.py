@@ -2,7 +2,6 @@
 
 import asyncio
 import selectors
-from collections import Counter
 from contextlib import closing
 
 import pytest
@@ -15,6 +14,7 @@ from netqos.runtime.monitors.registry import Monitors
 from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.status.means import RateLog
 from netqos.testing.fakes import FakeBackend
+from tests.calls import Calls
 from tests.unit.runtime.test_reconciler import Host
 from tests.unit.status.sample import view
 
@@ -38,19 +38,9 @@ class VirtualSelector(selectors.DefaultSelector):
 @pytest.fixture
 def work(monkeypatch):
     """Run the reconciler and all monitors of a converged node for a minute, and count the backend's calls."""
-    host, counts = Host(), Counter()
-
-    def count(name):
-        method = getattr(FakeBackend, name)
-
-        def counted(backend, *arguments):
-            counts[name] += backend.name == "fake"
-            return method(backend, *arguments)
-
-        monkeypatch.setattr(FakeBackend, name, counted)
-
+    host, counts = Host(), Calls()
     for name in ("observe", "plan", "counters", "is_untouched"):
-        count(name)
+        counts.watch(monkeypatch, FakeBackend, name, amount=lambda backend, *_: backend.name == "fake")
 
     async def run():
         daemon, clock = host.start(), host.clock

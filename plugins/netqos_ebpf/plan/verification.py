@@ -1,0 +1,56 @@
+"""Recognise that a plan for single pods has been carried out, without building its layout again.
+
+Every write is followed by an observation and another plan, which is normally empty. At hundreds of pods, that plan
+would cost as much as the first.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+from typing import Final
+
+from netqos.model.desired import DesiredState
+from netqos.model.plan import Operation
+from netqos_ebpf.plan.diff import edited_keys
+from netqos_ebpf.plan.objects import HookKey, Layout, LookupKey, Observed, RulesKey, SlotKey
+from netqos_ebpf.plan.slots import CAPACITY
+
+_FOLLOWING_WRITES: Final = frozenset({"ours", "expected", "trusted_s"})
+"""The fields of an observation that only record the backend's own plans and writes. Any other field is an input."""
+
+
+@dataclass(frozen=True, slots=True)
+class LastPlan:
+    """A plan's inputs, layout and operations."""
+
+    desired: DesiredState
+    observed: Observed
+    layout: Layout
+    operations: tuple[Operation, ...]
+
+    def is_carried_out(self, desired: DesiredState, observed: Observed) -> bool:
+        """Check that the kernel now has exactly the layout, and that nothing but the plan's edits has happened."""
+        if desired is not self.desired or not desired.complete:
+            return False
+        if not all(
+            isinstance(key, SlotKey | RulesKey | LookupKey | HookKey) for key in edited_keys(self.operations)
+        ):
+            return False
+        # A plan does not reuse the slots and shared queues that it frees, so the next plan may have more to give out.
+        if len(self.observed.slots) + len(observed.slots) >= CAPACITY:
+            return False
+        return _inputs(observed) == _inputs(self.observed) and observed.specs == self.layout.specs
+
+
+def _inputs(observed: Observed) -> dict[str, object]:
+    """Return everything that a layout depends on, apart from the managed objects."""
+    inputs = {
+        field.name: getattr(observed, field.name)
+        for field in fields(observed)
+        if field.name not in _FOLLOWING_WRITES
+    }
+    # `Device` leaves these out of its comparisons.
+    inputs["links"] = {
+        ifindex: (device.mtu, device.mac) for ifindex, device in observed.network.devices.items()
+    }
+    return inputs
