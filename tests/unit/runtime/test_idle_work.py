@@ -19,6 +19,8 @@ from tests.unit.runtime.test_reconciler import Host
 from tests.unit.status.sample import view
 
 MINUTE_S = 60
+READING_S = 0.007
+"""The time that 110 pods' counters take. It moves timers apart, unless they keep to a grid."""
 
 
 class VirtualSelector(selectors.DefaultSelector):
@@ -39,6 +41,13 @@ class VirtualSelector(selectors.DefaultSelector):
 def work(monkeypatch):
     """Run the reconciler and all monitors of a converged node for a minute, and count the backend's calls."""
     host, counts = Host(), Calls()
+    read = FakeBackend.counters
+
+    async def read_slowly(backend):
+        host.clock.advance(READING_S)
+        return await read(backend)
+
+    monkeypatch.setattr(FakeBackend, "counters", read_slowly)
     for name in ("observe", "plan", "counters", "is_untouched"):
         counts.watch(monkeypatch, FakeBackend, name, amount=lambda backend, *_: backend.name == "fake")
 
