@@ -34,6 +34,9 @@ HOLD_S: Final = 4.0
 WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
 """The host's leaves, which have the share of several pods."""
 
+_NEAR_SHARE: Final = 0.25
+"""Above this fraction of its share, a leaf's turns and the rate of a light leaf can add up to more than the share."""
+
 _IDLE_RATE: Final = 100
 _TOLERANCE: Final = 0.03
 
@@ -85,11 +88,17 @@ def step(
         if history.full_at_s and leaf not in history.recent_rates and traffic[leaf].has_waited:
             continue  # a job that began during the interval looks slower than it is
         share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
-        if rate < LIGHT_SHARE * share:
+        has_short_turns = leaf in traffic and tree.is_limited(leaf)
+        if rate < LIGHT_SHARE * share and not (has_short_turns and _may_be_busy(traffic[leaf], share)):
             light[leaf] = rate
-        if share and leaf in traffic and tree.is_limited(leaf):
+        if share and has_short_turns:
             shortfalls[leaf] = _shortfall(traffic[leaf], min(share, tree.classes[leaf].ceil))
     return History(recent_rates=recent, full_at_s=full_at_s, light_rates=light, shortfalls=shortfalls)
+
+
+def _may_be_busy(moved: LeafTraffic, share: float) -> bool:
+    """A busy leaf with short turns looks light. It first gets only what it lacks, or it would exceed its share."""
+    return moved.has_waited and not moved.own_rate and moved.rate > _NEAR_SHARE * share
 
 
 def _shortfall(moved: LeafTraffic, share: float) -> float:

@@ -111,6 +111,19 @@ def test_a_limited_pod_whose_turns_fall_short_is_topped_up_to_its_share():
     assert 15 * M + own_bps == pytest.approx(19 * M, rel=0.03)
 
 
+@pytest.mark.parametrize("part", [0.2, 0.36, 0.5, 0.72])
+def test_a_busy_pod_with_short_turns_is_never_lifted_above_its_share(part):
+    """Under a shared limit of 200M, a pod's quantum is 0.72 of its neighbours'."""
+    sharing = replace(PLAIN, shared=SharedClass(handles.SHARED_LIMITS[0], Level.L1, 200 * M))
+    link, own_bps = Link([sharing, *[PLAIN] * 7], total_bps=1000 * M), 0
+    for _ in range(4):
+        turn_bps = (320 * M - own_bps) / (7 + part)
+        rate_bps = own_bps + part * turn_bps
+        assert rate_bps < 1.15 * 40 * M
+        own_bps = link.second([rate_bps, *[turn_bps] * 7]).get(0, 0)
+    assert rate_bps == pytest.approx(40 * M, rel=0.05)
+
+
 def test_a_limited_pod_that_joins_a_single_job_ends_with_an_equal_share():
     link = Link([replace(PLAIN, limit_bps=150 * M), PLAIN])
     own_bps = link.second([20 * M, 180 * M])[0]
