@@ -306,23 +306,21 @@ class Datapath:
 
     def _read_slot(self, number: int, owner: bytes, settings: Mapping[bytes, bytes]) -> Slot:
         """`settings` has the entries of `nq_slots` that have been read already."""
-        keys = PerDirection(tx=_key(number, Direction.TX), rx=_key(number, Direction.RX))
-        values = keys.map(lambda key: settings.get(key) or self._read("nq_slots", key))
-
-        def optional(array: str, is_valid: Callable[[bytes], bool]) -> PerDirection[bytes]:
-            tx, rx = (
-                self._read(array, keys[direction])
-                if is_valid(values[direction]) and array in self._maps
-                else b""
-                for direction in Direction
-            )
-            return PerDirection(tx=tx, rx=rx)
-
-        extras, shared = (
-            optional("nq_extras", layout.has_extras),
-            optional("nq_shared", layout.has_shared_limit),
+        return layout.decode_slot(
+            owner,
+            self._read_settings(_key(number, Direction.TX), settings),
+            self._read_settings(_key(number, Direction.RX), settings),
         )
-        return layout.decode_slot(owner, values, extras, shared)
+
+    def _read_settings(self, key: bytes, settings: Mapping[bytes, bytes]) -> layout.SlotSettings:
+        value = settings.get(key) or self._read("nq_slots", key)
+        has_extras = layout.has_extras(value) and "nq_extras" in self._maps
+        has_shared = layout.has_shared_limit(value) and "nq_shared" in self._maps
+        return layout.SlotSettings(
+            value,
+            self._read("nq_extras", key) if has_extras else b"",
+            self._read("nq_shared", key) if has_shared else b"",
+        )
 
     def _write_settings(self, number: int, slot: Slot) -> None:
         values = {direction: layout.encode_slot(slot, direction) for direction in Direction}

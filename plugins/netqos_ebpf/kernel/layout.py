@@ -8,7 +8,7 @@ from __future__ import annotations
 import ipaddress
 import struct
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from netqos.errors import Rejected
 from netqos.linux.ebpf.syscall import ARRAY, HASH, LPM_TRIE, LRU_HASH, PERCPU_ARRAY, MapShape
@@ -260,14 +260,21 @@ def has_shared_limit(value: bytes) -> bool:
     return bool(_SLOT.unpack(value)[9])
 
 
+class SlotSettings(NamedTuple):
+    """One direction's entries of `nq_slots`, `nq_extras` and `nq_shared`. The last two are empty unless in use."""
+
+    value: bytes
+    extras: bytes
+    shared: bytes
+
+
 @lru_cache(maxsize=SLOTS)  # every observation decodes all slots
-def decode_slot(
-    owner: bytes, values: PerDirection[bytes], extras: PerDirection[bytes], shared: PerDirection[bytes]
-) -> Slot:
-    """Decode a `struct owner` and each direction's structures. Those of `extras` and `shared` may be empty."""
-    sharing = shared.map(lambda value: _SHARED_LIMIT.unpack(value)[2:] if value else (0, 0))
-    requested = extras.map(lambda value: _EXTRAS.unpack(value)[3:] if value else (0, 0))
-    fields = values.map(_SLOT.unpack)
+def decode_slot(owner: bytes, tx: SlotSettings, rx: SlotSettings) -> Slot:
+    """Decode a `struct owner` and each direction's structures."""
+    both = PerDirection(tx=tx, rx=rx)
+    sharing = both.map(lambda raw: _SHARED_LIMIT.unpack(raw.shared)[2:] if raw.shared else (0, 0))
+    requested = both.map(lambda raw: _EXTRAS.unpack(raw.extras)[3:] if raw.extras else (0, 0))
+    fields = both.map(lambda raw: _SLOT.unpack(raw.value))
     used = [direction for direction in Direction if fields[direction][5]]
     return Slot(
         owner=owner.rstrip(b"\0").decode(errors="replace"),

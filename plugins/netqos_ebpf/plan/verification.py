@@ -1,4 +1,4 @@
-"""Recognise that a plan for single pods has been carried out, without building its layout again.
+"""Recognise that a plan for map entries and hooks has been carried out, without building its layout again.
 
 Every write is followed by an observation and another plan, which is normally empty. At hundreds of pods, that plan
 would cost as much as the first.
@@ -12,7 +12,7 @@ from typing import Final
 from netqos.model.desired import DesiredState
 from netqos.model.plan import Operation
 from netqos_ebpf.plan.diff import edited_keys
-from netqos_ebpf.plan.objects import HookKey, Layout, LookupKey, Observed, RulesKey, SlotKey
+from netqos_ebpf.plan.objects import EntryKey, HookKey, Layout, Observed
 from netqos_ebpf.plan.slots import CAPACITY
 
 _FOLLOWING_WRITES: Final = frozenset({"ours", "expected", "trusted_s"})
@@ -32,9 +32,7 @@ class LastPlan:
         """Check that the kernel now has exactly the layout, and that nothing but the plan's edits has happened."""
         if desired is not self.desired or not desired.complete:
             return False
-        if not all(
-            isinstance(key, SlotKey | RulesKey | LookupKey | HookKey) for key in edited_keys(self.operations)
-        ):
+        if not all(isinstance(key, EntryKey | HookKey) for key in edited_keys(self.operations)):
             return False
         # A plan does not reuse the slots and shared queues that it frees, so the next plan may have more to give out.
         if len(self.observed.slots) + len(observed.slots) >= CAPACITY:

@@ -67,7 +67,10 @@ async def test_a_link_that_was_detached_behind_its_pin_is_noticed(node):
 
 async def test_one_pods_change_takes_one_layout(node, work):
     host, backend = node
-    for pods in (NODE.pods[1:], NODE.pods):
+    # The last pod has lost its device, as between its sandbox's end and its deletion. Its route leads to the uplink.
+    host.namespace.run(["ip", "route", "add", "10.99.0.0/16", "dev", "up0"])
+    ending = (replace(NODE.pods[0], addresses=("10.99.0.1",)), *NODE.pods[1:])
+    for pods in (NODE.pods[1:], NODE.pods, ending):
         desired = replace(NODE, pods=pods)
         work.clear()
         assert (await converge(backend, desired)).operations
