@@ -88,17 +88,26 @@ def step(
         if history.full_at_s and leaf not in history.recent_rates and traffic[leaf].has_waited:
             continue  # a job that began during the interval looks slower than it is
         share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
-        has_short_turns = leaf in traffic and tree.is_limited(leaf)
-        if rate < LIGHT_SHARE * share and not (has_short_turns and _may_be_busy(traffic[leaf], share)):
+        if rate < LIGHT_SHARE * share and not _is_slowed_by_its_quantum(leaf, tree, traffic, share):
             light[leaf] = rate
-        if share and has_short_turns:
+        if share and leaf in traffic and tree.is_limited(leaf):
             shortfalls[leaf] = _shortfall(traffic[leaf], min(share, tree.classes[leaf].ceil))
     return History(recent_rates=recent, full_at_s=full_at_s, light_rates=light, shortfalls=shortfalls)
 
 
-def _may_be_busy(moved: LeafTraffic, share: float) -> bool:
-    """A busy leaf with short turns looks light. It first gets only what it lacks, or it would exceed its share."""
-    return moved.has_waited and not moved.own_rate and moved.rate > _NEAR_SHARE * share
+def _is_slowed_by_its_quantum(
+    leaf: int, tree: Hierarchy, traffic: Mapping[int, LeafTraffic], share: float
+) -> bool:
+    """Check for a busy leaf that only looks light, because a shared limit shortens its turns.
+
+    It gets just its shortfall. Twice its rate, on top of its turns, would exceed its share.
+    """
+    moved = traffic.get(leaf)
+    if moved is None or not moved.has_waited or moved.own_rate or moved.rate <= _NEAR_SHARE * share:
+        return False
+    level, quantum = tree.ancestors[leaf][-1], tree.classes[leaf].quantum or 0
+    neighbours = (other for other in traffic.keys() - WEIGHTED if tree.ancestors[other][-1] == level)
+    return any((tree.classes[other].quantum or 0) > quantum for other in neighbours)
 
 
 def _shortfall(moved: LeafTraffic, share: float) -> float:

@@ -112,7 +112,7 @@ def test_a_limited_pod_whose_turns_fall_short_is_topped_up_to_its_share():
 
 
 @pytest.mark.parametrize("part", [0.2, 0.36, 0.5, 0.72])
-def test_a_busy_pod_with_short_turns_is_never_lifted_above_its_share(part):
+def test_a_waiting_pod_with_short_turns_is_lifted_only_to_its_share(part):
     """Under a shared limit of 200M, a pod's quantum is 0.72 of its neighbours'."""
     sharing = replace(PLAIN, shared=SharedClass(handles.SHARED_LIMITS[0], Level.L1, 200 * M))
     link, own_bps = Link([sharing, *[PLAIN] * 7], total_bps=1000 * M), 0
@@ -122,6 +122,13 @@ def test_a_busy_pod_with_short_turns_is_never_lifted_above_its_share(part):
         assert rate_bps < 1.15 * 40 * M
         own_bps = link.second([rate_bps, *[turn_bps] * 7]).get(0, 0)
     assert rate_bps == pytest.approx(40 * M, rel=0.05)
+
+
+@pytest.mark.parametrize("total_bps", [200 * M, 1000 * M])
+def test_a_service_with_a_limit_gets_twice_its_rate_at_once(total_bps):
+    link = Link([replace(PLAIN, limit_bps=total_bps // 2), *[PLAIN] * 16], total_bps)
+    service_bps = 0.04 * total_bps
+    assert link.second([service_bps, *[0.06 * total_bps] * 16])[0] >= 2 * service_bps
 
 
 def test_a_limited_pod_that_joins_a_single_job_ends_with_an_equal_share():
