@@ -78,6 +78,7 @@ class EbpfBackend:
 
     async def probe(self) -> Capabilities:
         """Load the programs and look for fq, without leaving anything behind."""
+        self._last_plan = None
         self._has_fq = await fq.is_supported(self._network().route)
         try:
             self._locate_pins()
@@ -104,9 +105,11 @@ class EbpfBackend:
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """Return the ordered operations and each direction's mode. It also keeps the layout, for counter reads."""
         current = observed if isinstance(observed, Observed) else Observed()
-        if self._last_plan is None or not self._last_plan.is_carried_out(desired, current):
-            self._layout = make_layout(desired, current, self._options, has_fq=self._has_fq)
-        layout = self._layout
+        if self._last_plan is not None and self._last_plan.is_carried_out(desired, current):
+            layout = self._last_plan.layout
+        else:
+            layout = make_layout(desired, current, self._options, has_fq=self._has_fq)
+        self._layout = layout
         operations, deferred = make_operations(desired, layout, current)
         self._last_plan = LastPlan(desired, current, layout, operations) if operations else None
         self._expected = still_expected(self._expected, current.specs, edited_keys(operations))
