@@ -201,6 +201,18 @@ async def test_a_failure_carries_the_name_of_the_error(lists: Lists, host: Folde
     ]
 
 
+@pytest.fixture
+def skip_hour(monkeypatch):
+    """Advance the event loop's clock. A short real timer could fire too early on a busy machine."""
+
+    def skip():
+        loop = asyncio.get_running_loop()
+        now_s = loop.time
+        monkeypatch.setattr(loop, "time", lambda: now_s() + 3600)
+
+    return skip
+
+
 class TestParting:
     async def test_the_reader_gets_time_to_see_the_parting_content(self, host: FolderHarness) -> None:
         lists = Lists(host.context(), settle_s=3600)
@@ -220,13 +232,14 @@ class TestParting:
         assert host.ours() == []
         assert await lists.is_untouched()
 
-    async def test_a_new_plan_cancels_the_removal(self, host: FolderHarness) -> None:
-        lists = Lists(host.context(), settle_s=0.01)
+    async def test_a_new_plan_cancels_the_removal(self, host: FolderHarness, skip_hour) -> None:
+        lists = Lists(host.context(), settle_s=3600)
         await converge(lists, states.node())
         await converge(lists, NOTHING)
         plan = await converge(lists, states.node())
         assert [verb for verb, name, _ in short(plan) if name == "all"] == [Verb.CREATE]
-        await asyncio.sleep(0.03)
+        skip_hour()
+        await asyncio.sleep(0.01)
         await lists.close()
         assert len(host.ours()) == 2
         await expect_settled(lists, states.node())
@@ -249,14 +262,16 @@ class TestParting:
         await heir.close()
         assert host.ours() == []
 
-    async def test_a_failing_removal_is_tried_again(self, host: FolderHarness) -> None:
-        lists = Lists(host.context(), settle_s=0.01)
+    async def test_a_failing_removal_is_tried_again(self, host: FolderHarness, skip_hour) -> None:
+        lists = Lists(host.context(), settle_s=3600)
         await converge(lists, states.node())
         await converge(lists, NOTHING)
         host.fail_next(1)
+        skip_hour()
         await lists.close()
         assert not await lists.is_untouched()
         await converge(lists, NOTHING)
+        skip_hour()
         await lists.close()
         assert host.ours() == []
 
