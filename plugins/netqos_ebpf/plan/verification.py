@@ -6,17 +6,14 @@ would cost as much as the first.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
-from typing import Final
+from dataclasses import dataclass
 
+from netqos.backend.layout_inputs import layout_inputs
 from netqos.model.desired import DesiredState
 from netqos.model.plan import Operation
 from netqos_ebpf.plan.diff import edited_keys
 from netqos_ebpf.plan.objects import EntryKey, HookKey, Layout, Observed
 from netqos_ebpf.plan.slots import CAPACITY
-
-_FOLLOWING_WRITES: Final = frozenset({"ours", "expected", "trusted_s"})
-"""The fields of an observation that only record the backend's own plans and writes. Any other field is an input."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,14 +38,4 @@ class LastPlan:
 
 
 def _inputs(observed: Observed) -> dict[str, object]:
-    """Return everything that a layout depends on, apart from the managed objects."""
-    inputs = {
-        field.name: getattr(observed, field.name)
-        for field in fields(observed)
-        if field.name not in _FOLLOWING_WRITES
-    }
-    # `Device` leaves these out of its comparisons.
-    inputs["links"] = {
-        ifindex: (device.mtu, device.mac) for ifindex, device in observed.network.devices.items()
-    }
-    return inputs
+    return layout_inputs(observed, observed.network.devices, except_fields={"expected"})

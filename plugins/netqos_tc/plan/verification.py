@@ -7,9 +7,10 @@ would cost as much as the first.
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from typing import Final
 
+from netqos.backend.layout_inputs import layout_inputs
 from netqos.model.desired import DesiredState
 from netqos_tc.model import edits
 from netqos_tc.model.keys import ClassKey, ElementKey, QueueKey, RedirectKey
@@ -17,10 +18,8 @@ from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan.desired import KernelFeatures, TcPlan
 
-_FOLLOWING_WRITES: Final = frozenset(
-    {"ours", "expected", "last_minors", "last_pod_devices", "own_hooks", "trusted_s"}
-)
-"""The fields of an observation that only record the backend's own plans and writes. Any other field is an input."""
+_FOLLOWING_WRITES: Final = frozenset({"expected", "last_minors", "last_pod_devices", "own_hooks"})
+"""The fields of an observation that only record the backend's own plans and writes."""
 
 _OWN_HOOK: Final = Hook(has_clsact=True, is_managed=True)
 
@@ -55,17 +54,11 @@ class LastPlan:
 
 def _inputs(observed: TcObserved, redirected: Collection[int]) -> dict[str, object]:
     """Return everything that a layout depends on, apart from the managed objects."""
-    inputs = {
-        field.name: getattr(observed, field.name)
-        for field in fields(observed)
-        if field.name not in _FOLLOWING_WRITES
-    }
+    inputs = layout_inputs(observed, observed.devices, except_fields=_FOLLOWING_WRITES)
     # A redirect adds or removes its device's clsact qdisc, but must not hide a foreign filter on it.
     inputs["hooks"] = {
         ifindex: hook
         for ifindex, hook in observed.hooks.items()
         if ifindex not in redirected or hook != _OWN_HOOK
     }
-    # `Device` leaves these out of its comparisons.
-    inputs["links"] = {ifindex: (device.mtu, device.mac) for ifindex, device in observed.devices.items()}
     return inputs
