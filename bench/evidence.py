@@ -25,9 +25,9 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Paths, complete_config
 from netqos.rig.node import Rig
 from netqos.runtime.counters import Counters
-from netqos.runtime.host_facts import HostFacts
+from netqos.runtime.inputs.host_facts import HostFacts
 from netqos.runtime.monitors.evidence.monitor import LONG_INTERVAL_S, EvidenceMonitor
-from netqos.runtime.wiring import Hooks, make_components
+from netqos.runtime.startup.wiring import Hooks, make_components
 from netqos.settings.loader import parse_documents
 from netqos.telemetry.logs import Logs
 

@@ -7,8 +7,8 @@ import socket
 import time
 from dataclasses import dataclass
 
-from netqos.linux import tc_requests
 from netqos.linux.netlink import NetlinkSocket
+from netqos.linux.traffic_control import tc_requests
 from netqos.rig.checks.buffers import enlarge_receive_buffer
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call

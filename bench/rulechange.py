@@ -26,9 +26,9 @@ from netqos.model.inputs import PodFacts
 from netqos.model.levels import Level, PerDirection
 from netqos.model.rules import PortMatch, PortRange, Rule
 from netqos.rig.node import Rig
-from netqos.runtime.host_facts import HostFacts
-from netqos.runtime.validation import parse_and_validate
-from netqos.runtime.wiring import Components, Hooks, make_components
+from netqos.runtime.inputs.host_facts import HostFacts
+from netqos.runtime.startup.validation import parse_and_validate
+from netqos.runtime.startup.wiring import Components, Hooks, make_components
 
 PODS, RULES, ROUNDS = 500, 4, 7
 M = 1_000_000

@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 
 from netqos.errors import Retryable
 from netqos.linux import netlink
-from netqos.linux.links import u32
 from netqos.linux.netlink import KernelError, NetlinkSocket, Request, attributes
-from netqos.linux.qdiscs import dump_qdiscs, make_qdisc, read_qdiscs, root_of
-from netqos.linux.tc import CLSACT, ROOT, Qdisc
+from netqos.linux.network.links import u32
+from netqos.linux.traffic_control.qdiscs import dump_qdiscs, make_qdisc, read_qdiscs, root_of
+from netqos.linux.traffic_control.tc import CLSACT, ROOT, Qdisc
 from netqos_ebpf.plan.objects import FQ_FLOW_LIMIT, FQ_LIMIT, FQ_ORPHAN_MASK, ROOT_HANDLE, Queues
 
 _LOOPBACK: Final = 1

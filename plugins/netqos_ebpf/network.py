@@ -13,13 +13,13 @@ from pyroute2.netlink import rtnl
 
 from netqos.backend.new_devices import PairTracker
 from netqos.linux import bpf, monitor
-from netqos.linux.links import Link, as_device, decode_link, link_index
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
-from netqos.linux.peer_addresses import PeerAddresses
-from netqos.linux.qdiscs import by_device
+from netqos.linux.network.links import Link, as_device, decode_link, link_index
+from netqos.linux.network.peer_addresses import PeerAddresses
+from netqos.linux.network.routes import TABLE_MAIN
 from netqos.linux.reader import READ_ERRORS, NetworkReader
-from netqos.linux.routes import TABLE_MAIN
-from netqos.linux.tc import Qdisc, decode_qdisc
+from netqos.linux.traffic_control.qdiscs import by_device
+from netqos.linux.traffic_control.tc import Qdisc, decode_qdisc
 from netqos_ebpf import fq
 from netqos_ebpf.plan.objects import Network
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import cast
 
 from netqos.backend import StateStore
-from netqos.linux.link_kinds import OVERLAY_KINDS, POD_KINDS
+from netqos.linux.network.link_kinds import OVERLAY_KINDS, POD_KINDS
 from netqos_ebpf import foreign_fq
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pins

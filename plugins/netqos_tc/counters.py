@@ -13,8 +13,8 @@ from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from netqos.backend import LeafCounters, PacketWay
-from netqos.linux import tc
 from netqos.linux.netlink import Message, NetlinkSocket
+from netqos.linux.traffic_control import tc
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 
 from netqos.backend import PacketWay
-from netqos.linux.topology import exits
+from netqos.linux.network.topology import exits
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction
 from netqos_tc.kernel.tc.htb import HtbClass

@@ -18,9 +18,10 @@ from typing import Final
 
 from netqos.backend import Capabilities, NftRunner
 from netqos.errors import NetqosError
-from netqos.linux import netlink, tc_requests
+from netqos.linux import netlink
 from netqos.linux.netlink import KernelError, NetlinkSocket, Request
-from netqos.linux.qdiscs import make_qdisc
+from netqos.linux.traffic_control import tc_requests
+from netqos.linux.traffic_control.qdiscs import make_qdisc
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos.model.plan import Failure

@@ -17,8 +17,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from netqos.errors import Retryable
-from netqos.linux import links, netlink, tc
+from netqos.linux import netlink
 from netqos.linux.netlink import KernelError, Message, Request
+from netqos.linux.network import links
+from netqos.linux.traffic_control import tc
 from netqos.model.ids import IfName
 from netqos.model.levels import Level, PerLevel
 from netqos.model.quantities import bits_per_s

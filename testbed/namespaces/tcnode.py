@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from netqos.linux.netlink import NetlinkSocket, open_socket
-from netqos.linux.tc import Counters
+from netqos.linux.traffic_control.tc import Counters
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.levels import Direction, Level
 from netqos.model.plan import ApplyResult, Plan

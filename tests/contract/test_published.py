@@ -16,7 +16,7 @@ from netqos.host.files import AtomicFiles
 from netqos.model.desired import NOTHING
 from netqos.model.levels import Level
 from netqos.model.plan import Verb
-from netqos.runtime.backends import NAME, PublishedFiles
+from netqos.runtime.backends.registry import NAME, PublishedFiles
 from netqos.testing import states
 from netqos.testing.contract import BackendContract
 from netqos.testing.filehosts import FolderHarness

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.linux import tc_requests
+from netqos.linux.traffic_control import tc_requests
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.node import Rig

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from netqos.linux.ethtool import read_statistics
+from netqos.linux.network.ethtool import read_statistics
 from netqos.rig.node import Rig
 
 pytestmark = pytest.mark.kernel()

@@ -29,7 +29,7 @@ from netqos.model.ids import IfName
 from netqos.model.levels import PerDirection
 from netqos.rig.namespaces import Namespace
 from netqos.rig.processes import run_tool
-from netqos.runtime.host_facts import HostFacts
+from netqos.runtime.inputs.host_facts import HostFacts
 from netqos.settings.values import ConfiguredUplink, Settings
 from netqos.sources.base import Wake
 from netqos.testing.clock import FakeClock
@@ -444,7 +444,7 @@ async def test_reads_back_off_during_an_event_storm(
     async def sleep(seconds: float) -> None:
         clock.advance(seconds)
 
-    monkeypatch.setattr("netqos.runtime.host_facts.asyncio", SimpleNamespace(sleep=sleep))
+    monkeypatch.setattr("netqos.runtime.inputs.host_facts.asyncio", SimpleNamespace(sleep=sleep))
     monkeypatch.setattr(HostFacts, "read", read)
     with node.namespace.entered():
         facts = HostFacts("node", Settings(), clock)

@@ -12,7 +12,7 @@ from netqos.model.inputs import NodeFacts, UplinkFacts
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from netqos.runtime.backends import build_backends
+from netqos.runtime.backends.registry import build_backends
 from netqos.settings.loader import parse_documents
 from testbed.bpf.node import ifindex
 from testbed.namespaces.bulkflows import BulkFlows

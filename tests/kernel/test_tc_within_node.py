@@ -192,7 +192,7 @@ async def test_limiters_follow_the_limits_survive_a_restart_and_leave_nothing(ha
 
 @pytest.mark.kernel("bridge")
 async def test_the_port_of_a_silent_pod_on_a_bridge_is_found_and_kept_if_it_hides_its_address(monkeypatch):
-    monkeypatch.setattr("netqos.linux.peer_addresses.MAX_AGE_S", 0)
+    monkeypatch.setattr("netqos.linux.network.peer_addresses.MAX_AGE_S", 0)
     with shaped_node("web", "peer", network=NETWORKS["bridge"]) as node:
         assert "within-node-not-limited" in codes(await node.apply_state(limited(node)))
         assert "within-node-not-limited" not in codes(await node.apply_state(node.desired))

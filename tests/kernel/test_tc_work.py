@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.linux import netlink, tc, tc_requests
+from netqos.linux import netlink
+from netqos.linux.traffic_control import tc, tc_requests
 from netqos.model.levels import Level, PerLevel
 from netqos.testing import states
 from netqos.testing.clock import FakeClock

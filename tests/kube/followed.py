@@ -14,7 +14,7 @@ from netqos.kube.reflector import ReflectorTiming
 from netqos.model.completeness import Completeness
 from netqos.model.health import Finding
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, SourceState, Toggle
-from netqos.runtime.kubernetes import KubeSources
+from netqos.runtime.inputs.kubernetes import KubeSources
 from netqos.runtime.reconciler import Inputs
 from netqos.settings.values import KubernetesSettings, Settings
 from netqos.sources.base import Cell, Wake

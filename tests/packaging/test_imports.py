@@ -38,4 +38,6 @@ def test_asking_the_version_loads_nothing_heavy() -> None:
 
 
 def test_the_kubernetes_client_is_imported_only_when_credentials_are_loaded() -> None:
-    assert run("import sys, netqos.runtime.supervisor; print('kubernetes' in sys.modules)") == ["False"]
+    assert run("import sys, netqos.runtime.startup.supervisor; print('kubernetes' in sys.modules)") == [
+        "False"
+    ]

@@ -16,7 +16,7 @@ import yaml
 from pydantic import PlainValidator
 
 from netqos.parsing.issues import InvalidConfiguration
-from netqos.runtime.validation import parse_and_validate
+from netqos.runtime.startup.validation import parse_and_validate
 from netqos.settings.loader import parse_documents
 from netqos.settings.schema import Config
 from testbed.environment import ROOT

@@ -63,7 +63,7 @@ def test_a_failing_monitor_is_a_finding(rig):
 
 
 def test_an_exception_before_the_tasks_start_is_logged(rig):
-    daemon = with_bug(rig, "netqos.runtime.host_facts.HostFacts.read")
+    daemon = with_bug(rig, "netqos.runtime.inputs.host_facts.HostFacts.read")
     with pytest.raises(DaemonFailed, match="ended with 1"):
         daemon.start()
     assert "ZeroDivisionError" in daemon.log_end()

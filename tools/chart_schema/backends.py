@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-from netqos.linux.root_qdisc import KINDS
+from netqos.linux.traffic_control.root_qdisc import KINDS
 from netqos.model.texts import join_alternatives
 from netqos_ebpf.plan import options as ebpf
 from netqos_tc.model import options as tc

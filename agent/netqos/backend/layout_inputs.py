@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import fields
 from typing import Final
 
-from netqos.linux.topology import Device
+from netqos.linux.network.topology import Device
 from netqos.model.plan import ObservedState
 
 _NO_INPUTS: Final = frozenset({"ours", "trusted_s"})

@@ -15,10 +15,10 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.backend.identity import subject_of
-from netqos.linux.link_kinds import POD_KINDS
-from netqos.linux.peer_addresses import PeerAddresses
+from netqos.linux.network.link_kinds import POD_KINDS
+from netqos.linux.network.peer_addresses import PeerAddresses
+from netqos.linux.network.topology import Device, Routes, Topology
 from netqos.linux.reader import NetworkReader
-from netqos.linux.topology import Device, Routes, Topology
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
 from netqos.model.ids import WORKLOAD_PREFIX

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from netqos.linux import link_kinds
-from netqos.linux.link_kinds import MASTER_KINDS, POD_KINDS
-from netqos.linux.topology import Device, Topology
+from netqos.linux.network import link_kinds
+from netqos.linux.network.link_kinds import MASTER_KINDS, POD_KINDS
+from netqos.linux.network.topology import Device, Topology
 from netqos.model.desired import DesiredState
 
 

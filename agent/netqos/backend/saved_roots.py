@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from netqos.backend.api import StateStore
-from netqos.linux.root_qdisc import Root, from_document, to_document
+from netqos.linux.traffic_control.root_qdisc import Root, from_document, to_document
 from netqos.model.health import Finding, error
 
 RECHECK_S: Final = 1.5

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from netqos.linux.topology import Topology
+from netqos.linux.network.topology import Topology
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
 

@@ -11,8 +11,8 @@ from netqos.backend.api import StateStore
 from netqos.backend.saved_roots import document_name
 from netqos.errors import Retryable
 from netqos.linux.netlink import KernelError, NetlinkSocket
-from netqos.linux.qdiscs import delete_root, restore_root
-from netqos.linux.root_qdisc import Root, is_lossy, takeover_obstacles, to_document
+from netqos.linux.traffic_control.qdiscs import delete_root, restore_root
+from netqos.linux.traffic_control.root_qdisc import Root, is_lossy, takeover_obstacles, to_document
 from netqos.model.health import Finding, warning
 
 

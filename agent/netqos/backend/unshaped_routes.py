@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Collection, Iterator, Sequence
 
-from netqos.linux.topology import Topology
+from netqos.linux.network.topology import Topology
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction

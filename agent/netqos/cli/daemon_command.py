@@ -43,7 +43,7 @@ def run(argv: Sequence[str]) -> int:
 def _run(arguments: argparse.Namespace) -> int:
     if arguments.list_backends:
         return _list_backends()
-    from netqos.runtime import modes, supervisor  # noqa: F401, PLC0415 - keeps `--version` and `--help` fast
+    from netqos.runtime.startup import modes, supervisor  # noqa: F401, PLC0415 - keeps `--version` and `--help` fast
 
     raise_on_interrupt()
     if arguments.check_config:

@@ -11,9 +11,9 @@ from netqos.cli.arguments import CONFIG
 from netqos.cli.client import InputRejected, Problem
 from netqos.errors import NetqosError, Rejected
 from netqos.model.health import Finding
-from netqos.runtime.backends import NAME, PublishedFiles, build_backends, make_context
-from netqos.runtime.checkpoint import load_saved_documents
-from netqos.runtime.validation import parse_and_validate
+from netqos.runtime.backends.registry import NAME, PublishedFiles, build_backends, make_context
+from netqos.runtime.inputs.checkpoint import load_saved_documents
+from netqos.runtime.startup.validation import parse_and_validate
 from netqos.settings.loader import parse_valid_parts
 from netqos.settings.values import Settings
 from netqos.sources.config_files import Unreadable, read_documents

@@ -76,9 +76,9 @@ MOVED_MODULES: Final = {
     "netqos.host.places": "netqos.host.network.stacking",
     "netqos.host.podcgroups": "netqos.host.cgroups.pods",
     "netqos.host.realtime": "netqos.host.scheduling",
-    "netqos.host.rtwire": "netqos.linux.links",
+    "netqos.host.rtwire": "netqos.linux.network.links",
     "netqos.host.stateform": "netqos.host.state",
-    "netqos.host.tcwire": "netqos.linux.tc",
+    "netqos.host.tcwire": "netqos.linux.traffic_control.tc",
     "netqos.host.unitcgroups": "netqos.host.cgroups.systemd",
     "netqos.host.uplinks": "netqos.host.network.uplinks",
     "netqos.model.addresses": "netqos.model.ids",
@@ -408,7 +408,7 @@ MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "netqos.host.places": {
         "BUNDLES": "netqos.host.network.stacking:BOND_KINDS",
-        "PARTS_OF_A_NIC": "netqos.linux.link_kinds:SUBINTERFACE_KINDS",
+        "PARTS_OF_A_NIC": "netqos.linux.network.link_kinds:SUBINTERFACE_KINDS",
         "Place": "netqos.host.network.stacking:ShapingPoint",
         "STANDS_ON_ANOTHER": "netqos.host.network.stacking:STACKED_KINDS",
         "places": "netqos.host.network.stacking:shaping_points",
@@ -419,8 +419,8 @@ MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
         "go_before_others": "netqos.host.scheduling:enable_realtime",
     },
     "netqos.host.rtwire": {
-        "DefaultRoute": "netqos.linux.routes:DefaultRoute",
-        "TABLE_MAIN": "netqos.linux.routes:TABLE_MAIN",
+        "DefaultRoute": "netqos.linux.network.routes:DefaultRoute",
+        "TABLE_MAIN": "netqos.linux.network.routes:TABLE_MAIN",
     },
     "netqos.host.state": {
         "ASIDE": "netqos.host.state:SET_ASIDE_SUFFIX",
@@ -436,8 +436,8 @@ MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "netqos.model.addresses": {"plain": "netqos.model.ids:canonical_address"},
     "netqos.model.fleeting": {"N": "netqos.deprecated.removed:T", "P": "netqos.deprecated.removed:T"},
-    "netqos.model.ids": {"TUNNELS": "netqos.linux.link_kinds:KERNEL_TUNNELS"},
-    "netqos.model.links": {"TUNNELS": "netqos.linux.link_kinds:KERNEL_TUNNELS"},
+    "netqos.model.ids": {"TUNNELS": "netqos.linux.network.link_kinds:KERNEL_TUNNELS"},
+    "netqos.model.links": {"TUNNELS": "netqos.linux.network.link_kinds:KERNEL_TUNNELS"},
     "netqos.model.inputs": {
         "Held": "netqos.model.inputs:CniLimiter",
         "HeldLimits": "netqos.model.inputs:CniLimiters",

@@ -18,11 +18,12 @@ from pyroute2.netlink.rtnl.fibmsg import fibmsg
 from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 
 from netqos.errors import NetqosError, Unsupported
-from netqos.linux import links, qdiscs, routes, tc, tc_requests
-from netqos.linux.links import Link, LinkTraffic
 from netqos.linux.netlink import NetlinkSocket, Request, RequestFailed
-from netqos.linux.routes import IP_VERSIONS, DefaultRoute, TableLookup
-from netqos.linux.topology import Routes
+from netqos.linux.network import links, routes
+from netqos.linux.network.links import Link, LinkTraffic
+from netqos.linux.network.routes import IP_VERSIONS, DefaultRoute, TableLookup
+from netqos.linux.network.topology import Routes
+from netqos.linux.traffic_control import qdiscs, tc, tc_requests
 
 READ_ERRORS: Final = (NetqosError, OSError, ValueError, struct.error)
 """The errors of a query: the kernel rejected it, did not reply, or sent a reply that cannot be decoded."""

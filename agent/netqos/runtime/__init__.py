@@ -1,6 +1,6 @@
 """The running daemon.
 
-`supervisor` starts the tasks and `wiring` builds their components. `reconciler` computes the desired state,
-a `runner` for each backend applies it and repairs drift (`convergence`, `pending`), and `loop` adjusts ceilings
-between reconciles.
+`startup` builds the components and starts their tasks. `inputs` feeds `reconciler`, which computes the desired state.
+`backends` applies that state and repairs drift, `loop` adjusts ceilings between reconciles, and `monitors` holds the
+periodic checks. `status` serves all of it to the status API.
 """

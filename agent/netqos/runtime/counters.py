@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterable, Mapping
 
 from netqos.backend import LeafCounters
 from netqos.host.network.pod_traffic import DeviceReading, PodTraffic
-from netqos.linux.links import LinkTraffic
+from netqos.linux.network.links import LinkTraffic
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.runtime.reconciler import Reconciler
-from netqos.status.reading import Leaves, Reading
+from netqos.status.rates.reading import Leaves, Reading
 
 
 class Counters:

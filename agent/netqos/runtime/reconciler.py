@@ -2,7 +2,7 @@
 
 One task makes all decisions. Sources update their cells and wake it; it also wakes at every poll to check each
 backend for drift. The loop is level-triggered: every pass reads all inputs, so the order of events does not affect
-the result. `netqos.runtime.runner` does the work for one backend.
+the result. `netqos.runtime.backends.runner` does the work for one backend.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ from netqos.model.levels import Direction
 from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
-from netqos.runtime.backend_choice import TERWAY, Choice
-from netqos.runtime.backends import BackendSet
-from netqos.runtime.mode_switch import ModeSwitch
-from netqos.runtime.runner import BackendRunner
-from netqos.runtime.standby import Standby
-from netqos.runtime.succession import Succession
+from netqos.runtime.backends.choice import TERWAY, Choice
+from netqos.runtime.backends.registry import BackendSet
+from netqos.runtime.backends.runner import BackendRunner
+from netqos.runtime.backends.standby import Standby
+from netqos.runtime.backends.succession import Succession
+from netqos.runtime.inputs.mode_switch import ModeSwitch
 from netqos.settings.values import LoopSettings, Settings
 from netqos.sources.base import Cell, Wake, until_next_poll_s
 from netqos.sources.overrides import OverrideStore

@@ -28,9 +28,9 @@ from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.monitors.registry import Monitors
 from netqos.runtime.reconciler import Reconciler
 from netqos.sources.overrides import OverrideStore, make_override
-from netqos.status.means import RateLog
 from netqos.status.override_changes import Action, Author, OverrideChange
-from netqos.status.reading import Reading
+from netqos.status.rates.means import RateLog
+from netqos.status.rates.reading import Reading
 from netqos.status.view import AgentView, LoopView, OverrideRequest, PathView, Round, StreamItem
 from netqos.telemetry.override_trail import OverrideTrail
 

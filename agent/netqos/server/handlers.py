@@ -22,12 +22,13 @@ from netqos.server.cache import MAX_AGE_S, CachedRead
 from netqos.server.http import Endpoint, HttpError, Request, Response, Router
 from netqos.server.openapi import document
 from netqos.server.routes import ROUTES, Route
-from netqos.status import convert, responses, schema
-from netqos.status.counter_deltas import CounterReading, LastReadings
-from netqos.status.decisions import TickEncoder, decision, rate_point
+from netqos.status import schema
 from netqos.status.enforcement import Enforcement
 from netqos.status.host_ingress import configured_level, downloads_view
-from netqos.status.reading import Reading
+from netqos.status.presentation import convert, responses
+from netqos.status.presentation.decisions import TickEncoder, decision, rate_point
+from netqos.status.rates.counter_deltas import CounterReading, LastReadings
+from netqos.status.rates.reading import Reading
 from netqos.status.view import Agent, AgentView, Moment
 from netqos.telemetry.metrics import Recorder
 

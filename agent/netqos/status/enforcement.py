@@ -21,7 +21,7 @@ from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID
 from netqos.model.levels import Direction, Level
 from netqos.model.mode import Mode
 from netqos.status.evidence import evidence_of
-from netqos.status.findings import Findings
+from netqos.status.findings.collect import Findings
 from netqos.status.host_ingress import configured_level, why_off
 from netqos.status.view import AgentView, BackendView
 

@@ -26,9 +26,9 @@ from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Decision, Unit, Written
-from netqos.status.means import RateLog
 from netqos.status.override_changes import Author, OverrideChange
-from netqos.status.reading import Reading
+from netqos.status.rates.means import RateLog
+from netqos.status.rates.reading import Reading
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -22,11 +22,11 @@ from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
 from netqos.status.enforcement import Enforcement
 from netqos.status.evidence import evidence_of
-from netqos.status.findings import Findings
-from netqos.status.guarantees import missed_levels
-from netqos.status.held import possible_causes
+from netqos.status.findings.collect import Findings
+from netqos.status.findings.guarantees import missed_levels
 from netqos.status.host_ingress import configured_level, pods_and_downloads
-from netqos.status.reading import Leaves
+from netqos.status.presentation.held import possible_causes
+from netqos.status.rates.reading import Leaves
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
 from netqos.telemetry.exposition import Sample
 from netqos.telemetry.metrics import MAX_PODS

@@ -22,7 +22,7 @@ from netqos.model.health import Finding, Severity, warning
 from netqos.model.levels import Direction, Level
 from netqos.model.mode import Mode
 from netqos.model.quantities import format_bandwidth
-from netqos.status.findings import Findings
+from netqos.status.findings.collect import Findings
 from netqos.status.view import AgentView
 
 STATUS_INTERVAL_S = 30.0

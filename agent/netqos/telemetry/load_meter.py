@@ -14,9 +14,9 @@ from netqos.model.composed import Composition
 from netqos.model.evidence import TrafficVerdict
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.status.evidence import count_verdicts
-from netqos.status.findings import Findings
-from netqos.status.means import Mean, combine
-from netqos.status.reading import Reading
+from netqos.status.findings.collect import Findings
+from netqos.status.rates.means import Mean, combine
+from netqos.status.rates.reading import Reading
 from netqos.status.view import AgentView
 
 

@@ -15,11 +15,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, Literal, TypeVar
 
-from netqos.linux import bpf, tc
-from netqos.linux.clsact import Clsact, IngressQdiscInTheWay, program_name
+from netqos.linux import bpf
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Descriptor, attempting, missing_capabilities
 from netqos.linux.netlink import NetlinkSocket
+from netqos.linux.traffic_control import tc
+from netqos.linux.traffic_control.clsact import Clsact, IngressQdiscInTheWay, program_name
 from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable, KernelError, MissingCapabilities
 from netqos_ebpf.kernel.pins import Pins, inodes
 from netqos_ebpf.kernel.values import Attachment, Program

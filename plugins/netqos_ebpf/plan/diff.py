@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from netqos.engine.reconcile import diff, is_drift
-from netqos.linux.link_kinds import BOND_KINDS
-from netqos.linux.root_qdisc import Root
+from netqos.linux.network.link_kinds import BOND_KINDS
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.desired import DesiredState
 from netqos.model.plan import Operation, Verb
 from netqos_ebpf.kernel.values import CRITICAL_SLOT, Policy, Program, Slot, SlotRule, Uplink

@@ -14,9 +14,9 @@ from typing import cast
 
 from netqos.backend.identity import subject_of
 from netqos.backend.new_devices import NewDevices
-from netqos.linux import link_kinds, pod_devices
-from netqos.linux.link_kinds import KERNEL_TUNNELS, OVS, POD_KINDS, SIBLING_KINDS
-from netqos.linux.topology import Device, exits
+from netqos.linux.network import link_kinds, pod_devices
+from netqos.linux.network.link_kinds import KERNEL_TUNNELS, OVS, POD_KINDS, SIBLING_KINDS
+from netqos.linux.network.topology import Device, exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.ids import WORKLOAD_PREFIX

@@ -11,8 +11,8 @@ from enum import Enum
 from typing import Final, cast
 
 from netqos.backend.new_devices import Pair
-from netqos.linux.root_qdisc import Root
-from netqos.linux.topology import Device, Routes
+from netqos.linux.network.topology import Device, Routes
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding
 from netqos.model.levels import Direction

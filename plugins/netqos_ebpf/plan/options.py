@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from netqos.errors import Rejected
-from netqos.linux.root_qdisc import parse_takeover
+from netqos.linux.traffic_control.root_qdisc import parse_takeover
 from netqos.model.texts import format_value, join_alternatives
 from netqos_ebpf.kernel.values import Mode
 

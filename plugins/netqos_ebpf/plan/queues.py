@@ -7,7 +7,7 @@ from typing import Final
 
 from netqos.backend import takeover
 from netqos.backend.takeover import Obstacle
-from netqos.linux.link_kinds import BOND_KINDS
+from netqos.linux.network.link_kinds import BOND_KINDS
 from netqos_ebpf.plan.objects import PRESENT, FqLimitsKey, Layout, Observed, QdiscKey
 
 NO_FQ: Final = Obstacle(

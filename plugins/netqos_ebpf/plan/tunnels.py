@@ -12,7 +12,7 @@ from typing import Final, cast
 
 from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
-from netqos.linux.link_kinds import OVERLAY_KINDS
+from netqos.linux.network.link_kinds import OVERLAY_KINDS
 from netqos.model.desired import DesiredState
 from netqos.model.health import warning
 from netqos.model.levels import Direction

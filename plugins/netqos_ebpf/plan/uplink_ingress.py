@@ -13,7 +13,7 @@ from typing import cast
 from netqos.backend.coverage import downloads_not_shaped
 from netqos.backend.identity import subject_of
 from netqos.backend.takeover import Obstacle
-from netqos.linux.link_kinds import SIBLING_KINDS
+from netqos.linux.network.link_kinds import SIBLING_KINDS
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID, downloads_level

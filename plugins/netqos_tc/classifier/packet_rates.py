@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from netqos.backend.other_links import stack_of
-from netqos.linux.link_kinds import KERNEL_TUNNELS
-from netqos.linux.topology import Device
+from netqos.linux.network.link_kinds import KERNEL_TUNNELS
+from netqos.linux.network.topology import Device
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.levels import Direction
 from netqos_tc.classifier import matches

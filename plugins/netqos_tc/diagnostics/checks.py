@@ -21,9 +21,9 @@ from typing import Final
 from netqos.engine import counter_check
 from netqos.engine.counter_check import CounterCheck, Gap, Reading
 from netqos.engine.debounce import Debounce, Streak
-from netqos.linux import links
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
-from netqos.linux.tc import Counters
+from netqos.linux.network import links
+from netqos.linux.traffic_control.tc import Counters
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos_tc.diagnostics.unclassified import UnclassifiedCount, UnclassifiedPods, Watch, pods_by_address

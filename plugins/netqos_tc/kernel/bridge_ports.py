@@ -1,4 +1,4 @@
-"""Keep the bridge port of each address, as `netqos.linux.pod_devices` finds it.
+"""Keep the bridge port of each address, as `netqos.linux.network.pod_devices` finds it.
 
 This is needed only for limiters, and if some port cannot be redirected to the IFB.
 """
@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from netqos.linux.peer_addresses import PeerAddresses
-from netqos.linux.pod_devices import bind_addresses, pod_pairs
-from netqos.linux.topology import Device, Routes
+from netqos.linux.network.peer_addresses import PeerAddresses
+from netqos.linux.network.pod_devices import bind_addresses, pod_pairs
+from netqos.linux.network.topology import Device, Routes
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan.ingress import obstacle

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from netqos.linux import tc
+from netqos.linux.traffic_control import tc
 from netqos_tc.htb.params import ETHERNET_BYTES
 from netqos_tc.htb.queue_lengths import gso_bytes
 

@@ -18,9 +18,11 @@ from typing import BinaryIO, Final
 from pyroute2.netlink import SOL_NETLINK, rtnl
 from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 
-from netqos.linux import links, monitor, netlink, routes, tc
+from netqos.linux import monitor, netlink
 from netqos.linux.netlink import Message, NetlinkSocket
-from netqos.linux.topology import Device, Routes
+from netqos.linux.network import links, routes
+from netqos.linux.network.topology import Device, Routes
+from netqos.linux.traffic_control import tc
 from netqos_tc.model import handles
 
 _GROUPS: Final = (rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_TC, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV6_ROUTE)

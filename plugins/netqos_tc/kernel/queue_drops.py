@@ -6,9 +6,9 @@ import errno
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from netqos.linux import tc, tc_requests
 from netqos.linux.netlink import Message, NetlinkSocket, text
-from netqos.linux.qdiscs import dump_qdiscs
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.qdiscs import dump_qdiscs
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model.specs import FQ_CODEL, TBF, LeafQueueSpec
 

@@ -9,13 +9,14 @@ from typing import Final, NamedTuple
 
 from pyroute2.netlink import rtnl
 
-from netqos.linux import links, tc, tc_requests
-from netqos.linux.clsact import program_name
-from netqos.linux.links import Link
 from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed, text
-from netqos.linux.qdiscs import by_device, dump_qdiscs, root_of
-from netqos.linux.root_qdisc import Root
-from netqos.linux.tc import Filter, Qdisc
+from netqos.linux.network import links
+from netqos.linux.network.links import Link
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.clsact import program_name
+from netqos.linux.traffic_control.qdiscs import by_device, dump_qdiscs, root_of
+from netqos.linux.traffic_control.root_qdisc import Root
+from netqos.linux.traffic_control.tc import Filter, Qdisc
 from netqos_tc.kernel.nftables.edge_reader import EdgeReader
 from netqos_tc.kernel.nftables.nft_reader import TableReader
 from netqos_tc.kernel.tc import htb, leaf_qdiscs, limiters, redirect

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from netqos.linux.peer_addresses import MAX_AGE_S, PeerAddresses
-from netqos.linux.topology import Device
+from netqos.linux.network.peer_addresses import MAX_AGE_S, PeerAddresses
+from netqos.linux.network.topology import Device
 from netqos_tc.model.topology import Hook
 
 _RECHECKS_PER_AGE: Final = 8

@@ -12,10 +12,10 @@ from dataclasses import replace
 from typing import Final, assert_never
 
 from netqos.backend import takeover
-from netqos.linux import tc_requests
-from netqos.linux.clsact import Clsact
 from netqos.linux.netlink import Request
-from netqos.linux.qdiscs import delete_root
+from netqos.linux.traffic_control import tc_requests
+from netqos.linux.traffic_control.clsact import Clsact
+from netqos.linux.traffic_control.qdiscs import delete_root
 from netqos.model.plan import ApplyResult, Operation
 from netqos_tc.kernel.jobs import (
     ABSENT,

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import assert_never
 
-from netqos.linux.root_qdisc import Root
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT
 from netqos.model.quantities import bits_per_s, format_bandwidth
 from netqos_tc.model import handles, keys

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from netqos.linux.root_qdisc import Root
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.plan import Operation, Verb
 from netqos_tc.model import handles
 from netqos_tc.model.handles import IFB_INDEX

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from netqos.backend.new_devices import Pair
-from netqos.linux.root_qdisc import Root
-from netqos.linux.topology import Device, Routes
+from netqos.linux.network.topology import Device, Routes
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.model.plan import ObservedState

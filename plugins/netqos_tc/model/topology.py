@@ -1,4 +1,4 @@
-"""The egress hook of the interface through which a workload is reached (`netqos.linux.topology`).
+"""The egress hook of the interface through which a workload is reached (`netqos.linux.network.topology`).
 
 Ingress is redirected on that interface: the workload's veth if the node routes to it, or every port if it is on a
 bridge.

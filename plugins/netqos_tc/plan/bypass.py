@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
-from netqos.linux.link_kinds import SIBLING_KINDS
-from netqos.linux.topology import Routes
+from netqos.linux.network.link_kinds import SIBLING_KINDS
+from netqos.linux.network.topology import Routes
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from netqos.engine.reconcile import Difference, diff, is_drift, safe_order
-from netqos.linux.root_qdisc import Root
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.plan import Operation
 from netqos_tc.htb.queue_lengths import gso_bytes
 from netqos_tc.model import describe, handles

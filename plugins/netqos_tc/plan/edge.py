@@ -17,8 +17,8 @@ from typing import Final
 from netqos.backend import coverage, other_links
 from netqos.backend.identity import subject_of
 from netqos.backend.new_devices import NewDevices
-from netqos.linux.link_kinds import KNOWN_FLOW_KINDS, OVERLAY_KINDS, POD_KINDS
-from netqos.linux.topology import exits
+from netqos.linux.network.link_kinds import KNOWN_FLOW_KINDS, OVERLAY_KINDS, POD_KINDS
+from netqos.linux.network.topology import exits
 from netqos.model import host_ingress
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.health import Finding, info

@@ -13,8 +13,8 @@ from typing import Final
 
 from netqos.backend import other_links
 from netqos.backend.new_devices import NewDevices
-from netqos.linux.link_kinds import KERNEL_TUNNELS
-from netqos.linux.topology import exits
+from netqos.linux.network.link_kinds import KERNEL_TUNNELS
+from netqos.linux.network.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.host_ingress import DOWNLOADS_UID

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from netqos.linux.root_qdisc import Root
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.health import Finding, error
 from netqos.model.levels import Direction
 

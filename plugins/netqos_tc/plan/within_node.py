@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.backend.identity import subject_of
-from netqos.linux.topology import exits
+from netqos.linux.network.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction

@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.linux import netlink, tc, tc_requests
+from netqos.linux import netlink
 from netqos.linux.ebpf import tcx
+from netqos.linux.traffic_control import tc, tc_requests
 from netqos.testing.harness import converge
 from netqos_ebpf import backend as backend_module
 from netqos_ebpf import reader

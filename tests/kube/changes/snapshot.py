@@ -5,7 +5,7 @@ import socket
 from dataclasses import replace
 
 from netqos.linux import bpf
-from netqos.linux.tc import HOOKS
+from netqos.linux.traffic_control.tc import HOOKS
 from netqos_ebpf.kernel.datapath import Datapath
 
 _LIST_TC = """

@@ -3,10 +3,10 @@
 import pytest
 
 from netqos.backend.other_links import OtherLinks, find
-from netqos.linux.topology import Device, Routes
+from netqos.linux.network.topology import Device, Routes
 from netqos.testing import states
 from netqos_tc.model.observed import TcObserved
-from tests.unit.linux.test_topology import route
+from tests.unit.linux.network.test_topology import route
 
 UPLINK, SPARE, ROUTED = 2, 3, 4
 NIC, BRIDGE, NEITHER = OtherLinks(nics=(ROUTED,)), OtherLinks(bridges=(ROUTED,)), OtherLinks()

@@ -9,7 +9,7 @@ import pytest
 
 from netqos.backend.saved_roots import RECHECK_S, SavedRoots, document_name
 from netqos.host.state import StateFolder
-from netqos.linux.root_qdisc import Root, to_document
+from netqos.linux.traffic_control.root_qdisc import Root, to_document
 
 TBF = Root(kind="tbf", handle=0x770000, options=b"\x01\x02")
 MQ = Root(kind="mq", handle=0)

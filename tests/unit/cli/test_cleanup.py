@@ -22,7 +22,7 @@ from netqos.host.state import StateFolder
 from netqos.model.desired import DesiredState
 from netqos.model.health import warning
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
-from netqos.runtime.checkpoint import save_config_path
+from netqos.runtime.inputs.checkpoint import save_config_path
 from netqos.server.socket import UnixListener
 from netqos.testing import states
 from netqos.testing.fakes import FakeBackend

@@ -27,7 +27,7 @@ from netqos.model.health import error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import UplinkFacts
 from netqos.model.levels import Direction, PerDirection
-from netqos.runtime.checkpoint import save_config_path
+from netqos.runtime.inputs.checkpoint import save_config_path
 from netqos.settings.values import Settings
 from netqos.testing.fakes import FakeBackend
 from tests.unit.cli.daemon import answering, running

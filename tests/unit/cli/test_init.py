@@ -11,7 +11,7 @@ from netqos.cli.client import InputRejected
 from netqos.cli.ctl import main
 from netqos.cli.install import contents
 from netqos.model.inputs import UplinkFacts
-from netqos.runtime.validation import parse_and_validate
+from netqos.runtime.startup.validation import parse_and_validate
 
 CONFIG, UNIT = "etc/netqos/netqos.yaml", "etc/systemd/system/netqosd.service"
 

@@ -41,13 +41,13 @@ def python(code: str, *words: str) -> tuple[int, str, str]:
         ("ctl", "netqos.cli.arguments", ["status"]),
         ("ctl", "argparse", ["status"]),
         ("ctl", "netqos.cli.commands.status", ["status"]),
-        ("ctl", "netqos.runtime.backends", ["doctor"]),
+        ("ctl", "netqos.runtime.backends.registry", ["doctor"]),
         ("ctl", "netqos.cli.demo", ["demo"]),
         ("ctl", "netqos.cli.demo.chart", ["demo"]),
         ("ctl", "netqos.rig.node", ["demo"]),
         ("daemon", "argparse", ["--version"]),
-        ("daemon", "netqos.runtime.modes", ["--dry-run"]),
-        ("daemon", "netqos.runtime.supervisor", []),
+        ("daemon", "netqos.runtime.startup.modes", ["--dry-run"]),
+        ("daemon", "netqos.runtime.startup.supervisor", []),
         ("daemon", "asyncio", []),
     ],
 )
@@ -68,7 +68,7 @@ def test_ctrl_c_during_a_netqosd_mode_exits_130(tmp_path: Path) -> None:
     config.write_text("{}", encoding="ascii")
     code = SIGNALLED_AT_IMPORT.replace(
         "sys.exit(",
-        "from netqos.runtime import modes\n"
+        "from netqos.runtime.startup import modes\n"
         "modes.dry_run = lambda path: os.kill(os.getpid(), signal.SIGINT)\nsys.exit(",
     )
     assert python(code, "daemon", "", "--dry-run", "--config", str(config)) == (

@@ -8,7 +8,7 @@ from netqos.cli.ctl import main
 from netqos.cli.report import command
 from netqos.cli.report.model import MAX_POINTS, Timeline
 from netqos.cli.report.redaction import Redactor
-from netqos.status.means import mean_of_tick
+from netqos.status.rates.means import mean_of_tick
 from tests.unit.cli.daemon import running
 from tests.unit.engine.control.rounds import busy_course, written
 from tests.unit.status.sample import DECISION, EMPTY, SampleAgent

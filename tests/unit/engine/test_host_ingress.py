@@ -16,7 +16,7 @@ from netqos.runtime.monitors.evidence.escapes import classes_of
 from netqos.settings.loader import parse_documents
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
-from netqos.status.reading import Reading
+from netqos.status.rates.reading import Reading
 from netqos.testing import states
 from tests.unit.engine.given import NODE, M, composed, pod, workload
 

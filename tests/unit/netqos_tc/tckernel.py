@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from ipaddress import ip_address
 
-from netqos.linux.root_qdisc import Root
-from netqos.linux.topology import Device, Route, Routes
+from netqos.linux.network.topology import Device, Route, Routes
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.levels import Direction
 from netqos.model.plan import Operation
 from netqos_tc.classifier import rules

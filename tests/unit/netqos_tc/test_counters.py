@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Hashable
 
-from netqos.linux.topology import Device, Route, Routes
+from netqos.linux.network.topology import Device, Route, Routes
 from netqos_tc.counters import Drops
 from netqos_tc.kernel.tc.htb import HtbClass
 from netqos_tc.model import handles

@@ -9,7 +9,7 @@ from netqos.runtime.monitors.controls import Controls
 from netqos.runtime.monitors.registry import Monitors
 from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.status import RunningAgent
-from netqos.status.means import RateLog
+from netqos.status.rates.means import RateLog
 from netqos.telemetry.logs import get_logger
 from netqos.telemetry.override_trail import OverrideTrail
 

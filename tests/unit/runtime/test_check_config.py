@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from netqos.runtime import modes
-from netqos.runtime.modes import DONE, FAILED, REJECTED, check_config
+from netqos.runtime.startup import modes
+from netqos.runtime.startup.modes import DONE, FAILED, REJECTED, check_config
 
 BACKENDS = """\
 foo: 1

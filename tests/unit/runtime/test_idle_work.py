@@ -12,7 +12,7 @@ from netqos.runtime.monitors.base import Sources
 from netqos.runtime.monitors.controls import Controls
 from netqos.runtime.monitors.registry import Monitors
 from netqos.runtime.monitors.sustained import SustainedMonitor
-from netqos.status.means import RateLog
+from netqos.status.rates.means import RateLog
 from netqos.testing.fakes import FakeBackend
 from tests.calls import Calls
 from tests.unit.runtime.test_reconciler import Host

@@ -4,7 +4,7 @@ import pytest
 
 from netqos.errors import Rejected
 from netqos.parsing.issues import Issue
-from netqos.runtime.validation import validate_settings
+from netqos.runtime.startup.validation import validate_settings
 from netqos.settings.values import Settings
 from netqos.sources.environment import METRICS_LISTEN, metrics_listen
 

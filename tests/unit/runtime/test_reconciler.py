@@ -15,11 +15,11 @@ from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, UplinkFacts
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.mode import ModeLabel
 from netqos.model.traffic import Unit
-from netqos.runtime.backends import BackendSet
+from netqos.runtime.backends.registry import BackendSet
+from netqos.runtime.backends.runner import BackendRunner
+from netqos.runtime.inputs.mode_switch import ModeSwitch
 from netqos.runtime.loop.thread import FastLoop
-from netqos.runtime.mode_switch import ModeSwitch
 from netqos.runtime.reconciler import Inputs, PassReport, Reconciler, loop_policies
-from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, Wake
 from netqos.sources.overrides import OverrideStore, make_override

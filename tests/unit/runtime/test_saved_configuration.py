@@ -9,7 +9,7 @@ import pytest
 from netqos.errors import Rejected
 from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.state import StateFolder
-from netqos.runtime.checkpoint import load_saved_documents, save_config_path, with_searched_folders
+from netqos.runtime.inputs.checkpoint import load_saved_documents, save_config_path, with_searched_folders
 
 GOOD = "policy: {enable: true}\n"
 

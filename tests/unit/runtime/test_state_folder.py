@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from netqos.backend.saved_roots import document_name
 from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.state import StateFolder
-from netqos.linux.root_qdisc import from_document as root_from
+from netqos.linux.traffic_control.root_qdisc import from_document as root_from
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.inputs import Freshness, SourceState
-from netqos.runtime.backends import USED, _parse_names
+from netqos.runtime.backends.registry import USED, _parse_names
 from netqos.sources.checkpoint import FRESH_TIMES, PODS, KubeCheckpoint
 from netqos.sources.informers import with_saved_ages
 from netqos.sources.overrides import OverrideStore

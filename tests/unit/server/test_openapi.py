@@ -10,7 +10,7 @@ import pytest
 
 from netqos.server.openapi import document
 from netqos.server.routes import ROUTES
-from netqos.status.decisions import TickEncoder
+from netqos.status.presentation.decisions import TickEncoder
 from netqos.status.view import StreamItem
 from tests.unit.server.schema import problems
 from tests.unit.server.serving import Reply, send, serving

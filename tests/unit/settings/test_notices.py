@@ -6,7 +6,7 @@ import pytest
 
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.health import Severity
-from netqos.runtime.modes import DONE, check_config
+from netqos.runtime.startup.modes import DONE, check_config
 from netqos.settings.loader import parse_documents
 from tests.unit.engine.given import composed, pod
 

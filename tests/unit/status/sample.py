@@ -25,9 +25,9 @@ from netqos.model.plan import ApplyResult, Failure, Operation, Plan, Verb
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Protocol, Rule
 from netqos.model.traffic import Decision, Unit, UnitSample
 from netqos.sources.overrides import make_override
-from netqos.status.means import RateLog
 from netqos.status.override_changes import Author, OverrideChange
-from netqos.status.reading import Reading
+from netqos.status.rates.means import RateLog
+from netqos.status.rates.reading import Reading
 from netqos.status.view import (
     AgentView,
     BackendView,

@@ -12,8 +12,8 @@ from netqos.engine.node.hints import TotalSetting
 from netqos.model.health import Severity
 from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
-from netqos.status import responses
-from netqos.status.capacity_findings import path_findings
+from netqos.status.findings.capacity import path_findings
+from netqos.status.presentation import responses
 from netqos.status.view import Moment, PathView
 from netqos.telemetry.collector import measure
 from tests.unit.status.sample import CLOCK, RX_PATH, RX_UNIT, TX_PATH, UNIT, view

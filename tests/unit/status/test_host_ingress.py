@@ -11,9 +11,9 @@ from netqos.cli.commands import pods
 from netqos.model.health import error, info, warning
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Level
-from netqos.status import responses
 from netqos.status.enforcement import Enforcement, Verdict
-from netqos.status.findings import Findings
+from netqos.status.findings.collect import Findings
+from netqos.status.presentation import responses
 from netqos.status.view import Moment
 from netqos.telemetry.collector import measure
 from netqos.testing import states

@@ -15,8 +15,8 @@ from netqos.model.health import info, warning
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.traffic import Decision, Unit
-from netqos.status.means import RateLog
-from netqos.status.reading import Reading
+from netqos.status.rates.means import RateLog
+from netqos.status.rates.reading import Reading
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.load_publisher import is_due
 from tests.unit.status.sample import PODS, TX_CONTEXT

@@ -32,7 +32,7 @@ from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import NOTHING
 from netqos.model.health import Finding, Severity
 from netqos.model.plan import Failure, Operation, Verb
-from netqos.runtime.runner import extend_deadline
+from netqos.runtime.backends.runner import extend_deadline
 from netqos.server.socket import UnixListener, is_listening
 from netqos.sources.environment import is_in_cluster
 from netqos.telemetry.logs import quiet_log

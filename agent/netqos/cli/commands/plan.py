@@ -7,7 +7,7 @@ from netqos.cli.commands.base import DONE, FAILED, Call, expect_schema, print_re
 from netqos.cli.output.findings import show_findings
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span
-from netqos.status.repeats import merge_subjects
+from netqos.status.findings.repeats import merge_subjects
 
 SIGNS = {"create": Span("+", "good"), "change": Span("~", "warn"), "delete": Span("-", "bad")}
 

@@ -23,7 +23,7 @@ from netqos.cli.output.summary import (
     room,
     sustained_rate,
 )
-from netqos.status.repeats import merge_subjects
+from netqos.status.findings.repeats import merge_subjects
 
 STATE_STYLE = {
     "ok": "good",

@@ -10,7 +10,7 @@ from netqos.cli.commands.base import DONE, FAILED, Call
 from netqos.cli.doctor import cni_results, daemon, firewall, host, network
 from netqos.cli.doctor.check import Check, Host, Verdict, unknown
 from netqos.cli.output.screen import Screen, Span
-from netqos.runtime.backend_choice import EBPF, TERWAY
+from netqos.runtime.backends.choice import EBPF, TERWAY
 from netqos.telemetry.logs import quiet_log
 
 STYLES = {Verdict.OK: "good", Verdict.WARN: "warn", Verdict.FAIL: "bad", Verdict.UNKNOWN: "dim"}

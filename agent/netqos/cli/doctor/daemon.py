@@ -19,9 +19,9 @@ from netqos.linux import bpf
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.health import error
 from netqos.model.levels import Direction, PerDirection, PerLevel
-from netqos.runtime.backend_choice import EBPF, choose
-from netqos.runtime.backends import NAME, build_backends
-from netqos.runtime.runner import DEADLINE_S
+from netqos.runtime.backends.choice import EBPF, choose
+from netqos.runtime.backends.registry import NAME, build_backends
+from netqos.runtime.backends.runner import DEADLINE_S
 from netqos.settings.values import Settings
 
 ASSUMED_BPS = 1_000_000_000

@@ -17,7 +17,7 @@ from netqos.model.ids import IfName
 from netqos.model.inputs import UplinkFacts
 from netqos.model.quantities import MAX_BPS, format_bandwidth, parse_bandwidth
 from netqos.model.texts import format_value
-from netqos.runtime.validation import parse_and_validate
+from netqos.runtime.startup.validation import parse_and_validate
 from netqos.settings.validation import MIN_TOTAL_BPS
 from netqos.settings.values import ConfiguredUplink
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from netqos.cli.client import Json
 from netqos.cli.output.screen import Screen, Span
 from netqos.model.finding_codes import Basis, effect_of
-from netqos.status.repeats import merge_subjects
+from netqos.status.findings.repeats import merge_subjects
 
 SEVERITY_STYLE = {"error": "bad", "warning": "warn", "info": "dim"}
 MAX_PER_CODE = 5

@@ -15,7 +15,7 @@ from matplotlib.ticker import FuncFormatter, MaxNLocator, MultipleLocator
 
 from netqos.cli.report.model import Timeline
 from netqos.model.levels import Level
-from netqos.status.means import Mean
+from netqos.status.rates.means import Mean
 
 COLORS = {Level.L0: "#0072b2", Level.L1: "#009e73", Level.L2: "#d55e00"}
 """Okabe and Ito's colours, which remain distinct with colour blindness."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from netqos.cli.client import Json
 from netqos.model.levels import Level
-from netqos.status.means import Mean, combine
+from netqos.status.rates.means import Mean, combine
 
 MAX_POINTS = 900
 """Per chart: about one a pixel, which also bounds the size of the page."""

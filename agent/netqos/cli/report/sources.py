@@ -22,7 +22,7 @@ from netqos.errors import Rejected
 from netqos.model.levels import Direction, PerLevel
 from netqos.recording.format import DAMAGED_HINT, Gap, Header, RecordedRound, RoundReader, is_valid_timestamp
 from netqos.simulation.predict import STEP_S, Prediction
-from netqos.status.means import Mean, RateLog, guarantees_bps
+from netqos.status.rates.means import Mean, RateLog, guarantees_bps
 
 MAX_RATE_BPS = 10**16
 _NOT_A_RECORDING = "netqosctl record FILE makes a recording; for a scenario, use --scenario"

@@ -18,11 +18,12 @@ from pyroute2.netlink import rtnl
 
 from netqos.errors import NetqosError
 from netqos.host.evidence.origins import Origin
-from netqos.linux import bpf, netlink, tc, tc_requests
-from netqos.linux.clsact import Clsact, direct_action
+from netqos.linux import bpf, netlink
 from netqos.linux.ebpf import libbpf, tcx
 from netqos.linux.ebpf.syscall import Descriptor, Map
 from netqos.linux.netlink import NetlinkSocket, Request
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.clsact import Clsact, direct_action
 from netqos.model.levels import Direction
 
 OBJECT_FILE: Final = Path(__file__).with_name("counting.bpf.o")

@@ -8,9 +8,9 @@ from netqos.host.network.device_kinds import is_external
 from netqos.host.network.pod_traffic import DeviceReading
 from netqos.host.network.stacking import carriers
 from netqos.host.network.tunnels import makes_new_packets
-from netqos.linux import link_kinds
-from netqos.linux.link_kinds import KERNEL_TUNNELS, OVS, SWITCH_KINDS
-from netqos.linux.links import Link
+from netqos.linux.network import link_kinds
+from netqos.linux.network.link_kinds import KERNEL_TUNNELS, OVS, SWITCH_KINDS
+from netqos.linux.network.links import Link
 
 
 class Origin(enum.IntEnum):

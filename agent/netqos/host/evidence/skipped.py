@@ -10,8 +10,8 @@ from collections.abc import Collection
 from typing import Final
 
 from netqos.host.network.pod_traffic import DeviceReading
-from netqos.linux import links
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
+from netqos.linux.network import links
 from netqos.model.ids import PodUid
 
 SAMPLED_PODS: Final = 20

@@ -13,8 +13,8 @@ import shlex
 from collections.abc import Iterable, Iterator
 
 from netqos.host.network.coexistence import AttachedFilter, Device, ScanResult
-from netqos.linux.link_kinds import POD_KINDS
-from netqos.linux.tc import Flowtable
+from netqos.linux.network.link_kinds import POD_KINDS
+from netqos.linux.traffic_control.tc import Flowtable
 from netqos.model.health import Finding, Severity, info, warning
 
 REDIRECT_CODES = frozenset({"redirect-bypass", "program-may-bypass"})

@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterator
 
 from netqos.engine.pods.cni import abbreviate
 from netqos.host.network.coexistence import CALICO_IFB_PREFIX, Device, ScanResult
-from netqos.linux.link_kinds import POD_KINDS
-from netqos.linux.tc import Qdisc
+from netqos.linux.network.link_kinds import POD_KINDS
+from netqos.linux.traffic_control.tc import Qdisc
 from netqos.model.health import Finding, info
 from netqos.model.inputs import CniLimiter, CniLimiters
 from netqos.model.levels import PerDirection

@@ -14,14 +14,15 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.host.blocking import run_blocking
-from netqos.linux import bpf, tc
+from netqos.linux import bpf
 from netqos.linux.bpf import Program
-from netqos.linux.link_kinds import POD_KINDS
-from netqos.linux.links import Link
-from netqos.linux.peer_addresses import PeerAddresses
-from netqos.linux.pod_devices import bind_addresses, pod_pairs
+from netqos.linux.network.link_kinds import POD_KINDS
+from netqos.linux.network.links import Link
+from netqos.linux.network.peer_addresses import PeerAddresses
+from netqos.linux.network.pod_devices import bind_addresses, pod_pairs
 from netqos.linux.reader import READ_ERRORS, NetworkReader
-from netqos.linux.tc import Filter, Flowtable, Qdisc
+from netqos.linux.traffic_control import tc
+from netqos.linux.traffic_control.tc import Filter, Flowtable, Qdisc
 
 RECHECK_S = 10.0
 """The interval between scans."""

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
 from netqos.host.network.stacking import carriers
-from netqos.linux.link_kinds import HARDWARE_KINDS, INTERNAL_KINDS, OVS, TUNNELS
-from netqos.linux.links import IFF_LOOPBACK, IFF_UP, Link
+from netqos.linux.network.link_kinds import HARDWARE_KINDS, INTERNAL_KINDS, OVS, TUNNELS
+from netqos.linux.network.links import IFF_LOOPBACK, IFF_UP, Link
 
 _CNI_NAME = re.compile(
     r"cilium_.*|lxc.*|cali.*|bpf(in|out)\.cali|antrea-.*|ovn-k8s-.*|ovn0|kube-.*|cni\d+|docker\d+|weave"

@@ -23,9 +23,9 @@ from netqos.host.network.device_kinds import is_external
 from netqos.host.network.policy_routing import PolicyRoutes
 from netqos.host.network.stacking import carriers, lower_device, shaping_points, switch_nics
 from netqos.host.network.uplinks import Candidate, Selection, is_nic, select, unshaped_nics
-from netqos.linux.link_kinds import BOND_KINDS, MASTER_KINDS, OVS
-from netqos.linux.links import Link, decode_link, link_index
 from netqos.linux.monitor import Rule, Subscription, byte_is, byte_is_not, is_type
+from netqos.linux.network.link_kinds import BOND_KINDS, MASTER_KINDS, OVS
+from netqos.linux.network.links import Link, decode_link, link_index
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.model.health import Finding, error
 from netqos.model.inputs import Tunnel, UplinkFacts

@@ -16,7 +16,7 @@ from typing import Final
 
 from netqos.backend import NftRunner
 from netqos.errors import NetqosError
-from netqos.linux.link_kinds import KERNEL_TUNNELS
+from netqos.linux.network.link_kinds import KERNEL_TUNNELS
 from netqos.linux.nftables import Nftables
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction

@@ -15,11 +15,11 @@ from pydantic import TypeAdapter
 
 from netqos.host.checkpoints import PersistedValue, Store
 from netqos.linux import bpf
-from netqos.linux.links import Link, LinkTraffic
-from netqos.linux.peer_addresses import PeerAddresses
-from netqos.linux.pod_devices import bind, pod_pairs
+from netqos.linux.network.links import Link, LinkTraffic
+from netqos.linux.network.peer_addresses import PeerAddresses
+from netqos.linux.network.pod_devices import bind, pod_pairs
+from netqos.linux.network.topology import Routes
 from netqos.linux.reader import NetworkReader
-from netqos.linux.topology import Routes
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction

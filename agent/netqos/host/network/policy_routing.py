@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from netqos.host.network.device_kinds import is_external
 from netqos.host.network.stacking import carriers
 from netqos.host.network.uplinks import default_devices, has_split_default
-from netqos.linux.links import Link
-from netqos.linux.routes import IP_VERSIONS, TABLE_MAIN, DefaultRoute, TableLookup
+from netqos.linux.network.links import Link
+from netqos.linux.network.routes import IP_VERSIONS, TABLE_MAIN, DefaultRoute, TableLookup
 from netqos.model.ids import IfName
 from netqos.model.inputs import UplinkFacts
 from netqos.model.routing import Exit, RoutedRule, RoutingRule

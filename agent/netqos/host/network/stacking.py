@@ -23,8 +23,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from netqos.linux.link_kinds import BOND_KINDS, OVS, STACKED_KINDS, TUNNELS, WORKLOAD_PORT_KINDS
-from netqos.linux.links import Link
+from netqos.linux.network.link_kinds import BOND_KINDS, OVS, STACKED_KINDS, TUNNELS, WORKLOAD_PORT_KINDS
+from netqos.linux.network.links import Link
 
 _MAX_DEPTH = 8
 

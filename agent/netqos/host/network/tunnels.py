@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from netqos.linux.link_kinds import NEW_PACKET_KINDS
-from netqos.linux.links import IFF_UP, Link
+from netqos.linux.network.link_kinds import NEW_PACKET_KINDS
+from netqos.linux.network.links import IFF_UP, Link
 from netqos.model.ids import IfName
 from netqos.model.inputs import Tunnel, UplinkFacts
 

@@ -10,10 +10,17 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
-from netqos.linux import link_kinds
-from netqos.linux.link_kinds import BOND_KINDS, NOMINAL_SPEED, OVS, SUBINTERFACE_KINDS, SWITCH_KINDS, TUNNELS
-from netqos.linux.links import IFF_LOOPBACK, Link
-from netqos.linux.routes import DefaultRoute
+from netqos.linux.network import link_kinds
+from netqos.linux.network.link_kinds import (
+    BOND_KINDS,
+    NOMINAL_SPEED,
+    OVS,
+    SUBINTERFACE_KINDS,
+    SWITCH_KINDS,
+    TUNNELS,
+)
+from netqos.linux.network.links import IFF_LOOPBACK, Link
+from netqos.linux.network.routes import DefaultRoute
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NO_LIMITS, UplinkFacts

@@ -14,7 +14,7 @@ from netqos.model.composed import Composition
 from netqos.model.health import Finding
 from netqos.model.levels import Direction
 from netqos.model.traffic import Unit
-from netqos.status.capacity_findings import baseline_finding
+from netqos.status.findings.capacity import baseline_finding
 from netqos.status.view import PathView
 
 

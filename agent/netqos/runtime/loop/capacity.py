@@ -36,7 +36,7 @@ from netqos.runtime.loop.losses import Counters, LossTracker
 from netqos.runtime.loop.uplink_loads import ReadTraffic, UplinkMeter
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, until_next_poll_s
-from netqos.status.capacity_findings import full_uplink_finding, path_findings, plateau_finding
+from netqos.status.findings.capacity import full_uplink_finding, path_findings, plateau_finding
 from netqos.status.view import PathView
 from netqos.telemetry.logs import get_logger
 

@@ -18,7 +18,7 @@ from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
 from netqos.model.ids import IfName, PodUid
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.status.reading import Leaves, increases
+from netqos.status.rates.reading import Leaves, increases
 
 Counters = Callable[[], Awaitable[Leaves]]
 

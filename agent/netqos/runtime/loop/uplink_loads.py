@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from netqos.engine.capacity.full_uplink import UplinkLoad
 from netqos.engine.capacity.signals import WINDOW_S
-from netqos.linux.links import LinkTraffic
+from netqos.linux.network.links import LinkTraffic
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import DesiredState
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 
-from netqos.linux.ethtool import read_statistics
+from netqos.linux.network.ethtool import read_statistics
 from netqos.model.health import Finding, warning
 from netqos.runtime.monitors.base import Monitor, Sources
 

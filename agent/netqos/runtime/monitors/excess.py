@@ -13,7 +13,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
-from netqos.runtime.backend_choice import TERWAY
+from netqos.runtime.backends.choice import TERWAY
 from netqos.runtime.monitors.base import Monitor, Sources
 
 INTERVAL_S: Final = 5.0

@@ -6,7 +6,7 @@ from netqos.engine.debounce import Debounce, Streak
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction, Level
 from netqos.runtime.monitors.base import Monitor, Sources
-from netqos.status.guarantees import MET_FRACTION, missed_levels
+from netqos.status.findings.guarantees import MET_FRACTION, missed_levels
 
 INTERVAL_S = 10.0
 CONFIRMATIONS, CONFIRM_INTERVAL_S = 20, 0.37

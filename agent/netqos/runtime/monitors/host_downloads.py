@@ -22,9 +22,9 @@ from netqos.model.quantities import format_bandwidth, rounded
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.guarantees import INTERVAL_S
 from netqos.status.enforcement import Enforcement
-from netqos.status.guarantees import MET_FRACTION
+from netqos.status.findings.guarantees import MET_FRACTION
 from netqos.status.host_ingress import configured_level, ports
-from netqos.status.means import Mean
+from netqos.status.rates.means import Mean
 from netqos.status.view import AgentView
 
 HISTORY_S: Final = 40.0

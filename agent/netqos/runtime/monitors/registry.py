@@ -19,7 +19,7 @@ from netqos.runtime.monitors.host_downloads import DownloadsMonitor
 from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.monitors.tunnel_carriers import TunnelCarrierMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
-from netqos.status.means import RateLog
+from netqos.status.rates.means import RateLog
 from netqos.telemetry.logs import get_logger
 
 RETRY_S: Final = 10.0

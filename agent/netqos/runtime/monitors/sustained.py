@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from netqos.engine import sustained
 from netqos.engine.sustained import Interval, Reached, Sustained
-from netqos.linux.links import LinkTraffic
+from netqos.linux.network.links import LinkTraffic
 from netqos.model.desired import DesiredUplink
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.traffic import counter_increase, wire_bytes

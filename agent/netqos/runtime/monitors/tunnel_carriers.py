@@ -16,7 +16,7 @@ from netqos.model.host_ingress import DOWNLOADS_UID, is_shaped
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.runtime.monitors.base import Monitor, Sources
-from netqos.status.reading import Reading
+from netqos.status.rates.reading import Reading
 
 INTERVAL_S: Final = 4.0
 MIN_BYTES: Final = 250_000

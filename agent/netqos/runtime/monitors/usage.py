@@ -18,8 +18,8 @@ from netqos.model.composed import Composition
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.runtime.monitors.base import Monitor, Sources
-from netqos.status.means import RateLog
-from netqos.status.reading import Reading
+from netqos.status.rates.means import RateLog
+from netqos.status.rates.reading import Reading
 
 SPAN_S: Final = 1.0
 JITTER: Final = 0.15

@@ -11,11 +11,12 @@ from typing import Final
 
 from pyroute2.netlink import rtnl
 
-from netqos.linux import netlink, tc, tc_requests
+from netqos.linux import netlink
 from netqos.linux.netlink import Message, Request, attributes, build, encode
-from netqos.linux.qdiscs import make_qdisc
-from netqos.linux.tc import Counters, Filter, Qdisc
-from netqos.linux.tc_requests import filter_info, request
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.qdiscs import make_qdisc
+from netqos.linux.traffic_control.tc import Counters, Filter, Qdisc
+from netqos.linux.traffic_control.tc_requests import filter_info, request
 from netqos_tc.kernel.tc import uapi
 from netqos_tc.kernel.tc.messages import HtbOptions, U32Key, U32Options
 from netqos_tc.model.handles import INNER, PARENT_ROOT, class_id, kind_on, major_of, minor_of

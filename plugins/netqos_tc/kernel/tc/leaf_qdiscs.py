@@ -19,7 +19,7 @@ from typing import Final
 from pyroute2.netlink.rtnl.tcmsg import sched_fq_codel
 
 from netqos.linux.netlink import Request, attributes, build, each_attribute, encode
-from netqos.linux.qdiscs import codel_ticks, make_qdisc
+from netqos.linux.traffic_control.qdiscs import codel_ticks, make_qdisc
 from netqos_tc.htb.queue_lengths import codel_us
 from netqos_tc.kernel.tc import uapi
 from netqos_tc.kernel.tc.messages import FifoOptions, TbfOptions

@@ -8,12 +8,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from netqos.linux import links, tc, tc_requests
-from netqos.linux.clsact import Clsact
-from netqos.linux.links import IFF_UP, Link
 from netqos.linux.netlink import NetlinkSocket, Request, attributes, build, encode
-from netqos.linux.qdiscs import delete_root, make_qdisc
-from netqos.linux.tc import Qdisc
+from netqos.linux.network import links
+from netqos.linux.network.links import IFF_UP, Link
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.clsact import Clsact
+from netqos.linux.traffic_control.qdiscs import delete_root, make_qdisc
+from netqos.linux.traffic_control.tc import Qdisc
 from netqos.model.levels import Direction
 from netqos_tc.kernel.tc import bpf_classifier, redirect, uapi
 from netqos_tc.kernel.tc.messages import TbfOptions

@@ -20,10 +20,11 @@ from typing import Final
 from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 
-from netqos.linux import netlink, tc, tc_requests
-from netqos.linux.links import IFF_UP, Link
+from netqos.linux import netlink
 from netqos.linux.netlink import Message, Request, attribute, attributes, build, encode, nested
-from netqos.linux.tc import MANAGED_CLSACT_COOKIE, Filter
+from netqos.linux.network.links import IFF_UP, Link
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.tc import MANAGED_CLSACT_COOKIE, Filter
 from netqos_tc.kernel.tc import htb, uapi
 from netqos_tc.kernel.tc.messages import ActionMessage, BpfOptions, U32Options
 from netqos_tc.model.handles import IFB_INDEX, LIMITER_PREFERENCE, MARK, REDIRECT_PREFERENCE

@@ -12,7 +12,7 @@ from netqos.host.checkpoints import AgentCheckpoints
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.health import Severity
-from netqos.runtime.modes import DONE, check_config
+from netqos.runtime.startup.modes import DONE, check_config
 from netqos.settings.values import Settings
 from tests.unit.engine.given import NODE, UPLINK, G, M, composed
 from tests.unit.host.test_checkpoints import JsonStore

@@ -13,7 +13,7 @@ from netqos.koordinator.annotations import BURSTS, EXTRA_ANNOTATIONS, PACKET_RAT
 from netqos.koordinator.pod_keys import near_misses
 from netqos.model.inputs import NO_LIMITS, KubernetesQos, Percent
 from netqos.model.levels import Level, PerDirection
-from netqos.runtime.validation import parse_and_validate
+from netqos.runtime.startup.validation import parse_and_validate
 from tests.unit.engine.given import (
     FILE_OFF,
     SETTINGS,

@@ -11,7 +11,7 @@ from netqos.errors import Rejected
 from netqos.model.desired import SharedLimit
 from netqos.model.inputs import KubernetesQos
 from netqos.model.levels import Level, PerDirection
-from netqos.runtime.validation import config_warnings
+from netqos.runtime.startup.validation import config_warnings
 from netqos.settings.loader import parse_documents
 from tests.unit.engine.given import M, codes, composed, only, override, pod, workload
 

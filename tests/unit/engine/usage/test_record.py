@@ -9,7 +9,7 @@ from netqos.engine.usage.record import Cause, Interval, Link, PodCounters, uses
 from netqos.model.desired import NOTHING, Band, DesiredDirection, SharedLimit
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.settings.loader import parse_documents
-from netqos.status.held import describe
+from netqos.status.presentation.held import describe
 from netqos.status.view import LoopView
 from netqos.testing import states
 from tests.unit.status.sample import PODS, view

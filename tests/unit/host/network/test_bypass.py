@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from netqos.host.network import bypass
 from netqos.host.network.coexistence import AttachedFilter, Device, ScanResult
-from netqos.linux import tc
 from netqos.linux.bpf import Program
-from netqos.linux.tc import Filter, Flowtable
+from netqos.linux.traffic_control import tc
+from netqos.linux.traffic_control.tc import Filter, Flowtable
 
 UP, VETH, IFB, OTHER = 2, 7, 9, 20
 

@@ -8,9 +8,9 @@ import pytest
 
 from netqos.host.network.cni_limits import THROTTLE_MAP, detect_cni_limits, findings
 from netqos.host.network.coexistence import AttachedFilter, Device, ScanResult
-from netqos.linux import tc
 from netqos.linux.bpf import Program
-from netqos.linux.tc import Filter, Qdisc
+from netqos.linux.traffic_control import tc
+from netqos.linux.traffic_control.tc import Filter, Qdisc
 from netqos.model.inputs import CniLimiters
 from netqos.model.levels import PerDirection
 

@@ -3,7 +3,7 @@
 import pytest
 
 from netqos.host.network.device_kinds import expand, is_paravirtual
-from netqos.linux.links import IFF_UP, Link
+from netqos.linux.network.links import IFF_UP, Link
 
 
 def link(index, name, **more):

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from netqos.host.network.links import RECHECK_S, LinkTracker
-from netqos.linux.links import Link
-from netqos.linux.routes import DefaultRoute, main_lookup
+from netqos.linux.network.links import Link
+from netqos.linux.network.routes import DefaultRoute, main_lookup
 from netqos.model.ids import IfName
 from netqos.settings.values import ConfiguredUplink
 

@@ -7,7 +7,7 @@ from itertools import permutations
 import pytest
 
 from netqos.host.network.stacking import carriers, shaping_points
-from netqos.linux.links import IFF_LOWER_UP, IFF_UP, Link
+from netqos.linux.network.links import IFF_LOWER_UP, IFF_UP, Link
 
 
 def link(name: str, index: int, kind: str = "", *, slave: str = "", master: int = 0, lower: int = 0) -> Link:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from netqos.host.network import tunnels
-from netqos.linux.links import IFF_UP, Link
+from netqos.linux.network.links import IFF_UP, Link
 from netqos.model.inputs import UplinkFacts
 
 

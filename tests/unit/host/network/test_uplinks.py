@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from netqos.host.network.stacking import carriers
 from netqos.host.network.uplinks import Candidate, Selection, default_devices, select, unshaped_nics
-from netqos.linux.links import IFF_LOOPBACK, IFF_LOWER_UP, IFF_UP, Link
-from netqos.linux.routes import DefaultRoute
+from netqos.linux.network.links import IFF_LOOPBACK, IFF_LOWER_UP, IFF_UP, Link
+from netqos.linux.network.routes import DefaultRoute
 from netqos.model.ids import IfName
 from netqos.model.inputs import NO_LIMITS, UplinkFacts
 from netqos.model.levels import PerDirection

@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from netqos.errors import Rejected
-from netqos.linux.root_qdisc import Root
-from netqos.linux.topology import Device, Route, Routes
+from netqos.linux.network.topology import Device, Route, Routes
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model import inputs
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level, PerDirection

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.linux.topology import Device
+from netqos.linux.network.topology import Device
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.testing import states

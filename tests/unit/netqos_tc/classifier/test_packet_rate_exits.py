@@ -1,6 +1,6 @@
 """An egress packet rate counts the packets on every path to an uplink, and no others."""
 
-from netqos.linux.topology import Device
+from netqos.linux.network.topology import Device
 from netqos_tc.classifier.packet_rates import find_exits
 from tests.unit.engine.given import composed
 

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.errors import Retryable
-from netqos.linux import tc
 from netqos.linux.netlink import KernelError, Message, NetlinkSocket, Request, RequestFailed
+from netqos.linux.traffic_control import tc
 from netqos_tc.diagnostics import foreign_rules
 from netqos_tc.diagnostics.foreign_rules import Setter, Value
 from netqos_tc.diagnostics.priority_scan import PriorityScanner

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from netqos.linux.root_qdisc import Root
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerDirection

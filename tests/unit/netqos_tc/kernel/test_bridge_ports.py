@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.linux.topology import Device
+from netqos.linux.network.topology import Device
 from netqos_tc.kernel.bridge_ports import has_blocked_port
 from netqos_tc.model.topology import Hook
 

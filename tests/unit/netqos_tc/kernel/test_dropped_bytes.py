@@ -2,7 +2,7 @@
 
 import pytest
 
-from netqos.linux.tc import Counters
+from netqos.linux.traffic_control.tc import Counters
 from netqos_tc.htb.queue_lengths import gso_bytes
 from netqos_tc.kernel.dropped_bytes import DroppedBytes, with_segment_headers
 

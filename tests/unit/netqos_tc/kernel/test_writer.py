@@ -12,9 +12,10 @@ import pytest
 from pyroute2.netlink import rtnl
 
 from netqos.errors import Rejected, Unsupported
-from netqos.linux import links, tc
 from netqos.linux.netlink import KernelError, Message, Request
-from netqos.linux.root_qdisc import Root
+from netqos.linux.network import links
+from netqos.linux.traffic_control import tc
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.desired import DesiredState
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.plan import ApplyResult, Operation

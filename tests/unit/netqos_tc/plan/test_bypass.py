@@ -6,7 +6,7 @@ import ipaddress
 
 import pytest
 
-from netqos.linux.topology import Device, Route, Routes
+from netqos.linux.network.topology import Device, Route, Routes
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding, warning
 from netqos.testing import states

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from netqos.linux.root_qdisc import Root
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.desired import NOTHING, DesiredPod, DesiredState
 from netqos.model.health import Severity
 from netqos.model.ids import CgroupPath, IfName

@@ -5,8 +5,8 @@ from ipaddress import ip_address
 
 import pytest
 
-from netqos.linux.root_qdisc import Root
-from netqos.linux.topology import Device, Route, Routes
+from netqos.linux.network.topology import Device, Route, Routes
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.desired import NOTHING
 from netqos.model.inputs import Tunnel
 from netqos.model.levels import Direction, Level

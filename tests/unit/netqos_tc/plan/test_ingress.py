@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.linux.root_qdisc import Root
-from netqos.linux.topology import Device, Routes
+from netqos.linux.network.topology import Device, Routes
+from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Severity
 from netqos.model.levels import Direction, Level
@@ -32,7 +32,7 @@ from netqos_tc.model.specs import ClassSpec, ElementSpec, LeafQueueSpec, LinkSpe
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import diff
 from netqos_tc.plan.desired import KernelFeatures, build_layout
-from tests.unit.linux.test_topology import route
+from tests.unit.linux.network.test_topology import route
 from tests.unit.netqos_tc.tckernel import BRIDGE, PORT, ModelKernel
 
 IFB = handles.IFB_INDEX

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from netqos.backend.secondary_interfaces import with_addresses
-from netqos.linux.topology import Device, Route, Routes
+from netqos.linux.network.topology import Device, Route, Routes
 from netqos.model.desired import NOTHING, DesiredPod, DesiredUplink
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Level, PerDirection

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from netqos.model.desired import NOTHING
 from netqos.runtime.monitors.base import Sources
-from netqos.status.reading import Reading
+from netqos.status.rates.reading import Reading
 
 
 def sources(clock, read_leaves, *, pods=(), view=None, epoch=0):

@@ -8,16 +8,16 @@ from netqos.engine.evidence import CLEARING_WINDOWS
 from netqos.host.evidence.counting import Counts
 from netqos.host.evidence.origins import Origin, origins
 from netqos.host.network.pod_traffic import DeviceReading
-from netqos.linux.links import IFF_LOOPBACK, Link
+from netqos.linux.network.links import IFF_LOOPBACK, Link
 from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import error, warning
 from netqos.model.levels import Direction
-from netqos.runtime.backend_choice import Choice
+from netqos.runtime.backends.choice import Choice
 from netqos.runtime.monitors.evidence import report
 from netqos.runtime.monitors.evidence.tracks import STILL, Totals, Track
 from netqos.status.enforcement import Enforcement
 from netqos.status.evidence import count_verdicts
-from netqos.status.findings import Findings
+from netqos.status.findings.collect import Findings
 from tests.unit.status.sample import DESIRED, PODS, TC, composition, view
 
 BYPASSED, VERIFIED, NO_TRAFFIC, NOT_CHECKED = TrafficVerdict

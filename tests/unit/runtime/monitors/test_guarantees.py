@@ -12,8 +12,8 @@ from netqos.model.health import warning
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import UnitSample
 from netqos.runtime.monitors.guarantees import CONFIRMATIONS, GuaranteeMonitor
-from netqos.status.guarantees import missed_levels
-from netqos.status.means import RateLog
+from netqos.status.findings.guarantees import missed_levels
+from netqos.status.rates.means import RateLog
 from netqos.testing.clock import FakeClock
 from tests.unit.runtime.monitors.sources import sources
 from tests.unit.status.sample import CRUNCH, TC, view

@@ -8,7 +8,7 @@ from netqos.engine.node.pulls import with_pulls
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.runtime.monitors.host_downloads import KEEP_S, DownloadsMonitor
-from netqos.status.means import RateLog
+from netqos.status.rates.means import RateLog
 from tests.unit.status.sample import RX_CONTEXT, RX_DECISION, RX_UNIT, TC, M, view, with_downloads
 
 BANDS = PerLevel(*(Band(guarantee_bps=share * M, ceiling_bps=100 * M) for share in (40, 30, 30)))

@@ -8,7 +8,7 @@ import pytest
 from netqos.backend import LeafCounters
 from netqos.model.levels import Direction, Level
 from netqos.runtime.monitors.usage import UsageMonitor
-from netqos.status.means import RateLog
+from netqos.status.rates.means import RateLog
 from netqos.testing import states
 from netqos.testing.clock import FakeClock
 from tests.unit.runtime.monitors.sources import sources

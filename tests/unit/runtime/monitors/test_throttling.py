@@ -9,7 +9,7 @@ from netqos.backend import LeafCounters
 from netqos.engine.usage.record import Cause
 from netqos.model.levels import Direction, Level
 from netqos.runtime.monitors.usage import UsageMonitor
-from netqos.status.means import RateLog
+from netqos.status.rates.means import RateLog
 from netqos.testing import states
 from tests.unit.runtime.monitors.sources import sources
 

@@ -15,7 +15,7 @@ from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.runtime.monitors.evidence.tracks import Track
-from netqos.status.reading import Reading
+from netqos.status.rates.reading import Reading
 
 MIN_INTERVAL_S: Final = 8.0
 """An escape must show in every interval, and a shorter one would catch more of a sender's pauses."""

@@ -11,21 +11,21 @@ from netqos.host.evidence.counting import CountingPrograms
 from netqos.host.evidence.origins import Origin, origins
 from netqos.host.evidence.skipped import SkippedIngress
 from netqos.host.network.pod_traffic import DeviceReading
-from netqos.linux.link_kinds import SUBINTERFACE_KINDS
+from netqos.linux.network.link_kinds import SUBINTERFACE_KINDS
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.composed import Composition
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.evidence import Evidence
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
-from netqos.runtime.backend_choice import Choice
+from netqos.runtime.backends.choice import Choice
 from netqos.runtime.counters import Counters
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.evidence import report
 from netqos.runtime.monitors.evidence.escapes import Escapes
 from netqos.runtime.monitors.evidence.tracks import STILL, Totals, Track
 from netqos.runtime.reconciler import Reconciler
-from netqos.status.reading import Leaves, Reading
+from netqos.status.rates.reading import Leaves, Reading
 
 SHORT_INTERVAL_S: Final = 2.0
 LONG_INTERVAL_S: Final = 8.0

@@ -12,9 +12,9 @@ from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
-from netqos.runtime.backend_choice import EBPF, Choice
+from netqos.runtime.backends.choice import EBPF, Choice
 from netqos.runtime.monitors.evidence.tracks import Cause, Track
-from netqos.status.repeats import merge_subjects
+from netqos.status.findings.repeats import merge_subjects
 
 _NO_TRAFFIC: Final = Evidence(TrafficVerdict.NO_TRAFFIC)
 

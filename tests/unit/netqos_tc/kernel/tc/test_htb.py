@@ -10,8 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroute2.netlink.rtnl.tcmsg import tcmsg
 
-from netqos.linux import netlink, tc, tc_requests
+from netqos.linux import netlink
 from netqos.linux.netlink import Message, Request
+from netqos.linux.traffic_control import tc, tc_requests
 from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
 from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.tc import htb, leaf_qdiscs

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.linux import tc
 from netqos.linux.netlink import attributes
+from netqos.linux.traffic_control import tc
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.testing import states

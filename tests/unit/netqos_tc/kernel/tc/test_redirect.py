@@ -9,10 +9,11 @@ import pytest
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.tcmsg import tcmsg
 
-from netqos.linux import netlink, tc, tc_requests
-from netqos.linux.links import Link
+from netqos.linux import netlink
 from netqos.linux.netlink import Request
-from netqos.linux.tc import Filter
+from netqos.linux.network.links import Link
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.tc import Filter
 from netqos_tc.kernel.tc import htb
 from netqos_tc.kernel.tc import redirect as kernel_redirect
 from netqos_tc.model import handles

@@ -1,0 +1,1 @@
+"""Qdiscs, classes and filters of any kind and owner: their decoders and requests."""

@@ -1,0 +1,146 @@
+"""Attach BPF programs as cls_bpf filters on clsact qdiscs: `tc filter add dev X ingress prio 1 bpf da`.
+
+A filter's name marks it as managed, and records whether netqos added the qdisc. So the next daemon learns from the
+kernel alone what to remove. Attribute numbers are from include/uapi/linux/pkt_cls.h.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable
+from typing import Final
+
+from pyroute2.netlink import nla, rtnl
+
+from netqos.linux import netlink
+from netqos.linux.netlink import NetlinkSocket, Request, RequestFailed, build, encode
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.qdiscs import dump_qdiscs
+
+_DIRECT_ACTION: Final = 1
+_FIRST_HANDLE: Final = 0x4E51  # other agents assume that handle 1 is theirs
+
+
+class _DirectActionOptions(nla):  # type: ignore[misc]  # pyroute2 has no types
+    nla_map = ((6, "TCA_BPF_FD", "uint32"), (7, "TCA_BPF_NAME", "asciiz"), (8, "TCA_BPF_FLAGS", "uint32"))
+
+
+class IngressQdiscInTheWay(FileExistsError):
+    """The device has an `ingress` qdisc, so it cannot get the clsact qdisc that an egress program needs."""
+
+
+def direct_action(fd: int, name: str) -> bytes:
+    """Encode the options of a filter whose program returns the verdict."""
+    return encode(build(_DirectActionOptions, TCA_BPF_FD=fd, TCA_BPF_NAME=name, TCA_BPF_FLAGS=_DIRECT_ACTION))
+
+
+def program_name(entry: tc.Filter) -> str:
+    """Return the name under which `Clsact.attach` attached a filter. Packets never reach other chains by themselves."""
+    return "" if entry.chain else entry.program.removesuffix(tc.MANAGED_CLSACT_SUFFIX)
+
+
+class Clsact:
+    """Reads and changes filters in the socket's network namespace. A request that the kernel rejects raises OSError."""
+
+    def __init__(self, route: NetlinkSocket) -> None:
+        """The caller closes the socket."""
+        self._route = route
+
+    async def qdiscs(self) -> dict[int, str]:
+        """Return `clsact` or `ingress` for each ifindex that has such a qdisc."""
+        bodies = (
+            body for body in await self._dump(dump_qdiscs()) if tc.TCMSG.unpack_from(body)[3] == tc.CLSACT
+        )
+        return {qdisc.device: qdisc.kind for qdisc in map(tc.decode_qdisc, bodies)}
+
+    async def filters(self, ifindex: int, hook: str) -> list[tc.Filter]:
+        """Return a hook's filters in the order in which they run. An `ingress` qdisc lists its own for both hooks."""
+        found = map(tc.decode_filter, await self._dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook])))
+        return sorted(
+            (entry for entry in tc.without_counting(found) if entry.handle), key=lambda entry: entry.chain
+        )
+
+    async def attach(
+        self, ifindex: int, hook: str, name: str, *, fd: int, program_id: int = 0, owns_qdisc: bool = False
+    ) -> None:
+        """Make a program run as early as possible, without a moment in which none of that name runs.
+
+        `name` starts with `netqos_`. A filter that already runs `program_id` is kept. `owns_qdisc` says that netqos
+        added the qdisc, although the filter that recorded this has been deleted.
+        """
+        added_qdisc = await self.ensure_qdisc(ifindex, hook) or owns_qdisc
+        filters = [one for one in await self.filters(ifindex, hook) if one.chain == 0]
+        own = [one for one in filters if program_name(one) == name]
+        # Filters of one preference must have the same kind and protocol. Among them, the newest runs first.
+        taken = {one.preference for one in filters if (one.kind, one.protocol) != ("bpf", tc.ALL_PROTOCOLS)}
+        preference = next(one for one in itertools.count(1) if one not in taken)
+        leader = next((one for one in filters if one.preference == preference), None)
+        if leader is not None and leader in own:
+            own.remove(leader)
+            flags, handle = netlink.REPLACE, leader.handle
+        else:
+            handles = {one.handle for one in filters}
+            flags = netlink.CREATE | netlink.EXCLUSIVE
+            handle = next(one for one in itertools.count(_FIRST_HANDLE) if one not in handles)
+        if leader is None or leader.program_id != program_id:
+            options = direct_action(fd, name + (tc.MANAGED_CLSACT_SUFFIX if added_qdisc else ""))
+            await self._write(
+                tc_requests.request(
+                    rtnl.RTM_NEWTFILTER,
+                    flags,
+                    ifindex,
+                    handle=handle,
+                    parent=tc.HOOKS[hook],
+                    info=tc_requests.filter_info(preference, tc.ALL_PROTOCOLS),
+                    kind="bpf",
+                    options=options,
+                )
+            )
+        await self._delete(ifindex, hook, own)
+
+    async def detach(self, ifindex: int, hook: str, name: str) -> None:
+        """Delete the program's filters, and the qdisc if netqos added it and no other filter uses it."""
+        own = [one for one in await self.filters(ifindex, hook) if program_name(one) == name]
+        await self._delete(ifindex, hook, own)
+        if any(one.marks_managed_clsact for one in own) and not await self.all_filters(ifindex):
+            await self._write(tc_requests.delete_clsact(ifindex))
+
+    async def all_filters(self, ifindex: int) -> list[tc.Filter]:
+        """Return the filters of both hooks."""
+        return [one for hook in tc.HOOKS for one in await self.filters(ifindex, hook)]
+
+    async def _delete(self, ifindex: int, hook: str, filters: Iterable[tc.Filter]) -> None:
+        for one in filters:
+            info = tc_requests.filter_info(one.preference, one.protocol)
+            await self._write(
+                tc_requests.request(
+                    rtnl.RTM_DELTFILTER,
+                    0,
+                    ifindex,
+                    handle=one.handle,
+                    parent=tc.HOOKS[hook],
+                    info=info,
+                    kind=one.kind,
+                )
+            )
+
+    async def ensure_qdisc(self, ifindex: int, hook: str) -> bool:
+        """Add a clsact qdisc unless there is one. Return whether netqos added it, now or earlier."""
+        try:
+            await self._write(tc_requests.make_clsact(ifindex))
+        except FileExistsError as error:
+            if hook == "egress" and (await self.qdiscs()).get(ifindex) == "ingress":
+                raise IngressQdiscInTheWay(error.errno, "the device has an ingress qdisc") from None
+            return any(one.marks_managed_clsact for one in await self.all_filters(ifindex))
+        return True
+
+    async def _dump(self, request: Request) -> list[bytes]:
+        try:
+            return [message.body for message in await self._route.dump(request)]
+        except RequestFailed as failure:
+            raise OSError(failure.refused.code, failure.refused.message) from failure
+
+    async def _write(self, request: Request) -> None:
+        (failure,) = await self._route.write([request])
+        if failure is not None:
+            raise OSError(failure.code, failure.message)

@@ -1,0 +1,1 @@
+"""Supply the reconciler with the host's facts, Kubernetes objects, the mode and the saved state."""

@@ -1,0 +1,1 @@
+"""Derive findings from a snapshot, and collect them for every output."""

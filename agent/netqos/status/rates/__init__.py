@@ -1,0 +1,1 @@
+"""Readings of counters, and the rates and increases that people see."""

@@ -1,0 +1,149 @@
+"""The choice of the mode, and what the reconciler does in each."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from netqos.host.state import StateFolder
+from netqos.model.completeness import Completeness
+from netqos.model.health import Severity
+from netqos.model.mode import MODE_LABEL, Mode, ModeLabel
+from netqos.runtime.inputs.mode_switch import ModeSwitch, is_from_older_release
+from netqos.sources.overrides import make_override
+from netqos.status.view import OverrideRequest
+from testbed.environment import ROOT
+from tests.unit.runtime.test_reconciler import ON, WEB, Host
+
+ENFORCE, OBSERVE = Mode
+OBSERVING = replace(ON, mode=OBSERVE)
+
+
+def start(folder, configured, label):
+    state = StateFolder(folder)
+    switch = ModeSwitch(state, has_older_state=is_from_older_release(state))
+    switch.choose(configured, label)
+    switch.commit()
+    state.save("configuration", [])
+    return switch
+
+
+def objects(host):
+    return {name: dict(kernel.things) for name, kernel in host.kernels.items() if kernel.things}
+
+
+@pytest.mark.parametrize(("labelled", "configured"), [(OBSERVE, ENFORCE), (ENFORCE, OBSERVE)])
+def test_the_label_holds_through_restarts_and_invalid_values_until_it_is_removed(
+    tmp_path, labelled, configured
+):
+    assert start(tmp_path, configured, ModeLabel(labelled.value)).mode is labelled
+    assert start(tmp_path, configured, None).mode is labelled
+    for text in ("off", ""):
+        switch = start(tmp_path, configured, ModeLabel(text))
+        assert (switch.mode, [finding.code for finding in switch.findings("n1")]) == (
+            labelled,
+            ["mode-invalid"],
+        )
+    assert start(tmp_path, configured, None).mode is labelled
+    assert start(tmp_path, configured, ModeLabel()).mode is configured
+
+
+def test_the_file_can_switch_an_unlabelled_node_without_the_api_server(tmp_path):
+    assert start(tmp_path, ENFORCE, ModeLabel()).is_enforcing
+    assert start(tmp_path, OBSERVE, None).is_observing
+
+
+def test_a_new_agent_waits_for_its_node_also_after_a_restart(tmp_path):
+    for _ in range(2):
+        switch = start(tmp_path, ENFORCE, None)
+        assert (switch.is_enforcing, switch.is_observing) == (False, False)
+        assert [finding.code for finding in switch.findings("n1")] == ["mode-unknown"]
+
+
+def test_the_folder_of_an_older_release_enforces_until_the_node_is_read(tmp_path):
+    StateFolder(tmp_path).save("configuration", [])
+    assert start(tmp_path, OBSERVE, None).is_enforcing
+    assert start(tmp_path, OBSERVE, ModeLabel()).is_observing
+
+
+@pytest.mark.parametrize("content", ["{", '{"version": 1, "document": {"mode": [], "source": "label"}}'])
+def test_a_damaged_document_does_not_start_enforcement(tmp_path, content):
+    start(tmp_path, ENFORCE, ModeLabel("observe"))
+    (tmp_path / "mode.json").write_text(content)
+    assert not start(tmp_path, ENFORCE, None).is_enforcing
+
+
+async def test_observing_empties_every_backend_without_the_other_sources_and_keeps_overrides():
+    host = Host()
+    agent = host.start()
+    agent.reconciler.overrides.put(
+        make_override(WEB.uid, OverrideRequest(egress="10M", ttl_s=60), host.clock)
+    )
+    await agent.run()
+    enforced = objects(host)
+    assert enforced.keys() == {"fake", "files"}
+    for _ in range(2):
+        agent.inputs.delivered.set(Completeness.NONE)
+        agent.inputs.mode_label.set(ModeLabel("observe"))
+        await agent.run()
+        assert objects(host) == {}
+        assert await agent.run() == {}
+        assert not any(await agent.reconciler.preview())
+        agent.inputs.delivered.set(Completeness.ALL)
+        agent.inputs.mode_label.set(ModeLabel())
+        await agent.run()
+        assert objects(host) == enforced
+
+
+async def test_without_its_state_an_agent_leaves_the_kernel_alone_until_it_reads_the_label():
+    earlier = Host()
+    await earlier.start().run()
+    host = Host(kernels=earlier.kernels)
+    agent = host.start(pods=())
+    agent.inputs.mode_label.set(None)
+    assert (await agent.run(), await agent.reconciler.preview()) == ({}, ())
+    agent.inputs.mode_label.set(ModeLabel("observe"))
+    await agent.run()
+    assert objects(host) == {}
+
+
+@pytest.mark.parametrize("has_enforced", [False, True])
+async def test_a_backend_that_cannot_run_is_an_error_only_if_its_objects_may_remain(has_enforced):
+    host = Host()
+    if has_enforced:
+        await host.start().run()
+    host.broken.add("fake")
+    agent = host.start(OBSERVING)
+    await agent.run()
+    findings = (*agent.reconciler.findings(), *agent.reconciler.all_runners()["fake"].findings())
+    assert [finding.severity for finding in findings] == [
+        Severity.ERROR if has_enforced else Severity.WARNING
+    ]
+
+
+def follow(heading, configured, labels):
+    """Apply the commands in a section of the rollout page to `node.mode` and to the nodes' labels."""
+    page = (ROOT / "docs/install/rollout.md").read_text(encoding="utf-8")
+    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    label = re.escape(MODE_LABEL)
+    for selected, value in re.findall(
+        rf"^kubectl label nodes (?:--all|-l {label}=(\w+)) {label}(?:-|=(\w+) --overwrite)$",
+        section,
+        re.MULTILINE,
+    ):
+        labels = [(value or None) if selected in {"", old} else old for old in labels]
+    setting = re.search(r"--set config\.node\.mode=(\w+)", section)
+    return Mode(setting[1]) if setting else configured, labels
+
+
+def test_the_manual_finishes_a_rollout_and_backs_out_also_on_nodes_that_join_later(tmp_path):
+    def modes(configured, labels):
+        """Return the modes of the labelled nodes, and then that of a new one."""
+        return [start(tmp_path, configured, ModeLabel(text)).mode for text in (*labels, None)]
+
+    pilot = OBSERVE, ["enforce", "observe", None]
+    finished = follow("Finish the rollout", *pilot)
+    assert modes(*pilot) == [ENFORCE, OBSERVE, OBSERVE, OBSERVE]
+    assert (finished[1], modes(*finished)) == ([None, "observe", None], [ENFORCE, OBSERVE, ENFORCE, ENFORCE])
+    for before in (pilot, finished):
+        assert modes(*follow("Back out", *before)) == [OBSERVE] * 4
