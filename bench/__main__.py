@@ -20,7 +20,6 @@ from bench import picture
 from bench.bbr import bbr
 from bench.bottleneck import bottleneck
 from bench.burst import burst
-from bench.ceiling import ceiling
 from bench.cluster.expander import cluster_expander
 from bench.cluster.placement import cluster_placement, cluster_writes
 from bench.cluster.quota import cluster_quota
@@ -29,49 +28,35 @@ from bench.cluster.scale import cluster_scale
 from bench.compare import command as comparison
 from bench.connections import host_connections
 from bench.contention import onset
-from bench.cost import memory
 from bench.duplex import duplex
 from bench.ebpf.cost import ebpf_packet_cost, ebpf_program
-from bench.ebpf.guarantees import ebpf_guarantee, ebpf_sharing
-from bench.ebpf.host_cost import ebpf_host_cost
-from bench.ebpf.limits import ebpf_limits, ebpf_restart
+from bench.ebpf.guarantees import ebpf_guarantee
+from bench.ebpf.limits import ebpf_limits
 from bench.edgecost import edge_cost
-from bench.evidence import evidence_cost
 from bench.figures import Figure, markdown, table
 from bench.harm import harm
-from bench.kubechurn import kube_churn
-from bench.kubectl import kubectl_status
-from bench.kubefaults import kube_outage, kube_quiet, kube_reconnects
+from bench.kubefaults import kube_outage
 from bench.kubelatency import kube_latency
-from bench.kubeload import kube_load
 from bench.kubenamespaces import kube_namespaces
-from bench.latency import latency_flood
 from bench.lateness import lateness
-from bench.limits import limit_accuracy
 from bench.linkstorm import link_storm
 from bench.livechanges import live_changes
 from bench.loopcost.states import loop_cost
-from bench.loss import class_changes, move, take_over
+from bench.loss import take_over
 from bench.many import many
 from bench.measure import measure
-from bench.nodeagent import node_agent
 from bench.nodepods import node_pods
 from bench.observe import observe_switch
-from bench.onsets import onsets
 from bench.options import Options, print_error, say, trace
 from bench.outputs import require_writable, save
 from bench.packetcost import packet_cost
 from bench.predictions import predictions
 from bench.queries import queries
-from bench.reachable import node_reachable
 from bench.repair import repair
-from bench.restart import kill9, second_start
 from bench.scenarios.cases import scenarios
 from bench.service.cases import service
-from bench.shaping import local, shaping_cost
+from bench.shaping import shaping_cost
 from bench.streams import streams
-from bench.uplinks import uplinks
-from bench.usage import kubectl_recommend
 from bench.wake import wake_up
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected, Unsupported
@@ -80,57 +65,35 @@ from netqos.rig.namespaces import reexec_in_user_namespace
 BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "service": service,
     "scenarios": scenarios,
-    "ceiling": ceiling,
     "onset": onset,
-    "onsets": onsets,
     "predictions": predictions,
-    "limit-accuracy": limit_accuracy,
     "duplex": duplex,
     "harm": harm,
     "wake-up": wake_up,
-    "move": move,
     "take-over": take_over,
-    "class-changes": class_changes,
     "shaping-cost": shaping_cost,
     "packet-cost": packet_cost,
     "edge-cost": edge_cost,
     "host-connections": host_connections,
-    "local": local,
     "many": many,
     "queries": queries,
     "repair": repair,
-    "latency-flood": latency_flood,
-    "node-reachable": node_reachable,
     "live-changes": live_changes,
-    "uplinks": uplinks,
     "bottleneck": bottleneck,
     "bbr": bbr,
     "burst": burst,
     "loop-cost": loop_cost,
-    "evidence": evidence_cost,
     "lateness": lateness,
     "link-storm": link_storm,
     "streams": streams,
-    "memory": memory,
-    "second-start": second_start,
-    "kill9": kill9,
     "ebpf-program": ebpf_program,
     "ebpf-packet-cost": ebpf_packet_cost,
-    "ebpf-host-cost": ebpf_host_cost,
     "ebpf-guarantee": ebpf_guarantee,
-    "ebpf-sharing": ebpf_sharing,
     "ebpf-limits": ebpf_limits,
-    "ebpf-restart": ebpf_restart,
     "kube-latency": kube_latency,
     "kube-namespaces": kube_namespaces,
-    "kube-load": kube_load,
     "kube-outage": kube_outage,
-    "kube-reconnects": kube_reconnects,
-    "kube-quiet": kube_quiet,
-    "kube-churn": kube_churn,
     "measure": measure,
-    "kubectl-status": kubectl_status,
-    "kubectl-recommend": kubectl_recommend,
     "observe-switch": observe_switch,
     "cluster-reviews": cluster_reviews,
     "cluster-expander": cluster_expander,
@@ -139,7 +102,6 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "cluster-writes": cluster_writes,
     "cluster-scale": cluster_scale,
     "node-pods": node_pods,
-    "node-agent": node_agent,
 }
 
 LONG = frozenset(
@@ -149,12 +111,8 @@ LONG = frozenset(
         "burst",
         "harm",
         "kube-outage",
-        "kube-reconnects",
-        "kube-quiet",
-        "kube-churn",
         "loop-cost",
         "node-pods",
-        "node-agent",
         "scenarios",
     }
 )
@@ -206,8 +164,6 @@ def measure(argv: Sequence[str]) -> int:
     options = Options(
         runs=arguments.runs,
         onsets=arguments.onsets,
-        kills=arguments.kills,
-        reconnects=arguments.reconnects,
         minutes=arguments.minutes,
         cases=tuple(arguments.case),
         base=arguments.base,
@@ -277,20 +233,10 @@ def _parser() -> argparse.ArgumentParser:
         "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"
     )
     parser.add_argument(
-        "--kills", type=_positive, default=200, metavar="N", help="kills in kill9 (default: 200)"
-    )
-    parser.add_argument(
-        "--reconnects",
-        type=_positive,
-        default=1000,
-        metavar="N",
-        help="kube-reconnects resets (default: 1000)",
-    )
-    parser.add_argument(
         "--minutes",
         type=_positive,
         metavar="N",
-        help="length of kube-outage (10), kube-quiet and kube-churn (60)",
+        help="length of kube-outage (default: 10)",
     )
     return parser
 

@@ -21,14 +21,12 @@ T = TypeVar("T")
 class Options:
     """Repetition counts. A figure is the median of `runs` measurements.
 
-    `minutes` sets the length of the long-running benchmarks; None selects each one's default. `cases` holds the
+    `minutes` sets the length of `kube-outage`; None selects its default. `cases` holds the
     patterns of `--case`, and `base` is the commit to compare with.
     """
 
     runs: int = 3
     onsets: int = 10
-    kills: int = 200
-    reconnects: int = 1000
     minutes: int | None = None
     cases: tuple[str, ...] = ()
     base: str = "5c80f287"

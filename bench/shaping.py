@@ -1,4 +1,4 @@
-"""shaping-cost and local: throughput with 500 leaves per direction, relative to a node without netqos.
+"""shaping-cost: throughput with 500 leaves per direction, relative to a node without netqos.
 
 No class is rate-limited in practice, so only the per-packet work differs. The nodes take one-second turns so that
 machine load affects them alike, and a figure is the median ratio of adjacent turns. A third node with static HTB and
@@ -24,7 +24,7 @@ from netqos.rig.daemon import Document, workload
 from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.networks import ROUTED, Network
 from netqos.rig.node import Rig
-from netqos.rig.traffic import Datagrams, TcpFlow, Traffic, arriving
+from netqos.rig.traffic import Datagrams, Traffic, arriving
 
 LEAVES = 500
 _PODS = ("web", "api", "batch", "lookup")
@@ -33,7 +33,6 @@ _WARM_S, _MEASURE_S = 0.3, 0.7
 _FLOOD_BPS = 4_000_000_000
 _TOTALS_G = {Direction.TX: 100, Direction.RX: 80}
 _LINK_BPS = 10_000_000_000
-_LOCAL_PORT = 7300
 _TURNS = 3
 _GIGABITS, _PACKETS = ("Gbit/s", 1e9), ("thousand packets per second", 1e3)
 
@@ -45,7 +44,7 @@ def shaping_cost(options: Options) -> list[Figure]:
     """Measure bulk TCP, CPU-bound and over a link, and 64-byte packets from one and four senders."""
     with nodes() as (shaped, bare), static_nodes() as static:
         figures = [
-            _figure("shaping-cost", kind, (shaped, bare, static[direction]), options)
+            _figure(kind, (shaped, bare, static[direction]), options)
             for direction in Direction
             for kind in _kinds(direction)
         ]
@@ -57,7 +56,7 @@ def shaping_cost(options: Options) -> list[Figure]:
             _Kind(what=_over_link(direction), carry=_bulk(direction), target=at_least(0.95))
             for direction in Direction
         ]
-        return [*figures, *(_figure("shaping-cost", kind, rigs, options) for kind in linked)]
+        return [*figures, *(_figure(kind, rigs, options) for kind in linked)]
 
 
 def _over_link(direction: Direction) -> str:
@@ -77,13 +76,6 @@ def _kinds(direction: Direction) -> list[_Kind]:
         _Kind(what=f"{direction.pod_word}, bulk TCP", carry=_bulk(direction), target=at_least(0.95)),
         *small,
     ]
-
-
-def local(options: Options) -> list[Figure]:
-    """Measure bulk TCP between two pods on the node, which no level or limit shapes."""
-    with nodes() as rigs:
-        kind = _Kind(what="pod to pod TCP", carry=_between, target=at_least(0.9))
-        return [_figure("local", kind, rigs, options)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,14 +113,14 @@ def static_nodes() -> Iterator[dict[Direction, Rig]]:
         yield rigs
 
 
-def _figure(bench: str, kind: _Kind, rigs: Sequence[Rig], options: Options) -> Figure:
-    say(f"{bench}: {kind.what}")
+def _figure(kind: _Kind, rigs: Sequence[Rig], options: Options) -> Figure:
+    say(f"shaping-cost: {kind.what}")
     turns = [[kind.carry(rig) for rig in rigs] for _ in range(_TURNS * options.runs)]
     unit, one = kind.unit
     medians = [number(median([turn[index] / one for turn in turns])) for index in range(len(rigs))]
     with_netqos, without, *static = medians
     return Figure(
-        bench=bench,
+        bench="shaping-cost",
         what=f"{kind.what}: with {LEAVES} leaves against without netqos",
         unit="",
         runs=tuple(turn[0] / turn[1] for turn in turns),
@@ -169,16 +161,6 @@ def _small(direction: Direction, senders: int) -> Carry:
             return _rate_bps(rig, metered) / 8 / (framing.payload + framing.headers + 14)
 
     return carry
-
-
-def _between(rig: Rig) -> float:
-    source, sink = rig.pod("web"), rig.pod("api")
-    flow = TcpFlow(source, sink, port=_LOCAL_PORT, address=sink.address, congestion="cubic")
-    flow.start()
-    try:
-        return _rate_bps(rig, {"web": Source(address=source.address, at=sink)})
-    finally:
-        flow.stop()
 
 
 def _rate_bps(rig: Rig, metered: dict[str, Source]) -> float:

@@ -1,4 +1,4 @@
-"""ebpf-guarantee and ebpf-sharing: three saturated levels, with L0 joining late.
+"""ebpf-guarantee: three saturated levels, with L0 joining late.
 
 Rates are counted at the receiver. Without fq only the police mode can run, which has lower targets.
 """
@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from itertools import product
 
 from bench.ebpf.node import PODS, M, Node, Setting, best_mode, running_node
-from bench.figures import Figure, at_least, at_most, number
+from bench.figures import Figure, at_least, number
 from bench.flows import Flows
 from bench.options import Options, congestions, say
 from netqos.model.levels import Direction
@@ -20,7 +20,6 @@ from netqos.rig import devices
 from netqos.rig.analysis import Series, Windows, summarize
 from netqos.rig.meter import TCP, Meter, udp_framing
 from netqos.rig.node import Rig
-from netqos.rig.probes import start_echo
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.values import Mode
 
@@ -94,48 +93,6 @@ def guarantee(node: Node, case: Case, options: Options) -> Figure:
         target=at_least(75 if case.mode is Mode.POLICE else 97),
         note=note,
     )
-
-
-def ebpf_sharing(options: Options) -> list[Figure]:
-    """Measure a TCP pod beside a flood of its own level, and the delay of small L0 packets on a busy link."""
-    mode = best_mode()
-    with running_node(Setting(total_bps=TOTALS["200M"], ingress=mode)) as node:
-        return sharing(node.rig, mode, options)
-
-
-def sharing(rig: Rig, mode: Mode, options: Options) -> list[Figure]:
-    figures = []
-    for direction in Direction:
-        case = Case(
-            total="200M", mode=mode, directions=(direction,), pods=("batch", "backup"), flood="backup"
-        )
-        rates = [summarize(_contend(rig, case), f"batch {direction.value}") for _ in range(options.runs)]
-        figures.append(
-            Figure(
-                bench="ebpf-sharing",
-                what=f"{case}: TCP pod's mean, of its half of the level",
-                unit="%",
-                runs=tuple(200 * one.mean_bps / case.setting.total_bps for one in rates),
-                target=at_least(70),
-            )
-        )
-        case = Case(total="200M", mode=mode, directions=(direction,))
-        figures.append(
-            Figure(
-                bench="ebpf-sharing",
-                what=f"{case}: p99 round trip of a small L0 probe",
-                unit="ms",
-                runs=tuple(_probe_ms(rig, case) for _ in range(options.runs)),
-                target=at_most(0.3) if direction is Direction.TX else None,
-            )
-        )
-    return figures
-
-
-def _probe_ms(rig: Rig, case: Case) -> float:
-    with _traffic(rig, case):
-        time.sleep(_SETTLE_S)
-        return 1000 * start_echo(rig.pod("lookup"), rig.wire.address, count=300).result().percentile_s(99)
 
 
 def _percents(case: Case, series: Series) -> list[Windows]:

@@ -1,12 +1,11 @@
-"""ebpf-limits and ebpf-restart: pod limits, counted at the receiver."""
+"""ebpf-limits: pod limits, counted at the receiver."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
 from itertools import product
 
-from bench.ebpf.node import START_S, M, Node, Setting, best_mode, running_node
+from bench.ebpf.node import M, Setting, best_mode, running_node
 from bench.figures import Figure, at_most, number
 from bench.flows import Flows
 from bench.options import Options, congestions, say
@@ -62,58 +61,3 @@ def _measure(rig: Rig, direction: Direction, congestion: str) -> Series:
         with Meter(rig.wire, {name: arriving(rig, name, direction) for name in LIMITS_BPS}) as meter:
             time.sleep(_MEASURE_S)
             return meter.stop()
-
-
-def ebpf_restart(options: Options) -> list[Figure]:
-    """Kill netqosd with SIGKILL and restart it, while one pod sends and another receives at a limit of 100M."""
-    pods = {"web": Direction.TX, "api": Direction.RX}
-    setting = Setting(total_bps=TOTAL_BPS, limits_bps=dict.fromkeys(pods, 100 * M), ingress=best_mode())
-    with running_node(setting, hop=False) as node:
-        runs = [_restart(node, pods) for _ in range(options.runs)]
-    figures = []
-    for name, direction in pods.items():
-        rates = [summarize(series, name) for series, _ in runs]
-        figures.append(
-            Figure(
-                bench="ebpf-restart",
-                what=f"{direction.pod_word} {setting.mode(direction).value}: best second, of the limit",
-                unit="%",
-                runs=tuple(one.best_bps / M for one in rates),
-                target=at_most(150 if setting.egress is Mode.POLICE else 105),
-                note=f"worst second {number(min(one.worst_bps for one in rates) / M)}%",
-            )
-        )
-    changed = tuple(float(count) for _, count in runs)
-    return [
-        *figures,
-        Figure(
-            bench="ebpf-restart", what="programs attached again", unit="", runs=changed, target=at_most(0)
-        ),
-    ]
-
-
-def _restart(node: Node, pods: Mapping[str, Direction]) -> tuple[Series, int]:
-    """Return the traffic throughout one restart, and how many attachments or pins differ afterwards."""
-    rig = node.rig
-    with Flows(rig) as flows:
-        for name, direction in pods.items():
-            flows.start(name, direction)
-        time.sleep(_SETTLE_S)
-        before = _attachments(node)
-        with Meter(
-            rig.wire, {name: arriving(rig, name, direction) for name, direction in pods.items()}
-        ) as meter:
-            time.sleep(0.5)
-            node.daemon.kill()
-            time.sleep(1)
-            node.daemon.start(timeout_s=START_S)
-            time.sleep(1)
-            return meter.stop(), len(before - _attachments(node))
-
-
-def _attachments(node: Node) -> set[object]:
-    with node.datapath() as datapath, node.rig.node.entered():
-        return {
-            *datapath.hooks.attached(),
-            *((path, path.stat().st_ino) for path in node.pins.rglob("netqos_*")),
-        }

@@ -4,7 +4,6 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from bench import uplinks
 from bench.bottleneck import NETWORK, status_of
 from bench.burst import GUARANTEE, PODS, applied_bps, competing, document, set_line
 from bench.line import add_line
@@ -13,10 +12,11 @@ from netqos.model.levels import Direction
 from netqos.rig import devices
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import netqosctl
-from netqos.rig.meter import Meter
+from netqos.rig.meter import Meter, Source
+from netqos.rig.networks import NETWORKS, OUTSIDE, SECOND_WIRE, second_addresses
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
-from netqos.rig.traffic import Datagrams, Traffic
+from netqos.rig.traffic import Datagrams, TcpFlow, Traffic
 from testbed.rates import assert_rates, at_least
 from testbed.waiting import pause, wait_until
 
@@ -87,13 +87,21 @@ def join_uplinks(rig):
 
 @pytest.mark.guarantee
 def test_two_uplinks_share_a_baseline_far_below_the_total():
-    with Rig(pods=tuple(uplinks.PODS), network=uplinks.NETWORK) as rig, ExitStack() as stack:
+    network = NETWORKS["second-uplink"]
+    with Rig(pods=("web", "api", "batch"), network=network) as rig, ExitStack() as stack:
         join_uplinks(rig)
         daemon = stack.enter_context(running(rig, document(rig, total_bps=10_000 * M, baseline_bps=BASELINE)))
-        sources = uplinks._sources(rig, TX)
+        sources = {
+            f"{pod} {uplink}": Source(address=address)
+            for pod in PODS
+            for uplink, address in enumerate(
+                (rig.pod(pod).address, second_addresses(network, rig.number(pod))[0])
+            )
+        }
         meter = stack.enter_context(Meter(rig.wire, sources))
-        for port, sender in enumerate([("api", 0), *[("batch", 1)] * 5], start=5300):
-            flow = uplinks._flow(rig, TX, sender, port)
+        peers = (rig.wire.address, SECOND_WIRE.host(OUTSIDE, 4))
+        for port, (pod, uplink) in enumerate([("api", 0), *[("batch", 1)] * 5], start=5300):
+            flow = TcpFlow(rig.pod(pod), rig.wire, port=port, address=peers[uplink], congestion="cubic")
             stack.callback(flow.stop)
             flow.start()
         wait_until(lambda: applied_bps(daemon, TX) <= BASELINE)

@@ -12,7 +12,6 @@ import time
 import pytest
 import yaml
 
-from bench.kubectl import lease
 from netqos.cli.kubectl.access import client as access
 from netqos.cli.kubectl.access import process
 from netqos.cli.kubectl.main import main
@@ -30,6 +29,7 @@ from netqos.cluster.model.resources import (
 )
 from testbed.apiserver.crds import CRDS, is_served
 from testbed.apiserver.kube import Kube
+from testbed.cluster.leases import lease
 from testbed.cluster.objects import deployment
 from testbed.conda.programs import program
 from testbed.waiting import eventually, wait_until

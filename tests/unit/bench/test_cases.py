@@ -23,8 +23,8 @@ def test_a_pattern_without_a_match_lists_the_cases():
 
 def test_a_benchmark_without_cases_rejects_the_option(capsys):
     with pytest.raises(SystemExit, match="2"):
-        bench.main(["bbr", "memory", "--case", "tc"])
-    assert "--case does not apply to memory" in capsys.readouterr().err
+        bench.main(["bbr", "repair", "--case", "tc"])
+    assert "--case does not apply to repair" in capsys.readouterr().err
 
 
 def test_a_case_that_cannot_run_is_skipped_unless_it_is_named(monkeypatch, capsys):

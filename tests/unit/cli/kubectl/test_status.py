@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from bench.kubectl import lease
 from netqos.cli.client import NotFound, Unreachable
 from netqos.cli.kubectl.access.client import Kubectl, name_of
 from netqos.cli.kubectl.access.kubeconfig import Context
 from netqos.cli.kubectl.commands import status
 from netqos.cli.kubectl.main import main
 from netqos.cli.older_daemons import ResponseObject
+from testbed.cluster.leases import lease
 
 
 def finding(code, severity="warning"):
