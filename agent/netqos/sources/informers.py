@@ -22,7 +22,7 @@ from netqos.settings.values import Settings
 from netqos.sources.checkpoint import KubeCheckpoint
 from netqos.sources.cni_results import CniResults
 from netqos.sources.kubelet import NOT_POLLED, Kubelet
-from netqos.sources.pods import CgroupLocator, add_earlier_pods, merge, resolve_address_conflicts
+from netqos.sources.pods import CgroupLocator, add_earlier_pods, merge
 from netqos.telemetry.logs import get_logger
 
 PODS, NODESLO, NODE, KUBELET = "pods", "nodeslo", "node", "kubelet"
@@ -234,11 +234,10 @@ class NodeInformers:
         if merged is not None and nodes:
             self.known_pods = merged
         listed = self.known_pods if nodes else add_earlier_pods(merged or (), self.known_pods)
-        settled = resolve_address_conflicts(listed, node_addresses=self._own_addresses())
-        started = self.cni_results.add_addresses(settled, node_addresses=self._own_addresses())
+        resolved = self.cni_results.resolve_addresses(listed, node_addresses=self._own_addresses())
         lists = {PODS: merged, NODESLO: slos, NODE: nodes}
         return KubeInputs(
-            pods=self._locator.locate(started, now_s=self._clock.monotonic()),
+            pods=self._locator.locate(resolved, now_s=self._clock.monotonic()),
             slo=slos[-1] if slos else None,
             node=nodes[-1] if nodes else None,
             responded=frozenset(name for name, items in lists.items() if items is not None),

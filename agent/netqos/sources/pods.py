@@ -145,9 +145,12 @@ def _without_foreign_cgroups(pods: Sequence[KubePod], kubelet: Sequence[KubePod]
 
 
 def resolve_address_conflicts(
-    pods: Iterable[KubePod], *, node_addresses: frozenset[str] = frozenset()
+    pods: Iterable[KubePod],
+    *,
+    node_addresses: frozenset[str] = frozenset(),
+    confirmed: Mapping[str, PodUid] | None = None,
 ) -> tuple[KubePod, ...]:
-    """Give each address to one pod, preferring a running and newer one. The others get a finding.
+    """Give each address to its `confirmed` owner, or else prefer a running and newer pod. The others get a finding.
 
     No pod may claim one of the node's own addresses, `node_addresses`.
     """
@@ -155,9 +158,10 @@ def resolve_address_conflicts(
     if _has_no_conflict(listed, node_addresses):
         return listed
     owners: dict[str, KubePod] = {}
-    for pod in sorted(listed, key=_ownership_rank):
-        if not pod.facts.host_network:
-            owners.update(dict.fromkeys(pod.facts.addresses, pod))
+    for pod in sorted(listed, key=_ownership_rank, reverse=True):
+        for address in () if pod.facts.host_network else pod.facts.addresses:
+            if address not in owners or (confirmed and confirmed.get(address) == pod.facts.uid):
+                owners[address] = pod
     return tuple(_without_lost_addresses(pod, owners, node_addresses) for pod in listed)
 
 
@@ -183,11 +187,15 @@ def _without_lost_addresses(
     facts = pod.facts
     if facts.host_network:
         return pod
-    kept = tuple(one for one in facts.addresses if owners[one] is pod and one not in node_addresses)
+    kept = tuple(
+        address for address in facts.addresses if owners[address] is pod and address not in node_addresses
+    )
     if kept == facts.addresses:
         return pod
     findings = [
-        _conflict_finding(pod, one, owners[one], node_addresses) for one in facts.addresses if one not in kept
+        _conflict_finding(pod, address, owners[address], node_addresses)
+        for address in facts.addresses
+        if address not in kept
     ]
     return replace(pod, facts=replace(facts, addresses=kept, findings=(*facts.findings, *findings)))
 

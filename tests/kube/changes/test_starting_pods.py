@@ -81,6 +81,20 @@ def test_after_a_reboot_a_stale_address_does_not_end_the_wait(make_node):
     assert qdiscs(node, "job") == {"noqueue"}
 
 
+@pytest.mark.parametrize("backend", ["tc", "ebpf"])
+def test_a_recreated_sandbox_is_limited_at_an_address_that_another_status_lists(make_node, backend):
+    node = start(make_node, "routed", backend)
+    node.kubelet.create("job", annotations=LIMITED, until=Stage.CONNECTED)
+    addresses = list(node.kubelet.pods["job"].addresses)
+    node.kube.report_pod("job", ips=["10.88.0.200"], phase="Running")
+    node.kube.create_pod("outdated", ips=addresses)
+    wait_until(lambda: node.pods().get("outdated", {}).get("addresses") == addresses)
+    node.kubelet.advance("job", Stage.CACHED)
+    wait_until(lambda: node.pods()["job"]["addresses"] == addresses and node.is_enforced("job"), 30)
+    assert node.pods()["outdated"]["addresses"] == []
+    node.assert_limited("job")
+
+
 @pytest.mark.serial
 @pytest.mark.parametrize("network", ["routed", "bridge"])
 def test_a_new_sandbox_that_gets_its_listed_address_can_add_its_qdiscs(make_node, network):

@@ -1,15 +1,18 @@
-"""Which of libcni's results give a starting pod its addresses."""
+"""Which of libcni's results give a pod its addresses."""
 
 import json
 import os
 import threading
 from contextlib import closing
+from unittest.mock import Mock, patch
 
 import pytest
 
 from netqos.kube.cni_result import parse_result
 from netqos.kube.pods import parse_pod
+from netqos.sources import cni_results
 from netqos.sources.cni_results import CniResults
+from testbed.waiting import wait_until
 from tests.kube.changes.kubelet import cached_result
 
 NODE_ADDRESS = "10.88.0.1"
@@ -35,7 +38,7 @@ class Folder:
         return file
 
     def addresses(self, *pods):
-        found = self.results.add_addresses(pods, node_addresses=frozenset({NODE_ADDRESS}))
+        found = self.results.resolve_addresses(pods, node_addresses=frozenset({NODE_ADDRESS}))
         return {pod.facts.uid: pod.facts.addresses for pod in found}
 
 
@@ -50,7 +53,7 @@ def test_a_pending_pod_gets_the_addresses_of_its_newest_result(folder):
     folder.write("a", "10.88.0.5")
     folder.write("a", "10.88.0.6", "FD00:0::6")
     folder.write("a", "10.90.0.6", interface="net1")
-    (started,) = folder.results.add_addresses([pod("a")], node_addresses=frozenset())
+    (started,) = folder.results.resolve_addresses([pod("a")], node_addresses=frozenset())
     assert (started.facts.addresses, started.facts.is_starting) == (("10.88.0.6", "fd00::6"), True)
 
 
@@ -60,18 +63,120 @@ def test_a_result_that_outlived_its_device_counts_for_nothing_and_revives_no_old
     assert folder.addresses(pod("a")) == {"a": ()}
 
 
-def test_the_status_wins_and_only_pending_pods_with_a_network_are_looked_up(folder):
-    for number, uid in enumerate("abcd"):
-        folder.write(uid, f"10.88.1.{number}")
-    pods = pod("a", addresses=["10.88.0.9"]), pod("b", phase="Running"), pod("c", host_network=True), pod("d")
-    assert folder.addresses(*pods) == {"a": ("10.88.0.9",), "b": (), "c": (), "d": ("10.88.1.3",)}
+def running(uid, *addresses, **options):
+    return pod(uid, phase="Running", addresses=addresses, **options)
 
 
-def test_no_address_of_another_pod_or_the_node_is_taken(folder):
-    folder.write("old", "10.88.0.7")
-    folder.write("new", "10.88.0.7", "10.88.0.9", NODE_ADDRESS)
-    found = folder.addresses(pod("old"), pod("new"), pod("owner", addresses=["10.88.0.9"]))
+@pytest.mark.parametrize(
+    ("status", "result", "expected", "is_starting"),
+    [
+        ([], ["10.88.0.6"], ["10.88.0.6"], True),
+        (["10.88.0.5"], ["10.88.0.6"], ["10.88.0.6"], True),
+        (["10.88.0.6", "fd00::5"], ["10.88.0.6", "fd00::6"], ["10.88.0.6", "fd00::6"], True),
+        (["10.88.0.6"], ["10.88.0.6", "10.88.0.7"], ["10.88.0.6"], False),
+        (["fd00::6", "10.88.0.6"], ["10.88.0.6"], ["fd00::6", "10.88.0.6"], False),
+        (["10.88.0.5"], [], ["10.88.0.5"], False),
+    ],
+)
+def test_a_result_replaces_the_status_of_an_earlier_sandbox(folder, *, status, result, expected, is_starting):
+    folder.write("a", *result)
+    (found,) = folder.results.resolve_addresses([running("a", *status)], node_addresses=frozenset())
+    assert (list(found.facts.addresses), found.facts.is_starting) == (expected, is_starting)
+
+
+def test_the_status_stands_without_a_usable_result(folder):
+    folder.write("a", "10.88.0.6", devices=("veth-gone",))
+    folder.write("host", "10.88.0.7")
+    pods = running("a", "10.88.0.5"), running("b", "10.88.0.6"), pod("host", host_network=True)
+    assert folder.addresses(*pods) == {"a": ("10.88.0.5",), "b": ("10.88.0.6",), "host": ()}
+
+
+# Calico gives a pod's next sandbox the same device name, so the old result can look alive.
+@pytest.mark.parametrize("old_devices", [None, ("veth-gone",), ("lo",), ()], ids=str)
+@pytest.mark.parametrize("status", [[], ["10.88.0.4"], ["10.88.0.5"]], ids=str)
+@pytest.mark.parametrize(("service", "job"), ["ab", "ba"])
+def test_after_a_reboot_an_address_goes_to_the_newest_result(folder, *, old_devices, status, service, job):
+    if old_devices is not None:
+        folder.write(job, "10.88.0.5", devices=old_devices)
+    folder.write(service, "10.88.0.5")
+    pods = running(service, *status), running(job, "10.88.0.5")
+    owner, other = folder.results.resolve_addresses(pods, node_addresses=frozenset())
+    assert (owner.facts.addresses, owner.facts.findings) == (("10.88.0.5",), ())
+    assert (other.facts.addresses, [finding.code for finding in other.facts.findings]) == (
+        (),
+        ["address-conflict"],
+    )
+
+
+def test_two_pods_can_swap_their_addresses(folder):
+    folder.write("a", "10.88.0.6")
+    folder.write("b", "10.88.0.5")
+    found = folder.addresses(running("a", "10.88.0.5"), running("b", "10.88.0.6"))
+    assert found == {"a": ("10.88.0.6",), "b": ("10.88.0.5",)}
+
+
+def test_no_address_of_a_newer_result_or_the_node_is_taken(folder):
+    folder.write("old", "10.88.0.7", "10.88.0.9")
+    folder.write("new", "10.88.0.7", NODE_ADDRESS)
+    folder.write("owner", "10.88.0.9")
+    found = folder.addresses(pod("old"), pod("new"), running("owner", "10.88.0.9"))
     assert found == {"old": (), "new": ("10.88.0.7",), "owner": ("10.88.0.9",)}
+
+
+@pytest.mark.parametrize(("status", "owner"), [([], "b"), (["10.88.0.5"], "a")])
+def test_a_result_without_a_device_needs_its_own_status_to_outrank_another(folder, status, owner):
+    folder.write("a", "10.88.0.5", devices=())
+    found = folder.addresses(running("a", *status), running("b", "10.88.0.5"))
+    assert found == {"a": (), "b": (), owner: ("10.88.0.5",)}
+
+
+def test_a_static_pod_keeps_its_address_against_an_older_result(folder):
+    folder.write("a", "10.88.0.5")
+    folder.write("static", "10.88.0.5")
+    mirror = running("mirror", "10.88.0.5", annotations={"kubernetes.io/config.mirror": "static"})
+    assert folder.addresses(pod("a"), mirror) == {"a": (), "mirror": ("10.88.0.5",)}
+
+
+def test_leaked_files_are_neither_read_nor_kept(folder, monkeypatch):
+    monkeypatch.setattr(cni_results, "MAX_FILES", 10, raising=False)
+    monkeypatch.setattr(cni_results, "parse_result", parse := Mock(wraps=parse_result))
+    for number in range(50):
+        folder.write(f"leaked-{number}", "10.88.0.5")
+    folder.write("a", "10.88.0.5")
+    assert folder.addresses(pod("a")) == {"a": ("10.88.0.5",)}
+    assert parse.call_count == len(folder.results.newest_first()) == 10
+
+
+def test_newer_files_do_not_displace_the_result_of_a_listed_pod(folder, monkeypatch):
+    monkeypatch.setattr(cni_results, "MAX_FILES", 10, raising=False)
+    folder.write("a", "10.88.0.5")
+    for number in range(30):
+        folder.write("b", address := f"10.88.1.{number}")
+        expected = {"a": ("10.88.0.5",), "b": (address,)}
+        wait_until(lambda expected=expected: folder.addresses(pod("a"), pod("b")) == expected)
+
+
+@pytest.mark.parametrize("watch_error", ["", "inotify watch limit reached"])
+def test_a_poll_without_a_change_reads_neither_the_folder_nor_devices(folder, monkeypatch, watch_error):
+    monkeypatch.setattr(cni_results.FolderWatch, "set_folders", lambda *_: watch_error)
+    folder.write("a", "10.88.0.5")
+    pods = (running("a", "10.88.0.5"),)
+    folder.addresses(*pods)
+    with patch("os.scandir") as scan, patch("socket.if_nametoindex") as lookup:
+        (found,) = folder.results.resolve_addresses(pods, node_addresses=frozenset())
+    assert found is pods[0]
+    assert scan.call_count == lookup.call_count == 0
+
+
+def test_without_inotify_a_new_sandbox_is_found_by_polling(folder, monkeypatch):
+    monkeypatch.setattr(cni_results.FolderWatch, "set_folders", lambda *_: "inotify watch limit reached")
+    assert folder.addresses(running("a", "10.88.0.5")) == {"a": ("10.88.0.5",)}
+    file = folder.write("a", "10.88.0.6")
+    whole = file.read_text()
+    file.write_text(whole[:40])
+    assert folder.addresses(running("a", "10.88.0.5")) == {"a": ("10.88.0.5",)}
+    file.write_text(whole)
+    assert folder.addresses(running("a", "10.88.0.5")) == {"a": ("10.88.0.6",)}
 
 
 def test_a_mirror_annotation_does_not_borrow_another_pods_result(folder):
