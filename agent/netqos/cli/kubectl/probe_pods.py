@@ -75,7 +75,11 @@ def manifest(name: str, agent: Json, program: Program, annotations: Mapping[str,
         "metadata": {
             "name": name,
             # A mesh's proxy would buffer the flow, and could stand outside the pod.
-            "labels": {"app.kubernetes.io/name": NAME, "sidecar.istio.io/inject": "false"},
+            "labels": {
+                "app.kubernetes.io/name": NAME,
+                "sidecar.istio.io/inject": "false",
+                "istio.io/dataplane-mode": "none",
+            },
             "annotations": {"linkerd.io/inject": "disabled", **annotations},
         },
         "spec": {

@@ -11,6 +11,7 @@ from netqos.cli.kubectl.commands.measure import command, schedule, traffic
 from netqos.cli.kubectl.commands.measure.advice import advise
 from netqos.cli.kubectl.commands.measure.results import direction_result
 from netqos.cli.kubectl.commands.measure.run import Readings
+from netqos.cli.kubectl.probe_pods import Program, manifest
 from netqos.model.levels import Direction
 
 M = 10**6
@@ -310,3 +311,11 @@ def test_a_node_whose_egress_is_in_doubt_gets_a_command_for_a_symmetric_link():
     totals, text = conclusion(own=30, alone=(30, 30), load={"loss_share": 0.25})
     assert totals == {"egress": None, "ingress": 58_200_000}
     assert "node.koordinator.sh/network-bandwidth=58.2M --overwrite" in text
+
+
+def test_its_pods_opt_out_of_service_meshes():
+    agent = {"spec": {"containers": [{"name": "netqosd", "image": "netqos"}]}}
+    metadata = manifest("probe", agent, Program("", ()), {})["metadata"]
+    assert metadata["labels"]["istio.io/dataplane-mode"] == "none"
+    assert metadata["labels"]["sidecar.istio.io/inject"] == "false"
+    assert metadata["annotations"]["linkerd.io/inject"] == "disabled"
