@@ -84,7 +84,7 @@ def window_at(moment: Moment, applied: AppliedTotal, policy: PathPolicy, at_s: f
     demands = moment.demands
     wants = demands.map(lambda one: one.most_bps)
     total_bps = applied.total_bps
-    bands = policy.promised(total_bps).map(lambda bps: Band(guarantee_bps=bps, ceiling_bps=total_bps))
+    bands = policy.guarantees_at(total_bps).map(lambda bps: Band(guarantee_bps=bps, ceiling_bps=total_bps))
     bands = reserve_guarantees(bands, applied.reserved, total_bps=total_bps)
     most = PerLevel(*(min(wants[level], bands[level].ceiling_bps) for level in Level))
     given = shares_bps(total_bps=total_bps, bands=bands, needs=wants)
@@ -108,7 +108,7 @@ def window_at(moment: Moment, applied: AppliedTotal, policy: PathPolicy, at_s: f
         at_s=at_s,
         span_s=WINDOW_S,
         rates_bps=noisy,
-        waiting=1.0 if any(held) else 0.0,
+        backlog_share=1.0 if any(held) else 0.0,
         sum_variance=0.3 if is_narrow else 1.0,
         level_variance=1.0,
         losses=_losses(moment, noisy, is_narrow=is_narrow, held=held),
@@ -124,9 +124,9 @@ def _losses(moment: Moment, rates: PerLevel[int], *, is_narrow: bool, held: PerL
         demand.remote_loss + (moment.path_loss if is_narrow and moment.shows_loss else 0.0)
         for demand in moment.demands
     ]
-    answers = [round(count * share) for count, share in zip(packets, shares, strict=True)]
+    reports = [round(count * share) for count, share in zip(packets, shares, strict=True)]
     return Losses(
-        answers=PerLevel(*answers), packets=PerLevel(*packets), workloads=sum(one > 0 for one in answers)
+        reports=PerLevel(*reports), packets=PerLevel(*packets), workloads=sum(one > 0 for one in reports)
     )
 
 

@@ -54,7 +54,9 @@ def changes(seen: list[Seen]) -> list[Reason]:
 
 def throttled_share(seen: list[Seen]) -> float:
     """Return the fraction of the time in which a probe throttled traffic."""
-    return sum(observed.applied_bps < TOTAL and observed.window.waiting > 0 for observed in seen) / len(seen)
+    return sum(observed.applied_bps < TOTAL and observed.window.backlog_share > 0 for observed in seen) / len(
+        seen
+    )
 
 
 def last_limit(seen: list[Seen]) -> int | None:
@@ -245,7 +247,7 @@ def test_upward_probes_back_off(moment: Moment, noises: list[float]) -> None:
 def test_a_failed_upward_probe_costs_a_level_at_most_its_step(moment: Moment) -> None:
     seen = run([moment] * 5 * MINUTE, AUTO)[MINUTE:]
     assert Reason.TRY_HIGHER in changes(seen)
-    for level, share_bps in zip(Level, AUTO.promised(moment.path_bps), strict=True):
+    for level, share_bps in zip(Level, AUTO.guarantees_at(moment.path_bps), strict=True):
         assert (
             min(observed.window.rates_bps[level] for observed in seen)
             >= share_bps - moment.path_bps * INITIAL_RAISE_PERCENT / 100
@@ -274,13 +276,13 @@ def test_a_disallowed_limit_is_removed_at_once(moment: Moment, noises: list[floa
 @given(narrow(most=0.9), NOISES)
 def test_a_policy_change_cancels_a_probe(moment: Moment, noises: list[float]) -> None:
     seen = run(noisy(moment, MINUTE, noises), AUTO)
-    tried = [observed.state for observed in seen if observed.state.trial is not None]
+    tried = [observed.state for observed in seen if observed.state.probe is not None]
     assume(tried)
     other = replace(AUTO, guarantees_bps=PerLevel(*reversed(tuple(AUTO.guarantees_bps))))
     after = run(noisy(wanting(0, 0, 0), 1, noises), other, tried[-1])[-1]
     assert after.step is not None
     assert after.step.reason is Reason.OTHER_POLICY
-    assert (after.state.trial, after.state.windows) == (None, ())
+    assert (after.state.probe, after.state.windows) == (None, ())
     assert after.state.applied_bps(TOTAL) == (tried[-1].limit_bps or TOTAL)
 
 

@@ -26,10 +26,10 @@ NEAR = 0.15
 """A rate within this fraction of the baseline is near it. The sent rate includes what the provider drops."""
 
 FLAT = 0.03
-"""A link is pinned if three quarters of its windows are within this fraction of their median."""
+"""A rate is steady if three quarters of its windows are within this fraction of their median."""
 
 LOSSLESS_VARIANCE_RATIO = 0.5
-"""The highest `PathSignals.median_trading` that shows competition by itself. Independent senders have about 1."""
+"""The highest `median_variance_ratio` that shows competition by itself. Independent senders have about 1."""
 
 LOSSLESS_INGRESS_PERCENT = 90
 """The total for ingress that queues upstream without loss. Its senders, such as BBR, need a wider margin."""
@@ -55,17 +55,17 @@ class BaselineState:
     """The state of one direction. `policy.floor_bps` is the baseline.
 
     `limit_bps` is the lowered total, which is suspended while `is_probing`. `since_s` is the time of the last move,
-    or, at the full total, the time since which the rate has been near the baseline. `stuck_bps` is the rate at
-    which the link was stuck, and `excess_bits` is the traffic above that rate in the current probe.
+    or, at the full total, the time since which the rate has been near the baseline. `plateau_bps` is the rate that
+    caused the limit, and `excess_bits` is the traffic above that rate in the current probe.
     """
 
     policy: PathPolicy
     limit_bps: int | None = None
-    stuck_bps: int = 0
+    plateau_bps: int = 0
     is_probing: bool = False
     excess_bits: float = 0.0
     since_s: float = 0.0
-    hold_s: float = FIRST_PROBE_S
+    probe_delay_s: float = FIRST_PROBE_S
     windows: tuple[Window, ...] = ()
 
     @property
@@ -83,7 +83,7 @@ def step(state: BaselineState, window: Window) -> Outcome:
         return _detect(state, window)
     if state.is_probing:
         return _evaluate_probe(state, window)
-    if window.at_s - state.since_s >= state.hold_s:
+    if window.at_s - state.since_s >= state.probe_delay_s:
         return replace(state, is_probing=True, excess_bits=0, since_s=window.at_s), Reason.TRY_BURST
     return state, None
 
@@ -107,33 +107,37 @@ def _detect(state: BaselineState, window: Window) -> Outcome:
     policy, windows = state.policy, (*state.windows, window)[-MAX_WINDOWS:]
     if not any(_is_in_range(recent.sum_bps, policy) for recent in windows[-2:]):
         return BaselineState(policy=policy), None
-    if len(windows) < MIN_WINDOWS or not _is_stuck(windows, policy):
+    if len(windows) < MIN_WINDOWS or not _is_shared_plateau(windows, policy):
         return replace(state, windows=windows, since_s=state.since_s if state.windows else window.at_s), None
     signals = summarize(windows)
-    percent = LOSSLESS_INGRESS_PERCENT if policy.arrives and not signals.is_losing else LOSSY_MARGIN_PERCENT
+    percent = (
+        LOSSLESS_INGRESS_PERCENT if policy.is_ingress and not signals.is_losing else LOSSY_MARGIN_PERCENT
+    )
     is_slower = signals.sum_bps < (1 - FLAT) * policy.floor_bps
     limit_bps = (signals.sum_bps if is_slower else policy.floor_bps) * percent // 100
     lowered = BaselineState(
-        policy=policy, limit_bps=limit_bps, stuck_bps=signals.sum_bps, since_s=window.at_s
+        policy=policy, limit_bps=limit_bps, plateau_bps=signals.sum_bps, since_s=window.at_s
     )
     return lowered, Reason.AT_BASELINE
 
 
 def _evaluate_probe(state: BaselineState, window: Window) -> Outcome:
-    """Return to the baseline when the link is stuck again. A lasting higher rate or a lower demand ends the limit.
+    """Return to the baseline when the plateau recurs. A lasting higher rate or a lower demand ends the limit.
 
     The margin below the baseline saves credits, so a higher rate proves nothing until those are spent.
     """
     if window.at_s - window.span_s < state.since_s + SETTLE_S:
         return state, None
     policy, windows = state.policy, (*state.windows, window)[-MAX_WINDOWS:]
-    is_faster = window.sum_bps > (1 + FLAT) * max(state.stuck_bps, policy.floor_bps)
+    is_faster = window.sum_bps > (1 + FLAT) * max(state.plateau_bps, policy.floor_bps)
     is_as_before = not is_faster and _is_in_range(window.sum_bps, policy)
-    if is_as_before or (len(windows) >= MIN_WINDOWS and _is_stuck(windows, policy)):
-        held = replace(state, is_probing=False, hold_s=PROBE_EVERY_S, since_s=window.at_s, windows=())
-        return held, Reason.NOT_RAISED
-    excess_bits = state.excess_bits + (window.sum_bps - state.stuck_bps) * window.span_s
-    saved_bits = (state.stuck_bps - (state.limit_bps or 0)) * state.hold_s
+    if is_as_before or (len(windows) >= MIN_WINDOWS and _is_shared_plateau(windows, policy)):
+        lowered = replace(
+            state, is_probing=False, probe_delay_s=PROBE_EVERY_S, since_s=window.at_s, windows=()
+        )
+        return lowered, Reason.NOT_RAISED
+    excess_bits = state.excess_bits + (window.sum_bps - state.plateau_bps) * window.span_s
+    saved_bits = (state.plateau_bps - (state.limit_bps or 0)) * state.probe_delay_s
     if len(windows) < PROBE_WINDOWS or (is_faster and excess_bits < CREDIT_FACTOR * saved_bits):
         return replace(state, excess_bits=excess_bits, windows=windows), None
     reason = Reason.WHOLE if window.sum_bps > policy.floor_bps else Reason.BELOW_BASELINE
@@ -145,17 +149,17 @@ def _is_in_range(rate_bps: int, policy: PathPolicy) -> bool:
     return is_near(rate_bps, policy.floor_bps) and 2 * rate_bps <= policy.floor_bps + policy.total_bps
 
 
-def _is_stuck(windows: Sequence[Window], policy: PathPolicy) -> bool:
+def _is_shared_plateau(windows: Sequence[Window], policy: PathPolicy) -> bool:
     """Return whether several namespaces share a bottleneck near the baseline."""
     signals = summarize(windows)
     if not _is_in_range(signals.sum_bps, policy):
         return False
-    is_pinned = is_flat(windows, signals.sum_bps, spread=FLAT)
+    is_steady = is_flat(windows, signals.sum_bps, spread=FLAT)
     if _are_losses_shared(windows):
-        return is_pinned or signals.median_trading <= COMPETING_VARIANCE_RATIO
+        return is_steady or signals.median_variance_ratio <= COMPETING_VARIANCE_RATIO
     # Without losses, the only evidence is that the levels' rates vary at each other's expense.
-    is_competing = len(windows) == MAX_WINDOWS and signals.median_trading <= LOSSLESS_VARIANCE_RATIO
-    return is_pinned and is_competing and _are_levels_of_different_namespaces(windows)
+    is_competing = len(windows) == MAX_WINDOWS and signals.median_variance_ratio <= LOSSLESS_VARIANCE_RATIO
+    return is_steady and is_competing and _are_levels_of_different_namespaces(windows)
 
 
 def is_flat(windows: Sequence[Window], median_bps: int, *, spread: float) -> bool:

@@ -73,28 +73,32 @@ Outcome = tuple[PathState, LimitChange | None]
 def wants_losses(state: PathState, policy: PathPolicy) -> bool:
     """Return whether to count losses in the next window, which is done only while they can affect a decision."""
     recent, applied = state.windows[-2:], state.applied_bps(policy.total_bps)
-    if state.trial is not None or len(recent) < 2:
-        return state.trial is not None
+    if state.probe is not None or len(recent) < 2:
+        return state.probe is not None
     signals, now_s = summarize(recent), recent[-1].at_s
     is_counting_period, is_long = (
         now_s % COUNT_LOSSES_EVERY_S < COUNT_LOSSES_S,
         len(state.windows) == MAX_WINDOWS,
     )
-    if signals.stands_still(applied, policy):
+    if signals.is_on_plateau(applied, policy):
         all_windows = summarize(state.windows)
-        # A link that the node's own queue holds hovers around a plateau's threshold, and no crossing is news.
-        is_own = all_windows.waiting > BACKLOG_PARTIAL and signals.waiting > BACKLOG_LOW
-        is_lasting = is_long and (is_own or all_windows.stands_still(applied, policy))
+        # A rate that the local queue limits stays near the threshold of a plateau, so a crossing is no new plateau.
+        is_local = all_windows.backlog_share > BACKLOG_PARTIAL and signals.backlog_share > BACKLOG_LOW
+        is_lasting = is_long and (is_local or all_windows.is_on_plateau(applied, policy))
         return is_counting_period or not is_lasting or all_windows.is_losing
     if signals.sum_bps < MIN_PLATEAU * applied:
-        return is_long and summarize(state.windows).stands_still(applied, policy)
-    if state.limit_bps is not None and now_s >= state.raise_at_s - COUNT_LOSSES_S and signals.binds(applied):
+        return is_long and summarize(state.windows).is_on_plateau(applied, policy)
+    if (
+        state.limit_bps is not None
+        and now_s >= state.raise_at_s - COUNT_LOSSES_S
+        and signals.is_limited_locally(applied)
+    ):
         return True
-    guarantees = policy.promised(applied)
-    is_too_soon = state.in_vain is not None and now_s < state.in_vain.news_from_s
-    if is_too_soon or not signals.binds(applied) or not signals.lacking(guarantees):
+    guarantees = policy.guarantees_at(applied)
+    is_too_soon = state.inconclusive is not None and now_s < state.inconclusive.retry_from_s
+    if is_too_soon or not signals.is_limited_locally(applied) or not signals.deficits(guarantees):
         return False
-    return is_counting_period or not is_long or not summarize(state.windows[:2]).lacking(guarantees)
+    return is_counting_period or not is_long or not summarize(state.windows[:2]).deficits(guarantees)
 
 
 def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
@@ -105,23 +109,23 @@ def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
             return state, record
     if window.at_s - window.span_s < state.settled_from_s:
         return state, None
-    if state.reserved and state.trial is None:
+    if state.reserved and state.probe is None:
         state = replace(state, reserved=frozenset())
-    if window.sum_bps < IDLE * policy.total_bps and not state.is_in_doubt:
+    if window.sum_bps < IDLE * policy.total_bps and not state.is_active:
         return (replace(state, windows=()) if state.windows else state), None
     # Loss reports arrive up to a window after their cause.
     highest_bps = max(recent.sum_bps for recent in (*state.windows[-1:], window))
-    if not policy.arrives and highest_bps >= OVERSHOOT * state.applied_bps(policy.total_bps):
+    if not policy.is_ingress and highest_bps >= OVERSHOOT * state.applied_bps(policy.total_bps):
         window = replace(window, losses=None)
     state = replace(state, windows=(*state.windows, window)[-MAX_WINDOWS:])
     state = replace(state, shortfall=update_shortfall(state, window, policy))
-    if state.trial is None:
+    if state.probe is None:
         change = _start_probe(state, window.at_s, policy)
-    elif len(state.windows) < PROBE_WINDOWS and not should_abort(state, state.trial, policy):
+    elif len(state.windows) < PROBE_WINDOWS and not should_abort(state, state.probe, policy):
         change = None
     else:
-        evaluate = evaluate_upward if state.trial.is_up else evaluate_downward
-        change = evaluate(state, state.trial, window.at_s, policy)
+        evaluate = evaluate_upward if state.probe.is_up else evaluate_downward
+        change = evaluate(state, state.probe, window.at_s, policy)
     return (state, None) if change is None else _record_change(state, change, window.at_s, policy)
 
 
@@ -131,10 +135,10 @@ def _switch_policy(policy: PathPolicy, state: PathState, at_s: float) -> Outcome
     The shortfall is cleared, because the operator may have lowered the total in response. It is reported again if it
     persists.
     """
-    after = replace(state, policy=policy, trial=None, reserved=frozenset(), helped_bps=None, shortfall=None)
+    after = replace(state, policy=policy, probe=None, reserved=frozenset(), recovery_bps=None, shortfall=None)
     if state.limit_bps is not None and not policy.floor_bps <= state.limit_bps < policy.total_bps:
         return _record_change(state, (replace(after, limit_bps=None), Reason.OUT_OF_RANGE), at_s, policy)
-    if state.trial is not None:
+    if state.probe is not None:
         return _record_change(state, (after, Reason.OTHER_POLICY), at_s, policy)
     if state.policy is None:
         return after, None
@@ -145,42 +149,45 @@ def _start_probe(state: PathState, now_s: float, policy: PathPolicy) -> Change |
     if len(state.windows) < MIN_WINDOWS:
         return None
     signals, applied = summarize(state.windows[-MIN_WINDOWS:]), state.applied_bps(policy.total_bps)
-    trial = None if _is_backing_off(state, signals, policy) else _downward_probe(signals, state, policy)
-    if trial is not None:
-        return replace(state, trial=trial, in_vain=None), Reason.TRY_LOWER
-    if state.limit_bps is None or now_s < state.raise_at_s or not signals.binds(applied):
+    probe = None if _is_backing_off(state, signals, policy) else _downward_probe(signals, state, policy)
+    if probe is not None:
+        return replace(state, probe=probe, inconclusive=None), Reason.TRY_LOWER
+    if state.limit_bps is None or now_s < state.raise_at_s or not signals.is_limited_locally(applied):
         return None
     raised = min(policy.total_bps, applied + applied * state.raise_percent // 100)
-    trial = Probe(applied_bps=raised, before=signals, loss_share=signals.loss_share, is_up=True)
-    reserved = summarize(state.windows).served(policy.promised(applied))
-    return replace(state, trial=trial, reserved=reserved), Reason.TRY_HIGHER
+    probe = Probe(applied_bps=raised, before=signals, loss_share=signals.loss_share, is_up=True)
+    reserved = summarize(state.windows).served_levels(policy.guarantees_at(applied))
+    return replace(state, probe=probe, reserved=reserved), Reason.TRY_HIGHER
 
 
 def _is_backing_off(state: PathState, signals: PathSignals, policy: PathPolicy) -> bool:
     """Return whether it is too early for a downward probe. A level that became worse off shortens the delay."""
-    now_s, last = state.windows[-1].at_s, state.in_vain
-    if last is not None and now_s >= last.news_from_s:
-        guarantees = policy.promised(state.applied_bps(policy.total_bps))
-        if signals.robbed(guarantees) - last.robbed or signals.lacking(guarantees).keys() & last.served:
+    now_s, last = state.windows[-1].at_s, state.inconclusive
+    if last is not None and now_s >= last.retry_from_s:
+        guarantees = policy.guarantees_at(state.applied_bps(policy.total_bps))
+        if (
+            signals.starved_levels(guarantees) - last.starved_levels
+            or signals.deficits(guarantees).keys() & last.served_levels
+        ):
             return False
-    return now_s < state.rest_until_s
+    return now_s < state.backoff_until_s
 
 
 def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) -> Probe | None:
     """Return the downward probe to start, if the signals suggest a bottleneck."""
     applied = state.applied_bps(policy.total_bps)
-    guarantees = policy.promised(applied)
-    is_plateau = signals.stands_still(applied, policy) and (
-        signals.is_losing or signals.is_starving(guarantees)
+    guarantees = policy.guarantees_at(applied)
+    is_plateau = signals.is_on_plateau(applied, policy) and (
+        signals.is_losing or signals.has_deficit_without_backlog(guarantees)
     )
-    starved = signals.robbed(guarantees)
+    starved = signals.starved_levels(guarantees)
     # A light service is below its guarantee too. While the total is reached, its odd lost packet shows no bottleneck.
-    if signals.binds(applied):
+    if signals.is_limited_locally(applied):
         starved = frozenset(level for level in starved if not _has_stray_losses(level, signals, state))
     if not is_plateau and not starved:
         return None
     percent = MARGIN_PERCENT if is_plateau else STARVED_MARGIN_PERCENT
-    target = target_bps(signals, applied, policy, percent=percent, helped_bps=state.helped_bps)
+    target = target_bps(signals, applied, policy, percent=percent, recovery_bps=state.recovery_bps)
     # A new total starts without headroom, so a cut that is smaller than the headroom would let more arrive.
     if target is None or applied - target <= state.windows[-1].headroom_bps:
         return None
@@ -190,7 +197,7 @@ def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) 
 def _has_stray_losses(level: Level, signals: PathSignals, state: PathState) -> bool:
     """Check that a level's losses are few and rare, and that it is neither starting nor slowed by them."""
     windows = state.windows[-MIN_WINDOWS:]
-    lossy_count = sum(window.losses.answers[level] >= REPORTS_PER_LOSS for window in windows if window.losses)
+    lossy_count = sum(window.losses.reports[level] >= REPORTS_PER_LOSS for window in windows if window.losses)
     is_steady = 2 * signals.lowest_bps[level] >= max(window.rates_bps[level] for window in windows)
     return is_steady and 2 * lossy_count < len(windows) and signals.level_losses[level] <= STRAY_LOSS
 

@@ -82,5 +82,5 @@ def _deliverable_bps(uplinks: Sequence[UplinkLoad]) -> int:
 
 def _has_deficit(window: Window, policy: PathPolicy, total_bps: int) -> bool:
     """Return whether an active level gets less than it would be guaranteed under `total_bps`."""
-    pairs = zip(window.rates_bps, policy.promised(total_bps), strict=True)
+    pairs = zip(window.rates_bps, policy.guarantees_at(total_bps), strict=True)
     return any(0 < rate_bps < DEFICIT_FRACTION * guarantee_bps for rate_bps, guarantee_bps in pairs)

@@ -57,20 +57,22 @@ def to_stored(limits: Limits) -> tuple[PathLimit, ...]:
     return tuple(sorted(stored, key=lambda limit: (limit.device, limit.direction.value)))
 
 
-def from_stored(kept: tuple[PathLimit, ...]) -> Limits:
-    """Convert stored limits back; the inverse of `remembered`."""
-    return {Unit(entry.direction, entry.device): AppliedTotal(entry.limit_bps) for entry in kept}
+def from_stored(stored: tuple[PathLimit, ...]) -> Limits:
+    """Convert stored limits back; the inverse of `to_stored`."""
+    return {Unit(entry.direction, entry.device): AppliedTotal(entry.limit_bps) for entry in stored}
 
 
-def path_policy(whole: DesiredState, unit: Unit, settings: Settings) -> PathPolicy | None:
+def path_policy(configured_state: DesiredState, unit: Unit, settings: Settings) -> PathPolicy | None:
     """Return the estimator's policy for a unit, or None if its path is not estimated.
 
     That is the case without levels, on a device that is no longer an uplink, and on uplinks that share a total,
     whose shares change all the time.
     """
-    if unit.direction is Direction.TX and all(uplink.name != unit.device for uplink in whole.uplinks):
+    if unit.direction is Direction.TX and all(
+        uplink.name != unit.device for uplink in configured_state.uplinks
+    ):
         return None
-    policy = loop_policy(whole, unit, settings.loop, lends=True)
+    policy = loop_policy(configured_state, unit, settings.loop, lends=True)
     if policy is None or policy.is_shared:
         return None
     total_bps, bands = policy.total_bps, policy.bands
@@ -78,7 +80,7 @@ def path_policy(whole: DesiredState, unit: Unit, settings: Settings) -> PathPoli
         total_bps=total_bps,
         floor_bps=floor_bps(total_bps, bands, is_auto=is_auto_total(unit, settings)),
         guarantees_bps=bands.map(lambda band: band.guarantee_bps),
-        arrives=unit.direction is Direction.RX,
+        is_ingress=unit.direction is Direction.RX,
     )
 
 
@@ -92,7 +94,7 @@ def baseline_policy(composed: Composition, direction: Direction) -> PathPolicy |
         total_bps=desired.total_bps,
         floor_bps=baseline_bps,
         guarantees_bps=guarantees_bps,
-        arrives=direction is Direction.RX,
+        is_ingress=direction is Direction.RX,
     )
 
 
@@ -124,15 +126,19 @@ def limit_composition(composed: Composition, limits: Limits, settings: Settings)
     return replace(composed, desired=desired, total_sources=sources)
 
 
-def limit_desired_state(whole: DesiredState, limits: Limits, settings: Settings) -> DesiredState:
+def limit_desired_state(configured_state: DesiredState, limits: Limits, settings: Settings) -> DesiredState:
     """Apply the allowed limits to the desired state. Returns the same object if none applies."""
-    allowed = {unit: limit for unit, limit in limits.items() if _is_allowed(whole, unit, limit, settings)}
+    allowed = {
+        unit: limit for unit, limit in limits.items() if _is_allowed(configured_state, unit, limit, settings)
+    }
     if not allowed:
-        return whole
-    uplinks = tuple(_limit_uplink(uplink, whole, allowed) for uplink in whole.uplinks)
-    directions = {direction: _limit_direction(whole, uplinks, direction, allowed) for direction in Direction}
+        return configured_state
+    uplinks = tuple(_limit_uplink(uplink, configured_state, allowed) for uplink in configured_state.uplinks)
+    directions = {
+        direction: _limit_direction(configured_state, uplinks, direction, allowed) for direction in Direction
+    }
     return replace(
-        whole,
+        configured_state,
         uplinks=uplinks,
         directions=PerDirection(tx=directions[Direction.TX], rx=directions[Direction.RX]),
     )

@@ -64,41 +64,43 @@ MAX_RAISE_PERCENT = 20
 Change = tuple[PathState, Reason]
 
 
-def evaluate_downward(state: PathState, trial: Probe, now_s: float, policy: PathPolicy) -> Change | None:
+def evaluate_downward(state: PathState, probe: Probe, now_s: float, policy: PathPolicy) -> Change | None:
     """Evaluate a downward probe: confirm its limit, probe lower, or end it. Returns None if it is too early."""
-    windows = _usable_windows(state, trial, policy)
+    windows = _usable_windows(state, probe, policy)
     if len(windows) < PROBE_WINDOWS:
         return None
-    signals, before = summarize(windows), trial.before
+    signals, before = summarize(windows), probe.before
     # Only the margin drains the bottleneck's queue, so it may still overflow during the first window.
-    is_eased = signals.has_eased(before) or summarize(windows[1:]).has_eased(before)
-    is_grown = signals.has_grown(before, policy.promised(trial.applied_bps))
-    if signals.binds(trial.applied_bps) and (is_eased or is_grown):
-        if is_eased or state.helped_bps is not None:
-            return _confirm(state, trial, now_s), Reason.EASED if is_eased else Reason.GAINED_AGAIN
-        helped = replace(state, trial=None, helped_bps=trial.applied_bps, rest_until_s=now_s)
-        return helped, Reason.GAINED
-    is_narrower = not signals.binds(trial.applied_bps) and signals.sum_bps >= 0.9 * min(
-        before.sum_bps, trial.applied_bps
+    have_losses_stopped = signals.have_losses_stopped(before) or summarize(windows[1:]).have_losses_stopped(
+        before
     )
-    helps = (
+    has_recovered = signals.has_recovered(before, policy.guarantees_at(probe.applied_bps))
+    if signals.is_limited_locally(probe.applied_bps) and (have_losses_stopped or has_recovered):
+        if have_losses_stopped or state.recovery_bps is not None:
+            return _confirm(state, probe, now_s), Reason.EASED if have_losses_stopped else Reason.GAINED_AGAIN
+        recovered = replace(state, probe=None, recovery_bps=probe.applied_bps, backoff_until_s=now_s)
+        return recovered, Reason.GAINED
+    is_path_slower = not signals.is_limited_locally(probe.applied_bps) and signals.sum_bps >= 0.9 * min(
+        before.sum_bps, probe.applied_bps
+    )
+    has_fewer_losses = (
         before.is_losing
         and signals.is_losing
-        and signals.loss_share <= LOSS_RATIO_IMPROVED * trial.loss_share
+        and signals.loss_share <= LOSS_RATIO_IMPROVED * probe.loss_share
     )
-    is_better = helps or signals.loss_share >= LOSS_EXTREME
-    target = target_bps(signals, trial.applied_bps, policy)
-    if target is not None and (is_narrower or is_better):
-        further = replace(trial, applied_bps=target, loss_share=signals.loss_share)
-        return replace(state, trial=further), Reason.TRY_LOWER
-    return _back_off(state, signals, policy.promised(trial.applied_bps), now_s), Reason.NOT_PROVEN
+    is_better = has_fewer_losses or signals.loss_share >= LOSS_EXTREME
+    target = target_bps(signals, probe.applied_bps, policy)
+    if target is not None and (is_path_slower or is_better):
+        further = replace(probe, applied_bps=target, loss_share=signals.loss_share)
+        return replace(state, probe=further), Reason.TRY_LOWER
+    return _back_off(state, signals, policy.guarantees_at(probe.applied_bps), now_s), Reason.NOT_PROVEN
 
 
-def _usable_windows(state: PathState, trial: Probe, policy: PathPolicy) -> Sequence[Window]:
+def _usable_windows(state: PathState, probe: Probe, policy: PathPolicy) -> Sequence[Window]:
     """Select the windows to evaluate. If the starved levels have paused by themselves, wait until they send again."""
-    before, signals = trial.before, summarize(state.windows)
-    starved = before.robbed(policy.promised(trial.applied_bps))
-    if not starved or not signals.binds(trial.applied_bps) or signals.loss_share >= LOSS_HEAVY:
+    before, signals = probe.before, summarize(state.windows)
+    starved = before.starved_levels(policy.guarantees_at(probe.applied_bps))
+    if not starved or not signals.is_limited_locally(probe.applied_bps) or signals.loss_share >= LOSS_HEAVY:
         return state.windows
     active = [
         window
@@ -110,63 +112,65 @@ def _usable_windows(state: PathState, trial: Probe, policy: PathPolicy) -> Seque
 
 def _back_off(state: PathState, signals: PathSignals, guarantees: PerLevel[int], now_s: float) -> PathState:
     """End an inconclusive downward probe and back off."""
-    retry_from_s = now_s + SHORT_DELAY_FRACTION * state.patience_s
+    retry_from_s = now_s + SHORT_DELAY_FRACTION * state.backoff_s
     return replace(
         state,
-        trial=None,
-        helped_bps=None,
-        in_vain=InconclusiveProbe(
-            served=signals.served(guarantees), robbed=signals.robbed(guarantees), news_from_s=retry_from_s
+        probe=None,
+        recovery_bps=None,
+        inconclusive=InconclusiveProbe(
+            served_levels=signals.served_levels(guarantees),
+            starved_levels=signals.starved_levels(guarantees),
+            retry_from_s=retry_from_s,
         ),
-        rest_until_s=now_s + state.patience_s,
-        patience_s=min(2 * state.patience_s, MAX_BACKOFF_S),
+        backoff_until_s=now_s + state.backoff_s,
+        backoff_s=min(2 * state.backoff_s, MAX_BACKOFF_S),
     )
 
 
-def _confirm(state: PathState, trial: Probe, now_s: float) -> PathState:
+def _confirm(state: PathState, probe: Probe, now_s: float) -> PathState:
     """Confirm a downward probe's limit and schedule the first upward probe."""
-    is_undone = state.raised_s is not None and now_s - state.raised_s < MAX_RAISE_DELAY_S
+    is_undone = state.raised_at_s is not None and now_s - state.raised_at_s < MAX_RAISE_DELAY_S
     delay_s = _doubled_delay_s(state) if is_undone else INITIAL_RAISE_DELAY_S
     return replace(
         state,
-        limit_bps=trial.applied_bps,
-        trial=None,
-        helped_bps=None,
-        patience_s=INITIAL_BACKOFF_S,
+        limit_bps=probe.applied_bps,
+        probe=None,
+        recovery_bps=None,
+        backoff_s=INITIAL_BACKOFF_S,
         raise_at_s=now_s + delay_s,
-        raise_s=delay_s,
+        raise_delay_s=delay_s,
         raise_percent=INITIAL_RAISE_PERCENT,
     )
 
 
-def evaluate_upward(state: PathState, trial: Probe, now_s: float, policy: PathPolicy) -> Change | None:
+def evaluate_upward(state: PathState, probe: Probe, now_s: float, policy: PathPolicy) -> Change | None:
     """Evaluate an upward probe: restore the total, raise the limit or keep it. Returns None if it is too early."""
     assert state.limit_bps is not None
     signals = summarize(state.windows)
-    ended, binds = replace(state, trial=None), signals.binds(trial.applied_bps)
-    guarantees, is_losing = policy.promised(trial.applied_bps), signals.has_worsened(trial.before)
-    if state.reserved & signals.paused(guarantees) and not is_losing:
+    ended, is_limited_locally = replace(state, probe=None), signals.is_limited_locally(probe.applied_bps)
+    guarantees, is_losing = policy.guarantees_at(probe.applied_bps), signals.has_new_losses(probe.before)
+    if state.reserved & signals.paused_levels(guarantees) and not is_losing:
         return _not_raised(
             replace(state, reserved=frozenset()), now_s, share=SHORT_DELAY_FRACTION
         ), Reason.PAUSED
-    is_clean = not is_losing and state.reserved.isdisjoint(signals.lacking(guarantees))
-    if is_clean and binds and trial.applied_bps == policy.total_bps:
+    is_clean = not is_losing and state.reserved.isdisjoint(signals.deficits(guarantees))
+    if is_clean and is_limited_locally and probe.applied_bps == policy.total_bps:
         if signals.count < FULL_TOTAL_WINDOWS:
             return None
         if signals.sum_bps / policy.total_bps >= FULL_TOTAL_UTILISATION * min(
-            1.0, trial.before.sum_bps / state.limit_bps
+            1.0, probe.before.sum_bps / state.limit_bps
         ):
-            restored = replace(ended, limit_bps=None, reserved=frozenset(), shortfall=None, raised_s=now_s)
+            restored = replace(ended, limit_bps=None, reserved=frozenset(), shortfall=None, raised_at_s=now_s)
             return restored, Reason.WHOLE
     limit_bps = (
-        (trial.applied_bps if binds else min(signals.sum_bps, trial.applied_bps))
+        (probe.applied_bps if is_limited_locally else min(signals.sum_bps, probe.applied_bps))
         * LOSSY_MARGIN_PERCENT
         // 100
     )
     if is_clean and limit_bps >= MIN_GAIN * state.limit_bps:
         doubled = min(2 * state.raise_percent, MAX_RAISE_PERCENT)
-        percent = doubled if binds else INITIAL_RAISE_PERCENT
-        return replace(ended, limit_bps=limit_bps, raised_s=now_s, raise_percent=percent), Reason.RAISED
+        percent = doubled if is_limited_locally else INITIAL_RAISE_PERCENT
+        return replace(ended, limit_bps=limit_bps, raised_at_s=now_s, raise_percent=percent), Reason.RAISED
     return _not_raised(state, now_s), Reason.NOT_RAISED
 
 
@@ -174,44 +178,44 @@ def _not_raised(state: PathState, now_s: float, *, share: float = 1.0) -> PathSt
     delay_s = _doubled_delay_s(state)
     return replace(
         state,
-        trial=None,
+        probe=None,
         raise_at_s=now_s + share * delay_s,
-        raise_s=delay_s,
+        raise_delay_s=delay_s,
         raise_percent=INITIAL_RAISE_PERCENT,
     )
 
 
 def _doubled_delay_s(state: PathState) -> float:
-    return min(2 * state.raise_s, MAX_RAISE_DELAY_S)
+    return min(2 * state.raise_delay_s, MAX_RAISE_DELAY_S)
 
 
-def should_abort(state: PathState, trial: Probe, policy: PathPolicy) -> bool:
+def should_abort(state: PathState, probe: Probe, policy: PathPolicy) -> bool:
     """Return whether to abort an upward probe: new losses cost a level its guarantee, or a reserved level is idle."""
-    signals, guarantees = summarize(state.windows), policy.promised(trial.applied_bps)
-    lacks_more = signals.lacking(guarantees).keys() > trial.before.lacking(guarantees).keys()
-    is_idle = bool(state.reserved & signals.paused(guarantees))
-    return trial.is_up and (is_idle or (lacks_more and signals.has_worsened(trial.before)))
+    signals, guarantees = summarize(state.windows), policy.guarantees_at(probe.applied_bps)
+    has_new_deficit = signals.deficits(guarantees).keys() > probe.before.deficits(guarantees).keys()
+    is_idle = bool(state.reserved & signals.paused_levels(guarantees))
+    return probe.is_up and (is_idle or (has_new_deficit and signals.has_new_losses(probe.before)))
 
 
 def target_bps(
-    signs: PathSignals,
+    signals: PathSignals,
     applied: int,
     policy: PathPolicy,
     *,
     percent: int = MARGIN_PERCENT,
-    helped_bps: int | None = None,
+    recovery_bps: int | None = None,
 ) -> int | None:
     """Return the next limit to probe, or None if no allowed limit lies below both the plateau and `applied`.
 
     For ingress the measured rate is already the delivered rate, so losses do not lower the target.
     """
-    if signs.sum_bps * MARGIN_PERCENT // 100 < policy.floor_bps:
+    if signals.sum_bps * MARGIN_PERCENT // 100 < policy.floor_bps:
         return None
-    desired = signs.sum_bps * (LOSSY_MARGIN_PERCENT if policy.arrives else percent) // 100
-    if signs.is_losing and not policy.arrives:
-        desired = min(desired, signs.sum_bps * LOSSY_MARGIN_PERCENT // 100)
-    if signs.loss_share >= LOSS_HEAVY and not policy.arrives:
-        desired = min(desired, signs.sum_bps - policy.total_bps * HEAVY_STEP_PERCENT // 100)
-    minimum = applied - policy.total_bps * STEP_PERCENT // 100 if helped_bps is None else helped_bps
+    desired = signals.sum_bps * (LOSSY_MARGIN_PERCENT if policy.is_ingress else percent) // 100
+    if signals.is_losing and not policy.is_ingress:
+        desired = min(desired, signals.sum_bps * LOSSY_MARGIN_PERCENT // 100)
+    if signals.loss_share >= LOSS_HEAVY and not policy.is_ingress:
+        desired = min(desired, signals.sum_bps - policy.total_bps * HEAVY_STEP_PERCENT // 100)
+    minimum = applied - policy.total_bps * STEP_PERCENT // 100 if recovery_bps is None else recovery_bps
     target = max(desired, minimum, policy.floor_bps)
     return target if target < applied else None

@@ -47,11 +47,11 @@ LOSS_RATIO_STOPPED, LOSS_RATIO_IMPROVED, LOSS_RATIO_WORSE = 0.3, 0.9, 3.0
 COMPETING_VARIANCE_RATIO, MAX_PEAK_RATIO, LONG_WINDOWS = 0.7, 1.025, 12
 """Two tests that distinguish a common bottleneck from unrelated losses.
 
-Either the variance ratio (`trading`) is low, or over `LONG_WINDOWS` the highest rate stays close to the median.
+Either `variance_ratio` is low, or over `LONG_WINDOWS` the highest rate stays close to the median.
 """
 
 STRICT_VARIANCE_RATIO = 0.25
-"""The stricter threshold for `trading`: as the only evidence, or if it is computed from windows instead of ticks."""
+"""The threshold if `variance_ratio` is the only evidence, or is computed from windows instead of ticks."""
 
 MIN_LOSS_REPORTS = 10.0
 """The number of loss reports needed for a conclusion.
@@ -83,21 +83,21 @@ class Tick:
 
     elapsed_s: float
     rates_bps: PerLevel[int]
-    waits: bool
+    has_backlog: bool
     beside_bps: int = 0
     headroom_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Losses:
-    """Packets and loss reports (`answers`) by level, for the workloads whose own queues dropped nothing.
+    """Packets and loss reports by level, for the workloads whose own queues dropped nothing.
 
     One lost packet may cause many reports. `workloads` counts the workloads with at least one report.
     A workload outside Kubernetes counts as a namespace of its own. `losing_bytes` is the traffic of the workloads that
     lost a packet and do not wait on this node, and `queued_bytes` that of all which do wait.
     """
 
-    answers: PerLevel[int] = ZEROS
+    reports: PerLevel[int] = ZEROS
     packets: PerLevel[int] = ZEROS
     workloads: int = 0
     losing_bytes: int = 0
@@ -110,7 +110,7 @@ class Losses:
 class Window:
     """The traffic of one unit over about half a second.
 
-    `waiting` is the fraction of the time with a backlog. `beside_bps` and `headroom_bps` are the ticks' means.
+    `backlog_share` is the fraction of the time with a backlog. `beside_bps` and `headroom_bps` are the ticks' means.
     `sum_variance` is the variance of the ticks' total rates, `level_variance` the sum of the levels' variances.
     `losses` is None if losses were not counted.
     """
@@ -118,7 +118,7 @@ class Window:
     at_s: float
     span_s: float
     rates_bps: PerLevel[int]
-    waiting: float
+    backlog_share: float
     beside_bps: int = 0
     headroom_bps: int = 0
     sum_variance: float = 0.0
@@ -145,7 +145,7 @@ def make_window(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None
         at_s=at_s,
         span_s=span_s,
         rates_bps=PerLevel(*map(mean, Level)),
-        waiting=sum(tick.elapsed_s for tick in ticks if tick.waits) / span_s,
+        backlog_share=sum(tick.elapsed_s for tick in ticks if tick.has_backlog) / span_s,
         beside_bps=round(sum(tick.beside_bps * tick.elapsed_s for tick in ticks) / span_s),
         headroom_bps=round(sum(tick.headroom_bps * tick.elapsed_s for tick in ticks) / span_s),
         sum_variance=variance([sum(tick.rates_bps) for tick in varying]),
@@ -160,7 +160,7 @@ def add_ticks(by_unit: Iterable[Sequence[Tick]]) -> list[Tick]:
         Tick(
             elapsed_s=ticks[0].elapsed_s,
             rates_bps=PerLevel(*(sum(tick.rates_bps[level] for tick in ticks) for level in Level)),
-            waits=any(tick.waits for tick in ticks),
+            has_backlog=any(tick.has_backlog for tick in ticks),
             beside_bps=sum(tick.beside_bps for tick in ticks),
             headroom_bps=sum(tick.headroom_bps for tick in ticks),
         )
@@ -178,16 +178,16 @@ def variance(values: Sequence[int]) -> float:
 class PathPolicy:
     """A unit's configured total, the lowest limit allowed in its place, and the guarantees at that total.
 
-    `arrives` is true for ingress, where the counted traffic has already crossed the path. Counted egress traffic may
+    `is_ingress` is true for ingress, where the counted traffic has already crossed the path. Counted egress traffic may
     still be lost on it.
     """
 
     total_bps: int
     floor_bps: int
     guarantees_bps: PerLevel[int]
-    arrives: bool = False
+    is_ingress: bool = False
 
-    def promised(self, applied_bps: int) -> PerLevel[int]:
+    def guarantees_at(self, applied_bps: int) -> PerLevel[int]:
         """Scale the guarantees to the total `applied_bps`."""
         return self.guarantees_bps.map(lambda bps: bps * applied_bps // self.total_bps)
 
@@ -197,10 +197,10 @@ class PathSignals:
     """A summary of consecutive windows: median rates, the fraction of time with a backlog, and losses.
 
     - `packets`: the packets whose losses are known. `level_losses`: the loss reports per packet.
-    - `trading`: the variance of the total rate divided by the sum of the levels' variances. It is about 1 for
+    - `variance_ratio`: the variance of the total rate divided by the sum of the levels' variances. It is about 1 for
       independent levels, and lower when they compete for one bottleneck.
-    - `peak`: the highest total rate divided by the median.
-    - `median_trading`: the median of the single windows' `trading`, which one stall of the machine does not spoil.
+    - `peak_ratio`: the highest total rate divided by the median.
+    - `median_variance_ratio`: the median of the single windows' ratios, which one stall of the machine does not spoil.
     """
 
     count: int
@@ -208,100 +208,100 @@ class PathSignals:
     spread: float
     rates_bps: PerLevel[int]
     lowest_bps: PerLevel[int]
-    waiting: float
+    backlog_share: float
     loss_share: float
     level_losses: PerLevel[float]
     losing_workloads: int
     packets: PerLevel[int]
-    trading: float
-    peak: float
-    median_trading: float = 1.0
+    variance_ratio: float
+    peak_ratio: float
+    median_variance_ratio: float = 1.0
 
-    def binds(self, applied_bps: int) -> bool:
+    def is_limited_locally(self, applied_bps: int) -> bool:
         """Return whether the unit's own queue is the bottleneck."""
-        return self.waiting >= BACKLOG_HIGH and self.sum_bps >= LIMIT_REACHED * applied_bps
+        return self.backlog_share >= BACKLOG_HIGH and self.sum_bps >= LIMIT_REACHED * applied_bps
 
-    def stands_still(self, applied_bps: int, policy: PathPolicy) -> bool:
+    def is_on_plateau(self, applied_bps: int, policy: PathPolicy) -> bool:
         """Return whether the total rate is on a plateau that the unit's own queue does not cause."""
-        is_own = self.waiting > BACKLOG_PARTIAL and self.sum_bps >= LIMIT_REACHED * applied_bps
-        minimum = MIN_COMPETING_PLATEAU if self.trading <= COMPETING_VARIANCE_RATIO else MIN_PLATEAU
-        return self.sum_bps >= minimum * policy.total_bps and self.spread <= MAX_SPREAD and not is_own
+        is_local = self.backlog_share > BACKLOG_PARTIAL and self.sum_bps >= LIMIT_REACHED * applied_bps
+        minimum = MIN_COMPETING_PLATEAU if self.variance_ratio <= COMPETING_VARIANCE_RATIO else MIN_PLATEAU
+        return self.sum_bps >= minimum * policy.total_bps and self.spread <= MAX_SPREAD and not is_local
 
     @property
     def is_losing(self) -> bool:
         """Whether packets are lost beyond the node."""
         return self.loss_share >= LOSS_PRESENT
 
-    def is_held_beyond(self, promised: PerLevel[int]) -> bool:
+    def is_limited_remotely(self, guarantees: PerLevel[int]) -> bool:
         """Return whether a level is starved while a bottleneck beyond the node limits the total rate."""
-        is_held = self.trading <= COMPETING_VARIANCE_RATIO or (
-            self.count >= LONG_WINDOWS and self.peak <= MAX_PEAK_RATIO
+        is_limited = self.variance_ratio <= COMPETING_VARIANCE_RATIO or (
+            self.count >= LONG_WINDOWS and self.peak_ratio <= MAX_PEAK_RATIO
         )
-        return is_held and bool(self.robbed(promised))
+        return is_limited and bool(self.starved_levels(guarantees))
 
-    def is_held_without_loss(self, promised: PerLevel[int]) -> bool:
+    def is_limited_without_loss(self, guarantees: PerLevel[int]) -> bool:
         """Return whether a level has a deficit behind a bottleneck that slows its senders without dropping packets.
 
         A level that merely sends little looks the same, except that the others do not yield to it. With no losses as
         evidence, the levels' rates must therefore clearly vary at each other's expense.
         """
-        is_competing = self.count >= LONG_WINDOWS and self.median_trading <= STRICT_VARIANCE_RATIO
-        return is_competing and not self.is_losing and self.is_starving(promised)
+        is_competing = self.count >= LONG_WINDOWS and self.median_variance_ratio <= STRICT_VARIANCE_RATIO
+        return is_competing and not self.is_losing and self.has_deficit_without_backlog(guarantees)
 
-    def has_eased(self, before: PathSignals) -> bool:
+    def have_losses_stopped(self, before: PathSignals) -> bool:
         """Return whether earlier losses have stopped. Each level is compared with itself, as some never had any."""
         expected = sum(self.packets[level] * before.level_losses[level] for level in Level)
         observed = sum(self.packets[level] * self.level_losses[level] for level in Level)
         maximum = min(LOSS_RATIO_STOPPED * expected, LOSS_CLEAR * sum(self.packets))
         return before.is_losing and expected >= MIN_LOSS_REPORTS and observed <= maximum
 
-    def has_worsened(self, before: PathSignals) -> bool:
+    def has_new_losses(self, before: PathSignals) -> bool:
         """Return whether new losses have appeared. CUBIC keeps a queue full with very few."""
         return (
             self.loss_share * sum(self.packets) >= MIN_LOSS_REPORTS
             and self.loss_share >= LOSS_RATIO_WORSE * before.loss_share
         )
 
-    def lacking(self, promised: PerLevel[int]) -> Mapping[Level, int]:
+    def deficits(self, guarantees: PerLevel[int]) -> Mapping[Level, int]:
         """Return each level's deficit against its guarantee, provided that another level exceeds its own."""
         rates = self.rates_bps
-        if not any(rates[level] > SURPLUS_FRACTION * promised[level] for level in Level):
+        if not any(rates[level] > SURPLUS_FRACTION * guarantees[level] for level in Level):
             return {}
-        short = [level for level in Level if 0 < rates[level] < DEFICIT_FRACTION * promised[level]]
-        return {level: promised[level] - rates[level] for level in short}
+        short = [level for level in Level if 0 < rates[level] < DEFICIT_FRACTION * guarantees[level]]
+        return {level: guarantees[level] - rates[level] for level in short}
 
-    def served(self, promised: PerLevel[int]) -> frozenset[Level]:
+    def served_levels(self, guarantees: PerLevel[int]) -> frozenset[Level]:
         """Return the levels that use their guarantees continuously."""
         using = frozenset(
-            level for level in Level if self.rates_bps[level] >= BACKLOGGED_FRACTION * promised[level]
+            level for level in Level if self.rates_bps[level] >= BACKLOGGED_FRACTION * guarantees[level]
         )
-        return using - self.paused(promised)
+        return using - self.paused_levels(guarantees)
 
-    def paused(self, promised: PerLevel[int]) -> frozenset[Level]:
+    def paused_levels(self, guarantees: PerLevel[int]) -> frozenset[Level]:
         """Return the levels that were far below their guarantees in any window."""
         return frozenset(
-            level for level in Level if self.lowest_bps[level] < PAUSED_FRACTION * promised[level]
+            level for level in Level if self.lowest_bps[level] < PAUSED_FRACTION * guarantees[level]
         )
 
-    def is_starving(self, promised: PerLevel[int]) -> bool:
+    def has_deficit_without_backlog(self, guarantees: PerLevel[int]) -> bool:
         """Return whether a level has a deficit although the unit has no backlog."""
-        return self.waiting <= BACKLOG_LOW and bool(self.lacking(promised))
+        return self.backlog_share <= BACKLOG_LOW and bool(self.deficits(guarantees))
 
-    def robbed(self, promised: PerLevel[int]) -> frozenset[Level]:
+    def starved_levels(self, guarantees: PerLevel[int]) -> frozenset[Level]:
         """Return the starved levels: those with a deficit that also lose packets beyond the node."""
         return frozenset(
             level
-            for level in self.lacking(promised)
+            for level in self.deficits(guarantees)
             if self.level_losses[level] >= LOSS_PRESENT
             and round(self.level_losses[level] * self.packets[level]) >= REPORTS_PER_LOSS
         )
 
-    def has_grown(self, before: PathSignals, promised: PerLevel[int]) -> bool:
+    def has_recovered(self, before: PathSignals, guarantees: PerLevel[int]) -> bool:
         """Return whether a level recovered much of its deficit, and at least halved its loss rate if it had losses."""
-        least_bps = MIN_RECOVERY * sum(promised)
+        least_bps = MIN_RECOVERY * sum(guarantees)
         return any(
             self.rates_bps[level] - before.rates_bps[level] >= max(RECOVERED_DEFICIT * deficit, least_bps)
-            for level, deficit in before.lacking(promised).items()
+            for level, deficit in before.deficits(guarantees).items()
             if not LOSS_PRESENT <= before.level_losses[level] < 2 * self.level_losses[level]
         )
 
@@ -311,9 +311,9 @@ def summarize(windows: Sequence[Window]) -> PathSignals:
     sums = sorted(window.sum_bps for window in windows)
     median = sums[len(sums) // 2]
     losses = [window.losses for window in windows if window.losses is not None]
-    answers = [sum(loss.answers[level] for loss in losses) for level in Level]
+    reports = [sum(loss.reports[level] for loss in losses) for level in Level]
     packets = [sum(loss.packets[level] for loss in losses) for level in Level]
-    shares = [reports / sent if sent else 0.0 for reports, sent in zip(answers, packets, strict=True)]
+    shares = [count / sent if sent else 0.0 for count, sent in zip(reports, packets, strict=True)]
 
     def rate(level: Level) -> int:
         return sorted(window.rates_bps[level] for window in windows)[len(windows) // 2]
@@ -324,14 +324,14 @@ def summarize(windows: Sequence[Window]) -> PathSignals:
         spread=(sums[-1] - sums[0]) / max(1, median),
         rates_bps=PerLevel(*map(rate, Level)),
         lowest_bps=PerLevel(*(min(window.rates_bps[level] for window in windows) for level in Level)),
-        waiting=sum(window.waiting for window in windows) / len(windows),
-        loss_share=sum(answers) / sum(packets) if any(packets) else 0.0,
+        backlog_share=sum(window.backlog_share for window in windows) / len(windows),
+        loss_share=sum(reports) / sum(packets) if any(packets) else 0.0,
         level_losses=PerLevel(*shares),
         losing_workloads=max((loss.workloads for loss in losses), default=0),
         packets=PerLevel(*packets),
-        peak=sums[-1] / max(1, median),
-        trading=_variance_ratio(windows),
-        median_trading=sorted(_variance_ratio([window]) for window in windows)[len(windows) // 2],
+        peak_ratio=sums[-1] / max(1, median),
+        variance_ratio=_variance_ratio(windows),
+        median_variance_ratio=sorted(_variance_ratio([window]) for window in windows)[len(windows) // 2],
     )
 
 

@@ -132,12 +132,12 @@ class Probe:
 class InconclusiveProbe:
     """The result of an inconclusive downward probe: the levels that were served, and those that stayed starved.
 
-    The result does not apply to different traffic, for which another probe may start at `news_from_s`.
+    The result does not apply to different traffic, for which another probe may start at `retry_from_s`.
     """
 
-    served: frozenset[Level]
-    robbed: frozenset[Level]
-    news_from_s: float
+    served_levels: frozenset[Level]
+    starved_levels: frozenset[Level]
+    retry_from_s: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -148,41 +148,41 @@ class PathState:
     - `limit_bps`: the confirmed limit; None while the configured total applies.
     - `reserved`: the levels whose guarantees cannot be borrowed, during an upward probe and until the queue that it
       built beyond the node has drained.
-    - `in_vain`: the last downward probe, if it was inconclusive.
-    - `helped_bps`: a limit under which a level has recovered once.
+    - `inconclusive`: the last downward probe, if it was inconclusive.
+    - `recovery_bps`: a limit under which a level has recovered once.
     - `settled_from_s`: windows that began earlier saw a different limit.
-    - `rest_until_s`, `raise_at_s`: the earliest times of the next downward and upward probe. `patience_s` and
-      `raise_s` are the current delays.
-    - `raised_s`: the time of the last successful upward probe.
+    - `backoff_until_s`, `raise_at_s`: the earliest times of the next downward and upward probe. `backoff_s` and
+      `raise_delay_s` are the current delays.
+    - `raised_at_s`: the time of the last successful upward probe.
     """
 
     policy: PathPolicy | None = None
     limit_bps: int | None = None
-    trial: Probe | None = None
+    probe: Probe | None = None
     reserved: frozenset[Level] = frozenset()
-    in_vain: InconclusiveProbe | None = None
-    helped_bps: int | None = None
+    inconclusive: InconclusiveProbe | None = None
+    recovery_bps: int | None = None
     windows: tuple[Window, ...] = ()
     settled_from_s: float = 0.0
     shortfall: Shortfall | None = None
-    rest_until_s: float = 0.0
-    patience_s: float = INITIAL_BACKOFF_S
+    backoff_until_s: float = 0.0
+    backoff_s: float = INITIAL_BACKOFF_S
     raise_at_s: float = 0.0
-    raised_s: float | None = None
-    raise_s: float = INITIAL_RAISE_DELAY_S
+    raised_at_s: float | None = None
+    raise_delay_s: float = INITIAL_RAISE_DELAY_S
     raise_percent: int = INITIAL_RAISE_PERCENT
 
     @property
-    def is_in_doubt(self) -> bool:
+    def is_active(self) -> bool:
         """Whether a limit, a probe or a shortfall is active."""
         return any(
-            value is not None for value in (self.limit_bps, self.trial, self.helped_bps, self.shortfall)
+            value is not None for value in (self.limit_bps, self.probe, self.recovery_bps, self.shortfall)
         )
 
     def applied_bps(self, total_bps: int) -> int:
         """Return the total to apply: the probe's, else the confirmed limit, else `total_bps`."""
-        if self.trial is not None:
-            return self.trial.applied_bps
+        if self.probe is not None:
+            return self.probe.applied_bps
         return total_bps if self.limit_bps is None else self.limit_bps
 
     def applied(self, total_bps: int) -> AppliedTotal:
@@ -193,7 +193,7 @@ class PathState:
 def update_shortfall(state: PathState, window: Window, policy: PathPolicy) -> Shortfall | None:
     """Return the shortfall to report: newly observed, carried over, or None once it is disproved or has expired."""
     previous, applied = state.shortfall, state.applied_bps(policy.total_bps)
-    if state.trial is None and len(state.windows) >= MIN_WINDOWS:
+    if state.probe is None and len(state.windows) >= MIN_WINDOWS:
         observed = _detect_shortfall(summarize(state.windows), applied, policy)
         if observed is not None:
             since_s = window.at_s if previous is None else previous.since_s
@@ -207,17 +207,27 @@ def update_shortfall(state: PathState, window: Window, policy: PathPolicy) -> Sh
     return None if is_over else previous
 
 
-def _detect_shortfall(signs: PathSignals, applied: int, policy: PathPolicy) -> Shortfall | None:
+def _detect_shortfall(signals: PathSignals, applied: int, policy: PathPolicy) -> Shortfall | None:
     """Detect a plateau far below the total, or losses so heavy that the sent rate is meaningless.
 
     Far below the total, guarantees are scaled to the observed rate instead of the applied total.
     """
-    guarantees = policy.promised(applied if signs.sum_bps >= MIN_PLATEAU * applied else signs.sum_bps)
-    is_low_plateau = signs.sum_bps < REPORT_BELOW * policy.total_bps and signs.stands_still(applied, policy)
-    if is_low_plateau and signs.is_held_without_loss(guarantees):
-        return Shortfall(plateau_bps=signs.sum_bps, loss_share=0.0, workloads=0)
-    is_held = is_low_plateau and signs.is_held_beyond(guarantees)
-    is_flooded = signs.loss_share >= LOSS_EXTREME and signs.robbed(guarantees) and not signs.binds(applied)
-    if signs.losing_workloads < MIN_LOSING_WORKLOADS or not (is_held or is_flooded):
+    guarantees = policy.guarantees_at(
+        applied if signals.sum_bps >= MIN_PLATEAU * applied else signals.sum_bps
+    )
+    is_low_plateau = signals.sum_bps < REPORT_BELOW * policy.total_bps and signals.is_on_plateau(
+        applied, policy
+    )
+    if is_low_plateau and signals.is_limited_without_loss(guarantees):
+        return Shortfall(plateau_bps=signals.sum_bps, loss_share=0.0, workloads=0)
+    is_limited = is_low_plateau and signals.is_limited_remotely(guarantees)
+    has_extreme_loss = (
+        signals.loss_share >= LOSS_EXTREME
+        and signals.starved_levels(guarantees)
+        and not signals.is_limited_locally(applied)
+    )
+    if signals.losing_workloads < MIN_LOSING_WORKLOADS or not (is_limited or has_extreme_loss):
         return None
-    return Shortfall(plateau_bps=signs.sum_bps, loss_share=signs.loss_share, workloads=signs.losing_workloads)
+    return Shortfall(
+        plateau_bps=signals.sum_bps, loss_share=signals.loss_share, workloads=signals.losing_workloads
+    )

@@ -114,7 +114,7 @@ class CapacityMonitor:
         self._full = {unit: one for unit, one in self._full.items() if unit in self._policies and loads}
         for direction in Direction:
             ticks = (ticks for unit, ticks in self._ticks.items() if unit.direction is direction)
-            idle = Window(at_s=now_s, span_s=WINDOW_S, rates_bps=ZEROS, waiting=0.0)
+            idle = Window(at_s=now_s, span_s=WINDOW_S, rates_bps=ZEROS, backlog_share=0.0)
             whole = make_window(add_ticks(ticks), now_s, losses.get(direction)) or idle
             self._step_direction(composed, direction, whole, loads)
         for unit, policy in self._policies.items():
@@ -212,7 +212,7 @@ class CapacityMonitor:
             self._full
             or self._baseline.is_busy()
             or any(state.windows or state.found for state in self._plateaus.values())
-            or any(state.windows or state.is_in_doubt for state in self._states.values())
+            or any(state.windows or state.is_active for state in self._states.values())
         ):
             return False
         while self._decided and self._is_idle(self._decided[0]):
@@ -250,7 +250,7 @@ class CapacityMonitor:
         if full is None:
             return before is not None
         self._full[unit] = full
-        self._states[unit] = replace(state, windows=(), trial=None, reserved=frozenset(), shortfall=None)
+        self._states[unit] = replace(state, windows=(), probe=None, reserved=frozenset(), shortfall=None)
         return True
 
     def _step_direction(
@@ -330,12 +330,12 @@ def _tick(context: DecisionContext, sample: UnitSample) -> Tick:
     # The rest of a shared total is with the other uplinks, and is no reserve for the host.
     room_bps = None if context.policy.is_shared else decision.room_bps
     host_bps = 0 if room_bps is None else max(0, context.policy.total_bps - room_bps)
-    waits = sample.has_backlog
+    has_backlog = sample.has_backlog
     return Tick(
         elapsed_s=decision.elapsed_s,
         rates_bps=decision.rates_bps,
-        waits=waits,
+        has_backlog=has_backlog,
         # Waiting packets would have used the headroom, so it is no sign of a slow path.
-        beside_bps=host_bps + (decision.headroom_bps if waits else 0),
+        beside_bps=host_bps + (decision.headroom_bps if has_backlog else 0),
         headroom_bps=decision.headroom_bps,
     )

@@ -126,7 +126,7 @@ def _losses(
         if new >= REPORTS_PER_LOSS and key not in queued and pod.uid not in limited_by_cni:
             losing_bytes += moved.sent_bytes
     return Losses(
-        answers=PerLevel(*reports),
+        reports=PerLevel(*reports),
         packets=PerLevel(*packets),
         workloads=workloads,
         losing_bytes=losing_bytes,

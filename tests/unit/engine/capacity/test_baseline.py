@@ -15,20 +15,20 @@ from tests.unit.engine.given import NODE, SETTINGS, UPLINK, M, composed
 
 BURSTABLE = replace(SETTINGS, baseline=100 * M)
 FULL = BaselineState(policy=baseline_policy(composed(settings=BURSTABLE), Direction.TX))
-LOWERED = replace(FULL, limit_bps=96 * M, stuck_bps=100 * M)
+LOWERED = replace(FULL, limit_bps=96 * M, plateau_bps=100 * M)
 BOTH = {"shop": 1, "jobs": 9}
 APART = {("shop", Level.L1): 400, ("jobs", Level.L2): 3600}
 MIXED = {**APART, ("jobs", Level.L1): 400}
-UNCONGESTED = {"reports": {}, "trading": 1}
+UNCONGESTED = {"reports": {}, "variance_ratio": 1}
 
 
-def window(number, mbit, *, reports=BOTH, packets=APART, trading=0.4):
+def window(number, mbit, *, reports=BOTH, packets=APART, variance_ratio=0.4):
     return Window(
         at_s=number / 2,
         span_s=0.5,
         rates_bps=PerLevel(0, mbit * M // 10, 9 * mbit * M // 10),
-        waiting=0,
-        sum_variance=trading,
+        backlog_share=0,
+        sum_variance=variance_ratio,
         level_variance=1,
         losses=Losses(reports_by_namespace=reports, packets_by_namespace=packets),
     )
@@ -50,7 +50,7 @@ def moves(state, rates_mbit, **evidence):
         (100, {}, 3, 96),
         (110, {}, 3, 96),
         (90, {}, 3, 86),
-        (100, {"trading": 1}, 4.5, 96),
+        (100, {"variance_ratio": 1}, 4.5, 96),
         (100, {"reports": {}}, 6, 96),
     ],
 )
@@ -61,9 +61,9 @@ def test_a_stuck_link_is_followed_in_one_step(mbit, evidence, at_s, total):
 @pytest.mark.parametrize(
     ("rates", "evidence"),
     [
-        pytest.param([100], {"reports": {}, "trading": 1}, id="steady senders"),
-        pytest.param([90, 100, 110], {"trading": 1}, id="distant losses"),
-        pytest.param([100], {"reports": {"jobs": 50}, "trading": 1}, id="one slow path"),
+        pytest.param([100], {"reports": {}, "variance_ratio": 1}, id="steady senders"),
+        pytest.param([90, 100, 110], {"variance_ratio": 1}, id="distant losses"),
+        pytest.param([100], {"reports": {"jobs": 50}, "variance_ratio": 1}, id="one slow path"),
         pytest.param([100], {"reports": {"jobs": 50}, "packets": MIXED}, id="one slow path for two levels"),
         pytest.param([100], {"reports": {"jobs": 90, "shop": 1}, "packets": MIXED}, id="and stray reports"),
         pytest.param([60], {}, id="a slower bottleneck"),
@@ -107,8 +107,8 @@ def test_a_rate_just_above_the_baseline_is_a_recovery_only_without_losses():
 
 
 def test_levels_compete_across_uplinks():
-    first = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, bps, 0), waits=False) for bps in (10, 30) * 2]
-    second = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, 0, bps), waits=False) for bps in (90, 70) * 2]
+    first = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, bps, 0), has_backlog=False) for bps in (10, 30) * 2]
+    second = [Tick(elapsed_s=0.25, rates_bps=PerLevel(0, 0, bps), has_backlog=False) for bps in (90, 70) * 2]
     added = make_window(add_ticks([first, [], second]), 1)
     assert (added.sum_bps, added.sum_variance, added.level_variance) == (100, 0, 200)
 

@@ -65,13 +65,13 @@ LACKING: Row = ((130, 30, 40), 1.0, None, None)
 
 
 def window(row: Row, at_s: float) -> Window:
-    rates, waiting, answers, packets = row
+    rates, backlog_share, reports, packets = row
     losses = None
-    if answers is not None and packets is not None:
-        losing = sum(count > 0 for count in answers)
-        losses = Losses(answers=PerLevel(*answers), packets=PerLevel(*packets), workloads=losing)
+    if reports is not None and packets is not None:
+        losing = sum(count > 0 for count in reports)
+        losses = Losses(reports=PerLevel(*reports), packets=PerLevel(*packets), workloads=losing)
     rates_bps = PerLevel(*(round(rate * M) for rate in rates))
-    return Window(at_s=at_s, span_s=WINDOW_S, rates_bps=rates_bps, waiting=waiting, losses=losses)
+    return Window(at_s=at_s, span_s=WINDOW_S, rates_bps=rates_bps, backlog_share=backlog_share, losses=losses)
 
 
 def run_estimator(
@@ -97,7 +97,7 @@ def test_a_limit_is_confirmed_when_the_starved_levels_losses_stop() -> None:
 def test_a_needless_retransmission_of_a_quiet_level_starts_no_probe(reports, reasons) -> None:
     quiet: Row = ((0.08, 160, 40), 1.0, (0, 0, 0), (50, 0, 0))
     joining: Row = ((1.2, 155, 44), 1.0, (reports, 0, 0), (233, 0, 0))
-    steps, _ = run_estimator([*[quiet] * 5, joining], replace(FIXED, arrives=True))
+    steps, _ = run_estimator([*[quiet] * 5, joining], replace(FIXED, is_ingress=True))
     assert [reason for reason, _ in steps] == reasons
 
 
@@ -107,7 +107,7 @@ def test_no_probe_replaces_headroom_with_a_smaller_cut(headroom_mbps, reason):
     state, taken = PathState(), {"headroom_bps": headroom_mbps * M, "beside_bps": headroom_mbps * M}
     for number in range(1, 7):
         current = replace(window(service_beside_fetches, 100 + number * WINDOW_S), **taken)
-        state, change = estimator.step(state, current, replace(FIXED, arrives=True))
+        state, change = estimator.step(state, current, replace(FIXED, is_ingress=True))
     assert (change and change.reason) is reason
 
 
@@ -141,12 +141,14 @@ def test_losses_while_the_node_itself_exceeds_the_total_start_no_probe(l2_mbps, 
     assert reasons == ([reason] if reason else [])
 
 
-@pytest.mark.parametrize(("waiting", "share"), [(0.8, 4.5 / 20), (0.1, 1)], ids=["own queue", "no queue"])
-def test_losses_are_counted_only_periodically_on_a_link_that_the_node_holds(waiting, share):
+@pytest.mark.parametrize(
+    ("backlog_share", "share"), [(0.8, 4.5 / 20), (0.1, 1)], ids=["own queue", "no queue"]
+)
+def test_losses_are_counted_only_periodically_on_a_link_that_the_node_holds(backlog_share, share):
     """A single upload's rate sags now and then, which looks like a new plateau each time."""
     state, counted = PathState(), []
     for number in range(100):
-        row: Row = ((0, 0, 168 if number % 12 < 2 else 194), waiting, None, None)
+        row: Row = ((0, 0, 168 if number % 12 < 2 else 194), backlog_share, None, None)
         state, _change = estimator.step(state, window(row, number * WINDOW_S), FIXED)
         counted.append(estimator.wants_losses(state, FIXED))
     assert sum(counted[20:]) / 80 == pytest.approx(share, abs=0.2 if share == 1 else 0.05)
@@ -160,9 +162,9 @@ def test_heavy_loss_is_reported_even_near_the_total() -> None:
     assert round(states[-1].shortfall.plateau_bps / M) == 194
 
 
-@pytest.mark.parametrize(("arrives", "first"), [(True, 186), (False, 178)])
-def test_ingress_losses_do_not_lower_the_probe(arrives: bool, first: int) -> None:
-    steps, _ = run_estimator(INGRESS_194, replace(AUTO, arrives=arrives))
+@pytest.mark.parametrize(("is_ingress", "first"), [(True, 186), (False, 178)])
+def test_ingress_losses_do_not_lower_the_probe(is_ingress: bool, first: int) -> None:
+    steps, _ = run_estimator(INGRESS_194, replace(AUTO, is_ingress=is_ingress))
     assert steps[0] == (Reason.TRY_LOWER, first)
 
 
@@ -173,7 +175,7 @@ def test_a_slightly_slow_path_is_trimmed_to_although_its_queue_drains_slowly(pat
     limit = max(186, path * 0.96)
     emptying = ((1, 6, limit - 7), 1.0, (5, 5, 675), (60, 268, 7374))
     empty = ((1, 32, limit - 33), 1.0, (0, 0, 0), (37, 1387, 0))
-    steps, _ = run_estimator([*[flooded] * 6, *[emptying] * 3, *[empty] * 2], replace(FIXED, arrives=True))
+    steps, _ = run_estimator([*[flooded] * 6, *[emptying] * 3, *[empty] * 2], replace(FIXED, is_ingress=True))
     assert steps == [(Reason.TRY_LOWER, round(limit)), (Reason.EASED, round(limit))]
 
 
@@ -188,12 +190,12 @@ def test_a_new_total_clears_the_shortfall() -> None:
 def test_losses_are_compared_per_level() -> None:
     """Only L2 loses packets, far away. During the probe it has local drops, and the others stay loss-free."""
     before = summarize([window(((40, 30, 70), 0.0, (0, 0, 116), (1650, 1240, 2890)), 1.0)] * 6)
-    trial = summarize([window(((40, 30, 67), 1.0, (0, 0, 0), (1650, 1240, 0)), 5.0)] * 3)
-    assert not trial.has_eased(before)
+    probe = summarize([window(((40, 30, 67), 1.0, (0, 0, 0), (1650, 1240, 0)), 5.0)] * 3)
+    assert not probe.have_losses_stopped(before)
     less = summarize([window(((40, 30, 67), 1.0, (0, 0, 5), (1650, 1240, 2760)), 5.0)] * 3)
-    assert less.has_eased(before)
+    assert less.have_losses_stopped(before)
     few = summarize([window(((40, 30, 67), 1.0, (0, 0, 0), (1650, 1240, 80)), 5.0)] * 3)
-    assert not few.has_eased(before)
+    assert not few.have_losses_stopped(before)
 
 
 def loss_counting(rows: Sequence[Row], policy: PathPolicy = FIXED, *, start_s: float = 105.0) -> list[bool]:
@@ -233,17 +235,17 @@ def test_a_new_policy_discards_the_windows() -> None:
     ids=["starved", "a pause without losses", "losses that cost no guarantee"],
 )
 def test_an_upward_probe_is_aborted_as_soon_as_a_level_starves(row: Row, reason: Reason | None) -> None:
-    trial = Probe(
+    probe = Probe(
         applied_bps=200 * M, before=summarize([window(AT_GUARANTEES, 99.0)]), loss_share=0.0, is_up=True
     )
-    state = PathState(policy=FIXED, limit_bps=192 * M, trial=trial)
+    state = PathState(policy=FIXED, limit_bps=192 * M, probe=probe)
     _, change = estimator.step(state, window(row, 100.0), FIXED)
     assert (change.reason if change else None) is reason
 
 
-def served(total: float, answers: int = 0) -> Row:
+def served(total: float, reports: int = 0) -> Row:
     """Return a row with every level at its guarantee under `total`."""
-    return (total * 0.5, total * 0.3, total * 0.2), 1.0, (answers, 0, 0), (4000, 2400, 0)
+    return (total * 0.5, total * 0.3, total * 0.2), 1.0, (reports, 0, 0), (4000, 2400, 0)
 
 
 def after(
@@ -259,8 +261,8 @@ def after(
     return state, reasons
 
 
-def probing_up(limit: int, answers: int = 0) -> PathState:
-    state, reasons = after(PathState(limit_bps=limit * M), [served(limit, answers)] * 6)
+def probing_up(limit: int, reports: int = 0) -> PathState:
+    state, reasons = after(PathState(limit_bps=limit * M), [served(limit, reports)] * 6)
     assert (reasons, state.reserved) == ([Reason.TRY_HIGHER], frozenset(Level))
     return state
 
@@ -278,11 +280,11 @@ def probing_up(limit: int, answers: int = 0) -> PathState:
 )
 def test_outcomes_of_an_upward_probe(limit: int, rows: Sequence[Row], expected: int | None) -> None:
     state, _ = after(probing_up(limit), rows)
-    assert (state.trial, state.limit_bps) == (None, expected)
+    assert (state.probe, state.limit_bps) == (None, expected)
 
 
 def test_existing_losses_do_not_block_the_return_to_the_total() -> None:
-    assert after(probing_up(190, answers=60), [served(200, 70)] * 8)[1] == [Reason.WHOLE]
+    assert after(probing_up(190, reports=60), [served(200, 70)] * 8)[1] == [Reason.WHOLE]
 
 
 @pytest.mark.parametrize("total", [186, 0], ids=["busy", "idle"])
@@ -298,12 +300,12 @@ STARVED: Row = ((20, 20, 160), 1.0, (8, 8, 0), (800, 800, 0))
 def test_a_premature_return_to_the_total_doubles_the_delay() -> None:
     whole, _ = after(probing_up(190), [served(200)] * 8)
     again, reasons = after(whole, [STARVED] * 6 + [served(190)] * 5)
-    assert (reasons, again.raise_s) == ([Reason.TRY_LOWER, Reason.EASED], 2 * whole.raise_s)
+    assert (reasons, again.raise_delay_s) == ([Reason.TRY_LOWER, Reason.EASED], 2 * whole.raise_delay_s)
 
 
 def test_a_newly_starved_level_cuts_the_backoff_short() -> None:
     early = Probe(applied_bps=190 * M, before=summarize([window(served(200), 0.0)]), loss_share=0.0)
-    backing_off, reasons = after(PathState(policy=FIXED, trial=early), [served(190)] * 3)
+    backing_off, reasons = after(PathState(policy=FIXED, probe=early), [served(190)] * 3)
     assert reasons == [Reason.NOT_PROVEN]
     assert after(backing_off, [STARVED] * 6)[1] == [Reason.TRY_LOWER]
 

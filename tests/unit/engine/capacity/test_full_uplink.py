@@ -12,13 +12,15 @@ from netqos.model.levels import PerLevel
 
 M = 1_000_000
 POLICY = PathPolicy(
-    total_bps=90 * M, floor_bps=84 * M, guarantees_bps=PerLevel(36 * M, 27 * M, 27 * M), arrives=True
+    total_bps=90 * M, floor_bps=84 * M, guarantees_bps=PerLevel(36 * M, 27 * M, 27 * M), is_ingress=True
 )
 STARVED = (50, 0), (0.6, 0, 49.4)
 
 
 def window(at_s, levels):
-    return Window(at_s=at_s, span_s=0.5, rates_bps=PerLevel(*(round(one * M) for one in levels)), waiting=0)
+    return Window(
+        at_s=at_s, span_s=0.5, rates_bps=PerLevel(*(round(one * M) for one in levels)), backlog_share=0
+    )
 
 
 def totals(*rows):

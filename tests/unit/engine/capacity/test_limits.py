@@ -58,7 +58,7 @@ def test_the_floor_is_lower_with_auto() -> None:
     result = path_policy(configured, TX, AUTO)
     assert result is not None
     assert result.guarantees_bps == guarantees
-    assert result.promised(500 * M) == PerLevel(250 * M, 150 * M, 100 * M)
+    assert result.guarantees_at(500 * M) == PerLevel(250 * M, 150 * M, 100 * M)
 
 
 def test_a_former_uplinks_limit_is_ignored() -> None:

@@ -28,7 +28,11 @@ class Link:
                 else None
             )
             window = Window(
-                at_s=self.now_s, span_s=WINDOW_S, rates_bps=PerLevel(0, 0, rate_bps), waiting=0, losses=losses
+                at_s=self.now_s,
+                span_s=WINDOW_S,
+                rates_bps=PerLevel(0, 0, rate_bps),
+                backlog_share=0,
+                losses=losses,
             )
             self.uplink = sustained.step(self.uplink, sustained.Interval(WINDOW_S, rate_bps * WINDOW_S))
             self.reached = sustained.note_reached(self.reached, self.uplink, self.now_s)

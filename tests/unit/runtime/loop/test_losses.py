@@ -94,14 +94,14 @@ async def test_a_reading_gives_the_losses_since_the_previous_one() -> None:
     )
     assert result == {
         TX: Losses(
-            answers=PerLevel(2, 0, 0),
+            reports=PerLevel(2, 0, 0),
             packets=PerLevel(50, 30, 0),
             workloads=1,
             reports_by_namespace={"web": 2, "db": 0},
             packets_by_namespace={("web", Level.L0): 50, ("db", Level.L1): 30},
         ),
         RX: Losses(
-            answers=PerLevel(1, 0, 0),
+            reports=PerLevel(1, 0, 0),
             packets=PerLevel(70, 0, 0),
             workloads=1,
             reports_by_namespace={"web": 1},
@@ -120,7 +120,7 @@ async def test_a_workload_with_local_drops_is_excluded_for_two_readings() -> Non
         result = await harness.read({BULK.uid: [(TX, packets, drops)]}, tx4=counts)
         seen.append(result.get(TX))
     counted = Losses(
-        answers=PerLevel(0, 0, 10),
+        reports=PerLevel(0, 0, 10),
         packets=PerLevel(0, 0, 10),
         workloads=1,
         losing_bytes=15_000,
