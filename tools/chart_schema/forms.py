@@ -10,11 +10,10 @@ from fractions import Fraction
 from inspect import getclosurevars
 
 from netqos.model import quantities
-from netqos.model.quantities import MAX_BPS, MIN_BPS, RANGE, format_bandwidth
+from netqos.model.quantities import MAX_BPS, MIN_BPS, MIN_TOTAL_BPS, RANGE, format_bandwidth
 from netqos.model.texts import join_alternatives
 from netqos.parsing import scalars
 from netqos.parsing.network import DSCP_NAMES
-from netqos.settings.validation import MIN_TOTAL_BPS
 from tools.chart_schema.ranges import below, within
 
 

@@ -94,7 +94,7 @@ def _parse_proposal_total(limits: Tree, path: Path, issues: Issues) -> ParsedPol
     invalid = set(Direction) if is_unreadable else set()
     for direction in Direction:
         before = issues.refusals
-        parse = _in_megabits(parse_bandwidth)
+        parse = _in_megabits(lambda value: parse_bandwidth(value, is_total=True))
         totals[direction] = optional(values, direction.value, path, issues, parse=parse, code=Code.TOTAL)
         if issues.refusals > before:
             invalid.add(direction)

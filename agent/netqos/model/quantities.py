@@ -7,8 +7,9 @@ with the value, the allowed range and, where possible, a suggestion.
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from fractions import Fraction
 
 from netqos.errors import Rejected
@@ -17,6 +18,8 @@ from netqos.model.texts import format_value
 
 MIN_BPS = 1_000
 MAX_BPS = 1_000_000_000_000_000
+MIN_TOTAL_BPS = 10_000_000
+"""A smaller total is usually a unit mistake, and needs `node.allowSmallTotal`."""
 FORMS = "500k, 10M or 1.5G (bits per second)"
 RANGE = "1k to 1P"
 LIMITS = f"{RANGE}, or 0 for none"
@@ -42,6 +45,7 @@ _MISSPELT = re.compile(rf"{_LOOSE_QUANTITY}([kmgtp]i?|)(bits?|bytes?|b)?(/s|ps)?
 _MISSPELT_PACKET_RATE = re.compile(
     rf"{_LOOSE_QUANTITY}([km]i?|)\s*(?:p|pkts?|packets?)?(?:/s|/sec|ps)?", re.IGNORECASE | re.ASCII
 )
+_MISSPELT_PERCENT = re.compile(rf"{_LOOSE_QUANTITY}(%?)")
 _MISSPELT_SIZE = re.compile(rf"{_LOOSE_QUANTITY}([kmgt]i?|)\s*(?:b|bytes?)?", re.IGNORECASE | re.ASCII)
 # "bit" is unambiguous in any case. "bps" needs a prefix in its proper case: in tc, `mbps` is megabytes per second.
 _BIT_RATE = re.compile(
@@ -58,9 +62,12 @@ _SCALES: dict[str, Fraction] = {
 _UNITS = (("P", 10**15), ("T", 10**12), ("G", 10**9), ("M", 10**6))
 
 
-def parse_bandwidth(value: object) -> int:
-    """Parse a bandwidth of 1k to 1P bits per second. Fractions round up, like Kubernetes' `Quantity.Value()`."""
-    bps = _parse(value, allowed=RANGE)
+def parse_bandwidth(value: object, *, is_total: bool = False) -> int:
+    """Parse a bandwidth of 1k to 1P bits per second. Fractions round up, like Kubernetes' `Quantity.Value()`.
+
+    With `is_total`, an error suggests only values that are large enough for a total.
+    """
+    bps = _parse(value, allowed=RANGE, is_total=is_total)
     if bps == 0:
         raise _rejected(f"{format_value(value)} is not a bandwidth", allowed=RANGE)
     return bps
@@ -73,7 +80,7 @@ def parse_limit(value: object) -> int:
 
 def parse_total(value: object) -> int | None:
     """Parse a total in bits per second. Return None for 0, which is how Go serialises an unset quantity."""
-    return _parse(value, allowed=TOTALS) or None
+    return _parse(value, allowed=TOTALS, is_total=True) or None
 
 
 def parse_packet_rate(value: object) -> int:
@@ -102,24 +109,26 @@ def strip_bit_unit(text: str) -> str:
     return text if match is None else match[1] + _suffix(match[2] or match[3] or "")
 
 
-def parse_percent(text: object) -> Percent:
-    """Parse a percentage from 0% to 100%, such as `30%` or `12.5%`."""
-    match = _PERCENT.fullmatch(text) if isinstance(text, str) else None
-    if match is None or Fraction(match[1]) > 100:
-        problem = "is above 100%" if match else "is not a percentage"
-        raise Rejected(
-            f"{format_value(text)} {problem}; allowed: 0% to 100%", hint="write it as 30% or 12.5%"
-        )
-    exact = Fraction(match[1])
-    return Percent(exact.numerator if exact.denominator == 1 else exact)
+def parse_percent(text: object, *, above_zero: bool = False) -> Percent:
+    """Parse a percentage up to 100%, such as `30%` or `12.5%`."""
+    exact = _percent(text)
+    if exact is not None and _is_percent(text, above_zero=above_zero):
+        return Percent(exact.numerator if exact.denominator == 1 else exact)
+    problem = "is not a percentage" if exact is None else "is above 100%" if exact else "would leave nothing"
+    valid = [guess for guess in _as_percentages(text) if _is_percent(guess, above_zero=above_zero)]
+    allowed = "above 0% up to 100%" if above_zero else "0% to 100%"
+    raise Rejected(
+        f"{format_value(text)} {problem}{_did_you_mean(valid)}; allowed: {allowed}",
+        hint="write it as 30% or 12.5%",
+    )
 
 
-def parse_amount(value: object) -> Amount:
-    """Parse either a limit (`parse_limit`) or a percentage of the total (`parse_percent`)."""
-    if isinstance(value, str) and value.endswith("%"):
-        return parse_percent(value)
+def parse_amount(value: object, *, above_zero: bool = False) -> Amount:
+    """Parse either a limit (`parse_limit`) or a percentage of the total (`parse_percent`, which gets `above_zero`)."""
+    if isinstance(value, str) and value.strip().endswith("%"):
+        return parse_percent(value, above_zero=above_zero)
     try:
-        return parse_limit(value)
+        return _parse(value, allowed=LIMITS, percentages=True)
     except Rejected as problem:
         raise Rejected(f"{problem.message}; or a percentage such as 30%", hint=problem.hint) from None
 
@@ -165,23 +174,25 @@ def format_amount(amount: Amount) -> str:
     return format_bandwidth(amount) if isinstance(amount, int) else f"{_shortest(Fraction(amount.value))}%"
 
 
-def _parse(value: object, *, allowed: str) -> int:
-    exact = _exact(value, allowed=allowed)
-    if exact != 0 and not MIN_BPS <= exact <= MAX_BPS:
-        raise _rejected(f"{format_value(value)} is {_range_error(value, exact)}", allowed=allowed)
-    return -(-exact.numerator // exact.denominator)
+def _parse(value: object, *, allowed: str, percentages: bool = False, is_total: bool = False) -> int:
+    """Parse a bandwidth or 0. With `percentages`, an error may suggest one."""
+    exact = _exact(value)
+    if exact is not None and _is_within(value, MIN_BPS, MAX_BPS):
+        return math.ceil(exact)
+    problem = "not a quantity" if exact is None else _range_error(value, exact)
+    suggestion = _suggestion(value, allowed=allowed, percentages=percentages, is_total=is_total)
+    raise _rejected(f"{format_value(value)} is {problem}{suggestion}", allowed=allowed)
 
 
 def _parse_count(value: object, low: int, high: int, *, allowed: str, misspelt: re.Pattern[str]) -> int:
     """Parse a quantity that is no bandwidth, so that an error must not speak of bits."""
-    try:
-        exact = _exact(value, allowed=allowed)
-    except Rejected:
+    exact = _exact(value)
+    if exact is None:
         problem = "not a quantity"
         hint = "write a number, optionally with a suffix such as k or M, and no unit"
+    elif _is_within(value, low, high):
+        return math.ceil(exact)
     else:
-        if exact == 0 or low <= exact <= high:
-            return -(-exact.numerator // exact.denominator)
         problem, hint = "out of range", "choose a value in that range"
     suggestion = _respelling(value, misspelt, lambda text: _is_within(text, low, high))
     raise Rejected(f"{format_value(value)} is {problem}{suggestion}; allowed: {allowed}", hint=hint)
@@ -189,32 +200,57 @@ def _parse_count(value: object, low: int, high: int, *, allowed: str, misspelt: 
 
 def _respelling(value: object, misspelt: re.Pattern[str], is_valid: Callable[[str], bool]) -> str:
     """Suggest the valid spellings of a value. The groups of `misspelt` are its number and its unit prefix."""
-    is_short_text = isinstance(value, str) and len(value) <= _MAX_LENGTH
-    match = misspelt.fullmatch(str(value).strip()) if is_short_text else None
+    match = misspelt.fullmatch(_short_text(value))
     if match is None:
         return ""
-    valid = list(filter(is_valid, (number + _suffix(match[2]) for number in _interpretations(match[1]))))
-    return f" (did you mean {' or '.join(valid)}?)" if valid else ""
+    return _did_you_mean(
+        filter(is_valid, (number + _suffix(match[2]) for number in _interpretations(match[1])))
+    )
 
 
-def _is_within(text: str, low: int, high: int) -> bool:
-    try:
-        exact = _exact(text, allowed="")
-    except Rejected:
-        return False
-    return exact == 0 or low <= exact <= high
+def _did_you_mean(spellings: Iterable[str], separator: str = " or ") -> str:
+    text = separator.join(spellings)
+    return f" (did you mean {text}?)" if text else ""
 
 
-def _exact(value: object, *, allowed: str) -> Fraction:
+def _short_text(value: object) -> str:
+    """Return a number or string as stripped text; empty for anything else, and if it is too long to be a quantity."""
+    is_number = isinstance(value, int | float) and abs(value) <= MAX_BPS
+    text = str(value) if is_number or isinstance(value, str) else ""
+    return text.strip() if len(text) <= _MAX_LENGTH and text.isascii() else ""
+
+
+def _percent(value: object) -> Fraction | None:
+    match = _PERCENT.fullmatch(value) if isinstance(value, str) else None
+    return None if match is None else Fraction(match[1])
+
+
+def _is_percent(value: object, *, above_zero: bool) -> bool:
+    exact = _percent(value)
+    return exact is not None and exact <= 100 and (exact > 0 or not above_zero)
+
+
+def _as_percentages(value: object) -> list[str]:
+    """Return the percentages that `40 %`, `40` or the fraction `0.4` may mean."""
+    match = _MISSPELT_PERCENT.fullmatch(_short_text(value))
+    if match is None:
+        return []
+    numbers = map(Fraction, _interpretations(match[1]))
+    return [f"{_shortest(number * 100 if number < 1 and not match[2] else number)}%" for number in numbers]
+
+
+def _is_within(value: object, low: int, high: int) -> bool:
+    exact = _exact(value)
+    return exact is not None and (exact == 0 or low <= exact <= high)
+
+
+def _exact(value: object) -> Fraction | None:
+    """Return the value of a quantity, or None if it is none."""
     if isinstance(value, int) and not isinstance(value, bool):
         return Fraction(value)
-    if not isinstance(value, str):
-        raise _rejected(f"{format_value(value)} is not a quantity", allowed=allowed)
-    match = _QUANTITY.fullmatch(value) if len(value) <= _MAX_LENGTH else None
+    match = _QUANTITY.fullmatch(value) if isinstance(value, str) and len(value) <= _MAX_LENGTH else None
     if match is None:
-        raise _rejected(
-            f"{format_value(value)} is not a quantity{_suggestion(value, allowed=allowed)}", allowed=allowed
-        )
+        return None
     sign, number, suffix = match.groups(default="")
     # Fraction("7.") raises before Python 3.12.
     exact = Fraction(number.rstrip(".")) * _scale(suffix)
@@ -234,33 +270,41 @@ def _range_error(value: object, exact: Fraction) -> str:
     if exact > MAX_BPS:
         return "over the largest bandwidth"
     if isinstance(value, str) and value.endswith("m"):
-        return f"under the smallest bandwidth, since m is milli (did you mean {value[:-1]}M?)"
+        return "under the smallest bandwidth, since m is milli"
     if isinstance(value, str) and _GROUPED.fullmatch(value):
-        whole = value.replace(".", "")
-        return f"under the smallest bandwidth, since the dot is a decimal point (did you mean {whole}?)"
+        return "under the smallest bandwidth, since the dot is a decimal point"
     return "under the smallest bandwidth"
 
 
-def _suggestion(text: str, *, allowed: str) -> str:
-    """Return a suggestion to append to the error for an invalid quantity, or an empty string."""
-    if text.strip().lower() in _NO_LIMIT_WORDS:
+def _suggestion(value: object, *, allowed: str, percentages: bool, is_total: bool) -> str:
+    """Return the valid spellings of an invalid bandwidth, or a remark, to append to its error."""
+
+    def is_valid(spelling: str) -> bool:
+        smallest_bps = MIN_TOTAL_BPS if is_total else MIN_BPS
+        return _is_within(spelling, smallest_bps, MAX_BPS) and (allowed != RANGE or _exact(spelling) != 0)
+
+    text = _short_text(value)
+    if text.lower() in _NO_LIMIT_WORDS:
         return " (did you mean 0?)" if allowed == LIMITS else ""
-    if text.strip().endswith("%"):
-        return ", and percentages are not accepted here"
-    if text.strip().lower().endswith("pps"):
-        return ", and packet rates are not accepted here"
-    match = _MISSPELT.fullmatch(text.strip()) if len(text) <= _MAX_LENGTH else None
-    if match is None or not text.isascii():
+    if text.lower().endswith(("%", "pps")):
+        return f", and {'percentages' if text.endswith('%') else 'packet rates'} are not accepted here"
+    match = _MISSPELT.fullmatch(text)
+    if match is None:
         return ""
-    numbers, unit = _interpretations(match[1]), _suffix(match[2])
-    word = match[3] or ""
-    may_be_bytes = (
-        word == "B" or word.lower().startswith("byte") or (word == "b" and match[2] in {"m", "g", "t"})
-    )
-    if may_be_bytes and len(numbers) == 1:
-        in_bits = _shortest(Fraction(numbers[0]) * 8)
-        return f" (did you mean {numbers[0]}{unit} in bits, {in_bits}{unit} in bytes?)"
-    return "" if may_be_bytes else f" (did you mean {' or '.join(number + unit for number in numbers)}?)"
+    numbers, unit, word = _interpretations(match[1]), _suffix(match[2]), match[3] or ""
+    if word == "B" or word.lower().startswith("byte") or (word == "b" and match[2] in {"m", "g", "t"}):
+        readings = {"bits": numbers[0] + unit, "bytes": _shortest(Fraction(numbers[0]) * 8) + unit}
+        meant = (f"{spelling} in {name}" for name, spelling in readings.items() if is_valid(spelling))
+        return _did_you_mean(meant, ", ") if len(numbers) == 1 else ""
+    valid = list(filter(is_valid, (number + unit for number in numbers)))
+    if not valid and not unit and not word:  # a small number lacks its unit
+        small = (number for number in numbers if Fraction(number) < MIN_BPS)
+        suffixes = "MG" if is_total else "M"
+        valid = list(filter(is_valid, (number + suffix for number in small for suffix in suffixes)))
+        valid += (
+            guess for guess in _as_percentages(text) if percentages and _is_percent(guess, above_zero=True)
+        )
+    return _did_you_mean(valid)
 
 
 def _interpretations(number: str) -> list[str]:

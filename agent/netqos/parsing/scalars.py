@@ -27,6 +27,7 @@ AUTO = "auto"
 
 _LABEL = r"[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?"
 _DNS_NAME = re.compile(rf"{_LABEL}(?:\.{_LABEL})*")
+NAMESPACE = re.compile(_LABEL)
 GLOB = re.compile(r"[-a-z0-9.*?\[\]!]{1,253}")
 CLASS = re.compile(r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?")
 _UNIT = re.compile(r"[-A-Za-z0-9:_.\\@]{1,240}\.(?:service|scope|slice)")
@@ -111,13 +112,13 @@ def total(value: object) -> tuple[int | None, bool]:
     """Parse `10G`, `auto` or `auto 10G` into bits per second (or None) and whether `auto` is set."""
     words = value.split() if isinstance(value, str) else []
     if not words or not words[0].lower().startswith(AUTO):
-        return parse_bandwidth(value), False
+        return parse_bandwidth(value, is_total=True), False
     head, *rest = words
     if head.lower() != AUTO or len(rest) > 1 or AUTO in map(str.lower, rest):
         raise Rejected(
             f"{format_value(value)}; allowed: a quantity, auto, or auto and a quantity", hint="write auto 10G"
         )
-    return (parse_bandwidth(rest[0]) if rest else None), True
+    return (parse_bandwidth(rest[0], is_total=True) if rest else None), True
 
 
 def baseline(value: object) -> int | Literal["auto"]:
@@ -125,7 +126,7 @@ def baseline(value: object) -> int | Literal["auto"]:
     if isinstance(value, str) and value.lower() == AUTO:
         return "auto"
     try:
-        return parse_bandwidth(value)
+        return parse_bandwidth(value, is_total=True)
     except Rejected as problem:
         raise Rejected(problem.message, hint="write bits per second, such as 750M, or auto") from None
 
@@ -195,12 +196,7 @@ def duration(shortest_s: float, longest_s: float) -> Callable[[object], float]:
 
 def share(value: object) -> float:
     """Parse a percentage above 0% into a fraction of 1."""
-    percent = parse_percent(value)
-    if percent.value == 0:
-        raise Rejected(
-            f"{format_value(value)} is not a threshold; allowed: above 0% up to 100%", hint="write it as 95%"
-        )
-    return float(percent.value / 100)
+    return float(parse_percent(value, above_zero=True).value / 100)
 
 
 def headroom(value: object) -> float:

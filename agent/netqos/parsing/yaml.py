@@ -295,12 +295,8 @@ class _Builder:
         number, end = self._last_number
         if (mark.line, mark.column) == (end.line, end.column + 1):
             message = f"the comma in {format_value(f'{number},{key}')} ends the value"
-            is_decimal = re.fullmatch(r"[0-9]{1,9},[0-9]{1,2} ?[A-Za-z%/]{1,8}", f"{number},{key}")
-            hint = (
-                f"did you mean {number}.{key}?"
-                if is_decimal
-                else "write a number without commas, or quote a list"
-            )
+            # No value is suggested, because the key's type is not known here.
+            hint = "write a number without commas and a fraction with a decimal point, or quote a list"
             raise _Unreadable(end, message, hint=hint)
 
     def _alias(self, event: yaml.AliasEvent) -> None:

@@ -15,6 +15,7 @@ from netqos.model.mode import Mode
 from netqos.parsing.scalars import AUTO, baseline, duration, parse_mode
 from netqos.settings.controller import ControllerSection
 from netqos.settings.sections import (
+    BITS_PER_S,
     ClassName,
     Directory,
     DnsName,
@@ -65,8 +66,8 @@ def _expand_auto(value: Any) -> Any:
     return {"tx": value, "rx": value} if is_auto else value
 
 
-Bandwidths = Annotated[BandwidthSection, BeforeValidator(_expand_auto)]
-Baseline = Annotated[int | Literal["auto"], parsed_by(baseline)]
+Bandwidths = Annotated[BandwidthSection, BeforeValidator(_expand_auto), BITS_PER_S]
+Baseline = Annotated[int | Literal["auto"], parsed_by(baseline), BITS_PER_S]
 
 
 class UplinkSection(Section):

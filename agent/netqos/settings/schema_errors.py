@@ -1,4 +1,4 @@
-"""Convert pydantic's validation errors to issues with a message and a hint."""
+"""Look up keys in the schema, and convert pydantic's validation errors to issues with a message and a hint."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pydantic_core import ErrorDetails
 
 from netqos.model.texts import format_value
 from netqos.parsing.issues import Code, Issue, Path, unknown_key
-from netqos.settings.sections import ERROR_TYPE
+from netqos.settings.sections import ERROR_TYPE, Quantity
 
 INVALID_KEY = "[key]"
 """The last element of a pydantic error location if the key is invalid instead of the value."""
@@ -36,6 +36,13 @@ def keys_at(model: type[BaseModel], path: Path) -> list[str]:
     """Return the allowed keys of the map at a path, or an empty list if any key is allowed."""
     inner = _model_at(model, path)
     return [] if inner is None else [field.alias or name for name, field in inner.model_fields.items()]
+
+
+def quantity_at(model: type[BaseModel], path: Path) -> Quantity | None:
+    """Return the kind of quantity that the key at a path holds, if its type is one."""
+    holder = _model_at(model, path[:-1])
+    parts = () if holder is None else _type_of(holder, path[-1])
+    return next((part for part in parts if isinstance(part, Quantity)), None)
 
 
 def _model_at(model: type[BaseModel], path: Path) -> type[BaseModel] | None:
@@ -72,14 +79,17 @@ def _message_and_hint(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str
 
 def _inner(model: type[BaseModel], key: str) -> type[BaseModel] | None:
     """Return the model of a key, unwrapping optional, list and annotated types."""
+    models = (part for part in _type_of(model, key) if isinstance(part, type) and issubclass(part, BaseModel))
+    return next(models, None)
+
+
+def _type_of(model: type[BaseModel], key: str | int) -> Iterator[object]:
     for field in model.model_fields.values():
         if field.alias == key:
-            return next(_models(field.annotation), None)
-    return None
+            yield from _parts(field.rebuild_annotation())
 
 
-def _models(annotation: Any) -> Iterator[type[BaseModel]]:
-    if isinstance(annotation, type) and issubclass(annotation, BaseModel):
-        yield annotation
+def _parts(annotation: Any) -> Iterator[object]:
+    yield annotation
     for argument in get_args(annotation):
-        yield from _models(argument)
+        yield from _parts(argument)

@@ -6,6 +6,7 @@ The value types wrap the parsers in `netqos.parsing`, so a file and an annotatio
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Annotated, Any, ClassVar, Literal, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PlainValidator, model_validator
@@ -13,7 +14,7 @@ from pydantic.alias_generators import to_camel
 from pydantic_core import PydanticCustomError
 
 from netqos.errors import Rejected
-from netqos.model.inputs import Amount, OnExit, Percent, Toggle
+from netqos.model.inputs import Amount, OnExit, Toggle
 from netqos.model.levels import Level
 from netqos.model.quantities import parse_amount, parse_bandwidth, parse_burst, parse_limit, parse_packet_rate
 from netqos.model.texts import format_value
@@ -42,6 +43,16 @@ def parsed_by(parse: Callable[[object], T]) -> PlainValidator:
     return PlainValidator(validate)
 
 
+@dataclass(frozen=True, slots=True)
+class Quantity:
+    """Marks a type as a number with a unit, for `netqos.settings.notices`. `parse` reads such a number."""
+
+    parse: Callable[[object], int]
+
+
+BITS_PER_S = Quantity(parse_bandwidth)
+
+
 def entries(maximum: int) -> AfterValidator:
     """Return a validator for lists of 1 to `maximum` entries."""
 
@@ -59,13 +70,14 @@ def entries(maximum: int) -> AfterValidator:
 
 def ceiling_amount(value: object) -> Amount:
     """Parse a ceiling. 0 means unlimited; 0% is rejected, because it reads as "no bandwidth"."""
-    amount = parse_amount(value)
-    if amount == Percent(0):
+    try:
+        return parse_amount(value, above_zero=True)
+    except Rejected as problem:
+        if not (isinstance(value, str) and "%" in value):
+            raise
         raise Rejected(
-            f"{format_value(value)} would leave the level nothing; allowed: above 0% up to 100%, or a quantity",
-            hint="for no ceiling, omit it or write 0",
-        )
-    return amount
+            f"{problem.message}, or a quantity", hint=f"{problem.hint}; for no limit, write 0"
+        ) from None
 
 
 def host_ingress_level(value: object) -> Level | Literal["auto"] | None:
@@ -91,15 +103,15 @@ def default_level(value: object) -> Level:
 
 Flag = Annotated[bool, parsed_by(scalars.boolean)]
 Count = Annotated[int, parsed_by(scalars.count)]
-Bandwidth = Annotated[int, parsed_by(parse_bandwidth)]
-Total = Annotated[tuple[int | None, bool], parsed_by(scalars.total)]
-Limit = Annotated[int, parsed_by(parse_limit)]
-PacketRate = Annotated[int, parsed_by(parse_packet_rate)]
-Burst = Annotated[int, parsed_by(parse_burst)]
+Bandwidth = Annotated[int, parsed_by(parse_bandwidth), BITS_PER_S]
+Total = Annotated[tuple[int | None, bool], parsed_by(scalars.total), BITS_PER_S]
+Limit = Annotated[int, parsed_by(parse_limit), BITS_PER_S]
+PacketRate = Annotated[int, parsed_by(parse_packet_rate), Quantity(parse_packet_rate)]
+Burst = Annotated[int, parsed_by(parse_burst), Quantity(parse_burst)]
 Share = Annotated[float, parsed_by(scalars.share)]
 Headroom = Annotated[float, parsed_by(scalars.headroom)]
-PolicyAmount = Annotated[Amount, parsed_by(parse_amount)]
-PolicyCeiling = Annotated[Amount, parsed_by(ceiling_amount)]
+PolicyAmount = Annotated[Amount, parsed_by(parse_amount), BITS_PER_S]
+PolicyCeiling = Annotated[Amount, parsed_by(ceiling_amount), BITS_PER_S]
 LevelName = Annotated[Level, parsed_by(parse_level)]
 DefaultLevel = Annotated[Level, parsed_by(default_level)]
 HostIngress = Annotated[Level | Literal["auto"] | None, parsed_by(host_ingress_level)]
@@ -151,7 +163,7 @@ class Section(BaseModel):
         if not isinstance(value, dict):
             return value
         droppable = {field.alias for field in cls.model_fields.values()} - cls.keeps_null
-        return {key: one for key, one in value.items() if one is not None or key not in droppable}
+        return {key: item for key, item in value.items() if item is not None or key not in droppable}
 
 
 class LevelSection(Section):

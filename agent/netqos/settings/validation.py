@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from netqos.errors import Rejected
 from netqos.model.inputs import Amount, LevelPolicy, Percent
 from netqos.model.levels import Direction, Level
-from netqos.model.quantities import format_amount, format_bandwidth
+from netqos.model.quantities import MIN_TOTAL_BPS, format_amount, format_bandwidth
 from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code, Issue, Path
 from netqos.parsing.network import parse_address
@@ -21,7 +21,6 @@ from netqos.settings.locations import levels_path
 from netqos.settings.schema import BandwidthSection, Config, NodeSection
 from netqos.settings.values import Bound
 
-MIN_TOTAL_BPS = 10_000_000
 MAX_GUARANTEED_PERCENT = 99
 
 _SHAPES = ("levels", "networkQOSStrategy", "resourceQOSStrategy")

@@ -136,7 +136,7 @@ REFUSED = {
     "utf-16 without a mark": (lambda text: text.partition("\n")[2].encode("utf-16-le"), "UTF-8"),
     "truncated utf-16": (lambda text: text.encode("utf-16")[:-1], "UTF-16"),
     "decimal comma": (swap("tx: 200M", "tx: 1,5G"), "did you mean 1.5G?"),
-    "decimal comma in braces": (swap("20M", "2,5M"), "did you mean 2.5M?"),
+    "decimal comma in braces": (swap("20M", "2,5M"), "decimal point"),
     "thousands comma in braces": (swap("20M", "2,500k"), "without commas"),
     "mbps": (swap("tx: 200M", "tx: 200mbps"), "200M in bits, 1600M in bytes"),
     "bytes": (swap("tx: 200M", "tx: 200 MB/s"), "200M in bits, 1600M in bytes"),

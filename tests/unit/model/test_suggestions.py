@@ -7,7 +7,8 @@ import pytest
 
 from netqos.cli.values import file_size
 from netqos.errors import Rejected
-from netqos.model.quantities import parse_burst, parse_limit, parse_packet_rate
+from netqos.model.quantities import parse_amount, parse_burst, parse_limit, parse_packet_rate
+from netqos.parsing.scalars import share, total
 
 
 @pytest.mark.parametrize(
@@ -42,6 +43,18 @@ from netqos.model.quantities import parse_burst, parse_limit, parse_packet_rate
         (parse_limit, "1.000.000", ["1000000"]),
         (parse_limit, "1.500 Mbit", ["1500M", "1.5M"]),
         (parse_limit, "10000pps", []),
+        (parse_limit, "40", ["40M"]),
+        (parse_limit, "0,4k", []),
+        (parse_amount, "40", ["40M", "40%"]),
+        (parse_amount, 400, ["400M"]),
+        (parse_amount, "0,4", ["0.4M", "40%"]),
+        (parse_amount, "0.4", ["0.4M", "40%"]),
+        (parse_amount, "12,5 %", ["12.5%"]),
+        (parse_amount, "120 %", []),
+        (total, "10", ["10M", "10G"]),
+        (total, "auto 2,5", ["2.5G"]),
+        (share, "0.95", ["95%"]),
+        (share, "0 %", []),
         (file_size, "2MB", ["2M"]),
         (file_size, "64MiB", ["64M"]),
         (file_size, "2kB", []),

@@ -15,10 +15,9 @@ from netqos.errors import Rejected
 from netqos.host.network.links import LinkTracker
 from netqos.model.ids import IfName
 from netqos.model.inputs import UplinkFacts
-from netqos.model.quantities import MAX_BPS, format_bandwidth, parse_bandwidth
+from netqos.model.quantities import MAX_BPS, MIN_TOTAL_BPS, format_bandwidth, parse_bandwidth
 from netqos.model.texts import format_value
 from netqos.runtime.startup.validation import parse_and_validate
-from netqos.settings.validation import MIN_TOTAL_BPS
 from netqos.settings.values import ConfiguredUplink
 
 PROGRAM = "/usr/local/bin/netqosd"
@@ -71,7 +70,7 @@ def configuration(uplinks: Sequence[UplinkFacts], bandwidth: str | None) -> str:
     total_bps = sum(one.speed_bps or 0 for one in uplinks)
     try:
         if bandwidth is not None:
-            total_bps = parse_bandwidth(bandwidth)
+            total_bps = parse_bandwidth(bandwidth, is_total=True)
         text = CONFIGURATION.format(
             uplinks=json.dumps([one.name for one in uplinks]), total=format_bandwidth(total_bps)
         )

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.errors import Rejected
+from netqos.model import quantities
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NodeFacts, NodePolicy, Toggle, UplinkFacts
@@ -23,7 +24,7 @@ from netqos.settings.values import Settings
 ANNOTATION, NODESLO, FILE, NIC, UNKNOWN = "annotation", "nodeslo", "file", "nic", "unknown"
 
 BANDWIDTH_KEY = "node.koordinator.sh/network-bandwidth"
-MIN_TOTAL_BPS = 10_000_000
+MIN_TOTAL_BPS = quantities.MIN_TOTAL_BPS
 NIC_PERCENT = 98
 """The usable share of the link speed: HTB does not count the preamble, inter-frame gap and FCS."""
 
@@ -150,7 +151,7 @@ def _annotation(node: NodeFacts) -> tuple[int | None, list[Finding]]:
         return None, []
     subject, source = f"node {node.name}", f"annotation {BANDWIDTH_KEY}"
     try:
-        total_bps = parse_bandwidth(node.bandwidth_annotation)
+        total_bps = parse_bandwidth(node.bandwidth_annotation, is_total=True)
     except Rejected as problem:
         message = f"{source}: {problem.message}; it is ignored"
         return None, [warning(Code.TOTAL.value, subject, message, hint=problem.hint)]
