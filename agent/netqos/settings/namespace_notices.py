@@ -1,7 +1,8 @@
-"""Warn about entries of `policy.namespaces` whose `defaultLevel` or `sharedLimits` would miss some pods."""
+"""Warn about entries of `policy.namespaces` that would miss some pods."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 
@@ -10,21 +11,51 @@ from netqos.model.inputs import NO_SHARED_LIMITS, NamespaceRule
 from netqos.model.levels import Direction, Level
 from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code
+from netqos.parsing.scalars import NAMESPACE
 from netqos.parsing.yaml import Node
+from netqos.settings.values import Settings
+
+_WILDCARD = re.compile(r"[*?]|\[[^\]]+\]")
+
+
+def impossible_patterns(settings: Settings, root: Node) -> Iterator[Finding]:
+    """Report each pattern that matches no workload and no valid namespace name, such as `spark-.*`."""
+    for index, entry in enumerate(settings.namespaces or ()):
+        for position, pattern in enumerate(entry.match):
+            if _can_match(pattern) or any(
+                fnmatchcase(workload.name, pattern) for workload in settings.workloads
+            ):
+                continue
+            glob = re.sub(r"\.[*?]|(?<=-)$|^(?=-)", "*", pattern).replace(".", "?")
+            guess = f' (did you mean "{glob}"?)' if _can_match(glob) else ""
+            yield warning(
+                Code.POLICY.value,
+                _place(root, index, position),
+                f"policy.namespaces[{index}]: no namespace can match {format_value(pattern)}{guess}",
+                hint="write a shell pattern, not a regular expression: * is any text, and ? is one character",
+            )
+
+
+def _can_match(pattern: str) -> bool:
+    return NAMESPACE.fullmatch(_WILDCARD.sub("a", pattern)) is not None
+
+
+def _place(root: Node, index: int, position: int) -> str:
+    mark = root.locate(("policy", "namespaces", index, "match", position))
+    return f"{mark.file} line {mark.line}"
 
 
 def hidden_entries(entries: Sequence[NamespaceRule], root: Node) -> Iterator[Finding]:
-    """Report each pattern of such an entry that an earlier entry's pattern covers."""
+    """Report each pattern of an entry with `defaultLevel` or `sharedLimits` that an earlier entry covers."""
     for index, entry in enumerate(entries):
         if entry.default_level is None and entry.shared_limits == NO_SHARED_LIMITS:
             continue
         earlier = [glob for other in entries[:index] for glob in other.match]
         for position, pattern in enumerate(entry.match):
             if hiding := next((glob for glob in earlier if fnmatchcase(pattern, glob)), None):
-                mark = root.locate(("policy", "namespaces", index, "match", position))
                 yield warning(
                     Code.POLICY.value,
-                    f"{mark.file} line {mark.line}",
+                    _place(root, index, position),
                     f"policy.namespaces[{index}] sets no default level or shared limit for {format_value(pattern)}, "
                     f"because {format_value(hiding)} in an earlier entry matches first",
                     hint="move the entry up, or add its keys to the earlier one",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from netqos.engine.pods.cni import is_trusted
 from netqos.engine.pods.extras import ExtrasResolver
@@ -23,7 +23,7 @@ from netqos.koordinator.annotations import (
 )
 from netqos.model.composed import AppliedExtra, LastGood
 from netqos.model.desired import SharedLimit
-from netqos.model.health import Finding, warning
+from netqos.model.health import Finding, Severity, warning
 from netqos.model.ids import PodUid
 from netqos.model.inputs import (
     NO_CNI_LIMITER,
@@ -121,6 +121,12 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
         lambda direction: extras.packet_rate(direction, level.level, level_rates[direction])
     )
     bursts = _DIRECTIONS.map(lambda direction: extras.burst(direction, limits[direction], access))
+    shared = shared_limit(facts.namespace, level.level, access.rule, shared_totals)
+    is_limited = (
+        shared is not None
+        or rules != NO_RULES
+        or any(limits[direction].applied.bps or packet_rates[direction].value for direction in Direction)
+    )
     return ResolvedPod(
         facts=facts,
         level=level,
@@ -131,7 +137,7 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
         bursts=bursts,
         accepted_extras=extras.accepted,
         findings=(
-            *facts.findings,
+            *(map(_with_limits_lost, facts.findings) if is_limited else facts.findings),
             *parsed.findings,
             *level.findings,
             *limits.tx.findings,
@@ -139,8 +145,16 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
             *extras.findings,
             *rule_findings,
         ),
-        shared_limit=shared_limit(facts.namespace, level.level, access.rule, shared_totals),
+        shared_limit=shared,
     )
+
+
+def _with_limits_lost(finding: Finding) -> Finding:
+    """Raise the note on a running pod's missing cgroup to a warning, for a pod that has a limit or rules."""
+    if finding.code != "pod-cgroup-missing":
+        return finding
+    message = f"{finding.message} and passes its own and shared limits"
+    return replace(finding, severity=Severity.WARNING, message=message)
 
 
 def _parse(facts: PodFacts, settings: Settings) -> AnnotationInputs:

@@ -8,11 +8,16 @@ from netqos.backend.coverage import extras_ignored
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.kinds import Defaults
 from netqos.errors import Rejected
+from netqos.host.cgroups.lookup import Cgroups
+from netqos.koordinator.annotations import PACKET_RATES
+from netqos.kube.pods import KubePod
 from netqos.model.desired import SharedLimit
+from netqos.model.health import Severity
 from netqos.model.inputs import KubernetesQos
 from netqos.model.levels import Level, PerDirection
 from netqos.runtime.startup.validation import config_warnings
 from netqos.settings.loader import parse_documents
+from netqos.sources.pods import CgroupLocator
 from tests.unit.engine.given import M, codes, composed, only, override, pod, workload
 
 LEVEL = "koordinator.sh/net-qos-class"
@@ -107,6 +112,7 @@ def test_minimums_beyond_the_shared_limit_take_nothing_from_other_namespaces():
         ("sharedLimits: {l3: {egress: 1M}}", "l3"),
         ("sharedLimits: {l2: 1M}", "egress: 2G"),
         ("sharedLimits: {l2: {egress: 0%}}", "above 0%"),
+        ("sharedLimits: {l2: {egress: 101%}}", "above 0%"),
         ("sharedLimits: {l2: {tx: 1M}}", "egress"),
     ],
 )
@@ -125,6 +131,49 @@ def test_a_wrong_value_is_refused_with_its_line(keys, text):
 def test_an_entry_that_an_earlier_one_hides_is_reported(earlier, subjects):
     found = settings(f"match: [{earlier}]", "match: ['spark-*'], defaultLevel: l2").notices
     assert [finding.subject for finding in found] == subjects
+
+
+@pytest.mark.parametrize(
+    ("pattern", "meant"),
+    [
+        ("spark-.*", "spark-*"),
+        (".*", "*"),
+        ("ci-..", "ci-??"),
+        ("spark-", "spark-*"),
+        ("!ci", None),
+        ("ci[0-9", None),
+    ],
+)
+def test_a_pattern_that_no_namespace_can_match_is_reported(pattern, meant):
+    (finding,) = settings("match: [shop]", f"match: [ci, '{pattern}'], defaultLevel: l2").notices
+    assert (finding.code, finding.subject) == ("invalid-policy", "netqos.yaml line 6")
+    assert f'did you mean "{meant}"?' in finding.message if meant else "did you mean" not in finding.message
+
+
+@pytest.mark.parametrize("pattern", ["*", "spark-*", "*-ci", "team-[0-9]?", "[!.k]*", "db.*"])
+def test_a_pattern_that_can_match_a_namespace_or_a_workload_is_not_reported(pattern):
+    text = f"policy: {{namespaces: [match: ['{pattern}']]}}\nworkloads: [{{name: db.a, match: {{unit: a.service}}}}]"
+    assert parse_documents([("netqos.yaml", text)]).notices == ()
+
+
+@pytest.mark.parametrize(
+    ("name", "annotations", "severity"),
+    [
+        ("ci/a", {}, Severity.WARNING),
+        ("ci/a", {LEVEL: "l1"}, Severity.INFO),
+        ("shop/a", {"koordinator.sh/egress-bandwidth": "10M"}, Severity.WARNING),
+        ("shop/a", {PACKET_RATES.rx: "1000"}, Severity.WARNING),
+        ("shop/a", {}, Severity.INFO),
+    ],
+)
+def test_a_host_network_pod_that_passes_a_limit_gets_a_warning(name, annotations, severity, tmp_path):
+    facts = pod(name, annotations, host_network=True)
+    running = KubePod(facts=facts, created="", is_running=True, is_terminating=False, cgroup_uid=facts.uid)
+    located = CgroupLocator(Cgroups(tmp_path)).locate([running], now_s=0)
+    _, view = only(composed(located, settings=settings(f"match: [ci], defaultLevel: l2, {SHARED}")))
+    assert [(finding.code, finding.severity) for finding in view.findings] == [
+        ("pod-cgroup-missing", severity)
+    ]
 
 
 @pytest.mark.parametrize(
