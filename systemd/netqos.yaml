@@ -174,6 +174,12 @@ controller:
   #    parts:
   #      - replicas: spec.mpiReplicaSpecs.Worker.replicas
   #        template: spec.mpiReplicaSpecs.Worker.template
+  #  - resource: rayclusters.v1.ray.io
+  #    parts:
+  #      - template: spec.headGroupSpec.template
+  #      - replicas: spec.workerGroupSpecs[*].replicas          # [*] stands for each item of a list
+  #        podsPerReplica: spec.workerGroupSpecs[*].numOfHosts  # multiplies the replicas
+  #        template: spec.workerGroupSpecs[*].template
   #  - resource: rollouts.v1alpha1.argoproj.io
   #    parts: [{replicas: spec.replicas, template: spec.template}]
   #    surge: spec.strategy.canary.maxSurge   # the field that gives the extra pods of a rollout

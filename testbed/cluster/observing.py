@@ -11,6 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from testbed.apiserver.client import ApiError
 from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import pod
+from testbed.cluster.plane import NAMESPACE
 from testbed.waiting import wait_until
 
 
@@ -76,3 +77,9 @@ def reviews(api, namespace, *, threads=2, between=lambda: None):
         stop.set()
         for one in senders:
             one.join()
+
+
+def events(api, reason, namespace=NAMESPACE):
+    """Return the messages of the Events with a reason, by default those on the leader's Lease."""
+    found = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector=f"reason={reason}")
+    return [event["message"] for event in found["items"]]

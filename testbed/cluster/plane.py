@@ -130,11 +130,11 @@ class Plane:
         """Start kube-scheduler with its default plugins. It takes a second or two to begin."""
         self._start("kube-scheduler", self.kubeconfig, flags)
 
-    def start_manager(self, *controllers: str) -> None:
+    def start_manager(self, *controllers: str, flags: Sequence[str] = ()) -> None:
         """Start kube-controller-manager with these controllers, such as `job`, as an account of kube-system."""
         kubeconfig = self.account_kubeconfig("controller-manager", "kube-system", role="cluster-admin")
         names = ",".join(controllers or WORKLOAD_CONTROLLERS)
-        self._start("kube-controller-manager", kubeconfig, [f"--controllers={names}"])
+        self._start("kube-controller-manager", kubeconfig, [f"--controllers={names}", *flags])
 
     def start_kubelets(self) -> None:
         """Report bound pods as running and ready, and remove terminating ones."""

@@ -198,6 +198,10 @@ class Reflector(Generic[T]):
         self._watch_timeout_s = watch.timeout_s
         return watch
 
+    def request_list(self) -> None:
+        """Drop the open watch or list, and list again without counting a failure."""
+        self._listing, self._opened_s, self._version = _Listing(), None, ""
+
     def silence_timeout_s(self, watch: OpenWatch) -> float:
         """Return how long a watch may be silent before a list verifies it."""
         return min(self._quiet_s, watch.timeout_s + _LATE_S)

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Self
 
-from pydantic import Field
+from pydantic import Field, model_validator
 
 from netqos.model.inputs import Percent
 from netqos.parsing import scalars
 from netqos.settings.sections import Section, entries, parsed_by
-from netqos.settings.values import CustomKind, PartPaths
+from netqos.settings.values import EACH_ITEM, CustomKind, PartPaths
 
 _RESOURCE = re.compile(r"[a-z][a-z0-9-]*\.v[0-9]+((alpha|beta)[0-9]+)?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?){2,}")
 _PATH = re.compile(r"\.?spec(\.[A-Za-z0-9_-]+)*")
+_PART_PATH = re.compile(r"\.?spec(\.[A-Za-z0-9_-]+(\[\*\])?)*")
 _SURGE = re.compile(r"[0-9]{1,4}%")
 
 ResourceName = Annotated[
@@ -21,6 +22,15 @@ ResourceName = Annotated[
 ]
 FieldPath = Annotated[
     str, parsed_by(scalars.matching(_PATH, "keys under spec, joined by dots, such as spec.worker.replicas"))
+]
+PartPath = Annotated[
+    str,
+    parsed_by(
+        scalars.matching(
+            _PART_PATH,
+            "keys under spec, joined by dots, with [*] after a list, such as spec.tasks[*].replicas",
+        )
+    ),
 ]
 Surge = Annotated[str, parsed_by(scalars.matching(_SURGE, "a percentage of the replicas, such as 25%"))]
 
@@ -30,10 +40,24 @@ class PartSection(Section):
 
     example: ClassVar[str] = "{replicas: spec.replicas, template: spec.template}"
 
-    replicas: FieldPath | None = Field(
+    replicas: PartPath | None = Field(
         default=None, description="The path of the number of pods. Without a number there is one pod."
     )
-    template: FieldPath = Field(description="The path of the pod template: `spec.template`.")
+    pods_per_replica: PartPath | None = Field(
+        default=None, description="The path of a number that multiplies `replicas`."
+    )
+    template: PartPath = Field(description="The path of the pod template: `spec.tasks[*].template`.")
+
+    @model_validator(mode="after")
+    def _check_lists(self) -> Self:
+        for path in (self.replicas, self.pods_per_replica):
+            through, mark, _ = (path or "").removeprefix(".").rpartition(EACH_ITEM)
+            if not self.template.removeprefix(".").startswith(through + mark):
+                raise ValueError(
+                    f"{path} leads through a list that {self.template} is not in; "
+                    f"give both paths the same start, up to the number's last {EACH_ITEM}"
+                )
+        return self
 
 
 class CustomKindSection(Section):
@@ -64,7 +88,12 @@ def custom_kinds(section: ControllerSection) -> tuple[CustomKind, ...]:
     for entry in section.custom_kinds:
         plural, version, group = entry.resource.split(".", 2)
         parts = tuple(
-            PartPaths(replicas=_keys(one.replicas), template=_keys(one.template)) for one in entry.parts
+            PartPaths(
+                replicas=_keys(part.replicas),
+                template=_keys(part.template),
+                pods_per_replica=_keys(part.pods_per_replica),
+            )
+            for part in entry.parts
         )
         kinds[group, plural] = CustomKind(
             group=group,
@@ -78,4 +107,4 @@ def custom_kinds(section: ControllerSection) -> tuple[CustomKind, ...]:
 
 
 def _keys(path: str | None) -> tuple[str, ...]:
-    return tuple(path.removeprefix(".").split(".")) if path else ()
+    return tuple(path.removeprefix(".").replace(EACH_ITEM, f".{EACH_ITEM}").split(".")) if path else ()

@@ -88,12 +88,17 @@ class KubernetesSettings:
     load_interval_s: float = 60.0
 
 
+EACH_ITEM = "[*]"
+"""The step of a declared path that stands for every item of a list."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartPaths:
-    """The keys that lead to a pod template and to its number of pods; `replicas` is empty if there is no number."""
+    """The steps to a pod template and to the two factors of its number of pods. An empty path is a factor of 1."""
 
-    replicas: tuple[str, ...]
-    template: tuple[str, ...]
+    replicas: tuple[str | int, ...]
+    template: tuple[str | int, ...]
+    pods_per_replica: tuple[str | int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -788,7 +788,14 @@ webhooks:
   matchConditions:
   - {name: creation-or-apply, expression: 'request.operation == ''CREATE'' || object.spec.?tolerations != oldObject.spec.?tolerations
       || object.spec.?affinity != oldObject.spec.?affinity || [''requests'', ''limits''].exists(kind, [''netqos.koordinator.sh/egress-mbps'',
-      ''netqos.koordinator.sh/ingress-mbps''].exists(key, object.spec.?containers[?0].?resources[?kind][?key] != oldObject.spec.?containers[?0].?resources[?kind][?key]))'}
+      ''netqos.koordinator.sh/ingress-mbps''].exists(key, object.spec.?containers[?0].?resources[?kind][?key] != oldObject.spec.?containers[?0].?resources[?kind][?key]))
+      || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
+      "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
+      "qos.projectcalico.org/ingressBurst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key,
+      oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue()) || ["koordinator.sh/qosClass"].exists(key,
+      oldObject.metadata.?labels[?key].hasValue() && !object.metadata.?labels[?key].hasValue())'}
   reinvocationPolicy: IfNeeded
 - name: others.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -812,7 +819,14 @@ webhooks:
   matchConditions:
   - {name: creation-or-apply, expression: 'request.operation == ''CREATE'' || object.spec.?tolerations != oldObject.spec.?tolerations
       || object.spec.?affinity != oldObject.spec.?affinity || [''requests'', ''limits''].exists(kind, [''netqos.koordinator.sh/egress-mbps'',
-      ''netqos.koordinator.sh/ingress-mbps''].exists(key, object.spec.?containers[?0].?resources[?kind][?key] != oldObject.spec.?containers[?0].?resources[?kind][?key]))'}
+      ''netqos.koordinator.sh/ingress-mbps''].exists(key, object.spec.?containers[?0].?resources[?kind][?key] != oldObject.spec.?containers[?0].?resources[?kind][?key]))
+      || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
+      "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
+      "qos.projectcalico.org/ingressBurst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key,
+      oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue()) || ["koordinator.sh/qosClass"].exists(key,
+      oldObject.metadata.?labels[?key].hasValue() && !object.metadata.?labels[?key].hasValue())'}
   reinvocationPolicy: IfNeeded
 - name: kinds.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -874,7 +888,8 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
+      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || (request.?subResource.orValue('''') ==
+      '''' && object.?status.?state != oldObject.?status.?state) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
       object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
       "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
@@ -921,7 +936,8 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
+      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || (request.?subResource.orValue('''') ==
+      '''' && object.?status.?state != oldObject.?status.?state) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
       object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
       "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
@@ -952,7 +968,8 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
+      == '''' && object.?status.?conditions != oldObject.?status.?conditions) || (request.?subResource.orValue('''') ==
+      '''' && object.?status.?state != oldObject.?status.?state) || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
       object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
       "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
@@ -996,6 +1013,42 @@ webhooks:
   objectSelector:
     matchLabels: {netqos.koordinator.sh/self-test: 'true'}
 ---
+apiVersion: flowcontrol.apiserver.k8s.io/v1
+kind: FlowSchema
+metadata:
+  name: netqos-controller
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  priorityLevelConfiguration: {name: netqos-controller}
+  matchingPrecedence: 850
+  rules:
+  - subjects:
+    - kind: ServiceAccount
+      serviceAccount: {name: netqos-controller, namespace: netqos-system}
+    resourceRules:
+    - verbs: ['*']
+      apiGroups: ['*']
+      resources: ['*']
+      namespaces: ['*']
+      clusterScope: true
+    nonResourceRules:
+    - verbs: ['*']
+      nonResourceURLs: ['*']
+---
+apiVersion: flowcontrol.apiserver.k8s.io/v1
+kind: PriorityLevelConfiguration
+metadata:
+  name: netqos-controller
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  type: Limited
+  limited:
+    nominalConcurrencyShares: 20
+    lendablePercent: 0
+    limitResponse:
+      type: Queue
+      queuing: {queues: 1, handSize: 1, queueLengthLimit: 1000}
+---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -1009,10 +1062,18 @@ spec:
       apiGroups: [netqos.koordinator.sh]
       operations: [CREATE, UPDATE, DELETE]
       resources: [networkprojects]
+  variables:
+  - {name: granted, expression: authorizer.requestResource.check('grant').allowed()}
+  - {name: collector, expression: 'request.userInfo.username in ["system:serviceaccount:kube-system:generic-garbage-collector",
+      "system:kube-controller-manager"]'}
   validations:
-  - {expression: (request.operation == 'UPDATE' && object.spec.grants == oldObject.spec.grants) || authorizer.requestResource.check('grant').allowed(),
-    message: 'creating or deleting a NetworkProject, or changing its grants, needs the verb grant on it; change only spec.defaults,
-      or ask an administrator', reason: Forbidden}
+  - {expression: (request.operation == 'UPDATE' && object.spec.grants == oldObject.spec.grants) || (request.operation
+      == 'DELETE' && variables.collector) || variables.granted, message: 'creating or deleting a NetworkProject, or changing
+      its grants, needs the verb grant on it; change only spec.defaults, or ask an administrator', reason: Forbidden}
+  - {expression: 'request.operation != ''UPDATE'' || object.metadata.?ownerReferences.orValue([]) == oldObject.metadata.?ownerReferences.orValue([])
+      || (variables.collector && object.metadata.?ownerReferences.orValue([]).all(new, oldObject.metadata.?ownerReferences.orValue([]).exists(old,
+      old.uid == new.uid))) || variables.granted', message: changing the owners of a NetworkProject needs the verb grant
+      on it; ask an administrator, reason: Forbidden}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from testbed.apiserver.kube import pods_path
+from testbed.cluster import quotas
 from testbed.cluster.objects import pod
 from testbed.waiting import wait_until
 from tests.cluster.admission.calls import refusal
@@ -31,3 +32,29 @@ def test_a_project_that_lacks_the_default_level_is_reported(own_controllers, obj
         return names & {lacking, granted, with_own_default}
 
     wait_until(lambda: reported() == {lacking})
+
+
+@pytest.mark.timeout(240)
+def test_a_quota_that_needs_a_limit_in_the_default_level_is_reported(own_controllers, objects, tmp_path):
+    config, api = tmp_path / "netqos.yaml", objects.api
+    config.write_text(json.dumps({"policy": {"namespaces": [{"match": ["*"], "defaultLevel": "l2"}]}}))
+    objects.project("narrow", levels=["l1"])
+    exempt = objects.namespace("narrow")
+    unaffected = [
+        quotas.tenant(objects, {"l2.egress": "1G"}, defaults={"egress": "10M"}),
+        quotas.tenant(objects, {"l2.egress": "1G"}, defaults={"level": "l1"}),
+        quotas.tenant(objects, {"l1.egress": "1G"}),
+    ]
+    own_controllers.start(f"--config={config}", f"--exempt-namespaces=kube-system,{exempt}", replicas=1)
+    affected = quotas.tenant(objects, {"l2.egress": "1G"})
+    assert "has no egress limit" in refusal(api.create, affected.pods, pod("job"))
+    admitted = [exempt, *(team.namespace for team in unaffected)]
+    for namespace in admitted:
+        api.create(pods_path(namespace), pod("job"))
+
+    def reported():
+        found = api.get("/api/v1/namespaces/default/events")["items"]
+        reasons = {event["involvedObject"]["name"]: event["reason"] for event in found}
+        return {name: reasons[name] for name in (*admitted, affected.namespace) if name in reasons}
+
+    quotas.becomes(reported, {affected.namespace: "DefaultLevelNeedsLimit"})

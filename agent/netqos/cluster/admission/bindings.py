@@ -6,7 +6,7 @@ from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.model.documents import dig, mapping
 from netqos.cluster.model.keys import POD_LABELS
 from netqos.cluster.model.resources import PODS
-from netqos.cluster.model.review import JUDGED_ANNOTATIONS, Review
+from netqos.cluster.model.review import JUDGED_ANNOTATIONS, Review, Temporary
 
 _READ_S = 2.0
 
@@ -26,7 +26,11 @@ async def refuse_changes(review: Review, client: Client) -> list[str]:
         # The view's records have no annotations.
         pod = await client.find(PODS.path(review.name, review.namespace), timeout_s=_READ_S)
     except ApiError as problem:
-        return [f"the Binding's annotations and labels could not be compared with the pod's ({problem})"]
+        return [
+            Temporary(
+                f"the Binding's annotations and labels could not be compared with the pod's ({problem})"
+            )
+        ]
     return [
         f"a Binding may not change the {field[:-1]} {key} (set it on the pod)"
         for (field, key), value in copied.items()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import chain, islice
 
 from netqos.cluster.model.claims import claim_of, to_mbps
 from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, text
@@ -20,10 +21,12 @@ from netqos.cluster.model.workloads import WorkloadKind
 from netqos.kube.pods import ANNOTATIONS
 from netqos.model.levels import Direction
 from netqos.model.texts import format_value
+from netqos.parsing.issues import Path, path_text
 from netqos.settings.values import Settings
 
 _POD_KEYS = (*ANNOTATIONS, GROUP_ANNOTATION, EVICT_ANNOTATION)
-_MAX_DEPTH = 8
+_MAX_DEPTH = 10
+_MAX_VISITS = 20_000
 
 
 def find_mistakes(review: Review, kind: WorkloadKind | None, settings: Settings, now_s: float) -> list[str]:
@@ -62,7 +65,7 @@ def _in_workload(workload: Json, kind: WorkloadKind) -> Iterator[str]:
     if workload and not kind.resource.kind:
         yield from _in_declaration(workload, kind)
     for path, template in kind.templates(workload):
-        where = ".".join(path)
+        where = path_text(path)
         yield from (f"{where}: {warning}" for warning in _in_pod(template))
         if expires_of(template) and not expires_of(workload):
             yield (
@@ -81,31 +84,38 @@ def _in_workload(workload: Json, kind: WorkloadKind) -> Iterator[str]:
 def _in_declaration(workload: Json, kind: WorkloadKind) -> Iterator[str]:
     """Warn where the declared paths miss the object's contents. A declared part may rightly be absent."""
     hint = "ask an administrator to check controller.customKinds"
-    declared = {part.template for part in kind.parts}
-    missed = [path for path in _template_paths(dig(workload, "spec"), ("spec",)) if path not in declared]
+    parts = list(kind.parts_in(workload))
+    declared = {part.template for part in parts}
+    missed = [path for path in _template_paths(dig(workload, "spec")) if path not in declared]
     for path in missed:
-        yield f"{'.'.join(path)} is not a declared pod template, so it is neither checked nor charged ({hint})"
-    if not missed and not kind.templates(workload):
+        yield f"{path_text(path)} is not a declared pod template, so it is neither checked nor charged ({hint})"
+    if not missed and not parts:
         yield f"the object has none of the declared pod templates, so it is neither checked nor charged ({hint})"
-    for part in kind.parts:
+    for part in parts:
         if not mapping(workload, *part.template) or count(workload, *part.replicas) is not None:
             continue
-        where, beside = ".".join(part.template), (*part.template[:-1], "replicas")
+        where, beside = path_text(part.template), (*part.template[:-1], "replicas")
         if part.replicas and (given := dig(workload, *part.replicas)) is not None:
-            yield f"{'.'.join(part.replicas)} is {format_value(given)}, so {where} counts as one pod (write a number)"
-        elif (count(workload, *beside) or 0) > 1 and all(beside != other.replicas for other in kind.parts):
-            yield f"{'.'.join(beside)} is not a declared number of pods, so {where} counts as one pod ({hint})"
+            yield f"{path_text(part.replicas)} is {format_value(given)}, so {where} counts as one pod (write a number)"
+        elif (count(workload, *beside) or 0) > 1 and all(
+            beside != other.replicas for other in (*kind.parts, *parts)
+        ):
+            yield f"{path_text(beside)} is not a declared number of pods, so {where} counts as one pod ({hint})"
         elif part.replicas and dig(workload, *part.replicas[:-1]) is None:
-            yield f"the declared path {'.'.join(part.replicas)} is absent, so {where} counts as one pod ({hint})"
+            yield f"the declared path {path_text(part.replicas)} is absent, so {where} counts as one pod ({hint})"
 
 
-def _template_paths(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
-    """Yield the paths of the pod templates in nested maps. No declared path can lead through a list."""
-    if sequence(value, "spec", "containers"):
-        yield path
-    elif len(path) < _MAX_DEPTH:
-        for key, inner in mapping(value).items():
-            yield from _template_paths(inner, (*path, key))
+def _template_paths(spec: object) -> Iterator[Path]:
+    """Yield the paths of the pod templates in nested maps and lists, in a bounded breadth-first search."""
+    found: list[tuple[Path, object]] = [(("spec",), spec)]
+    for path, value in found:
+        if sequence(value, "spec", "containers"):
+            yield path
+        elif len(path) < _MAX_DEPTH:
+            children: Iterator[tuple[str | int, object]] = chain(
+                mapping(value).items(), enumerate(sequence(value))
+            )
+            found += [((*path, step), child) for step, child in islice(children, _MAX_VISITS - len(found))]
 
 
 def _past_expiry(document: Json, now_s: float) -> Iterator[str]:

@@ -23,6 +23,8 @@ from netqos.settings.values import Settings
 ANY = "*"
 """The grant, or default, that stands for every value of the protected taint."""
 
+NO_DEFAULTS = Defaults()
+
 SPREAD_TERM: Json = {
     "weight": 100,
     "podAffinityTerm": {
@@ -33,7 +35,6 @@ SPREAD_TERM: Json = {
 }
 
 _PREFERRED = ("spec", "affinity", "podAntiAffinity", "preferredDuringSchedulingIgnoredDuringExecution")
-_NO_DEFAULTS = Defaults()
 _CONTAINER_LISTS = ("containers", "initContainers")
 _PATCHED = (
     ("metadata", "annotations"),
@@ -46,17 +47,17 @@ _PATCHED = (
 
 def with_defaults(pod: Json, defaults: Defaults, namespace: str, settings: Settings) -> Json:
     """Add each default to a pod or template that says nothing on the matter."""
-    if defaults == _NO_DEFAULTS:
+    if defaults == NO_DEFAULTS:
         return pod
-    claim = claim_of(pod, namespace, settings)
+    lacking = claim_of(pod, namespace, settings).lacking(defaults)
     added: dict[str, str] = {}
-    if defaults.level is not None and not claim.sets_level:
-        added[NET_QOS_CLASS] = defaults.level.name.lower()
-    for direction, bps in ((Direction.TX, defaults.egress), (Direction.RX, defaults.ingress)):
-        if bps and not claim.sets_limit[direction]:
+    if lacking.level is not None:
+        added[NET_QOS_CLASS] = lacking.level.name.lower()
+    for direction, bps in ((Direction.TX, lacking.egress), (Direction.RX, lacking.ingress)):
+        if bps:
             added[BANDWIDTHS.format(domain="koordinator.sh", word=direction.pod_word)] = _exact(bps)
-    if defaults.group and not claim.group:
-        added[GROUP_ANNOTATION] = defaults.group
+    if lacking.group:
+        added[GROUP_ANNOTATION] = lacking.group
     if added:
         pod = _set(pod, ("metadata", "annotations"), mapping(pod, "metadata", "annotations") | added)
     is_tolerating = any(one.key == PROTECTED_TAINT for one in tolerations_of(mapping(pod, "spec")))
@@ -64,6 +65,15 @@ def with_defaults(pod: Json, defaults: Defaults, namespace: str, settings: Setti
         tolerations = [*sequence(pod, "spec", "tolerations"), *map(_toleration, defaults.tolerations)]
         pod = _set(pod, ("spec", "tolerations"), tolerations)
     return pod
+
+
+def defaults_for_update(stored: Claim, defaults: Defaults) -> Defaults:
+    """Return the defaults that replace a level, limit or group which an update drops.
+
+    A pod that never had one gets none, or an unrelated edit would change how it is shaped.
+    """
+    never_set = {field: None for field, value in stored.lacking(defaults) if value is not None}
+    return defaults.model_copy(update={**never_set, "tolerations": ()})
 
 
 def with_requests(pod: Json, claim: Claim | None) -> Json:

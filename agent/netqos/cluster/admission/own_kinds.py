@@ -23,7 +23,7 @@ from netqos.cluster.model.kinds import (
     parse_quota,
 )
 from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
-from netqos.cluster.model.review import Review
+from netqos.cluster.model.review import Review, Temporary
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
 from netqos.engine.node.nodeslo_validation import slo_spec_issues, slo_spec_warnings
@@ -124,7 +124,7 @@ async def judge_quota_deletion(name: str, context: Context) -> Verdict:
         projects = await context.hub.list(PROJECTS.path(), timeout_s=5)
     except ApiError as problem:
         unknown = f"cannot check whether NetworkQuota {name} is bound: {problem.message} (try again)"
-        return Verdict(refusals=(unknown,))
+        return Verdict(refusals=(Temporary(unknown),))
     return Verdict(
         refusals=[
             f"NetworkQuota {name} is bound by NetworkProject {text(project, 'metadata', 'name')} "

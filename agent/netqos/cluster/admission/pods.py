@@ -15,6 +15,7 @@ from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.keys import KUBELET_ANNOTATIONS, PROTECTED_TAINT
 from netqos.cluster.model.kinds import ProjectSpec
 from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields
+from netqos.cluster.model.review import Temporary
 from netqos.cluster.model.selectors import Taint, Toleration, tolerations_of
 from netqos.engine.pods.level import ANNOTATION, LABEL, NAMESPACE_DEFAULT, SYSTEM_POD
 from netqos.engine.pods.resolve import ResolvedPod
@@ -75,7 +76,7 @@ class _Problem:
 
 
 def judge_pod(new: Json, old: Json | None, scope: Scope) -> Verdict:
-    """Judge a pod as it is. The defaults play no part: a pod that lost its annotation is not shaped by it."""
+    """Judge a pod as it is. The defaults play no part: only the annotations that the pod has shape it."""
     known = {problem.identity for problem in (() if old is None else _problems(old, scope))}
     if _Tolerated(ANY) in known:
         known |= {_Tolerated(grant) for _, grant in _tolerations_used(mapping(new, "spec"), scope)}
@@ -97,9 +98,14 @@ def judge_template(new: Json, old: Json | None, scope: Scope, *, path: str) -> V
         old = None if old is None else with_defaults(old, spec.defaults, scope.namespace, scope.settings)
     verdict = judge_pod(new, old, scope)
     return Verdict(
-        refusals=[f"{path}: {one}" for one in verdict.refusals],
-        warnings=[f"{path}: {one}" for one in verdict.warnings],
+        refusals=[each if isinstance(each, Temporary) else f"{path}: {each}" for each in verdict.refusals],
+        warnings=[f"{path}: {warning}" for warning in verdict.warnings],
     )
+
+
+def ungranted_levels(pod: ResolvedPod, project: Membership) -> list[str]:
+    """Return a refusal for each level that a pod can reach and its project does not grant."""
+    return [problem.message for problem in _level_problems(pod, project)]
 
 
 def refuse_node(node: str, taints: Iterable[Taint], project: Membership) -> Iterator[str]:

@@ -12,6 +12,7 @@ from netqos.cluster.model.documents import mapping
 from netqos.cluster.model.keys import PROJECT_LABEL
 from netqos.cluster.model.limit_ranges import NO_FIELDS, parse_limit_range
 from netqos.cluster.model.resources import LIMIT_RANGES, NAMESPACES, PROJECTS
+from netqos.cluster.model.review import Temporary
 from netqos.cluster.state.context import Context
 
 _READ_S = 1.0
@@ -30,10 +31,14 @@ async def membership(context: Context, namespace: str) -> Membership | None:
         try:
             found = await context.home.find(NAMESPACES.path(namespace), timeout_s=_READ_S)
         except ApiError as problem:
-            return _unusable("", f"namespace {namespace} cannot be read: {problem.message} (try again)")
+            return _unusable(
+                "", Temporary(f"namespace {namespace} cannot be read: {problem.message} (try again)")
+            )
         label = mapping(found, "metadata", "labels").get(PROJECT_LABEL)
         if label is not None and not await _caught_up(context, lambda: view.namespaces.get(namespace)):
-            return _unusable(label, f"the controller has not seen namespace {namespace} yet (try again)")
+            return _unusable(
+                label, Temporary(f"the controller has not seen namespace {namespace} yet (try again)")
+            )
     name = view.project_name(namespace)
     if name is None:
         return None
@@ -41,8 +46,8 @@ async def membership(context: Context, namespace: str) -> Membership | None:
         return _unusable(
             name, f"namespace {namespace} has an empty label {PROJECT_LABEL} (name a project in it)"
         )
-    if view.projects.get(name) is None and (why := await _why_missing(context, name)):
-        return _unusable(name, f"namespace {namespace} belongs to NetworkProject {name}, which {why}")
+    if view.projects.get(name) is None and (refusal := await _refuse_missing(context, namespace, name)):
+        return _unusable(name, refusal)
     project = view.projects.get(name)
     if project is None or project.spec is None:
         error = "it was deleted" if project is None else project.error
@@ -60,17 +65,18 @@ async def catch_up_with_limit_ranges(context: Context, namespace: str) -> None:
     await _caught_up(context, lambda: context.view.defaulted_fields(namespace) == defaulted or None)
 
 
-async def _why_missing(context: Context, name: str) -> str:
-    """Return the reason why a project is not in the cache, or an empty string once it has arrived."""
+async def _refuse_missing(context: Context, namespace: str, name: str) -> str | None:
+    """Say why a project is not in the cache, or return None once it has arrived."""
+    subject = f"namespace {namespace} belongs to NetworkProject {name}, which"
     try:
         found = await context.hub.find(PROJECTS.path(name), timeout_s=_READ_S)
     except ApiError as problem:
-        return f"cannot be read: {problem.message} (try again)"
+        return Temporary(f"{subject} cannot be read: {problem.message} (try again)")
     if found is None:
         place = "" if context.hub is context.home else " on the hub"
-        return f"does not exist{place} (create the project, or correct the namespace's label {PROJECT_LABEL})"
+        return f"{subject} does not exist{place} (create the project, or correct the namespace's label {PROJECT_LABEL})"
     is_seen = await _caught_up(context, lambda: context.view.projects.get(name))
-    return "" if is_seen else "the controller has not seen yet (try again)"
+    return None if is_seen else Temporary(f"{subject} the controller has not seen yet (try again)")
 
 
 async def _caught_up(context: Context, find: Callable[[], object]) -> bool:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from http import HTTPStatus
 
 from netqos.cluster.model.documents import Json, dig, mapping, text
-from netqos.cluster.model.review import OPERATIONS, UPDATE, Review
+from netqos.cluster.model.review import OPERATIONS, UPDATE, Review, Temporary
 from netqos.errors import Rejected
 from netqos.model.texts import format_value
 
@@ -17,6 +17,9 @@ API_VERSION, KIND = "admission.k8s.io/v1", "AdmissionReview"
 
 MAX_LISTED = 8
 """The number of problems that a response spells out."""
+
+_RETRY_AFTER_S = 2
+"""client-go repeats a request ten times, which then outlasts a change of leader and the first failed check of a hub."""
 
 _MAX_REPLICAS = 2**31 - 1
 
@@ -34,6 +37,11 @@ class Verdict:
         """Turn the refusals into warnings, for `--mode warn`."""
         softened = [f"would be refused: {refusal}" for refusal in self.refusals]
         return Verdict(warnings=(*softened, *self.warnings), patch=self.patch)
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the request is refused, and only for trouble that passes by itself."""
+        return bool(self.refusals) and all(isinstance(refusal, Temporary) for refusal in self.refusals)
 
     @property
     def result(self) -> str:
@@ -110,10 +118,13 @@ def encode_response(review: Review, verdict: Verdict) -> Json:
     """Build the AdmissionReview that answers `review`."""
     response: Json = {"uid": review.uid, "allowed": not verdict.refusals}
     if verdict.refusals:
+        code = HTTPStatus.TOO_MANY_REQUESTS if verdict.is_temporary else verdict.code
         response["status"] = {
-            "code": verdict.code.value,
-            "reason": verdict.code.phrase.replace(" ", ""),
+            "code": code.value,
+            # Clients tell an existing object from a failed lock by the reason.
+            "reason": "AlreadyExists" if code is HTTPStatus.CONFLICT else code.phrase.replace(" ", ""),
             "message": "\n".join(_listed(verdict.refusals)),
+            **({"details": {"retryAfterSeconds": _RETRY_AFTER_S}} if verdict.is_temporary else {}),
         }
     elif verdict.patch:
         response["patchType"] = "JSONPatch"

@@ -6,13 +6,16 @@ The cost of a review is linear, but the API server takes objects with 100,000 to
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import accumulate, chain
+from itertools import accumulate
 
 from netqos.cluster.admission.review import Verdict
 from netqos.cluster.model.documents import Json, mapping, sequence
 from netqos.cluster.model.workloads import WorkloadKind
 
 MAX_ENTRIES = 2000
+
+_LISTED_TEMPLATE = 10
+"""The entries that a template in a list counts as, because each is judged like a pod."""
 
 _NODE_TERMS = (
     "affinity",
@@ -32,14 +35,17 @@ def refuse_oversized(new: Json, old: Json, kind: WorkloadKind | None) -> Verdict
         return None
     refusal = (
         f"the object has more than {MAX_ENTRIES} containers, resources, tolerations, selector requirements, "
-        "scheduling gates and owners together (remove some)"
+        f"scheduling gates and owners together; a pod template in a list counts as {_LISTED_TEMPLATE} (remove some)"
     )
     return Verdict(refusals=(refusal,))
 
 
 def _all_sizes(document: Json, kind: WorkloadKind | None) -> Iterator[int]:
-    pods = [document] if kind is None else [template for _, template in kind.templates(document)]
-    return chain(_own_sizes(document), *(_sizes(mapping(pod, "spec")) for pod in pods))
+    yield from _own_sizes(document)
+    for path, pod in [((), document)] if kind is None else kind.templates(document):
+        if any(isinstance(step, int) for step in path):
+            yield _LISTED_TEMPLATE
+        yield from _sizes(mapping(pod, "spec"))
 
 
 def _own_sizes(document: Json) -> Iterator[int]:

@@ -6,10 +6,15 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
+from itertools import zip_longest
 
 from netqos.cluster.admission.bindings import refuse_changes
+from netqos.cluster.admission.existing import refuse_existing
 from netqos.cluster.admission.mistakes import find_mistakes
 from netqos.cluster.admission.mutation import (
+    NO_DEFAULTS,
+    defaults_for_update,
     json_patch,
     with_defaults,
     with_earlier_additions,
@@ -39,7 +44,7 @@ from netqos.cluster.model.keys import PROTECTED_TAINT
 from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import owner_of, parse_pod
 from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
-from netqos.cluster.model.review import CONNECT, CREATE, DELETE, Review
+from netqos.cluster.model.review import CONNECT, CREATE, DELETE, Review, Temporary, unchecked
 from netqos.cluster.model.selectors import Taint
 from netqos.cluster.model.workloads import WorkloadKind, parse_workload
 from netqos.cluster.placement.guard import DomainGuard
@@ -48,6 +53,7 @@ from netqos.cluster.quota.review import QuotaGate
 from netqos.cluster.state.context import Context
 from netqos.kube.pods import MIRROR
 from netqos.model.texts import format_value
+from netqos.parsing.issues import path_text
 
 
 class Webhooks:
@@ -64,7 +70,7 @@ class Webhooks:
         )
 
     async def mutate(self, review: Review) -> Verdict:
-        """Add the defaults, the requests, the spreading and the preemption gate to a new pod.
+        """Add the defaults, requests, spreading and preemption gate to a new pod, and keep them in an update.
 
         A project or quota is only checked here, because its schema would refuse it before validation.
         """
@@ -76,14 +82,18 @@ class Webhooks:
             return ALLOWED
         if refuse_oversized(review.new, review.old, None):
             return ALLOWED  # Validation refuses it.
+        project, settings = await membership(self._context, review.namespace), self._context.settings
+        if project is not None and isinstance(project.problem, Temporary) and review.operation == CREATE:
+            # Validation may find the project a moment later, and would then admit the pod without its defaults.
+            return self._for_outage(Verdict(refusals=(project.problem,)))
+        defaults = project.spec.defaults if project and project.spec else NO_DEFAULTS
         if review.operation != CREATE:
-            return Verdict(patch=list(json_patch(review.new, with_earlier_additions(review.new, review.old))))
-        pod = review.new
-        project = await membership(self._context, review.namespace)
-        if project is not None and project.spec is not None:
-            pod = with_defaults(pod, project.spec.defaults, review.namespace, self._context.settings)
-        if self._context.options.is_enforcing:
-            pod = self._for_placement(pod, review)
+            pod = with_earlier_additions(review.new, review.old)
+            defaults = defaults_for_update(claim_of(review.old, review.namespace, settings), defaults)
+            pod = with_defaults(pod, defaults, review.namespace, settings)
+        else:
+            pod = with_defaults(review.new, defaults, review.namespace, settings)
+            pod = self._for_placement(pod, review) if self._context.options.is_enforcing else pod
         return Verdict(patch=list(json_patch(review.new, pod)))
 
     async def validate(self, review: Review) -> Verdict:
@@ -102,10 +112,15 @@ class Webhooks:
         elif kind is not None or review.is_for(PODS) or review.is_for(HPAS):
             if oversized := refuse_oversized(review.new, review.old, kind):
                 return oversized
+            resource = kind.resource if kind else PODS if review.is_for(PODS) else HPAS
+            if existing := await refuse_existing(self._context, review, resource):
+                return existing
             verdict = await self._judge_namespaced(review, kind)
         else:
             return _unknown_kind(review)
-        return await self._reserve(verdict, self._gate.review, review)
+        warnings = list(verdict.warnings)
+        verdict = await self._reserve(verdict, partial(self._gate.review, warn=warnings.append), review)
+        return self._for_outage(replace(verdict, warnings=warnings))
 
     async def bind(self, review: Review) -> Verdict:
         """Judge a Binding, which chooses a pod's node and copies its own annotations and labels to the pod."""
@@ -136,6 +151,12 @@ class Webhooks:
             return verdict
         refusal = await reserve(review)
         return verdict if refusal is None else replace(verdict, refusals=(*verdict.refusals, refusal))
+
+    def _for_outage(self, verdict: Verdict) -> Verdict:
+        """Reword a temporary refusal while the hub is away, which can outlast a client's retries."""
+        if not (verdict.is_temporary and self._context.hub_error):
+            return verdict
+        return replace(verdict, refusals=(unchecked(f"the hub is unavailable: {verdict.refusals[0]}"),))
 
     def _early_verdict(self, review: Review) -> Verdict | None:
         """Pass the requests that are never judged, and refuse a malformed review."""
@@ -211,7 +232,7 @@ def _judge_contents(review: Review, kind: WorkloadKind | None, scope: Scope) -> 
         return ALLOWED
     before = dict(kind.templates(review.old)) if review.old else {}
     verdicts = [
-        judge_template(template, before.get(path), scope, path=".".join(path))
+        judge_template(template, before.get(path), scope, path=path_text(path))
         for path, template in kind.templates(review.new)
     ]
     return Verdict(
@@ -223,14 +244,15 @@ def _judge_contents(review: Review, kind: WorkloadKind | None, scope: Scope) -> 
 def _adds_pods(review: Review, kind: WorkloadKind | None, scope: Scope) -> bool:
     """Return whether a write raises the most pods that a workload can have."""
 
-    def most(document: Json) -> list[int]:
+    def maximums(document: Json) -> list[int]:
         if kind is None or review.subresource == "scale":
             return [count(document, "spec", "maxReplicas" if kind is None else "replicas") or 0]
         workload = parse_workload(document, kind, scope.settings)
         counts = (part.replicas + workload.surge(part.replicas) for part in workload.parts)
         return [0 if workload.is_stopped else each for each in counts]
 
-    return any(new > old for new, old in zip(most(review.new), most(review.old), strict=False))
+    counts = zip_longest(maximums(review.new), maximums(review.old), fillvalue=0)
+    return any(new > old for new, old in counts)
 
 
 def _unknown_kind(review: Review) -> Verdict:

@@ -10,6 +10,7 @@ import random
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from http import HTTPStatus
 from typing import Generic, TypeVar
 
 import aiohttp
@@ -59,7 +60,10 @@ def _log_skip(ref: Ref, _part: str, problem: Exception) -> None:
 
 
 class Informer(Generic[T]):
-    """One list and watch. A collection whose CRD is missing counts as empty."""
+    """One list and watch. A collection whose CRD is missing counts as empty.
+
+    A declared kind is watched in its declared version, or else in the first one that the server offers.
+    """
 
     def __init__(
         self,
@@ -83,8 +87,9 @@ class Informer(Generic[T]):
         self.store: Store[T] = Store() if store is None else store
         self._client = client
         self._resource = resource
-        self._kind = resource.kind
-        self._path = resource.path(namespace=namespace)
+        self._namespace = namespace
+        self._must_list = False
+        self._watch_deadline: asyncio.Timeout | None = None
         self._selectors = dict(selectors or {})
         self._parse = parse
         self._reflector: Reflector[T] = Reflector(
@@ -98,10 +103,29 @@ class Informer(Generic[T]):
             try:
                 await self._step()
             except TimeoutError:
-                self._failed(connection_failure("the API server stopped sending"))
+                if not self._must_list:
+                    self._failed(connection_failure("the API server stopped sending"))
             except RequestFailed as problem:
                 self._failed(problem)
+            self._watch_deadline = None
+            if self._must_list:
+                self._must_list = False
+                self._reflector.request_list()
             self._publish_state()
+
+    def list_again(self) -> None:
+        """Parse every object again, because an input of `parse` has changed."""
+        self._must_list = True
+        if self._watch_deadline is not None and not self._watch_deadline.expired():
+            self._watch_deadline.reschedule(0)
+
+    @property
+    def _kind(self) -> str:
+        return (self.store.served or self._resource).kind
+
+    @property
+    def _path(self) -> str:
+        return (self.store.served or self._resource).path(namespace=self._namespace)
 
     def _entry(self, document: object) -> tuple[str, T | None] | None:
         if not isinstance(document, dict):
@@ -116,7 +140,10 @@ class Informer(Generic[T]):
             return self._key(document), None  # An older record would otherwise outlive the object.
 
     async def _step(self) -> None:
-        match action := self._reflector.next(time.monotonic()):
+        action = self._reflector.next(time.monotonic())
+        if not self._kind and not isinstance(action, Wait):
+            self.store.served = await self._discover()
+        match action:
             case Wait():
                 await asyncio.sleep(action.seconds)
             case CheckVersion():
@@ -130,7 +157,11 @@ class Informer(Generic[T]):
                 await self._watch(action)
 
     def _failed(self, problem: RequestFailed) -> None:
-        if self._reflector.failed(problem.failure, time.monotonic()):
+        failure = problem.failure
+        if failure.code == HTTPStatus.NOT_FOUND and self.store.served is not None:
+            # Perhaps only this version is gone, so keep the records until discovery has decided.
+            self.store.served, failure = None, replace(failure, code=HTTPStatus.GONE)
+        if self._reflector.failed(failure, time.monotonic()):
             self.store.replace(self._reflector.items)
 
     def _publish_state(self) -> None:
@@ -145,14 +176,18 @@ class Informer(Generic[T]):
             _LOG.info("watch-restored", resource=self._resource.plural)
         store.error = error
 
-    async def _discover_kind(self) -> str:
-        for one in sequence(await self._client.get(self._resource.root), "resources"):
-            if text(one, "name") == self._resource.plural:
-                return text(one, "kind")
+    async def _discover(self) -> Resource:
+        declared = self._resource
+        group = await self._client.get(f"/apis/{declared.group}")
+        versions = [text(entry, "version") for entry in sequence(group, "versions")]
+        for version in sorted(versions, key=lambda version: version != declared.version):
+            candidate = replace(declared, version=version)
+            for entry in sequence(await self._client.find(candidate.root), "resources"):
+                if text(entry, "name") == declared.plural:
+                    return replace(candidate, kind=text(entry, "kind"))
         raise ApiError(failure_from_status(404, b"", None))
 
     async def _list(self, page: ListPage) -> None:
-        self._kind = self._kind or await self._discover_kind()
         query = {**self._selectors, **page.query()}
         async with (
             asyncio.timeout(_READ_TIMEOUT_S) as deadline,
@@ -205,7 +240,8 @@ class Informer(Generic[T]):
             self._client.stream("GET", self._path, query=query) as response,
         ):
             self._reflector.opened(time.monotonic())
-            while not self._reflector.is_broken:
+            self._watch_deadline = deadline
+            while not self._reflector.is_broken and not self._must_list:
                 self._publish_state()
                 deadline.reschedule(loop.time() + self._reflector.silence_timeout_s(watch))
                 data = await response.content.readany()

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Collection, Hashable, Mapping
 from typing import Any, Generic, Self, TypeVar
 
+from netqos.cluster.model.resources import Resource
 from netqos.telemetry.logs import get_logger
 
 T = TypeVar("T")
@@ -57,7 +58,7 @@ class Store(Generic[T]):
 
     `is_synced` is set once the collection has been listed, `is_fresh` while the watch is healthy, and `is_absent`
     while its CRD is not installed. `version` is the resource version that the records have reached, and `error`
-    says why they are not fresh.
+    says why they are not fresh. `served` is a declared kind's resource as API discovery shows it.
     """
 
     def __init__(self) -> None:
@@ -66,6 +67,7 @@ class Store(Generic[T]):
         self.is_absent = False
         self.version = ""
         self.error = ""
+        self.served: Resource | None = None
         self._items: dict[str, T] = {}
         self._indexes: list[Index[T]] = []
         self._listeners: list[Listener[T]] = []

@@ -22,6 +22,7 @@ from netqos.cluster.model.documents import (
     sequence,
     text,
 )
+from netqos.cluster.model.review import Temporary
 from netqos.model.quantities import format_bandwidth
 
 K = TypeVar("K")
@@ -70,6 +71,8 @@ class Reservation:
     """When a creation of a `series` was reserved."""
     shared_with: str = ""
     """The UID of the top owner whose existing charge the write uses."""
+    is_declared: bool = False
+    """Whether the object is of a declared kind, whose watch can fail while all others work."""
 
     def replacing(self, other: Reservation) -> Reservation:
         """Return one reservation for two writes of which at most one succeeds."""
@@ -124,7 +127,9 @@ class Ledger:
         """
         earlier = {key, *retried, *self._retried_updates(key, wanted)} & self.reserved.keys()
         if not earlier and self._is_busy(wanted.project):
-            return f"{next(iter(limits))} is busy: {len(self.reserved)} reservations wait to be counted; try again"
+            return Temporary(
+                f"{next(iter(limits))} is busy: {len(self.reserved)} reservations wait to be counted; try again"
+            )
         for each in earlier:
             wanted = wanted.replacing(self.reserved[each])
         held = add_up(self.reserved[each].delta for each in earlier)
@@ -287,6 +292,7 @@ def _parse_reservation(document: Json) -> Reservation:
         series=text(document, "series"),
         since_s=parse_time(document.get("since")) or 0.0,
         shared_with=text(document, "sharedWith"),
+        is_declared=document.get("declared") is True,
     )
 
 
@@ -303,5 +309,6 @@ def _format(reservation: Reservation) -> Json:
         "series": reservation.series,
         "since": reservation.since_s and format_micro_time(reservation.since_s),
         "sharedWith": reservation.shared_with,
+        "declared": reservation.is_declared,
     }
     return {key: value for key, value in document.items() if value}

@@ -22,7 +22,7 @@ from netqos.cluster.ledgers.ledger import RESERVATION_S, Amounts, Ledger, Limits
 from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.kinds import Custom
 from netqos.cluster.model.resources import Resource
-from netqos.cluster.model.review import Review
+from netqos.cluster.model.review import Review, Temporary
 
 PATIENCE_S = 8.0
 """How long conflicts are retried. The webhook's timeout is 10 s."""
@@ -76,6 +76,8 @@ class Growth:
     base: Amounts = field(default_factory=Counter)
     reserve: Callable[[Ledger, str, Reservation, Limits], str | None] = Ledger.reserve
     """Puts the reservation into the ledger, or returns a refusal."""
+    is_declared: bool = False
+    """Whether the object is of a declared kind."""
     is_check_only: bool = False
     """Whether the growth must fit but is not written to the ledger."""
 
@@ -135,7 +137,7 @@ class Ledgers:
                     break
                 done.append(growth)
         except LedgerError as problem:
-            refusal = f"{problem}, so growth is refused; try again"
+            refusal = Temporary(f"{problem}, so growth is refused; try again")
         if refusal:
             releases = (self._release(growth, mark) for growth in done)
             await asyncio.wait([asyncio.gather(*releases, return_exceptions=True)], timeout=_RELEASE_WAIT_S)
@@ -166,6 +168,7 @@ class Ledgers:
             base=growth.base,
             review=mark,
             sender=sender,
+            is_declared=growth.is_declared,
         )
 
         def reserve(ledger: Ledger) -> str | None:

@@ -8,6 +8,7 @@ import yaml
 
 from netqos.cluster.manifests.account_limits import account_limits
 from netqos.cluster.manifests.crds import crds
+from netqos.cluster.manifests.flow_control import flow_control
 from netqos.cluster.manifests.guards import guards
 from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.manifests.rbac import controller_rbac, hub_role, user_roles
@@ -22,6 +23,7 @@ def cluster_objects(installation: Installation) -> list[Json]:
         *guards(),
         *account_limits(installation),
         *controller_rbac(installation),
+        *flow_control(installation),
         *user_roles(),
         *webhooks(installation),
     ]

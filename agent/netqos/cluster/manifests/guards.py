@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 
 from netqos.cluster.manifests.installation import ADMISSION, PLURALS, document
@@ -12,6 +13,11 @@ GRANT = "grant"
 """The RBAC verb for changing a project's grants and the namespaces that belong to it."""
 REPORT = "report"
 """The RBAC verb for writing a status. A role with `update` on every resource of the group does not include it."""
+
+_GARBAGE_COLLECTORS = (
+    "system:serviceaccount:kube-system:generic-garbage-collector",
+    "system:kube-controller-manager",  # without --use-service-account-credentials
+)
 
 
 def guards() -> list[Json]:
@@ -45,13 +51,30 @@ def _grants() -> list[Json]:
         "operations": ["CREATE", "UPDATE", "DELETE"],
         "resources": ["networkprojects"],
     }
-    check = {
-        "expression": "(request.operation == 'UPDATE' && object.spec.grants == oldObject.spec.grants) || "
-        f"authorizer.requestResource.check('{GRANT}').allowed()",
-        "message": f"creating or deleting a NetworkProject, or changing its grants, needs the verb {GRANT} on it; "
-        "change only spec.defaults, or ask an administrator",
-    }
-    return admission_policy("netqos-project-grants", [rule], [check])
+    owners = "metadata.?ownerReferences.orValue([])"
+    variables = [
+        {"name": "granted", "expression": f"authorizer.requestResource.check('{GRANT}').allowed()"},
+        {
+            "name": "collector",
+            "expression": f"request.userInfo.username in {json.dumps(_GARBAGE_COLLECTORS)}",
+        },
+    ]
+    checks = [
+        {
+            "expression": "(request.operation == 'UPDATE' && object.spec.grants == oldObject.spec.grants) || "
+            "(request.operation == 'DELETE' && variables.collector) || variables.granted",
+            "message": f"creating or deleting a NetworkProject, or changing its grants, needs the verb {GRANT} on it; "
+            "change only spec.defaults, or ask an administrator",
+        },
+        {
+            # A member could otherwise name a missing owner, and have the garbage collector delete the project.
+            "expression": f"request.operation != 'UPDATE' || object.{owners} == oldObject.{owners} || "
+            f"(variables.collector && object.{owners}.all(new, oldObject.{owners}.exists(old, old.uid == new.uid))) || "
+            "variables.granted",
+            "message": f"changing the owners of a NetworkProject needs the verb {GRANT} on it; ask an administrator",
+        },
+    ]
+    return admission_policy("netqos-project-grants", [rule], checks, variables=variables)
 
 
 def _membership() -> list[Json]:

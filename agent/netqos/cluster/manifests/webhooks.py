@@ -13,6 +13,7 @@ from netqos.cluster.model.keys import (
     HEAVY_LABEL,
     MBPS,
     NAME,
+    POD_ANNOTATIONS,
     POD_LABELS,
     PROJECT_LABEL,
     TEMPLATE_HASH_LABEL,
@@ -30,9 +31,15 @@ _CREATION_OR_APPLY = (
     "request.operation == 'CREATE' || object.spec.?tolerations != oldObject.spec.?tolerations || "
     "object.spec.?affinity != oldObject.spec.?affinity || "
     f"['requests', 'limits'].exists(kind, ['{MBPS.tx}', '{MBPS.rx}'].exists(key, "
-    "object.spec.?containers[?0].?resources[?kind][?key] != oldObject.spec.?containers[?0].?resources[?kind][?key]))"
+    "object.spec.?containers[?0].?resources[?kind][?key] != "
+    "oldObject.spec.?containers[?0].?resources[?kind][?key])) || "
+    + " || ".join(
+        f"{json.dumps(keys)}.exists(key, "
+        f"oldObject.metadata.?{field}[?key].hasValue() && !object.metadata.?{field}[?key].hasValue())"
+        for field, keys in (("annotations", POD_ANNOTATIONS), ("labels", POD_LABELS))
+    )
 )
-"""Selects new pods, and updates that replace a list or map to which the webhook may have added."""
+"""Selects new pods, and updates that may drop an addition of the webhook or need a default."""
 _ORPHAN_RELABELLED = (
     "(object.metadata.?labels != oldObject.metadata.?labels && "
     f"(request.kind.kind == 'ReplicaSet' || oldObject.metadata.?labels[?'{TEMPLATE_HASH_LABEL}'].hasValue()) && "
@@ -145,8 +152,11 @@ def _relevant_change() -> str:
             "object.?status.?qosClass != oldObject.?status.?qosClass",
             "object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences",
             _ORPHAN_RELABELLED,
-            # Only a declared kind without a status subresource can change its conditions in this way.
-            "(request.?subResource.orValue('') == '' && object.?status.?conditions != oldObject.?status.?conditions)",
+            # Only a declared kind without a status subresource can change its status in this way.
+            *(
+                f"(request.?subResource.orValue('') == '' && object.?status.?{key} != oldObject.?status.?{key})"
+                for key in ("conditions", "state")
+            ),
             *(
                 f"{json.dumps(names)}.exists(key, "
                 f"object.metadata.?{field}[?key] != oldObject.metadata.?{field}[?key])"

@@ -86,21 +86,30 @@ class Claim:
         """Return whether a node can apply a rule's `qos-class`, which it does unless it enforces a limit itself."""
         return not self.limit_bps[direction] or self.is_cni_limit[direction]
 
+    def lacking(self, defaults: Defaults) -> Defaults:
+        """Return those of a project's defaults on which the pod says nothing itself."""
+        is_set = {
+            "level": self.sets_level,
+            "egress": self.sets_limit.tx,
+            "ingress": self.sets_limit.rx,
+            "group": self.group,
+        }
+        return defaults.model_copy(update={name: None for name, value in is_set.items() if value})
+
     def with_defaults(self, defaults: Defaults | None) -> Claim:
         """Return the claim that a pod created from this template has once the webhook has added the defaults."""
         if defaults is None:
             return self
-        limits = PerDirection(
-            tx=self.limit_bps.tx if self.sets_limit.tx else defaults.egress or 0,
-            rx=self.limit_bps.rx if self.sets_limit.rx else defaults.ingress or 0,
-        )
-        default_level = defaults.level if defaults.level in self.allowed_levels else None
+        added = self.lacking(defaults)
+        limits = PerDirection(tx=added.egress or self.limit_bps.tx, rx=added.ingress or self.limit_bps.rx)
         return replace(
             self,
-            level=self.level if self.sets_level or default_level is None else default_level,
+            level=added.level
+            if added.level is not None and added.level in self.allowed_levels
+            else self.level,
             limit_bps=limits,
             minimum_bps=_within(self.minimum_bps, limits),
-            group=self.group or defaults.group or "",
+            group=added.group or self.group,
         )
 
 

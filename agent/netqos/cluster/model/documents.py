@@ -16,22 +16,25 @@ _FIRST_S = datetime(1, 1, 1, tzinfo=UTC).timestamp()
 _LAST_S = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC).timestamp()
 
 
-def dig(document: object, *keys: str) -> Any:
-    """Return the value under nested keys, or None."""
+def dig(document: object, *keys: str | int) -> Any:
+    """Return the value under nested keys and list indexes, or None."""
     for key in keys:
-        if not isinstance(document, dict):
+        if isinstance(document, dict):
+            document = document.get(key)
+        elif isinstance(document, list) and isinstance(key, int) and key < len(document):
+            document = document[key]
+        else:
             return None
-        document = document.get(key)
     return document
 
 
-def mapping(document: object, *keys: str) -> Json:
+def mapping(document: object, *keys: str | int) -> Json:
     """Return the object under nested keys, or an empty one."""
     value = dig(document, *keys)
     return value if isinstance(value, dict) else {}
 
 
-def sequence(document: object, *keys: str) -> list[Any]:
+def sequence(document: object, *keys: str | int) -> list[Any]:
     """Return the list under nested keys, or an empty one."""
     value = dig(document, *keys)
     return value if isinstance(value, list) else []
@@ -48,7 +51,7 @@ def shared_text(document: object, *keys: str) -> str:
     return sys.intern(text(document, *keys))
 
 
-def count(document: object, *keys: str) -> int | None:
+def count(document: object, *keys: str | int) -> int | None:
     """Return the non-negative integer under nested keys, or None."""
     value = dig(document, *keys)
     return value if isinstance(value, int) and not isinstance(value, bool) and value >= 0 else None

@@ -86,6 +86,10 @@ class Pod:
     has_other_constraints: bool = False
     addresses: tuple[str, ...] = ()
 
+    def is_overdue(self, now_s: float) -> bool:
+        """Return whether its grace period is over, as on a lost node. It then counts in no quota or domain."""
+        return self.is_terminating and self.deletion_s <= now_s
+
     @property
     def ref(self) -> Ref:
         """A reference to this pod."""

@@ -39,6 +39,11 @@ class Resource:
         return f"{self.group}/{self.version}" if self.group else self.version
 
     @property
+    def full_name(self) -> str:
+        """The plural with its group, as kubectl takes it. Volcano's Jobs share their plural with the built-in ones."""
+        return f"{self.plural}.{self.group}".rstrip(".")
+
+    @property
     def root(self) -> str:
         """The path of the group version, which lists its resources."""
         return f"/{'apis' if self.group else 'api'}/{self.api_version}"

@@ -14,6 +14,17 @@ CREATE, UPDATE, DELETE, CONNECT = OPERATIONS = ("CREATE", "UPDATE", "DELETE", "C
 JUDGED_ANNOTATIONS = (*POD_ANNOTATIONS, *KUBELET_ANNOTATIONS)
 
 
+class Temporary(str):
+    """A refusal for trouble that usually passes within seconds, after which the same request can succeed."""
+
+    __slots__ = ()
+
+
+def unchecked(cause: str) -> str:
+    """Word a refusal for trouble that can last. Tekton and Argo Workflows wait only if a 403 says `exceeded quota`."""
+    return f"netqos cannot rule out an exceeded quota while {cause}"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Review:
     """One admission request. `new` and `old` are empty where the operation has no such object."""
@@ -53,9 +64,9 @@ class Review:
         """Whether this is an update of nothing that netqos reads, such as the removal of a finalizer."""
         if self.operation != UPDATE or _relevant(self.new) != _relevant(self.old):
             return False
-        # Without a status subresource, a tenant can take back the condition that ended a declared kind's charge.
-        return bool(self.subresource) or dig(self.new, "status", "conditions") == dig(
-            self.old, "status", "conditions"
+        # Without a status subresource, a tenant can take back the status that ended a declared kind's charge.
+        return bool(self.subresource) or all(
+            dig(self.new, "status", key) == dig(self.old, "status", key) for key in ("conditions", "state")
         )
 
 

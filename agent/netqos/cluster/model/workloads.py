@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.cluster.model import resources
@@ -12,12 +12,14 @@ from netqos.cluster.model.disruption import replaces_evicted_pods
 from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, shared_text, text
 from netqos.cluster.model.kinds import Defaults
 from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields, unset_fields
+from netqos.cluster.model.pod_counts import is_stopped, replicas_of
 from netqos.cluster.model.records import Owner, expires_of, orphan_labels, owner_of
 from netqos.cluster.model.resources import Ref, Resource
 from netqos.cluster.model.selectors import Constraints, WorkloadSelector, constraints_of, workload_selector_of
 from netqos.engine.pods.level import KUBERNETES_CLASS_LEVELS
 from netqos.model.inputs import KubernetesQos, Percent
-from netqos.settings.values import PartPaths, Settings
+from netqos.parsing.issues import Path
+from netqos.settings.values import EACH_ITEM, PartPaths, Settings
 
 __all__ = [
     "BUILT_IN_KINDS",
@@ -44,10 +46,35 @@ class WorkloadKind:
     """The path of a declared kind's surge."""
     default_surge: int | Percent = 0
 
-    def templates(self, document: object) -> list[tuple[tuple[str, ...], Json]]:
-        """Return the path and the content of each template that the object has."""
-        found = [(part.template, dig(document, *part.template)) for part in self.parts]
-        return [(path, template) for path, template in found if isinstance(template, dict)]
+    def parts_in(self, document: object) -> Iterator[PartPaths]:
+        """Yield the paths of each template that the object has, with an index in place of each `[*]`."""
+        for part in self.parts:
+            for indexes in _matches(document, part.template):
+                yield PartPaths(
+                    replicas=_filled(part.replicas, indexes),
+                    template=_filled(part.template, indexes),
+                    pods_per_replica=_filled(part.pods_per_replica, indexes),
+                )
+
+    def templates(self, document: object) -> Iterator[tuple[Path, Json]]:
+        """Yield the path and the content of each template that the object has."""
+        return ((part.template, dig(document, *part.template)) for part in self.parts_in(document))
+
+
+def _matches(value: object, path: Path) -> Iterator[tuple[int, ...]]:
+    """Yield the list indexes with which a path leads to an object."""
+    if EACH_ITEM not in path:
+        if isinstance(dig(value, *path), dict):
+            yield ()
+        return
+    at = path.index(EACH_ITEM)
+    for index, item in enumerate(sequence(value, *path[:at])):
+        yield from ((index, *inner) for inner in _matches(item, path[at + 1 :]))
+
+
+def _filled(path: Path, indexes: tuple[int, ...]) -> Path:
+    remaining = iter(indexes)
+    return tuple(next(remaining) if step == EACH_ITEM else step for step in path)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +84,7 @@ class Part:
     replicas: int
     claim: Claim
     constraints: Constraints = Constraints()  # noqa: RUF009 frozen
-    template_path: tuple[str, ...] = ("spec", "template")
+    template_path: Path = ("spec", "template")
     unset_fields: ResourceFields = NO_FIELDS
     """The container resources in which a LimitRange's default would change the level."""
 
@@ -79,7 +106,7 @@ class Revision:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Workload:
-    """An object that creates pods. `is_stopped` is set once it has finished, and while it is suspended."""
+    """An object that creates pods. `is_stopped` is set if it has finished, is suspended or runs in another cluster."""
 
     resource: Resource
     kind: str
@@ -120,6 +147,10 @@ class Workload:
     def is_scalable(self) -> bool:
         """Whether the kind can have the subresource `scale`."""
         return self.resource not in (resources.DAEMON_SETS, resources.JOBS, resources.CRON_JOBS)
+
+    def scaled_to(self, replicas: int) -> Workload:
+        """Return the workload after a write to its `scale`, which applies to the first part."""
+        return replace(self, parts=(replace(self.parts[0], replicas=replicas), *self.parts[1:]))
 
     def surge(self, replicas: int) -> int:
         """Return how many pods a rollout may add to `replicas`. A percentage rounds up, as in Kubernetes."""
@@ -198,14 +229,13 @@ def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> 
     namespace = shared_text(metadata, "namespace")
     parts = tuple(
         _part(
-            template,
+            mapping(document, *paths.template),
             namespace,
             settings,
-            replicas=_replicas(document, kind.resource, paths),
+            replicas=replicas_of(document, kind.resource, paths),
             path=paths.template,
         )
-        for paths in kind.parts
-        if isinstance(template := dig(document, *paths.template), dict)
+        for paths in kind.parts_in(document)
     )
     return Workload(
         resource=kind.resource,
@@ -218,7 +248,7 @@ def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> 
         created_s=parse_time(metadata.get("creationTimestamp")) or 0.0,
         expires=expires_of(document),
         is_terminating=metadata.get("deletionTimestamp") is not None,
-        is_stopped=_is_stopped(document, kind.resource),
+        is_stopped=is_stopped(document, kind.resource),
         replaces_evicted_pods=replaces_evicted_pods(document, kind.resource),
         parts=parts,
         max_surge=_max_surge(document, kind),
@@ -254,9 +284,7 @@ def parse_autoscaler(document: object) -> Autoscaler:
     )
 
 
-def _part(
-    template: Json, namespace: str, settings: Settings, *, replicas: int, path: tuple[str, ...]
-) -> Part:
+def _part(template: Json, namespace: str, settings: Settings, *, replicas: int, path: Path) -> Part:
     claim = claim_of(template, namespace, settings)
     return Part(
         replicas=replicas,
@@ -281,31 +309,6 @@ def _old_revision(document: object) -> str:
         text(document, "status", "currentRevision")
         if is_used and text(strategy, "type") == "RollingUpdate"
         else ""
-    )
-
-
-def _replicas(document: object, resource: Resource, paths: PartPaths) -> int:
-    if resource == resources.DAEMON_SETS:
-        return 0
-    given = count(document, *paths.replicas)
-    replicas = 1 if given is None else given
-    if resource in (resources.JOBS, resources.CRON_JOBS):
-        completions = count(document, *paths.replicas[:-1], "completions")
-        return replicas if completions is None else min(replicas, completions)
-    return replicas
-
-
-def _is_stopped(document: object, resource: Resource) -> bool:
-    """Follow the conventions of Job, CronJob and Kubeflow's jobs, which other declared kinds tend to share."""
-    if resource.kind not in {"Job", "CronJob", ""}:
-        return False
-    return (
-        dig(document, "spec", "suspend") is True
-        or dig(document, "spec", "runPolicy", "suspend") is True
-        or any(
-            text(one, "type") in {"Complete", "Succeeded", "Failed"} and text(one, "status") == "True"
-            for one in sequence(document, "status", "conditions")
-        )
     )
 
 

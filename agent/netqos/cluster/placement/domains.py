@@ -57,7 +57,7 @@ async def run(context: Context) -> None:
     with ExitStack() as stack:
         rooms = Rooms(view)
         rooms.follow(stack)
-        resync = LedgerResync(context, {PODS.plural: view.pods}, (DOMAINS,), stack)
+        resync = LedgerResync(context, {PODS: view.pods}, (DOMAINS,), stack)
         trigger = stack.enter_context(Trigger(*stores))
 
         def edit(name: str, ledger: Ledger) -> None:
@@ -82,4 +82,4 @@ async def run(context: Context) -> None:
                 max_s = await resync.store(
                     {domain_ledger(context, name): functools.partial(edit, name) for name in names}
                 )
-            await trigger.wait(max_s=max_s, min_s=1.0)
+            await trigger.wait(max_s=min(max_s, rooms.valid_for_s()), min_s=1.0)

@@ -18,7 +18,7 @@ from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import Node, Pod, is_finished, parse_node, parse_pod
 from netqos.cluster.model.resources import NODES, PODS
-from netqos.cluster.model.review import Review
+from netqos.cluster.model.review import Review, Temporary
 from netqos.cluster.placement.domains import domain_ledger
 from netqos.cluster.placement.room import Rooms, capacity_of, counted_bps
 from netqos.cluster.quota.attempts import reservation_key
@@ -59,7 +59,7 @@ class DomainGuard:
                 return None
             node = await self._node(text(binding, "target", "name"))
         except ApiError as problem:
-            return f"the pod's claim could not be checked against its NetworkDomains ({problem})"
+            return Temporary(f"the pod's claim could not be checked against its NetworkDomains ({problem})")
         growths = self._growths(node, f"{pod.uid}@{BINDING}", pod.claim, Claim()) if node else []
         if growths:
             await self._gather()

@@ -44,6 +44,8 @@ _GAP_S = 1.0
 _URGENT_GAP_S = 0.1
 _DEFER_S = 10.0
 """How long an offer may promise more than its domain has left. Each pod would otherwise rewrite all its nodes."""
+_ECHO_S = 5.0
+"""How long to wait for the watch to show a write. After a restore of etcd it never does, since versions go back."""
 _PARALLEL_WRITES = 8
 
 _log = structlog.get_logger()
@@ -63,7 +65,7 @@ class Offers:
         self._urgent = Trigger()
         self._touched: set[str] = set()
         self._writing: set[str] = set()
-        self._written: dict[str, int] = {}
+        self._written: dict[str, tuple[int, float]] = {}
         self._warnings = NodeWarnings(context, self._rooms)
         self._waiting: set[PerDirection[int]] = set()
         self._outdated_s: dict[str, float] = {}
@@ -77,7 +79,8 @@ class Offers:
             if is_done:
                 is_done = not self.report_nodes()  # no change announces the end of a node's wait
                 is_done &= await self._publish(self.due(time.monotonic())) and not self._outdated_s
-            await self._changed.wait(max_s=_PERIOD_S if is_done else _RETRY_S, min_s=_GAP_S)
+            max_s = min(_PERIOD_S if is_done else _RETRY_S, self._rooms.valid_for_s())
+            await self._changed.wait(max_s=max_s, min_s=_GAP_S)
 
     def report_nodes(self) -> bool:
         """Write the nodes' Events. Return whether a node awaits its agent's report."""
@@ -184,7 +187,8 @@ class Offers:
         node = self._view.nodes.get(name)
         if node is None:
             return True
-        if name in self._writing or version_number(node.version) < self._written.get(name, 0):
+        version, until_s = self._written.get(name, (0, 0.0))
+        if name in self._writing or (version_number(node.version) < version and time.monotonic() < until_s):
             return False
         self._writing.add(name)
         is_done = True  # a skipped node waits for its next change
@@ -215,12 +219,14 @@ class Offers:
     async def _patch(self, node: Node, offer: PerDirection[int]) -> None:
         amounts = {MBPS[direction]: str(offer[direction]) for direction in Direction}
         body = {"status": {"capacity": amounts, "allocatable": amounts}}
-        written = await self._context.home.patch(NODES.path(node.name, subresource="status"), body)
-        self._written[node.name] = version_number(text(written, "metadata", "resourceVersion"))
+        self._note(node, await self._context.home.patch(NODES.path(node.name, subresource="status"), body))
 
     async def _change_taints(self, node: Node, operations: list[Json]) -> None:
-        written = await self._context.home.json_patch(NODES.path(node.name), operations)
-        self._written[node.name] = version_number(text(written, "metadata", "resourceVersion"))
+        self._note(node, await self._context.home.json_patch(NODES.path(node.name), operations))
+
+    def _note(self, node: Node, written: Json) -> None:
+        version = version_number(text(written, "metadata", "resourceVersion"))
+        self._written[node.name] = (version, time.monotonic() + _ECHO_S)
 
     def _node_changed(self, old: Node | None, new: Node | None) -> None:
         if new is not None:

@@ -6,6 +6,8 @@ kubelet would fail it.
 
 from __future__ import annotations
 
+import math
+import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from contextlib import ExitStack
@@ -32,13 +34,14 @@ class _Link:
     """One direction of a node, in Mbit/s.
 
     `taken` is the part of the claims that counts against the node in the placement mode.
-    `held` is the free bandwidth that pods which preempt others there will need, beyond that of the terminating pods.
+    `held` is the free bandwidth that the node's nominees will need, beyond that of their terminating victims. A nominee
+    is a pod that preempts others there, or that waits for its volumes.
     """
 
     claimable: int
     claimed: int
     claimed_bps: int
-    """The same claims without rounding, as a domain and a quota count them."""
+    """The same claims as a domain and a quota count them: without rounding, and without the overdue pods."""
     taken: int
     requested: int
     held: int
@@ -83,6 +86,7 @@ class Rooms:
         self._domains: dict[str, list[str]] = {}
         self._used: dict[str, Amounts] | None = None
         self._held: dict[str, Counter[Direction]] = {}
+        self._valid_until_s = math.inf
 
     def follow(self, stack: ExitStack) -> None:
         """Keep the caches valid until `stack` closes."""
@@ -93,6 +97,10 @@ class Rooms:
         stack.callback(view.policies.subscribe(lambda _old, _new: self._clear()))
         stack.callback(view.placements.subscribe(lambda _old, _new: self._clear()))
         stack.callback(view.domains.subscribe(self._domain_changed))
+
+    def valid_for_s(self) -> float:
+        """Return the seconds until a counted pod becomes overdue, which frees room without any change in the view."""
+        return max(0.0, self._valid_until_s - time.time()) if self._used else math.inf
 
     def offer(self, node: Node) -> PerDirection[int]:
         """Return the Mbit/s that a node offers: the requests of its pods, plus its room."""
@@ -150,6 +158,8 @@ class Rooms:
 
     def domain_usage(self, name: str) -> Amounts:
         """Return the claims on a domain's nodes in bits per second, and the number of its `nodes`."""
+        if time.time() >= self._valid_until_s:
+            self._clear()
         if self._used is None:
             self._used, self._held = defaultdict(Counter), defaultdict(Counter)
             for node in self._view.nodes.values():
@@ -178,8 +188,9 @@ class Rooms:
             if capacity_bps is None:
                 continue
             free = (capacity_bps - self.domain_usage(name)[direction.pod_word]) // MBIT
-            # The scheduler keeps a preemptor's room only on its own node.
-            free -= self._held[name][direction] - link.held
+            # The scheduler keeps a nominee's room only on its own node. There the offer must cover it for as long
+            # as the guard would admit its binding, or the kubelet would fail it.
+            free = max(free - (self._held[name][direction] - link.held), min(free, link.held))
             if without is not None and left is not None and name in self.domain_names(left):
                 free += counted_bps(without.claim, direction, self._view.total_bps(left)) // MBIT
             room = min(room, free)
@@ -192,7 +203,11 @@ class Rooms:
             overcommit = policy.spec.overcommit if policy and policy.spec else 100
             pods = self._view.pods_by_node.get(node.name)
             nominated = self._view.pods_by_nominated_node.get(node.name)
-            leaving = [pod for pod in pods if pod.is_terminating] if nominated else []
+            now_s = time.time()
+            live = [pod for pod in pods if not pod.is_overdue(now_s)]
+            leaving = [pod for pod in live if pod.is_terminating]
+            self._valid_until_s = min([self._valid_until_s, *(pod.deletion_s for pod in leaving)])
+            victims = [pod for pod in leaving if any(pod.priority < each.priority for each in nominated)]
 
             def claims(pods: Iterable[Pod], direction: Direction) -> int:
                 return sum(counted_mbps(pod.claim, direction, total_bps) for pod in pods)
@@ -202,10 +217,10 @@ class Rooms:
                 return _Link(
                     claimable=bps * overcommit // 100 // MBIT if bps else UNKNOWN_MBPS,
                     claimed=claims(pods, direction),
-                    claimed_bps=sum(counted_bps(pod.claim, direction, total_bps) for pod in pods),
+                    claimed_bps=sum(counted_bps(pod.claim, direction, total_bps) for pod in live),
                     taken=sum(self.taken_by(pod, direction, total_bps) for pod in pods),
                     requested=sum(pod.requested_mbps[direction] for pod in pods),
-                    held=max(0, claims(nominated, direction) - claims(leaving, direction)),
+                    held=max(0, claims(nominated, direction) - claims(victims, direction)),
                 )
 
             self._links[node.name] = PerDirection(tx=link(Direction.TX), rx=link(Direction.RX))
@@ -223,6 +238,7 @@ class Rooms:
 
     def _clear(self) -> None:
         self._links.clear()
+        self._valid_until_s = math.inf
         self._used = None
 
     def _pod_changed(self, old: Pod | None, new: Pod | None) -> None:
@@ -232,7 +248,8 @@ class Rooms:
             else None
             for pod in (old, new)
         )
-        for pod in (old, new) if before != after else ():
+        is_changed = before != after or (old and new and old.deletion_s != new.deletion_s)
+        for pod in (old, new) if is_changed else ():
             if pod is not None and (name := pod.node or pod.nominated_node):
                 self._forget(name)
 

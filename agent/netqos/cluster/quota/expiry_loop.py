@@ -113,7 +113,7 @@ class ExpiryLoop:
         context, view = self._context, self._context.view
         if not all(store.is_fresh for store in (view.projects, view.quotas, view.namespaces)):
             return
-        resource = PODS if isinstance(record, Pod) else record.resource
+        resource = PODS if isinstance(record, Pod) else view.served(record.resource)
         options = {
             "propagationPolicy": "Background",
             "preconditions": {"uid": record.uid, "resourceVersion": record.version},
@@ -142,7 +142,8 @@ class ExpiryLoop:
                 for top in tree.tops():
                     is_settled = top.owner is None or top.created_s <= now_s - _SETTLE_S
                     can_expire = (has_lifetime or top.expires) and is_settled and not top.is_terminating
-                    if can_expire and tree.planned(top):
+                    # The child of an unread kind has the lifetime of its owner, which may have been extended.
+                    if can_expire and tree.planned(top) and not context.view.unread_kind_of(top):
                         yield top, expiries(top, quotas)
 
 

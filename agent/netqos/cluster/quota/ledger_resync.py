@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
@@ -16,7 +17,15 @@ from typing import Any
 import structlog
 
 from netqos.cluster.api.store import Store
-from netqos.cluster.ledgers.ledger import CREATION, RESERVATION_S, Amounts, Ledger, version_number
+from netqos.cluster.ledgers.ledger import (
+    CREATION,
+    RESERVATION_S,
+    Amounts,
+    Ledger,
+    Reservation,
+    add_up,
+    version_number,
+)
 from netqos.cluster.ledgers.writer import PATIENCE_S, LedgerError, LedgerRef
 from netqos.cluster.model.documents import Json, mapping
 from netqos.cluster.model.kinds import Custom
@@ -40,16 +49,21 @@ class LedgerResync:
     """Settles ledgers against the stores of the objects that they count, for one term of leadership."""
 
     def __init__(
-        self, context: Context, stores: Mapping[str, Store[Any]], kinds: Sequence[Resource], stack: ExitStack
+        self,
+        context: Context,
+        stores: Mapping[Resource, Store[Any]],
+        kinds: Sequence[Resource],
+        stack: ExitStack,
     ) -> None:
-        """Follow the stores, given by resource name, and compact the ledgers of `kinds`, until `stack` closes."""
+        """Follow the stores, and compact the ledgers of `kinds`, until `stack` closes."""
         self._context = context
         self._cluster = context.options.cluster_name
-        self._stores = stores
+        self._stores = {resource.full_name: store for resource, store in stores.items()}
+        self._built_in = [store for resource, store in stores.items() if resource.kind]
         self._start_s = time.monotonic()
         self._live: dict[str, tuple[str, Any]] = {}
         self._gone: dict[str, tuple[str, int, float]] = {}
-        for name, store in stores.items():
+        for name, store in self._stores.items():
             self._live.update((record.uid, (name, record)) for record in store.values())
             stack.callback(store.subscribe(functools.partial(self._follow, name)))
         stack.enter_context(context.ledgers.compacting(kinds, self.compact))
@@ -58,11 +72,22 @@ class LedgerResync:
         """Put the usage of the current view into a ledger."""
         if self._is_behind(mapping(ledger.observed, self._cluster)):
             return
-        # While a watch is down, a missing object proves nothing.
-        now_s = time.time() if all(store.is_fresh for store in self._stores.values()) else 0.0
-        ledger.recount(
-            self._cluster, used, lambda key, each: self._observe(ledger, key) or each.until_s <= now_s
-        )
+        self._forget_future(ledger)
+        now_s = time.time()
+
+        def is_over(key: str, reservation: Reservation) -> bool:
+            # While a watch is down, a missing object proves nothing.
+            stores = self._stores.values() if reservation.is_declared else self._built_in
+            has_failed = reservation.until_s <= now_s and all(store.is_fresh for store in stores)
+            return self._observe(ledger, key) or has_failed
+
+        ledger.recount(self._cluster, used, is_over)
+
+    def stored_usage(self, ledger: Ledger) -> Amounts:
+        """Return this cluster's usage in a ledger, with the reservations whose outcome the view has."""
+        own = {key: each for key, each in ledger.reserved.items() if each.cluster == self._cluster}
+        seen = add_up(reservation.delta for key, reservation in own.items() if self._find(key))
+        return seen + ledger.used.get(self._cluster, Counter())
 
     def compact(self, ledger: Ledger) -> None:
         """Move the reservations of creations and bindings that the view has seen into the usage.
@@ -104,10 +129,22 @@ class LedgerResync:
 
         The wait is bounded, because versions go back when etcd is restored from a backup.
         """
-        return time.monotonic() - self._start_s < RESERVATION_S and any(
-            version_number(store.version) < version_number(observed.get(name, ""))
+        return time.monotonic() - self._start_s < RESERVATION_S and bool(self._unreached(observed))
+
+    def _unreached(self, observed: Json) -> list[str]:
+        return [
+            name
             for name, store in self._stores.items()
-        )
+            if store.is_synced and version_number(store.version) < version_number(observed.get(name, ""))
+        ]
+
+    def _forget_future(self, ledger: Ledger) -> None:
+        """Remove the versions from before a restore, for which every later leader would wait again."""
+        observed = mapping(ledger.observed, self._cluster)
+        if names := self._unreached(observed):
+            ledger.observed[self._cluster] = {
+                key: value for key, value in observed.items() if key not in names
+            }
 
     def _observe(self, ledger: Ledger, key: str) -> bool:
         """Return whether the view has a reservation's outcome. If so, record the version that the next leader needs."""

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from netqos.cluster.ledgers.ledger import HOLDER, Ledger
 from netqos.cluster.model.documents import mapping, sequence, text
-from netqos.cluster.model.keys import NAME
-from netqos.cluster.model.resources import LEASES
 from netqos.cluster.state.context import Context
 
 REUSED = "ClusterNameReused"
@@ -48,8 +46,7 @@ def settle_name(context: Context, ledger: Ledger) -> bool:
     """Take the name, or report in the ledger and an Event that it is taken. Return whether this cluster has it."""
     refusal = take_name(context, ledger)
     if refusal:
-        ref = LEASES.ref(NAME, namespace=context.options.namespace)
-        context.events.emit(ref, REUSED, refusal, is_warning=True)
+        context.report(REUSED, refusal)
     own_name, uid = context.options.cluster_name, _own_uid(context)
     for name in {*ledger.observed, own_name}:  # also a former name of this cluster
         entry = dict(mapping(ledger.observed, name))

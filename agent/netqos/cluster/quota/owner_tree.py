@@ -197,7 +197,7 @@ class OwnerTree:
         return [hpa for hpa in self._autoscalers.get(workload.uid, watched) if hpa.scales(workload)]
 
     def _counts(self, pod: Pod) -> bool:
-        return not pod.is_terminating or pod.deletion_s > self._now_s
+        return not pod.is_overdue(self._now_s)
 
     def _pods(self, pods: Iterable[Pod]) -> Pods:
         # Replicas share these two values, and comparing identities is several times faster than hashing them.

@@ -14,10 +14,9 @@ from netqos.cluster.api.store import Store, Trigger
 from netqos.cluster.ledgers.ledger import Amounts, Ledger, add_up, excess
 from netqos.cluster.ledgers.writer import LedgerRef
 from netqos.cluster.model.records import Node
-from netqos.cluster.model.resources import DAEMON_SETS, HPAS, NAMESPACES, PODS, PROJECTS, QUOTAS
+from netqos.cluster.model.resources import DAEMON_SETS, HPAS, NAMESPACES, PODS, PROJECTS, QUOTAS, Resource
 from netqos.cluster.quota.charges import ALL, Charge, share
-from netqos.cluster.quota.default_levels import report_ungranted_defaults
-from netqos.cluster.quota.ledger_resync import PERIOD_S, LedgerResync, set_conditions
+from netqos.cluster.quota.ledger_resync import PERIOD_S, RETRY_S, LedgerResync, set_conditions
 from netqos.cluster.quota.names import settle_name
 from netqos.cluster.quota.owner_tree import OwnerTree
 from netqos.cluster.quota.project_quotas import (
@@ -28,6 +27,7 @@ from netqos.cluster.quota.project_quotas import (
     quotas_of,
 )
 from netqos.cluster.quota.reports import CHECK_S, note_mode, note_time
+from netqos.cluster.quota.unread_kinds import HeldUsage, charge_of_children
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.skipping import skipping
 
@@ -40,6 +40,7 @@ class Census:
         self._context = context
         view = context.view
         self._usage: dict[str, Charge] = {}
+        self._children: dict[str, Charge] = {}
         self._members: dict[str, list[str]] | None = None
         self.is_cleared = True
         self._ends_s: dict[str, float] = {}
@@ -67,8 +68,13 @@ class Census:
                 with skipping(self._context, NAMESPACES.ref(namespace), "quotas"):
                     tree = OwnerTree(view, namespace, defaults, time.time())
                     self._usage[namespace] = tree.total()
+                    self._children[namespace] = charge_of_children(view, tree)
                     self._ends_s[namespace] = tree.next_change_s()
         return add_up(self._usage[namespace] for namespace in self._namespaces(project))
+
+    def of_unread_kinds(self, project: str) -> Charge:
+        """Return the part of a project's usage whose owners are of unread kinds. Call `of` first."""
+        return add_up(self._children.get(namespace, Counter()) for namespace in self._namespaces(project))
 
     def count_all(self) -> None:
         """Count every namespace that is not counted yet."""
@@ -90,6 +96,7 @@ class Census:
         """Count everything again at the next use."""
         self.is_cleared = True
         self._usage.clear()
+        self._children.clear()
         self._ends_s.clear()
         self._members = None
 
@@ -122,19 +129,18 @@ class QuotaResync:
         self._context = context
         view = context.view
         counted = {*view.workloads, PODS, HPAS, PROJECTS}
-        stores = {
-            f"{resource.plural}.{resource.group}".rstrip("."): store
-            for resource, store in view.stores().items()
-            if resource in counted
-        }
+        stores = {resource: store for resource, store in view.stores().items() if resource in counted}
         self.stores: list[Store[Any]] = [
-            *stores.values(),
+            *(store for resource, store in stores.items() if resource.kind),
             view.quotas,
             view.namespaces,
             view.nodes,
             view.limit_ranges,
             view.revisions,
         ]
+        """The stores without which nothing can be counted. Those of declared kinds are not among them."""
+        self._unread: list[Resource] = []
+        self._held = HeldUsage()
         self.census = Census(context, stack)
         self._resync = LedgerResync(context, stores, (PROJECTS, QUOTAS), stack)
         self._quotas: dict[str, ProjectQuotas] | None = None
@@ -145,6 +151,9 @@ class QuotaResync:
         """Write the ledgers that differ from the view. Return the seconds until the next resync at the latest."""
         context, view = self._context, self._context.view
         self.census.expire(time.time())
+        if (unread := [view.served(kind) for kind in view.unread_kinds()]) != self._unread:
+            self._unread, self._held = unread, HeldUsage()
+            self.census.clear()
         if self.census.is_cleared:
             start_s = time.monotonic()
             self.census.count_all()
@@ -155,15 +164,26 @@ class QuotaResync:
         for quota in view.quotas.values():
             edits[quota_ledger(context, quota.name)] = functools.partial(self._edit_quota, quota.name)
         self._publish()
-        report_ungranted_defaults(context)
-        return min(await self._resync.store(edits), max(0.0, self.census.next_change_s() - time.time()))
+        next_s = min(await self._resync.store(edits), max(0.0, self.census.next_change_s() - time.time()))
+        return min(next_s, RETRY_S) if self._unread else next_s
+
+    def _usage(self, ref: LedgerRef, ledger: Ledger, payers: list[tuple[str, str]]) -> Amounts:
+        """Return this cluster's usage in a ledger that counts these projects, each for one application group."""
+        counted = add_up(share(self.census.of(project), group) for project, group in payers)
+        if not self._unread:
+            return counted
+        children = add_up(share(self.census.of_unread_kinds(project), group) for project, group in payers)
+        stored = self._resync.stored_usage(ledger)
+        return self._held.complete(ref, stored=stored, counted=counted, children=children)
 
     def _edit_project(self, name: str, ledger: Ledger) -> None:
         project = self._context.view.projects.get(name)
         if project is None:
             return
         if settle_name(self._context, ledger):
-            self._resync.recount(ledger, share(self.census.of(name), ALL))
+            self._resync.recount(
+                ledger, self._usage(project_ledger(self._context, name), ledger, [(name, ALL)])
+            )
         quotas = self._all_quotas().get(name)
         excesses = [
             f'NetworkQuota "{binding.name}" {each}'
@@ -189,13 +209,15 @@ class QuotaResync:
                 for binding in quotas.bound
                 if binding.name == name
             ]
-            shares = [share(self.census.of(project), binding.group) for project, binding in bindings]
             is_shared = quota.spec.scope == "Shared"
-            if has_name:
+            if has_name and is_shared:
+                payers = [(project, binding.group) for project, binding in bindings]
+                self._resync.recount(ledger, self._usage(quota_ledger(self._context, name), ledger, payers))
+            elif has_name:
                 # With scope Project the ledgers are in the projects, and the quota shows the fullest one.
-                shown: Amounts = (
-                    add_up(shares) if is_shared else functools.reduce(Counter.__or__, shares, Counter())
-                )
+                shown: Amounts = Counter()
+                for project, binding in bindings:
+                    shown |= self._usage(binding.ledger, binding.ledger.watched(), [(project, ALL)])
                 self._resync.recount(ledger, shown)
             if is_shared:
                 excesses = excess(quota.spec.hard, ledger.counted())
@@ -251,7 +273,9 @@ async def run(context: Context) -> None:
     with ExitStack() as stack:
         stack.callback(clear_metrics, context)
         resync = QuotaResync(context, stack)
-        trigger = stack.enter_context(Trigger(*resync.stores, context.view.placements))
+        trigger = stack.enter_context(
+            Trigger(*resync.stores, context.view.workload_index.by_uid, context.view.placements)
+        )
         cleared_s = time.monotonic()
         while True:
             if time.monotonic() - cleared_s >= PERIOD_S:

@@ -14,7 +14,7 @@ from netqos.cluster.ledgers.writer import PATIENCE_S, Growth, LedgerRef
 from netqos.cluster.model.kinds import parse_project
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import PROJECTS, QUOTAS
-from netqos.cluster.model.review import Review
+from netqos.cluster.model.review import Review, Temporary
 from netqos.cluster.quota.attempts import OUTDATED, Attempt, reservation_key
 from netqos.cluster.quota.changes import Change, gains_charge, measure, measure_defaults
 from netqos.cluster.quota.charges import Charge, share
@@ -22,7 +22,9 @@ from netqos.cluster.quota.lifetime import check_start
 from netqos.cluster.quota.names import take_name
 from netqos.cluster.quota.pending import PendingPods
 from netqos.cluster.quota.project_quotas import BoundQuota, ProjectQuotas, count_ledger, quotas_of
-from netqos.cluster.quota.writes import Refusal, Write, read_write, wait_until
+from netqos.cluster.quota.unread_kinds import refuse_unread
+from netqos.cluster.quota.waking import check_waking
+from netqos.cluster.quota.writes import Refusal, Write, read_write, refuse, wait_until
 from netqos.cluster.state.context import Context
 
 _QUOTA_LAG_S = 0.2
@@ -48,8 +50,8 @@ class QuotaGate:
         self._in_domains = in_domains
         self._pending = PendingPods(context.view)
 
-    async def review(self, review: Review) -> str | None:
-        """Return the refusal of a request, or None after reserving its growth."""
+    async def review(self, review: Review, warn: Callable[[str], None]) -> str | None:
+        """Return the refusal of a request, or None after reserving its growth. `warn` receives any warning."""
         deadline_s = time.monotonic() + PATIENCE_S
         quotas = self._quotas(review)
         if quotas is not None and quotas.unusable:
@@ -57,13 +59,13 @@ class QuotaGate:
             quotas = self._quotas(review)
         attempt = Attempt(context=self._context, review=review, quotas=quotas)
         try:
-            return await self._judge(attempt, deadline_s)
+            return await self._judge(attempt, deadline_s, warn)
         except Refusal as refusal:
             return str(refusal)
         except ApiError as problem:
-            return f"the charge could not be computed ({problem}); try again"
+            return Temporary(f"the charge could not be computed ({problem}); try again")
 
-    async def _judge(self, attempt: Attempt, deadline_s: float) -> str | None:
+    async def _judge(self, attempt: Attempt, deadline_s: float, warn: Callable[[str], None]) -> str | None:
         context, review, quotas = self._context, attempt.review, attempt.quotas
         if quotas is None or not (quotas.bound or quotas.unusable):
             return await self._reserve(attempt, Change(), deadline_s)
@@ -75,6 +77,13 @@ class QuotaGate:
         if write is None:
             return await self._reserve(attempt, Change(), deadline_s)
         remeasure = functools.partial(measure, context, write, quotas, self._pending)
+        if context.view.unread_kinds():
+            is_trusted = context.options.is_trusted(review.user)
+            refuse(refuse_unread(context.view, write, remeasure(), is_trusted=is_trusted))
+        if warning := check_waking(context, write, quotas, self._pending):
+            warn(warning)
+            if not review.is_dry_run:  # KEDA writes the HPA itself, so its user would see no warning.
+                context.events.emit(write.new.ref, "NoRoomToStart", warning, is_warning=True)
         if write.is_by_controller:
             return await self._judge_for_controller(attempt, write, remeasure, deadline_s)
         if (expired := check_start(write.new, quotas, time.time())) and gains_charge(context, write, quotas):
@@ -150,6 +159,7 @@ class QuotaGate:
         shared = functools.partial(
             attempt.reserve_shared, shared_with=change.shared_with, is_outdated=is_outdated
         )
+        kinds = self._context.view.workloads
         return [
             Growth(
                 ledger=ref,
@@ -160,6 +170,7 @@ class QuotaGate:
                 count=functools.partial(count_ledger, self._context, ref),
                 take_name=functools.partial(take_name, self._context),
                 reserve=shared if change.shared_with else attempt.reserve,
+                is_declared=any(attempt.review.is_for(kind) for kind in kinds if not kind.kind),
                 # A write to the status of the object under review would make that very update conflict, forever.
                 is_check_only=attempt.review.is_for(ref.resource),
             )

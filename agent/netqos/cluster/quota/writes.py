@@ -113,7 +113,7 @@ async def _checked(context: Context, review: Review, quotas: ProjectQuotas, writ
     """Find out whether a controller writes for an owner, and judge the expiry of any other write."""
     view, new, old = context.view, write.new, write.old
     is_trusted = context.options.is_trusted(review.user)
-    if is_trusted and (owner := new.owner):
+    if is_trusted and (owner := new.owner) and not view.unread_kind_of(new):
         group = owner.api_version.rpartition("/")[0]
         if any(
             each.resource.group == group and each.resource.kind in {owner.kind, ""} for each in view.kinds
@@ -136,8 +136,7 @@ async def _of_scale(context: Context, review: Review, kind: WorkloadKind) -> Wri
     parent = await _read(context, kind, review.namespace, review.name) if after > before else None
     if parent is None or not parent.parts:
         return None
-    first, *rest = parent.parts
-    old, new = (replace(parent, parts=(replace(first, replicas=n), *rest)) for n in (before, after))
+    old, new = parent.scaled_to(before), parent.scaled_to(after)
     autoscalers = await _autoscalers(context, parent)
     return Write(old=old, new=new, old_autoscalers=autoscalers, new_autoscalers=autoscalers)
 
@@ -150,7 +149,8 @@ async def _of_autoscaler(context: Context, review: Review) -> Write | None:
     if any(all(new.most_replicas(n) <= old.most_replicas(n) for n in (0, 1)) for old in earlier):
         return None
     for kind in context.view.kinds:
-        if kind.resource.group != new.target_group or kind.resource.kind not in {new.target_kind, ""}:
+        resource = context.view.served(kind.resource)
+        if resource.group != new.target_group or resource.kind not in {new.target_kind, ""}:
             continue
         target = await _read(context, kind, new.namespace, new.target_name)
         if target is not None and new.scales(target):
@@ -171,7 +171,8 @@ async def _autoscalers(context: Context, workload: Workload) -> list[Autoscaler]
 
 
 async def _read(context: Context, kind: WorkloadKind, namespace: str, name: str) -> Workload | None:
-    document = await context.home.find(kind.resource.path(name, namespace), timeout_s=_READ_S)
+    path = context.view.served(kind.resource).path(name, namespace)
+    document = await context.home.find(path, timeout_s=_READ_S)
     return parse_workload(document, kind, context.settings) if document else None
 
 

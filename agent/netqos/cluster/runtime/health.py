@@ -24,9 +24,10 @@ def health_app(context: Context, obstacles: Callable[[], list[str]]) -> web.Appl
 
     async def metrics(_request: web.Request) -> web.Response:
         for resource, store in context.view.stores().items():
-            context.metrics.objects.labels(resource.plural).set(len(store))
+            name = context.view.short_name(resource)
+            context.metrics.objects.labels(name).set(len(store))
             is_cut_off = resource in HUB_RESOURCES and context.hub_error
-            context.metrics.watch_healthy.labels(resource.plural).set(store.is_fresh and not is_cut_off)
+            context.metrics.watch_healthy.labels(name).set(store.is_fresh and not is_cut_off)
         body = generate_latest(context.metrics.registry)
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 
 from netqos.cluster.api.client import ApiError
-from netqos.cluster.model.keys import NAME
-from netqos.cluster.model.resources import LEASES
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.watches import HUB_RESOURCES
 
@@ -16,7 +14,6 @@ _RETRY_S = 2.0
 
 async def run(context: Context) -> None:
     """Keep `context.hub_error` current, and write an Event after two failures in a row."""
-    lease = LEASES.ref(NAME, namespace=context.options.namespace)
     while context.hub is not context.home:
         earlier, context.hub_error = context.hub_error, await _find_error(context)
         if earlier and context.hub_error:
@@ -24,7 +21,7 @@ async def run(context: Context) -> None:
                 "projects and quotas cannot be read from the hub, so growth under quotas is refused (check the "
                 f"address and the account in --hub-kubeconfig): {context.hub_error}"
             )
-            context.events.emit(lease, "HubUnavailable", message, is_warning=True)
+            context.report("HubUnavailable", message)
         await asyncio.sleep(_RETRY_S if context.hub_error else _PERIOD_S)
 
 

@@ -1,8 +1,8 @@
 """One replica, from startup to shutdown.
 
-The webhook and the expander serve only once the view is complete, so nothing is judged on a partial one. A ready
-replica has all its listeners, and stays ready through an outage of the API server. On SIGTERM it reports unready, stops
-the leader's loops, releases the Lease, and finishes the open reviews.
+The webhook and the expander serve only once the view is complete, except for a hub or a declared kind that fails. A
+ready replica has all its listeners, and stays ready through an outage of the API server. On SIGTERM it reports unready,
+stops the leader's loops, releases the Lease, and finishes the open reviews.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from aiohttp import web
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.election import Election
 from netqos.cluster.placement import modes
-from netqos.cluster.runtime import hub_check
+from netqos.cluster.runtime import hub_check, kind_check, reload
 from netqos.cluster.runtime.health import health_app
 from netqos.cluster.runtime.tasks import Task, supervise
 from netqos.cluster.runtime.wiring import wire
@@ -40,8 +40,8 @@ from netqos.telemetry.logs import get_logger
 
 _LOG = get_logger("netqos.cluster")
 
-_HUB_PATIENCE_S = 15.0
-"""How long startup waits for a hub that fails. Without it, the replica still serves the local features."""
+_PATIENCE_S = 15.0
+"""How long startup waits for a hub or a declared kind that fails. The replica can serve all other requests."""
 
 _DRAIN_S = 5.0
 """How long a pod keeps serving after SIGTERM, while it is removed from the Service."""
@@ -86,10 +86,15 @@ class Replica:
         """Serve until `stop` is set."""
         context, options = self._context, self._context.options
         basics: dict[str, Task] = {
-            **{f"watch-{resource.plural}": informer.run for resource, informer in self._informers.items()},
+            **{
+                f"watch-{context.view.short_name(resource)}": informer.run
+                for resource, informer in self._informers.items()
+            },
             "events": context.events.run,
             "placement-mode": partial(modes.follow, context),
             "hub-check": partial(hub_check.run, context),
+            "kind-check": partial(kind_check.run, context),
+            "configuration": partial(reload.run, context, self._informers),
             "certificates": self._certificates.follow,
             "client-ca": self._serving.follow_client_ca,
         }
@@ -146,15 +151,14 @@ class Replica:
         return not self._stop.is_set()
 
     def _missing(self) -> list[str]:
-        gives_up_on_hub = (
-            self._context.hub is not self._context.home
-            and time.monotonic() - self._started_s > _HUB_PATIENCE_S
-        )
+        context = self._context
+        optional = {*context.view.unread_kinds(), *(() if context.hub is context.home else HUB_RESOURCES)}
+        is_overdue = time.monotonic() - self._started_s > _PATIENCE_S
         reasons = [
             f"{resource.plural}: {informer.store.error or 'not listed yet'}"
             for resource, informer in self._informers.items()
             if not informer.store.is_synced
-            and not (gives_up_on_hub and resource in HUB_RESOURCES and informer.store.error)
+            and not (is_overdue and resource in optional and informer.store.error)
         ]
         if not (placements := self._context.view.placements).is_synced:
             reasons.append(f"placement mode: {placements.error or 'not chosen yet'}")

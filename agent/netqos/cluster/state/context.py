@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from netqos.cluster.api.client import Client
 from netqos.cluster.api.events import Events
 from netqos.cluster.ledgers.writer import Ledgers
+from netqos.cluster.model.keys import NAME
+from netqos.cluster.model.resources import LEASES
 from netqos.cluster.state.metrics import Metrics
 from netqos.cluster.state.options import Options
 from netqos.cluster.state.senders import Senders
@@ -27,7 +29,7 @@ class Context:
     """One replica's state. `hub` holds the projects and quotas, and is `home` unless `--hub-kubeconfig` is given.
 
     `key_pair` is the current serving certificate, None until the first is loaded. `hub_error` says why
-    the last check of a separate hub failed.
+    the last check of a separate hub failed. `settings` are replaced when the configuration file changes.
     """
 
     options: Options
@@ -43,6 +45,10 @@ class Context:
     is_leader: bool = False
     hub_error: str = ""
     key_pair: KeyPair | None = None
+
+    def report(self, reason: str, message: str) -> None:
+        """Write a warning about the controller itself, as an Event on the leader's Lease."""
+        self.events.emit(LEASES.ref(NAME, namespace=self.options.namespace), reason, message, is_warning=True)
 
 
 def create_context(options: Options, settings: Settings, identity: str = "netqos-controller") -> Context:

@@ -5,6 +5,7 @@ The view does no I/O; `watches` fills it. It changes only while the reading task
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Collection
 from typing import Any
 
@@ -26,6 +27,7 @@ from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
 
 _UNDECIDED = Placement(mode=Mode.STRICT, reason="no mode has been chosen yet")
+_FINISHED_PODS = 10_000
 
 
 class View:
@@ -62,6 +64,7 @@ class View:
         self.labelled_orphans = self.pods.index(lambda pod: pod.namespace if pod.labels else None)
         self.workload_index = WorkloadIndex(self.workloads.values(), self.pods, self.pods_by_owner)
         self._limit_ranges_by_namespace = self.limit_ranges.index(lambda one: one.namespace)
+        self._finished_pods: OrderedDict[tuple[str, str], None] = OrderedDict()
         self._policy_totals: dict[str, PerDirection[int | None]] = {}
         self.policies.subscribe(lambda _old, _new: self._policy_totals.clear())
 
@@ -81,6 +84,40 @@ class View:
             resources.QUOTAS: self.quotas,
             **self.workloads,
         }
+
+    def served(self, resource: Resource) -> Resource:
+        """Return a resource in the version that the API server serves."""
+        store = self.workloads.get(resource)
+        return (store and store.served) or resource
+
+    def short_name(self, resource: Resource) -> str:
+        """Name a resource in metrics: by its plural, unless an earlier one has the same."""
+        first = next((each for each in self.stores() if each.plural == resource.plural), resource)
+        return resource.plural if first == resource else resource.full_name
+
+    def unread_kinds(self) -> list[Resource]:
+        """Return the declared kinds that this replica has never been able to list."""
+        return [each for each, store in self.workloads.items() if not each.kind and not store.is_synced]
+
+    def unread_kind_of(self, top: Pod | Workload) -> Resource | None:
+        """Return the unread kind that an apparent top owner has, or names as its owner."""
+        for resource in self.unread_kinds():
+            owner = top.owner and (top.owner.api_version.rpartition("/")[0], top.owner.kind)
+            is_of_kind = isinstance(top, Workload) and top.resource == resource
+            if is_of_kind or owner == (resource.group, self.served(resource).kind):
+                return resource
+        return None
+
+    def note_finished(self, pod: Pod) -> None:
+        """Remember the name of a finished pod, for `has_seen`. A list's thread calls this too."""
+        self._finished_pods[pod.namespace, pod.name] = None
+        if len(self._finished_pods) > _FINISHED_PODS:
+            self._finished_pods.popitem(last=False)
+
+    def has_seen(self, resource: Resource, name: str, namespace: str) -> bool:
+        """Return whether an object probably exists: the view has it, or it is one of the last pods that finished."""
+        has_finished = resource == resources.PODS and (namespace, name) in self._finished_pods
+        return has_finished or self.stores()[resource].get(name, namespace) is not None
 
     @property
     def placement(self) -> Placement:

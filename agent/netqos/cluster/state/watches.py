@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import partial
+from collections.abc import Callable
 from typing import Any
 
 from netqos.cluster.api.informer import Informer
@@ -11,7 +11,13 @@ from netqos.cluster.model.documents import Json, text
 from netqos.cluster.model.keys import LOAD_ANNOTATION
 from netqos.cluster.model.limit_ranges import parse_limit_range
 from netqos.cluster.model.resources import Resource
-from netqos.cluster.model.workloads import parse_autoscaler, parse_revision, parse_workload
+from netqos.cluster.model.workloads import (
+    Workload,
+    WorkloadKind,
+    parse_autoscaler,
+    parse_revision,
+    parse_workload,
+)
 from netqos.cluster.state.context import Context
 from netqos.telemetry.logs import get_logger
 
@@ -32,15 +38,19 @@ def _parse_report(lease: Json) -> records.NodeLoad | None:
 
 
 def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
-    """Create one informer for each store of the view."""
-    settings, stores = context.settings, context.view.stores()
+    """Create one informer for each store of the view. The parsers use the settings that are current at each call."""
+    stores = context.view.stores()
 
     def parse_live_pod(document: Json) -> records.Pod | None:
-        pod = records.parse_pod(document, settings)
+        pod = records.parse_pod(document, context.settings)
         if not records.is_finished(document):
             return pod
         context.senders.note_ended(pod)
+        context.view.note_finished(pod)
         return None
+
+    def workload_parser(kind: WorkloadKind) -> Callable[[Json], Workload]:
+        return lambda document: parse_workload(document, kind, context.settings)
 
     parsers: dict[Resource, Any] = {
         resources.PODS: parse_live_pod,
@@ -48,15 +58,12 @@ def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
         resources.NAMESPACES: records.parse_namespace,
         resources.HPAS: parse_autoscaler,
         resources.LIMIT_RANGES: parse_limit_range,
-        resources.REVISIONS: partial(parse_revision, settings=settings),
+        resources.REVISIONS: lambda document: parse_revision(document, context.settings),
         resources.POLICIES: kinds.parse_policy,
         resources.DOMAINS: kinds.parse_domain,
         resources.PROJECTS: kinds.parse_project,
         resources.QUOTAS: kinds.parse_quota,
-        **{
-            kind.resource: partial(parse_workload, kind=kind, settings=settings)
-            for kind in context.view.kinds
-        },
+        **{kind.resource: workload_parser(kind) for kind in context.view.kinds},
     }
     informers: dict[Resource, Informer[Any]] = {
         resource: Informer(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
 import ssl
 from pathlib import Path
@@ -15,6 +16,8 @@ from netqos.telemetry.logs import get_logger
 
 POLL_S = 2.0
 """How often certificate files are read."""
+
+_MFD_CLOEXEC = 1
 
 _LOG = get_logger("netqos.cluster.tls")
 
@@ -94,7 +97,15 @@ class Serving:
             context.load_verify_locations(cadata=self._client_ca)
         if pair is not None:
             # The ssl module loads keys only from files. A memfd keeps the key off the disk, which may be read-only.
-            with os.fdopen(os.memfd_create("key-pair"), "wb", buffering=0) as file:
+            with os.fdopen(_memory_file(), "wb", buffering=0) as file:
                 file.write(pair.certificate_pem + b"\n" + pair.key_pem)
                 context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password=b"")
         return context
+
+
+def _memory_file() -> int:
+    """Call memfd_create in libc. A Python that was built for an old libc, such as conda-forge's, lacks it in `os`."""
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"key-pair", _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor

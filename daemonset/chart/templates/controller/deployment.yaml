@@ -52,7 +52,7 @@ spec:
         koordinator.sh/qosClass: SYSTEM
       {{- with .Values.config }}
       annotations:
-        # The controller reads its configuration only at startup.
+        # A change of controller.customKinds needs a restart.
         checksum/config: {{ toYaml . | sha256sum }}
       {{- end }}
     spec:

@@ -27,9 +27,15 @@ WORKER = {"replicas": 9, "template": template()}
         ("", "spec.Worker.template", WORKER, "spec.Worker.replicas is not a declared"),
         ("spec.size.pods", "spec.Worker.template", {"template": template()}, "spec.size.pods is absent"),
         ("spec.Worker.replicas", "spec.Worker.template", WORKER | {"replicas": "nine"}, 'is "nine"'),
-        ("spec.Worker.replicas", "spec.Worker.template", [WORKER], "none of the declared"),
+        (
+            "spec.Worker.replicas",
+            "spec.Worker.template",
+            [WORKER],
+            "spec.Worker[0].template is not a declared",
+        ),
+        ("spec.Worker.replicas", "spec.Worker.template", {}, "none of the declared"),
     ],
-    ids=range(8),
+    ids=range(9),
 )
 def test_a_path_that_misses_is_reported(replicas, path, worker, expected):
     part = PartPaths(replicas=tuple(filter(None, replicas.split("."))), template=tuple(path.split(".")))

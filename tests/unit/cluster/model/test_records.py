@@ -99,6 +99,9 @@ def test_jobs_stop_when_suspended_or_finished():
         "{resource: deployments.v1.apps, parts: [{template: spec.template}]}",
         "{resource: mpijobs.v1.kubeflow.org, parts: []}",
         "{resource: mpijobs.v1.kubeflow.org, parts: [{template: status.template}]}",
+        "{resource: jobs.v1.example.org, parts: [{template: 'spec.tasks[0].template'}]}",
+        "{resource: jobs.v1.example.org, parts: [{replicas: 'spec.tasks[*].n', template: spec.template}]}",
+        "{resource: jobs.v1.example.org, parts: [{podsPerReplica: 'spec.a[*].n', template: 'spec.b[*].t'}]}",
     ],
 )
 def test_an_invalid_declaration_is_rejected_with_its_place(entry):

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import math
 from contextlib import ExitStack
 from dataclasses import replace
 
@@ -63,12 +64,24 @@ def test_the_room_that_victims_leave_is_offered_only_on_the_preemptors_node():
     nodes = [put_node(view, name, 1000, rack="1") for name in "abc"]
     put_domain(view, "rack", 600, rack="1")
     for name, node in (("a1", "a"), ("a2", "a"), ("b1", "b")):
-        put_pod(view, name, node, 200 * MBIT, requested=200, is_terminating=True)
+        put_pod(
+            view, name, node, 200 * MBIT, requested=200, priority=-1, is_terminating=True, deletion_s=math.inf
+        )
     put_pod(view, "large", "", 400 * MBIT, nominated_node="a")
     put_pod(view, "small", "", 200 * MBIT, nominated_node="b")
     for victim in ("a1", "b1", "a2"):
         view.pods.put(victim, None)
         assert [Rooms(view).offer(node).tx for node in nodes] == [400, 200, 0]
+
+
+def test_a_nominee_keeps_its_room_beside_a_terminating_pod_that_is_not_its_victim():
+    view = View(Settings())
+    nodes = [put_node(view, name, 1000, rack="1") for name in "abc"]
+    put_domain(view, "rack", 300, rack="1")
+    put_pod(view, "leaving", "a", 200 * MBIT, requested=200, is_terminating=True, deletion_s=math.inf)
+    for node in "ab":
+        put_pod(view, f"waits-{node}", "", 100 * MBIT, nominated_node=node)
+    assert [Rooms(view).offer(node).tx for node in nodes] == [300, 100, 0]
 
 
 def test_only_an_offer_that_misleads_nobody_is_lowered_late():

@@ -210,7 +210,7 @@ class Simulation:
         verdict = await replica.webhooks.validate(parse_review(json.dumps(body).encode()))
         if verdict.refusals:
             self.refusals += verdict.refusals
-            raise _error(403, "\n".join(verdict.refusals))
+            raise _error(verdict.code, "\n".join(verdict.refusals))
 
 
 class _Client:

@@ -9,11 +9,12 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.cluster.api.store import Store
 from netqos.cluster.ledgers.ledger import Ledger, Reservation
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import parse_project, parse_quota
 from netqos.cluster.model.records import Namespace, Owner, Pod
-from netqos.cluster.model.resources import DEPLOYMENTS, REPLICA_SETS, Resource
+from netqos.cluster.model.resources import DEPLOYMENTS, PODS, REPLICA_SETS, Resource
 from netqos.cluster.model.workloads import Part, Workload
 from netqos.cluster.quota.charges import ALL, charge_of, share
 from netqos.cluster.quota.ledger_resync import LedgerResync
@@ -169,7 +170,7 @@ def test_a_reservation_is_dropped_only_when_the_view_has_its_outcome(shop):
     shop.pod("a", 1, version="7")
     shop.pod("bound", 1, version="8", node="n")
     with ExitStack() as stack:
-        resync = LedgerResync(shop.context, {"pods": shop.view.pods}, (), stack)
+        resync = LedgerResync(shop.context, {PODS: shop.view.pods}, (), stack)
         shop.pod("gone", 1, version="9")
         shop.view.pods.put("shop/gone", None)
         ledger = reserving("a@0", "a@7", "a@binding", "bound@binding", "gone@0", "unseen@0")
@@ -185,7 +186,7 @@ def test_compaction_keeps_the_total_and_every_reservation_that_may_still_be_need
     ledger = reserving("a@0", "a@6", "a@binding", "bound@binding", "unseen@0")
     ledger.reserve("west@0", Reservation(cluster="west", delta=Counter(egress=1), until_s=1), {})
     with ExitStack() as stack:
-        LedgerResync(shop.context, {"pods": shop.view.pods}, (), stack).compact(ledger)
+        LedgerResync(shop.context, {PODS: shop.view.pods}, (), stack).compact(ledger)
     assert list(ledger.reserved) == ["a@6", "a@binding", "unseen@0", "west@0"]
     assert (ledger.used, ledger.total()) == ({"default": {"egress": 2}}, {"egress": 6})
     assert ledger.observed == {"default": {"pods": "8"}}
@@ -193,8 +194,9 @@ def test_compaction_keeps_the_total_and_every_reservation_that_may_still_be_need
 
 def test_a_leader_with_an_older_or_broken_view_does_not_lower_the_total(shop):
     pods = shop.view.pods
+    pods.is_synced = True
     with ExitStack() as stack:
-        resync = LedgerResync(shop.context, {"pods": pods}, (), stack)
+        resync = LedgerResync(shop.context, {PODS: pods}, (), stack)
         ledger = Ledger({"used": {"default": {"egress": "5"}}, "observed": {"default": {"pods": "9"}}})
         for pods.version, expected in (("8", 5), ("9", 4)):
             resync.recount(ledger, Counter(egress=4))
@@ -203,3 +205,26 @@ def test_a_leader_with_an_older_or_broken_view_does_not_lower_the_total(shop):
         for pods.is_fresh, expected in ((False, 1), (True, 0)):
             resync.recount(ledger, Counter())
             assert len(ledger.reserved) == expected
+
+
+def test_a_failing_declared_kind_keeps_only_its_own_reservations(shop):
+    shop.view.pods.is_fresh = True
+    stores = {PODS: shop.view.pods, Resource("example.org", "v1", "widgets", ""): Store()}
+    ledger = reserving("pod@0", "widget@0", until_s=1)
+    ledger.reserved["widget@0"] = replace(ledger.reserved["widget@0"], is_declared=True)
+    ledger = Ledger(ledger.changed_status())
+    with ExitStack() as stack:
+        LedgerResync(shop.context, stores, (), stack).recount(ledger, Counter())
+    assert list(ledger.reserved) == ["widget@0"]
+
+
+def test_a_version_from_before_a_restore_delays_only_one_leader(shop, monkeypatch):
+    pods = shop.view.pods
+    pods.is_synced, pods.version = True, "8"
+    ledger = Ledger({"used": {"default": {"egress": "5"}}, "observed": {"default": {"pods": "900"}}})
+    with ExitStack() as stack, monkeypatch.context() as patient:
+        patient.setattr("netqos.cluster.quota.ledger_resync.RESERVATION_S", 0)
+        LedgerResync(shop.context, {PODS: pods}, (), stack).recount(ledger, Counter(egress=4))
+    with ExitStack() as stack:
+        LedgerResync(shop.context, {PODS: pods}, (), stack).recount(ledger, Counter(egress=3))
+    assert ledger.total()["egress"] == 3

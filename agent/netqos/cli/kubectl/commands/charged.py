@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -118,10 +120,10 @@ def read_view(kubectl: Kubectl, settings: Settings, namespace: str) -> View:
     def read(resource: Resource) -> list[Json]:
         if resource == resources.NAMESPACES and namespace:
             return [kubectl.get(resource.path(namespace))]
-        try:
-            return kubectl.items(resource, namespace)
-        except NotFound:  # a declared kind whose CRD is not installed
-            return []
+        for served in _versions(kubectl, resource):
+            with contextlib.suppress(NotFound):
+                return kubectl.items(served, namespace)
+        return []  # a declared kind whose CRD is not installed
 
     kinds = [resource for resource in parsers if resource != resources.NODES]
     with ThreadPoolExecutor(PARALLEL) as pool:
@@ -133,6 +135,14 @@ def read_view(kubectl: Kubectl, settings: Settings, namespace: str) -> View:
         for one in documents:
             store.put(key_of(name_of(one), text(one, "metadata", "namespace")), parsers[resource](one))
     return view
+
+
+def _versions(kubectl: Kubectl, resource: Resource) -> Iterator[Resource]:
+    """Yield a resource, and then its group's other versions, which the controller follows too."""
+    yield resource
+    with contextlib.suppress(NotFound):
+        for entry in sequence(kubectl.get(f"/apis/{resource.group}"), "versions"):
+            yield replace(resource, version=text(entry, "version"))
 
 
 def _note_other_clusters(session: Session, quota: Json) -> None:

@@ -20,6 +20,7 @@ from netqos.errors import Rejected
 from netqos.koordinator.annotations import BURSTS, CNI_ANNOTATIONS
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth, parse_burst
+from netqos.parsing.issues import Path
 from netqos.settings.values import Settings
 
 _KEPT_FLAGS = ("--kubeconfig=", "--context=", "--cluster=", "--server=")
@@ -36,12 +37,13 @@ def script(kubectl: Kubectl, advice: Iterable[Advice], namespace: str, settings:
 
     for one in (each for each in advice if each.changes):
         record = one.records[0]
-        paths: list[tuple[str, ...]]
+        paths: list[Path]
         if isinstance(record, Pod):
             resource, paths = PODS, [()] if record.owner is None else []
         else:
             resource, paths = record.resource, [part.template_path for part in record.parts]
-        if len(paths) != 1 or resource == JOBS:  # the template of a Job cannot be changed
+        # The template of a Job cannot be changed, and a merge patch would replace a whole list.
+        if len(paths) != 1 or resource == JOBS or any(isinstance(step, int) for step in paths[0]):
             yield _comment(one, "set that where its pods are defined")
             continue
         template = mapping(documents(resource).get(record.uid), *paths[0])
@@ -51,8 +53,8 @@ def script(kubectl: Kubectl, advice: Iterable[Advice], namespace: str, settings:
             continue
         patch: Json = {"metadata": {"annotations": annotations}}
         for key in reversed(paths[0]):
-            patch = {key: patch}
-        target = f"{resource.plural}.{resource.group}".rstrip(".") + f"/{record.name}"
+            patch = {str(key): patch}
+        target = f"{resource.full_name}/{record.name}"
         words = ["kubectl", *flags, "-n", record.namespace, "patch", target, "--type=merge"]
         yield shlex.join([*words, "-p", json.dumps(patch, separators=(",", ":"))])
 

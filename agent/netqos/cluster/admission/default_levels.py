@@ -1,0 +1,67 @@
+"""The leader's loop that reports the namespaces whose `defaultLevel` gets pods refused, before one is.
+
+It submits a pod that chooses nothing to the code that admission uses, so the two cannot disagree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from netqos.cluster.admission.mutation import with_defaults
+from netqos.cluster.admission.pods import Membership, ungranted_levels
+from netqos.cluster.api.store import Trigger
+from netqos.cluster.model.claims import claim_of, resolve
+from netqos.cluster.model.kinds import Project
+from netqos.cluster.quota.project_quotas import members, quotas_of
+from netqos.cluster.state.context import Context
+from netqos.engine.pods.level import NAMESPACE_DEFAULT
+from netqos.engine.pods.namespace_policy import permissions_in
+from netqos.model.levels import Level
+
+_PERIOD_S = 10.0
+"""No store announces a change of the configuration."""
+
+_GAP_S = 2.0
+
+
+async def run(context: Context) -> None:
+    """Write Events on the Namespaces. A project's condition would differ between the clusters that share it."""
+    view = context.view
+    with Trigger(view.namespaces, view.projects, view.quotas) as trigger:
+        while True:
+            for name, namespaces in members(context).items():
+                project = view.projects.get(name)
+                for namespace in filter(None, map(view.namespaces.get, namespaces)):
+                    for reason, message in _problems(context, namespace.name, project):
+                        context.events.emit(namespace.ref, reason, message, is_warning=True)
+            await trigger.wait(max_s=_PERIOD_S, min_s=_GAP_S)
+
+
+def _problems(context: Context, namespace: str, project: Project | None) -> Iterator[tuple[str, str]]:
+    settings = context.settings
+    if permissions_in(settings, namespace).rule.default_level is None:
+        return
+    quotas = quotas_of(context, project)
+    if project is None or quotas is None:
+        return
+    pod = with_defaults({}, quotas.defaults, namespace, settings)
+    resolved = resolve(pod, namespace, settings)
+    if resolved.level.source != NAMESPACE_DEFAULT:
+        return
+    level = resolved.level.level
+    cause = f"policy.namespaces gives this namespace the defaultLevel {level.name.lower()}"
+    if ungranted_levels(resolved, Membership(name=project.name, spec=project.spec)):
+        message = (
+            f"{cause}, which NetworkProject {project.name} does not grant, so new pods that choose no level are "
+            "refused (grant the level, or change the default)"
+        )
+        yield "DefaultLevelNotGranted", message
+    # Only a limit that the pod would not need in its level without the default is the default's fault.
+    claim = claim_of(pod, namespace, settings)
+    refusals = (quotas.check_claim(claim, replace(claim, level=other)) for other in (Level.L1, Level.L2))
+    if refusal := next(filter(None, refusals), None):
+        yield (
+            "DefaultLevelNeedsLimit",
+            f"{cause}, so new pods without a level and a limit are refused: {refusal}, or give the project a default",
+        )

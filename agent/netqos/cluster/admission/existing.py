@@ -1,0 +1,30 @@
+"""Refuse the creation of an object that exists, as the API server would after admission.
+
+Operators often create first and treat `AlreadyExists` as success. Judged as a new object, such a request would get a
+403 at a full quota, and otherwise hold a reservation that nothing ever uses.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from netqos.cluster.admission.review import Verdict
+from netqos.cluster.api.client import ApiError
+from netqos.cluster.model.resources import Resource
+from netqos.cluster.model.review import CREATE, Review
+from netqos.cluster.state.context import Context
+
+_READ_S = 1.0
+
+
+async def refuse_existing(context: Context, review: Review, resource: Resource) -> Verdict | None:
+    """Return a 409 if the view has the name and a read confirms it, since the view may lack a deletion."""
+    view, name, namespace = context.view, review.name, review.namespace
+    if review.operation != CREATE or review.subresource or not view.has_seen(resource, name, namespace):
+        return None
+    try:
+        found = await context.home.find(view.served(resource).path(name, namespace), timeout_s=_READ_S)
+    except ApiError:
+        return None
+    refusal = f'{resource.full_name} "{name}" already exists'
+    return None if found is None else Verdict(refusals=(refusal,), code=HTTPStatus.CONFLICT)

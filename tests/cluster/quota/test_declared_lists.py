@@ -1,0 +1,106 @@
+"""The manual's JobSet, Volcano Job and RayCluster are judged whole. The objects follow those projects' API types."""
+
+import re
+from pathlib import Path
+
+import pytest
+import yaml
+
+from netqos.cluster.manifests.installation import CustomResource
+from testbed.cluster.objects import pod, template
+from testbed.cluster.observing import metric
+from testbed.cluster.quotas import refusal, tenant
+
+MANUAL = Path(__file__).parents[3] / "docs/cluster/README.md"
+SMALL = template(egress="100M", restartPolicy="Never")
+
+
+def job_set(workers, worker):
+    def jobs(name, replicas, pods, pod_template):
+        spec = {"parallelism": pods, "completions": pods, "template": pod_template}
+        return {"name": name, "replicas": replicas, "template": {"spec": spec}}
+
+    return {"replicatedJobs": [jobs("driver", 1, 1, SMALL), jobs("workers", workers // 2, 2, worker)]}
+
+
+def volcano_job(workers, worker):
+    tasks = [
+        {"name": "master", "replicas": 1, "template": SMALL},
+        {"name": "worker", "replicas": workers, "template": worker},
+    ]
+    return {"minAvailable": workers + 1, "tasks": tasks}
+
+
+def ray_cluster(workers, worker):
+    groups = [
+        {"groupName": "idle", "replicas": 0, "numOfHosts": 1, "template": SMALL},
+        {"groupName": "tpu", "replicas": workers // 2, "numOfHosts": 2, "template": worker},
+    ]
+    return {"headGroupSpec": {"template": SMALL}, "workerGroupSpecs": groups}
+
+
+COMPLETED = {"status": {"conditions": [{"type": "Completed", "status": "True"}]}}
+KINDS = [
+    ("jobset.x-k8s.io/v1alpha2", "JobSet", job_set, "replicatedJobs[1].template.spec", COMPLETED),
+    (
+        "batch.volcano.sh/v1alpha1",
+        "Job",
+        volcano_job,
+        "tasks[1]",
+        {"status": {"state": {"phase": "Completed"}}},
+    ),
+    ("ray.io/v1", "RayCluster", ray_cluster, "workerGroupSpecs[1]", {"spec": {"suspend": True}}),
+]
+
+
+@pytest.mark.timeout(300)
+def test_a_gang_is_admitted_or_refused_whole(own_controllers, objects, plane, tmp_path):
+    example = re.search(r"```yaml\n(controller:.*?)```", MANUAL.read_text(), re.DOTALL)[1]
+    (config := tmp_path / "netqos.yaml").write_text(example)
+    names = [kind["resource"].split(".", 2) for kind in yaml.safe_load(example)["controller"]["customKinds"]]
+    for api_version, kind, *_ in KINDS:
+        objects.custom_kind(
+            api_version, kind
+        )  # without a status subresource, so a tenant can write the status
+    (replica,) = own_controllers.start(
+        f"--config={config}",
+        "--trusted-controllers=system:serviceaccount:default:user-*",
+        replicas=1,
+        custom_resources=[CustomResource(group=group, plural=plural) for plural, _, group in names],
+    ).replicas
+    for resource in ("jobs", "jobs.batch.volcano.sh"):
+        assert metric(replica, "watch_healthy", resource=resource) == 1
+    operator = objects.user("cluster-admin")
+    for kind in KINDS:
+        check_gang(objects, operator, kind)
+
+
+def check_gang(objects, operator, case):
+    api_version, kind, build, where, stop = case
+    team, api = tenant(objects, {"egress": "500M"}), objects.api
+    path = f"/apis/{api_version}/namespaces/{team.namespace}/{kind.lower()}s"
+
+    def gang(workers, worker=SMALL):
+        head = {"apiVersion": api_version, "kind": kind, "metadata": {"name": "gang"}}
+        return {**head, "spec": build(workers, worker)}
+
+    l0 = template(egress="1M", annotations={"koordinator.sh/net-qos-class": "l0"})
+    assert f"spec.{where}.template: annotation" in refusal(api.create, path, gang(2, l0))
+    assert "asked 700M" in refusal(api.create, path, gang(6))
+    applied = objects.plane.kubectl("create", "-n", team.namespace, "-f", "-", stdin=yaml.safe_dump(gang(4)))
+    assert applied.stderr == ""
+    team.wait_charged("500M")
+    owner = {"apiVersion": api_version, "kind": kind, "name": "gang", "controller": True}
+    owner["uid"] = api.get(f"{path}/gang")["metadata"]["uid"]
+    for number in range(5):
+        member = pod(f"member-{number}", egress="100M")
+        member["metadata"]["ownerReferences"] = [owner]
+        operator.create(team.pods, member)
+    assert "asked 200M" in refusal(api.patch, f"{path}/gang", {"spec": build(6, SMALL)})
+
+    api.delete_collection(team.pods)
+    api.patch(f"{path}/gang", stop)
+    team.wait_charged("0")
+    api.create(team.pods, pod("other", egress="100M"))
+    resume = {"status": None, "spec": {"suspend": None}}
+    assert "no room" in refusal(api.patch, f"{path}/gang", resume)
