@@ -41,6 +41,7 @@ from bench.kubenamespaces import kube_namespaces
 from bench.lateness import lateness
 from bench.linkstorm import link_storm
 from bench.livechanges import live_changes
+from bench.longpath import long_path
 from bench.loopcost.states import loop_cost
 from bench.loss import take_over
 from bench.many import many
@@ -54,6 +55,7 @@ from bench.predictions import predictions
 from bench.queries import queries
 from bench.repair import repair
 from bench.scenarios.cases import scenarios
+from bench.service import timeline
 from bench.service.cases import service
 from bench.shaping import shaping_cost
 from bench.streams import streams
@@ -81,6 +83,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "live-changes": live_changes,
     "bottleneck": bottleneck,
     "bbr": bbr,
+    "long-path": long_path,
     "burst": burst,
     "loop-cost": loop_cost,
     "lateness": lateness,
@@ -111,6 +114,7 @@ LONG = frozenset(
         "burst",
         "harm",
         "kube-outage",
+        "long-path",
         "loop-cost",
         "node-pods",
         "scenarios",
@@ -126,6 +130,7 @@ WITH_CASES = (
     "edge-cost",
     "harm",
     "host-connections",
+    "long-path",
     "loop-cost",
     "measure",
     "node-pods",
@@ -142,6 +147,7 @@ COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
     "diff": comparison.diff,
     "show": comparison.show,
     "picture": picture.main,
+    "timeline": timeline.main,
 }
 
 
@@ -210,7 +216,7 @@ def _parser() -> argparse.ArgumentParser:
         nargs="+",
         metavar="NAME",
         type=_name,
-        help=f"compare (the default), diff, show, picture, {ALL}, or some of {', '.join(BENCHES)}",
+        help=f"compare (the default), diff, show, picture, timeline, {ALL}, or some of {', '.join(BENCHES)}",
     )
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures of every run")
     parser.add_argument("--markdown", type=Path, metavar="FILE", help="write the results as Markdown tables")

@@ -2,14 +2,34 @@
 
 from __future__ import annotations
 
+import argparse
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from bench.options import print_error
+from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected
+from netqos.rig.namespaces import reexec_in_user_namespace
 
 Output = tuple[Path | None, Callable[[], str]]
+
+
+def draw_to_file(
+    argv: Sequence[str], *, command: str, description: str | None, picture: Callable[[], str]
+) -> int:
+    """Run a command whose one argument is an SVG file, and return its exit status. `picture` measures and draws."""
+    parser = argparse.ArgumentParser(prog=f"./dev bench {command}", description=description)
+    parser.add_argument("file", type=Path, help="the SVG file to write")
+    file = parser.parse_args(argv).file
+    try:
+        require_writable((file,))
+        require_tools()
+        reexec_in_user_namespace()
+        return 0 if save([(file, picture)]) else 1
+    except NetqosError as problem:
+        print_error(f"bench: {problem}")
+        return 2 if isinstance(problem, Rejected) else 1
 
 
 def require_writable(paths: Iterable[Path | None]) -> None:

@@ -5,23 +5,18 @@ This is the ingress case of the `bottleneck` benchmark, run once for each enforc
 
 from __future__ import annotations
 
-import argparse
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from pathlib import Path
 
 from bench import bottleneck
 from bench.baseline import install_static
 from bench.bottleneck import FLOWS, GUARANTEES, NETWORK, PODS, TOTAL_BPS
-from bench.options import print_error, print_result, say
-from bench.outputs import require_writable, save
+from bench.options import print_result, say
+from bench.outputs import draw_to_file
 from bench.shapers import M, running
-from netqos.cli.demo.stage import require_tools
-from netqos.errors import NetqosError, Rejected
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, PerLevel
-from netqos.rig.namespaces import reexec_in_user_namespace
 from netqos.rig.node import Rig
 
 PATH = bottleneck.Path(direction=Direction.RX, share=0.97)
@@ -33,20 +28,14 @@ Rates = Mapping[str, Sequence[float]]
 
 def main(argv: Sequence[str]) -> int:
     """Measure, print the final rates and write the picture."""
-    parser = argparse.ArgumentParser(prog="./dev bench picture", description=__doc__)
-    parser.add_argument("file", type=Path, help="the SVG file to write")
-    file = parser.parse_args(argv).file
-    try:
-        require_writable((file,))
-        require_tools()
-        reexec_in_user_namespace()
-    except NetqosError as problem:
-        print_error(f"bench: {problem}")
-        return 2 if isinstance(problem, Rejected) else 1
+    return draw_to_file(argv, command="picture", description=__doc__, picture=_picture)
+
+
+def _picture() -> str:
     measured = {name: _measure(name) for name in ("static HTB", "netqos")}
     for name, rates in measured.items():
         print_result(f"{name}: {summary(rates)}")
-    return 0 if save([(file, lambda: draw(measured))]) else 1
+    return draw(measured)
 
 
 def _measure(name: str) -> Rates:

@@ -27,7 +27,7 @@ Quantity = tuple[str, str]
 
 USE = ("use of the line", "%")
 
-_BATCH_PODS = ("batch1", "batch2", "batch3", "batch4")
+BATCH_PODS = ("batch1", "batch2", "batch3", "batch4")
 _SMALL_BYTES, _LARGE_BYTES = 1000, 32_000
 SMALL_READ = "1 kB read"
 REQUESTS = {
@@ -73,8 +73,8 @@ def loads(line_bps: int, congestion: str) -> list[Load]:
 
 def beside(load: Load, shaper: str) -> dict[Quantity, float]:
     """Measure Redis beside four pods that share the load's job."""
-    with node(load.line_bps, shaper, dict.fromkeys(_BATCH_PODS, load.level)) as rig:
-        timings = time_beside(rig, load.job, _BATCH_PODS)
+    with node(load.line_bps, shaper, dict.fromkeys(BATCH_PODS, load.level)) as rig:
+        timings = time_beside(rig, load.job, BATCH_PODS)
     return timings.figures(load.line_bps, added=[SMALL_READ])
 
 

@@ -145,7 +145,7 @@ def test_usage_errors_are_reported_before_running(
     assert message in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("command", [["ceiling", "--json"], ["show", "r.json", "--svg"]])
+@pytest.mark.parametrize("command", [["repair", "--json"], ["show", "r.json", "--svg"]])
 def test_unwritable_output_is_reported_before_running(
     command: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -197,9 +197,9 @@ def test_show_displays_a_saved_result(tmp_path: Path, capsys: pytest.CaptureFixt
         ([], "compare"),
         (["--runs", "2"], "compare"),
         (["compare", "--runs", "2"], "compare"),
-        (["--runs", "2", "ceiling"], "measure"),
+        (["--runs", "2", "repair"], "measure"),
         (["all"], "measure"),
-        (["ceilin"], "measure"),
+        (["repai"], "measure"),
         (["diff", "a", "b"], "diff"),
     ],
 )
