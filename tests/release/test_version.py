@@ -27,3 +27,15 @@ def test_the_package_the_chart_and_every_image_tag_have_the_version():
     assert {netqos.__version__, chart["version"], chart["appVersion"], image.NAME.split(":")[1], *tags} == {
         VERSION
     }
+
+
+def test_a_command_that_changes_values_names_the_charts_version():
+    """Without `--version`, Helm also upgrades to the newest chart."""
+    commands = [
+        line
+        for page in (*ROOT.glob("docs/**/*.md"), ROOT / "README.md")
+        for line in page.read_text(encoding="utf-8").replace("\\\n", "").splitlines()
+        if "helm upgrade netqos oci://" in line and "--set" in line
+    ]
+    assert commands
+    assert [command for command in commands if "--version " not in command] == []
