@@ -1,4 +1,4 @@
-"""The rate assertion of all traffic tests. See "Asserting rates" in docs/rig.md."""
+"""The rate assertion of all traffic tests. See "Asserting rates" in testbed/namespaces/README.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The assertion that an action loses no packets. See "Asserting rates" in docs/rig.md."""
+"""The assertion that an action loses no packets. See "Asserting rates" in testbed/namespaces/README.md."""
 
 from __future__ import annotations
 

@@ -54,7 +54,7 @@ def needs_bps(
 
 
 def shares_bps(*, total_bps: int, bands: PerLevel[Band], needs: PerLevel[int]) -> PerLevel[int]:
-    """Return the bandwidth that each level gets when it demands `needs` (give_i in docs/loop.md)."""
+    """Return the bandwidth that each level gets when it demands `needs`."""
     desired = PerLevel(*(min(need, band.ceiling_bps) for need, band in zip(needs, bands, strict=True)))
     return _distribute(total_bps, desired, bands.map(lambda band: band.guarantee_bps))
 
