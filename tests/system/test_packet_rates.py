@@ -12,11 +12,13 @@ import pytest
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, document, netqosctl, running, workload
+from netqos.rig.devices import batch as ip_batch
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import entered
 from netqos.rig.traffic import Datagrams, Traffic, arriving
+from testbed.namespaces.ordinarynode import add_private_nic
 from testbed.rates import GSO_BYTES, about, assert_rates
 from testbed.waiting import wait_until
 from tests.system.lacking import environment_without
@@ -111,6 +113,18 @@ def test_packet_rate_alone_is_enforced_on_other_pod_networks(backend, network):
         ) as daemon:
             assert_limited(daemon, "batch", rig.pod("batch"), peer)
             assert_limited(daemon, "batch", peer, rig.pod("batch"))
+
+
+@BACKENDS
+@pytest.mark.parametrize("has_cilium", [False, True])
+def test_a_levels_rate_holds_on_a_nic_that_is_no_uplink(backend, has_cilium):
+    policy = {"enable": True, "levels": {"l2": {"rxPodPacketRate": RATE}}}
+    with backend_sections(backend) as sections, Rig(pods=("batch",)) as rig:
+        add_private_nic(rig, ("batch",))
+        if has_cilium:
+            ip_batch(rig.node, ["link add cilium_host type veth peer name cilium_net"])
+        with running(rig, document(rig, {"batch": Level.L2}, policy=policy, **sections)) as daemon:
+            assert_limited(daemon, "batch", rig.wire, rig.pod("batch"))
 
 
 @BACKENDS

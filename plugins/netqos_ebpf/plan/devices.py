@@ -10,7 +10,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Mode, Program
-from netqos_ebpf.plan.locations import Locations, pod_pairs
+from netqos_ebpf.plan.locations import Locations
 from netqos_ebpf.plan.objects import (
     PRESENT,
     DeviceKey,
@@ -98,7 +98,7 @@ def _add_local_limits(found: Locations, queues: QueuePlanner) -> None:
         if any(layout.pods[one].limits_bps.rx for one in slots)
     }
     if any(pod.limits_bps.tx and pod.addresses for pod in layout.pods.values()):
-        receivers.update(found.slots, pod_pairs(queues.observed.network, layout.uplinks))
+        receivers.update(found.slots, found.pairs)
     for ifindex in sorted(receivers):
         layout.add(HookKey(ifindex, Program.TO_POD), PRESENT)
         # Without fq, the packets above the limit are dropped.

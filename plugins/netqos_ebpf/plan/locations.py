@@ -12,6 +12,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import cast
 
+from netqos.backend import other_links
 from netqos.backend.identity import subject_of
 from netqos.backend.new_devices import NewDevices
 from netqos.linux.network import link_kinds, pod_devices
@@ -21,8 +22,8 @@ from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.ids import WORKLOAD_PREFIX
 from netqos.model.levels import Direction
-from netqos_ebpf.kernel.values import Slot
-from netqos_ebpf.plan.objects import AddressKey, DeviceKey, Layout, Network, Observed, SlotKey
+from netqos_ebpf.kernel.values import Slot, Tunnel, Uplink
+from netqos_ebpf.plan.objects import AddressKey, DeviceKey, Layout, Network, Observed, SlotKey, UplinkKey
 
 
 @dataclass(slots=True)
@@ -30,9 +31,10 @@ class Locations:
     """The slots behind each device, and behind each routed device that several may share (`gateways`).
 
     A `shared` device may also lead to others than its slots. `siblings` gives the addresses of each slot that have
-    no device, and the device of their route.
+    no device, and the device of their route. `pairs` are all devices that may be a pod's, with their peer namespace.
     """
 
+    pairs: dict[int, int]
     slots: dict[int, dict[int, None]] = field(default_factory=dict)
     shared: set[int] = field(default_factory=set)
     gateways: dict[int, set[int]] = field(default_factory=dict)
@@ -51,10 +53,10 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout, new: NewDe
     """Return the devices of the layout's pods, and add a finding for each pod that they do not fully cover."""
     network, uplinks = observed.network, frozenset(uplink.index for uplink in desired.uplinks)
     host_routes = {address for address, _device in network.routes.hosts()}
-    pairs = pod_pairs(network, uplinks)
+    pairs = _pod_pairs(desired, observed, uplinks)
     own = _behind_gateways(pairs, observed, layout)
     unclaimed = sorted(set(pairs).difference(*own.values()))
-    found, ports = Locations(), dict[int, Collection[int]]()
+    found, ports = Locations(pairs), dict[int, Collection[int]]()
     for slot, pod in layout.pods.items():
         problems = list[Finding]()
         for address in pod.addresses:
@@ -80,13 +82,13 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout, new: NewDe
         layout.findings += problems[:1]
     # Where the CNI keeps no host routes, any pair beside its pods' may belong to a pod that is not known yet.
     unrouted = (ifindex for ifindex in unclaimed if own and not _is_bridge_port(ifindex, network))
-    for ifindex in (*new.unknown, *unrouted):
+    for ifindex in (*sorted(new.unknown & pairs.keys()), *unrouted):
         found.slots.setdefault(ifindex, {})
     return found
 
 
 def _is_bridge_port(ifindex: int, network: Network) -> bool:
-    master = network.devices.get(network.devices[ifindex].master)
+    master = network.devices.get(network.devices[ifindex].master) if ifindex in network.devices else None
     return master is not None and master.kind == "bridge"
 
 
@@ -97,9 +99,23 @@ def _leads_to_sibling(device: Device, pod: DesiredPod) -> bool:
     )
 
 
-def pod_pairs(network: Network, uplinks: Collection[int]) -> dict[int, int]:
-    """Return the peer namespace of each pod device, except the ports of a bridge that is itself an uplink."""
-    pairs = pod_devices.pod_pairs(network.devices, uplinks)
+def _pod_pairs(desired: DesiredState, observed: Observed, uplinks: Collection[int]) -> dict[int, int]:
+    """Return the peer namespace of each pod device, except the ports of a bridge that is itself an uplink.
+
+    If the node is a container, its other NICs are pairs too. A pod's programs there would make their packets look like
+    traffic within the node. Only a complete pod list shows such a NIC, so until then the earlier result counts.
+    """
+    network = observed.network
+    nics = set(other_links.find(desired, network).nics)
+    if not desired.complete:
+        nics.update(
+            key.ifindex
+            for key, spec in observed.specs.items()
+            if isinstance(key, UplinkKey) and cast("Uplink", spec).tunnel is Tunnel.OTHER_NIC
+        )
+    below = (ifindex for nic in nics for ifindex in other_links.stack_of(nic, network.devices))
+    outward = {*uplinks, *(ifindex for ifindex in below if not _is_bridge_port(ifindex, network))}
+    pairs = pod_devices.pod_pairs(network.devices, outward)
     return {
         ifindex: peer for ifindex, peer in pairs.items() if network.devices[ifindex].master not in uplinks
     }

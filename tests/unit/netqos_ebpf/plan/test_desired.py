@@ -183,6 +183,36 @@ def test_a_pod_keeps_its_device_when_another_takes_its_address():
     assert later.specs == first.specs
 
 
+@pytest.mark.parametrize("within_node", [False, True])
+@pytest.mark.parametrize("is_complete", [True, False])
+@pytest.mark.parametrize(
+    ("gateway", "table"),
+    [
+        ("bridge", {"192.168.7.0/24": 7}),
+        ("veth", {"192.168.7.0/24": 7}),
+        ("veth", {"192.168.7.0/24": 8}),
+        ("veth", {"192.168.7.0/24": 7, "10.88.0.0/24": 5}),
+        ("bridge", {"192.168.7.0/24": 7, "192.168.9.9": 7}),
+    ],
+    ids=["routed", "beside cilium_host", "below a VLAN", "a pod without a device", "with a host route"],
+)
+def test_another_nic_of_a_container_gets_nothing_of_a_pods_device(gateway, table, is_complete, within_node):
+    pods = (states.pod("prod/web", addresses=("10.88.0.10",), tx_bps=M, rx_bps=M), NODE.pods[1])
+    devices = {
+        **VETHS,
+        UPLINK: Device(name="up0", kind="veth", peer_namespace=0),
+        5: Device(name="gateway", kind=gateway),
+        7: Device(name="up1", kind="veth", peer_namespace=0),
+        8: Device(name="up1.8", kind="vlan", lower=7),
+    }
+    network = Network(devices=devices, routes=routes({"10.88.0.10": 10, **table}))
+    desired = replace(NODE, pods=pods, limits_within_node=within_node)
+    observed = Observed(ours=layout(desired, network).specs, network=network)
+    made = layout(replace(desired, complete=is_complete), observed=observed)
+    assert observed.specs[UplinkKey(table["192.168.7.0/24"])].tunnel is Tunnel.OTHER_NIC
+    assert 7 not in {key.ifindex for key in made.specs if isinstance(key, HookKey | QdiscKey)}
+
+
 @pytest.mark.parametrize(("is_counted", "found"), [(True, []), (False, ["ebpf-ingress-may-bypass"])])
 def test_a_foreign_program_on_the_uplink_warns_only_where_traffic_cannot_tell(is_counted, found):
     observed = Observed(network=replace(ROUTED, counts_peer_redirects=is_counted), shared_ingress={UPLINK})
