@@ -19,8 +19,10 @@ from netqos_ebpf.kernel.values import Attachment
 from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan.objects import (
     DATAPATH,
+    DEAD_LINKS,
     DOWNLOADS,
     OTHER_LAYOUTS,
+    PRESENT,
     AddressKey,
     CgroupKey,
     DeviceKey,
@@ -51,6 +53,8 @@ async def read(
         specs[DATAPATH] = handle.is_loaded
     if pins.is_on_bpffs(handle.root) and (versions := pins.other_layouts(handle.root)):
         specs[OTHER_LAYOUTS] = f"map layout {', '.join(map(str, versions))}"
+    if await in_thread(handle.hooks.has_dead_links):
+        specs[DEAD_LINKS] = PRESENT
     specs |= {
         QdiscKey(ifindex): queues.is_ready
         for ifindex, queues in network.queues.items()

@@ -25,6 +25,7 @@ from netqos_ebpf.plan.objects import (
     AddressKey,
     CgroupKey,
     DatapathKey,
+    DeadLinksKey,
     DeviceKey,
     DownloadsKey,
     EntryKey,
@@ -70,8 +71,6 @@ class Writer:
                 failed[edit.key] = Failure(
                     operation=operation, code=type(problem).__name__, message=str(problem)
                 )
-        with contextlib.suppress(NetqosError):  # the pin of a deleted device's link does no harm
-            await in_thread(self.handle.hooks.prune)
         return ApplyResult(applied=len(operations) - len(failed), failures=tuple(failed.values()))
 
     async def _write(self, edit: Edit) -> None:
@@ -82,6 +81,8 @@ class Writer:
                 await in_thread(self.handle.load)
             case OtherLayoutsKey():
                 await in_thread(partial(pins.remove_other_layouts, self.handle.root))
+            case DeadLinksKey():
+                await in_thread(self.handle.hooks.prune)
             case QdiscKey():
                 await self._write_qdisc(key.ifindex, edit)
             case FqLimitsKey():

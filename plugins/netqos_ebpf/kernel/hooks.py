@@ -97,19 +97,27 @@ class Hooks:
         with contextlib.suppress(DeviceGone):
             _run(f"detach {program.value} from ifindex {ifindex}", netns, change)
 
+    def has_dead_links(self) -> bool:
+        """Check for the pinned link of a deleted device of this namespace. A pod's own device goes with its peer."""
+        with attempting("list the links of deleted devices"):
+            return bool(self._dead_links(f"-{_namespace()}-"))
+
     def prune(self) -> None:
-        """Remove the pinned links of deleted devices, in all namespaces. The last `attached` vouches for its links."""
-        if self._pins is None:
-            return
+        """Remove the pinned links of deleted devices, in all namespaces."""
         with attempting("remove the links of deleted devices"):
-            unknown = [
-                name
-                for name, inode in inodes(self._pins.links).items()
-                if (name, inode) not in self._known_links
-            ]
-            for path, link in self._pins.opened(self._pins.links / name for name in unknown):
-                if not tcx.target(link)[1]:
-                    path.unlink()
+            for path in self._dead_links():
+                path.unlink()
+
+    def _dead_links(self, in_name: str = "") -> list[Path]:
+        """Opening a link is slow, so those that the last `attached` found count as alive."""
+        if self._pins is None:
+            return []
+        unknown = (
+            self._pins.links / name
+            for name, inode in inodes(self._pins.links).items()
+            if in_name in name and (name, inode) not in self._known_links
+        )
+        return [path for path, link in self._pins.opened(unknown) if not tcx.target(link)[1]]
 
     def _links(self, *, keeps: bool) -> Iterator[Attachment]:
         """Yield this namespace's links. Opening one is slow, so with `keeps` only its hook's order is read again."""

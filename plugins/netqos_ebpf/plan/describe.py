@@ -15,6 +15,7 @@ from netqos_ebpf.plan.objects import (
     AddressKey,
     CgroupKey,
     DatapathKey,
+    DeadLinksKey,
     DeviceKey,
     DownloadsKey,
     FqLimitsKey,
@@ -34,6 +35,7 @@ from netqos_ebpf.plan.objects import (
 _OVERLOADING: Final = "twice the ingress horizon"
 _REMOVALS: Final[Mapping[type[Key], str]] = {
     DatapathKey: "unloaded, and their pins removed",
+    DeadLinksKey: "their pins are removed",
     HookKey: "detached",
     QdiscKey: "the earlier root qdisc is restored",
     FqLimitsKey: "the earlier limits are restored",
@@ -48,6 +50,8 @@ def subject(key: Key, network: Network) -> str:  # noqa: C901, PLR0911, PLR0912 
             return "eBPF programs and maps"
         case OtherLayoutsKey():
             return "eBPF programs and maps of another release"
+        case DeadLinksKey():
+            return "tcx links of deleted devices"
         case QdiscKey(ifindex):
             return f"fq on {network.device_name(ifindex)}"
         case FqLimitsKey(ifindex):

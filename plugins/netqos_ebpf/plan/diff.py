@@ -19,11 +19,13 @@ from netqos_ebpf.kernel.values import CRITICAL_SLOT, Policy, Program, Slot, Slot
 from netqos_ebpf.plan import describe
 from netqos_ebpf.plan.objects import (
     DATAPATH,
+    DEAD_LINKS,
     DOWNLOADS,
     OTHER_LAYOUTS,
     AddressKey,
     CgroupKey,
     DatapathKey,
+    DeadLinksKey,
     DeviceKey,
     DownloadsKey,
     EntryKey,
@@ -45,7 +47,7 @@ from netqos_ebpf.plan.slots import owner_of
 
 _ORDER: Final = (
     *(DatapathKey, QdiscKey, FqLimitsKey, SlotKey, RulesKey, AddressKey, SiblingKey, CgroupKey),
-    *(DeviceKey, PolicyKey, UplinkKey, DownloadsKey, OtherLayoutsKey, HookKey),
+    *(DeviceKey, PolicyKey, UplinkKey, DownloadsKey, OtherLayoutsKey, HookKey, DeadLinksKey),
 )
 _DENIES: Final = {
     Program.FROM_POD: "egress",
@@ -186,6 +188,8 @@ def _listed_slots(desired: DesiredState, observed: Observed) -> frozenset[int]:
 def _is_safe(edit: Edit, desired: DesiredState, observed: Observed, listed: frozenset[int]) -> bool:
     """Check whether an edit is right whatever the missing source will deliver."""
     key = edit.key
+    if key == DEAD_LINKS:
+        return True
     if isinstance(key, HookKey) and OTHER_LAYOUTS in observed.specs:
         return False
     if edit.after is not None:
@@ -225,7 +229,7 @@ def _operation(edit: Edit, layout: Layout, observed: Observed) -> Operation:
         detail=describe.detail(key, edit.before, edit.after, rules=len(edit.rules)),
         concerns=() if key == DATAPATH else tuple(dict.fromkeys(layout.concerns.get(key, ()))) or (subject,),
         denies=_denies(edit),
-        is_repair=is_drift(key, edit.before, edit.after, observed.expected),
+        is_repair=key != DEAD_LINKS and is_drift(key, edit.before, edit.after, observed.expected),
         payload=edit,
     )
 

@@ -42,6 +42,11 @@ class OtherLayoutsKey:
 
 
 @dataclass(frozen=True, slots=True)
+class DeadLinksKey:
+    """The pinned tcx links of deleted devices, which are never desired."""
+
+
+@dataclass(frozen=True, slots=True)
 class QdiscKey:
     """A device's managed root qdisc; the spec is False unless every queue has fq with the right limits."""
 
@@ -129,12 +134,13 @@ class HookKey:
 
 LookupKey = DeviceKey | AddressKey | SiblingKey | CgroupKey
 EntryKey = PolicyKey | UplinkKey | SlotKey | RulesKey | DownloadsKey | LookupKey
-Key = DatapathKey | OtherLayoutsKey | QdiscKey | FqLimitsKey | HookKey | EntryKey
+Key = DatapathKey | OtherLayoutsKey | DeadLinksKey | QdiscKey | FqLimitsKey | HookKey | EntryKey
 
 PRESENT: Final = True
 """The desired spec of the objects that are either intact or not."""
 
 DATAPATH: Final = DatapathKey()
+DEAD_LINKS: Final = DeadLinksKey()
 DOWNLOADS: Final = DownloadsKey()
 OTHER_LAYOUTS: Final = OtherLayoutsKey()
 

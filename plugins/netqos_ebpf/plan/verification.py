@@ -12,7 +12,7 @@ from netqos.backend.layout_inputs import layout_inputs
 from netqos.model.desired import DesiredState
 from netqos.model.plan import Operation
 from netqos_ebpf.plan.diff import edited_keys
-from netqos_ebpf.plan.objects import EntryKey, HookKey, Layout, Observed
+from netqos_ebpf.plan.objects import DeadLinksKey, EntryKey, HookKey, Layout, Observed
 from netqos_ebpf.plan.slots import CAPACITY
 
 
@@ -29,7 +29,9 @@ class LastPlan:
         """Check that the kernel now has exactly the layout, and that nothing but the plan's edits has happened."""
         if desired is not self.desired or not desired.complete:
             return False
-        if not all(isinstance(key, EntryKey | HookKey) for key in edited_keys(self.operations)):
+        if not all(
+            isinstance(key, EntryKey | HookKey | DeadLinksKey) for key in edited_keys(self.operations)
+        ):
             return False
         # A plan does not reuse the slots and shared queues that it frees, so the next plan may have more to give out.
         if len(self.observed.slots) + len(observed.slots) >= CAPACITY:

@@ -88,3 +88,22 @@ async def test_what_happens_during_a_write_is_planned_for(node):
     await converge(backend, desired)
     host.namespace.run(["ip", "route", "replace", "10.88.0.11", "dev", "pod10"])
     assert backend.plan(desired, await backend.observe()).operations
+
+
+@pytest.mark.kernel("tcx")
+@pytest.mark.parametrize("is_complete", [True, False])
+@pytest.mark.parametrize("is_restarted", [False, True])
+async def test_a_deleted_device_leaves_no_pin_even_if_nothing_else_changes(node, is_restarted, is_complete):
+    """`cilium_net` has a program, but no entry in a map."""
+    host, backend = node
+    desired, before = replace(NODE, complete=is_complete), set(host.root.rglob("*"))
+    host.namespace.run(["ip", "link", "add", "cilium_net", "type", "veth", "peer", "name", "other"])
+    await converge(backend, desired)
+    assert set(host.root.rglob("*")) > before
+    host.namespace.run(["ip", "link", "delete", "cilium_net"])
+    if is_restarted:
+        backend = host.backend()
+        await backend.probe()
+    plan = await converge(backend, desired)
+    assert set(host.root.rglob("*")) == before
+    assert not any(operation.is_repair for operation in plan.operations)
