@@ -127,6 +127,22 @@ def test_a_levels_rate_holds_on_a_nic_that_is_no_uplink(backend, has_cilium):
             assert_limited(daemon, "batch", rig.wire, rig.pod("batch"))
 
 
+@pytest.mark.kernel("bridge", "macvlan")
+def test_a_rate_holds_on_a_nic_that_is_a_port_of_the_pods_bridge():
+    with backend_sections("ebpf") as sections, Rig(pods=("batch",), network=NETWORKS["bridge"]) as rig:
+        pod = rig.pod("batch")
+        (link,) = json.loads(rig.node.run(["ip", "-json", "link", "show", pod.link]).stdout)
+        cable = ["link add near type veth peer name far", "link set near up", "link set far up"]
+        nic = f"link add nic link far netns {rig.node.path} type macvlan mode passthru"
+        ip_batch(
+            rig.wire, [*cable, nic, "addr add 10.88.0.200/32 dev near", f"route add {pod.address} dev near"]
+        )
+        ip_batch(rig.node, [f"link set nic master {link['master']} up"])
+        workloads = [workload(rig, "batch", Level.L2, limits=LIMITS)]
+        with running(rig, document(rig, {}, workloads=workloads, **sections)) as daemon:
+            assert_limited(daemon, "batch", rig.wire, pod)
+
+
 @BACKENDS
 def test_host_network_workload_is_limited_without_send_errors(backend):
     with backend_sections(backend) as sections, Rig(pods=(), host_pods=("proxy",)) as rig:

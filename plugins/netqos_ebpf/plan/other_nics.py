@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from netqos.backend import other_links
 from netqos.backend.identity import subject_of
+from netqos.linux.network.link_kinds import leads_out
 from netqos.model.desired import DesiredState
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Mode, Tunnel, Uplink
@@ -17,7 +18,13 @@ def add_limits(desired: DesiredState, found: Locations, queues: QueuePlanner) ->
     layout = queues.layout
     limited = {slot: subject_of(pod) for slot, pod in layout.pods.items() if pod.is_held(Direction.RX)}
     nics = other_links.find(desired, queues.observed.network).nics if limited else ()
-    for ifindex in nics:
+    devices = queues.observed.network.devices
+    bridges = {ifindex for ifindex in nics if devices[ifindex].kind == "bridge"}
+    # A frame that a bridge switches to a pod has the port as its origin, and a routed one has the bridge.
+    ports = (
+        port for port, one in devices.items() if one.master in bridges and leads_out(one.kind, one.lower)
+    )
+    for ifindex in (*nics, *ports):
         layout.add(UplinkKey(ifindex), Uplink(tunnel=Tunnel.OTHER_NIC), *limited.values())
     if not nics or layout.modes[Direction.RX] is not Mode.HOLD:
         return
