@@ -93,4 +93,5 @@ def _ebpf_lines(node):
                 *(f"sibling {address}" for address in datapath.siblings()),
                 f"downloads {datapath.downloads()}",
                 *(f"{hook.program} on {hook.ifindex} by {hook.kind}" for hook in datapath.hooks.attached()),
+                *(f"pin {path.name}" for path in node.daemon.bpffs.glob("netqos/*/links/*")),
             ]

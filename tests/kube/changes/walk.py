@@ -5,6 +5,7 @@ import difflib
 import itertools
 import random
 import shutil
+import subprocess
 import time
 from collections import Counter
 
@@ -34,6 +35,7 @@ _SETTINGS = {
     ),
 }
 _UNMANAGED = "unmanaged"
+_STATE_BYTES, _FILLER = 1 << 20, "filler"
 _TABLES = ("table inet netqos", "table netdev netqos_edge")
 _ALARMS = {"repair-backoff", "backend_failed", "failed", "objects-not-checked"}
 
@@ -50,6 +52,7 @@ class Walk:
         self._backend, self._mode, self._marker = "auto", "enforce", ""
         self._limited, self._connections = set(), {}
         self._has_route, self._has_nic = True, False
+        self._has_cilium = self._had_cilium = False
         self._checked_events = self._reloads = 0
         self._repairs = Counter()
         self._weights = {
@@ -60,9 +63,11 @@ class Walk:
             self.edit_settings: 8,
             self.switch_mode: 2,
             self.switch_backend: 4,
-            self.kill: 2,
+            self.kill: 3,
             self.toggle_route: 4,
             self.toggle_nic: 3,
+            self.recreate_nic: 3,
+            self.toggle_cilium: 4,
             self.change_uplink: 3,
             self.toggle_container: 3,
             self.reload_firewall: 4,
@@ -72,10 +77,16 @@ class Walk:
         self._rig.node.set_sysctls({"net/ipv6/conf/all/keep_addr_on_down": 1})
         # The routed pods' gateway. Proxy ARP would answer for it only while there is a default route.
         node.run("ip address add 169.254.1.1/32 dev lo")
+        self._state = node.daemon.paths.state
+        self._state.mkdir(exist_ok=True)
+        subprocess.run(
+            ["mount", "-t", "tmpfs", "-o", f"size={_STATE_BYTES}", "tmpfs", self._state], check=True
+        )
         self._configure()
         node.start()
 
     def close(self):
+        subprocess.run(["umount", "--lazy", self._state], check=True)
         for connection in self._connections.values():
             connection.close()
 
@@ -136,8 +147,12 @@ class Walk:
         self._node.daemon.kill()
         details = [self.advance_pod(), self._random.random() < 0.5 and self.switch_backend()]
         if self._random.random() < 0.5:
-            shutil.rmtree(self._node.daemon.paths.state)
+            shutil.rmtree(self._state, ignore_errors=True)  # the mount point stays
             details.append("the state is lost")
+        if self._random.random() < 0.5:
+            with contextlib.suppress(OSError):
+                (self._state / _FILLER).write_bytes(bytes(_STATE_BYTES))
+            details.append("the state folder is full")
         self._node.daemon.start()
         return details
 
@@ -148,15 +163,26 @@ class Walk:
 
     def toggle_nic(self):
         self._has_nic = not self._has_nic
-        if self._has_nic:  # a subinterface whose parent is in another namespace counts as a NIC
-            self._rig.wire.run(
-                f"ip link add link wire0 name nic1 netns {self._rig.node.name} type macvlan".split()
-            )
-            self._node.run("ip link set nic1 up")
-            self._node.run("ip address add 192.168.7.2/24 dev nic1")
-        else:
+        if not self._has_nic:
             self._node.run("ip link delete nic1")
-        return self._has_nic
+            return "removed"
+        # Both count as a NIC: a subinterface whose parent is in another namespace, and a veth beside a veth uplink.
+        kind = self._random.choice(("link wire0 type macvlan", "type veth peer name wire1"))
+        self._rig.wire.run(f"ip link add name nic1 netns {self._rig.node.name} {kind}".split())
+        if "veth" in kind:
+            self._rig.wire.run(["ip", "link", "set", "wire1", "up"])
+        self._node.run("ip link set nic1 up")
+        self._node.run("ip address add 192.168.7.2/24 dev nic1")
+        return kind
+
+    def recreate_nic(self):
+        return [self.toggle_nic() for _ in range(1 + self._has_nic)]
+
+    def toggle_cilium(self):
+        self._has_cilium, self._had_cilium = not self._has_cilium, True
+        add, delete = "add cilium_host type veth peer name cilium_net", "delete cilium_host"
+        self._node.run(f"ip link {add if self._has_cilium else delete}")
+        return self._has_cilium
 
     def change_uplink(self):
         change = self._random.choice(("mtu 1500", "mtu 1600", "down"))
@@ -209,6 +235,10 @@ class Walk:
         sampled = self._limited_pod()
         for connection in self._connections.values():
             connection.receive_all()
+        (self._state / _FILLER).unlink(missing_ok=True)
+        if self._backend == "auto" and self._had_cilium and not self._has_cilium:
+            self._node.daemon.stop(timeout_s=120)  # `auto` keeps ebpf until a restart
+            self._node.start()
         time.sleep(FRESH_S)
         if self._mode == "observe":
             self._settled_snapshot()
@@ -226,7 +256,7 @@ class Walk:
         assert walked == fresh, "\n".join(
             difflib.unified_diff(fresh, walked, "fresh", "walked", n=0, lineterm="")
         )
-        self._reloads, self._repairs = 0, Counter()
+        self._reloads, self._repairs, self._had_cilium = 0, Counter(), self._has_cilium
         self.steps.append("checked")
 
     def _limited_pod(self):
@@ -267,7 +297,7 @@ class Walk:
                 name: (set(pod["addresses"]), pod["limits"]["egress"]["bps"] == 1_000_000)
                 for name, pod in listed.items()
             }
-            backend = "tc" if self._backend == "auto" else self._backend
+            backend = {"auto": "ebpf" if self._has_cilium else "tc"}.get(self._backend, self._backend)
             return (
                 status["ready"]
                 and status["mode"] == self._mode
