@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator
 
 from netqos.cluster.admission.reductions import reduction_warnings
@@ -63,9 +62,7 @@ def refuse_misspelt_quantities(document: Json) -> Verdict:
         try:
             parse_bandwidth(value)
         except Rejected as problem:
-            lacks_unit = re.fullmatch("[1-9][0-9]{0,2}", str(value))
-            hint = f"did you mean {value}M?" if lacks_unit else "omit the key for no limit"
-            refusals.append(explain(f"{path}: {problem.message}", hint))
+            refusals.append(explain(f"{path}: {problem.message}", "omit the key for no limit"))
     return Verdict(refusals=refusals)
 
 
