@@ -2,6 +2,10 @@
 
 If the classes count what the pod's device carries, the pod is verified at no further cost. If not, the pod is a
 suspect: the rest may be traffic within the node, so its remote traffic must be counted apart and compared instead.
+
+A packet to the pod is remote if it entered the node through a NIC or a tunnel. A packet from the pod is remote if the
+last reply in its flow was. Traffic on a NIC that is no uplink counts only if the pod has a limit or packet rate.
+Drops by a CNI's own limiter are no bypass.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """The load report that an agent publishes in its Lease, and its JSON form (docs/cluster/congestion.md).
 
 Bandwidths are bits per second, and rates are means over the report's window.
+
+`encode_load` writes the fields of `Load` and `DirectionLoad` under shorter keys. `levels` is null while network QoS
+is off, and `contended` says whether the link was contended for most of the window. An observing node lists no pods.
+`codes` also has those that only a pod lists, such as rejected inputs.
 """
 
 from __future__ import annotations

@@ -8,6 +8,18 @@ Lists come from the server's watch cache and are never older than the newest ver
 that version (a restored store or a lagging cache), one paged consistent read follows.
 
 The kubernetes client's informer is not used because it retries a failed watch without backoff.
+
+A cache that lags by more than 3 s causes that consistent read, in pages of about 1 MiB. Before Kubernetes 1.31, or
+with an old etcd, a crash of the daemon can cause one too.
+
+The responses to failures:
+
+- A connection, DNS or credential error: retry within 1 s.
+- 401, or 403 for `system:anonymous`: reload the token or kubeconfig, and retry.
+- 403, 429, 500, 503 or a malformed response: retry within 10 s, and honour `Retry-After` up to a minute.
+- 404: retry, because a proxy may have sent it. The NodeSLO is dropped only if API discovery lacks its kind.
+- An outage of 30 s: list again, because it can hide a restore.
+- A silent watch, as behind a hung proxy: list again after 90 s. If nothing was missed, wait longer the next time.
 """
 
 from __future__ import annotations

@@ -3,6 +3,16 @@
 The first line is a header with the schema of all values (`netqos.recording.codec`). Each round line holds the
 samples and the decisions. State and policy lines precede a round only if they do not follow from earlier lines. Both
 are repeated after a gap, so that each stretch can be replayed on its own.
+
+- `{"recording": 1, "node", "netqos", "at_s", "unix_s", "forms"}`: the header, first and after each restart of the
+  daemon. It has the format's version, the node, netqos's version, the Unix time of `at_s`, and each record's fields
+  in order.
+- `{"policies": [[unit, policy], ...], "of": backend}`: the policies of a backend's devices, when they change.
+- `{"state": steering, "of": backend}`: the loop's state before the next round.
+- `{"round": [samples, decisions], "of": backend}`: one round.
+- `{"gap": why, "rounds": count or null}`: missing rounds.
+
+Times are the node's monotonic seconds.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 h11 parses and serializes the protocol. aiohttp is not used because its public API cannot return the JSON errors for
 malformed, slow and oversized requests that docs/status-api.md specifies.
+
+In aiohttp 3.14.5 parser errors never reach a middleware, so a malformed request, an unsupported version, an unknown
+method and an oversized header all get a plain 400. The head has no total limit, and an unfinished or half-closed
+request is closed without a response. Overriding `handle_error` gives JSON bodies, but 505 and 431 would then depend
+on the parser's message texts, and the rest on private attributes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Publish the node's load in its Lease, at a bounded rate (docs/cluster/congestion.md).
 
 Each write is one server-side apply, which also recreates a deleted Lease. A failure never affects shaping.
+
+A Lease is used because every watcher of Nodes would receive the whole Node for each write.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ up. NAT does not matter there. A connection that is not recorded, for whatever r
 A classified incoming packet is forwarded to the IFB, which returns it to its device behind the ingress hook.
 
 The table also redirects at the egress hook of a pod's device where a CNI's `ingress` qdisc excludes clsact.
+
+The control loop averages the bytes of the host's slow connections (`THIN`) over 2 s before it reserves capacity for
+them, because the start of every download would otherwise take L0's guarantee away for seconds.
 """
 
 from __future__ import annotations

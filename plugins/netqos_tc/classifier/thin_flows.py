@@ -1,4 +1,7 @@
-"""The rules that move the host's thin flows, such as DNS queries and heartbeats, out of the queue of its uploads."""
+"""The rules that move the host's thin flows, such as DNS queries and heartbeats, out of the queue of its uploads.
+
+`fq_codel` is no substitute, because its 64 buckets put a query beside an upload too often.
+"""
 
 from __future__ import annotations
 

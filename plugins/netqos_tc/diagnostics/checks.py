@@ -11,6 +11,8 @@ There are four signs:
 
 Watching an uplink for unclassified packets adds 3% to the cost of a small packet. So an uplink is watched only while
 its leaf for unknown traffic counts packets.
+
+For the last two signs, the counters must differ by more than 2% twice in a row.
 """
 
 from __future__ import annotations

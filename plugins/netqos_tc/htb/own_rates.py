@@ -5,6 +5,11 @@ limit within that limit. The planned rates, which include the rules' minimums, c
 is in proportion to its rate, which bounds their sum too.
 
 Rates are bytes per second.
+
+A light leaf of L0 or L1 gets at least twice its recent rate, and a burst. In any level, a leaf whose low limit gives
+it too short a queue to fill its turn gets what it lacks of its share. If the rates do not fit, the highest are cut. A
+leaf that turns greedy loses its rate at the next decision. When a leaf first gets a rate, its debt may be cleared too
+(`netqos_tc.kernel.token_debt`).
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The length decides how fast TCP converges and how long packets wait. Arguments are in bits per second, milliseconds
 and bytes.
+
+A separate, longer FIFO would let UDP batches through without delaying TCP. It is not used, because TCP inside VXLAN
+or WireGuard is UDP on the uplink, and would wait in it.
 """
 
 from __future__ import annotations

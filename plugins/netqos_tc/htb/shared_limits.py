@@ -2,6 +2,8 @@
 
 A class within its own rate ignores its parents. So the limit is only the class's ceiling, or it would be taken from
 other levels; and the planned rates below it stay within half of it, like those below a level.
+
+The pods' queues are sized for the limit.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 The order keeps packets flowing at every step: shrink classes, then widen and create them from the root down, then
 map packets to the new leaves, and last delete from the leaves up (`netqos.engine.reconcile.safe_order`). An object
 that disappears with its parent gets no operation of its own.
+
+Parents are created before children, because HTB silently turns a class whose parent is missing into a root class,
+limited only by its own rate.
 """
 
 from __future__ import annotations
