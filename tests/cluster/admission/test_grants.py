@@ -54,7 +54,6 @@ def test_no_later_write_leads_to_an_ungranted_level(controllers, join, tenant):
     edits = [
         annotated({LEVEL: "l0"}),
         annotated(rule("l1")),
-        annotated({LEVEL: None}),
         {"metadata": {"annotations": {LEVEL: None}, "labels": {CLASS: "SYSTEM"}}},
     ]
     for edit in edits:
@@ -62,6 +61,8 @@ def test_no_later_write_leads_to_an_ungranted_level(controllers, join, tenant):
         assert DENIED in refusal(tenant.patch, f"{path}/status", edit), edit
         for subresource in ("resize", "ephemeralcontainers"):  # the API server discards their metadata
             refusal(tenant.patch, f"{path}/{subresource}", edit)
+    assert tenant.patch(path, annotated({LEVEL: None}))["metadata"]["annotations"][LEVEL] == "l2"
+    assert DENIED in refusal(tenant.patch, f"{path}/status", annotated({LEVEL: None}))
     tenant.patch(f"{path}/status", {"status": {"phase": "Succeeded"}})
     assert DENIED in refusal(tenant.patch, path, edits[0])
     binding = {"metadata": {"name": "web", "annotations": {LEVEL: "l0"}}, "target": {"name": "any"}}

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from netqos.cluster.model.keys import EXPIRES_ANNOTATION, GROUP_ANNOTATION
 from netqos.cluster.model.resources import CRON_JOBS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
-from testbed.apiserver.client import ApiError
 from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import condition, deployment, deployments_path, pod, template
 from testbed.cluster.plane import PROJECTS, QUOTAS
@@ -97,8 +98,13 @@ def test_a_failed_creation_holds_its_share_only_until_the_reservation_expires(ob
     api = objects.api
     api.create(team.pods, pod("web", egress="100M"))
     team.wait_charged("100M")
-    with pytest.raises(ApiError, match="already exists"):
-        api.create(team.pods, pod("web", egress="100M"))
+    stock = f"/api/v1/namespaces/{team.namespace}/resourcequotas"
+    api.create(stock, {"metadata": {"name": "pods"}, "spec": {"hard": {"pods": "1"}}})
+    api.patch(f"{stock}/pods/status", {"status": {"hard": {"pods": "1"}, "used": {"pods": "1"}}})
+    failing = partial(api.create, team.pods, pod("second", egress="100M"))
+    becomes(lambda: "exceeded quota: pods" in attempt(partial(failing, dryRun="All")), expected=True)
+    assert "exceeded quota: pods" in refusal(failing)
+    api.delete(f"{stock}/pods")
     api.delete(f"{team.pods}/web")
     becomes(lambda: api.get(team.ledger)["status"]["used"], {"default": {}})
     (key,) = api.get(team.ledger)["status"]["reserved"]  # the resync has kept it

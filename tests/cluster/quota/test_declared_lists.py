@@ -1,6 +1,7 @@
 """The manual's JobSet, Volcano Job and RayCluster are judged whole. The objects follow those projects' API types."""
 
 import re
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,10 @@ import yaml
 from netqos.cluster.manifests.installation import CustomResource
 from testbed.cluster.objects import pod, template
 from testbed.cluster.observing import metric
-from testbed.cluster.quotas import refusal, tenant
+from testbed.cluster.plane import PROJECTS
+from testbed.cluster.quotas import attempt, refusal, tenant
+from testbed.waiting import wait_until
+from tests.cluster.admission.calls import LEVEL
 
 MANUAL = Path(__file__).parents[3] / "docs/cluster/README.md"
 SMALL = template(egress="100M", restartPolicy="Never")
@@ -104,3 +108,36 @@ def check_gang(objects, operator, case):
     api.create(team.pods, pod("other", egress="100M"))
     resume = {"status": None, "spec": {"suspend": None}}
     assert "no room" in refusal(api.patch, f"{path}/gang", resume)
+
+
+@pytest.mark.timeout(240)
+def test_groups_are_scaled_whole_and_can_leave_their_list(own_controllers, objects, tmp_path):
+    group = f"{objects.unique('groups')}.example.org"
+    scale = {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}
+    objects.custom_kind(f"{group}/v1", "Fleet", subresources={"scale": scale})
+    parts = [
+        {"replicas": "spec.replicas", "podsPerReplica": "spec.size", "template": "spec.template"},
+        {"template": "spec.extras[*]"},
+    ]
+    kinds = [{"resource": f"fleets.v1.{group}", "parts": parts}]
+    (config := tmp_path / "netqos.yaml").write_text(yaml.safe_dump({"controller": {"customKinds": kinds}}))
+    resources = [CustomResource(group=group, plural="fleets")]
+    own_controllers.start(f"--config={config}", replicas=1, custom_resources=resources)
+    team, api = tenant(objects, {"egress": "1G"}), objects.api
+    fleets = f"/apis/{group}/v1/namespaces/{team.namespace}/fleets"
+    target = {"apiVersion": f"{group}/v1", "kind": "Fleet"}
+    extras = [template(egress="50M", annotations={LEVEL: level}) for level in ("l1", "l2")]
+    spec = {"replicas": 1, "size": 4, "template": SMALL, "extras": extras}
+    api.create(fleets, {**target, "metadata": {"name": "a"}, "spec": spec})
+    team.wait_charged("500M")
+
+    assert "asked 800M" in refusal(api.patch, f"{fleets}/a/scale", {"spec": {"replicas": 3}})
+    hpas = f"/apis/autoscaling/v2/namespaces/{team.namespace}/horizontalpodautoscalers"
+    hpa = {"metadata": {"name": "a"}, "spec": {"maxReplicas": 3, "scaleTargetRef": {**target, "name": "a"}}}
+    assert "asked 800M" in refusal(api.create, hpas, hpa)
+
+    api.patch(f"{PROJECTS}/{team.project}", {"spec": {"grants": {"levels": ["l1"]}}})
+    probe = partial(api.create, team.pods, pod("probe", egress="1M", annotations={LEVEL: "l2"}), dryRun="All")
+    wait_until(lambda: "does not grant" in attempt(probe))
+    api.patch(f"{fleets}/a", {"spec": {"extras": extras[1:]}})
+    team.wait_charged("450M")

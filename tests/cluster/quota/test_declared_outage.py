@@ -8,6 +8,7 @@ from testbed.apiserver.crds import CRDS
 from testbed.cluster.declared import start_with_mpi_jobs
 from testbed.cluster.objects import pod, template
 from testbed.cluster.observing import events, leaders, metric
+from testbed.cluster.plane import PROJECTS
 from testbed.cluster.quotas import attempt, becomes, refusal, tenant
 from testbed.waiting import wait_until
 
@@ -85,8 +86,12 @@ def test_a_replica_starts_while_a_conversion_webhook_is_down(training, own_contr
             (api.patch, f"{training.jobs}/train", {"spec": {"workers": 5}}),
             (api.create, team.pods, training.worker("forged")),
             (api.patch, f"{team.pods}/web", adoption),
+            (api.patch, f"{team.pods}/worker-0", {"metadata": {"ownerReferences": None}}),
+            (api.patch, f"{training.jobs}/train/scale", {"spec": {"replicas": 5}}),
+            (api.patch, f"{PROJECTS}/{team.project}", {"spec": {"defaults": {"ingress": "1G"}}}),
         ):
             assert "exceeded quota while it cannot read mpijobs" in refusal(*growth)
+        assert " 409 " in attempt(lambda: api.create(training.jobs, training.job("train", 4)))
         training.operator.create(team.pods, training.worker("worker-1"))
         api.patch(f"{training.jobs}/train", {"spec": {"workers": 3}})
         api.delete(f"{team.pods}/worker-0")
@@ -120,5 +125,10 @@ def test_a_version_that_is_no_longer_served_is_followed(training, own_controller
     api.patch(f"{training.jobs}/train", {"spec": {"workers": 9}})
     training.operator.create(team.pods, training.worker("worker-1"))
     team.wait_charged("1G")
+
+    training.serve(v1=True)
+    wait_until(lambda: attempt(lambda: api.get(f"/apis/{training.group}/v1/mpijobs")) == "admitted")
+    api.patch(f"{training.jobs}/train", {"spec": {"workers": 8}})
+    team.wait_charged("900M")
     api.patch(team.ledger, {"spec": {"maxLifetime": "1s", "onExpiry": "Delete"}})
     becomes(lambda: api.get(training.jobs)["items"], [])

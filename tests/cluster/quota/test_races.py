@@ -9,6 +9,7 @@ import signal
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -21,6 +22,7 @@ from testbed.cluster.observing import leaders, metric
 from testbed.cluster.plane import PROJECTS, QUOTAS
 from testbed.cluster.quotas import (
     at_once,
+    attempt,
     becomes,
     creations,
     refusal,
@@ -92,7 +94,11 @@ def test_two_clusters_share_a_quota_until_the_hub_is_lost(own_controllers, plane
         check_mistakes_with_a_hub(objects, team)
     hub.server.kill()
     scale = f"{deployments_path(west, 'web')}/scale"
-    message = refusal(objects.api.patch, scale, {"spec": {"replicas": 3}})
+    grow = partial(objects.api.patch, scale, {"spec": {"replicas": 3}})
+    becomes(
+        lambda: "exceeded quota" in attempt(grow), expected=True
+    )  # a 429 until the hub's check has failed
+    message = refusal(grow)
     assert [part in message for part in ("growth is refused", "the hub: ", "SSLContext")] == [
         True,
         True,

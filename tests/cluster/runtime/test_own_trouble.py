@@ -105,9 +105,11 @@ def test_a_changed_configuration_applies_and_an_invalid_one_does_not(own_control
     assert "selects level l0" in refusal(api.create, team.pods, service("new"))
     wait_until(lambda: events(api, "RestartNeeded"))
 
-    write("classes: {LS: fastest}")
-    wait_until(lambda: any("fastest" in message for message in events(api, "ConfigurationInvalid")))
-    assert "selects level l0" in refusal(api.create, team.pods, service("new"))
+    # The second file has valid syntax, but the agents reject it and go on with L0.
+    for text, word in (("classes: {LS: fastest}", "fastest"), ("backends: [epbf]", "epbf")):
+        write(text)
+        wait_until(lambda word=word: word in str(events(api, "ConfigurationInvalid")))
+        assert "selects level l0" in refusal(api.create, team.pods, service("new"))
     write("{}")
     team.wait_charged("100M", "l1.egress")
     api.create(team.pods, service("new"))

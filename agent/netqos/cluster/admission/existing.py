@@ -6,10 +6,12 @@ Operators often create first and treat `AlreadyExists` as success. Judged as a n
 
 from __future__ import annotations
 
+from dataclasses import replace
 from http import HTTPStatus
 
 from netqos.cluster.admission.review import Verdict
 from netqos.cluster.api.client import ApiError
+from netqos.cluster.model.documents import text
 from netqos.cluster.model.resources import Resource
 from netqos.cluster.model.review import CREATE, Review
 from netqos.cluster.state.context import Context
@@ -18,12 +20,14 @@ _READ_S = 1.0
 
 
 async def refuse_existing(context: Context, review: Review, resource: Resource) -> Verdict | None:
-    """Return a 409 if the view has the name and a read confirms it, since the view may lack a deletion."""
+    """Return a 409 if a read finds the object. The view spares most creations that read, but may lack a deletion."""
     view, name, namespace = context.view, review.name, review.namespace
-    if review.operation != CREATE or review.subresource or not view.has_seen(resource, name, namespace):
+    if review.operation != CREATE or review.subresource or not view.may_exist(resource, name, namespace):
         return None
+    # The request's own version is served, and may be the only one that needs no conversion.
+    requested = replace(resource, version=text(review.request, "resource", "version") or resource.version)
     try:
-        found = await context.home.find(view.served(resource).path(name, namespace), timeout_s=_READ_S)
+        found = await context.home.find(requested.path(name, namespace), timeout_s=_READ_S)
     except ApiError:
         return None
     refusal = f'{resource.full_name} "{name}" already exists'

@@ -141,8 +141,13 @@ class Informer(Generic[T]):
 
     async def _step(self) -> None:
         action = self._reflector.next(time.monotonic())
-        if not self._kind and not isinstance(action, Wait):
+        served = self.store.served
+        is_settled = self._kind and (served or self._resource).version == self._resource.version
+        if not is_settled and not isinstance(action, Wait):
             self.store.served = await self._discover()
+            if served not in (None, self.store.served):
+                self._must_list = True
+                return
         match action:
             case Wait():
                 await asyncio.sleep(action.seconds)

@@ -46,6 +46,11 @@ _ORPHAN_RELABELLED = (
     "!oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false)))"
 )
 """Selects the label changes that can move an object into or out of a Deployment's charge."""
+_OWN_STATUS_CHANGED = (
+    "(request.?subResource.orValue('') == '' && "
+    "['conditions', 'state'].exists(key, object.?status[?key] != oldObject.?status[?key]))"
+)
+"""Selects a change to the status that can stop a declared kind, which is possible without a status subresource."""
 _SCALABLE = ("deployments", "replicasets", "statefulsets")
 
 
@@ -152,11 +157,7 @@ def _relevant_change() -> str:
             "object.?status.?qosClass != oldObject.?status.?qosClass",
             "object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences",
             _ORPHAN_RELABELLED,
-            # Only a declared kind without a status subresource can change its status in this way.
-            *(
-                f"(request.?subResource.orValue('') == '' && object.?status.?{key} != oldObject.?status.?{key})"
-                for key in ("conditions", "state")
-            ),
+            _OWN_STATUS_CHANGED,
             *(
                 f"{json.dumps(names)}.exists(key, "
                 f"object.metadata.?{field}[?key] != oldObject.metadata.?{field}[?key])"

@@ -13,14 +13,14 @@ _MULTIKUEUE = "kueue.x-k8s.io/multikueue"
 
 _FINAL_CONDITIONS = frozenset({"Complete", "Completed", "Succeeded", "Failed"})
 _FINAL_PHASES = frozenset({"Completed", "Failed", "Terminated"})
-"""Those of a Volcano Job. An aborted one can be resumed without a write to its spec."""
+"""Those of a Volcano Job. `Aborted` is not among them, because such a job can resume without a review."""
 
 
 def replicas_of(document: object, resource: Resource, paths: PartPaths) -> int:
     """Return the number of pods of one template, which is 0 for a DaemonSet."""
     if resource == resources.DAEMON_SETS:
         return 0
-    replicas = _factor(document, paths.replicas) * _factor(document, paths.pods_per_replica)
+    replicas = number_at(document, paths.replicas) * number_at(document, paths.pods_per_replica)
     return min(replicas, _unfinished(document, replicas)) if resource == resources.JOBS else replicas
 
 
@@ -43,7 +43,8 @@ def is_stopped(document: object, resource: Resource) -> bool:
     )
 
 
-def _factor(document: object, path: Path) -> int:
+def number_at(document: object, path: Path) -> int:
+    """Return a count, or 1 if it is absent. As in a Job, a `parallelism` is at most the `completions` beside it."""
     given = count(document, *path)
     number = 1 if given is None else given
     completions = count(document, *path[:-1], "completions") if path[-1:] == ("parallelism",) else None

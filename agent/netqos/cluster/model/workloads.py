@@ -12,7 +12,7 @@ from netqos.cluster.model.disruption import replaces_evicted_pods
 from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, shared_text, text
 from netqos.cluster.model.kinds import Defaults
 from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields, unset_fields
-from netqos.cluster.model.pod_counts import is_stopped, replicas_of
+from netqos.cluster.model.pod_counts import is_stopped, number_at, replicas_of
 from netqos.cluster.model.records import Owner, expires_of, orphan_labels, owner_of
 from netqos.cluster.model.resources import Ref, Resource
 from netqos.cluster.model.selectors import Constraints, WorkloadSelector, constraints_of, workload_selector_of
@@ -82,6 +82,8 @@ class Part:
     """A pod template and its number of pods, which is 0 for a DaemonSet. The claim is before the project's defaults."""
 
     replicas: int
+    pods_per_replica: int = 1
+    """The pods that one step of `scale` or of an HPA adds. `replicas` is already multiplied by it."""
     claim: Claim
     constraints: Constraints = Constraints()  # noqa: RUF009 frozen
     template_path: Path = ("spec", "template")
@@ -150,7 +152,8 @@ class Workload:
 
     def scaled_to(self, replicas: int) -> Workload:
         """Return the workload after a write to its `scale`, which applies to the first part."""
-        return replace(self, parts=(replace(self.parts[0], replicas=replicas), *self.parts[1:]))
+        first, *rest = self.parts
+        return replace(self, parts=(replace(first, replicas=replicas * first.pods_per_replica), *rest))
 
     def surge(self, replicas: int) -> int:
         """Return how many pods a rollout may add to `replicas`. A percentage rounds up, as in Kubernetes."""
@@ -233,6 +236,7 @@ def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> 
             namespace,
             settings,
             replicas=replicas_of(document, kind.resource, paths),
+            pods_per_replica=number_at(document, paths.pods_per_replica),
             path=paths.template,
         )
         for paths in kind.parts_in(document)
@@ -284,10 +288,19 @@ def parse_autoscaler(document: object) -> Autoscaler:
     )
 
 
-def _part(template: Json, namespace: str, settings: Settings, *, replicas: int, path: Path) -> Part:
+def _part(
+    template: Json,
+    namespace: str,
+    settings: Settings,
+    *,
+    replicas: int,
+    pods_per_replica: int = 1,
+    path: Path,
+) -> Part:
     claim = claim_of(template, namespace, settings)
     return Part(
         replicas=replicas,
+        pods_per_replica=pods_per_replica,
         claim=claim,
         constraints=constraints_of(template.get("spec")),
         template_path=path,

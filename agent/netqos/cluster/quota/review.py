@@ -22,7 +22,7 @@ from netqos.cluster.quota.lifetime import check_start
 from netqos.cluster.quota.names import take_name
 from netqos.cluster.quota.pending import PendingPods
 from netqos.cluster.quota.project_quotas import BoundQuota, ProjectQuotas, count_ledger, quotas_of
-from netqos.cluster.quota.unread_kinds import refuse_unread
+from netqos.cluster.quota.unread_kinds import refuse_defaults, refuse_unread
 from netqos.cluster.quota.waking import check_waking
 from netqos.cluster.quota.writes import Refusal, Write, read_write, refuse, wait_until
 from netqos.cluster.state.context import Context
@@ -71,6 +71,7 @@ class QuotaGate:
             return await self._reserve(attempt, Change(), deadline_s)
         if review.is_for(PROJECTS):
             old = parse_project(review.old).spec
+            refuse(refuse_defaults(context.view, old.defaults, quotas.defaults) if old else None)
             change = measure_defaults(context, old.defaults, quotas) if old else Change()
             return await self._reserve(attempt, change, deadline_s)
         write = await read_write(context, review, quotas)

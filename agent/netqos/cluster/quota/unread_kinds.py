@@ -10,14 +10,14 @@ import time
 
 from netqos.cluster.ledgers.ledger import Amounts, add_up
 from netqos.cluster.ledgers.writer import LedgerRef
+from netqos.cluster.model.kinds import Defaults
 from netqos.cluster.model.owners import Record
 from netqos.cluster.model.resources import Resource
-from netqos.cluster.model.review import unchecked
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.quota.changes import Change
 from netqos.cluster.quota.charges import Charge
 from netqos.cluster.quota.owner_tree import OwnerTree
-from netqos.cluster.quota.writes import Write
+from netqos.cluster.quota.writes import Write, unreadable
 from netqos.cluster.state.view import View
 
 
@@ -40,7 +40,7 @@ class HeldUsage:
 
 
 def refuse_unread(view: View, write: Write, change: Change, *, is_trusted: bool) -> str | None:
-    """Refuse growth of an unread kind, and a tenant's move into one, which would hide within the held usage.
+    """Refuse growth of an unread kind, and a tenant's move of a child into or out of one, which cannot be measured.
 
     A trusted controller may replace the pods of such an owner, if the quota has room for them.
     """
@@ -51,11 +51,17 @@ def refuse_unread(view: View, write: Write, change: Change, *, is_trusted: bool)
         return view.unread_kind_of(tree.top_of(record))
 
     before, after = kind_of(write.old) if write.old else None, kind_of(write.new)
-    is_child = not (isinstance(write.new, Workload) and write.new.resource == after)
-    is_added = change.growth or (write.old is not None and before != after)
-    if after is None or not is_added or (is_trusted and is_child):
+    kind = after or before
+    is_child = not (isinstance(write.new, Workload) and write.new.resource == kind)
+    is_moved = write.old is not None and before != after
+    if kind is None or not (change.growth or is_moved) or (is_trusted and is_child):
         return None
-    return unchecked(
-        f"it cannot read {after.full_name}, so only the growth of that kind is refused; "
-        "ask an administrator to check the Event KindUnreadable"
-    )
+    return unreadable(kind)
+
+
+def refuse_defaults(view: View, old: Defaults, new: Defaults) -> str | None:
+    """Refuse any change of a project's defaults except a lower limit, because unread templates may rely on them."""
+    limits = ((old.egress, new.egress), (old.ingress, new.ingress))
+    is_lowered = all(after == before or 0 < (after or 0) < (before or 0) for before, after in limits)
+    is_harmless = is_lowered and (old.level, old.group) == (new.level, new.group)
+    return None if is_harmless else next(map(unreadable, view.unread_kinds()), None)

@@ -7,11 +7,12 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from netqos.cluster.api.client import ApiError
 from netqos.cluster.model.documents import count
 from netqos.cluster.model.owners import Record
 from netqos.cluster.model.records import is_finished, parse_pod
-from netqos.cluster.model.resources import HPAS, PODS
-from netqos.cluster.model.review import Review
+from netqos.cluster.model.resources import HPAS, PODS, Resource
+from netqos.cluster.model.review import Review, unchecked
 from netqos.cluster.model.workloads import (
     Autoscaler,
     Workload,
@@ -71,6 +72,14 @@ async def wait_until(is_done: Callable[[], bool], timeout_s: float) -> bool:
     return True
 
 
+def unreadable(kind: Resource) -> str:
+    """Word the refusal of a write that could raise the charge of a declared kind which cannot be read."""
+    return unchecked(
+        f"it cannot read {kind.full_name}, so the growth of that kind is refused; "
+        "ask an administrator to check the Event KindUnreadable"
+    )
+
+
 def refuse(refusal: str | None) -> None:
     """Raise a refusal, if there is one."""
     if refusal:
@@ -102,7 +111,9 @@ async def _of_workload(
         part.template_path: part.pod_claim(quotas.defaults, defaulted) for part in (old.parts if old else ())
     }
     for part in new.parts:
-        refuse(quotas.check_claim(part.pod_claim(quotas.defaults, defaulted), before.get(part.template_path)))
+        claim = part.pod_claim(quotas.defaults, defaulted)
+        if claim not in before.values():  # A template can move within its list.
+            refuse(quotas.check_claim(claim, before.get(part.template_path)))
     if old is not None and replace(old, expires=new.expires, version=new.version) == new:
         return None
     autoscalers = await _autoscalers(context, new)
@@ -172,7 +183,12 @@ async def _autoscalers(context: Context, workload: Workload) -> list[Autoscaler]
 
 async def _read(context: Context, kind: WorkloadKind, namespace: str, name: str) -> Workload | None:
     path = context.view.served(kind.resource).path(name, namespace)
-    document = await context.home.find(path, timeout_s=_READ_S)
+    try:
+        document = await context.home.find(path, timeout_s=_READ_S)
+    except ApiError:
+        if kind.resource in context.view.failing_kinds():
+            raise Refusal(unreadable(kind.resource)) from None
+        raise
     return parse_workload(document, kind, context.settings) if document else None
 
 

@@ -11,13 +11,12 @@ _PERIOD_S = 5.0
 
 
 async def run(context: Context) -> None:
-    """Write an Event after two failures in a row. An outage of the whole API server is no fault of a kind."""
+    """Write an Event after two failures in a row."""
     view = context.view
     declared = {resource: store for resource, store in view.workloads.items() if not resource.kind}
     failing: set[Resource] = set()
     while declared:
-        earlier = failing
-        failing = {resource for resource, store in declared.items() if store.error and view.pods.is_fresh}
+        earlier, failing = failing, set(view.failing_kinds())
         for resource, store in declared.items():
             if resource in earlier & failing:
                 context.report(

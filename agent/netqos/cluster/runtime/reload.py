@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 from collections.abc import Mapping
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from netqos.cluster.api.informer import Informer
@@ -17,6 +20,9 @@ from netqos.sources.config_files import Documents, read_documents
 from netqos.telemetry.logs import get_logger
 
 _POLL_S = 1.0
+_CHECK_S = 60.0
+_REJECTED = 5
+"""The exit code of netqosd for an invalid configuration. Its other failures concern the host."""
 
 _LOG = get_logger("netqos.cluster.configuration")
 
@@ -24,18 +30,25 @@ _LOG = get_logger("netqos.cluster.configuration")
 async def run(context: Context, informers: Mapping[Resource, Informer[Any]]) -> None:
     """Apply each valid change, and compute all claims again. An invalid file leaves the last good one active."""
     path = context.options.config
-    parsed: Documents = ()
-    latest = context.settings
+    checked: Documents = ()
+    latest, problem = context.settings, ""
     while path is not None:
         try:
             documents = await asyncio.to_thread(read_documents, path)
-            if documents != parsed:
-                latest, parsed = await asyncio.to_thread(parse_documents, documents), documents
-                _apply(context, latest, informers)
-        except Rejected as problem:
-            first = next(iter(problem.problems), str(problem))
+            if documents != checked:
+                problem = await _agents_objection(path)
+                if documents != await asyncio.to_thread(read_documents, path):
+                    continue
+                checked = documents
+                if not problem:
+                    latest = await asyncio.to_thread(parse_documents, documents)
+                    _apply(context, latest, informers)
+        except Rejected as rejection:
+            checked, problem = (), next(iter(rejection.problems), str(rejection))
+        if problem:
             context.report(
-                "ConfigurationInvalid", f"the configuration is invalid, so the last good one stays: {first}"
+                "ConfigurationInvalid",
+                f"the configuration is invalid, so running agents and replicas keep their last good one: {problem}",
             )
         if latest.custom_kinds != context.settings.custom_kinds:
             context.report(
@@ -44,6 +57,15 @@ async def run(context: Context, informers: Mapping[Resource, Informer[Any]]) -> 
                 "(apply the manifests again, and restart the controller)",
             )
         await asyncio.sleep(_POLL_S)
+
+
+async def _agents_objection(path: Path) -> str:
+    """Return the first error of `netqosd --check-config`, which loads the backends and so needs its own process."""
+    command = (sys.executable, "-m", "netqos.cli.daemon", "--check-config", f"--config={path}")
+    done = await asyncio.to_thread(
+        subprocess.run, command, capture_output=True, text=True, check=False, timeout=_CHECK_S
+    )
+    return (done.stderr + done.stdout).partition("\n")[0] if done.returncode == _REJECTED else ""
 
 
 def _apply(context: Context, latest: Settings, informers: Mapping[Resource, Informer[Any]]) -> None:

@@ -99,6 +99,11 @@ class View:
         """Return the declared kinds that this replica has never been able to list."""
         return [each for each, store in self.workloads.items() if not each.kind and not store.is_synced]
 
+    def failing_kinds(self) -> list[Resource]:
+        """Return the declared kinds whose watch fails, unless the whole API server is unreachable."""
+        failing = (each for each, store in self.workloads.items() if not each.kind and store.error)
+        return list(failing) if self.pods.is_fresh else []
+
     def unread_kind_of(self, top: Pod | Workload) -> Resource | None:
         """Return the unread kind that an apparent top owner has, or names as its owner."""
         for resource in self.unread_kinds():
@@ -109,15 +114,16 @@ class View:
         return None
 
     def note_finished(self, pod: Pod) -> None:
-        """Remember the name of a finished pod, for `has_seen`. A list's thread calls this too."""
+        """Remember the name of a finished pod, for `may_exist`. A list's thread calls this too."""
         self._finished_pods[pod.namespace, pod.name] = None
         if len(self._finished_pods) > _FINISHED_PODS:
             self._finished_pods.popitem(last=False)
 
-    def has_seen(self, resource: Resource, name: str, namespace: str) -> bool:
-        """Return whether an object probably exists: the view has it, or it is one of the last pods that finished."""
+    def may_exist(self, resource: Resource, name: str, namespace: str) -> bool:
+        """Return whether the view has an object, or would lack it: a pod that finished lately, or an unread kind."""
         has_finished = resource == resources.PODS and (namespace, name) in self._finished_pods
-        return has_finished or self.stores()[resource].get(name, namespace) is not None
+        store = self.stores()[resource]
+        return has_finished or store.get(name, namespace) is not None or resource in self.unread_kinds()
 
     @property
     def placement(self) -> Placement:
