@@ -127,9 +127,10 @@ def test_a_levels_rate_holds_on_a_nic_that_is_no_uplink(backend, has_cilium):
             assert_limited(daemon, "batch", rig.wire, rig.pod("batch"))
 
 
-@pytest.mark.kernel("bridge", "macvlan")
-def test_a_rate_holds_on_a_nic_that_is_a_port_of_the_pods_bridge():
-    with backend_sections("ebpf") as sections, Rig(pods=("batch",), network=NETWORKS["bridge"]) as rig:
+@BACKENDS
+@pytest.mark.kernel("bridge", "macvlan", "br-netfilter")
+def test_a_rate_holds_on_a_nic_that_is_a_port_of_the_pods_bridge(backend):
+    with backend_sections(backend) as sections, Rig(pods=("batch",), network=NETWORKS["bridge"]) as rig:
         pod = rig.pod("batch")
         (link,) = json.loads(rig.node.run(["ip", "-json", "link", "show", pod.link]).stdout)
         cable = ["link add near type veth peer name far", "link set near up", "link set far up"]
@@ -140,6 +141,10 @@ def test_a_rate_holds_on_a_nic_that_is_a_port_of_the_pods_bridge():
         ip_batch(rig.node, [f"link set nic master {link['master']} up"])
         workloads = [workload(rig, "batch", Level.L2, limits=LIMITS)]
         with running(rig, document(rig, {}, workloads=workloads, **sections)) as daemon:
+            if backend == "tc":  # Its classifier sees bridged frames only through br_netfilter.
+                wait_until(lambda: "address-bypasses" in str(explain(daemon, "batch")))
+                rig.node.run(["sh", "-c", "echo 1 | tee /proc/sys/net/bridge/bridge-nf-call-ip*tables"])
+                wait_until(lambda: "address-bypasses" not in str(explain(daemon, "batch")))
             assert_limited(daemon, "batch", rig.wire, pod)
 
 

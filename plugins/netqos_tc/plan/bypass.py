@@ -2,20 +2,21 @@
 
 The table `inet netqos` cannot classify these packets; `netqos_tc.plan.edge` takes over those that pass an uplink. The
 host cannot see the workload's device, so the routes decide: an address reached through an uplink, or through a macvlan
-or ipvlan device, is not behind the host's stack. Frames bridged to an uplink also skip the IP hooks, unless
-br_netfilter is on.
+or ipvlan device, is not behind the host's stack. Frames bridged to or from a NIC also skip the IP hooks,
+unless br_netfilter is on.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from netqos.linux.network.link_kinds import SIBLING_KINDS
+from netqos.linux.network.link_kinds import SIBLING_KINDS, leads_out
 from netqos.linux.network.topology import Routes
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
 from netqos_tc.model.observed import TcObserved
 
 CODE: Final = "not-enforced-bypass"
@@ -30,11 +31,17 @@ def findings(
 ) -> tuple[Finding, ...]:
     """Report each workload with an address that bypasses the host's stack, unless it is `confirmed` at the edge."""
     uplinks = frozenset(uplink.index for uplink in desired.uplinks)
+    other_nics = {
+        device.master: device.name
+        for ifindex, device in observed.devices.items()
+        if device.master and ifindex not in uplinks and leads_out(device.kind, device.lower)
+    }
     pods = (pod for pod in desired.pods if not pod.host_network)
     found = (
         _finding(
             pod, list(_reasons(pod, uplinks, observed, is_confirmed=pod.uid in confirmed)), observed.routes
         )
+        or _switched(pod, other_nics, observed)
         for pod in pods
     )
     return tuple(one for one in found if one is not None)
@@ -71,16 +78,39 @@ def _device(routes: Routes, address: str) -> int | None:
 
 
 def _reason(address: str, device: int, uplinks: frozenset[int], observed: TcObserved) -> str:
-    known, name = observed.devices.get(device), observed.device_name(device)
+    name, version = observed.device_name(device), _version(address)
     if leads_past_the_stack(device, uplinks, observed):
         return f"this node reaches {address} by {name}"
-    version = 6 if ":" in address else 4
-    if known is None or known.kind != "bridge" or version in known.filtered:
+    if not _is_unfiltered_bridge(device, address, observed):
         return ""
     ports = [one for one in uplinks if one in observed.devices and observed.devices[one].master == device]
     if not ports:
         return ""
     return f"{name} bridges {address} with {observed.device_name(ports[0])} and br_netfilter is off for IPv{version}"
+
+
+def _version(address: str) -> int:
+    return 6 if ":" in address else 4
+
+
+def _is_unfiltered_bridge(device: int, address: str, observed: TcObserved) -> bool:
+    known = observed.devices.get(device)
+    return known is not None and known.kind == "bridge" and _version(address) not in known.filtered
+
+
+def _switched(pod: DesiredPod, other_nics: Mapping[int, str], observed: TcObserved) -> Finding | None:
+    """Report an ingress limit that misses the frames from a NIC which is a port of the pod's bridge, and no uplink."""
+    for address in pod.addresses if other_nics and pod.has_limit(Direction.RX) else ():
+        bridge = _device(observed.routes, address) or 0
+        if bridge in other_nics and _is_unfiltered_bridge(bridge, address, observed):
+            return warning(
+                PARTIAL_CODE,
+                f"pod {pod.name}",
+                f"its ingress limits miss what {observed.device_name(bridge)} bridges from {other_nics[bridge]} to "
+                f"{address}, because br_netfilter is off for IPv{_version(address)}",
+                hint="set net.bridge.bridge-nf-call-iptables and -ip6tables to 1",
+            )
+    return None
 
 
 def _finding(pod: DesiredPod, reasons: Sequence[str], routes: Routes) -> Finding | None:
