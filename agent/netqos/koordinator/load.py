@@ -2,9 +2,18 @@
 
 Bandwidths are bits per second, and rates are means over the report's window.
 
-`encode_load` writes the fields of `Load` and `DirectionLoad` under shorter keys. `levels` is null while network QoS
-is off, and `contended` says whether the link was contended for most of the window. An observing node lists no pods.
-`codes` also has those that only a pod lists, such as rejected inputs.
+- `period`, `window`: the seconds until the next report at the latest, and those over which rates are averaged.
+- `mode`: `observe` on an observing node, which lists no pods. Otherwise absent.
+- `egress`, `ingress`: each has
+    - `total`: the link capacity; null if unknown.
+    - `levels`: each level's mean rate; null while network QoS is off.
+    - `guarantees`, `host`, `headroom`: each level's guarantee, the host's unshaped ingress and the ingress headroom;
+      absent if unknown.
+    - `contended`: whether the link was contended for most of the window.
+    - `pods`: the five busiest pods, each with `uid`, `level` and `rate`.
+- `findings`: the number of findings by severity.
+- `codes`: their codes and those that only a pod lists, such as rejected inputs, at most 20 for each severity.
+- `bypassed`: the number of bypassed pods. This key and `codes` are absent if empty.
 """
 
 from __future__ import annotations

@@ -69,12 +69,15 @@ class CniResults:
         reported = Counter(address for pod in by_uid.values() for address in pod.facts.addresses)
         if reported.total() == len(reported) and not any(_is_outdated(*entry) for entry in results):
             results = []  # the usual case needs no system call for each device
+        results = [(pod, result) for pod, result in results if all(map(_device_exists, result.devices))]
+        reported -= Counter(
+            address for pod, result in results if _is_outdated(pod, result) for address in pod.facts.addresses
+        )
         owners: dict[str, PodUid] = {}
         updated: dict[PodUid, KubePod] = {}
         for pod, result in results:
-            if not all(map(_device_exists, result.devices)):
-                continue
-            # Without a device, as on ipvlan, nothing shows that the result is more recent than another pod's status.
+            # Without a device, as on ipvlan, nothing shows that the result is more recent than another pod's status,
+            # unless that pod's own result has superseded the status.
             free = tuple(
                 address
                 for address in result.addresses

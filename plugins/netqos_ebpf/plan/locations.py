@@ -113,6 +113,9 @@ def _pod_pairs(desired: DesiredState, observed: Observed, uplinks: Collection[in
             for key, spec in observed.specs.items()
             if isinstance(key, UplinkKey) and cast("Uplink", spec).tunnel is Tunnel.OTHER_NIC
         )
+    # The node can also route a network through a pod, such as a VPN gateway.
+    addresses = {address for pod in desired.pods if not pod.host_network for address in pod.addresses}
+    nics = {nic for nic in nics if addresses.isdisjoint(network.peer_addresses.get(nic, ()))}
     below = (ifindex for nic in nics for ifindex in other_links.stack_of(nic, network.devices))
     outward = {*uplinks, *(ifindex for ifindex in below if not _is_bridge_port(ifindex, network))}
     pairs = pod_devices.pod_pairs(network.devices, outward)

@@ -265,3 +265,10 @@ def test_the_results_of_other_plugins(result, expected):
 )
 def test_other_documents_are_no_result(change):
     assert parse_result(json.dumps(cached_result("a", ["10.0.0.1"], devices=[]) | change).encode()) is None
+
+
+def test_without_devices_a_superseded_status_does_not_keep_its_address(folder):
+    folder.write("service", "10.88.0.5", devices=())
+    folder.write("job", "10.88.0.9", devices=())
+    found = folder.addresses(running("job", "10.88.0.5"), running("service", "10.88.0.7"))
+    assert found == {"job": ("10.88.0.9",), "service": ("10.88.0.5",)}

@@ -213,6 +213,25 @@ def test_another_nic_of_a_container_gets_nothing_of_a_pods_device(gateway, table
     assert 7 not in {key.ifindex for key in made.specs if isinstance(key, HookKey | QdiscKey)}
 
 
+def test_a_pod_through_which_a_container_routes_a_network_keeps_its_programs():
+    desired = replace(NODE, pods=(states.pod("prod/web", addresses=("10.88.0.10",), tx_bps=M, rx_bps=M),))
+    devices = {
+        **VETHS,
+        UPLINK: Device(name="up0", kind="veth", peer_namespace=0),
+        5: Device(name="cilium_host", kind="veth"),
+    }
+
+    def hooks(table):
+        network = Network(
+            devices=devices, routes=routes(table), peer_addresses={10: frozenset({"10.88.0.10"})}
+        )
+        return {
+            key for key in layout(desired, network).specs if isinstance(key, HookKey) and key.ifindex == 10
+        }
+
+    assert hooks({"10.88.0.0/24": 5, "172.30.0.0/16": 10}) == hooks({"10.88.0.0/24": 5}) != set()
+
+
 @pytest.mark.parametrize(("is_counted", "found"), [(True, []), (False, ["ebpf-ingress-may-bypass"])])
 def test_a_foreign_program_on_the_uplink_warns_only_where_traffic_cannot_tell(is_counted, found):
     observed = Observed(network=replace(ROUTED, counts_peer_redirects=is_counted), shared_ingress={UPLINK})
