@@ -22,7 +22,9 @@ def add_limits(desired: DesiredState, found: Locations, queues: QueuePlanner) ->
     bridges = {ifindex for ifindex in nics if devices[ifindex].kind == "bridge"}
     # A frame that a bridge switches to a pod has the port as its origin, and a routed one has the bridge.
     ports = (
-        port for port, one in devices.items() if one.master in bridges and leads_out(one.kind, one.lower)
+        port
+        for port, device in devices.items()
+        if device.master in bridges and leads_out(device.kind, device.lower)
     )
     for ifindex in (*nics, *ports):
         layout.add(UplinkKey(ifindex), Uplink(tunnel=Tunnel.OTHER_NIC), *limited.values())

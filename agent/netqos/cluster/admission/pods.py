@@ -98,7 +98,10 @@ def judge_template(new: Json, old: Json | None, scope: Scope, *, path: str) -> V
         old = None if old is None else with_defaults(old, spec.defaults, scope.namespace, scope.settings)
     verdict = judge_pod(new, old, scope)
     return Verdict(
-        refusals=[each if isinstance(each, Temporary) else f"{path}: {each}" for each in verdict.refusals],
+        refusals=[
+            refusal if isinstance(refusal, Temporary) else f"{path}: {refusal}"
+            for refusal in verdict.refusals
+        ],
         warnings=[f"{path}: {warning}" for warning in verdict.warnings],
     )
 

@@ -234,8 +234,8 @@ def _judge_contents(review: Review, kind: WorkloadKind | None, scope: Scope) -> 
     verdicts = [
         judge_template(template, before.get(path), scope, path=path_text(path))
         for path, template in kind.templates(review.new)
-        if template
-        not in before.values()  # An unchanged template adds no problem, even if it moves in its list.
+        # An unchanged template adds no problem, even if it moves in its list.
+        if template not in before.values()
     ]
     return Verdict(
         refusals=[one for verdict in verdicts for one in verdict.refusals],

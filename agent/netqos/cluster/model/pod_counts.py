@@ -33,7 +33,8 @@ def is_stopped(document: object, resource: Resource) -> bool:
     return (
         any(policy.get("suspend") is True for policy in policies)
         or any(
-            text(each, "managedBy") == _MULTIKUEUE for each in (*policies, dig(spec, "jobTemplate", "spec"))
+            text(holder, "managedBy") == _MULTIKUEUE
+            for holder in (*policies, dig(spec, "jobTemplate", "spec"))
         )
         or text(document, "status", "state", "phase") in _FINAL_PHASES
         or any(

@@ -207,7 +207,9 @@ class Rooms:
             live = [pod for pod in pods if not pod.is_overdue(now_s)]
             leaving = [pod for pod in live if pod.is_terminating]
             self._valid_until_s = min([self._valid_until_s, *(pod.deletion_s for pod in leaving)])
-            victims = [pod for pod in leaving if any(pod.priority < each.priority for each in nominated)]
+            victims = [
+                pod for pod in leaving if any(pod.priority < nominee.priority for nominee in nominated)
+            ]
 
             def claims(pods: Iterable[Pod], direction: Direction) -> int:
                 return sum(counted_mbps(pod.claim, direction, total_bps) for pod in pods)

@@ -85,7 +85,7 @@ class LedgerResync:
 
     def stored_usage(self, ledger: Ledger) -> Amounts:
         """Return this cluster's usage in a ledger, with the reservations whose outcome the view has."""
-        own = {key: each for key, each in ledger.reserved.items() if each.cluster == self._cluster}
+        own = {key: entry for key, entry in ledger.reserved.items() if entry.cluster == self._cluster}
         seen = add_up(reservation.delta for key, reservation in own.items() if self._find(key))
         return seen + ledger.used.get(self._cluster, Counter())
 

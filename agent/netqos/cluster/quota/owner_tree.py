@@ -163,7 +163,7 @@ class OwnerTree:
                 charge |= charge_of(self.claim_of(old), self._defaults)
             count = self._replicas(workload, part) if charge else 0
             if index == 0:
-                scaled = (each.most_replicas(count) for each in self._autoscalers_of(workload))
+                scaled = (hpa.most_replicas(count) for hpa in self._autoscalers_of(workload))
                 count = max(count, max(scaled, default=0) * part.pods_per_replica)
             if charge and count:
                 planned.append((charge, count + (workload.surge(count) if has_surge else 0)))

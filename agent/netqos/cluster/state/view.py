@@ -92,16 +92,22 @@ class View:
 
     def short_name(self, resource: Resource) -> str:
         """Name a resource in metrics: by its plural, unless an earlier one has the same."""
-        first = next((each for each in self.stores() if each.plural == resource.plural), resource)
+        first = next((other for other in self.stores() if other.plural == resource.plural), resource)
         return resource.plural if first == resource else resource.full_name
 
     def unread_kinds(self) -> list[Resource]:
         """Return the declared kinds that this replica has never been able to list."""
-        return [each for each, store in self.workloads.items() if not each.kind and not store.is_synced]
+        return [
+            resource
+            for resource, store in self.workloads.items()
+            if not resource.kind and not store.is_synced
+        ]
 
     def failing_kinds(self) -> list[Resource]:
         """Return the declared kinds whose watch fails, unless the whole API server is unreachable."""
-        failing = (each for each, store in self.workloads.items() if not each.kind and store.error)
+        failing = (
+            resource for resource, store in self.workloads.items() if not resource.kind and store.error
+        )
         return list(failing) if self.pods.is_fresh else []
 
     def unread_kind_of(self, top: Pod | Workload) -> Resource | None:
