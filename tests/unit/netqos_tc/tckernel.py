@@ -55,7 +55,7 @@ class ModelKernel:
             for version, length, network in ((4, 16, "10.88.0.0"), (6, 64, "fd00:88::"))
         )
         self.devices = {
-            BRIDGE: Device(name="br0", kind="bridge"),
+            BRIDGE: Device(name="br0", kind="bridge", filtered=frozenset({4, 6})),
             PORT: Device(name="veth1", kind="veth", master=BRIDGE),
             52: Device(name="eth1", master=BRIDGE),
         }

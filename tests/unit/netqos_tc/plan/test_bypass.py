@@ -104,3 +104,22 @@ def test_a_total_bypass_suppresses_other_findings_for_the_pod() -> None:
     bypassed = (finding(bypass.CODE, "pod a"), finding(bypass.PARTIAL_CODE, "pod b"))
     others = [finding("not-enforced-ingress", f"pod {name}") for name in "abc"]
     assert [one.subject for one in bypass.without_redundant(others, bypassed)] == ["pod b", "pod c"]
+
+
+@pytest.mark.parametrize(
+    ("port", "filtered", "limit", "codes"),
+    [
+        (Device(name="eth1", master=CNI0), (), "rx_bps", ["address-bypasses"]),
+        (Device(name="eth1", master=CNI0), (6,), "rx_bps", ["address-bypasses"]),
+        (Device(name="eth1", master=CNI0), (4,), "rx_bps", []),
+        (Device(name="eth1", master=CNI0), (), "tx_bps", []),
+        (Device(name="eth1", master=BR0), (), "rx_bps", []),
+        (Device(name="pod11", kind="veth", master=CNI0), (), "rx_bps", []),
+    ],
+    ids=["off", "only for IPv6", "on", "egress limit", "another bridge", "no NIC"],
+)
+def test_an_ingress_limit_needs_br_netfilter_beside_a_bridged_nic(port, filtered, limit, codes):
+    bridge = Device(name="cni0", kind="bridge", filtered=frozenset(filtered))
+    observed = TcObserved(routes=Routes.of(ROUTES), devices={**DEVICES, CNI0: bridge, 20: port})
+    pod = states.pod("ns/web", addresses=("10.90.0.10",), **{limit: 5_000_000})
+    assert [finding.code for finding in bypass.findings(states.node((pod,)), observed)] == codes
