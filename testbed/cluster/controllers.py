@@ -135,13 +135,17 @@ class Controllers:
 
     def revive(self) -> None:
         """Start the replicas that are not running, and wait until all are ready."""
-        self._balancer.backends = [one.port for one in self.replicas if one.is_running]
+        self.route_to(*(replica for replica in self.replicas if replica.is_running))
         for one in self.replicas:
             if not one.is_running:
                 one.start()
         for one in self.replicas:
             one.wait_ready()
-        self._balancer.backends = [one.port for one in self.replicas]
+        self.route_to(*self.replicas)
+
+    def route_to(self, *replicas: Replica) -> None:
+        """Send the API server's new connections to these replicas."""
+        self._balancer.backends = [replica.port for replica in replicas]
 
     def kill(self, *replicas: Replica) -> None:
         """Send SIGKILL to these replicas, by default to all. The webhook configurations stay."""

@@ -10,8 +10,10 @@ from testbed.cluster.controllers import Controllers
 from testbed.cluster.objects import Objects
 
 
-def start_with_mpi_jobs(controllers: Controllers, objects: Objects, folder: Path, *flags: str) -> str:
-    """Install and declare the kind in a group of its own, start one replica, and return the kind's apiVersion."""
+def start_with_mpi_jobs(
+    controllers: Controllers, objects: Objects, folder: Path, *flags: str, replicas: int = 1
+) -> str:
+    """Install and declare the kind in a group of its own, start the replicas, and return the kind's apiVersion."""
     group = f"{objects.unique('mpi')}.example.org"
     scale = {"specReplicasPath": ".spec.workers", "statusReplicasPath": ".status.workers"}
     objects.custom_kind(f"{group}/v1", "MPIJob", subresources={"status": {}, "scale": scale})
@@ -21,5 +23,5 @@ def start_with_mpi_jobs(controllers: Controllers, objects: Objects, folder: Path
         json.dumps({"controller": {"customKinds": [{"resource": f"mpijobs.v1.{group}", "parts": parts}]}})
     )
     resources = [CustomResource(group=group, plural="mpijobs")]
-    controllers.start(f"--config={config}", *flags, replicas=1, custom_resources=resources)
+    controllers.start(f"--config={config}", *flags, replicas=replicas, custom_resources=resources)
     return f"{group}/v1"

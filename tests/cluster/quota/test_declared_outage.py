@@ -1,5 +1,7 @@
 """A declared kind that cannot be read, or not in its declared version, stops nothing else and stays charged."""
 
+import contextlib
+import signal
 import socket
 
 import pytest
@@ -18,9 +20,11 @@ pytestmark = pytest.mark.timeout(300)
 class Training:
     """An MPIJob of 500M, of which one pod of 100M runs. It is declared in v1, and stored in v2."""
 
-    def __init__(self, controllers, objects, folder):
+    def __init__(self, controllers, objects, folder, replicas):
         trusted = "--trusted-controllers=system:serviceaccount:default:user-*"
-        declared = start_with_mpi_jobs(controllers, objects, folder, trusted, "--lease-duration=5s")
+        declared = start_with_mpi_jobs(
+            controllers, objects, folder, trusted, "--lease-duration=5s", replicas=replicas
+        )
         self.api, self.group = objects.api, declared.partition("/")[0]
         self.crd = f"{CRDS}/mpijobs.{self.group}"
         self.team, self.operator = tenant(objects, {"egress": "1G"}), objects.user("cluster-admin")
@@ -39,6 +43,22 @@ class Training:
         ]
         self.api.patch(self.crd, {"spec": {"versions": versions}})
 
+    @contextlib.contextmanager
+    def conversion_down(self):
+        with socket.socket() as deaf:
+            deaf.bind(("127.0.0.1", 0))
+            webhook = {
+                "clientConfig": {"url": f"https://127.0.0.1:{deaf.getsockname()[1]}"},
+                "conversionReviewVersions": ["v1"],
+            }
+            self.api.patch(self.crd, {"spec": {"conversion": {"strategy": "Webhook", "webhook": webhook}}})
+            try:
+                listing = f"/apis/{self.group}/v1/mpijobs"
+                wait_until(lambda: attempt(lambda: self.api.get(listing, limit=1)) != "admitted")
+                yield
+            finally:
+                self.api.patch(self.crd, {"spec": {"conversion": {"strategy": "None", "webhook": None}}})
+
     def job(self, name, workers):
         spec = {"launcher": template(egress="100M"), "worker": template(egress="100M"), "workers": workers}
         return {"apiVersion": f"{self.group}/v2", "kind": "MPIJob", "metadata": {"name": name}, "spec": spec}
@@ -54,25 +74,14 @@ class Training:
 
 
 @pytest.fixture
-def training(own_controllers, objects, tmp_path):
-    training = Training(own_controllers, objects, tmp_path)
-    yield training
-    objects.api.patch(training.crd, {"spec": {"conversion": {"strategy": "None", "webhook": None}}})
+def training(own_controllers, objects, tmp_path, request):
+    return Training(own_controllers, objects, tmp_path, replicas=getattr(request, "param", 1))
 
 
 def test_a_replica_starts_while_a_conversion_webhook_is_down(training, own_controllers):
     api, team = training.api, training.team
-    with socket.socket() as deaf:
-        deaf.bind(("127.0.0.1", 0))
-        webhook = {
-            "clientConfig": {"url": f"https://127.0.0.1:{deaf.getsockname()[1]}"},
-            "conversionReviewVersions": ["v1"],
-        }
-        own_controllers.kill()
-        api.patch(training.crd, {"spec": {"conversion": {"strategy": "Webhook", "webhook": webhook}}})
-        wait_until(
-            lambda: attempt(lambda: api.get(f"/apis/{training.group}/v1/mpijobs", limit=1)) != "admitted"
-        )
+    own_controllers.kill()
+    with training.conversion_down():
         own_controllers.revive()
         wait_until(lambda: leaders(own_controllers) and training.is_reported("KindUnreadable"))
         assert metric(own_controllers.replicas[0], "watch_healthy", resource="mpijobs") == 0
@@ -105,9 +114,41 @@ def test_a_replica_starts_while_a_conversion_webhook_is_down(training, own_contr
         api.patch(team.ledger, {"spec": {"maxLifetime": None}})
         assert [each["metadata"]["name"] for each in api.get(team.pods)["items"]] == ["worker-1"]
 
-    api.patch(training.crd, {"spec": {"conversion": {"strategy": "None", "webhook": None}}})
     team.wait_charged("400M")
     api.create(training.jobs, training.job("second", 0))
+
+
+@pytest.mark.parametrize("training", [2], indirect=True)
+def test_no_replica_admits_growth_that_the_leader_cannot_count(training, own_controllers):
+    api, team = training.api, training.team
+    other = api.create(training.jobs, training.job("other", 0))["metadata"]
+    team.wait_charged("600M")
+    leader, follower = own_controllers.replicas
+    own_controllers.route_to(follower)
+    own_controllers.kill(leader)
+    follower.process.send_signal(signal.SIGSTOP)  # It keeps its list of the kind, but not the Lease.
+    with training.conversion_down():
+        leader.start()
+        leader.wait_ready()
+        wait_until(lambda: metric(leader, "leader") == 1)
+        follower.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: leaders(own_controllers) == [leader])
+        wait_until(lambda: attempt(lambda: api.create(team.pods, pod("web", egress="100M"))) == "admitted")
+        team.wait_charged("700M")
+
+        (owner,) = training.worker("")["metadata"]["ownerReferences"]
+        moved = {"metadata": {"ownerReferences": [{**owner, "name": "other", "uid": other["uid"]}]}}
+        for growth in (
+            (api.create, team.pods, training.worker("forged")),
+            (api.patch, f"{team.pods}/web", moved),
+            (api.patch, f"{team.pods}/worker-0", moved),
+            (api.patch, f"{PROJECTS}/{team.project}", {"spec": {"defaults": {"ingress": "1G"}}}),
+        ):
+            assert "exceeded quota while it cannot read mpijobs" in refusal(*growth)
+        training.operator.create(team.pods, training.worker("worker-1"))
+
+    wait_until(lambda: attempt(lambda: api.create(training.jobs, training.job("second", 0))) == "admitted")
+    team.wait_charged("800M")
 
 
 def test_a_version_that_is_no_longer_served_is_followed(training, own_controllers):

@@ -62,7 +62,7 @@ def _in_pod(pod: Json) -> Iterator[str]:
 def _in_workload(workload: Json, kind: WorkloadKind) -> Iterator[str]:
     if owner_of(workload) is not None:
         return  # Its controller copies the metadata from the owner, whose author was warned.
-    if workload and not kind.resource.kind:
+    if workload and kind.resource.is_declared:
         yield from _in_declaration(workload, kind)
     for path, template in kind.templates(workload):
         where = path_text(path)

@@ -250,7 +250,9 @@ def _adds_pods(review: Review, kind: WorkloadKind | None, scope: Scope) -> bool:
         if kind is None or review.subresource == "scale":
             return [count(document, "spec", "maxReplicas" if kind is None else "replicas") or 0]
         workload = parse_workload(document, kind, scope.settings)
-        counts = (part.replicas + workload.surge(part.replicas) for part in workload.parts)
+        counts = (
+            part.replicas + workload.surge(part.replicas, part.pods_per_replica) for part in workload.parts
+        )
         return [0 if workload.is_stopped else each for each in counts]
 
     counts = zip_longest(maximums(review.new), maximums(review.old), fillvalue=0)

@@ -34,6 +34,11 @@ class Resource:
     is_namespaced: bool = True
 
     @property
+    def is_declared(self) -> bool:
+        """Whether this is an entry of `controller.customKinds`."""
+        return not self.kind
+
+    @property
     def api_version(self) -> str:
         """The objects' `apiVersion`."""
         return f"{self.group}/{self.version}" if self.group else self.version

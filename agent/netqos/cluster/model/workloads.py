@@ -143,7 +143,7 @@ class Workload:
     @property
     def is_declared(self) -> bool:
         """Whether the kind comes from `controller.customKinds`."""
-        return not self.resource.kind
+        return self.resource.is_declared
 
     @property
     def is_scalable(self) -> bool:
@@ -155,11 +155,12 @@ class Workload:
         first, *rest = self.parts
         return replace(self, parts=(replace(first, replicas=replicas * first.pods_per_replica), *rest))
 
-    def surge(self, replicas: int) -> int:
-        """Return how many pods a rollout may add to `replicas`. A percentage rounds up, as in Kubernetes."""
+    def surge(self, pods: int, pods_per_replica: int = 1) -> int:
+        """Return how many pods a rollout may add to `pods`. A percentage rounds up to whole replicas."""
         if isinstance(self.max_surge, Percent):
-            return math.ceil(replicas * self.max_surge.value / 100)
-        return self.max_surge
+            replicas = math.ceil(pods / max(1, pods_per_replica))
+            return math.ceil(replicas * self.max_surge.value / 100) * pods_per_replica
+        return self.max_surge * pods_per_replica
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -309,7 +310,7 @@ def _part(
 
 
 def _selector(document: object, resource: Resource) -> WorkloadSelector | None:
-    selector = dig(document, "spec", "selector") if resource.kind else None
+    selector = None if resource.is_declared else dig(document, "spec", "selector")
     is_plain = resource == resources.REPLICATION_CONTROLLERS
     return workload_selector_of({"matchLabels": selector} if is_plain else selector)
 

@@ -59,7 +59,7 @@ class LedgerResync:
         self._context = context
         self._cluster = context.options.cluster_name
         self._stores = {resource.full_name: store for resource, store in stores.items()}
-        self._built_in = [store for resource, store in stores.items() if resource.kind]
+        self._built_in = [store for resource, store in stores.items() if not resource.is_declared]
         self._start_s = time.monotonic()
         self._live: dict[str, tuple[str, Any]] = {}
         self._gone: dict[str, tuple[str, int, float]] = {}

@@ -166,7 +166,8 @@ class OwnerTree:
                 scaled = (hpa.most_replicas(count) for hpa in self._autoscalers_of(workload))
                 count = max(count, max(scaled, default=0) * part.pods_per_replica)
             if charge and count:
-                planned.append((charge, count + (workload.surge(count) if has_surge else 0)))
+                surge = workload.surge(count, part.pods_per_replica) if has_surge else 0
+                planned.append((charge, count + surge))
         return planned
 
     def _old_templates(self, workload: Workload, children: list[Workload]) -> list[Part]:

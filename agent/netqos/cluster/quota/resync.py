@@ -27,7 +27,7 @@ from netqos.cluster.quota.project_quotas import (
     quotas_of,
 )
 from netqos.cluster.quota.reports import CHECK_S, note_mode, note_time
-from netqos.cluster.quota.unread_kinds import HeldUsage, charge_of_children
+from netqos.cluster.quota.unread_kinds import HeldUsage, charge_of_children, note_unread
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.skipping import skipping
 
@@ -131,7 +131,7 @@ class QuotaResync:
         counted = {*view.workloads, PODS, HPAS, PROJECTS}
         stores = {resource: store for resource, store in view.stores().items() if resource in counted}
         self.stores: list[Store[Any]] = [
-            *(store for resource, store in stores.items() if resource.kind),
+            *(store for resource, store in stores.items() if not resource.is_declared),
             view.quotas,
             view.namespaces,
             view.nodes,
@@ -181,6 +181,7 @@ class QuotaResync:
         if project is None:
             return
         if settle_name(self._context, ledger):
+            note_unread(self._context, ledger)
             self._resync.recount(
                 ledger, self._usage(project_ledger(self._context, name), ledger, [(name, ALL)])
             )

@@ -22,7 +22,7 @@ from netqos.cluster.quota.lifetime import check_start
 from netqos.cluster.quota.names import take_name
 from netqos.cluster.quota.pending import PendingPods
 from netqos.cluster.quota.project_quotas import BoundQuota, ProjectQuotas, count_ledger, quotas_of
-from netqos.cluster.quota.unread_kinds import refuse_defaults, refuse_unread
+from netqos.cluster.quota.unread_kinds import refuse_defaults, refuse_unread, uncounted_kinds
 from netqos.cluster.quota.waking import check_waking
 from netqos.cluster.quota.writes import Refusal, Write, read_write, refuse, wait_until
 from netqos.cluster.state.context import Context
@@ -69,18 +69,19 @@ class QuotaGate:
         context, review, quotas = self._context, attempt.review, attempt.quotas
         if quotas is None or not (quotas.bound or quotas.unusable):
             return await self._reserve(attempt, Change(), deadline_s)
+        uncounted = uncounted_kinds(context, quotas.project)
         if review.is_for(PROJECTS):
             old = parse_project(review.old).spec
-            refuse(refuse_defaults(context.view, old.defaults, quotas.defaults) if old else None)
+            refuse(refuse_defaults(uncounted, old.defaults, quotas.defaults) if old else None)
             change = measure_defaults(context, old.defaults, quotas) if old else Change()
             return await self._reserve(attempt, change, deadline_s)
         write = await read_write(context, review, quotas)
         if write is None:
             return await self._reserve(attempt, Change(), deadline_s)
         remeasure = functools.partial(measure, context, write, quotas, self._pending)
-        if context.view.unread_kinds():
+        if uncounted:
             is_trusted = context.options.is_trusted(review.user)
-            refuse(refuse_unread(context.view, write, remeasure(), is_trusted=is_trusted))
+            refuse(refuse_unread(context.view, uncounted, write, remeasure(), is_trusted=is_trusted))
         if warning := check_waking(context, write, quotas, self._pending):
             warn(warning)
             if not review.is_dry_run:  # KEDA writes the HPA itself, so its user would see no warning.
@@ -171,7 +172,7 @@ class QuotaGate:
                 count=functools.partial(count_ledger, self._context, ref),
                 take_name=functools.partial(take_name, self._context),
                 reserve=shared if change.shared_with else attempt.reserve,
-                is_declared=any(attempt.review.is_for(kind) for kind in kinds if not kind.kind),
+                is_declared=any(attempt.review.is_for(kind) for kind in kinds if kind.is_declared),
                 # A write to the status of the object under review would make that very update conflict, forever.
                 is_check_only=attempt.review.is_for(ref.resource),
             )

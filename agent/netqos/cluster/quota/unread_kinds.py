@@ -2,23 +2,52 @@
 
 The view then lacks the kind's objects, and their pods and workloads look like top owners. The ledger still has the
 usage that an earlier leader counted, so the part of it that nothing else explains is the kind's.
+
+A leader cannot count the growth of such a kind. It names the kind in each project's ledger, so that the replicas
+which have listed it refuse that growth too.
 """
 
 from __future__ import annotations
 
 import time
 
-from netqos.cluster.ledgers.ledger import Amounts, add_up
+from netqos.cluster.ledgers.ledger import Amounts, Ledger, add_up
 from netqos.cluster.ledgers.writer import LedgerRef
+from netqos.cluster.model.documents import mapping, sequence
 from netqos.cluster.model.kinds import Defaults
-from netqos.cluster.model.owners import Record
+from netqos.cluster.model.owners import Record, top_of
 from netqos.cluster.model.resources import Resource
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.quota.changes import Change
 from netqos.cluster.quota.charges import Charge
 from netqos.cluster.quota.owner_tree import OwnerTree
 from netqos.cluster.quota.writes import Write, unreadable
+from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
+
+_UNREAD = "unreadKinds"
+"""A field of a cluster's entry in `status.observed`."""
+
+
+def note_unread(context: Context, ledger: Ledger) -> None:
+    """Record the leader's unread kinds in a project's ledger."""
+    cluster = context.options.cluster_name
+    entry = mapping(ledger.observed, cluster)
+    if names := [kind.full_name for kind in context.view.unread_kinds()]:
+        ledger.observed[cluster] = {**entry, _UNREAD: names}
+    elif _UNREAD in entry:
+        ledger.observed[cluster] = {key: value for key, value in entry.items() if key != _UNREAD}
+
+
+def uncounted_kinds(context: Context, project: str) -> list[Resource]:
+    """Return the declared kinds that this replica or the leader has never listed."""
+    view = context.view
+    record = None if context.is_leader else view.projects.get(project)
+    names = sequence(record.status, "observed", context.options.cluster_name, _UNREAD) if record else ()
+    return [
+        *view.unread_kinds(),
+        *(kind for name in names for kind in view.workloads if kind.full_name == name),
+    ]
 
 
 def charge_of_children(view: View, tree: OwnerTree) -> Charge:
@@ -39,29 +68,38 @@ class HeldUsage:
         return counted + (held - children)
 
 
-def refuse_unread(view: View, write: Write, change: Change, *, is_trusted: bool) -> str | None:
-    """Refuse growth of an unread kind, and a tenant's move of a child into or out of one, which cannot be measured.
+def refuse_unread(
+    view: View, kinds: list[Resource], write: Write, change: Change, *, is_trusted: bool
+) -> str | None:
+    """Refuse growth of these kinds, and a tenant's move of a child to or from such an owner.
 
     A trusted controller may replace the pods of such an owner, if the quota has room for them.
     """
-    now_s = time.time()
-
-    def kind_of(record: Record) -> Resource | None:
-        tree = OwnerTree(view, record.namespace, None, now_s, written=[record])
-        return view.unread_kind_of(tree.top_of(record))
-
-    before, after = kind_of(write.old) if write.old else None, kind_of(write.new)
-    kind = after or before
+    before = _unread_owner(view, kinds, write.old) if write.old else None
+    after = _unread_owner(view, kinds, write.new)
+    if (owner := after or before) is None:
+        return None
+    kind, _ = owner
     is_child = not (isinstance(write.new, Workload) and write.new.resource == kind)
     is_moved = write.old is not None and before != after
-    if kind is None or not (change.growth or is_moved) or (is_trusted and is_child):
+    if not (change.growth or is_moved) or (is_trusted and is_child):
         return None
     return unreadable(kind)
 
 
-def refuse_defaults(view: View, old: Defaults, new: Defaults) -> str | None:
+def _unread_owner(view: View, kinds: list[Resource], record: Record) -> tuple[Resource, str] | None:
+    """Return the kind and UID of the nearest object of these kinds, from `record` up through its owners."""
+    tree = OwnerTree(view, record.namespace, None, time.time(), written=[record])
+    top = top_of(record, lambda child: None if view.kind_among(kinds, child) else tree.parent_of(child))
+    if isinstance(top, Workload) and top.resource in kinds:
+        return top.resource, top.uid
+    kind = view.kind_among(kinds, top)
+    return (kind, top.owner.uid) if kind and top.owner else None
+
+
+def refuse_defaults(kinds: list[Resource], old: Defaults, new: Defaults) -> str | None:
     """Refuse any change of a project's defaults except a lower limit, because unread templates may rely on them."""
     limits = ((old.egress, new.egress), (old.ingress, new.ingress))
     is_lowered = all(after == before or 0 < (after or 0) < (before or 0) for before, after in limits)
     is_harmless = is_lowered and (old.level, old.group) == (new.level, new.group)
-    return None if is_harmless else next(map(unreadable, view.unread_kinds()), None)
+    return None if is_harmless else next(map(unreadable, kinds), None)

@@ -13,7 +13,7 @@ _PERIOD_S = 5.0
 async def run(context: Context) -> None:
     """Write an Event after two failures in a row."""
     view = context.view
-    declared = {resource: store for resource, store in view.workloads.items() if not resource.kind}
+    declared = {resource: store for resource, store in view.workloads.items() if resource.is_declared}
     failing: set[Resource] = set()
     while declared:
         earlier, failing = failing, set(view.failing_kinds())

@@ -100,21 +100,25 @@ class View:
         return [
             resource
             for resource, store in self.workloads.items()
-            if not resource.kind and not store.is_synced
+            if resource.is_declared and not store.is_synced
         ]
 
     def failing_kinds(self) -> list[Resource]:
         """Return the declared kinds whose watch fails, unless the whole API server is unreachable."""
         failing = (
-            resource for resource, store in self.workloads.items() if not resource.kind and store.error
+            resource for resource, store in self.workloads.items() if resource.is_declared and store.error
         )
         return list(failing) if self.pods.is_fresh else []
 
     def unread_kind_of(self, top: Pod | Workload) -> Resource | None:
         """Return the unread kind that an apparent top owner has, or names as its owner."""
-        for resource in self.unread_kinds():
-            owner = top.owner and (top.owner.api_version.rpartition("/")[0], top.owner.kind)
-            is_of_kind = isinstance(top, Workload) and top.resource == resource
+        return self.kind_among(self.unread_kinds(), top)
+
+    def kind_among(self, kinds: list[Resource], record: Pod | Workload) -> Resource | None:
+        """Return the first of these declared kinds that an object has, or names as its owner."""
+        for resource in kinds:
+            owner = record.owner and (record.owner.api_version.rpartition("/")[0], record.owner.kind)
+            is_of_kind = isinstance(record, Workload) and record.resource == resource
             if is_of_kind or owner == (resource.group, self.served(resource).kind):
                 return resource
         return None

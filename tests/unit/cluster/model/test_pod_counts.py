@@ -56,3 +56,14 @@ def test_a_list_of_templates_is_bounded(templates, is_refused):
     kind = workload_kinds(parse_documents([("netqos.yaml", NESTED)]))[-1]
     fleet = {"spec": {"zones": [{"roles": [{"template": {}}] * templates}]}}
     assert bool(refuse_oversized(fleet, {}, kind)) is is_refused
+
+
+@pytest.mark.parametrize(
+    ("surge", "pods", "expected"), [(1, 4, 4), ("10%", 4, 4), ("50%", 4, 8), ("50%", 0, 0)]
+)
+def test_a_surge_adds_whole_replicas(surge, pods, expected):
+    settings = parse_documents([("netqos.yaml", f"{NESTED}      surge: spec.surge")])
+    fleet = {"spec": {"surge": surge, "zones": [{"copies": 3, "roles": [{"pods": pods, "template": {}}]}]}}
+    workload = parse_workload(fleet, workload_kinds(settings)[-1], settings)
+    (part,) = workload.parts
+    assert workload.surge(part.replicas, part.pods_per_replica) == expected
