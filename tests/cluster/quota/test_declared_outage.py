@@ -10,8 +10,8 @@ from testbed.apiserver.crds import CRDS
 from testbed.cluster.declared import start_with_mpi_jobs
 from testbed.cluster.objects import pod, template
 from testbed.cluster.observing import events, leaders, metric
-from testbed.cluster.plane import PROJECTS
-from testbed.cluster.quotas import attempt, becomes, refusal, tenant
+from testbed.cluster.plane import PROJECTS, QUOTAS
+from testbed.cluster.quotas import attempt, becomes, refusal, settled, tenant
 from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(300)
@@ -149,6 +149,45 @@ def test_no_replica_admits_growth_that_the_leader_cannot_count(training, own_con
 
     wait_until(lambda: attempt(lambda: api.create(training.jobs, training.job("second", 0))) == "admitted")
     team.wait_charged("800M")
+
+
+def test_an_unread_object_cannot_leave_the_owner_whose_charge_it_shares(training, own_controllers):
+    api, child = training.api, training.job("child", 3)
+    child["metadata"]["ownerReferences"] = training.worker("")["metadata"]["ownerReferences"]
+    api.create(training.jobs, child)
+    training.team.wait_charged("500M")
+    own_controllers.kill()
+    with training.conversion_down():
+        own_controllers.revive()
+        orphaned = {"metadata": {"ownerReferences": None}}
+        assert "cannot read mpijobs" in refusal(api.patch, f"{training.jobs}/child", orphaned)
+
+
+def test_a_quota_that_is_bound_during_an_outage_counts_the_unread_kind(training, own_controllers, objects):
+    api, quota = training.api, objects.unique("quota")
+    project = f"{PROJECTS}/{training.team.project}"
+    objects.quota(quota, {"egress": "1G"}, scope="Shared")
+    becomes(lambda: settled(api, project, "egress"), "500M")
+    own_controllers.kill()
+    with training.conversion_down():
+        own_controllers.revive()
+        api.patch(project, {"spec": {"grants": {"quotas": [quota]}}})
+        wait_until(lambda: settled(api, f"{QUOTAS}/{quota}", "egress") in {"100M", "500M"})
+        assert "asked 900M, used 500M" in refusal(api.create, training.team.pods, pod("web", egress="900M"))
+
+
+def test_a_running_replica_refuses_what_its_failing_watch_would_hide(training):
+    api, team = training.api, training.team
+    with training.conversion_down():
+        wait_until(lambda: training.is_reported("KindUnreadable"))
+        for growth in (
+            (api.create, training.jobs, training.job("second", 4)),
+            (api.patch, f"{PROJECTS}/{team.project}", {"spec": {"defaults": {"egress": "200M"}}}),
+        ):
+            assert "cannot read mpijobs" in refusal(*growth)
+        api.create(team.pods, pod("web", egress="500M"))
+        training.operator.create(team.pods, training.worker("worker-1"))
+        team.wait_charged("1G")
 
 
 def test_a_version_that_is_no_longer_served_is_followed(training, own_controllers):

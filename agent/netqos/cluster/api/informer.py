@@ -176,6 +176,7 @@ class Informer(Generic[T]):
         store.is_absent = store.is_fresh and bool(state.detail)
         error = "" if store.is_fresh or state.detail == NOT_LISTED else state.detail
         if error and not store.error:
+            store.failed_at_s = time.monotonic()
             _LOG.warning("watch-failed", resource=self._resource.plural, error=error)
         elif store.error and not error:
             _LOG.info("watch-restored", resource=self._resource.plural)

@@ -67,6 +67,8 @@ class Store(Generic[T]):
         self.is_absent = False
         self.version = ""
         self.error = ""
+        self.failed_at_s = 0.0
+        """When `error` last began, on the monotonic clock."""
         self.served: Resource | None = None
         self._items: dict[str, T] = {}
         self._indexes: list[Index[T]] = []

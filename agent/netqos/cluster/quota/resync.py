@@ -174,7 +174,15 @@ class QuotaResync:
             return counted
         children = add_up(share(self.census.of_unread_kinds(project), group) for project, group in payers)
         stored = self._resync.stored_usage(ledger)
-        return self._held.complete(ref, stored=stored, counted=counted, children=children)
+        usage = self._held.complete(ref, stored=stored, counted=counted, children=children)
+        if ref.resource == QUOTAS:
+            # A project that is bound during the outage has the kinds' usage only in its own ledger.
+            usage |= add_up(self._project_usage(project) for project, group in payers if group == ALL)
+        return usage
+
+    def _project_usage(self, project: str) -> Amounts:
+        ref = project_ledger(self._context, project)
+        return self._usage(ref, ref.watched(), [(project, ALL)])
 
     def _edit_project(self, name: str, ledger: Ledger) -> None:
         project = self._context.view.projects.get(name)
@@ -217,8 +225,8 @@ class QuotaResync:
             elif has_name:
                 # With scope Project the ledgers are in the projects, and the quota shows the fullest one.
                 shown: Amounts = Counter()
-                for project, binding in bindings:
-                    shown |= self._usage(binding.ledger, binding.ledger.watched(), [(project, ALL)])
+                for project, _ in bindings:
+                    shown |= self._project_usage(project)
                 self._resync.recount(ledger, shown)
             if is_shared:
                 excesses = excess(quota.spec.hard, ledger.counted())

@@ -72,6 +72,8 @@ class QuotaGate:
         uncounted = uncounted_kinds(context, quotas.project)
         if review.is_for(PROJECTS):
             old = parse_project(review.old).spec
+            # Even a brief failure can hide a new object that relies on the defaults.
+            uncounted += context.view.failing_kinds()
             refuse(refuse_defaults(uncounted, old.defaults, quotas.defaults) if old else None)
             change = measure_defaults(context, old.defaults, quotas) if old else Change()
             return await self._reserve(attempt, change, deadline_s)

@@ -40,12 +40,13 @@ def note_unread(context: Context, ledger: Ledger) -> None:
 
 
 def uncounted_kinds(context: Context, project: str) -> list[Resource]:
-    """Return the declared kinds that this replica or the leader has never listed."""
+    """Return the declared kinds that this replica cannot read, or that the leader has never listed."""
     view = context.view
     record = None if context.is_leader else view.projects.get(project)
     names = sequence(record.status, "observed", context.options.cluster_name, _UNREAD) if record else ()
     return [
         *view.unread_kinds(),
+        *view.unavailable_kinds(),
         *(kind for name in names for kind in view.workloads if kind.full_name == name),
     ]
 
@@ -82,6 +83,9 @@ def refuse_unread(
     kind, _ = owner
     is_child = not (isinstance(write.new, Workload) and write.new.resource == kind)
     is_moved = write.old is not None and before != after
+    if write.old is not None and not is_trusted:
+        # An object of such a kind can itself share the charge of an owner.
+        is_moved |= write.old.owner != write.new.owner
     if not (change.growth or is_moved) or (is_trusted and is_child):
         return None
     return unreadable(kind)

@@ -4,24 +4,22 @@ from __future__ import annotations
 
 import asyncio
 
-from netqos.cluster.model.resources import Resource
 from netqos.cluster.state.context import Context
 
 _PERIOD_S = 5.0
 
 
 async def run(context: Context) -> None:
-    """Write an Event after two failures in a row."""
+    """Write an Event for each such kind, until cancelled."""
     view = context.view
     declared = {resource: store for resource, store in view.workloads.items() if resource.is_declared}
-    failing: set[Resource] = set()
     while declared:
-        earlier, failing = failing, set(view.failing_kinds())
+        unavailable = view.unavailable_kinds()
         for resource, store in declared.items():
-            if resource in earlier & failing:
+            if resource in unavailable:
                 context.report(
                     "KindUnreadable",
-                    f"{resource.full_name} cannot be read, so its usage stays charged and its growth can be refused "
+                    f"{resource.full_name} cannot be read, so its usage stays charged and its growth is refused "
                     "(check its conversion webhook, and that the controller's role names it; the log has the error)",
                 )
             elif store.served is not None and store.served.version != resource.version:

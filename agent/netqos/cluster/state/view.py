@@ -5,6 +5,7 @@ The view does no I/O; `watches` fills it. It changes only while the reading task
 
 from __future__ import annotations
 
+import time
 from collections import OrderedDict
 from collections.abc import Collection
 from typing import Any
@@ -27,6 +28,7 @@ from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
 
 _UNDECIDED = Placement(mode=Mode.STRICT, reason="no mode has been chosen yet")
+_RECONNECT_S = 5.0
 _FINISHED_PODS = 10_000
 
 
@@ -109,6 +111,11 @@ class View:
             resource for resource, store in self.workloads.items() if resource.is_declared and store.error
         )
         return list(failing) if self.pods.is_fresh else []
+
+    def unavailable_kinds(self) -> list[Resource]:
+        """Return the failing kinds whose failure has outlasted an ordinary reconnection."""
+        before_s = time.monotonic() - _RECONNECT_S
+        return [kind for kind in self.failing_kinds() if self.workloads[kind].failed_at_s <= before_s]
 
     def unread_kind_of(self, top: Pod | Workload) -> Resource | None:
         """Return the unread kind that an apparent top owner has, or names as its owner."""
