@@ -13,6 +13,7 @@ from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
+from testbed.namespaces.bulkflows import BulkFlows
 from testbed.namespaces.tcnode import shaped_node
 from testbed.rates import GSO_BYTES, Bounds, about, assert_rates, at_least
 from testbed.waiting import pause, wait_until
@@ -26,9 +27,11 @@ TX, RX = Direction
 TOTAL_BPS = 400 * M
 FRAMES_BYTES = 8 * 1514
 """The burst under a low limit, whose leaf splits GSO packets."""
+SAVED_BYTES = 25_000
+"""What an idle leaf saves up under a limit of 10M, where the others send whole GSO packets: 20 ms of that limit."""
 
 
-async def limit(node, **limits_bps):
+async def limit(node, total_bps=TOTAL_BPS, **limits_bps):
     """Give each pod its egress and ingress limit. Return the minors of the pods' leaves."""
     pods = [
         states.pod(
@@ -36,8 +39,8 @@ async def limit(node, **limits_bps):
         )
         for name, (tx, rx) in limits_bps.items()
     ]
-    uplink = states.uplink(index=node.ifindex, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS)
-    levels = states.direction(TOTAL_BPS)
+    uplink = states.uplink(index=node.ifindex, tx_bps=total_bps, rx_bps=total_bps)
+    levels = states.direction(total_bps)
     await node.apply_state(states.node(pods, uplinks=(uplink,), tx=levels, rx=levels))
     return {name: await node.minor(name) for name in limits_bps}
 
@@ -61,17 +64,34 @@ async def test_low_and_high_limits_hold_against_tcp_and_udp(direction, low, high
         assert_rates(partial(node.sent_bytes, direction), expected, settle_s=0.7, windows=4)
 
 
-async def test_the_limit_applies_in_the_first_fifth_of_a_second():
+@pytest.mark.parametrize(
+    ("total_bps", "first_burst_bytes"),
+    # HTB sends while a class has any token left, so the last frame exceeds the savings.
+    [(200 * M, FRAMES_BYTES), (TOTAL_BPS, SAVED_BYTES + 1514)],
+    ids=["split", "whole packets"],
+)
+async def test_the_limit_applies_in_the_first_fifth_of_a_second(total_bps, first_burst_bytes):
     with shaped_node("bulk") as node, Traffic(node.rig) as traffic:
-        minor = (await limit(node, bulk=(10 * M, None)))["bulk"]
+        minor = (await limit(node, total_bps, bulk=(10 * M, None)))["bulk"]
         began_s = time.monotonic()
         traffic.udp("bulk", Datagrams(rate_bps=100 * M)).start()
         wait_until(lambda: node.sent_bytes()[minor])
         pause(0.1)
         # A stall cannot add to the bytes since the start, which include the class's first burst.
-        assert node.sent_bytes()[minor] < 10 * M / 8 * (time.monotonic() - began_s) + FRAMES_BYTES
+        assert node.sent_bytes()[minor] < 10 * M / 8 * (time.monotonic() - began_s) + first_burst_bytes
         expected = {minor: about(10 * M, burst_bytes=FRAMES_BYTES)}
         assert_rates(node.sent_bytes, expected, settle_s=0, window_s=0.2)
+
+
+async def test_a_low_limit_is_reached_in_a_full_level_without_an_own_rate():
+    """This is why the leaf saves up `SAVED_BYTES`: it waits for six turns of a GSO packet between its own."""
+    jobs = {f"job{number}": (None, None) for number in range(6)}
+    with shaped_node("limited", *jobs) as node, BulkFlows() as flows:
+        minors = await limit(node, limited=(10 * M, None), **jobs)
+        for name in minors:
+            flows.open(node.rig.pod(name), node.rig.wire, node.rig.wire.address)
+        flows.start()
+        assert_rates(node.sent_bytes, {minors["limited"]: about(10 * M, burst_bytes=SAVED_BYTES)})
 
 
 async def test_traffic_within_the_node_is_not_limited():
