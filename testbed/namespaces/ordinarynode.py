@@ -39,8 +39,10 @@ def running_agent(rig, datapath, workloads, *, tx_bps, rx_bps, host_ingress="aut
         stack.callback(container.remove)
         document = {"node": node, "policy": {"enable": True}, "workloads": workloads, **sections}
         daemon = ContainedDaemon(rig, document, container)
-        daemon.start(timeout_s=120)
+        status = daemon.start(timeout_s=120)
         stack.callback(daemon.kill)
+        # A test that expects no loss or delay would also pass without a backend.
+        assert status["backends"][backend]["state"] != "unavailable", status["backends"][backend]["findings"]
         yield daemon
 
 
