@@ -23,13 +23,19 @@ static __always_inline bool is_thin_flow(struct __sk_buff *skb, const struct pol
 {
 	__s64 *clock = element(&nq_senders, bpf_get_hash_recalc(skb) % SENDERS);
 	__u32 bytes = skb->wire_len;
+	/* New or starved uploads are thin too, and can spend the whole budget. So the smaller a packet is, the further
+	 * it may overdraw the budget, up to a horizon.
+	 */
+	__u64 spare_bytes = bytes < FULL_PACKET_BYTES ? FULL_PACKET_BYTES - bytes : 0;
+	__s64 credit = policy->horizon * spare_bytes / FULL_PACKET_BYTES;
 	__s64 lead;
 	bool is_thin;
 
 	if (!clock)
 		return false;
 	lead = max(ONCE(*clock) - now, 0) + (__s64)bytes * THIN_FLOW_NS_PER_BYTE;
-	is_thin = lead <= THIN_FLOW_BURST && spend(budget, now, policy->horizon, time_of(bytes, policy->protected_cost));
+	is_thin = lead <= THIN_FLOW_BURST &&
+		  spend(budget, now + credit, policy->horizon + credit, time_of(bytes, policy->protected_cost));
 	if (!is_thin && lead <= THIN_FLOW_BURST) /* the flow's next packets must not overtake this one */
 		lead = THIN_FLOW_BURST + policy->horizon;
 	ONCE(*clock) = now + min(lead, 2 * THIN_FLOW_BURST);

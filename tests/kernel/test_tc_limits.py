@@ -83,7 +83,7 @@ async def test_the_limit_applies_in_the_first_fifth_of_a_second(total_bps, first
         assert_rates(node.sent_bytes, expected, settle_s=0, window_s=0.2)
 
 
-async def test_a_low_limit_is_reached_in_a_full_level_without_an_own_rate():
+async def test_a_leaf_without_an_own_rate_reaches_its_low_limit_in_a_full_level():
     """This is why the leaf saves up `SAVED_BYTES`: it waits for six turns of a GSO packet between its own."""
     jobs = {f"job{number}": (None, None) for number in range(6)}
     with shaped_node("limited", *jobs) as node, BulkFlows() as flows:

@@ -6,7 +6,15 @@ import pytest
 
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos_ebpf.kernel.datapath import Datapath
-from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, FIRST_SLOT, Downloads, Mode, Policy
+from netqos_ebpf.kernel.values import (
+    CRITICAL_SLOT,
+    DOWNLOADS_SLOT,
+    FIRST_SLOT,
+    HOST_SLOT,
+    Downloads,
+    Mode,
+    Policy,
+)
 from testbed.bpf.programs import G, M, bands, compiled, slot
 from testbed.bpf.simulation import FRAME, GSO, Simulation
 
@@ -194,6 +202,24 @@ def test_a_thin_flow_passes_the_bulk_flows_of_its_pod_which_keep_their_order(pat
     assert (thin.drops, thin.delay_ms(99) < 2) == (0, True)
     assert all(flow.sent == sorted(flow.sent) for flow in bulk)
     assert bps(thin, *bulk) == pytest.approx(rate_bps, rel=0.02)
+
+
+@pytest.mark.parametrize("mode", [Mode.EDT, Mode.POLICE])
+@pytest.mark.parametrize("sender", [HOST_SLOT, CRITICAL_SLOT], ids=["host", "critical"])
+@pytest.mark.parametrize("packet_bytes", [FRAME, 1242, 600])
+def test_the_hosts_queries_pass_uploads_that_are_so_many_that_each_is_thin(path, sender, mode, packet_bytes):
+    total_bps = 50 * M
+    path.set_policy(0, TX, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps, (40, 30, 30))))
+    node = Simulation(path, 2 * total_bps, TX)
+    uploads = [
+        node.messages(sender, [packet_bytes], packet_bytes / (30_000 - 15 * number), start_s=number / 6000)
+        for number in range(300)
+    ]
+    queries = node.messages(sender, [120], 0.0101, start_s=1)
+    node.run(END_S)
+    assert queries.drops == 0
+    assert queries.delay_ms(99) < 2
+    assert bps(queries, *uploads) == pytest.approx(total_bps, rel=0.05)
 
 
 def test_many_thin_flows_get_their_pod_no_larger_share(path):
