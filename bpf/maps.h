@@ -330,7 +330,7 @@ MAP(nq_cgroups, BPF_MAP_TYPE_HASH, __u64, __u32, 4096, 0);
 MAP(nq_siblings, BPF_MAP_TYPE_HASH, struct address, struct sibling, 4096, 0);
 MAP(nq_flows, BPF_MAP_TYPE_LRU_HASH, struct flow_key, struct flow, 65536, 0);
 
-/* By a flow's hash: the clock of each that the host sends, and those of any slot. Only the programs use them. */
+/* By a flow's hash: the clocks of each that the host sends, and those of any slot. Only the programs use them. */
 MAP(nq_senders, BPF_MAP_TYPE_ARRAY, __u32, __s64, SENDERS, 0);
 MAP(nq_waiting, BPF_MAP_TYPE_ARRAY, __u32, struct waiting_flow, SENDERS, 0);
 

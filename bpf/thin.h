@@ -21,24 +21,28 @@
 /* Check whether an outgoing packet of the host may skip the queue: its flow is thin, and `budget` is not spent. */
 static __always_inline bool is_thin_flow(struct __sk_buff *skb, const struct policy *policy, __s64 *budget, __s64 now)
 {
-	__s64 *clock = element(&nq_senders, bpf_get_hash_recalc(skb) % SENDERS);
-	__u32 bytes = skb->wire_len;
+	__u32 hash = bpf_get_hash_recalc(skb), bytes = skb->wire_len;
+	/* A flow has two clocks, of which the earlier counts. So it stays thin if it shares one with an upload. */
+	__s64 *first = element(&nq_senders, hash % SENDERS), *second = element(&nq_senders, (hash >> 16) % SENDERS);
 	/* New or starved uploads are thin too, and can spend the whole budget. So the smaller a packet is, the further
 	 * it may overdraw the budget, up to a horizon.
 	 */
 	__u64 spare_bytes = bytes < FULL_PACKET_BYTES ? FULL_PACKET_BYTES - bytes : 0;
 	__s64 credit = policy->horizon * spare_bytes / FULL_PACKET_BYTES;
-	__s64 lead;
+	__s64 lead, clock;
 	bool is_thin;
 
-	if (!clock)
+	if (!first || !second)
 		return false;
-	lead = max(ONCE(*clock) - now, 0) + (__s64)bytes * THIN_FLOW_NS_PER_BYTE;
+	clock = min(ONCE(*first), ONCE(*second));
+	lead = max(clock - now, 0) + (__s64)bytes * THIN_FLOW_NS_PER_BYTE;
 	is_thin = lead <= THIN_FLOW_BURST &&
 		  spend(budget, now + credit, policy->horizon + credit, time_of(bytes, policy->protected_cost));
 	if (!is_thin && lead <= THIN_FLOW_BURST) /* the flow's next packets must not overtake this one */
 		lead = THIN_FLOW_BURST + policy->horizon;
-	ONCE(*clock) = now + min(lead, 2 * THIN_FLOW_BURST);
+	clock = now + min(lead, 2 * THIN_FLOW_BURST);
+	ONCE(*first) = max(ONCE(*first), clock);
+	ONCE(*second) = max(ONCE(*second), clock);
 	return is_thin;
 }
 

@@ -2,6 +2,7 @@
 
 import heapq
 import itertools
+import random
 from dataclasses import dataclass, field
 
 from netqos.model.levels import Direction
@@ -44,7 +45,7 @@ class Simulation:
         self._ns_per_byte = 8 * SECOND / line_bps
         self._line_burst_ns = BURST_BYTES * self._ns_per_byte + MS
         self._line_ns, self._now_ns = 0, _START_NS
-        self._events, self._order, self._ports = [], itertools.count(), itertools.count(1)
+        self._events, self._order, self._random = [], itertools.count(), random.Random(0)
 
     def run(self, until_s):
         while self._events and self._events[0][0] < _START_NS + until_s * SECOND:
@@ -74,9 +75,9 @@ class Simulation:
         self._at(_START_NS + start_s * SECOND, fill)
         return flow
 
-    def messages(self, slot, sizes, every_s, *, start_s=0):
+    def messages(self, slot, sizes, every_s, *, start_s=0, flow_hash=None):
         """Send packets of some sizes at once, again and again."""
-        flow = self._flow(slot)
+        flow = self._flow(slot, flow_hash)
 
         def send():
             for size in sizes:
@@ -86,8 +87,9 @@ class Simulation:
         self._at(_START_NS + start_s * SECOND, send)
         return flow
 
-    def _flow(self, slot):
-        return Flow(slot, frame(ports=(next(self._ports), 2), payload=0))
+    def _flow(self, slot, flow_hash=None):
+        ports = divmod(flow_hash or self._random.getrandbits(32), 1 << 16)
+        return Flow(slot, frame(ports=ports, payload=0))
 
     def _at(self, time_ns, action):
         heapq.heappush(self._events, (int(time_ns), next(self._order), action))

@@ -38,8 +38,8 @@ def path(virtual_time_object):
         yield datapath
 
 
-def simulate(path, direction=TX, total_bps=TOTAL_BPS):
-    mode = Mode.EDT if direction is TX else Mode.HOLD
+def simulate(path, direction=TX, total_bps=TOTAL_BPS, mode=None):
+    mode = mode or (Mode.EDT if direction is TX else Mode.HOLD)
     path.set_policy(
         0, direction, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps, (40, 30, 30)))
     )
@@ -220,6 +220,16 @@ def test_the_hosts_queries_pass_uploads_that_are_so_many_that_each_is_thin(path,
     assert queries.drops == 0
     assert queries.delay_ms(99) < 2
     assert bps(queries, *uploads) == pytest.approx(total_bps, rel=0.05)
+
+
+@pytest.mark.parametrize("query_hash", [0x0003_0002, 0x0001_0003], ids=["lower half", "upper half"])
+def test_the_hosts_queries_pass_an_upload_that_shares_half_of_their_hash(path, query_hash):
+    node = simulate(path, total_bps=20 * M, mode=Mode.POLICE)
+    upload = node.messages(HOST_SLOT, [FRAME], 0.0003, flow_hash=0x0001_0002)
+    queries = node.messages(HOST_SLOT, [120], 0.0101, start_s=1, flow_hash=query_hash)
+    node.run(END_S)
+    assert queries.drops == 0
+    assert bps(queries, upload) == pytest.approx(20 * M, rel=0.05)
 
 
 def test_many_thin_flows_get_their_pod_no_larger_share(path):
