@@ -25,10 +25,10 @@ static __always_inline bool is_thin_flow(struct __sk_buff *skb, const struct pol
 	/* A flow has two clocks, of which the earlier counts. So it stays thin if it shares one with an upload. */
 	__s64 *first = element(&nq_senders, hash % SENDERS), *second = element(&nq_senders, (hash >> 16) % SENDERS);
 	/* New or starved uploads are thin too, and can spend the whole budget. So the smaller a packet is, the further
-	 * it may overdraw the budget, up to a horizon.
+	 * it may overdraw the budget, up to a horizon plus the debt that one GSO packet can leave.
 	 */
 	__u64 spare_bytes = bytes < FULL_PACKET_BYTES ? FULL_PACKET_BYTES - bytes : 0;
-	__s64 credit = policy->horizon * spare_bytes / FULL_PACKET_BYTES;
+	__s64 credit = (policy->horizon + time_of(THIN_FLOWS_BYTES, policy->protected_cost)) * spare_bytes / FULL_PACKET_BYTES;
 	__s64 lead, clock;
 	bool is_thin;
 

@@ -88,7 +88,7 @@ class Simulation:
         return flow
 
     def _flow(self, slot, flow_hash=None):
-        ports = divmod(flow_hash or self._random.getrandbits(32), 1 << 16)
+        ports = divmod(self._random.getrandbits(32) if flow_hash is None else flow_hash, 1 << 16)
         return Flow(slot, frame(ports=ports, payload=0))
 
     def _at(self, time_ns, action):

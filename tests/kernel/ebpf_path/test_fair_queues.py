@@ -210,7 +210,7 @@ def test_a_thin_flow_passes_the_bulk_flows_of_its_pod_which_keep_their_order(pat
 def test_the_hosts_queries_pass_uploads_that_are_so_many_that_each_is_thin(path, sender, mode, packet_bytes):
     total_bps = 50 * M
     path.set_policy(0, TX, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps, (40, 30, 30))))
-    node = Simulation(path, 2 * total_bps, TX)
+    node = Simulation(path, 2 * total_bps, TX)  # a policer's first burst would queue in a slower line
     uploads = [
         node.messages(sender, [packet_bytes], packet_bytes / (30_000 - 15 * number), start_s=number / 6000)
         for number in range(300)
@@ -220,6 +220,17 @@ def test_the_hosts_queries_pass_uploads_that_are_so_many_that_each_is_thin(path,
     assert queries.drops == 0
     assert queries.delay_ms(99) < 2
     assert bps(queries, *uploads) == pytest.approx(total_bps, rel=0.05)
+
+
+def test_the_hosts_queries_pass_after_a_thin_flows_gso_packet_has_overdrawn_the_budget(path):
+    node = simulate(path, total_bps=10 * M, mode=Mode.POLICE)
+    upload = node.messages(HOST_SLOT, [FRAME], 0.0006)
+    for number in range(10):
+        node.messages(HOST_SLOT, [30_000], 1, start_s=number / 10)
+    queries = node.messages(HOST_SLOT, [120], 0.0101, start_s=1)
+    node.run(END_S)
+    assert upload.drops
+    assert queries.drops == 0
 
 
 @pytest.mark.parametrize("query_hash", [0x0003_0002, 0x0001_0003], ids=["lower half", "upper half"])
