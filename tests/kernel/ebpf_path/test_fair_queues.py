@@ -38,12 +38,12 @@ def path(virtual_time_object):
         yield datapath
 
 
-def simulate(path, direction=TX, total_bps=TOTAL_BPS, mode=None):
+def simulate(path, direction=TX, total_bps=TOTAL_BPS, *, mode=None, line_factor=1.02):
     mode = mode or (Mode.EDT if direction is TX else Mode.HOLD)
     path.set_policy(
         0, direction, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps, (40, 30, 30)))
     )
-    return Simulation(path, 1.02 * total_bps, direction)
+    return Simulation(path, line_factor * total_bps, direction)
 
 
 def share_limit(path, limit_bps, numbers=(SERVICE, *PODS)):
@@ -209,8 +209,8 @@ def test_a_thin_flow_passes_the_bulk_flows_of_its_pod_which_keep_their_order(pat
 @pytest.mark.parametrize("packet_bytes", [FRAME, 1242, 600])
 def test_the_hosts_queries_pass_uploads_that_are_so_many_that_each_is_thin(path, sender, mode, packet_bytes):
     total_bps = 50 * M
-    path.set_policy(0, TX, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps, (40, 30, 30))))
-    node = Simulation(path, 2 * total_bps, TX)  # a policer's first burst would queue in a slower line
+    # A policer's first burst would queue in a slower line.
+    node = simulate(path, total_bps=total_bps, mode=mode, line_factor=2)
     uploads = [
         node.messages(sender, [packet_bytes], packet_bytes / (30_000 - 15 * number), start_s=number / 6000)
         for number in range(300)
