@@ -18,17 +18,31 @@
 #define THIN_FLOWS_PART 4
 #define THIN_FLOWS_BYTES (64 << 10)
 
+/* The largest GSO packet without BIG TCP. */
+#define GSO_PACKET_BYTES (64 << 10)
+
+/* Return how far a packet may overdraw the host's budget for thin flows.
+ *
+ * New or starved uploads are thin too, and can spend the whole budget. So the smaller a packet is, the further it may
+ * overdraw, up to a horizon plus the time of a GSO packet.
+ */
+static __always_inline __s64 overdraft(const struct policy *policy, __u32 bytes)
+{
+	__u64 maximum;
+
+	if (bytes >= FULL_PACKET_BYTES)
+		return 0;
+	maximum = min(policy->horizon + time_of(GSO_PACKET_BYTES, policy->protected_cost), MAX_DEBT);
+	return maximum * (FULL_PACKET_BYTES - bytes) / FULL_PACKET_BYTES;
+}
+
 /* Check whether an outgoing packet of the host may skip the queue: its flow is thin, and `budget` is not spent. */
 static __always_inline bool is_thin_flow(struct __sk_buff *skb, const struct policy *policy, __s64 *budget, __s64 now)
 {
 	__u32 hash = bpf_get_hash_recalc(skb), bytes = skb->wire_len;
 	/* A flow has two clocks, of which the earlier counts. So it stays thin if it shares one with an upload. */
 	__s64 *first = element(&nq_senders, hash % SENDERS), *second = element(&nq_senders, (hash >> 16) % SENDERS);
-	/* New or starved uploads are thin too, and can spend the whole budget. So the smaller a packet is, the further
-	 * it may overdraw the budget, up to a horizon plus the debt that one GSO packet can leave.
-	 */
-	__u64 spare_bytes = bytes < FULL_PACKET_BYTES ? FULL_PACKET_BYTES - bytes : 0;
-	__s64 credit = (policy->horizon + time_of(THIN_FLOWS_BYTES, policy->protected_cost)) * spare_bytes / FULL_PACKET_BYTES;
+	__s64 credit = overdraft(policy, bytes);
 	__s64 lead, clock;
 	bool is_thin;
 

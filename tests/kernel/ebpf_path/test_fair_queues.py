@@ -38,11 +38,14 @@ def path(virtual_time_object):
         yield datapath
 
 
-def simulate(path, direction=TX, total_bps=TOTAL_BPS, *, mode=None, line_factor=1.02):
-    mode = mode or (Mode.EDT if direction is TX else Mode.HOLD)
+def set_total(path, direction, total_bps, mode):
     path.set_policy(
         0, direction, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps, (40, 30, 30)))
     )
+
+
+def simulate(path, direction=TX, total_bps=TOTAL_BPS, *, mode=None, line_factor=1.02):
+    set_total(path, direction, total_bps, mode or (Mode.EDT if direction is TX else Mode.HOLD))
     return Simulation(path, line_factor * total_bps, direction)
 
 
@@ -231,6 +234,23 @@ def test_the_hosts_queries_pass_after_a_thin_flows_gso_packet_has_overdrawn_the_
     node.run(END_S)
     assert upload.drops
     assert queries.drops == 0
+
+
+@pytest.mark.parametrize("mode", [Mode.EDT, Mode.POLICE])
+@pytest.mark.parametrize("sender", [HOST_SLOT, CRITICAL_SLOT], ids=["host", "critical"])
+def test_a_budget_that_was_overdrawn_at_a_tiny_total_recovers_within_ten_seconds(path, sender, mode):
+    node = simulate(path, total_bps=M // 10, mode=mode, line_factor=400)
+    queries = node.messages(sender, [120], 0.0101)
+    node.run(END_S)
+    set_total(path, TX, 20 * M, mode)
+    recovered_s = END_S + 10
+    upload = node.messages(sender, [FRAME], 0.0003, start_s=recovered_s)
+    node.run(recovered_s + 1)
+    earlier_drops = queries.drops
+    node.run(recovered_s + 3)
+    assert upload.drops
+    assert queries.drops == earlier_drops
+    assert queries.delay_ms(99, recovered_s + 1) < 2
 
 
 @pytest.mark.parametrize("query_hash", [0x0003_0002, 0x0001_0003], ids=["lower half", "upper half"])
