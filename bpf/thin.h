@@ -24,7 +24,7 @@
 /* Return how far a packet may overdraw the host's budget for thin flows.
  *
  * New or starved uploads are thin too, and can spend the whole budget. So the smaller a packet is, the further it may
- * overdraw, up to a horizon plus the time of a GSO packet.
+ * overdraw, up to a horizon plus a GSO packet's debt. That would be minutes at a tiny total, so it is capped.
  */
 static __always_inline __s64 overdraft(const struct policy *policy, __u32 bytes)
 {
