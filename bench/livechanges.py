@@ -22,9 +22,9 @@ from netqos.rig.analysis import Series, settled_after_s
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
+from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
-from netqos_tc.sampler import Query
 from testbed.waiting import eventually, wait_until
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}

@@ -299,7 +299,11 @@ class TcBackend:
         """Return the control loop's handle on every tree that is shaped by level, or None if there is none."""
         has_edge = self._scope.edge.spec is not None or EdgeKey() in self._observed.specs
         path = TcFastPath(
-            self._scope.adjustable, self._scope.uplinks, self._context.monotonic, has_edge=has_edge
+            self._scope.adjustable,
+            self._scope.uplinks,
+            self._context.monotonic,
+            has_edge=has_edge,
+            other_nic_leaves=lambda: self._scope.other_nic_leaves,
         )
         if not path.units:
             path.close()

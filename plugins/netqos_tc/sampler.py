@@ -1,11 +1,8 @@
-"""Read an HTB tree's counters for the control loop, at a cost that does not depend on the number of leaves.
+"""Read an HTB tree's counters for the control loop.
 
 A sample reads the three level classes and the root qdisc. For the IFB it also reads the uplinks' receive counters, once
-in `DEVICE_WINDOW_S`, because not all packets for the node itself reach the IFB.
-
-The loop has its own thread and a plain non-blocking socket, with requests that pyroute2 encodes once. Through
-`AsyncIPRoute` the same reads take 16% of a core instead of 0.8%. The kernel replies to each request, in a datagram of
-its own, before `send` returns, so nothing ever waits.
+in `DEVICE_WINDOW_S`, because not all packets for the node itself reach the IFB. Only the cost of `OtherNicQueues`
+depends on the number of leaves.
 """
 
 from __future__ import annotations
@@ -17,8 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from netqos.errors import Retryable
-from netqos.linux import netlink
-from netqos.linux.netlink import KernelError, Message, Request
+from netqos.linux.netlink import Message
 from netqos.linux.network import links
 from netqos.linux.traffic_control import tc
 from netqos.model.ids import IfName
@@ -32,6 +28,8 @@ from netqos_tc.htb.params import ETHERNET_BYTES
 from netqos_tc.kernel.dropped_bytes import DroppedBytes, with_segment_headers
 from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.nftables.edge_traffic import EdgeReading, EdgeTotals
+from netqos_tc.kernel.other_nic_queues import OtherNicQueues
+from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.tc import htb, redirect
 from netqos_tc.model import handles
 
@@ -41,37 +39,7 @@ SETTLED_S: Final = 0.4
 CHECK_S: Final = 0.2
 """The interval between checks for foreign changes to the loop's classes. A settled loop checks at every tick."""
 
-_DATAGRAM: Final = 8192
 _LEVELS: Final = tuple(handles.LEVELS[level] for level in Level)
-
-
-class Query:
-    """Requests that are encoded once and always sent together."""
-
-    def __init__(self, sock: socket.socket, requests: Sequence[Request], *, optional: bool = False) -> None:
-        """`sock` is non-blocking, and the caller closes it. With `optional`, a rejected request has no reply."""
-        self._socket = sock
-        self._data = b"".join(request.frame(number) for number, request in enumerate(requests, start=1))
-        self._count = len(requests)
-        self._optional = optional
-
-    def run(self) -> list[Message]:
-        """Send the requests and return their replies in order. Raises `Retryable` if an object is gone."""
-        try:
-            self._socket.send(self._data)
-            messages = [netlink.only_message(self._socket.recv(_DATAGRAM)) for _ in range(self._count)]
-        except BlockingIOError:
-            raise Retryable("no reply from the kernel: a class or its device is gone") from None
-        except OSError as error:
-            raise Retryable(f"netlink: {error.strerror}") from error
-        if self._optional:
-            return [message for message in messages if message.type != netlink.ERROR]
-        for message in messages:
-            code, text = netlink.error_of(message) if message.type == netlink.ERROR else (0, "")
-            if code:
-                failure = KernelError(code=code, text=text)
-                raise Retryable(f"{failure.name}: {failure.message}: the tree or its device is gone")
-        return messages
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,6 +91,8 @@ class TreeSampler:
         tree: Tree,
         monotonic: Callable[[], float],
         netfilter: socket.socket | None = None,
+        *,
+        other_nic_leaves: Callable[[], tuple[int, ...]],
     ) -> None:
         """Encode the requests. Nothing is sent yet. With `netfilter`, the edge table's counters are read too."""
         self._tree = tree
@@ -148,7 +118,7 @@ class TreeSampler:
         self._counters = Query(sock, requests)
         self._receivers = Query(sock, [links.get_traffic(ifindex) for ifindex in tree.receivers])
         self._actions = Query(sock, redirect.get_actions(), optional=True)
-        self._other_nics = Query(sock, [htb.get_class(tree.ifindex, handles.OTHER_NICS)], optional=True)
+        self._other_nics = OtherNicQueues(sock, other_nic_leaves)
         counters = [nft.get_counter(name, nft.EDGE) for name in edge_table.COUNTERS]
         self._edge_counters = None if netfilter is None else Query(netfilter, counters, optional=True)
         self._edge_totals = EdgeTotals()
@@ -158,10 +128,13 @@ class TreeSampler:
 
     def sample(self, written: AdjustableClasses) -> UnitSample:
         """Read the counters. Also raises `Retryable`, within `CHECK_S`, if a class differs from `written`."""
+        ends_window = bool(self._tree.receivers) and self._monotonic() >= self._window_end_s
+        if ends_window:  # this can be slow, so it must not come between the readings of the byte counters
+            self._other_nics.read_backlog()
         now_s = self._read_tree(written)
         arrived_bytes = self._read_arrived_bytes() if self._tree.receivers else None
         device_bytes = None
-        if self._tree.receivers and now_s >= self._window_end_s:
+        if ends_window:
             self._window_end_s = now_s + DEVICE_WINDOW_S
             device_bytes = sum(links.decode_traffic(reply.body)[0][0] for reply in self._receivers.run())
             if self._edge_counters is None:
@@ -205,16 +178,14 @@ class TreeSampler:
             if len(replies) == len(edge_table.COUNTERS):
                 forwarded, _thin = map(nft.read_counter, replies)
                 redirected += with_segment_headers(*forwarded, mtu=self._tree.planned.mtu)
-            self._dropped.add(self._root, redirected, other_nic_bytes=self._other_nic_bytes())
+            self._dropped.add(self._root, redirected, other_nic_bytes=self._other_nics.sent_bytes())
         queued = self._root.backlog_bytes - self._local.backlog_bytes
         return sum(self._level_bytes) + queued + self._dropped.total
 
     def _bytes_beside_total(self) -> int:
         """Read the bytes that reached the IFB without crossing an uplink."""
-        return self._local.sent_bytes + self._local.backlog_bytes + self._other_nic_bytes()
-
-    def _other_nic_bytes(self) -> int:
-        return sum(map(htb.read_sent_bytes, self._other_nics.run()))
+        other_nic_bytes = self._other_nics.sent_bytes() + self._other_nics.backlog_bytes
+        return self._local.sent_bytes + self._local.backlog_bytes + other_nic_bytes
 
     def _read_offered_bytes(self) -> None:
         """Read the bytes redirected to the IFB, unless no packet has reached it since the last time."""

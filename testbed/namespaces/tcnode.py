@@ -23,11 +23,11 @@ from netqos.testing.harness import converge
 from netqos.testing.states import M
 from netqos_tc.backend import TcBackend
 from netqos_tc.classifier.table import owner_of
+from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.reader import Reader
 from netqos_tc.kernel.tc import htb
 from netqos_tc.kernel.tc.htb import HtbClass
 from netqos_tc.model import handles
-from netqos_tc.sampler import Query
 from testbed.namespaces.tchost import make_backend
 
 TOTAL_BPS = 100 * M

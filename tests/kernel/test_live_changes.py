@@ -21,9 +21,9 @@ from netqos.model.quantities import bits_per_s
 from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
+from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
-from netqos_tc.sampler import Query
 from testbed.rates import Bounds, assert_rates, at_most
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]

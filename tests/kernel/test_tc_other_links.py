@@ -2,28 +2,32 @@
 
 import re
 from collections import Counter
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
-from netqos.model.levels import Direction, PerDirection
+from netqos.linux import netlink
+from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.traffic import DEVICE_WINDOW_S, Unit
 from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS
 from netqos.testing.harness import expect_settled
 from netqos.testing.states import M
+from netqos_tc.kernel.other_nic_queues import OtherNicQueues
 from netqos_tc.model import handles
 from testbed.namespaces.eksnode import add_second_nic
 from testbed.namespaces.ordinarynode import add_private_nic
 from testbed.namespaces.tcnode import send, shaped_node
-from testbed.waiting import wait_until
+from testbed.waiting import pause, wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 
 COUNT = 10
 
 
-def limited(node, name):
-    return replace(node.pod(name), limits_bps=PerDirection(tx=None, rx=10 * M))
+def limited(node, name, limit_bps=10 * M):
+    return replace(node.pod(name), limits_bps=PerDirection(tx=None, rx=limit_bps))
 
 
 def assert_only_in(node, minor, sender, receiver):
@@ -52,6 +56,53 @@ async def test_the_limits_follow_a_nic_that_comes_and_goes():
         removed = await node.apply_state(desired)
         assert node.classes(Direction.RX).keys() == original
         assert not any(operation.is_repair for operation in (*added.operations, *removed.operations))
+
+
+@pytest.mark.parametrize(
+    "host_ingress", [None, pytest.param(Level.L1, marks=pytest.mark.kernel("nft-egress"))]
+)
+async def test_a_queue_that_drains_for_another_nic_is_not_host_traffic(host_ingress):
+    with shaped_node("web", "db") as node:
+        add_private_nic(node.rig, ("web",))
+        desired = replace(node.both(node.pod("db")), host_ingress=host_ingress)
+        await node.apply_state(desired)
+        wire, web = node.rig.wire, node.rig.pod("web")
+
+        def queued_bytes():
+            return node.classes(Direction.RX)[handles.OTHER_NIC_LEAVES[0]].counters.backlog_bytes
+
+        with closing(node.backend.fast_path()) as path:
+
+            def offered_bytes():
+                pause(DEVICE_WINDOW_S)
+                return path.sample([Unit(Direction.RX, handles.IFB_NAME)])[0].offered_bytes
+
+            # The loop keeps its fast path when a pod starts.
+            await node.apply_state(replace(desired, pods=(*desired.pods, limited(node, "web", M // 25))))
+            while queued_bytes() < 3 * 1042:  # the queue can drain while a busy machine takes the reading
+                wire.call(send, web.address, 40, size=1000)
+                before = offered_bytes()
+            wait_until(lambda: not queued_bytes())
+            wire.call(send, node.rig.pod("db").address, 50, size=1000)
+            assert offered_bytes() - before == pytest.approx(50 * 1042, abs=1042)
+
+
+async def test_the_backlog_is_found_among_the_maximum_number_of_leaves():
+    """The kernel has only the last of them, as when a plan is not yet applied."""
+    with shaped_node("web") as node:
+        add_private_nic(node.rig, ("web",))
+        await node.apply_state(node.both(limited(node, "web", M // 25)))
+        with node.rig.node.entered():
+            sock = netlink.open_socket()
+        with sock:
+            queues = OtherNicQueues(sock, lambda: tuple(reversed(handles.OTHER_NIC_LEAVES)))
+
+            def has_backlog():
+                node.rig.wire.call(send, node.rig.pod("web").address, 40, size=1000)
+                queues.read_backlog()
+                return queues.backlog_bytes > 0
+
+            wait_until(has_backlog)
 
 
 def with_packet_rate(node, name):

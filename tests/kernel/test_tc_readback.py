@@ -23,13 +23,14 @@ from netqos.testing.harness import converge
 from netqos.testing.states import G, M
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.kernel.nftables import nft
+from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey
 from netqos_tc.model.specs import ClassSpec
-from netqos_tc.sampler import SETTLED_S, Query
+from netqos_tc.sampler import SETTLED_S
 from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tchost import UPLINK, UPLINK_INDEX, UplinkHost
 

@@ -14,10 +14,10 @@ from netqos.testing.harness import converge
 from netqos.testing.states import M
 from netqos_tc import backend as backend_module
 from netqos_tc.kernel import queue_drops
+from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.reader import Reader
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
-from netqos_tc.sampler import Query
 from testbed.namespaces import tchost
 from testbed.namespaces.tcnode import send, shaped_node
 from tests.calls import Calls

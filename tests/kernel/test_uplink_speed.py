@@ -19,9 +19,9 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
+from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
-from netqos_tc.sampler import Query
 from testbed.rates import about, assert_rates
 from tests.kernel.tap import Tap
 from tests.kernel.test_live_changes import Tree, watch

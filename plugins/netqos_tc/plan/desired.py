@@ -411,6 +411,7 @@ class PlanScope:
     limited: frozenset[tuple[PodUid, Direction]] = frozenset()
     edge: Edge = field(default_factory=Edge)
     hierarchies: Mapping[int, Hierarchy] = field(default_factory=dict)
+    other_nic_leaves: tuple[int, ...] = ()
 
     @classmethod
     def of(cls, desired: DesiredState, layout: Layout) -> PlanScope:
@@ -432,6 +433,7 @@ class PlanScope:
             limited=frozenset(limited_below_level(desired)),
             edge=layout.edge,
             hierarchies={ifindex: Hierarchy(layout.trees[ifindex]) for ifindex in layout.adjustable},
+            other_nic_leaves=tuple(layout.other_nic_leaves),
         )
 
 

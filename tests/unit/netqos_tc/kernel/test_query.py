@@ -9,7 +9,7 @@ import pytest
 from netqos.errors import Retryable
 from netqos.linux import netlink
 from netqos.linux.network import links
-from netqos_tc.sampler import Query
+from netqos_tc.kernel.query import Query
 
 LOOPBACK, MISSING = links.get_link(socket.if_nametoindex("lo")), links.get_link(2**30)
 
