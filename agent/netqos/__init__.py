@@ -2,6 +2,6 @@
 
 from netqos import deprecated
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 deprecated.install()
