@@ -1,7 +1,7 @@
 """Divide the tests between `./dev test` and `./dev test --extended`.
 
 A test that needs network namespaces, an upstream program or a node is extended, unless it is one of `MAIN_PATHS`
-or `_CONTRACTS`. Any other test is extended only if it is marked so.
+or `_CONTRACTS` and involves no release older than the newest. Any other test is extended only if it is marked so.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import pytest
 from hypothesis import is_hypothesis_test
 
 from testbed.environment import ROOT
+from tests.compat.release import LATEST
 
 MAIN_PATHS = {
     "guarantees": "tests/system/test_networks.py::test_three_greedy_levels_get_their_guarantees[routed-",
@@ -22,8 +23,8 @@ MAIN_PATHS = {
     "admission": "tests/cluster/admission/test_grants.py::test_no_road_leads_to_an_ungranted_level_at_creation",
     "quota": "tests/cluster/quota/test_races.py::test_exactly_20_of_50_are_admitted",
     "placement": "tests/cluster/placement/test_placement.py::test_two_racks_with_room_for_six_take_six_each",
-    "changes": "tests/kube/changes/test_walk.py::",
-    "upgrade": "tests/compat/test_upgrade.py::test_the_state_folder_is_read_whole",
+    "changes": "tests/kube/changes/test_walk.py::test_a_short_walk",
+    "upgrade": f"tests/compat/test_upgrade.py::test_the_state_folder_is_read_whole[{LATEST.commit}",
 }
 """The real test of each main path, by the start of its ID."""
 
@@ -43,6 +44,14 @@ def suite_of(path: Path) -> str:
     return path.relative_to(ROOT / "tests").parts[0] if path.is_relative_to(ROOT / "tests") else ""
 
 
+def _runs_by_default(item: pytest.Function) -> bool:
+    """Check whether a test with namespaces or servers belongs to `./dev test`, which must not grow with a release."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    if parameters.get("released", LATEST) != LATEST:
+        return False
+    return item.nodeid.startswith((*MAIN_PATHS.values(), *_CONTRACTS))
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[None]:
     for item in items:  # before `-m` selects
@@ -59,7 +68,7 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[Non
             item.add_marker("real_processes")
         if not is_real:
             continue
-        if item.nodeid.startswith((*MAIN_PATHS.values(), *_CONTRACTS)):
+        if _runs_by_default(item):
             group = "main-paths"
         else:
             item.add_marker("extended")

@@ -45,6 +45,8 @@ RELEASES = tuple(map(Release, ("cbf69af", "03da3cfd", "a445c34c", "e739aefa", "5
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
 BEFORE_AUTO = RELEASES[2]
 """0.2.0, the last release whose default backend is tc."""
+BEFORE_SPLITTING = RELEASES[:5]
+"""The releases up to 0.4.0, in which a level with a low ceiling does not split GSO packets."""
 
 
 def each_of(releases):

@@ -10,13 +10,17 @@ from netqos.rig.session import Session
 from testbed.environment import ROOT
 from testbed.podnetworks.catalog import POD_NETWORKS, outside
 from testbed.rates import about, assert_rates, at_least
-from testbed.waiting import wait_until
+from testbed.waiting import wait_until, wait_until_applied
 from tests.compat.release import BEFORE_AUTO, RELEASES
 from tests.losses import assert_no_loss
 from tests.system.podnetworks.installation import LIMIT_BPS, capabilities_in, installed, limited
 from tests.system.podnetworks.streams import Streams
 
-pytestmark = [pytest.mark.serial, pytest.mark.kernel("veth", "bpf", "htb", "ifb", "nft-fib", "vxlan")]
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.serial,
+    pytest.mark.kernel("veth", "bpf", "htb", "ifb", "nft-fib", "vxlan"),
+]
 
 
 @pytest.fixture
@@ -93,6 +97,7 @@ def test_a_node_in_calicos_ebpf_mode_switches_and_keeps_its_connections(v030):
         rig = node.rig
         with installed(rig, workloads=[limited(rig, "web"), workload(rig, "quiet", Level.L0)]) as daemon:
             daemon.start(env=v030)
+            wait_until_applied(daemon)
             with Streams(rig, {"web": node.peers[0]}) as streams, Session(rig.pod("quiet"), rig.wire):
                 assert daemon.runs("tc")
                 streams.assert_each(at_least(2 * LIMIT_BPS), within_s=0)
@@ -116,6 +121,7 @@ def test_fq_moves_from_a_bond_to_its_members_and_back(v030):
         workloads = [limited(rig, "web"), workload(rig, "quiet", Level.L0)]
         with installed(rig, workloads=workloads, backends=["ebpf"]) as daemon:
             daemon.start(env=v030)
+            wait_until_applied(daemon)
             with Streams(rig, {"web": outside(rig)[0]}) as streams, Session(rig.pod("quiet"), rig.wire):
                 assert with_fq() == {"up0"}
                 upgrade(daemon, "ebpf")

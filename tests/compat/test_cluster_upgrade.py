@@ -95,7 +95,9 @@ def test_stored_objects_survive_and_their_ledgers_still_bind(released, apiserver
         for path in (PROJECT, SHARED, DOMAIN):
             becomes(partial(settled, api, path), "200M")
         # The webhook admits this pod, but it is never stored, so its reservation stays open.
-        assert "already exists" in create("web", "100M")
+        unstorable = pod("unstorable", egress="100M", nodeName="n1")
+        unstorable["metadata"]["resourceVersion"] = "1"
+        assert "resourceVersion should not be set" in attempt(partial(api.create, pods, unstorable))
         replica.stop()
         before = stored(api)
         assert before[SHARED]["reserved"]

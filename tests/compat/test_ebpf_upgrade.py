@@ -11,8 +11,9 @@ from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.datapath import Datapath
+from netqos_ebpf.kernel.layout import MAPS
 from testbed.rates import about, assert_rates
-from testbed.waiting import wait_until
+from testbed.waiting import wait_until, wait_until_applied
 from tests.compat.release import RELEASES, each_of
 
 pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.serial]
@@ -30,6 +31,11 @@ def is_settled(daemon):
     codes = {one["code"] for one in backend["findings"]}
     is_planned = any(one["operations"] for one in daemon.client.get("/v1/plan")["plans"])
     return backend["state"] == "ok" and "ebpf-other-layout" not in codes and not is_planned
+
+
+def wait_until_settled(daemon):
+    wait_until_applied(daemon)
+    wait_until(lambda: is_settled(daemon), 60)
 
 
 def maps_and_slots(bpffs):
@@ -58,15 +64,18 @@ def test_limits_hold_after_an_upgrade_and_cleanup_leaves_nothing_of_the_release(
         batch = workload(rig, "batch", Level.L2, limits={"egress": "1M", "ingress": "1M"})
         daemon = Daemon(rig, document(rig, {}, workloads=[batch], backends=["ebpf"], backendOptions=options))
         daemon.start(env=released.unpack(tmp_path))
-        wait_until(lambda: is_settled(daemon), 60)
+        wait_until_settled(daemon)
         assert daemon.stop() == 0
         before = maps_and_slots(bpffs)
         daemon.start()
+        wait_until_applied(daemon)
         # A program of the release that stayed attached would keep the pod at 1M.
         daemon.client.put("/v1/overrides/workload:batch", {"egress": "2M", "ingress": "2M", "ttl": "1h"})
-        wait_until(lambda: is_settled(daemon), 60)
+        wait_until_settled(daemon)
         try:
-            assert maps_and_slots(bpffs).items() > before.items()
+            after = maps_and_slots(bpffs)
+            assert after.items() >= before.items()
+            assert after.keys() >= set(MAPS)
             assert_limited(rig)
         finally:  # also if a stall skips the measurement
             assert daemon.stop() == 0
@@ -74,14 +83,14 @@ def test_limits_hold_after_an_upgrade_and_cleanup_leaves_nothing_of_the_release(
             assert footprint(rig, bpffs) == untouched
 
 
-@each_of(RELEASES[-1:])
-def test_the_last_release_takes_the_maps_back_with_an_overloading_pod(released, tmp_path):
+@each_of(RELEASES[4:])
+def test_a_release_takes_the_maps_back_with_an_overloading_pod(released, tmp_path):
     with Rig(pods=("batch",)) as rig, private_bpffs() as bpffs:
         options = {"ebpf": {"pinPath": str(bpffs / "netqos")}}
         batch = workload(rig, "batch", Level.L2, limits={"egress": "2M", "ingress": "2M"})
         daemon = Daemon(rig, document(rig, {}, workloads=[batch], backends=["ebpf"], backendOptions=options))
         daemon.start()
-        wait_until(lambda: is_settled(daemon), 60)
+        wait_until_settled(daemon)
         assert daemon.stop() == 0
         with Datapath.existing(bpffs / "netqos") as datapath:
             for number, slot in datapath.slots().items():
@@ -89,7 +98,7 @@ def test_the_last_release_takes_the_maps_back_with_an_overloading_pod(released, 
         before = maps_and_slots(bpffs)
         daemon.start(env=released.unpack(tmp_path))
         try:
-            wait_until(lambda: is_settled(daemon), 60)
+            wait_until_settled(daemon)
             assert maps_and_slots(bpffs) == before
             assert_limited(rig)
         finally:

@@ -12,7 +12,7 @@ from netqos.rig.session import Session
 from netqos.rig.traffic import Traffic
 from netqos_ebpf.kernel.datapath import Datapath
 from testbed.rates import assert_rates, at_least
-from testbed.waiting import wait_until
+from testbed.waiting import wait_until, wait_until_applied
 from tests.compat.release import RELEASES, Release, each_of
 from tests.losses import assert_no_loss
 from tests.system.edgenode import NEEDS, M, datapaths, edge_node, tcp_limit
@@ -39,6 +39,7 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(released, data
         ]
         daemon.set_workloads(workloads)
         daemon.start(env=released.unpack(tmp_path))
+        wait_until_applied(daemon)
         unenforced = [(entry["what"], entry["direction"]) for entry in daemon.unenforced("job")]
         assert (("limit", "ingress") in unenforced) == (
             released == RELEASES[1]
@@ -54,6 +55,7 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(released, data
                     assert daemon.stop() == 0
                     daemon.set_workloads(workloads, hostIngress="l1")
                     daemon.start()
+                    wait_until_applied(daemon)
                 expected = dict.fromkeys(UNLIMITED, at_least(DOWNLOAD_BPS / 2))
                 expected["job"] = tcp_limit(daemon.client, LIMIT_BPS)
                 assert_rates(meter, expected, within_s=10, settle_s=0, windows=1, window_s=1)
@@ -61,6 +63,7 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(released, data
                 flow.check()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "backend", [pytest.param("tc", marks=NEEDS["tc"]), pytest.param("ebpf", marks=NEEDS["ebpf-police"])]
 )

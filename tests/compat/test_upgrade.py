@@ -13,9 +13,9 @@ from netqos.cli.ctl import main as netqosctl_main
 from netqos.rig.daemon import Daemon, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
-from testbed.waiting import wait_until
+from testbed.waiting import wait_until, wait_until_applied
 from tests.compat import release
-from tests.compat.release import FIRST, FOLDER, RELEASES, each_of
+from tests.compat.release import BEFORE_SPLITTING, FIRST, FOLDER, RELEASES, each_of
 from tests.losses import assert_no_loss
 
 M = 1_000_000
@@ -199,6 +199,7 @@ def test_a_recording_replays_to_the_same_decisions(released, capsys):
 def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(released, rig, tmp_path):
     daemon = Daemon(rig, release.configuration(rig))
     daemon.start(env=released.unpack(tmp_path))
+    wait_until_applied(daemon)
     daemon.client.put("/v1/overrides/workload:batch", {"egress": "30M", "ingress": "30M", "ttl": "1h"})
     wait_until(lambda: rig.node.run(["tc", "class", "show", "dev", "netqos-ifb"]).stdout.count("ceil 30Mbit"))
     before = kernel_objects(rig)
@@ -209,11 +210,15 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(relea
         with assert_no_loss(rig.pod("web"), rig.wire):
             assert daemon.stop() == 0
             daemon.start()
+            wait_until_applied(daemon)
             wait_until(lambda: rig.node.run(["tc", "qdisc", "show"]).stdout.count("qdisc bfifo") == 2)
         for flow in flows:
             flow.check()
     overrides = daemon.client.get("/v1/overrides")["overrides"]
     assert daemon.stop() == 0
     assert "htb 4e51:10d " in rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
-    assert_only_the_leaves_began_to_split(before, kernel_objects(rig))
+    if released in BEFORE_SPLITTING:
+        assert_only_the_leaves_began_to_split(before, kernel_objects(rig))
+    else:
+        assert kernel_objects(rig) == before
     assert [one["uid"] for one in overrides] == ["workload:batch"]

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from testbed.environment import ROOT
+from tests.compat.release import LATEST, RELEASES, each_of
 from tests.sizes import MAIN_PATHS
 
 pytestmark = [pytest.mark.xdist_group("collection"), pytest.mark.timeout(300)]
@@ -57,6 +58,12 @@ def test_the_default_run_has_a_real_test_of_each_main_path(markers, path):
     found = [names for name, names in markers.items() if name.startswith(MAIN_PATHS[path])]
     assert found, f"{MAIN_PATHS[path]} does not exist: update tests/sizes.py"
     assert all({"extended", "node"}.isdisjoint(names) and "real_processes" in names for names in found)
+
+
+@each_of(RELEASES)
+def test_the_default_run_upgrades_a_node_only_from_the_newest_release(markers, released):
+    upgrades = [names for name, names in markers.items() if released.commit in name and "kernel" in names]
+    assert {"extended" in names for names in upgrades} == {released != LATEST}
 
 
 def test_the_folders_that_dev_does_not_collect_for_a_stage_have_none_of_its_tests(markers):

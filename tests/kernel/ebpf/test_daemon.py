@@ -23,7 +23,7 @@ from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.plan.objects import IngressPlace
 from testbed import features
 from testbed.rates import about, assert_rates, assert_unless_stalled
-from testbed.waiting import pause, wait_until
+from testbed.waiting import eventually, pause, wait_until
 
 pytestmark = [pytest.mark.kernel("veth", "bpf")]
 
@@ -76,9 +76,12 @@ def states(status):
     return {name: one["state"] for name, one in status["backends"].items()}
 
 
+def runs_only(daemon, name):
+    return states(daemon.client.get("/v1/status")) == {name: "ok", "files": "ok"}
+
+
 def wait_for_only(daemon, name):
-    """Wait through requests that time out, because netqosd does not respond while it loads the programs."""
-    daemon.client.wait_until("/v1/status", lambda status: states(status) == {name: "ok", "files": "ok"})
+    wait_until(lambda: runs_only(daemon, name))
 
 
 def attachments(rig, root):
@@ -206,6 +209,9 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
 
     def switch(name):
         daemon.configure(config(rig, root, [name]))
+        wait_for_switch(name)
+
+    def wait_for_switch(name):
         wait_for_only(daemon, name)
         wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))
         assert root.exists() == (name == "ebpf")
@@ -214,10 +220,15 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
 
     def switch_under_echoes(old, new):
         switch(old)
-        echo = start_echo(rig.pod("web"), rig.wire.address, count=200)
-        switch(new)
+        echo_for_2_s = partial(start_echo, rig.pod("web"), rig.wire.address, count=200)
+        echoes = [echo_for_2_s()]
+        daemon.configure(config(rig, root, [new]))
+        # The datapath changes only after the programs have loaded, however long that takes.
+        while not eventually(lambda: runs_only(daemon, new), 2):
+            echoes.append(echo_for_2_s())
+        wait_for_switch(new)
         # The kernel stops a device briefly to replace its root qdisc, or to add or delete clsact.
-        assert echo.result().lost <= 2
+        assert sum(echo.result().lost for echo in echoes) <= 2
 
     for old, new in (("tc", "ebpf"), ("ebpf", "tc")):
         assert_unless_stalled(partial(switch_under_echoes, old, new))

@@ -11,11 +11,11 @@ from collections import Counter
 
 from netqos.backend.new_devices import FRESH_S, MIN_SENT_PACKETS
 from netqos.model.mode import MODE_LABEL
-from netqos.rig.daemon import NotReachable, netqosctl
+from netqos.rig.daemon import netqosctl
 from testbed.apiserver.kube import NODES
 from testbed.features import find
 from testbed.namespaces.foreign import limit_as_calico
-from testbed.waiting import eventually, wait_until
+from testbed.waiting import eventually, wait_until, wait_until_applied
 from tests.kube.changes.kubelet import Connection, Stage
 from tests.kube.changes.node import LIMITED
 from tests.kube.changes.snapshot import remains, snapshot
@@ -272,7 +272,8 @@ class Walk:
         return name
 
     def _settled_snapshot(self):
-        assert eventually(self._has_caught_up), self._node.daemon.status()
+        assert eventually(self._has_read_its_inputs), self._node.daemon.status()
+        wait_until_applied(self._node.daemon)
         last = [None]
 
         def is_steady():
@@ -283,30 +284,24 @@ class Walk:
         wait_until(is_steady)
         return last[-1]
 
-    def _has_caught_up(self):
-        with contextlib.suppress(NotReachable):
-            status, listed = self._node.daemon.status(), self._node.pods()
-            expected = {
-                pod.name: (
-                    set(pod.addresses) if pod.stage >= Stage.CACHED else set(),
-                    pod.name in self._limited,
-                )
-                for pod in self._kubelet.pods.values()
-            }
-            found = {
-                name: (set(pod["addresses"]), pod["limits"]["egress"]["bps"] == 1_000_000)
-                for name, pod in listed.items()
-            }
-            backend = {"auto": "ebpf" if self._has_cilium else "tc"}.get(self._backend, self._backend)
-            return (
-                status["ready"]
-                and status["mode"] == self._mode
-                and found == expected | {self._marker: (set(), False)}
-                and set(status["backends"]) == {backend, "files"}
-                and {backend["state"] for backend in status["backends"].values()} <= {"ok", "off"}
-                and self._node.daemon.client.get("/v1/node")["uplinks"]
-            )
-        return False
+    def _has_read_its_inputs(self):
+        status, listed = self._node.daemon.status(), self._node.pods()
+        expected = {
+            pod.name: (set(pod.addresses) if pod.stage >= Stage.CACHED else set(), pod.name in self._limited)
+            for pod in self._kubelet.pods.values()
+        }
+        reported = {
+            name: (set(pod["addresses"]), pod["limits"]["egress"]["bps"] == 1_000_000)
+            for name, pod in listed.items()
+        }
+        backend = {"auto": "ebpf" if self._has_cilium else "tc"}.get(self._backend, self._backend)
+        return (
+            status["ready"]
+            and status["mode"] == self._mode
+            and reported == expected | {self._marker: (set(), False)}
+            and set(status["backends"]) == {backend, "files"}
+            and self._node.daemon.client.get("/v1/node")["uplinks"]
+        )
 
     def _assert_no_drift(self):
         """Each firewall reload deletes the tables once, so that many repairs of them are real."""
