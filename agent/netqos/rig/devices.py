@@ -129,13 +129,19 @@ class _TunnelEnd:
     gateways: Mapping[int, str]
 
 
-def build_overlay(network: Network, *, wire: Namespace, node: Namespace, remote: Namespace) -> None:
-    """Connect the remote node and a flannel-style VXLAN tunnel. The remote pod's addresses are on its loopback."""
+def connect_remote(network: Network, *, wire: Namespace, remote: Namespace) -> None:
+    """Connect a host whose router is the wire."""
     families, subnet = network.families, networks.REMOTE_WIRE
     create_veth(End(remote, UPLINK, _REMOTE_MAC), End(wire, "wire2", _REMOTE_GATEWAY_MAC))
     batch(wire, up_with("wire2", [subnet.with_length(OUTSIDE, family) for family in families]))
     gateways = [default_via(subnet.host(OUTSIDE, family)) for family in families]
     batch(remote, [*up_with(UPLINK, [subnet.with_length(NODE, family) for family in families]), *gateways])
+
+
+def build_overlay(network: Network, *, wire: Namespace, node: Namespace, remote: Namespace) -> None:
+    """Connect the remote node and a flannel-style VXLAN tunnel. The remote pod's addresses are on its loopback."""
+    families, subnet = network.families, networks.REMOTE_WIRE
+    connect_remote(network, wire=wire, remote=remote)
     near = _TunnelEnd(
         namespace=node,
         underlay=networks.WIRE.host(NODE, families[0]),

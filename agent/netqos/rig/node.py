@@ -30,6 +30,7 @@ from typing import IO, Any, ParamSpec, Self, TypeVar
 
 from netqos.errors import Unsupported
 from netqos.host.cgroups.lookup import Cgroups
+from netqos.rig.devices import connect_remote
 from netqos.rig.namespaces import (
     Namespace,
     can_make_namespaces,
@@ -46,6 +47,7 @@ from netqos.rig.networks import (
     OUTSIDE,
     REMOTE_POD,
     REMOTE_PODS,
+    REMOTE_WIRE,
     ROUTED,
     SECOND_UPLINK,
     UPLINK,
@@ -295,6 +297,13 @@ class Rig:
         self._pods[name] = pod
         self._sites[name] = site
         return pod
+
+    def add_distant_peer(self) -> Namespace:
+        """Add the one host behind the wire, which becomes its router. An overlay's remote node takes that place."""
+        peer = self._make("distant", REMOTE_WIRE, NODE)
+        self.wire.set_sysctls(_FORWARDING)
+        connect_remote(self.network, wire=self.wire, remote=peer)
+        return peer
 
     def remove_pod(self, name: str) -> None:
         """Remove a pod with its processes, devices and routes, as a container runtime does."""

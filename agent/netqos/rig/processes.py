@@ -71,6 +71,11 @@ class Call(Generic[T]):
         """Whether the child has been reaped."""
         return self._reader < 0
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether the function has returned or raised, or the child has died."""
+        return self.is_over or bool(select.select([self._reader], [], [], 0)[0])
+
     def result(self, *, timeout_s: float = 120) -> T:
         """Wait for the function's value or raise its exception. On `TimeoutError` the child is killed."""
         if not self.is_over:

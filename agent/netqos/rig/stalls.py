@@ -42,6 +42,16 @@ def is_disturbed(stalls: Sequence[Stall], start_s: float, end_s: float, *, after
     return any(stall.end_s + after_s > start_s and stall.start_s < end_s for stall in stalls)
 
 
+def stalled_s(stalls: Sequence[Stall], start_s: float, end_s: float) -> float:
+    """Return how much of a window the stalls cover. Several witnesses may have seen the same stall."""
+    covered_s = 0.0
+    reached_s = start_s
+    for stall in sorted(stalls, key=lambda stall: stall.start_s):
+        covered_s += max(0.0, min(stall.end_s, end_s) - max(stall.start_s, reached_s))
+        reached_s = max(reached_s, stall.end_s)
+    return covered_s
+
+
 class StallWitness:
     """A context manager whose processes sleep briefly and note when they wake up late. `stalls` is filled on exit.
 
