@@ -8,16 +8,24 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
 
 from netqos.cli.demo import verdict
+from netqos.cli.demo.driver import play
+from netqos.cli.demo.policy import default_policy
+from netqos.cli.demo.repeats import MAX_REPEATS
+from netqos.cli.demo.scenario import build_scenario
+from netqos.cli.demo.stage import build_stage
+from netqos.model.levels import Direction, Level
 from testbed.rates import STALLED
 
-pytestmark = pytest.mark.kernel("veth", "htb", "nft", "tool:iperf3")
+pytestmark = pytest.mark.kernel("veth", "htb", "nft")
 
 DEMO = [sys.executable, "-m", "netqos.cli.ctl", "demo"]
 SHORT = ["--seconds", "12.5", "--total", "100M"]
@@ -50,17 +58,10 @@ def open_folder() -> Iterator[Path]:
 @pytest.mark.serial
 @pytest.mark.guarantee
 def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -> None:
-    """The demo has its own stall witness. A run that cannot judge some phases is repeated once."""
-    if not any(run_demo(open_folder) for _ in range(2)):
-        pytest.skip(f"{STALLED} in most phases of both runs")
-
-
-def run_demo(open_folder: Path) -> bool:
-    """Check one run of the demo. Return whether it could judge most phases."""
     picture = open_folder / "demo.svg"
     command = [*drop_root(), *DEMO, *SHORT, "--json", "--svg", str(picture)]
     demo = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd="/")
-    answer, talk = demo.communicate(timeout=55)
+    answer, talk = demo.communicate(timeout=170)
     assert demo.returncode in {0, 1}, talk
     assert answer, talk
     result = json.loads(answer)
@@ -95,7 +96,56 @@ def run_demo(open_folder: Path) -> bool:
     assert len(list(ET.fromstring(picture.read_text(encoding="utf-8")).iter(f"{SVG}polyline"))) == 6
     assert leftovers(demo.pid) == []
     stalled = {title for title, _, _, one in samples if one["broken"] == verdict.STALLED}
-    return 2 * len(stalled) < len(result["phases"])
+    if 2 * len(stalled) > len(result["phases"]):
+        pytest.skip(f"{STALLED} in every run of most phases")
+    comparison = result["comparison"]
+    assert comparison, talk
+    assert comparison["without_netqos"]["request_ms"]["p50"] > comparison["queue_ms"] / 2
+    assert comparison["with_netqos"]["request_ms"]["p50"] < comparison["queue_ms"] / 2
+    assert 0.7 < comparison["with_netqos"]["job_bps"] / comparison["line_bps"] < 1
+
+
+@pytest.mark.serial
+def test_a_phase_in_which_the_demo_is_paused_runs_again() -> None:
+    """The last phase is paused, because its repeat also removes a limit and sets it again."""
+    with subprocess.Popen(
+        [*DEMO, *SHORT, "--json"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, process_group=0
+    ) as demo:
+        for line in demo.stderr:
+            if line.startswith("L0 stops  "):
+                break
+        time.sleep(1.5)
+        os.killpg(demo.pid, signal.SIGSTOP)
+        time.sleep(2)
+        os.killpg(demo.pid, signal.SIGCONT)
+        answer, talk = demo.communicate()
+    assert "repeating it (1 of" in talk
+    phase = json.loads(answer)["phases"][-1]
+    assert phase["repeats"] >= 1
+    assert phase["directions"]["tx"]["levels"]["L2"]["broken"] in {None, verdict.STALLED}
+
+
+WITH_A_WRONG_GUARANTEE = """
+import sys
+from netqos.cli.demo import command
+policy = command.default_policy(100_000_000)
+policy.sections["policy"]["levels"]["l2"]["txMin"] = "1%"
+command.default_policy = lambda _total: policy
+sys.exit(command.main(["--seconds", "12.5", "--json"]))
+"""
+
+
+@pytest.mark.serial
+def test_a_guarantee_that_the_daemon_does_not_keep_fails_the_demo() -> None:
+    command = [sys.executable, "-c", WITH_A_WRONG_GUARANTEE]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 1, done.stderr
+    phase = json.loads(done.stdout)["phases"][1]
+    reason = phase["directions"]["tx"]["levels"]["L2"]["broken"]
+    if reason == verdict.STALLED:
+        pytest.skip(f"{STALLED} in every run of the phase")
+    assert "guarantee" in reason
+    assert phase["repeats"] < MAX_REPEATS
 
 
 def test_ctrl_c_cleans_up(tmp_path: Path) -> None:
@@ -146,3 +196,21 @@ def test_ctrl_c_during_the_user_namespace_reexec_is_handled() -> None:
         command, capture_output=True, text=True, check=False, timeout=40, cwd="/", env=environment
     )
     assert (done.returncode, done.stdout, done.stderr) == (130, "", "netqosctl: interrupted\n")
+
+
+@pytest.mark.serial
+def test_a_phase_begins_once_its_limit_is_set(monkeypatch) -> None:
+    policy = default_policy(50_000_000)
+    scenario = build_scenario(seconds=12.5, sides={Direction.TX: policy.sides.tx})
+    scenario = replace(scenario, phases=scenario.phases[-1:])
+    with build_stage(policy.sections) as (rig, node):
+        limit = node.limit
+
+        def limit_late(*arguments):
+            time.sleep(1.5)
+            limit(*arguments)
+
+        monkeypatch.setattr(node, "limit", limit_late)
+        recording = play(scenario, rig, node, lambda _moment: None)
+    (phase,) = verdict.judge(scenario, recording).phases
+    assert phase.sides[Direction.TX].levels[Level.L2].broken in {"", verdict.STALLED}

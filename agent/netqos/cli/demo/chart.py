@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from xml.sax.saxutils import escape
 
+from netqos.cli.demo.report import UNSTEADY, megabits
 from netqos.cli.demo.scenario import GREEDY, series_name
-from netqos.cli.demo.show import UNSTEADY, megabits
 from netqos.cli.demo.verdict import Recording, SideResult, Verdict
 from netqos.model.levels import Direction, Level
 
@@ -134,6 +134,9 @@ def _phases(verdict: Verdict, panels: Sequence[_Panel]) -> Iterable[str]:
             f'<rect x="{left}" y="{top}" width="{right - left:.1f}" height="{bottom - top}" '
             f'fill="{_BANDS[number % 2]}"/>'
         )
+        if number and phase.span.repeats:
+            gap_left = panels[0].x(verdict.phases[number - 1].span.end_s)
+            yield _text((gap_left + left) / 2, top + 14, "stalled", kind="small", anchor="middle")
         middle = (left + right) / 2
         yield _text(middle, top + 14, phase.span.phase.title, kind="phase", anchor="middle")
         for panel in panels:

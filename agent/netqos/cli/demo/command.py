@@ -7,20 +7,24 @@ import contextlib
 import json
 import os
 import signal
+import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from types import FrameType
+from typing import TextIO
 
 from netqos.cli import values
+from netqos.cli.demo import report
 from netqos.cli.demo.chart import draw
+from netqos.cli.demo.comparison import Comparison, compare, comparison_json
 from netqos.cli.demo.driver import play
 from netqos.cli.demo.policy import DemoPolicy, default_policy, read_policy
 from netqos.cli.demo.scenario import SHORTEST_S, Scenario, build_scenario
-from netqos.cli.demo.show import Screen, opening, table
+from netqos.cli.demo.show import Screen
 from netqos.cli.demo.stage import build_stage, require_tools
-from netqos.cli.demo.verdict import Recording, Verdict, as_json, judge
+from netqos.cli.demo.verdict import PhaseResult, Recording, as_json, judge
 from netqos.cli.interrupts import deferring_interrupts
 from netqos.cli.output.format import safe
 from netqos.cli.output.help import HelpFormatter, epilog
@@ -46,7 +50,7 @@ def main(argv: Sequence[str]) -> int:
         _print_error(problem)
         return USAGE
     try:
-        require_tools()
+        require_tools(needs_iperf3=False)
         _enter_namespace()
         with _termination_as_interrupt():
             return _run_demo(arguments, policy)
@@ -68,6 +72,7 @@ def parser() -> argparse.ArgumentParser:
     result = argparse.ArgumentParser(
         prog="netqosctl demo",
         description="Demonstrate guarantees and limits with netqosd and real TCP traffic between network namespaces. "
+        "Then time a service beside a batch job, without netqos and with it. "
         "Needs no cluster, and no root if user namespaces are allowed. Leaves nothing behind.",
         epilog=epilog(
             EXAMPLES["demo"],
@@ -80,7 +85,7 @@ def parser() -> argparse.ArgumentParser:
         type=_seconds,
         default=DEFAULT_S,
         metavar="S",
-        help=f"total duration, {SHORTEST_S:g} to {LONGEST_S:g} (default: %(default)g)",
+        help=f"duration of the five phases together, {SHORTEST_S:g} to {LONGEST_S:g} (default: %(default)g)",
     )
     result.add_argument(
         "--total",
@@ -120,35 +125,55 @@ def _policy(arguments: argparse.Namespace) -> DemoPolicy:
 
 
 def _run_demo(arguments: argparse.Namespace, policy: DemoPolicy) -> int:
-    recording, scenario = _record(arguments, policy)
+    out = sys.stderr if arguments.json else sys.stdout
+    recording, scenario = _record(arguments, policy, out)
     verdict = judge(scenario, recording)
-    _print(verdict, json_output=arguments.json)
+    print(f"\n{report.conclusion(verdict)}", file=out, flush=True)
+    comparison = _compare(arguments.backend, out)
+    if arguments.json:
+        document = as_json(verdict)
+        document["comparison"] = comparison_json(comparison) if comparison else None
+        print(json.dumps(document, indent=2), flush=True)
+    if not verdict.passed:
+        print("\nThe demo failed; see the phases above.", file=out, flush=True)
     if arguments.svg is not None:
         arguments.svg.write_text(draw(verdict, recording), encoding="utf-8")
     return PASSED if verdict.passed else FAILED
 
 
-def _record(arguments: argparse.Namespace, policy: DemoPolicy) -> tuple[Recording, Scenario]:
+def _record(arguments: argparse.Namespace, policy: DemoPolicy, out: TextIO) -> tuple[Recording, Scenario]:
     """Run the scenario in the directions that this host can shape, and report any that it cannot."""
     with build_stage(policy.sections, arguments.backend) as (rig, node):
         modes, reasons = node.modes, node.not_enforced
         missing = reasons.keys() - modes.keys()
         sides = {direction: policy.sides[direction] for direction in Direction if direction not in missing}
         scenario = replace(build_scenario(seconds=arguments.seconds, sides=sides), modes=modes)
-        out = sys.stderr if arguments.json else sys.stdout
         screen = Screen(out, scenario, colors="NO_COLOR" not in os.environ)
-        screen.note(opening(scenario))
+        screen.note(report.opening(scenario))
         for direction, reason in reasons.items():
             left_out = "Not shown:" if direction in missing else "Not judged: the guarantees of"
             screen.note(f"{left_out} {direction.pod_word} ({safe(reason)})")
+        screen.note(f"\n{report.phase_heading(scenario)}")
+
+        def note_result(result: PhaseResult) -> None:
+            screen.note(report.phase_line(scenario, result))
+
         try:
-            return play(scenario, rig, node, screen.update), scenario
+            return play(scenario, rig, node, screen.update, report=note_result), scenario
         finally:
             screen.close()
 
 
-def _print(verdict: Verdict, *, json_output: bool) -> None:
-    print(json.dumps(as_json(verdict), indent=2) if json_output else f"\n{table(verdict)}", flush=True)
+def _compare(backend: str, out: TextIO) -> Comparison | None:
+    """Measure and print the comparison. If that fails, print the reason and return None: the verdict stands."""
+    print(report.COMPARISON_OPENING, end="\n\n", file=out, flush=True)
+    try:
+        comparison = compare(backend)
+    except (NetqosError, OSError, subprocess.TimeoutExpired) as problem:
+        print(report.wrapped(f"Not measured: {safe(str(problem))}"), file=out, flush=True)
+        return None
+    print(report.comparison_table(comparison), file=out, flush=True)
+    return comparison
 
 
 def _enter_namespace() -> None:

@@ -6,21 +6,22 @@ import math
 import operator
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from itertools import accumulate, permutations, product
-from pathlib import Path
+from contextlib import ExitStack, contextmanager
+from itertools import accumulate, chain, permutations, product
 from typing import Protocol
 
+from netqos.cli.demo.repeats import play_phases
 from netqos.cli.demo.scenario import GREEDY, LOOKUP, Phase, Scenario, pod_name, series_name
 from netqos.cli.demo.show import Moment
-from netqos.cli.demo.verdict import Recording, Span
+from netqos.cli.demo.verdict import GRACE_S, PhaseResult, Recording, Span
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
+from netqos.rig.buffered import BufferedFlow
 from netqos.rig.meter import TCP_WITH_ACKS, Meter
 from netqos.rig.node import Rig
-from netqos.rig.probes import start_echo
+from netqos.rig.probes import merged, start_echo
 from netqos.rig.stalls import StallWitness
-from netqos.rig.traffic import TcpFlow, Traffic, arriving
+from netqos.rig.traffic import arriving
 
 _READ_EVERY_S = 0.05
 _SHOW_EVERY_S = 0.2
@@ -28,8 +29,6 @@ _RATE_WINDOW_S = 0.5
 _REQUEST_INTERVAL_S = 0.01
 _STREAMS = 4
 """TCP connections per workload. With only one, a single loss would show as a dip of the whole level."""
-
-_CONGESTION = ("cubic", "bbr", "reno")
 
 
 class Node(Protocol):
@@ -39,13 +38,24 @@ class Node(Protocol):
         """Limit one direction of a pod."""
         ...
 
+    def remove_limit(self, pod: str) -> None:
+        """Remove a pod's limits."""
+        ...
+
     def check(self) -> None:
         """Raise if the shaper has exited."""
         ...
 
 
-def play(scenario: Scenario, rig: Rig, node: Node, show: Callable[[Moment], None]) -> Recording:
-    """Run all phases and return the recording. The rig must have the scenario's pods."""
+def play(
+    scenario: Scenario,
+    rig: Rig,
+    node: Node,
+    show: Callable[[Moment], None],
+    *,
+    report: Callable[[PhaseResult], None] = lambda _result: None,
+) -> Recording:
+    """Run all phases, report each result and return the recording. The rig must have the scenario's pods."""
     sources = {
         series_name(direction, level): arriving(rig, pod_name(GREEDY[level].name, direction), direction)
         for direction in scenario.sides
@@ -58,18 +68,15 @@ def play(scenario: Scenario, rig: Rig, node: Node, show: Callable[[Moment], None
         for level in Level
     }
     with _flows(rig, scenario) as flows, Meter(rig.wire, sources, interval_s=_READ_EVERY_S) as meter:
-        probe = start_echo(
-            rig.pod(LOOKUP.name),
-            rig.wire.address,
-            count=int(scenario.seconds / _REQUEST_INTERVAL_S),
-            interval_s=_REQUEST_INTERVAL_S,
-        )
-        runner = _PhaseRunner(scenario=scenario, node=node, flows=flows, meter=meter, show=show)
-        with StallWitness() as witness:
-            spans = tuple(runner.run(number, phase) for number, phase in enumerate(scenario.phases, 1))
-        time.sleep(2 * _READ_EVERY_S)  # one more sample, to cover the end of the last phase
-        series = _with_acks(meter.stop(), scenario, spans)
-        return Recording(spans=spans, series=series, delays=probe.result(timeout_s=10), stalls=witness.stalls)
+        runner = _PhaseRunner(scenario=scenario, rig=rig, node=node, flows=flows, meter=meter, show=show)
+        parts = play_phases(scenario, runner, report)
+    spans = tuple(part.spans[0] for part in parts)
+    return Recording(
+        spans=spans,
+        series=_with_acks(meter.series(), scenario, spans),
+        delays=merged([part.delays for part in parts]),
+        stalls=tuple(chain.from_iterable(part.stalls for part in parts)),
+    )
 
 
 def _acks_name(direction: Direction, level: Level) -> str:
@@ -100,54 +107,78 @@ class _PhaseRunner:
         self,
         *,
         scenario: Scenario,
+        rig: Rig,
         node: Node,
-        flows: Mapping[Level, tuple[TcpFlow, ...]],
+        flows: Mapping[Level, Sequence[BufferedFlow]],
         meter: Meter,
         show: Callable[[Moment], None],
     ) -> None:
         self._scenario = scenario
+        self._rig = rig
         self._node = node
         self._flows = flows
         self._meter = meter
         self._show = show
-        self._running: set[Level] = set()
-        self._limited: dict[str, Mapping[Direction, int]] = {}
-        self._began_s = time.monotonic()
+        self._limits_bps: Mapping[str, Mapping[Direction, int]] = {}
 
-    def run(self, number: int, phase: Phase) -> Span:
+    def run(self, phase: Phase) -> Recording:
         """Start and stop flows and set limits for a phase, then show progress until it ends."""
-        start_s = time.monotonic()
-        self._enter(phase)
-        end_s = start_s + phase.seconds
-        while (now_s := time.monotonic()) < end_s:
-            self._report(number, phase, now_s)
-            time.sleep(min(_SHOW_EVERY_S, max(0.0, end_s - time.monotonic())))
-        return Span(phase=phase, start_s=start_s, end_s=time.monotonic())
+        with StallWitness() as witness:
+            # The phase begins after these, which can take longer than `GRACE_S` on a busy machine.
+            self._set_flows(phase.greedy)
+            self._set_limits(phase.limits_bps)
+            probe = start_echo(
+                self._rig.pod(LOOKUP.name),
+                self._rig.wire.address,
+                count=int(phase.seconds / _REQUEST_INTERVAL_S),
+                interval_s=_REQUEST_INTERVAL_S,
+            )
+            start_s = time.monotonic()
+            end_s = start_s + phase.seconds
+            while (now_s := time.monotonic()) < end_s:
+                self._report(phase, start_s=start_s, now_s=now_s)
+                time.sleep(min(_SHOW_EVERY_S, max(0.0, end_s - time.monotonic())))
+            time.sleep(_READ_EVERY_S)  # one more sample, to cover the end of the phase
+        spans = (Span(phase=phase, start_s=start_s, end_s=end_s),)
+        delays = probe.result(timeout_s=10)
+        series = _with_acks(self._meter.series(), self._scenario, spans)
+        return Recording(spans=spans, series=series, delays=delays, stalls=witness.stalls)
 
-    def _enter(self, phase: Phase) -> None:
-        for level in sorted(phase.greedy - self._running, key=lambda level: level.value):
-            for flow in self._flows[level]:
-                flow.start()
-        for level in self._running - phase.greedy:
-            for flow in self._flows[level]:
-                flow.stop()
-        self._running = set(phase.greedy)
-        for workload, limits_bps in phase.limits_bps.items():
-            if self._limited.get(workload) != limits_bps:
-                for direction, bps in limits_bps.items():
-                    self._node.limit(pod_name(workload, direction), direction, bps)
-                self._limited[workload] = limits_bps
+    def rewind(self, previous: Phase | None) -> None:
+        """Restore the flows and limits of the previous phase, and let TCP adapt to them."""
+        self._set_flows(previous.greedy if previous else frozenset())
+        self._set_limits(previous.limits_bps if previous else {})
+        time.sleep(GRACE_S)
 
-    def _report(self, number: int, phase: Phase, now_s: float) -> None:
+    def _set_flows(self, greedy: frozenset[Level]) -> None:
+        for level, flows in self._flows.items():
+            for flow in flows:
+                if level in greedy:
+                    flow.start()
+                else:
+                    flow.stop()
+
+    def _set_limits(self, limits_bps: Mapping[str, Mapping[Direction, int]]) -> None:
+        for workload in self._limits_bps.keys() - limits_bps.keys():
+            for direction in self._limits_bps[workload]:
+                self._node.remove_limit(pod_name(workload, direction))
+        for workload, by_direction in limits_bps.items():
+            for direction, bps in by_direction.items():
+                self._node.limit(pod_name(workload, direction), direction, bps)
+        self._limits_bps = limits_bps
+
+    def _report(self, phase: Phase, *, start_s: float, now_s: float) -> None:
         self._node.check()
-        for level in self._running:
+        for level in phase.greedy:
             for flow in self._flows[level]:
                 flow.check()
+        position = self._scenario.phases.index(phase)
+        earlier_s = sum(earlier.seconds for earlier in self._scenario.phases[:position])
         self._show(
             Moment(
                 phase=phase,
-                number=number,
-                elapsed_s=now_s - self._began_s,
+                number=position + 1,
+                elapsed_s=earlier_s + now_s - start_s,
                 expectations={
                     direction: self._scenario.expectations(phase, direction)
                     for direction in self._scenario.sides
@@ -171,22 +202,13 @@ class _PhaseRunner:
 
 
 @contextmanager
-def _flows(rig: Rig, scenario: Scenario) -> Iterator[dict[Level, tuple[TcpFlow, ...]]]:
-    with Traffic(rig) as traffic:
-
-        def flow(level: Level, direction: Direction) -> TcpFlow:
-            return traffic.tcp(
-                pod_name(GREEDY[level].name, direction),
-                congestion=_congestion(),
-                streams=_STREAMS,
-                towards_pod=direction is Direction.RX,
-            )
-
-        yield {level: tuple(flow(level, direction) for direction in scenario.sides) for level in Level}
-
-
-def _congestion() -> str:
-    """Pick the first preferred congestion control that the kernel has; reno is always available."""
-    path = Path("/proc/sys/net/ipv4/tcp_available_congestion_control")
-    available = path.read_text(encoding="ascii").split()
-    return next(name for name in _CONGESTION if name in available)
+def _flows(rig: Rig, scenario: Scenario) -> Iterator[dict[Level, list[BufferedFlow]]]:
+    flows: dict[Level, list[BufferedFlow]] = {level: [] for level in Level}
+    with ExitStack() as stack:
+        for level, direction in product(Level, scenario.sides):
+            pod = rig.pod(pod_name(GREEDY[level].name, direction))
+            sender, receiver = (pod, rig.wire) if direction is Direction.TX else (rig.wire, pod)
+            flow = BufferedFlow(sender, receiver, streams=_STREAMS)
+            stack.callback(flow.stop)
+            flows[level].append(flow)
+        yield flows

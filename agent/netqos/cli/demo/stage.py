@@ -10,7 +10,7 @@ from typing import Any
 from netqos.cli.demo.scenario import PODS
 from netqos.errors import NetqosError, Unsupported
 from netqos.model.ids import workload_uid
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, workload
@@ -25,7 +25,8 @@ _TOOLS = {
     "unshare": "util-linux",
     "nsenter": "util-linux",
 }
-_LIMIT_FOR = "10m"
+_LIMIT_FOR = "15m"
+"""Longer than the longest phase."""
 
 
 def missing_tools() -> dict[str, str]:
@@ -34,9 +35,11 @@ def missing_tools() -> dict[str, str]:
     return {tool: package for tool, package in _TOOLS.items() if shutil.which(tool, path=path) is None}
 
 
-def require_tools() -> None:
-    """Raise `Unsupported`, naming every missing program."""
+def require_tools(*, needs_iperf3: bool = True) -> None:
+    """Raise `Unsupported`, naming every missing program. Only the benchmarks need iperf3."""
     missing = missing_tools()
+    if not needs_iperf3:
+        missing.pop("iperf3", None)
     if missing:
         packages = " ".join(sorted(set(missing.values())))
         raise Unsupported(
@@ -52,9 +55,13 @@ class DaemonNode:
         self._daemon = daemon
 
     def limit(self, pod: str, direction: Direction, bps: int) -> None:
-        """Set a ten-minute override, as `netqosctl limit` does. It is active when this returns."""
+        """Set an override, as `netqosctl limit` does. It is active when this returns."""
         body = {direction.pod_word: format_bandwidth(bps), "ttl": _LIMIT_FOR, "reason": "demo"}
         self._daemon.client.put(f"/v1/overrides/{workload_uid(pod)}", body)
+
+    def remove_limit(self, pod: str) -> None:
+        """Delete the pod's override."""
+        self._daemon.client.request("DELETE", f"/v1/overrides/{workload_uid(pod)}")
 
     @property
     def not_enforced(self) -> Mapping[Direction, str]:
@@ -81,15 +88,28 @@ class DaemonNode:
 @contextmanager
 def build_stage(sections: Mapping[str, Any], backend: str = "tc") -> Iterator[tuple[Rig, DaemonNode]]:
     """Build the rig and start netqosd with these configuration sections; remove both on exit."""
-    with backend_sections(backend) as chosen, Rig(pods=tuple(PODS)) as rig:
-        workloads = [workload(rig, name, level) for name, level in PODS.items()]
-        daemon = Daemon(rig, {**sections, **chosen, "workloads": workloads, "onExit": "restore"})
-        status = daemon.start()
-        node = DaemonNode(daemon)
-        if len(node.not_enforced) == len(Direction) and not node.modes:
-            raise _not_enforced(status, backend)
+    with Rig(pods=tuple(PODS)) as rig, run_daemon(rig, PODS, sections, backend) as node:
         yield rig, node
-        daemon.stop()
+
+
+@contextmanager
+def run_daemon(
+    rig: Rig, levels: Mapping[str, Level], sections: Mapping[str, Any], backend: str
+) -> Iterator[DaemonNode]:
+    """Shape the rig's pods in these levels for the block. Raises `Unsupported` if netqosd can shape nothing."""
+    with backend_sections(backend) as chosen:
+        workloads = [workload(rig, name, level) for name, level in levels.items()]
+        daemon = Daemon(rig, {**sections, **chosen, "workloads": workloads, "onExit": "restore"})
+        daemon.spawn()
+        try:
+            status = daemon.wait_ready()
+            node = DaemonNode(daemon)
+            if len(node.not_enforced) == len(Direction) and not node.modes:
+                raise _not_enforced(status, backend)
+            yield node
+            daemon.stop()
+        finally:
+            daemon.kill()  # also after an error, it must end before its bpffs is removed
 
 
 def _not_enforced(status: Mapping[str, Any], name: str) -> NetqosError:

@@ -3,20 +3,21 @@
 Guarantees and ceilings are checked for every second. Shares include borrowed bandwidth and are checked on average,
 because they depend on how fast TCP adapts. The first `GRACE_S` of each phase is skipped for the same reason. Settling
 time is reported but does not affect the verdict. A policed direction is checked only against its ceilings and limits.
-A miss counts only if it also shows in the seconds in which the machine did not stall.
+A miss counts only if it also shows in the seconds in which the machine did not stall, or is too large for the
+stalls to explain.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import fmean
 
 from netqos.cli.demo.scenario import POLICE, Expectation, Phase, Scenario, Side, series_name
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, Windows, settled_after_s, summarize
 from netqos.rig.probes import Delays
-from netqos.rig.stalls import Stall, is_disturbed
+from netqos.rig.stalls import Stall, is_disturbed, stalled_s
 
 GRACE_S = 1.0
 MIN_FRACTION = 0.95
@@ -25,6 +26,9 @@ UNDER_SHARE = f"it got under {MIN_FRACTION:.0%} of its share"
 """The violation of a level that kept its guarantee and its ceiling, but borrowed too little."""
 STALLED = "the machine stalled"
 """Replaces a violation that shows only in seconds with a stall, or just after one."""
+_UNDER_GUARANTEE = f"its worst second is under {MIN_FRACTION:.0%} of its guarantee"
+_RECOVERY_FACTOR = 4
+"""A stall explains the loss of all traffic while it lasts, and for this many times as long afterwards."""
 MAX_FRACTION = 1.02
 """The multiple of the ceiling that the best second may reach, plus a burst of one large packet."""
 _OVER_CEILING = f"its best second is over {MAX_FRACTION:.0%} of its ceiling"
@@ -35,11 +39,12 @@ BURST_S = {"hold": 0.04, POLICE: 0.5}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Span:
-    """A phase's actual start and end, by time.monotonic."""
+    """A phase's actual start and end, by time.monotonic. `repeats` counts its earlier runs, which stalls spoiled."""
 
     phase: Phase
     start_s: float
     end_s: float
+    repeats: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,6 +94,16 @@ class PhaseResult:
             for level, result in side.levels.items()
             if result.broken
         )
+
+    @property
+    def reasons(self) -> frozenset[str]:
+        """The violations of all levels."""
+        return frozenset(self.sides[direction].levels[level].broken for direction, level in self.broken)
+
+    @property
+    def is_unjudged(self) -> bool:
+        """Whether some rate was missed, and stalls explain every miss."""
+        return self.reasons == {STALLED}
 
     @property
     def passed(self) -> bool:
@@ -159,7 +174,7 @@ def _judge_side(scenario: Scenario, recording: Recording, span: Span, direction:
 def _judge_level(
     expected: Expectation, window: Series, name: str, mode: str, *, stalls: Sequence[Stall]
 ) -> LevelResult:
-    if len(window.at_s) < 2:  # a stall stopped the meter for the whole phase
+    if not window.windows(name):  # a stall stopped the meter, and left no whole second
         return LevelResult(
             expected=expected, measured=Windows(mean_bps=0, worst_bps=0, best_bps=0), broken=STALLED
         )
@@ -177,27 +192,40 @@ def _judge_level(
     if is_mean_over and measured.best_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits:
         broken = _OVER_CEILING
     elif broken and is_disturbed(stalls, window.at_s[0], window.at_s[-1], after_s=GRACE_S):
-        calm = _without_stalls(window, name, stalls)
-        broken = (_violation(expected, calm, burst_bits) if calm else "") or STALLED
+        broken = _violation_despite_stalls(expected, window, name, burst_bits, stalls=stalls) or STALLED
     return LevelResult(expected=expected, measured=measured, broken=broken)
 
 
 def _violation(expected: Expectation, measured: Windows, burst_bits: float) -> str:
     if measured.worst_bps < MIN_FRACTION * expected.guarantee_bps:
-        return f"its worst second is under {MIN_FRACTION:.0%} of its guarantee"
+        return _UNDER_GUARANTEE
     if measured.best_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits:
         return _OVER_CEILING
     return UNDER_SHARE if measured.mean_bps < MIN_FRACTION * expected.share_bps else ""
 
 
-def _without_stalls(window: Series, name: str, stalls: Sequence[Stall]) -> Windows | None:
-    """Summarize the seconds that no stall disturbed. Return None if there are none."""
-    rates = [
+def _violation_despite_stalls(
+    expected: Expectation, window: Series, name: str, burst_bits: float, *, stalls: Sequence[Stall]
+) -> str:
+    """Return the violation that the stalls do not explain, if any."""
+    start_s, end_s = window.at_s[0], window.at_s[-1]
+    # A busy machine stalls briefly in every second, which must not excuse a miss of any size.
+    outages = [replace(stall, end_s=stall.end_s + _RECOVERY_FACTOR * stall.seconds) for stall in stalls]
+    usable_fraction = 1 - stalled_s(outages, start_s, end_s) / (end_s - start_s)
+    if window.rate_bps(name, start_s, end_s) < MIN_FRACTION * expected.guarantee_bps * usable_fraction:
+        return _UNDER_GUARANTEE
+    rates = window.windows(name)
+    calm_rates = [
         rate
-        for start_s, rate in zip(window.at_s, window.windows(name), strict=False)
-        if not is_disturbed(stalls, start_s, start_s + 1, after_s=GRACE_S)
+        for at_s, rate in zip(window.at_s, rates, strict=False)
+        if not is_disturbed(stalls, at_s, at_s + 1, after_s=GRACE_S)
     ]
-    return Windows(mean_bps=fmean(rates), worst_bps=min(rates), best_bps=max(rates)) if rates else None
+    if not calm_rates:
+        return ""
+    calm = Windows(mean_bps=fmean(calm_rates), worst_bps=min(calm_rates), best_bps=max(calm_rates))
+    violation = _violation(expected, calm, burst_bits)
+    # A share holds on average, so a small part of the phase cannot refute it.
+    return "" if violation == UNDER_SHARE and 2 * len(calm_rates) < len(rates) else violation
 
 
 def as_json(verdict: Verdict) -> dict[str, object]:
@@ -231,6 +259,7 @@ def _phase_json(phase: PhaseResult, start_s: float) -> dict[str, object]:
         "start_s": round(phase.span.start_s - start_s, 3),
         "end_s": round(phase.span.end_s - start_s, 3),
         "kept": phase.passed,
+        "repeats": phase.span.repeats,
         "directions": {
             direction.value: {
                 "settled_after_s": _rounded(side.settled_after_s),

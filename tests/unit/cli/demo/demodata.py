@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from netqos.cli.demo.scenario import Scenario, Side, build_scenario, series_name
 from netqos.cli.demo.verdict import Recording, Span
@@ -10,6 +11,7 @@ from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.analysis import Series
 from netqos.rig.probes import Delays
+from netqos.rig.stalls import Stall
 
 M = 1_000_000
 STEP_S = 0.05
@@ -59,3 +61,9 @@ def record(
         seconds=tuple([0.0001] * 1249), sent_at_s=tuple(requested[:-1]), lost_at_s=(requested[-1],)
     )
     return Recording(spans=tuple(spans), series=series, delays=delays)
+
+
+def stalled(recording, at_s, seconds=0.2):
+    """Add a stall at a time in the third phase, which lasts 2.5 s."""
+    start_s = recording.spans[2].start_s + at_s
+    return replace(recording, stalls=(Stall(start_s=start_s, end_s=start_s + seconds),))

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+from dataclasses import replace
 from xml.etree import ElementTree as ET
 
 from netqos.cli.demo.chart import WIDTH, draw, height
@@ -81,3 +82,10 @@ def test_labels_of_close_rates_do_not_overlap() -> None:
     places = {element.text: float(element.attrib["y"]) for element in in_the_third_phase}
     assert set(places) == {"500.0", "300.0", "290.0"}
     assert places["290.0"] - places["300.0"] > 15
+
+
+def test_the_time_before_a_repeated_phase_is_marked() -> None:
+    recording = record()
+    repeated = replace(recording, spans=(recording.spans[0], replace(recording.spans[2], repeats=1)))
+    assert "stalled" not in texts(drawn(recording))
+    assert "stalled" in texts(drawn(repeated))

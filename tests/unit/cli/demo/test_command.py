@@ -1,14 +1,19 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from netqos.cli.demo import command, main
+from netqos.cli.demo.comparison import Comparison, Measurement
 from netqos.errors import Unsupported
+from netqos.model.levels import Level
+from tests.unit.cli.demo.demodata import SCENARIO, record
 
 
 @pytest.mark.parametrize(
@@ -91,7 +96,7 @@ def test_errors_are_reported_without_a_traceback(
     monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
 ) -> None:
-    def fail() -> None:
+    def fail(**_needs) -> None:
         raise problem
 
     monkeypatch.setattr(command, "require_tools", fail)
@@ -108,3 +113,40 @@ def test_a_negative_value_is_not_taken_for_an_option(
         main(words)
     assert ended.value.code == 2
     assert words[-1].rpartition("=")[2] in capsys.readouterr().err
+
+
+SLOWER_WITH_NETQOS = Comparison(
+    idle=Measurement(responses_s=[0.001], job_bps=0),
+    without_netqos=Measurement(responses_s=[0.02, 0.03], job_bps=100e6),
+    with_netqos=Measurement(responses_s=[0.04, 0.05], job_bps=60e6),
+)
+
+
+def fake_measurements(monkeypatch, recording, comparison_or_error):
+    monkeypatch.setattr(command, "require_tools", Mock())
+    monkeypatch.setattr(command, "_enter_namespace", Mock())
+    monkeypatch.setattr(command, "_record", Mock(return_value=(recording, SCENARIO)))
+    monkeypatch.setattr(command, "compare", Mock(side_effect=[comparison_or_error]))
+
+
+def test_the_demo_ends_with_the_comparison_whose_times_do_not_decide_the_exit_code(monkeypatch, capsys):
+    fake_measurements(monkeypatch, record(), SLOWER_WITH_NETQOS)
+    assert main([]) == 0
+    assert capsys.readouterr().out.splitlines()[-2:] == [
+        "beside the job, without netqos         20.0 ms   30.0 ms    100.0 Mbit/s",
+        "beside the job, with netqos            40.0 ms   50.0 ms     60.0 Mbit/s",
+    ]
+
+
+def test_a_comparison_that_cannot_run_gives_its_reason_and_keeps_the_verdict(monkeypatch, capsys):
+    fake_measurements(monkeypatch, record(), Unsupported("no bridge"))
+    assert main(["--json"]) == 0
+    printed = capsys.readouterr()
+    assert json.loads(printed.out)["comparison"] is None
+    assert "Not measured: no bridge" in printed.err
+
+
+def test_the_comparison_does_not_hide_a_failure(monkeypatch, capsys):
+    fake_measurements(monkeypatch, record(scale={(2, Level.L1): 0.5}), SLOWER_WITH_NETQOS)
+    assert main([]) == 1
+    assert "failed" in capsys.readouterr().out.splitlines()[-1]

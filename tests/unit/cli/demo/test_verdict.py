@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from netqos.cli.demo.show import table
+from netqos.cli.demo.report import conclusion
 from netqos.cli.demo.verdict import STALLED, as_json, judge, settle_bin_s
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
 from netqos.rig.stalls import Stall
-from tests.unit.cli.demo.demodata import RX, SCENARIO, TX, M, record
+from tests.unit.cli.demo.demodata import RX, SCENARIO, TX, M, record, stalled
 
 
 def broken(scale: dict[tuple[int, Level], float], direction: Direction) -> list[tuple[int, str, str]]:
@@ -71,12 +71,6 @@ def test_a_dip_in_borrowed_bandwidth_passes() -> None:
     assert result.broken == ""
 
 
-def stalled(recording, at_s, seconds=0.2):
-    """Add a stall at a time in the third phase, which lasts 2.5 s."""
-    start_s = recording.spans[2].start_s + at_s
-    return replace(recording, stalls=(Stall(start_s=start_s, end_s=start_s + seconds),))
-
-
 def reasons(recording):
     phase = judge(SCENARIO, recording).phases[2]
     return {phase.sides[direction].levels[level].broken for direction, level in phase.broken}
@@ -85,7 +79,7 @@ def reasons(recording):
 def test_a_miss_during_a_stall_is_reported_as_the_stall() -> None:
     recording = stalled(record(scale={(2, Level.L1): 0.5}), 1.5)
     assert reasons(recording) == {STALLED}
-    shown = " ".join(table(judge(SCENARIO, recording)).split())
+    shown = " ".join(conclusion(judge(SCENARIO, recording)).split())
     assert "because the machine stalled" in shown
     assert ("Not every guarantee" in shown, " no " in shown.replace("is no failure", "")) == (False, False)
 
@@ -99,9 +93,25 @@ def test_a_stall_excuses_neither_other_seconds_nor_a_mean_over_the_ceiling() -> 
     assert judge(SCENARIO, stalled(record(), 1.5)).passed
 
 
-def test_a_phase_without_readings_is_a_stall() -> None:
-    recording = stalled(record(), 0, seconds=3)
-    recording = replace(recording, series=recording.series.between(0, recording.spans[2].start_s))
+def test_brief_stalls_in_every_second_excuse_only_a_small_miss() -> None:
+    stalls = tuple(Stall(start_s=1005 + step / 4, end_s=1005.012 + step / 4) for step in range(10))
+    seen_by_four_witnesses = stalls * 4
+    small = replace(record(scale={(2, Level.L1): 0.9}), stalls=seen_by_four_witnesses)
+    large = replace(record(scale={(2, Level.L1): 0.5}), stalls=seen_by_four_witnesses)
+    assert reasons(small) == {STALLED}
+    assert reasons(large) == {"its worst second is under 95% of its guarantee"}
+
+
+@pytest.mark.parametrize(("at_s", "reason"), [(-0.4, STALLED), (-0.1, "it got under 95% of its share")])
+def test_a_missed_share_counts_if_half_of_the_seconds_had_no_stall(at_s, reason) -> None:
+    recording = stalled(record(scale={(1, Level.L1): 0.9}), at_s)
+    assert judge(SCENARIO, recording).phases[1].sides[TX].levels[Level.L1].broken == reason
+
+
+@pytest.mark.parametrize("read_s", [0, 1.3])
+def test_a_phase_without_a_second_of_readings_is_a_stall(read_s) -> None:
+    recording = stalled(record(), read_s, seconds=3)
+    recording = replace(recording, series=recording.series.between(0, recording.spans[2].start_s + read_s))
     assert reasons(recording) == {STALLED}
 
 
@@ -135,6 +145,7 @@ def test_the_json_has_every_figure() -> None:
         "start_s": 2.5,
         "end_s": 5.0,
         "kept": True,
+        "repeats": 0,
         "request_ms": {"count": 250, "lost": 0, "p50": 0.1, "p99": 0.1},
     }
     assert directions["tx"] == {
