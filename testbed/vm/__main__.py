@@ -16,7 +16,9 @@ def main() -> int:
     """Return the command's exit code, or 1 if the guest could not run it."""
     parser = argparse.ArgumentParser(prog="./dev vm", description=__doc__)
     parser.add_argument(
-        "--kernel", default=kernels.DEFAULT_PACKAGE, metavar="PACKAGE", help="default: %(default)s"
+        "--kernel",
+        default=kernels.DEFAULT_PACKAGE,
+        help="a version, such as 5.10 or 6.18, or a package (default: %(default)s)",
     )
     parser.add_argument(
         "--steady",
