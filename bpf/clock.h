@@ -6,7 +6,9 @@
 
 #define ONCE(field) (*(volatile typeof(field) *)&(field))
 
-/* The verifier checks a global function once, not on every path that leads to it. Linux 5.10 passes it only scalars. */
+/* The verifier checks a global function once, not on every path that leads to it. Linux 5.10 passes it only scalars and
+ * the skb.
+ */
 #define VERIFIED_ONCE __noinline
 
 #define MILLISECOND 1000000LL

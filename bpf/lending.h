@@ -100,14 +100,24 @@ static __always_inline bool set_rates(struct point *point, __u32 point_index, co
 	return true;
 }
 
-/* Recompute a point's rates if that is due, and return whether it was. */
+static __always_inline bool is_lending_due(__u32 point_index, __s64 now)
+{
+	const struct point *point = element(&nq_points, point_index);
+
+	return point && now >= ONCE(point->due);
+}
+
+/* Recompute a point's rates and its pods' shares, unless another CPU has just done so. Return 0. */
 VERIFIED_ONCE int lend(__u32 point_index, __s64 now)
 {
 	const struct headroom *headroom = element(&nq_headroom, point_index);
 	const struct policy *policy = element(&nq_policies, point_index);
 	struct point *point = element(&nq_points, point_index);
 
-	if (!headroom || !policy || !point || now < ONCE(point->due))
-		return false;
-	return set_rates(point, point_index, policy, now < headroom->expires ? headroom->rate : 0, now);
+	if (!headroom || !policy || !point)
+		return 0;
+	if (set_rates(point, point_index, policy, now < headroom->expires ? headroom->rate : 0, now))
+		for (int i = 0; i < LEVELS; i++)
+			advance(level_queue(point_index, i), now, policy->horizon);
+	return 0;
 }

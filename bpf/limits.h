@@ -82,6 +82,29 @@ VERIFIED_ONCE __s64 rule_wait(__u32 point_index, PACKET_WORDS)
 	return limit_wait(&packet, rule, queue, false);
 }
 
+/* Check whether a packet is within its rule's minimum, and charge that minimum if so. */
+VERIFIED_ONCE int spend_minimum(__u32 point_index, __u32 slot, __s64 now, __u32 bytes)
+{
+	const struct policy *policy = element(&nq_policies, point_index);
+	const struct slot *rule = element(&nq_slots, index_of(slot, point_index & 1));
+	struct queue *queue = element(&nq_queues, index_of(slot, point_index & 1));
+
+	if (!policy || !rule || !queue)
+		return false;
+	return spend(&queue->minimum, now, policy->horizon, time_of(bytes, rule->minimum_cost));
+}
+
+/* Charge a packet to its rule's maximum, which has no burst, and return 0. */
+VERIFIED_ONCE int charge_rule(__u32 index, __s64 now, __u32 bytes)
+{
+	const struct slot *rule = element(&nq_slots, index);
+	struct queue *queue = element(&nq_queues, index);
+
+	if (rule && queue)
+		charge_limit(rule, queue, bytes, now);
+	return 0;
+}
+
 /* Return how long a pod's limit and packet rate delay a packet, or DROP. */
 VERIFIED_ONCE __s64 pod_wait(__u32 point_index, PACKET_WORDS)
 {

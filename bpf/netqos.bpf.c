@@ -91,13 +91,45 @@ static __always_inline bool was_shaped_in_clear(struct __sk_buff *skb, const str
 	       !overlay_payload(skb, headers->payload_offset, &ethertype);
 }
 
+union packed_uplink {
+	struct uplink uplink;
+	__u32 word;
+};
+
+_Static_assert(sizeof(struct uplink) == sizeof(__u32), "a field is outside the word");
+
+/* Return the tag of a packet that has none or enters an overlay, or SLOT_NONE if this device does not shape it.
+ *
+ * `uplink_word` holds the device's entry in nq_uplinks, which saves a second lookup.
+ */
+VERIFIED_ONCE int classify_egress(struct __sk_buff *skb, __u32 tag, __u32 uplink_word)
+{
+	const union packed_uplink packed = { .word = uplink_word };
+	const struct uplink *uplink = &packed.uplink;
+	struct headers headers;
+	__u32 slot;
+
+	parse(skb, uplink->header_bytes, &headers);
+	if (!tag) {
+		if (was_shaped_in_clear(skb, &headers))
+			return SLOT_NONE;
+		slot = slot_of_untagged(skb, uplink, &headers);
+		if (tracks_any_flows(uplink) && !ONCE(skb->ingress_ifindex))
+			slot = learn_flow(skb, uplink, &headers, slot);
+		tag = noted_rule(skb, &headers, slot) ?: egress_tag(skb, &headers, slot);
+	}
+	if (uplink->tunnel != TUNNEL_OVERLAY)
+		return tag;
+	enter_overlay(skb, &headers, tag);
+	return SLOT_NONE;
+}
+
 static __always_inline int to_wire(struct __sk_buff *skb)
 {
 	const struct uplink *uplink = element(&nq_uplinks, skb->ifindex);
 	struct packet packet = { .bytes = skb->wire_len };
 	__u32 tag = tag_of(skb), slot, tunnel;
 	bool is_charged = tag == SLOT_CHARGED;
-	struct headers headers;
 	int verdict = PASS;
 
 	if (!uplink)
@@ -105,23 +137,12 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 	tunnel = uplink->tunnel;
 	if (is_from_wire(tag))
 		tag = SLOT_UNKNOWN;
-	else if (tag == SLOT_TO_SIBLING) /* through the switch, as in macvlan's VEPA mode */
+	else if (is_charged || tag == SLOT_TO_SIBLING) /* the latter through the switch, as in macvlan's VEPA mode */
 		tag = SLOT_NONE;
-	if (!tag || is_charged || tunnel == TUNNEL_OVERLAY) {
-		parse(skb, uplink->header_bytes, &headers);
-		if ((!tag || is_charged) && was_shaped_in_clear(skb, &headers))
-			return PASS;
-		if (!tag || is_charged) {
-			slot = slot_of_untagged(skb, uplink, &headers);
-			if (tracks_any_flows(uplink) && !ONCE(skb->ingress_ifindex))
-				slot = learn_flow(skb, uplink, &headers, slot);
-			tag = noted_rule(skb, &headers, slot) ?: egress_tag(skb, &headers, slot);
-		}
-		if (tunnel == TUNNEL_OVERLAY) {
-			enter_overlay(skb, &headers, tag);
-			return PASS;
-		}
-	}
+	if (!tag || tunnel == TUNNEL_OVERLAY)
+		tag = classify_egress(skb, tag, (union packed_uplink){ .uplink = *uplink }.word);
+	if (!tag)
+		return PASS;
 	packet.slot = slot = tag % SLOTS;
 	packet.is_ack = tag & TAG_ACK;
 	if (tunnel == TUNNEL_PROCESS && slot < SLOT_FIRST_POD) {
@@ -240,15 +261,13 @@ static __always_inline int to_sibling(struct __sk_buff *skb)
 	return shape_without_device(skb, &headers, receiver->slot % SLOTS, skb->wire_len, tag - SLOT_FROM_WIRE);
 }
 
-/* Shape a packet that reaches a pod from within the node. What the host itself sends passes untouched. */
-static __always_inline int between_pods(struct __sk_buff *skb, __u32 tag, bool is_inside_pod)
+/* Shape a packet that reaches a pod from within the node. */
+VERIFIED_ONCE int between_pods(struct __sk_buff *skb, __u32 tag, __u32 is_inside_pod)
 {
 	struct packet packet = { .bytes = skb->wire_len, .is_ack = tag & TAG_ACK };
 	__u32 sender = tag % SLOTS;
 	struct headers headers;
 
-	if (is_inside_pod ? !tag : !ONCE(skb->ingress_ifindex))
-		return PASS;
 	set_tag(skb, SLOT_NONE); /* so that a second hook on the path does not charge the packet again */
 	if (!is_inside_pod) {
 		sender = sender ?: slot_by_origin(skb);
@@ -282,8 +301,11 @@ static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
 			packet.skips_level = packet.may_overtake = packet.must_wait = origin->tunnel == TUNNEL_OTHER_NIC;
 		}
 	}
-	if (!is_from_wire(tag))
-		return tag == SLOT_CHARGED ? PASS : between_pods(skb, tag, is_inside_pod);
+	if (!is_from_wire(tag)) {
+		bool is_from_host = is_inside_pod ? !tag : !ONCE(skb->ingress_ifindex);
+
+		return is_from_host || tag == SLOT_CHARGED ? PASS : between_pods(skb, tag, is_inside_pod);
+	}
 	set_tag(skb, SLOT_NONE); /* so that a second hook on the path does not charge the packet again */
 
 	/* An ifindex inside a pod means nothing in the node's namespace. */

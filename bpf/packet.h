@@ -14,7 +14,7 @@ struct packet {
 	__u32 added_bytes; /* the headers that a tunnel will add, which count towards the level only */
 	__u32 min_wait;    /* to keep its order, and for the limits that it has passed */
 	__u16 segments;
-	bool skips_level;
+	bool has_level;
 	bool is_ack;
 	bool is_within_minimum;
 	bool is_thin;        /* it may pass the other flows of its slot */
@@ -26,7 +26,7 @@ struct packet {
 	__s64 horizon;
 	bool may_overtake; /* it need not leave after its slot's earlier packets */
 	bool must_wait;    /* ingress whose ACKs cannot be held, so that MODE_HOLD works like MODE_EDT */
-	bool has_level;
+	bool skips_level;
 };
 
 #define MAX_MIN_WAIT 0xffffffffLL
@@ -43,6 +43,12 @@ static __always_inline struct packet packet_of(PACKET_WORDS)
 	} copy = { .words = { first, second, third, fourth } };
 
 	return copy.packet;
+}
+
+/* Save stack space: clang would otherwise spill each field to eight bytes of its own around a call. */
+static __always_inline void keep_in_memory(struct packet *packet)
+{
+	asm volatile("" : : "r"(packet) : "memory");
 }
 
 /* Read one of the words. A cast would break C's aliasing rules. */

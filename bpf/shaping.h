@@ -40,21 +40,21 @@ static __always_inline bool waits_for(struct packet *packet, __s64 wait)
  *
  * Each step is a function that is called from here, because the frames of nested calls may take only 512 bytes together.
  */
-static __always_inline __s64 admit(struct packet *packet, __u32 point_index, const struct slot *slot,
-				   struct queue *queue)
+VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 {
-	const struct slot *pod = element(&nq_slots, index_of(packet->pod, point_index & 1));
+	struct packet copy = packet_of(first, second, third, fourth), *packet = &copy;
 	__s64 wait = 0, own_wait = 0, level_wait = 0, turn = 0;
+	const struct slot *slot, *pod;
 
-	/* Keep the packet in memory. clang would otherwise spill copies of its fields around each call. */
-	asm volatile("" : : "r"(packet) : "memory");
-	if (!pod)
+	keep_in_memory(packet);
+	slot = element(&nq_slots, index_of(packet->slot, point_index & 1));
+	pod = packet->pod == packet->slot ? slot : element(&nq_slots, index_of(packet->pod, point_index & 1));
+	if (!slot || !pod)
 		return 0;
 	if (slot->parent && !waits_for(packet, wait = rule_wait(point_index, WORDS_OF(packet))))
 		return DROP;
 	if (slot->minimum_cost)
-		packet->is_within_minimum = spend(&queue->minimum, packet->now, packet->horizon,
-						  time_of(packet->bytes, slot->minimum_cost));
+		packet->is_within_minimum = spend_minimum(point_index, packet->slot, packet->now, packet->bytes);
 	if (pod->limit_cost || pod->has_extras)
 		own_wait = pod_wait(point_index, WORDS_OF(packet));
 	if (waits_for(packet, own_wait) && packet->has_level) {
@@ -62,7 +62,7 @@ static __always_inline __s64 admit(struct packet *packet, __u32 point_index, con
 		__u32 sharer = pod->level == slot->level ? packet->pod : packet->slot;
 
 		if (slot->is_sharing) {
-			advance_shared(index_of(packet->slot, point_index & 1), packet->now, packet->horizon);
+			advance_shared(point_index, packet->slot, packet->now);
 			turn = find_shared_turn(point_index, WORDS_OF(packet));
 			if (!waits_for(packet, turn))
 				return DROP;
@@ -78,8 +78,8 @@ static __always_inline __s64 admit(struct packet *packet, __u32 point_index, con
 				packet->is_policed);
 	if (own_wait == DROP)
 		return DROP;
-	if (slot->parent) /* a rule's maximum has no burst */
-		charge_limit(slot, queue, packet->bytes, packet->now);
+	if (slot->parent)
+		charge_rule(index_of(packet->slot, point_index & 1), packet->now, packet->bytes);
 	if (pod->limit_cost || pod->has_extras)
 		charge_pod(index_of(packet->pod, point_index & 1), packet->now, packet->bytes, packet->segments);
 	return max(max(wait, own_wait), level_wait);
@@ -176,6 +176,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 
 	if (!policy || !totals || !slot || !queue || !counters)
 		return PASS;
+	keep_in_memory(packet);
 	level = ONCE(slot->level);
 	if (direction == RX && !packet->skips_level) {
 		totals->host_bytes -= packet->bytes;
@@ -189,15 +190,14 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		packet->is_policed = mode == MODE_POLICE;
 		packet->is_overloading = slot->is_overloading && mode == MODE_HOLD;
 		if (direction == TX && (packet->slot == SLOT_HOST || packet->slot == SLOT_CRITICAL) && !packet->is_ack)
-			packet->is_within_minimum = packet->may_overtake =
-				is_thin_flow(skb, policy, &queue->minimum, packet->now);
+			packet->is_within_minimum = packet->may_overtake = is_thin_flow(
+				point_index, packet->slot, bpf_get_hash_recalc(skb), skb->wire_len, packet->now);
 		packet->pod = slot->parent ?: packet->slot;
 		packet->has_level = policy->total && !packet->skips_level;
-		if (packet->has_level && lend(point_index, packet->now))
-			for (int i = 0; i < LEVELS; i++)
-				advance(level_queue(point_index, i), packet->now, packet->horizon);
+		if (packet->has_level && is_lending_due(point_index, packet->now))
+			lend(point_index, packet->now);
 		order_wait = follow(skb, packet, queue, direction);
-		wait = admit(packet, point_index, slot, queue);
+		wait = admit(point_index, WORDS_OF(packet));
 	}
 	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
 		__s64 leave = departure(skb, packet, direction, max(wait, order_wait));

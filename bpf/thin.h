@@ -36,24 +36,28 @@ static __always_inline __s64 overdraft(const struct policy *policy, __u32 bytes)
 	return maximum * (FULL_PACKET_BYTES - bytes) / FULL_PACKET_BYTES;
 }
 
-/* Check whether an outgoing packet of the host may skip the queue: its flow is thin, and `budget` is not spent. */
-static __always_inline bool is_thin_flow(struct __sk_buff *skb, const struct policy *policy, __s64 *budget, __s64 now)
+/* Check whether an outgoing packet of the host may skip the queue: its flow is thin, and its slot has budget left. */
+VERIFIED_ONCE int is_thin_flow(__u32 point_index, __u32 slot, __u32 hash, __u32 bytes, __s64 now)
 {
-	__u32 hash = bpf_get_hash_recalc(skb), bytes = skb->wire_len;
+	const struct policy *policy = element(&nq_policies, point_index);
+	struct queue *queue = element(&nq_queues, index_of(slot, TX));
 	/* A flow has two clocks, of which the earlier counts. So it stays thin if it shares one with an upload. */
 	__s64 *first = element(&nq_senders, hash % SENDERS), *second = element(&nq_senders, (hash >> 16) % SENDERS);
-	__s64 credit = overdraft(policy, bytes);
 	__s64 lead, clock;
-	bool is_thin;
+	bool is_thin = false;
 
-	if (!first || !second)
+	if (!policy || !queue || !first || !second)
 		return false;
 	clock = min(ONCE(*first), ONCE(*second));
 	lead = max(clock - now, 0) + (__s64)bytes * THIN_FLOW_NS_PER_BYTE;
-	is_thin = lead <= THIN_FLOW_BURST &&
-		  spend(budget, now + credit, policy->horizon + credit, time_of(bytes, policy->protected_cost));
-	if (!is_thin && lead <= THIN_FLOW_BURST) /* the flow's next packets must not overtake this one */
-		lead = THIN_FLOW_BURST + policy->horizon;
+	if (lead <= THIN_FLOW_BURST) {
+		__s64 credit = overdraft(policy, bytes);
+
+		is_thin = spend(&queue->minimum, now + credit, policy->horizon + credit,
+				time_of(bytes, policy->protected_cost));
+		if (!is_thin) /* the flow's next packets must not overtake this one */
+			lead = THIN_FLOW_BURST + policy->horizon;
+	}
 	clock = now + min(lead, 2 * THIN_FLOW_BURST);
 	ONCE(*first) = max(ONCE(*first), clock);
 	ONCE(*second) = max(ONCE(*second), clock);
