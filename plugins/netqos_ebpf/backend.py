@@ -77,14 +77,14 @@ class EbpfBackend:
         return self._context.name
 
     async def probe(self) -> Capabilities:
-        """Load the programs and look for fq, without leaving anything behind."""
+        """Load the programs and look for fq, without attaching or pinning anything."""
         self._last_plan = None
         self._has_fq = await fq.is_supported(self._network().route)
         try:
             self._locate_pins()
         except PinsUnreachable as problem:
             return probe.unavailable(self.name, problem)
-        return await in_thread(partial(probe.probe, self.name, self._handle.root, self._context.state))
+        return await in_thread(partial(probe.probe, self.name, self._handle, self._context.state))
 
     async def has_objects(self) -> bool:
         """Check for a managed program or qdisc. Pins alone may belong to a daemon in another network namespace."""

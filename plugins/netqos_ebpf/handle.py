@@ -13,6 +13,7 @@ from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.errors import NoBpffs
 from netqos_ebpf.kernel.hooks import Hooks, has_tcx
 from netqos_ebpf.kernel.layout import MAPS
+from netqos_ebpf.kernel.loader import Loader
 from netqos_ebpf.kernel.values import Program
 from netqos_ebpf.plan.options import Options
 
@@ -24,6 +25,7 @@ class DatapathHandle:
         """Open nothing yet."""
         self.root = Path(options.pin_path)
         self._use_tcx = options.use_tcx
+        self._loader = Loader()
         self._lock = threading.Lock()
         self._open: Datapath | None = None
         self._is_pinned = False
@@ -71,15 +73,21 @@ class DatapathHandle:
             list(pins.Pins(self.root).managed("maps", "programs", "links"))
         )
 
+    def verify(self) -> None:
+        """Check that the kernel accepts the programs, and keep them for `load`. Nothing is pinned."""
+        datapath.verify(self.root, self._loader)
+
     def load(self) -> None:
         """Load whatever is missing, keeping the maps that are pinned."""
         try:
             opened, is_pinned = (
-                Datapath.open(self.root, use_tcx=self._use_tcx, beside_other_layouts=True),
+                Datapath.open(
+                    self.root, use_tcx=self._use_tcx, beside_other_layouts=True, loader=self._loader
+                ),
                 True,
             )
         except NoBpffs:
-            opened, is_pinned = Datapath.open(None), False
+            opened, is_pinned = Datapath.open(None, loader=self._loader), False
         self.close()
         self._open, self._is_pinned = opened, is_pinned
 
@@ -102,3 +110,4 @@ class DatapathHandle:
             if self._open is not None:
                 self._open.close()
             self._open = None
+            self._loader.close()

@@ -11,7 +11,8 @@ from netqos.backend import Capabilities, StateStore
 from netqos.errors import NetqosError
 from netqos.model.health import Finding, error, warning
 from netqos.model.levels import Direction
-from netqos_ebpf.kernel import datapath, pins
+from netqos_ebpf.handle import DatapathHandle
+from netqos_ebpf.kernel import pins
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.errors import (
     ForeignPin,
@@ -33,10 +34,11 @@ _CODES = {
 }
 
 
-def probe(name: str, root: Path, state: StateStore) -> Capabilities:
-    """Return the capabilities of the backend `name`, which pins under `root`."""
+def probe(name: str, handle: DatapathHandle, state: StateStore) -> Capabilities:
+    """Return the capabilities of the backend `name`."""
+    root = handle.root
     try:
-        datapath.verify()
+        handle.verify()
         if existing := Datapath.existing(root):
             existing.close()
     except MissingCapabilities as problem:

@@ -5,12 +5,14 @@ Calls block briefly. One thread may write while others read. Closing a `Datapath
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Generic, Self, TypeVar
 
+from netqos.errors import NetqosError
 from netqos.linux.ebpf import libbpf
 from netqos.linux.ebpf.syscall import Descriptor, Map, attempting
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
@@ -18,6 +20,7 @@ from netqos_ebpf.kernel import layout, pins
 from netqos_ebpf.kernel.errors import OtherLayout
 from netqos_ebpf.kernel.hooks import Hooks
 from netqos_ebpf.kernel.layout import U32, U64, check_range
+from netqos_ebpf.kernel.loader import Loader
 from netqos_ebpf.kernel.pins import Pins
 from netqos_ebpf.kernel.rules import RuleStore
 from netqos_ebpf.kernel.values import (
@@ -116,6 +119,7 @@ class Datapath:
         use_tcx: bool = True,
         beside_other_layouts: bool = False,
         object_file: Path = OBJECT_FILE,
+        loader: Loader | None = None,
     ) -> Self:
         """Open the maps and programs that are pinned under `root`, loading and pinning those that are not.
 
@@ -127,9 +131,10 @@ class Datapath:
             if not beside_other_layouts and (versions := pins.other_layouts(root)):
                 raise OtherLayout(root, versions, layout.LAYOUT_VERSION)
         pinned = None if root is None else Pins(root)
+        loader = loader or Loader()
         with attempting("load and pin the BPF programs"):
             code = object_file.read_bytes()
-            descriptors = pinned.load(code) if pinned else libbpf.load(code, {})
+            descriptors = pinned.load(code, loader) if pinned else loader.load(code, {})
         datapath = cls(descriptors, pinned, code, use_tcx=use_tcx)
         for number, level in _BUILT_IN_SLOTS.items():
             datapath._write_settings(number, Slot(owner="", level=PerDirection(tx=level, rx=level)))
@@ -338,10 +343,23 @@ class Datapath:
             self._maps["nq_slots"].set(_key(number, direction), value)
 
 
-def verify(object_file: Path = OBJECT_FILE) -> None:
-    """Check that the programs load. Raises `NoLibbpf`, `MissingCapabilities`, `VerifierRefused` or `KernelError`."""
-    with attempting("load the BPF programs"):
-        libbpf.verify(object_file.read_bytes())
+def verify(root: Path, loader: Loader, object_file: Path = OBJECT_FILE) -> None:
+    """Check that the programs load, and leave them with `loader` for `Datapath.open`. Pinned ones need no load.
+
+    Raises `NoLibbpf`, `MissingCapabilities`, `VerifierRefused` or `KernelError`.
+    """
+    with attempting("load the BPF programs"), contextlib.ExitStack() as opened:
+        libbpf.check_usable()
+        code = object_file.read_bytes()
+        pinned: dict[str, Descriptor] = {}
+        # The probe reports unusable pins separately. They must not hide that the programs cannot load at all.
+        with contextlib.suppress(OSError, NetqosError):
+            pins.check_bpffs(root)
+            pinned = Pins(root).open_existing(code)
+        for descriptor in pinned.values():
+            opened.callback(descriptor.close)
+        if pinned.keys() != Pins(root).paths(code).keys():
+            loader.verify(code, {name: pinned[name] for name in layout.MAPS if name in pinned})
 
 
 def remove(root: Path) -> None:

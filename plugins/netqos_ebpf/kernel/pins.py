@@ -21,10 +21,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from netqos.linux.ebpf import libbpf, tcx
+from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Descriptor, MapShape, attempting
 from netqos_ebpf.kernel.errors import MOUNT_BPFFS, ForeignPin, NoBpffs, PinsUnreachable
 from netqos_ebpf.kernel.layout import LAYOUT_VERSION, MAPS
+from netqos_ebpf.kernel.loader import Loader
 from netqos_ebpf.kernel.values import Program
 
 _BPF_FS_MAGIC: Final = 0xCAFE4A11
@@ -119,7 +120,7 @@ class Pins:
             on_error.pop_all()
         return found
 
-    def load(self, code: bytes) -> dict[str, Descriptor]:
+    def load(self, code: bytes, loader: Loader) -> dict[str, Descriptor]:
         """Open all maps and programs, loading and pinning them where necessary. The caller closes them."""
         paths, found = self.paths(code), self.open_existing(code)
         if found.keys() == paths.keys():
@@ -130,7 +131,7 @@ class Pins:
                 found[name].close()
             for descriptor in maps.values():
                 on_error.callback(descriptor.close)
-            loaded = libbpf.load(code, maps)
+            loaded = loader.load(code, maps)
             for descriptor in loaded.values():
                 on_error.callback(descriptor.close)
             # Programs go first and come last, so that a complete set of pins always belongs together.

@@ -173,7 +173,7 @@ async def test_a_verifier_refusal_makes_the_backend_unavailable(node, tmp_path, 
     # The first `exit` becomes `r0 = 0`, so a function runs off its end. Later matches can be in the object's metadata.
     broken = tmp_path / "broken.o"
     broken.write_bytes(OBJECT_FILE.read_bytes().replace(struct.pack("<Q", 0x95), struct.pack("<Q", 0xB7), 1))
-    monkeypatch.setattr("netqos_ebpf.kernel.datapath.verify", functools.partial(verify, broken))
+    monkeypatch.setattr("netqos_ebpf.kernel.datapath.verify", functools.partial(verify, object_file=broken))
     _, findings = await node.start()
     assert list(findings) == ["ebpf-verifier-refused"]
     assert node.flows()

@@ -18,6 +18,7 @@ _LOG_BYTES: Final = 4 << 20
 _KEPT_LOG_BYTES: Final = 4096
 _HELPERS: Final = ".rodata.helpers"
 """A section with the numbers of the helpers that the programs call only if the kernel has them."""
+_LOG_STATS: Final = 4  # BPF_LOG_STATS
 _SCHED_CLS: Final = 3  # enum bpf_prog_type
 _POINTER, _INT, _TEXT = ctypes.c_void_p, ctypes.c_int, ctypes.c_char_p
 _SIGNATURES: Final[Mapping[str, tuple[type | None, tuple[type, ...]]]] = {
@@ -34,6 +35,8 @@ _SIGNATURES: Final[Mapping[str, tuple[type | None, tuple[type, ...]]]] = {
     "bpf_map__reuse_fd": (_INT, (_POINTER, _INT)),
     "bpf_program__name": (_TEXT, (_POINTER,)),
     "bpf_program__fd": (_INT, (_POINTER,)),
+    "bpf_program__set_log_level": (_INT, (_POINTER, _INT)),
+    "bpf_program__set_log_buf": (_INT, (_POINTER, _POINTER, ctypes.c_size_t)),
 }
 
 
@@ -49,10 +52,15 @@ class _OpenOptions(ctypes.Structure):
 
 
 def load(
-    code: bytes, reused_maps: Mapping[str, Descriptor], *, needs_perfmon: bool = True
+    code: bytes,
+    reused_maps: Mapping[str, Descriptor],
+    *,
+    needs_perfmon: bool = True,
+    statistics: Mapping[str, ctypes.Array[ctypes.c_char]] | None = None,
 ) -> dict[str, Descriptor]:
     """Load an object file. Return its programs and its new maps by name; the caller closes them.
 
+    `statistics` has a buffer for each program's name, to which the verifier writes a summary of its work.
     Raises `NoLibbpf`, `MissingCapabilities` or `VerifierRefused`.
     """
     library = _usable_library(needs_perfmon=needs_perfmon)
@@ -69,6 +77,10 @@ def load(
                 _zero_missing_helpers(library, member)
             elif name in reused_maps and (result := library.bpf_map__reuse_fd(member, reused_maps[name].fd)):
                 raise KernelError(f"reuse BPF map {name}", -result)
+        if statistics is not None:
+            for name, member in _members(library, handle, "program"):
+                library.bpf_program__set_log_level(member, _LOG_STATS)
+                library.bpf_program__set_log_buf(member, statistics[name], len(statistics[name]))
         if result := library.bpf_object__load(handle):
             raise _load_error(-result, log.value[-_KEPT_LOG_BYTES:].decode(errors="replace"))
         return {
@@ -81,19 +93,9 @@ def load(
         library.bpf_object__close(handle)
 
 
-def verify(code: bytes) -> None:
-    """Raise the error that `load` would, and keep nothing.
-
-    The verifier takes 0.2 s, so it sees accepted code only once in a process.
-    """
+def check_usable() -> None:
+    """Raise `NoLibbpf` or `MissingCapabilities` if this process cannot load programs."""
     _usable_library()
-    _load_once(code)
-
-
-@cache
-def _load_once(code: bytes) -> None:
-    for descriptor in load(code, {}).values():
-        descriptor.close()
 
 
 def _usable_library(*, needs_perfmon: bool = True) -> ctypes.CDLL:
