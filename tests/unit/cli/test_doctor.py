@@ -324,7 +324,7 @@ def test_a_probe_that_runs_out_of_time_names_the_daemons_deadline(monkeypatch):
     fake.answer = TimeoutError()
     monkeypatch.setattr(daemon, "all_backends", lambda _settings: ([fake], []))
     (found,) = daemon.backends(Settings(backends=("fake",)), LinkReport())
-    assert (found.verdict.value, found.text) == ("fail", "no response within 20 s")
+    assert (found.verdict.value, found.text) == ("fail", "no response within 60 s")
 
 
 def test_findings_are_converted_to_checks() -> None:

@@ -21,7 +21,7 @@ from netqos.model.health import error
 from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.runtime.backends.choice import EBPF, choose
 from netqos.runtime.backends.registry import NAME, build_backends
-from netqos.runtime.backends.runner import DEADLINE_S
+from netqos.runtime.backends.runner import PROBE_DEADLINE_S
 from netqos.settings.values import Settings
 
 ASSUMED_BPS = 1_000_000_000
@@ -101,7 +101,7 @@ def backend_choice(settings: Settings, links: LinkReport) -> tuple[list[Check], 
         created, findings = build_backends(settings, [name])
         for backend in created:
             try:
-                return await asyncio.wait_for(backend.probe(), DEADLINE_S)
+                return await asyncio.wait_for(backend.probe(), PROBE_DEADLINE_S)
             except Exception as problem:  # noqa: BLE001 - isolates the plugin, so that the other checks run
                 findings.append(error("backend-failed", f"backend {name}", _describe(problem)))
             finally:
@@ -125,7 +125,7 @@ def backends(settings: Settings, links: LinkReport) -> list[Check]:
 
 def _describe(problem: Exception) -> str:
     if isinstance(problem, TimeoutError):
-        return f"no response within {DEADLINE_S:g} s"
+        return f"no response within {PROBE_DEADLINE_S:g} s"
     return str(problem) if isinstance(problem, NetqosError) else f"{type(problem).__name__}: {problem}"
 
 
@@ -139,7 +139,7 @@ async def _probe(backend: Backend, desired: DesiredState, configured: Collection
     is_relevant = is_used or EBPF not in {backend.name, *configured}
     modes: Mapping[Direction, str] = {}
     try:
-        async with asyncio.timeout(DEADLINE_S):
+        async with asyncio.timeout(PROBE_DEADLINE_S):
             capabilities = await backend.probe()
             found = list(capabilities.findings)
             if capabilities.available and is_relevant:

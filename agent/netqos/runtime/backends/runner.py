@@ -29,7 +29,10 @@ from netqos.status.view import BackendView
 from netqos.telemetry.logs import get_logger
 
 DEADLINE_S = 20.0
-"""Timeout of one probe, drift check or reconcile."""
+"""Timeout of one drift check or reconcile."""
+
+PROBE_DEADLINE_S = 60.0
+"""Timeout of one probe. The BPF verifier needs seconds of CPU time, which a busy node grants slowly."""
 
 OPERATION_S = 0.2
 """The further time for each planned operation. Attaching a program waits for an RCU grace period."""
@@ -104,7 +107,7 @@ class BackendRunner:
         if self.is_available:
             return True
         try:
-            async with self._lock, asyncio.timeout(DEADLINE_S):
+            async with self._lock, asyncio.timeout(PROBE_DEADLINE_S):
                 return await self._probe()
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._fail("probe", problem)
@@ -268,7 +271,8 @@ class BackendRunner:
 
     def _fail(self, action: str, problem: Exception) -> ApplyResult:
         code = "timeout" if isinstance(problem, TimeoutError) else type(problem).__name__
-        text = str(problem) or f"no response within {DEADLINE_S:g} s and the time for its operations"
+        deadline_s = PROBE_DEADLINE_S if action == "probe" else DEADLINE_S
+        text = str(problem) or f"no response within {deadline_s:g} s and the time for its operations"
         if not isinstance(problem, NetqosError):
             self._log.exception("backend_failed", action=action)
         hint = problem.hint if isinstance(problem, NetqosError) else "see the daemon's log; it will retry"

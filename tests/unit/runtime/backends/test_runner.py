@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -55,6 +56,14 @@ async def test_a_long_plan_outlasts_the_deadline(runner, backend, monkeypatch):
     result = await runner.reconcile(WANTED)
     assert result.ok
     assert result.applied * backend.delay_s > 0.5
+
+
+@pytest.mark.parametrize(("expired", "is_available"), [("DEADLINE_S", True), ("PROBE_DEADLINE_S", False)])
+async def test_a_probe_has_its_own_deadline(runner, backend, monkeypatch, *, expired, is_available):
+    capabilities = await backend.probe()
+    monkeypatch.setattr(backend, "probe", lambda: asyncio.sleep(0.01, capabilities))
+    monkeypatch.setattr(f"netqos.runtime.backends.runner.{expired}", 0)
+    assert await runner.probe() == is_available
 
 
 async def test_changed_policies_get_a_new_fast_path(clock: FakeClock) -> None:
