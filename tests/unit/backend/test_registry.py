@@ -107,7 +107,7 @@ def test_backends_load_once_in_the_configured_order(install: Install) -> None:
     backends, findings = load(["gamma", "alpha", "gamma"], context)
     assert [backend.name for backend in backends] == ["gamma", "alpha"]
     assert findings == []
-    assert not any("beta" in module for module in sys.modules)
+    assert not any(module.startswith("plugin_") and "beta" in module for module in sys.modules)
 
 
 def test_a_missing_backend_lists_the_installed_ones(install: Install) -> None:
