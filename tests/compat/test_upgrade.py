@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from netqos.cli.ctl import main as netqosctl_main
-from netqos.rig.daemon import Daemon, netqosctl
+from netqos.rig.daemon import DEADLINE_S, Daemon, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 from testbed.waiting import wait_until, wait_until_applied
@@ -181,7 +181,8 @@ def test_the_state_folder_is_read_whole(rig, left_by_release):
 @replays_kernel_objects
 @each_of(RELEASES)
 def test_cleanup_restores_the_root_qdisc_that_the_release_saved(rig, left_by_release):
-    rig.node.run(netqosctl(left_by_release, ["cleanup", "--config", str(left_by_release.paths.config)]))
+    cleanup = netqosctl(left_by_release, ["cleanup", "--config", str(left_by_release.paths.config)])
+    rig.node.run(cleanup, timeout_s=DEADLINE_S)
     assert rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout.startswith("qdisc tbf 7: root")
     assert "netqos" not in rig.node.run(["nft", "list", "tables"]).stdout
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.rig.daemon import Daemon, workload
+from netqos.rig.daemon import DEADLINE_S, Daemon, workload
 from netqos.rig.node import Rig
 from testbed.namespaces import foreign
 from testbed.waiting import eventually
@@ -37,7 +37,8 @@ def document(rig: Rig, **more: Any) -> dict[str, Any]:
 
 
 def run(rig: Rig, module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return rig.node.run([sys.executable, "-m", f"netqos.cli.{module}", *arguments], check=False)
+    command = [sys.executable, "-m", f"netqos.cli.{module}", *arguments]
+    return rig.node.run(command, check=False, timeout_s=DEADLINE_S)
 
 
 def lost(rig: Rig, before: frozenset[str]) -> frozenset[str]:

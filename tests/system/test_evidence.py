@@ -11,7 +11,7 @@ import pytest
 from netqos.linux import bpf
 from netqos.model.levels import Level
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import Daemon, document, netqosctl, workload
+from netqos.rig.daemon import DEADLINE_S, Daemon, document, netqosctl, workload
 from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
@@ -241,7 +241,8 @@ def test_filters_add_no_qdisc_return_after_removal_and_go_with_cleanup():
             rig.node.run(["tc", "qdisc", "add", "dev", bare.link, "ingress"])
             wait_until(lambda: is_counted(rig, "hooked"))
             agent.kill()
-            rig.node.run(netqosctl(agent, ["cleanup", "--config", str(agent.paths.config)]))
+            cleanup = netqosctl(agent, ["cleanup", "--config", str(agent.paths.config)])
+            rig.node.run(cleanup, timeout_s=DEADLINE_S)
             assert not is_counted(rig, "hooked")
             assert "clsact" in rig.node.run(["tc", "qdisc", "show", "dev", hooked.link]).stdout
 

@@ -8,7 +8,7 @@ import pytest
 
 from netqos.cli.doctor import firewall
 from netqos.model.levels import Level
-from netqos.rig.daemon import Daemon, document, netqosctl, workload
+from netqos.rig.daemon import DEADLINE_S, Daemon, document, netqosctl, workload
 from netqos.rig.node import Rig
 from testbed.environment import Unavailable
 from testbed.waiting import wait_until
@@ -87,7 +87,7 @@ def nft(rig, version, commands):
 
 def python(rig, version, *arguments, variables=()):
     return rig.node.run(
-        ["env", *variables, *nftversions.launcher(version), sys.executable, *arguments]
+        ["env", *variables, *nftversions.launcher(version), sys.executable, *arguments], timeout_s=DEADLINE_S
     ).stdout
 
 

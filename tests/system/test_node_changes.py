@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from netqos.rig.daemon import netqosctl
+from netqos.rig.daemon import DEADLINE_S, netqosctl
 from netqos.rig.node import Rig
 from testbed.podnetworks.catalog import Peer
 from testbed.rates import assert_unless_stalled, at_most
@@ -154,7 +154,7 @@ def test_doctor_knows_the_counting_programs(rig, daemon):
     # Traffic within the node passes no class, so the daemon counts where it goes.
     with Streams(rig, {"web": Peer(rig.pod("peer"), rig.pod("peer").address)}):
         wait_until(lambda: daemon.client.get("/v1/node")["counting_programs"])
-        checks = json.loads(rig.node.run(command, check=False).stdout)["checks"]
+        checks = json.loads(rig.node.run(command, check=False, timeout_s=DEADLINE_S).stdout)["checks"]
     (neighbours,) = (check["text"] for check in checks if check["name"] == "neighbours")
     assert neighbours.startswith("no foreign")
 

@@ -55,7 +55,7 @@ def problems(daemon, code):
 
 def other_agents(rig, daemon):
     doctor = daemons.netqosctl(daemon, ["doctor", "--json", "--config", str(daemon.paths.config)])
-    checks = json.loads(rig.node.run(doctor, check=False).stdout)["checks"]
+    checks = json.loads(rig.node.run(doctor, check=False, timeout_s=daemons.DEADLINE_S).stdout)["checks"]
     (found,) = (check for check in checks if check["name"] == "other agents")
     return found
 

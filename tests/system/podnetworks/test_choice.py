@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from netqos.cli.kubectl.commands import health
-from netqos.rig.daemon import netqosctl
+from netqos.rig.daemon import DEADLINE_S, netqosctl
 from netqos.rig.node import Rig
 from testbed.waiting import wait_until
 from tests.system.lacking import environment_without
@@ -32,7 +32,7 @@ def daemon(rig):
 
 def doctor(rig, daemon):
     command = daemon.confined(netqosctl(daemon, ["doctor", "--json", "--config", str(daemon.paths.config)]))
-    output = rig.node.run(command, check=False).stdout
+    output = rig.node.run(command, check=False, timeout_s=DEADLINE_S).stdout
     assert "rp_filter" not in output
     assert "hostLegacyRouting" not in output
     return {check["name"]: check for check in json.loads(output)["checks"]}

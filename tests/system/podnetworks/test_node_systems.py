@@ -6,7 +6,7 @@ import os
 import pytest
 
 from netqos.model.levels import Level
-from netqos.rig.daemon import netqosctl, workload
+from netqos.rig.daemon import DEADLINE_S, netqosctl, workload
 from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS, REMOTE_POD, REMOTE_PODS
 from netqos.rig.node import Rig
@@ -52,7 +52,7 @@ def test_maps_that_a_new_agent_may_not_open_are_reported_as_still_enforcing():
         assert "seLinuxLevel" in finding["hint"]
         daemon.stop()
         command = daemon.confined(netqosctl(daemon, ["cleanup", "--config", str(daemon.paths.config)]))
-        cleanup = rig.node.run(command, check=False)
+        cleanup = rig.node.run(command, check=False, timeout_s=DEADLINE_S)
         assert cleanup.returncode != 0
         assert "enforce their last limits" in " ".join((cleanup.stdout + cleanup.stderr).split())
 
