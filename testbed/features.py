@@ -1,7 +1,7 @@
 """Probe kernel features once each, in a throwaway network namespace.
 
-A feature counts as missing only if the kernel configuration confirms it. Any other failure (a missing tool, a
-missing permission, a broken probe) is inconclusive, and a test that is skipped for it fails in CI.
+A feature counts as missing only if the kernel configuration or the verifier confirms it. Any other failure (a missing
+tool, a missing permission, a broken probe) is inconclusive, and a test that is skipped for it fails in CI.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from testbed.environment import is_real_root
+from testbed.environment import Unavailable, is_real_root
+from testbed.releases import exceeds_verifier_limit
 
 _VETH = "ip link add probe0 type veth peer name probe1"
 _HTB = f"{_VETH} && tc qdisc add dev probe0 root handle 1: htb"
@@ -121,8 +122,10 @@ class Finding:
 
 @cache
 def find(feature: str) -> Finding:
-    """Probe a feature from `_PROBES`, or `tool:NAME` for a program on PATH."""
+    """Probe a feature from `_PROBES`, `tool:NAME` for a program on PATH, or `ebpf:COMMIT` for a release's programs."""
     kind, _, name = feature.rpartition(":")
+    if kind == "ebpf":
+        return _find_released_programs(name)
     if kind == "tool":
         if shutil.which(name):
             return Finding(is_present=True)
@@ -144,6 +147,16 @@ def find(feature: str) -> Finding:
         is_conclusive=absence is not None,
         reason=absence or f"{feature} does not work, though CONFIG_{option} may be there: {error}",
     )
+
+
+def _find_released_programs(commit: str) -> Finding:
+    try:
+        is_refused = exceeds_verifier_limit(commit)
+    except Unavailable as problem:
+        return Finding(is_present=False, is_conclusive=False, reason=str(problem))
+    if is_refused:
+        return Finding(is_present=False, reason=f"release {commit} exceeds this kernel's BPF verifier limit")
+    return Finding(is_present=True)
 
 
 def _attempt(commands: str) -> str | None:

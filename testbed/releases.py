@@ -3,8 +3,11 @@
 import io
 import subprocess
 import tarfile
+import tempfile
 from pathlib import Path
 
+from netqos.linux.ebpf.errors import VerifierRefused
+from testbed.bpf.verifier import processed_instructions
 from testbed.environment import ROOT, Unavailable
 
 
@@ -18,3 +21,16 @@ def unpack(commit: str, folder: Path) -> dict[str, str]:
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
         tar.extractall(folder, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
     return {"PYTHONPATH": f"{folder}/agent:{folder}/plugins"}
+
+
+def exceeds_verifier_limit(commit: str) -> bool:
+    """Check whether this kernel refuses a release's BPF programs as too large, as Linux 6.18 does those of 0.3.0."""
+    with tempfile.TemporaryDirectory() as folder:
+        unpack(commit, Path(folder))
+        try:
+            processed_instructions(Path(folder, "plugins/netqos_ebpf/netqos.bpf.o"))
+        except VerifierRefused as refusal:
+            if not any("BPF program is too large" in log for log in refusal.__notes__):
+                raise
+            return True
+    return False

@@ -35,6 +35,11 @@ class Release:
     def interface(self):
         return (self.fixtures / "interface.txt").read_text().splitlines()
 
+    @property
+    def ebpf_feature(self):
+        """The feature for `require_kernel`, if the test needs this release to load its BPF programs."""
+        return f"ebpf:{self.commit}"
+
     def unpack(self, folder):
         return needed("released source", lambda: unpack(self.commit, folder))
 

@@ -22,6 +22,8 @@ pytestmark = [
     pytest.mark.kernel("veth", "bpf", "htb", "ifb", "nft-fib", "vxlan"),
 ]
 
+V030 = RELEASES[3]
+
 
 @pytest.fixture
 def start_released(tmp_path):
@@ -63,7 +65,9 @@ def test_a_node_that_stays_on_tc_loses_no_packet(start_released):
 
 
 @pytest.mark.parametrize("way_back", ["switch first", "keep the rights"])
-def test_a_node_beside_cilium_switches_and_keeps_its_connections(start_released, way_back):
+def test_a_node_beside_cilium_switches_and_keeps_its_connections(start_released, way_back, require_kernel):
+    if way_back == "keep the rights":
+        require_kernel(BEFORE_AUTO.ebpf_feature)
     with POD_NETWORKS["cilium"].node(["web", "quiet"]) as node:
         rig = node.rig
         workloads = [limited(rig, "web"), workload(rig, "quiet", Level.L0)]
@@ -89,10 +93,10 @@ def test_a_node_beside_cilium_switches_and_keeps_its_connections(start_released,
 @pytest.fixture
 def v030(tmp_path):
     """The environment in which a daemon runs 0.3.0."""
-    return RELEASES[3].unpack(tmp_path)
+    return V030.unpack(tmp_path)
 
 
-def test_a_node_in_calicos_ebpf_mode_switches_and_keeps_its_connections(v030):
+def test_a_node_in_calicos_ebpf_mode_switches_and_keeps_its_connections(v030, require_kernel):
     with POD_NETWORKS["calico-ebpf"].node(["web", "quiet"]) as node:
         rig = node.rig
         with installed(rig, workloads=[limited(rig, "web"), workload(rig, "quiet", Level.L0)]) as daemon:
@@ -107,13 +111,16 @@ def test_a_node_in_calicos_ebpf_mode_switches_and_keeps_its_connections(v030):
                     streams.counters, {"web egress": about(LIMIT_BPS)}, within_s=15, windows=1, window_s=1
                 )
                 assert daemon.stop() == 0
+                require_kernel(V030.ebpf_feature)  # 0.3.0 removes only a backend that it can run
                 daemon.start(env=v030)
                 wait_until(lambda: daemon.runs("tc"))
 
 
 @pytest.mark.emulable
 @pytest.mark.kernel("bond", "fq")
-def test_fq_moves_from_a_bond_to_its_members_and_back(v030):
+def test_fq_moves_from_a_bond_to_its_members_and_back(v030, require_kernel):
+    require_kernel(V030.ebpf_feature)
+
     def with_fq():
         return {line.split()[4] for line in qdiscs(rig).splitlines() if line.startswith("qdisc fq ")}
 

@@ -16,10 +16,15 @@ from testbed.rates import about, assert_rates
 from testbed.waiting import wait_until, wait_until_applied
 from tests.compat.release import RELEASES, each_of
 
-pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.serial]
+pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.serial, pytest.mark.timeout(300)]
 
 LIMIT_BPS = 2_000_000
 FLOOD = Datagrams(rate_bps=4 * LIMIT_BPS, payload=1000, segments=1)
+
+
+@pytest.fixture(autouse=True)
+def _require_released_programs(released, require_kernel):
+    require_kernel(released.ebpf_feature)
 
 
 def footprint(rig, bpffs):

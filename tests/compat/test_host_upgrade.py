@@ -29,7 +29,11 @@ UNLIMITED = ("host", "critical", "online")
 
 @each_of(RELEASES[1:])
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf-police"))
-def test_the_hosts_connections_survive_and_come_under_their_limit(released, datapath, tmp_path):
+def test_the_hosts_connections_survive_and_come_under_their_limit(
+    released, datapath, tmp_path, require_kernel
+):
+    if datapath != "tc":
+        require_kernel(released.ebpf_feature)
     with edge_node(datapath, pods=("web",), host_pods=("host", "online", "job")) as daemon:
         rig = daemon.rig
         workloads = [
@@ -67,12 +71,15 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(released, data
 @pytest.mark.parametrize(
     "backend", [pytest.param("tc", marks=NEEDS["tc"]), pytest.param("ebpf", marks=NEEDS["ebpf-police"])]
 )
-def test_a_pull_continues_unshaped_after_a_rollback_to_0_4_0(backend, tmp_path):
+def test_a_pull_continues_unshaped_after_a_rollback_to_0_4_0(backend, tmp_path, require_kernel):
+    released = Release("5c80f287")
+    if backend == "ebpf":
+        require_kernel(released.ebpf_feature)
     with Rig(["web"]) as rig, pulling(rig, backends=[backend]) as (daemon, flows):
         assert daemon.stop() == 0
         document = json.loads(daemon.paths.config.read_text())
         daemon.configure(document | {"node": NODE | {"hostIngress": "off"}})
-        daemon.start(env=Release("5c80f287").unpack(tmp_path))
+        daemon.start(env=released.unpack(tmp_path))
         wait_until(lambda: daemon.runs(backend))
         wait_for_data(flows)
         if backend == "ebpf":
