@@ -27,6 +27,12 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 
+def pytest_collection(session: pytest.Session) -> None:
+    """Collect garbage less often in a worker, to save CPU time. The longer pauses would disturb `serial` tests."""
+    if hasattr(session.config, "workerinput"):
+        gc.set_threshold(50_000)
+
+
 def pytest_collection_finish() -> None:
     """Exempt the modules and the collected tests from garbage collection, because each scan takes half a second."""
     gc.collect()
