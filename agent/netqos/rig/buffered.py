@@ -9,15 +9,17 @@ from __future__ import annotations
 import contextlib
 import mmap
 import os
+import select
 import socket
 import struct
-import time
 from pathlib import Path
 
 from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.processes import Call
 
-_BUFFER_BYTES = 4 << 20
+_SEND_BYTES = 8 << 20
+"""For all of a flow's streams together, because full buffers count against the host's tcp_mem."""
+_RECEIVE_BYTES = 4 << 20
 _CHUNK_BYTES = 1 << 18
 _PAUSE_S = 0.01
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
@@ -28,10 +30,10 @@ class BufferedFlow:
     """Parallel connections whose buffers one process fills and empties. It can start again after a stop."""
 
     def __init__(self, sender: NamespaceHandle, receiver: NamespaceHandle, *, streams: int) -> None:
-        """Enlarge the buffers of all new TCP sockets at both ends. SO_SNDBUF would be capped by the host's sysctl."""
-        sizes = f"4096 {_BUFFER_BYTES} {_BUFFER_BYTES}"
-        sender.set_sysctls({"net/ipv4/tcp_wmem": sizes})
-        receiver.set_sysctls({"net/ipv4/tcp_rmem": sizes})
+        """Size the buffers of all new TCP sockets at both ends. SO_SNDBUF would be capped by the host's sysctl."""
+        send_bytes = _SEND_BYTES // streams
+        sender.set_sysctls({"net/ipv4/tcp_wmem": f"4096 {send_bytes} {send_bytes}"})
+        receiver.set_sysctls({"net/ipv4/tcp_rmem": f"4096 {_RECEIVE_BYTES} {_RECEIVE_BYTES}"})
         self._sender = sender
         self._receiver = receiver
         self._streams = streams
@@ -69,11 +71,12 @@ class BufferedFlow:
         os.setsid()  # the scheduler shares the CPUs among sessions (autogroup in sched(7))
         payload = os.memfd_create("payload")
         os.write(payload, bytes(_CHUNK_BYTES))
-        sink = mmap.mmap(-1, _BUFFER_BYTES)
+        sink = mmap.mmap(-1, _RECEIVE_BYTES)
         with socket.create_server((self._sender.address, 0)) as listener:
             listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, self._congestion.encode())
             connections = [self._connect(listener) for _ in range(self._streams)]
-        for sending, _ in connections:
+        sending_ends = [sending for sending, _ in connections]
+        for sending in sending_ends:
             _fill(sending, payload)
         os.close(started)
         while True:
@@ -81,14 +84,14 @@ class BufferedFlow:
                 _fill(sending, payload)
                 with contextlib.suppress(BlockingIOError):
                     receiving.recv_into(sink, 0, socket.MSG_TRUNC)  # which discards without copying
-            time.sleep(_PAUSE_S)
+            select.select([], sending_ends, [], _PAUSE_S)
 
     def _connect(self, listener: socket.socket) -> tuple[socket.socket, socket.socket]:
         """Return the sending and the receiving end of a new connection."""
         with self._receiver.entered():
             receiving = socket.create_connection(listener.getsockname())
         # Below this mark, unread data delays no ACK (__tcp_ack_snd_check in net/ipv4/tcp_input.c).
-        receiving.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _BUFFER_BYTES // 2)
+        receiving.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _RECEIVE_BYTES // 2)
         sending, _ = listener.accept()
         for end in (sending, receiving):
             end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -98,7 +101,7 @@ class BufferedFlow:
 
 def _fill(sending: socket.socket, payload: int) -> None:
     with contextlib.suppress(BlockingIOError):
-        for _ in range(_BUFFER_BYTES // _CHUNK_BYTES):
+        for _ in range(_RECEIVE_BYTES // _CHUNK_BYTES):
             os.sendfile(sending.fileno(), payload, 0, _CHUNK_BYTES)
 
 

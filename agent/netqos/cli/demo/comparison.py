@@ -30,7 +30,8 @@ from netqos.rig.node import Rig
 LINE_BPS = 100_000_000
 QUEUE_MS = 20
 TOTAL_BPS = LINE_BPS * 98 // 100
-DOWNLOADS = 16
+DOWNLOADS = 64
+"""As in the service benchmark (docs/benchmarks.md)."""
 _SERVICE, _JOB = "service", "job"
 _LEVELS = {_SERVICE: Level.L1, _JOB: Level.L2}
 _SECTIONS = {"node": {"bandwidth": {"tx": TOTAL_BPS, "rx": TOTAL_BPS}}, "policy": {"enable": True}}

@@ -13,7 +13,7 @@ from netqos.model.ids import workload_uid
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import Daemon, workload
+from netqos.rig.daemon import DEADLINE_S, Daemon, StatusClient, workload
 from netqos.rig.node import Rig
 from netqos.rig.processes import tool_environment
 
@@ -53,20 +53,22 @@ class DaemonNode:
     def __init__(self, daemon: Daemon) -> None:
         """Wrap a daemon that is running and ready."""
         self._daemon = daemon
+        # On a busy machine, applying an override can outlast the default timeout.
+        self._client = StatusClient(daemon.paths.socket, timeout_s=DEADLINE_S)
 
     def limit(self, pod: str, direction: Direction, bps: int) -> None:
         """Set an override, as `netqosctl limit` does. It is active when this returns."""
         body = {direction.pod_word: format_bandwidth(bps), "ttl": _LIMIT_FOR, "reason": "demo"}
-        self._daemon.client.put(f"/v1/overrides/{workload_uid(pod)}", body)
+        self._client.put(f"/v1/overrides/{workload_uid(pod)}", body)
 
     def remove_limit(self, pod: str) -> None:
         """Delete the pod's override."""
-        self._daemon.client.request("DELETE", f"/v1/overrides/{workload_uid(pod)}")
+        self._client.request("DELETE", f"/v1/overrides/{workload_uid(pod)}")
 
     @property
     def not_enforced(self) -> Mapping[Direction, str]:
         """The directions without guarantees on this host, each with the reason."""
-        directions = self._daemon.client.get("/v1/status")["directions"]
+        directions = self._client.get("/v1/status")["directions"]
         return {
             direction: directions[direction.value]["not_enforced"]
             for direction in Direction
@@ -76,7 +78,7 @@ class DaemonNode:
     @property
     def modes(self) -> Mapping[Direction, str]:
         """The mode of each direction, if the backend has modes and works."""
-        backends = self._daemon.client.get("/v1/status")["backends"].values()
+        backends = self._client.get("/v1/status")["backends"].values()
         working = (one["modes"] for one in backends if one["state"] == "ok")
         return {Direction(direction): mode for modes in working for direction, mode in modes.items()}
 
@@ -107,7 +109,7 @@ def run_daemon(
             if len(node.not_enforced) == len(Direction) and not node.modes:
                 raise _not_enforced(status, backend)
             yield node
-            daemon.stop()
+            daemon.stop(timeout_s=DEADLINE_S)
         finally:
             daemon.kill()  # also after an error, it must end before its bpffs is removed
 
