@@ -126,8 +126,8 @@ def test_the_old_backend_is_removed_although_the_state_folder_was_lost(rig, daem
     daemon.kill()
     shutil.rmtree(daemon.paths.state)
     start(rig, daemon, new, workloads=[], node={"bandwidth": {"tx": "30M", "rx": "30M"}, "mode": mode})
-    assert_unlimited(rig)
     wait_until(lambda: old not in daemon.status()["backends"])
+    assert_unlimited(rig)
 
 
 @pytest.mark.kernel("fq")
