@@ -42,6 +42,8 @@ static __always_inline struct packet packet_of(PACKET_WORDS)
 		struct packet packet;
 	} copy = { .words = { first, second, third, fourth } };
 
+	/* Use every word. clang 19 would leave a pointer in an unused argument's register, which the verifier refuses. */
+	asm volatile("" : : "r"(first), "r"(second), "r"(third), "r"(fourth));
 	return copy.packet;
 }
 
