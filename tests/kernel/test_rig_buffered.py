@@ -41,3 +41,11 @@ def test_a_flow_reports_that_its_process_died():
         os.waitid(os.P_PID, flow.pid, os.WEXITED | os.WNOWAIT)
         with pytest.raises(CommandFailed):
             flow.check()
+
+
+def test_a_start_does_not_wait_for_handshakes_that_the_node_drops():
+    with Rig(pods=("job",)) as rig:
+        rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", "pfifo", "limit", "0"])
+        flow = BufferedFlow(rig.wire, rig.pod("job"), streams=1)
+        flow.start(wait_s=0.1)
+        wait_until(lambda: "SYN-SENT" in rig.pod("job").run(["ss", "--tcp"]).stdout)

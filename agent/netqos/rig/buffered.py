@@ -46,15 +46,15 @@ class BufferedFlow:
         assert self._call is not None
         return self._call.pid
 
-    def start(self) -> None:
-        """Start the flow unless it is running. Return once its buffers are filled, or it has failed."""
+    def start(self, *, wait_s: float | None = None) -> None:
+        """Start the flow unless it is running. Return once its buffers are filled, it has failed, or after `wait_s`."""
         if self._call is not None:
             return
         reader, writer = os.pipe()
         self._call = self._sender.fork(self._transfer, writer)
         os.close(writer)
         with os.fdopen(reader, "rb") as started:
-            started.read()
+            select.select([started], [], [], wait_s)
 
     def check(self) -> None:
         """Raise the error that ended the flow, if any."""

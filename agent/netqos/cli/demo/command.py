@@ -129,6 +129,8 @@ def _run_demo(arguments: argparse.Namespace, policy: DemoPolicy) -> int:
     recording, scenario = _record(arguments, policy, out)
     verdict = judge(scenario, recording)
     print(f"\n{report.conclusion(verdict)}", file=out, flush=True)
+    if arguments.svg is not None:
+        arguments.svg.write_text(draw(verdict, recording), encoding="utf-8")
     comparison = _compare(arguments.backend, out)
     if arguments.json:
         document = as_json(verdict)
@@ -136,8 +138,6 @@ def _run_demo(arguments: argparse.Namespace, policy: DemoPolicy) -> int:
         print(json.dumps(document, indent=2), flush=True)
     if not verdict.passed:
         print("\nThe demo failed; see the phases above.", file=out, flush=True)
-    if arguments.svg is not None:
-        arguments.svg.write_text(draw(verdict, recording), encoding="utf-8")
     return PASSED if verdict.passed else FAILED
 
 

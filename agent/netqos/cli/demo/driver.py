@@ -27,6 +27,8 @@ _READ_EVERY_S = 0.05
 _SHOW_EVERY_S = 0.2
 _RATE_WINDOW_S = 0.5
 _REQUEST_INTERVAL_S = 0.01
+_START_S = 0.25
+"""The longest wait for a flow to start. A shaper that drops its handshakes must not postpone the phase."""
 _STREAMS = 4
 """TCP connections per workload. With only one, a single loss would show as a dip of the whole level."""
 
@@ -154,7 +156,7 @@ class _PhaseRunner:
         for level, flows in self._flows.items():
             for flow in flows:
                 if level in greedy:
-                    flow.start()
+                    flow.start(wait_s=_START_S)
                 else:
                     flow.stop()
 
