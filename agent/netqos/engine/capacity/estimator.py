@@ -8,7 +8,8 @@ know the levels. The estimator takes one window at a time:
   same level suffice without a plateau, since aggressive flows fill the unit's queue too.
 - A downward probe applies a limit slightly below the plateau. The limit is confirmed if the unit's queue becomes the
   bottleneck and either the losses stop or, in two probes, the starved level recovers. Traffic limited by its
-  endpoints shows neither; the total is then restored and the next probe is delayed.
+  endpoints shows neither; the total is then restored and the next probe is delayed. If the unit's queue was busy
+  before the probe, the end of a starved level's losses counts only if that level also recovers.
 - An upward probe raises a limit at which traffic queues. Guarantees in use are reserved meanwhile, so bandwidth that
   a level yields is not borrowed, the remote queue drains, and the total rate measures the path.
 
@@ -25,7 +26,6 @@ from netqos.engine.capacity.signals import (
     BACKLOG_LOW,
     BACKLOG_PARTIAL,
     MIN_PLATEAU,
-    REPORTS_PER_LOSS,
     PathPolicy,
     PathSignals,
     Window,
@@ -42,16 +42,12 @@ from netqos.engine.capacity.state import (
     Reason,
     update_shortfall,
 )
-from netqos.model.levels import Level
 
 SETTLE_S = 0.7
 """The time for a new limit to reach the kernel and for senders to adapt to it."""
 
 STARVED_MARGIN_PERCENT = 95
 """The probe's percentage of a rate that is not a plateau. Aggressive flows inflate that rate by what they lose."""
-
-STRAY_LOSS = 0.02
-"""Up to this many loss reports for each packet, a level's losses may be stray ones."""
 
 OVERSHOOT = 1.03
 """From this multiple of the applied total, the node itself has overfilled the path, and its losses show no bottleneck.
@@ -180,11 +176,7 @@ def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) 
     is_plateau = signals.is_on_plateau(applied, policy) and (
         signals.is_losing or signals.has_deficit_without_backlog(guarantees)
     )
-    starved = signals.starved_levels(guarantees)
-    # A light service is below its guarantee too. While the total is reached, its odd lost packet shows no bottleneck.
-    if signals.is_limited_locally(applied):
-        starved = frozenset(level for level in starved if not _has_stray_losses(level, signals, state))
-    if not is_plateau and not starved:
+    if not is_plateau and not signals.starved_levels(guarantees):
         return None
     percent = MARGIN_PERCENT if is_plateau else STARVED_MARGIN_PERCENT
     target = target_bps(signals, applied, policy, percent=percent, recovery_bps=state.recovery_bps)
@@ -192,14 +184,6 @@ def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) 
     if target is None or applied - target <= state.windows[-1].headroom_bps:
         return None
     return Probe(applied_bps=target, before=signals, loss_share=signals.loss_share)
-
-
-def _has_stray_losses(level: Level, signals: PathSignals, state: PathState) -> bool:
-    """Check that a level's losses are few and rare, and that it is neither starting nor slowed by them."""
-    windows = state.windows[-MIN_WINDOWS:]
-    lossy_count = sum(window.losses.reports[level] >= REPORTS_PER_LOSS for window in windows if window.losses)
-    is_steady = 2 * signals.lowest_bps[level] >= max(window.rates_bps[level] for window in windows)
-    return is_steady and 2 * lossy_count < len(windows) and signals.level_losses[level] <= STRAY_LOSS
 
 
 def _record_change(before: PathState, change: Change, at_s: float, policy: PathPolicy) -> Outcome:

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from netqos.engine.capacity.signals import (
+    BACKLOG_PARTIAL,
+    LIMIT_REACHED,
     LOSS_EXTREME,
     LOSS_HEAVY,
     LOSS_RATIO_IMPROVED,
@@ -70,14 +72,15 @@ def evaluate_downward(state: PathState, probe: Probe, now_s: float, policy: Path
     if len(windows) < PROBE_WINDOWS:
         return None
     signals, before = summarize(windows), probe.before
+    guarantees = policy.guarantees_at(probe.applied_bps)
     # Only the margin drains the bottleneck's queue, so it may still overflow during the first window.
-    have_losses_stopped = signals.have_losses_stopped(before) or summarize(windows[1:]).have_losses_stopped(
-        before
-    )
-    has_recovered = signals.has_recovered(before, policy.guarantees_at(probe.applied_bps))
-    if signals.is_limited_locally(probe.applied_bps) and (have_losses_stopped or has_recovered):
-        if have_losses_stopped or state.recovery_bps is not None:
-            return _confirm(state, probe, now_s), Reason.EASED if have_losses_stopped else Reason.GAINED_AGAIN
+    has_eased = signals.have_losses_stopped(before) or summarize(windows[1:]).have_losses_stopped(before)
+    recovered_levels = signals.recovered_levels(before, guarantees)
+    if _needs_recovery(before, state.limit_bps or policy.total_bps, guarantees):
+        has_eased = has_eased and bool(recovered_levels & before.starved_levels(guarantees))
+    if signals.is_limited_locally(probe.applied_bps) and (has_eased or recovered_levels):
+        if has_eased or state.recovery_bps is not None:
+            return _confirm(state, probe, now_s), Reason.EASED if has_eased else Reason.GAINED_AGAIN
         recovered = replace(state, probe=None, recovery_bps=probe.applied_bps, backoff_until_s=now_s)
         return recovered, Reason.GAINED
     is_path_slower = not signals.is_limited_locally(probe.applied_bps) and signals.sum_bps >= 0.9 * min(
@@ -93,7 +96,19 @@ def evaluate_downward(state: PathState, probe: Probe, now_s: float, policy: Path
     if target is not None and (is_path_slower or is_better):
         further = replace(probe, applied_bps=target, loss_share=signals.loss_share)
         return replace(state, probe=further), Reason.TRY_LOWER
-    return _back_off(state, signals, policy.guarantees_at(probe.applied_bps), now_s), Reason.NOT_PROVEN
+    return _back_off(state, signals, guarantees, now_s), Reason.NOT_PROVEN
+
+
+def _needs_recovery(before: PathSignals, before_bps: int, guarantees: PerLevel[int]) -> bool:
+    """Return whether only a starved level that got faster can confirm a probe below the total `before_bps`.
+
+    While the unit's own queue is busy, a light service with a lossy client or reordered packets looks starved, and
+    such losses stop by themselves. But a path a few percent below the total can keep that queue busy too, and cause
+    losses before any level starves.
+    """
+    if before.backlog_share <= BACKLOG_PARTIAL:
+        return False
+    return before.sum_bps >= LIMIT_REACHED * before_bps or bool(before.starved_levels(guarantees))
 
 
 def _usable_windows(state: PathState, probe: Probe, policy: PathPolicy) -> Sequence[Window]:

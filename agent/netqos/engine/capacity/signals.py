@@ -208,6 +208,7 @@ class PathSignals:
     spread: float
     rates_bps: PerLevel[int]
     lowest_bps: PerLevel[int]
+    latest_bps: PerLevel[int]
     backlog_share: float
     loss_share: float
     level_losses: PerLevel[float]
@@ -296,14 +297,19 @@ class PathSignals:
             and round(self.level_losses[level] * self.packets[level]) >= REPORTS_PER_LOSS
         )
 
-    def has_recovered(self, before: PathSignals, guarantees: PerLevel[int]) -> bool:
-        """Return whether a level recovered much of its deficit, and at least halved its loss rate if it had losses."""
-        least_bps = MIN_RECOVERY * sum(guarantees)
-        return any(
-            self.rates_bps[level] - before.rates_bps[level] >= max(RECOVERED_DEFICIT * deficit, least_bps)
-            for level, deficit in before.deficits(guarantees).items()
-            if not LOSS_PRESENT <= before.level_losses[level] < 2 * self.level_losses[level]
-        )
+    def recovered_levels(self, before: PathSignals, guarantees: PerLevel[int]) -> frozenset[Level]:
+        """Return the levels that recovered much of their deficits, and at least halved any loss rate that they had.
+
+        A level that was as fast in the last window of `before`, as when its transfer began, owes nothing to the probe.
+        """
+        recovered = set()
+        for level, deficit_bps in before.deficits(guarantees).items():
+            gain_bps = max(RECOVERED_DEFICIT * deficit_bps, MIN_RECOVERY * sum(guarantees))
+            recovered_bps = before.rates_bps[level] + gain_bps
+            is_still_losing = LOSS_PRESENT <= before.level_losses[level] < 2 * self.level_losses[level]
+            if before.latest_bps[level] < recovered_bps <= self.rates_bps[level] and not is_still_losing:
+                recovered.add(level)
+        return frozenset(recovered)
 
 
 def summarize(windows: Sequence[Window]) -> PathSignals:
@@ -324,6 +330,7 @@ def summarize(windows: Sequence[Window]) -> PathSignals:
         spread=(sums[-1] - sums[0]) / max(1, median),
         rates_bps=PerLevel(*map(rate, Level)),
         lowest_bps=PerLevel(*(min(window.rates_bps[level] for window in windows) for level in Level)),
+        latest_bps=windows[-1].rates_bps,
         backlog_share=sum(window.backlog_share for window in windows) / len(windows),
         loss_share=sum(reports) / sum(packets) if any(packets) else 0.0,
         level_losses=PerLevel(*shares),

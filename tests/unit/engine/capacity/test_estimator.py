@@ -111,21 +111,34 @@ def test_no_probe_replaces_headroom_with_a_smaller_cut(headroom_mbps, reason):
     assert (change and change.reason) is reason
 
 
+@pytest.mark.parametrize("sent_mbps", [200, 195], ids=["at the total", "sagging"])
 @pytest.mark.parametrize(
-    ("reports", "reason"),
-    [
-        ((0, 0, 8, 0, 5, 0), None),
-        ((4, 0, 4, 0, 4, 0), Reason.TRY_LOWER),
-        ((0, 0, 90, 0, 0, 0), Reason.TRY_LOWER),
-    ],
+    "reports",
+    [(0, 0, 18, 0, 15, 0), (12, 0, 12, 0, 12, 0), (0, 0, 90, 0, 0, 0)],
     ids=["stray", "recurring", "heavy"],
 )
-def test_a_light_services_stray_loss_starts_no_probe_while_the_total_is_reached(reports, reason):
-    state = PathState()
-    for number, count in enumerate(reports, 1):
-        row: Row = ((0, 6, 194), 1.0, (0, count, 0), (0, 670, 700))
-        state, change = estimator.step(state, window(row, 100 + number * WINDOW_S), FIXED)
-    assert (change and change.reason) is reason
+@pytest.mark.parametrize(
+    ("probed_mbps", "outcome"), [(6, Reason.NOT_PROVEN), (12, Reason.NOT_PROVEN), (56, Reason.EASED)]
+)
+def test_beside_a_busy_queue_only_a_faster_level_confirms_a_probe(sent_mbps, reports, probed_mbps, outcome):
+    lossy = [((0, 6, sent_mbps - 6), 1.0, (0, count, 0), (0, 670, 700)) for count in reports]
+    loss_free: Row = ((0, probed_mbps, 190 - probed_mbps), 1.0, (0, 0, 0), (0, 670, 700))
+    steps, _ = run_estimator([*lossy, *[loss_free] * 5], FIXED)
+    assert [reason for reason, _ in steps] == [Reason.TRY_LOWER, outcome]
+
+
+def test_a_level_that_recovered_before_the_probe_does_not_confirm_it():
+    """Measured with BBR behind a line of 204M, where headroom had already ended the starvation."""
+    starved: Row = ((3, 5, 192), 1.0, (26, 73, 0), (161, 206, 0))
+    steps, _ = run_estimator(
+        [*[starved] * 5, served(200), *[served(192)] * 5], replace(FIXED, is_ingress=True)
+    )
+    assert steps == [(Reason.TRY_LOWER, 192), (Reason.NOT_PROVEN, 200)]
+
+
+def test_a_lossy_path_just_below_the_total_is_followed_before_a_level_starves():
+    steps, _ = run_estimator([*[served(194, reports=30)] * 6, *[served(186)] * 5], FIXED)
+    assert steps == [(Reason.TRY_LOWER, 186), (Reason.EASED, 186)]
 
 
 @pytest.mark.parametrize(("l2_mbps", "reason"), [(79.3, None), (66.3, Reason.TRY_LOWER)])
