@@ -59,6 +59,12 @@ def warnings(daemon: Daemon) -> dict[str, str]:
     }
 
 
+def cuts_bps(daemon: Daemon) -> dict[Direction, int]:
+    """Return the estimator's confirmed limits. A limit lasts at least 30 s, which is longer than a scenario."""
+    paths = daemon.client.get("/v1/status")["paths"]
+    return {Direction(path["direction"]): path["limit_bps"] for path in paths if path["limit_bps"]}
+
+
 def total_changes(daemon: Daemon) -> list[str]:
     """Return the log's lines about the estimator's probes and limits, which explain a link that is not full."""
     return [

@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import pairwise, product
 
 from bench.figures import number
@@ -44,6 +44,7 @@ class Check(enum.Enum):
     DELAY = "delay"
     RECOVERY = "recovery"
     WARNING = "false warning"
+    TOTAL = "cut of a true total"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +52,7 @@ class Run:
     """The measurements of one pass through the phases.
 
     `series` has a `column` for the host and each pod. `warnings` has the messages of the findings that appeared under
-    load, by code and subject.
+    load, by code and subject. `cuts_bps` has the lower totals that the estimator confirmed.
     """
 
     windows: Mapping[Phase, Window]
@@ -59,6 +60,7 @@ class Run:
     delays: Mapping[str, Delays]
     stalls: Sequence[Stall] = ()
     warnings: Mapping[str, str]
+    cuts_bps: Mapping[Direction, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,7 +98,15 @@ def judge(scenario: Scenario, *, shaped: Run, unshaped: Run, tolerance: float) -
             Violation(check=Check.WARNING, subject=subject, detail=message)
             for subject, message in shaped.warnings.items()
         ),
+        *_cuts(scenario, shaped),
     ]
+
+
+def _cuts(scenario: Scenario, run: Run) -> Iterator[Violation]:
+    """Report every cut, because each scenario's line carries its total. A stall excuses none."""
+    for direction, limit_bps in run.cuts_bps.items():
+        detail = f"{_mbps(limit_bps)} instead of {_mbps(scenario.total_bps)}"
+        yield Violation(check=Check.TOTAL, subject=direction.pod_word, detail=detail)
 
 
 def summary(scenario: Scenario, *, shaped: Run, unshaped: Run) -> Iterator[str]:

@@ -52,10 +52,11 @@ def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
             # Warnings on the idle node describe this machine, such as a feature that its kernel lacks.
             expected = agent.warnings(daemon)
             shaped = _run_phases(rig, scenario, _SHAPED, lambda: agent.warnings(daemon))
+            cuts_bps = agent.cuts_bps(daemon)
             for line in agent.total_changes(daemon):
                 say(f"  {line}")
     warnings = {subject: message for subject, message in shaped.warnings.items() if subject not in expected}
-    return unshaped, replace(shaped, warnings=warnings)
+    return unshaped, replace(shaped, warnings=warnings, cuts_bps=cuts_bps)
 
 
 def _run_phases(

@@ -157,6 +157,10 @@ def test_a_warning_is_a_fault():
     ]
 
 
+def test_a_cut_of_the_total_is_a_fault():
+    assert violations(cuts_bps={Direction.TX: 93 * M}) == [(Check.TOTAL, "egress", False)]
+
+
 def test_figures_name_the_seeds():
     fault = Violation(check=Check.SHARE, subject="a", detail="")
     results = {
