@@ -102,6 +102,24 @@ def test_a_light_pod_does_not_wait_and_only_its_class_is_written_while_the_level
         assert daemon.client.get("/v1/status")["backends"]["tc"]["applied_age_s"] >= elapsed_s - 0.1
 
 
+def test_a_service_with_a_few_percent_of_the_line_gets_headroom_beside_eight_jobs():
+    """The requests come at a fixed rate of 3.5M. Without headroom they wait in the line's queue."""
+    requests = Exchange(socket.SOCK_DGRAM, 1400, 100, 0.003)
+    with node(100 * M, "job6", "job7", "service") as daemon:
+        rig, service = daemon.rig, daemon.rig.pod("service")
+        jobs = [rig.pod(name) for name in (*JOBS, "job6", "job7")]
+        with (
+            batch_job(Job(64), jobs, rig.wire),
+            thin_flow(rig.wire, service, service.address, requests) as ask,
+        ):
+
+            def check():
+                assert ask(3).result().percentile_s(50) < 0.005
+
+            ask(8).result()
+            assert_unless_stalled(check)
+
+
 def test_an_own_rate_comes_back_after_a_new_limit_and_after_a_repair():
     with node(200 * M, "service") as daemon, uploading(daemon.rig):
         rig, service, classid = daemon.rig, daemon.rig.pod("service"), egress_class(daemon, "service")

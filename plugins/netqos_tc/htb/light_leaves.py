@@ -6,18 +6,15 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
 from statistics import fmean
 from typing import Final, NamedTuple
 
+from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
 from netqos_tc.htb.hierarchy import Hierarchy
-from netqos_tc.htb.params import HOST_WEIGHT
 from netqos_tc.model import handles
-
-LIGHT_SHARE: Final = 0.75
-"""A light leaf uses less than this fraction of what a busy one gets."""
 
 REACHED: Final = 0.9
 """The fraction from which a ceiling or a guarantee counts as reached."""
@@ -133,19 +130,10 @@ def _share(minor: int, traffic: Mapping[int, LeafTraffic]) -> float:
     Below a limit, own rates can be most of the traffic, so the share is the mean rate of the leaves that take turns.
     """
     borrowed = {leaf: max(moved.rate - moved.own_rate, 0) for leaf, moved in traffic.items()}
-    by_turns = _busy_rate(borrowed.items())
+    pod_rates = [rate for leaf, rate in borrowed.items() if leaf not in WEIGHTED]
+    host_rates = [rate for leaf, rate in borrowed.items() if leaf in WEIGHTED]
+    by_turns = busy_rate(pod_rates, host_rates=host_rates)
     if minor in handles.INNER:
         return by_turns
     busy = [traffic[leaf].rate for leaf, rate in borrowed.items() if rate >= LIGHT_SHARE * by_turns]
     return fmean(busy) if busy else by_turns
-
-
-def _busy_rate(leaves: Iterable[tuple[int, float]]) -> float:
-    """Return the rate of the leaf that sent the median byte, which neither many light leaves nor one outlier moves."""
-    rates = sorted((rate / HOST_WEIGHT if leaf in WEIGHTED else rate, rate) for leaf, rate in leaves)
-    remaining = sum(rate for _share, rate in rates) / 2
-    for share, rate in rates:
-        remaining -= rate
-        if remaining < 0:
-            return share
-    return 0

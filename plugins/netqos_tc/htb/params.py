@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
+from netqos.engine.usage import light
 from netqos.model.levels import Level
 from netqos.model.quantities import bytes_per_s
 
@@ -33,7 +34,7 @@ UNKNOWN_TOTAL_BPS: Final = 10**12
 QUANTUM: Final = 15_000
 """The quantum of the leaves outside the levels. `netqos_tc.htb.rounds` explains that of the others."""
 
-HOST_WEIGHT: Final = 4
+HOST_WEIGHT: Final = light.HOST_WEIGHT
 
 _INNER_BURST_MS: Final = 2
 _MIN_INNER_BURST: Final = 16 * 1024

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
 from netqos.model.desired import Band, DesiredPod, DesiredState, SharedLimit
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
@@ -22,7 +23,7 @@ REACHED, EXCEEDED = 0.9, 1.1
 """The fractions from which a guarantee or a limit counts as reached, and as exceeded."""
 
 BUSY_SHARE: Final = 0.2
-"""A busy pod gets this fraction of its level's highest rate, or of an equal share of its shared limit."""
+"""From this fraction of its share, a pod is busy if it has drops in a full level, or its shared limit is reached."""
 
 MIN_DELAYED: Final = 0.1
 """A pod without a queue of its own waits for its group if that delays more than this fraction of its packets."""
@@ -162,10 +163,17 @@ def _in_full_levels(found: Mapping[PodUid, Use], bands: PerLevel[Band], link: Li
     def busy(level: Level) -> list[PodUid]:
         own = members[level]
         host_bps = rates_bps[level] - sum(own.values()) if level is Level.L0 else 0
-        least_bps = BUSY_SHARE * max([*own.values(), host_bps])
-        return [uid for uid, bps in own.items() if bps and bps >= least_bps]
+        pods_bps = [bps for uid, bps in own.items() if uid != DOWNLOADS_UID]
+        share_bps = busy_rate(pods_bps, host_rates=(host_bps, own.get(DOWNLOADS_UID, 0)))
+        return [uid for uid in own if _is_busy(found[uid], share_bps)]
 
     return [uid for level in filter(is_full, Level) for uid in busy(level)]
+
+
+def _is_busy(use: Use, share_bps: float) -> bool:
+    """Check that a pod is not light. Drops can keep a job well below its share, as with a policer or a long path."""
+    least_bps = (BUSY_SHARE if use.drops else LIGHT_SHARE) * share_bps
+    return use.rate_bps > 0 and use.rate_bps >= least_bps
 
 
 def _at_shared_limit(

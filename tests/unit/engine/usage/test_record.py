@@ -48,6 +48,8 @@ def causes(*arguments, **options):
     [
         pytest.param([(L2, 2)] * 50, [], id="many batch pods"),
         pytest.param([(L1, 49)] * 2, [(L1, 2)], id="a service in their level"),
+        pytest.param([(L1, 12)] * 8, [(L1, 3)], id="a service beside eight jobs"),
+        pytest.param([(L1, 30), *[(L1, 10)] * 7], [], id="one job ahead of the others"),
         pytest.param([(L2, 15)] * 4, [(L1, 40)], id="a service above its guarantee"),
         pytest.param([(L2, 80)], [(L0, 20)], id="a starved level"),
         pytest.param([(L0, 40), (L1, 30), (L2, 30)], [], id="three greedy levels"),
@@ -59,6 +61,13 @@ def test_bulk_pods_are_those_that_would_take_more(bulk, others):
     assert [use.is_bulk for use in node(bulk + others)[1].values()] == [True] * len(bulk) + [False] * len(
         others
     )
+
+
+@pytest.mark.parametrize(("rate", "drops", "is_bulk"), [(25, 9, True), (25, 0, False), (5, 9, False)])
+def test_a_job_that_drops_keep_below_its_share_is_not_light(rate, drops, is_bulk):
+    desired, (slow, fast) = node([(L1, rate), (L1, 75)])
+    moved = {(slow, TX): PodCounters(rate, drops=drops), (fast, TX): PodCounters(75)}
+    assert uses(desired, TX, moved, 1.0, link=FULL)[slow].is_bulk == is_bulk
 
 
 def test_on_a_link_with_room_only_its_ceiling_makes_a_level_the_cause():
