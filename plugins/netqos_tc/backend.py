@@ -316,6 +316,8 @@ class TcBackend:
         if self._leaf_counters is None:
             self._leaf_counters = LeafCounterReader(self._observed, self._scope, self._last_readings)
         kernel = self._open()
+        if self._class_dump is not None:
+            kernel.balancer.skip_to(self._class_dump, now_s=self._context.monotonic())
         self._class_dump = await ClassDump.read(kernel.route, self._observed.names, self._context.monotonic)
         return await self._leaf_counters.read(self._class_dump, kernel.route, kernel.netfilter)
 

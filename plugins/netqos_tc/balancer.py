@@ -54,6 +54,16 @@ class Balancer:
         }
         specs.update({key: change.planned for key, change in self._changes.items()})
 
+    def skip_to(self, previous: ClassDump, *, now_s: float) -> None:
+        """Start the next interval at the previous dump, if that went unused on a calm link.
+
+        A short burst would vanish in the mean over the whole calm time.
+        """
+        if self.is_active or previous is self._last or now_s - previous.at_s < MIN_INTERVAL_S:
+            return
+        self._last = previous
+        self._histories = {}
+
     async def balance(
         self, dump: ClassDump, trees: Mapping[int, Hierarchy], observed: Mapping[Key, Spec]
     ) -> None:

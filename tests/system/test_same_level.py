@@ -97,9 +97,29 @@ def test_a_light_pod_does_not_wait_and_only_its_class_is_written_while_the_level
                 assert own_rate_bps(rig, classid) >= 8 * M
                 assert all(own_rate_bps(rig, egress_class(daemon, name)) == planned_bps for name in JOBS)
                 assert not daemon.client.get("/v1/plan")["plans"][0]["operations"]
-        wait_until(lambda: own_rate_bps(rig, classid) == planned_bps, timeout_s=10)
+        wait_until(lambda: own_rate_bps(rig, classid) == planned_bps, timeout_s=70)
         elapsed_s = time.monotonic() - started_s
         assert daemon.client.get("/v1/status")["backends"]["tc"]["applied_age_s"] >= elapsed_s - 0.1
+
+
+def test_a_light_pod_keeps_its_rate_through_a_pause_and_does_not_wait_in_the_next_burst():
+    with node(300 * M, "service") as daemon:
+        rig, service, classid = daemon.rig, daemon.rig.pod("service"), egress_class(daemon, "service")
+        with thin_flow(rig.wire, service, service.address, MESSAGE) as ask:
+
+            def median_in_burst_s():
+                with uploading(rig):
+                    return ask(1.2).result().percentile_s(50)
+
+            def check():
+                idle_s = ask(5).result().percentile_s(50)
+                assert own_rate_bps(rig, classid) > M
+                assert median_in_burst_s() < idle_s + 0.002
+
+            for _ in range(2):
+                ask(5).result()
+                median_in_burst_s()
+            assert_unless_stalled(check)
 
 
 def test_a_service_with_a_few_percent_of_the_line_gets_headroom_beside_eight_jobs():

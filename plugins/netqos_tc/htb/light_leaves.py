@@ -28,6 +28,9 @@ So a pod that has used its own rate on top of its share loses as much again befo
 HOLD_S: Final = 4.0
 """A class counts as full for this long after its leaves last waited, because their queues are only sampled."""
 
+KEEP_S: Final = 60.0
+"""A light leaf stays so for this long after its class was last full, so that it is ready for a job's next burst."""
+
 WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
 """The host's leaves, which have the share of several pods."""
 
@@ -46,16 +49,25 @@ class LeafTraffic(NamedTuple):
     own_rate: float = 0
 
 
+class RecentShare(NamedTuple):
+    """What a busy leaf got below a class that was last full at `full_at_s`."""
+
+    rate: float
+    full_at_s: float
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
     """The state of one tree, by minor: each active leaf's recent rate, and when each full class was last seen so.
 
     `light_rates` are the recent rates of the light leaves. `shortfalls` has the leaves with a limit, and how far each
     is below its share, or above if negative. A low limit has a short queue or quantum, and so short turns.
+    `recent_shares` has the classes that were full within `KEEP_S`.
     """
 
     recent_rates: Mapping[int, float] = field(default_factory=dict)
     full_at_s: Mapping[int, float] = field(default_factory=dict)
+    recent_shares: Mapping[int, RecentShare] = field(default_factory=dict)
     light_rates: Mapping[int, float] = field(default_factory=dict)
     shortfalls: Mapping[int, float] = field(default_factory=dict)
 
@@ -77,9 +89,10 @@ def step(
         for minor in (leaf, *tree.ancestors[leaf]):
             below[minor][leaf] = moved.rate
     full_at_s = {minor: at_s for minor, at_s in history.full_at_s.items() if now_s - at_s < HOLD_S}
-    causes = (_cause_of_wait(leaf, tree, below) for leaf, moved in traffic.items() if moved.has_waited)
-    full_at_s |= {minor: now_s for minor in causes if minor is not None}
+    causes = {leaf: _cause_of_wait(leaf, tree, below) for leaf, moved in traffic.items() if moved.has_waited}
+    full_at_s |= {minor: now_s for minor in causes.values() if minor is not None}
     busy_rates = {minor: _share(minor, {leaf: traffic[leaf] for leaf in below[minor]}) for minor in full_at_s}
+    recent_shares = _recent_shares(history, busy_rates, full_at_s, now_s=now_s, decay=decay)
     light, shortfalls = {}, {}
     for leaf, rate in recent.items():
         if history.full_at_s and leaf not in history.recent_rates and traffic[leaf].has_waited:
@@ -87,9 +100,41 @@ def step(
         share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
         if rate < LIGHT_SHARE * share and not _is_slowed_by_its_quantum(leaf, tree, traffic, share):
             light[leaf] = rate
+        elif leaf in history.light_rates:
+            # A leaf that waits for a full class may be a job, so only the present share counts for it.
+            is_competing = causes.get(leaf) is not None
+            shares = [recent_shares[minor].rate for minor in tree.ancestors[leaf] if minor in recent_shares]
+            if not is_competing and rate < LIGHT_SHARE * min(shares, default=0):
+                light[leaf] = rate
         if share and leaf in traffic and tree.is_limited(leaf):
             shortfalls[leaf] = _shortfall(traffic[leaf], min(share, tree.classes[leaf].ceil))
-    return History(recent_rates=recent, full_at_s=full_at_s, light_rates=light, shortfalls=shortfalls)
+    return History(
+        recent_rates=recent,
+        full_at_s=full_at_s,
+        recent_shares=recent_shares,
+        light_rates=light,
+        shortfalls=shortfalls,
+    )
+
+
+def _recent_shares(
+    history: History,
+    busy_rates: Mapping[int, float],
+    full_at_s: Mapping[int, float],
+    *,
+    now_s: float,
+    decay: float,
+) -> dict[int, RecentShare]:
+    """Follow a share's rise at once, and its fall only in a full class, because a burst's end understates it."""
+    shares = {
+        minor: share for minor, share in history.recent_shares.items() if now_s - share.full_at_s < KEEP_S
+    }
+    for minor, rate in busy_rates.items():
+        earlier_rate = shares[minor].rate if minor in shares else 0
+        if full_at_s[minor] == now_s:
+            earlier_rate *= decay
+        shares[minor] = RecentShare(max(rate, earlier_rate), full_at_s[minor])
+    return shares
 
 
 def _is_slowed_by_its_quantum(

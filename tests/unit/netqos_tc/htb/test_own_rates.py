@@ -87,11 +87,37 @@ def test_a_service_under_a_full_shared_limit_gets_a_rate(jobs):
     assert Link([replace(PLAIN, shared=SHARED)] * 3).second([M, *[19 * M / jobs] * jobs]).keys() == {0}
 
 
-def test_a_steady_service_keeps_one_rate_until_the_level_has_room():
+def test_a_steady_service_keeps_one_rate_until_the_level_has_had_room_for_a_minute():
     link = Link([PLAIN] * 3)
     rates = [link.second([bps, 97 * M, 97 * M]) for bps in (6 * M, 5 * M, 5.8 * M, 4.5 * M, 6 * M)]
     assert rates == [rates[0]] * 5
+    for _ in range(59):
+        assert link.second([6 * M], has_waited=False) == rates[0]
     assert link.second([6 * M], has_waited=False) == {}
+
+
+@pytest.mark.parametrize("burst_mbps", [(24,), (17, 7), (22, 2)], ids=["whole", "long tail", "short tail"])
+def test_only_the_service_has_a_rate_between_the_bursts_of_jobs(burst_mbps):
+    link = Link([PLAIN] * 17, 400 * M)
+    for job_mbps in (*burst_mbps, 0, 0, 0, 0, 0) * 15:
+        assert link.second([6 * M, *[job_mbps * M] * 16]).keys() == {0}
+
+
+def test_a_service_that_starts_a_transfer_after_a_pause_loses_its_rate_at_once():
+    link = Link([PLAIN] * 17)
+    link.second([M, 199 * M])
+    for _ in range(10):
+        assert link.second([M]).keys() == {0}
+    assert link.second([16 * M, *[11.5 * M] * 16]) == {}
+
+
+def test_a_steady_pod_loses_its_rate_within_seconds_when_the_share_falls_below_it():
+    link = Link([PLAIN] * 17)
+    link.second([20 * M, 90 * M, 90 * M])
+    jobs_bps = [22 * M] * 8
+    for _ in range(4):
+        rates = link.second([20 * M, *jobs_bps], waits_from_bps=21 * M)
+    assert rates == {}
 
 
 def test_a_pod_that_alternates_between_light_and_greedy_gets_no_more_than_its_share():
