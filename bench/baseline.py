@@ -112,6 +112,18 @@ def install_cake(rig: Rig, *, total_bps: int) -> None:
     )
 
 
+def install_stock(rig: Rig, *, line_bps: int) -> None:
+    """Model a node without netqos: its NIC is the bottleneck for egress, and has fq_codel."""
+    nic = f"tbf rate {line_bps}bit burst {line_bps // 8000} latency 20ms"
+    batch(
+        rig,
+        [
+            f"qdisc add dev {rig.uplink} root handle 1: {nic}",
+            f"qdisc add dev {rig.uplink} parent 1:1 fq_codel",
+        ],
+    )
+
+
 def direct_device(rig: Rig, direction: Direction) -> str:
     """Return the device that shapes a direction: the uplink, or a new IFB to which all pod devices redirect."""
     if direction is Direction.TX:

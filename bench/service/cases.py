@@ -9,10 +9,11 @@ from itertools import product
 
 from bench.figures import Figure, Target, at_least, at_most
 from bench.options import Options, congestions, say
-from bench.service import latency, pulls, same_level, settings
+from bench.service import latency, own_traffic, pulls, same_level, settings
 from bench.service.latency import Quantity
-from bench.service.shapers import BACKENDS, CAKE, STATIC, UNSHAPED, missing
+from bench.service.shapers import BACKENDS, CAKE, STATIC, STOCK, UNSHAPED, missing
 from bench.shapers import M
+from netqos.model.quantities import format_bandwidth
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +30,7 @@ class Case:
 
 
 def service(options: Options) -> list[Figure]:
-    """Measure Redis beside each batch load, without shaping, with uplink HTB, with CAKE and with netqos."""
+    """Measure Redis beside each load, with netqos and under each baseline."""
     if skipped := missing():
         say(f"this kernel cannot run {' or '.join(skipped)}; use ./dev vm --steady python -m bench service")
     figures: list[Figure] = []
@@ -51,7 +52,11 @@ def service(options: Options) -> list[Figure]:
 
 def _cases() -> Iterator[Case]:
     for line_bps, congestion in product((200 * M, 1000 * M), congestions()):
-        for load, shaper in product(latency.loads(line_bps, congestion), (UNSHAPED, STATIC, CAKE, *BACKENDS)):
+        for load, shaper in product(
+            latency.loads(line_bps, congestion), (UNSHAPED, STOCK, STATIC, CAKE, *BACKENDS)
+        ):
+            if shaper == STOCK and not load.job.is_upload:  # its ingress is unshaped
+                continue
             use_percent = 78 if congestion == "bbr" and load.job.object_bytes else 85
             targets = {latency.added_p95(latency.SMALL_READ): at_most(5), latency.USE: at_least(use_percent)}
             yield Case(str(load), shaper, partial(latency.beside, load), targets)
@@ -59,6 +64,21 @@ def _cases() -> Iterator[Case]:
             yield Case(str(shared), shaper, partial(same_level.beside, shared), shared.targets(shaper))
         for pull, shaper in product(pulls.loads(line_bps, congestion), (UNSHAPED, *BACKENDS)):
             yield Case(str(pull), shaper, partial(pulls.beside, pull), pulls.TARGETS)
+    yield from _own_traffic_cases(200 * M, added_ms=2)
+    yield from _own_traffic_cases(1000 * M, added_ms=5)  # packets are not split
     for shaper in (UNSHAPED, STATIC, *BACKENDS):
         yield Case("beside small packets", shaper, settings.beside_small_packets)
         yield Case("1 MB at a limit of 10M", shaper, settings.large_response)
+
+
+def _own_traffic_cases(line_bps: int, *, added_ms: int) -> Iterator[Case]:
+    name = f"{format_bandwidth(line_bps)}, own traffic"
+    delay = latency.added_p95(latency.SMALL_READ)
+    for shaper in (STOCK, CAKE, *BACKENDS):
+        five_pods = partial(own_traffic.beside_own_uploads, line_bps)
+        yield Case(f"{name}, five pods upload", shaper, five_pods, {delay: at_most(added_ms)})
+        yield Case(f"{name}, 20 MB over 80 ms", shaper, partial(own_traffic.far_upload, line_bps))
+        yield Case(f"{name}, alone", shaper, partial(own_traffic.alone, line_bps))
+    for shaper in BACKENDS:
+        targets = {delay: at_most(2), own_traffic.LOST: at_most(0)}
+        yield Case(f"{name}, limit of 20M", shaper, partial(own_traffic.under_a_limit, line_bps), targets)

@@ -102,7 +102,14 @@ class Timings:
 
 
 @contextmanager
-def node(line_bps: int, shaper: str, levels: Mapping[str, Level], *, crowd_pods: int = 0) -> Iterator[Rig]:
+def node(
+    line_bps: int,
+    shaper: str,
+    levels: Mapping[str, Level],
+    *,
+    crowd_pods: int = 0,
+    limits_bps: Mapping[str, int] | None = None,
+) -> Iterator[Rig]:
     """Provide a shaped node with Redis in L1, the pods of `levels`, and a crowd. Its total is 98% of the line."""
     levels = {redis.POD: Level.L1, **levels}
     with Rig(pods=tuple(levels), network=Network(hop=True)) as rig:
@@ -112,7 +119,10 @@ def node(line_bps: int, shaper: str, levels: Mapping[str, Level], *, crowd_pods:
             rig.add_pod(crowd.NAME)
             crowd.add_devices(rig, crowd_pods)
         redis.start(rig, _SMALL_BYTES, _LARGE_BYTES)
-        with shaped(rig, shaper, Setup(total_bps=line_bps * 98 // 100, levels=levels, crowd_pods=crowd_pods)):
+        setup = Setup(
+            total_bps=line_bps * 98 // 100, levels=levels, crowd_pods=crowd_pods, limits_bps=limits_bps or {}
+        )
+        with shaped(rig, shaper, setup):
             yield rig
 
 

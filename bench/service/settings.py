@@ -41,7 +41,7 @@ def beside_small_packets(shaper: str) -> dict[tuple[str, str], float]:
 
 def large_response(shaper: str) -> dict[tuple[str, str], float]:
     """Time one response of 1 MB under a limit, after a pause."""
-    setup = Setup(total_bps=_TOTAL_BPS, levels=_LEVELS, limits_bps={redis.POD: _LIMIT_BPS})
+    setup = Setup(total_bps=_TOTAL_BPS, levels=_LEVELS, burst="2M", limits_bps={redis.POD: _LIMIT_BPS})
     with Rig(pods=tuple(_LEVELS), network=Network(hop=True)) as rig:
         add_line(rig, _LINE_BPS, queue_ms=50)
         redis.start(rig, M)

@@ -16,12 +16,13 @@ from netqos.rig.node import Rig
 from testbed.features import find
 
 UNSHAPED, STATIC, CAKE, TC, EBPF = "no shaping", "uplink HTB", "CAKE", "netqos tc", "netqos ebpf"
+STOCK = "stock node"
 BACKENDS = {TC: "tc", EBPF: "ebpf"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setup:
-    """The total, and the pods' levels and egress limits. Only netqos has `level_settings`, and a burst on a limit.
+    """The total, and the pods' levels and egress limits. Only netqos has `level_settings`, and a `burst` on a limit.
 
     `crowd_pods` is the number of further pods in L1, from `crowd.add_devices`. Uplink HTB has no classes for them.
     """
@@ -30,12 +31,14 @@ class Setup:
     levels: Mapping[str, Level]
     crowd_pods: int = 0
     limits_bps: Mapping[str, int] = field(default_factory=dict)
+    burst: str | None = None
     level_settings: Mapping[str, object] = field(default_factory=dict)
 
 
 def missing() -> list[str]:
     """Return the shapers whose qdisc this kernel lacks. Without fq, ebpf would only police."""
-    return [shaper for shaper, qdisc in ((CAKE, "cake"), (EBPF, "fq")) if not find(qdisc).is_present]
+    qdiscs = {STOCK: "fq_codel", CAKE: "cake", EBPF: "fq"}
+    return [shaper for shaper, qdisc in qdiscs.items() if not find(qdisc).is_present]
 
 
 @contextmanager
@@ -47,13 +50,16 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
         return
     if shaper == STATIC:
         _install_static(rig, setup)
+    elif shaper == STOCK:  # it needs no margin, so it has the whole line
+        baseline.install_stock(rig, line_bps=setup.total_bps * 100 // 98)
     elif shaper == CAKE:
         baseline.install_cake(rig, total_bps=setup.total_bps)
     yield
 
 
 def _config(rig: Rig, setup: Setup) -> dict[str, object]:
-    limits = {name: {"egress": bps, "egressBurst": "2M"} for name, bps in setup.limits_bps.items()}
+    burst = {"egressBurst": setup.burst} if setup.burst else {}
+    limits = {name: {"egress": bps, **burst} for name, bps in setup.limits_bps.items()}
     return {
         "node": {"bandwidth": {"tx": setup.total_bps, "rx": setup.total_bps}, "hostIngress": "auto"},
         "policy": {"enable": True, "levels": setup.level_settings},
