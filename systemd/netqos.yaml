@@ -140,7 +140,7 @@ backends: [auto]
 # Options of the backends, by name.
 #backendOptions:
 #  tc:
-#    queue: {target: 20ms}               # leaf queue length, as time; or fq_codel, {kind: fq_codel, target: 5ms}
+#    queue: {target: 20ms}               # FIFOs of this length, also for egress; or {kind: fq_codel, target: 5ms}
 #    takeover: [tbf]                     # kinds of foreign root qdiscs that may be replaced; default: none
 #  terway:
 #    folder: /var/lib/terway/qos         # where terway-qos reads its files

@@ -138,6 +138,7 @@ class LeafCounterReader:
         }
         self._leaves: dict[ClassKey, _Leaf] = {}
         self._reported: dict[ClassKey, LeafCounters] = {}
+        self._tree_drops: dict[int, int] = {}
 
     async def read(
         self, dump: ClassDump, route: NetlinkSocket, netfilter: NetlinkSocket
@@ -151,11 +152,7 @@ class LeafCounterReader:
         before = {
             key: last for key, last in self._last.items() if key in leaves and last.uid == leaves[key].uid
         }
-        queues = [
-            leaf.parent
-            for key, leaf in leaves.items()
-            if _is_queue_due(leaf.queue, before.get(key, _UNREAD), dump.counters[key])
-        ]
+        queues = await self._due_queues(leaves, before, dump, route)
         in_queues = await queue_drops.read(route, (*queues, *self._limiters))
         above_rates = await _read_packet_rate_drops(netfilter) if self._has_packet_rates else {}
         in_limiters = Counter[tuple[PodUid, Direction]]()
@@ -178,6 +175,37 @@ class LeafCounterReader:
                 self._reported[key] = _leaf_counters(leaf, now)
             by_pod[leaf.uid] = (*by_pod.get(leaf.uid, ()), self._reported[key])
         return by_pod
+
+    async def _due_queues(
+        self,
+        leaves: Mapping[ClassKey, _Leaf],
+        before: Mapping[ClassKey, LastReading],
+        dump: ClassDump,
+        route: NetlinkSocket,
+    ) -> list[Parent]:
+        """Select the leaf qdiscs that are new or may have dropped packets."""
+        due = []
+        busy_flow_queues: dict[int, list[Parent]] = {}
+        for key, leaf in leaves.items():
+            if leaf.queue is None:
+                continue
+            last = before.get(key, _UNREAD)
+            counted = dump.counters[key]
+            is_new = leaf.queue is not last.queue and leaf.queue != last.queue
+            if is_new or counted.drops != last.counted.drops:
+                due.append(leaf.parent)
+            elif queue_drops.may_have_dropped(leaf.queue, last.counted, counted):
+                if leaf.queue.fair is None:
+                    due.append(leaf.parent)
+                else:
+                    busy_flow_queues.setdefault(key.ifindex, []).append(leaf.parent)
+        # On a link that is not full, one read of the root rules out hundreds of busy leaves.
+        for ifindex, parents in busy_flow_queues.items():
+            tree_drops = await queue_drops.read_tree(route, ifindex)
+            if tree_drops != self._tree_drops.get(ifindex):
+                due += parents
+            self._tree_drops[ifindex] = tree_drops
+        return due
 
     def _describe(self, key: ClassKey, message: Message) -> _Leaf:
         """Decode only the header: this runs for every class after each plan, and the next write waits for it."""
@@ -214,16 +242,6 @@ def _owners(observed: TcObserved, uids: Mapping[str, PodUid]) -> dict[int, _Owne
         for spec in observed.elements.values()
         if spec.minor in handles.OTHER_NIC_LEAVES
     }
-
-
-def _is_queue_due(queue: LeafQueueSpec | None, last: LastReading, counted: tc.Counters) -> bool:
-    if queue is None:
-        return False
-    is_new = queue is not last.queue and queue != last.queue
-    accepted_bytes = counter_increase(last.counted.sent_bytes, counted.sent_bytes) + counted.backlog_bytes
-    return (
-        is_new or counted.drops != last.counted.drops or queue_drops.may_have_dropped(queue, accepted_bytes)
-    )
 
 
 def _leaf_counters(leaf: _Leaf, reading: LastReading) -> LeafCounters:

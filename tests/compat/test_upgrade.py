@@ -13,6 +13,7 @@ from netqos.cli.ctl import main as netqosctl_main
 from netqos.rig.daemon import DEADLINE_S, Daemon, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
+from testbed.features import find
 from testbed.waiting import wait_until, wait_until_applied
 from tests.compat import release
 from tests.compat.release import BEFORE_SPLITTING, FIRST, FOLDER, RELEASES, each_of
@@ -22,9 +23,9 @@ M = 1_000_000
 NLMSGHDR = struct.Struct("=IHHII")
 NLM_F_REQUEST_AND_ACK = 5
 NOT_COMPARED = re.compile(
-    r"class tbf |class htb 4e5[12]:(1|10|10[c-f]) |qdisc .* 4e51:10[cd] |chain (thin|other_nic) "
+    r"class tbf |\w+ fq_codel |class htb 4e5[12]:(1|10|10[c-f]) |qdisc .* 4e51:10[cd] |chain (thin|other_nic) "
 )
-"""A tbf's implicit class; the total and L0, which the control loop adjusts; and the later leaves for
+"""A tbf's implicit class and its fq_codel; the total and L0, which the control loop adjusts; and the later leaves for
 thin flows, which take half of the rate of the host's leaves.
 """
 
@@ -70,6 +71,9 @@ def restore_state(daemon, released):
 def describe_qdisc(qdisc):
     """Give a queue's length in whole frames, because an upgrade adds room for small packets after the last one."""
     options = {key: value for key, value in qdisc["options"].items() if key != "direct_packets_stat"}
+    if qdisc["kind"] == "tbf" and qdisc["dev"] == "up0" and find("fq_codel").is_present:
+        # The tbf's own length has no effect once fq_codel is below it.
+        options = {key: value for key, value in options.items() if key not in {"limit", "lat"}}
     if "limit" in options:
         options["limit"] //= 1514
     return f"qdisc {qdisc['kind']} {qdisc['handle']} {qdisc['dev']} parent {qdisc.get('parent')} {options}"

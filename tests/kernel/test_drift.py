@@ -234,9 +234,11 @@ def _listed(rig: Rig) -> list[str]:
     queues = rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
     table = without_flows(rig.node.run(["nft", "-s", "list", "table", "inet", "netqos"]).stdout)
     kept = [
-        line for line in classes.splitlines() if not line.startswith(("class htb 4e51:10 ", "class tbf "))
+        line
+        for line in classes.splitlines()
+        if not line.startswith(("class htb 4e51:10 ", "class tbf ", "class fq_codel "))
     ]
-    lines = [re.sub(r"(bfifo|tbf|leaf) \w+:", r"\1", line) for line in (*kept, *queues.splitlines())]
+    lines = [re.sub(r"(?<= )[89a-f][0-9a-f]{3}:", "", line) for line in (*kept, *queues.splitlines())]
     filters = [re.sub(r"fh \S+|key ht \S+", "", line) for line in others.splitlines()]
     return sorted([*lines, *filters, *table.splitlines()])
 

@@ -58,7 +58,7 @@ class Node:
             sorted(
                 line
                 for line in text.splitlines()
-                if not line.startswith(("class htb 4e51:10 ", "class tbf "))
+                if not line.startswith(("class htb 4e51:10 ", "class tbf ", "class fq_codel "))
             )
         )
 

@@ -62,7 +62,7 @@ def classes(rig: Rig, *devices: str) -> str:
         line
         for device in devices or (rig.uplink, IFB)
         for line in rig.node.run(["tc", "class", "show", "dev", device], check=False).stdout.splitlines()
-        if not line.startswith(("class htb 4e51:10 ", "class htb 4e52:10 ", "class tbf "))
+        if not line.startswith(("class htb 4e51:10 ", "class htb 4e52:10 ", "class tbf ", "class fq_codel "))
     ]
     return "\n".join(sorted(re.sub(r"leaf \S+ ", "", line) for line in found))
 

@@ -1,6 +1,6 @@
 """The rules that move the host's thin flows, such as DNS queries and heartbeats, out of the queue of its uploads.
 
-`fq_codel` is no substitute, because its 64 buckets put a query beside an upload too often.
+`fq_codel` is no substitute, because some kernels lack it, and its buckets sometimes put a query beside an upload.
 """
 
 from __future__ import annotations

@@ -16,6 +16,7 @@ from netqos_tc.htb.rule_classes import PodClasses, RuleClass, rates_within
 from netqos_tc.model import handles
 from netqos_tc.model.handles import TreeKind, kind_on
 from netqos_tc.model.keys import ClassKey, Key, QueueKey
+from netqos_tc.model.options import CODEL_MS
 from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, FqCodelSpec, LeafQueueSpec, Spec
 
 NO_LEVELS_PRIO: Final = 1
@@ -55,6 +56,7 @@ class TreeParameters:
     - `total_bps`: the link capacity, None if unknown.
     - `bands`: each level's guarantee and ceiling; None if only pod limits are enforced.
     - `queue_ms`, `codel_ms`: as in `netqos_tc.model.options.Options`.
+    - `has_flow_queues`: leaves queue in fq_codel instead of a FIFO, with at most `leaf_memory_bytes` each.
     - `filters`: the kernel has cls_u32.
     - `parts`: the number of uplinks that share `total_bps` and `bands`.
     - `long_queue_ms`: if set, L1 and L2 get long queues (`queue_lengths.long_queue_bytes`).
@@ -71,6 +73,8 @@ class TreeParameters:
     parts: int = 1
     codel_ms: int | None = None
     long_queue_ms: int | None = None
+    has_flow_queues: bool = False
+    leaf_memory_bytes: int = queue_lengths.MAX_LEAF_MEMORY
     has_tbf: bool = True
     uplink_mtu: int | None = None
 
@@ -129,13 +133,17 @@ class TreeParameters:
     def queue(self, level: Level, rate_bps: int, *, ceiling_bps: int) -> LeafQueueSpec:
         """Choose the qdisc of a leaf that can count on `rate_bps` and never exceeds `ceiling_bps`."""
         if self.codel_ms is not None:
-            return _fq_codel(rate_bps, target_ms=self.codel_ms, mtu=self.mtu)
+            fair = _fq_codel(rate_bps, flows=queue_lengths.FAIR_FLOWS, target_ms=self.codel_ms, mtu=self.mtu)
+            return LeafQueueSpec(
+                kind=FQ_CODEL, limit=queue_lengths.fair_bytes(rate_bps, mtu=self.mtu), fair=fair
+            )
         target_ms = self.queue_ms or queue_lengths.QUEUE_MS
-        return self._split_queue(ceiling_bps, target_ms=target_ms) or self._fifo(
+        fifo = self._split_queue(ceiling_bps, target_ms=target_ms) or self._fifo(
             level,
             queue_lengths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu),
             ceiling_bps=ceiling_bps,
         )
+        return self._flow_queue(fifo, rate_bps, ceiling_bps=ceiling_bps) if self.has_flow_queues else fifo
 
     def workload_queue(
         self, level: Level, limit_bps: int | None, *, min_bps: int = 0, burst_bytes: int = 0
@@ -154,6 +162,19 @@ class TreeParameters:
             level,
             queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, target_ms=self.long_queue_ms, mtu=self.mtu),
             ceiling_bps=ceiling_bps,
+        )
+
+    def _flow_queue(self, fifo: LeafQueueSpec, rate_bps: int, *, ceiling_bps: int) -> LeafQueueSpec:
+        """Put fq_codel in the place of a FIFO, below the tbf if there is one.
+
+        CoDel keeps the delay short, so the memory can be sized for the ceiling, which a flow on a long path needs.
+        """
+        memory_bytes = min(queue_lengths.fair_bytes(ceiling_bps, mtu=self.mtu), self.leaf_memory_bytes)
+        return replace(
+            fifo,
+            kind=TBF if fifo.kind == TBF else FQ_CODEL,
+            limit=max(memory_bytes, fifo.limit),
+            fair=_fq_codel(rate_bps, flows=queue_lengths.EGRESS_FLOWS, target_ms=CODEL_MS, mtu=self.mtu),
         )
 
     def _fifo(self, level: Level, limit: int, *, ceiling_bps: int) -> LeafQueueSpec:
@@ -181,16 +202,14 @@ class TreeParameters:
         return self.queue_ms is not None or self.codel_ms is not None
 
 
-def _fq_codel(rate_bps: int, *, target_ms: int, mtu: int) -> LeafQueueSpec:
+def _fq_codel(rate_bps: int, *, flows: int, target_ms: int, mtu: int) -> FqCodelSpec:
     target_us = queue_lengths.fair_target_us(rate_bps, target_ms=target_ms, mtu=mtu)
-    fair = FqCodelSpec(
-        flows=queue_lengths.FAIR_FLOWS,
+    return FqCodelSpec(
+        flows=flows,
         quantum=params.frame_bytes(mtu),
         target_ticks=queue_lengths.codel_ticks(target_us),
         ecn=True,
     )
-    limit = queue_lengths.fair_bytes(rate_bps, mtu=mtu)
-    return LeafQueueSpec(kind=FQ_CODEL, limit=limit, fair=fair)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -29,7 +29,13 @@ LOCAL_QUEUE: Final = 4 * 1024 * 1024
 """This queue fills only while the CPU that drains the IFB is behind; it holds 3 ms at 10 Gbit/s."""
 
 FAIR_FLOWS: Final = 64
-"""The fq_codel flows per leaf. 64 take 4.4 KiB; the default of 1024 would take 70 KiB per workload."""
+"""The flows per leaf with `queue: fq_codel`."""
+
+EGRESS_FLOWS: Final = 256
+"""The flows of a default egress leaf. They take 17 KiB; fq_codel's default of 1024 would take 70 KiB per workload."""
+
+MAX_LEAF_MEMORY: Final = 8 * 1024 * 1024
+_TREE_MEMORY: Final = 1024 * 1024 * 1024
 
 _MEGA: Final = 1_000_000
 _GSO_PAYLOAD: Final = 64 * 1024
@@ -103,6 +109,15 @@ def fair_bytes(rate_bps: int, *, mtu: int) -> int:
     """
     target_bytes = 2 * bytes_per_s(rate_bps) * _CODEL_INTERVAL_MS // 1000
     return min(max(target_bytes, 4 * gso_bytes(mtu)), _MAX_QUEUE)
+
+
+def leaf_memory_bytes(leaves: int) -> int:
+    """Return each leaf's part of the memory for a tree's flow queues, which floods in all pods at once could fill.
+
+    The count is rounded up to a power of two, so that one more pod rarely rewrites every qdisc.
+    """
+    rounded_leaves = 1 << max(leaves - 1, 0).bit_length()
+    return min(_TREE_MEMORY // rounded_leaves, MAX_LEAF_MEMORY)
 
 
 def fair_target_us(rate_bps: int, *, target_ms: int, mtu: int) -> int:

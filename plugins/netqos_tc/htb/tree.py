@@ -79,6 +79,8 @@ def build_tree(
     `members` is keyed by minor, and `ruled_pods` covers those with rules. `observed` holds the current inner classes,
     so that the control loop's adjustments are kept.
     """
+    leaves = len(members) + sum(len(pod_classes.rule_classes) for pod_classes in ruled_pods)
+    parameters = replace(parameters, leaf_memory_bytes=queue_lengths.leaf_memory_bytes(leaves))
     factory = leaf_factory(parameters, members, ruled_pods)
     builder = _TreeBuilder(factory)
     specs: dict[Key, Spec] = {RootKey(parameters.ifindex): root_spec(parameters.ifindex)}
@@ -217,6 +219,8 @@ class _TreeBuilder:
 
     def _put_queue(self, specs: dict[Key, Spec], minor: int, level: Level) -> None:
         parameters = self._parameters
+        if minor in handles.THIN_LEAVES.values():  # they have no bulk flow to set apart
+            parameters = replace(parameters, has_flow_queues=False)
         specs[QueueKey(parameters.ifindex, minor)] = parameters.queue(
             level, parameters.assured_bps(level, None), ceiling_bps=parameters.ceiling_bps(level)
         )

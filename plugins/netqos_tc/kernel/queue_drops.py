@@ -9,6 +9,7 @@ from typing import Final
 from netqos.linux.netlink import Message, NetlinkSocket, text
 from netqos.linux.traffic_control import tc, tc_requests
 from netqos.linux.traffic_control.qdiscs import dump_qdiscs
+from netqos.model.traffic import counter_increase
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model.specs import FQ_CODEL, TBF, LeafQueueSpec
 
@@ -18,16 +19,30 @@ DROPPING_KINDS: Final = frozenset({TBF, FQ_CODEL})
 _MAX_SINGLE_READS: Final = 32
 """Above this many qdiscs, one dump is cheaper than reading each of them."""
 
+_LIGHT_BYTES: Final = 32 * 1024
+"""So few bytes wait for 100 ms only if their leaf gets less than 2.6 Mbit/s."""
+
 Parent = tuple[int, int]
 """A device's index, and the classid that a qdisc is attached to."""
 
 
-def may_have_dropped(queue: LeafQueueSpec, accepted_bytes: int) -> bool:
-    """Check whether a leaf qdisc that has sent or holds this much since its last reading may have dropped packets.
+def may_have_dropped(queue: LeafQueueSpec, before: tc.Counters, now: tc.Counters) -> bool:
+    """Check whether a leaf qdisc may have dropped packets between two readings of its class.
 
-    A tbf drops only when it is full, so a light pod's is never read.
+    A FIFO drops only when it is full, and CoDel only once packets have waited for 100 ms. So the qdisc of a light pod
+    is not read. A drop that this misses is counted at the qdisc's next reading.
     """
-    return 2 * accepted_bytes >= queue.limit if queue.kind == TBF else accepted_bytes > 0
+    accepted_bytes = counter_increase(before.sent_bytes, now.sent_bytes) + now.backlog_bytes
+    if queue.fair is None:
+        return 2 * accepted_bytes >= queue.limit
+    has_waited = bool(before.backlog_bytes or now.backlog_bytes) or now.overlimits != before.overlimits
+    return has_waited or accepted_bytes >= _LIGHT_BYTES
+
+
+async def read_tree(route: NetlinkSocket, ifindex: int) -> int:
+    """Return the drops of a device's root qdisc, which include those of every fq_codel below it."""
+    root = await route.find(tc_requests.get_qdisc_at(ifindex, tc.ROOT), errno.ENOENT, errno.ENODEV)
+    return 0 if root is None else htb.read_counters(root).drops
 
 
 async def read(route: NetlinkSocket, parents: Collection[Parent]) -> Mapping[Parent, int]:

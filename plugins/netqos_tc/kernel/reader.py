@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
@@ -17,6 +16,7 @@ from netqos.linux.traffic_control.clsact import program_name
 from netqos.linux.traffic_control.qdiscs import by_device, dump_qdiscs, root_of
 from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.linux.traffic_control.tc import Filter, Qdisc
+from netqos_tc.kernel.leaf_children import qdisc_at
 from netqos_tc.kernel.nftables.edge_reader import EdgeReader
 from netqos_tc.kernel.nftables.nft_reader import TableReader
 from netqos_tc.kernel.tc import htb, leaf_qdiscs, limiters, redirect
@@ -33,7 +33,7 @@ from netqos_tc.model.keys import (
     RedirectKey,
     RootKey,
 )
-from netqos_tc.model.specs import FilterSpec, LeafQueueSpec, LinkSpec, ProgramSpec, RedirectSpec, Spec
+from netqos_tc.model.specs import TBF, FilterSpec, LeafQueueSpec, LinkSpec, ProgramSpec, RedirectSpec, Spec
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import findings
 
@@ -88,6 +88,8 @@ class Inventory:
             return self.specs.get(RootKey(ifindex)) == htb.read_root_spec(qdisc)
         if self._is_in_tree(ifindex, parent):
             known = self.specs.get(QueueKey(ifindex, handles.minor_of(parent)))
+            if isinstance(known, LeafQueueSpec) and known.has_child:  # the child has its own notifications
+                known = replace(known, fair=None)
             return known == leaf_qdiscs.read(qdisc.kind, qdisc.options)
         root = self.roots.get(ifindex) if parent == tc.ROOT else None
         return root is not None and (root.kind, root.handle, root.options) == (
@@ -277,10 +279,13 @@ class Reader:
 
     async def leaf_qdisc(self, ifindex: int, minor: int) -> LeafQueueSpec | None:
         """Read the leaf qdisc of a class. The kernel's default leaf qdisc is hidden, and reads as None."""
-        request = tc_requests.get_qdisc_at(ifindex, handles.class_id(minor, ifindex))
-        found = await self._route.find(request, errno.ENOENT, errno.ENODEV)
-        qdisc = None if found is None else tc.decode_qdisc(found.body)
-        return None if qdisc is None else leaf_qdiscs.read(qdisc.kind, qdisc.options)
+        qdisc = await qdisc_at(self._route, ifindex, handles.class_id(minor, ifindex))
+        if qdisc is None:
+            return None
+        child = None
+        if qdisc.kind == TBF:
+            child = await qdisc_at(self._route, ifindex, leaf_qdiscs.child_parent(qdisc))
+        return leaf_qdiscs.read_leaf(qdisc, child)
 
     async def own_link(self, *, has_tree: bool) -> LinkSpec | None:
         """Read the managed IFB. `has_tree` says that the device with its index has a managed tree."""
@@ -346,11 +351,11 @@ class Reader:
             for one in classes
             if one.minor not in handles.INNER
         }
-        for qdisc in qdiscs:
-            if qdisc.device == ifindex and qdisc.parent in minors:
-                found.specs[QueueKey(ifindex, minors[qdisc.parent])] = leaf_qdiscs.read(
-                    qdisc.kind, qdisc.options
-                )
+        by_parent = {qdisc.parent: qdisc for qdisc in qdiscs if qdisc.device == ifindex}
+        for parent, qdisc in by_parent.items():
+            if parent in minors:
+                child = by_parent.get(leaf_qdiscs.child_parent(qdisc))
+                found.specs[QueueKey(ifindex, minors[parent])] = leaf_qdiscs.read_leaf(qdisc, child)
         filters = await self._filters(ifindex, _FILTER_PARENTS)
         # A filter on a leaf has no effect. But u32 lists all of a tree's filters with one preference under each
         # parent that uses it, so a duplicate may really be attached to a leaf.

@@ -17,9 +17,10 @@ from typing import Final
 from netqos.errors import Retryable
 from netqos.linux.netlink import Message, NetlinkSocket
 from netqos_tc.htb.params import TICK_NS
+from netqos_tc.kernel import leaf_children
 from netqos_tc.kernel.tc import htb, leaf_qdiscs
 from netqos_tc.model import handles
-from netqos_tc.model.keys import ClassKey
+from netqos_tc.model.keys import ClassKey, QueueKey
 from netqos_tc.model.specs import LeafQueueSpec
 
 _TICKS_PER_S: Final = 10**9 // TICK_NS
@@ -61,5 +62,9 @@ async def _refill(route: NetlinkSocket, key: ClassKey, message: Message, queue: 
         htb.delete_class(key.ifindex, handles.TRANSIENT),
         leaf_qdiscs.make(key.ifindex, key.minor, queue),
     ]
-    if error := next(filter(None, await route.write(requests)), None):
+    errors = await route.write(requests)
+    if queue.has_child and not any(errors):
+        attach = await leaf_children.request(route, QueueKey(key.ifindex, key.minor), None, queue)
+        errors = await route.write([attach])
+    if error := next(filter(None, errors), None):
         raise Retryable(f"cannot clear the token debt of class {key.minor:x}: {error.message}")

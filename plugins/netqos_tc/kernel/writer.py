@@ -7,16 +7,17 @@ from __future__ import annotations
 
 import errno
 import itertools
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import Final, assert_never
 
 from netqos.backend import takeover
-from netqos.linux.netlink import Request
+from netqos.linux.netlink import KernelError, Request
 from netqos.linux.traffic_control import tc_requests
 from netqos.linux.traffic_control.clsact import Clsact
 from netqos.linux.traffic_control.qdiscs import delete_root
 from netqos.model.plan import ApplyResult, Operation
+from netqos_tc.kernel import leaf_children
 from netqos_tc.kernel.jobs import (
     ABSENT,
     INCOMPLETE,
@@ -129,10 +130,25 @@ class Writer:
         )
 
     async def _write_batch(self, jobs: Sequence[Job]) -> None:
+        awaiting_child = []
+        for job, error in await self._send(jobs, self._requests):
+            if error is None and isinstance(job.edit.after, LeafQueueSpec) and job.edit.after.has_child:
+                awaiting_child.append(job)
+            else:
+                self._outcome.add(job, error)
+        if awaiting_child:
+            for job, error in await self._send(awaiting_child, self._child_requests):
+                self._outcome.add(job, error)
+
+    async def _send(
+        self, jobs: Sequence[Job], requests_for: Callable[[Edit], Awaitable[list[Request]]]
+    ) -> list[tuple[Job, KernelError | None]]:
+        """Write the jobs' requests together, and return the first error of each job that was attempted."""
         encoded: list[tuple[Job, list[Request]]] = []
+        results = []
 
         async def encode(job: Job) -> None:
-            encoded.append((job, await self._requests(job.edit)))
+            encoded.append((job, await requests_for(job.edit)))
 
         for job in jobs:
             await self._outcome.attempt(job, encode)
@@ -148,7 +164,13 @@ class Writer:
                 errors = []
             if any(error.code == errno.ENODEV for error in errors) and await self._lost_its_device(job.edit):
                 errors = []
-            self._outcome.add(job, errors[0] if errors else None)
+            results.append((job, errors[0] if errors else None))
+        return results
+
+    async def _child_requests(self, edit: Edit) -> list[Request]:
+        assert isinstance(edit.key, QueueKey)
+        assert isinstance(edit.after, LeafQueueSpec)
+        return [await leaf_children.request(self._tools.route, edit.key, edit.before, edit.after)]
 
     async def _write_at_hook(self, job: Job) -> None:
         """Write a limiter or a program. Each step depends on which filters the hook has after the step before."""

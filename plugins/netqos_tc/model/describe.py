@@ -257,7 +257,8 @@ def _other_values(spec: RulesSpec | SetSpec | LinkSpec | LimiterSpec | ProgramSp
 
 
 def _queue_values(spec: LeafQueueSpec) -> dict[str, str]:
-    values = {"queue": f"{spec.kind} {spec.limit} bytes"}
+    kind = "tbf with fq_codel" if spec.has_child else spec.kind
+    values = {"queue": f"{kind} {spec.limit} bytes"}
     if spec.split_bytes:
         values["splits GSO packets above"] = f"{spec.split_bytes} bytes"
     if spec.fair is not None:

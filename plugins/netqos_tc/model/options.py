@@ -28,12 +28,13 @@ class Options:
     """The tc backend's options.
 
     `queue_ms` is the length of a leaf's bfifo in milliseconds of its rate; None selects the default. `codel_ms`
-    selects fq_codel leaves with this target; None selects bfifo. `takeover` lists the kinds of foreign root qdiscs
-    that may be replaced.
+    selects fq_codel leaves with this target; None selects bfifo. Both apply to both directions. Without `is_queue_set`,
+    egress leaves get flow queues instead. `takeover` lists the kinds of foreign root qdiscs that may be replaced.
     """
 
     queue_ms: int | None = None
     codel_ms: int | None = None
+    is_queue_set: bool = False
     takeover: frozenset[str] = frozenset()
 
 
@@ -49,7 +50,8 @@ def parse(options: Mapping[str, object]) -> Options:
             hint="for example: {queue: {target: 20ms}, takeover: [tbf]}",
             problems=tuple(problems),
         )
-    return Options(queue_ms=queue_ms, codel_ms=codel_ms, takeover=takeover)
+    is_queue_set = options.get("queue") is not None
+    return Options(queue_ms=queue_ms, codel_ms=codel_ms, is_queue_set=is_queue_set, takeover=takeover)
 
 
 def _queue(value: object, problems: list[str]) -> tuple[int | None, int | None]:

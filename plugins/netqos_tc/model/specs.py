@@ -148,14 +148,19 @@ class FqCodelSpec:
 class LeafQueueSpec:
     """A leaf qdisc: `bfifo`, `tbf` or `fq_codel`. `limit` is in bytes; for fq_codel it is the memory limit.
 
-    The `tbf` does not shape; it only splits GSO packets larger than `split_bytes`. A qdisc of any other kind is
-    observed with its limit, or 0.
+    The `tbf` does not shape; it only splits GSO packets larger than `split_bytes`. With `fair`, it queues them in
+    an fq_codel child instead of its own FIFO. A qdisc of any other kind is observed with its limit, or 0.
     """
 
     kind: str = BFIFO
     limit: int
     fair: FqCodelSpec | None = None
     split_bytes: int = 0
+
+    @property
+    def has_child(self) -> bool:
+        """Whether this is a tbf with fq_codel below it."""
+        return self.kind == TBF and self.fair is not None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -382,6 +382,7 @@ def _tree_parameters(
         bands=scale_bands(desired.directions.tx, total_bps if pool_bps is None else pool_bps),
         queue_ms=options.queue_ms,
         codel_ms=options.codel_ms if features.fq_codel else None,
+        has_flow_queues=features.fq_codel and not options.is_queue_set,
         has_tbf=features.tbf,
         filters=features.u32,
         parts=1 if pool_bps is None else len(sharing),

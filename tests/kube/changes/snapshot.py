@@ -23,6 +23,7 @@ _IGNORED = (
     r" refcnt \d+| direct_packets_stat \d+|\b(id|index) \d+| ref \d+ bind \d+",
     r'comment "netqos [^"]*"',  # digests of texts that have minors
     r"(?<=class htb 4e52:1 ).*|(?<=class htb 4e5[12]:1[012] ).*",  # the control loop's classes
+    r".*class fq_codel.*",  # one for each active flow
     r".*netqos_count.*",  # the programs that come and go to verify a pod's traffic
 )
 

@@ -28,6 +28,11 @@ _AT_THE_EDGE = "shapes the host's ingress, ipvlan, macvlan, and pods beside a CN
 OPTIONS = (
     ("sch_htb", "NET_SCH_HTB", "shapes the levels"),
     ("bfifo", "NET_SCH_FIFO", "keeps queues short"),
+    (
+        "sch_fq_codel",
+        "NET_SCH_FQ_CODEL",
+        "keeps a pod's replies from waiting 20 ms or more behind its uploads, and lets distant uploads fill the link",
+    ),
     ("cls_u32", "NET_CLS_U32", "gives ARP, LLDP and DHCP their own class, and shapes ingress"),
     ("ifb", "IFB", "shapes ingress"),
     ("clsact", "NET_SCH_INGRESS", "shapes ingress"),

@@ -1,4 +1,4 @@
-"""Encode and decode leaf qdiscs: `bfifo`, `tbf` under a low ceiling, or `fq_codel` if configured. No I/O.
+"""Encode and decode leaf qdiscs: `bfifo` or `fq_codel`, either of them below a `tbf` under a low ceiling. No I/O.
 
 A tbf is used only because it splits GSO packets that exceed its burst (tbf_segment in net/sched/sch_tbf.c). Its rate
 refills the bucket in one nanosecond, so it never delays a packet. The kernel reports a burst as a time in ticks of
@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 import sys
+from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
@@ -20,6 +21,7 @@ from pyroute2.netlink.rtnl.tcmsg import sched_fq_codel
 
 from netqos.linux.netlink import Request, attributes, build, each_attribute, encode
 from netqos.linux.traffic_control.qdiscs import codel_ticks, make_qdisc
+from netqos.linux.traffic_control.tc import Qdisc
 from netqos_tc.htb.queue_lengths import codel_us
 from netqos_tc.kernel.tc import uapi
 from netqos_tc.kernel.tc.messages import FifoOptions, TbfOptions
@@ -45,13 +47,30 @@ _REFILLS_PER_S: Final = 10**9
 
 
 def requests(ifindex: int, minor: int, before: object, after: LeafQueueSpec) -> list[Request]:
-    """Build the requests that set a leaf qdisc. The same kind is changed in place; another kind is replaced."""
-    existing = before.fair if isinstance(before, LeafQueueSpec) and before.kind == after.kind else None
-    if existing is None or after.fair is None:
-        return [make(ifindex, minor, after)]
-    if existing.flows == after.fair.flows:
+    """Build the requests that set a leaf qdisc, without its child. The same kind is changed in place if possible."""
+    if _keeps_fq_codel(before, after):
         return [make(ifindex, minor, after, is_new=False)]
-    return [make(ifindex, minor, LeafQueueSpec(limit=after.limit)), make(ifindex, minor, after)]
+    # Neither the flow count can change, nor can a tbf get its FIFO back. A bfifo in between forces a new qdisc.
+    if isinstance(before, LeafQueueSpec) and before.kind == after.kind and before.fair is not None:
+        return [make(ifindex, minor, LeafQueueSpec(limit=after.limit)), make(ifindex, minor, after)]
+    return [make(ifindex, minor, after)]
+
+
+def make_child(tbf: Qdisc, before: object, after: LeafQueueSpec) -> Request:
+    """Set the fq_codel below a tbf, after the `requests` for the same change."""
+    encoded = options(replace(after, kind=FQ_CODEL), is_new=not _keeps_fq_codel(before, after))
+    return make_qdisc(tbf.device, parent=child_parent(tbf), handle=0, kind=FQ_CODEL, options=encoded)
+
+
+def child_parent(tbf: Qdisc) -> int:
+    """Return the classid of a tbf's only class."""
+    return tbf.handle | 1
+
+
+def _keeps_fq_codel(before: object, after: LeafQueueSpec) -> bool:
+    if not isinstance(before, LeafQueueSpec) or before.fair is None or after.fair is None:
+        return False
+    return before.kind == after.kind and before.fair.flows == after.fair.flows
 
 
 def make(ifindex: int, minor: int, spec: LeafQueueSpec, *, is_new: bool = True) -> Request:
@@ -104,6 +123,14 @@ def read(kind: str, dumped: bytes) -> LeafQueueSpec:
         ecn=bool(values.get(_ECN, 0)),
     )
     return LeafQueueSpec(kind=kind, limit=values.get(_MEMORY, 0), fair=fair)
+
+
+def read_leaf(qdisc: Qdisc, child: Qdisc | None) -> LeafQueueSpec:
+    """Decode a leaf qdisc together with the qdisc at its `child_parent`."""
+    spec = read(qdisc.kind, qdisc.options)
+    if qdisc.kind != TBF or child is None or child.kind != FQ_CODEL:
+        return spec
+    return replace(read(FQ_CODEL, child.options), kind=TBF, split_bytes=spec.split_bytes)
 
 
 def _read_tbf(dumped: bytes) -> LeafQueueSpec:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from netqos.errors import Rejected
@@ -11,7 +13,9 @@ from netqos_tc.model.options import Options
 
 def test_options_are_parsed() -> None:
     given_options = {"queue": {"target": "5ms"}, "takeover": ["tbf", "cake"]}
-    assert options.parse(given_options) == Options(queue_ms=5, takeover=frozenset({"tbf", "cake"}))
+    assert options.parse(given_options) == Options(
+        queue_ms=5, is_queue_set=True, takeover=frozenset({"tbf", "cake"})
+    )
     assert options.parse({}) == Options(queue_ms=None)
 
 
@@ -26,7 +30,7 @@ def test_options_are_parsed() -> None:
     ],
 )
 def test_queue_kinds(queue: object, expected: Options) -> None:
-    assert options.parse({"queue": queue}) == expected
+    assert options.parse({"queue": queue}) == replace(expected, is_queue_set=True)
 
 
 @pytest.mark.parametrize(
