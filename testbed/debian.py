@@ -9,6 +9,7 @@ import contextlib
 import subprocess
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 from testbed.environment import Unavailable, cache_folder
@@ -34,20 +35,25 @@ def unpacked(package: str) -> Path:
     if not folder.exists():
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
-            files = extract(package, Path(scratch))
+            files = extract([_current_name(package)], Path(scratch))
             with contextlib.suppress(OSError):  # another process was faster
                 files.rename(folder)
     return folder
 
 
-def extract(package: str, scratch: Path) -> Path:
-    """Download a package into an empty folder, and return the folder below it that holds the package's files."""
+def _current_name(package: str) -> str:
     # Debian 13 and Ubuntu 24.04 add this suffix to the libraries that changed to a 64-bit time_t.
     renamed = f"{package}t64"
-    is_renamed = renamed in run("apt-cache", "pkgnames", renamed).split()
-    run("apt-get", "download", renamed if is_renamed else package, cwd=scratch)
-    (archive,) = scratch.glob("*.deb")
-    run("dpkg-deb", "--extract", str(archive), str(scratch / "unpacked"))
+    return renamed if renamed in run("apt-cache", "pkgnames", renamed).split() else package
+
+
+def extract(packages: Sequence[str], scratch: Path, apt_options: Sequence[str] = ()) -> Path:
+    """Download packages into an empty folder, and return the folder below it that holds their files."""
+    run("apt-get", *apt_options, "download", *packages, cwd=scratch)
+    archives = list(scratch.glob("*.deb"))
+    assert len(archives) == len(packages), archives
+    for archive in archives:
+        run("dpkg-deb", "--extract", str(archive), str(scratch / "unpacked"))
     return scratch / "unpacked"
 
 

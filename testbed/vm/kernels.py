@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from testbed.debian import run
+from testbed.debian import extract, run
 from testbed.environment import Unavailable, cache_folder
 from testbed.vm.suites import SUITES, all_suites
 
@@ -99,12 +99,8 @@ def _packages_of(image: str, apt_options: Sequence[str]) -> list[str]:
 def _unpack(packages: Sequence[str], folder: Path, apt_options: Sequence[str]) -> None:
     """Unpack a kernel's packages into `folder` atomically."""
     folder.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=folder.parent) as name:
-        scratch = Path(name)
-        fresh = scratch / "unpacked"
-        run("apt-get", *apt_options, "download", *packages, cwd=scratch)
-        for archive in scratch.glob("*.deb"):
-            run("dpkg-deb", "--extract", str(archive), str(fresh))
+    with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
+        fresh = extract(packages, Path(scratch), apt_options)
         if not (fresh / "lib").exists():
             (fresh / "lib").symlink_to("usr/lib")
         _fill_boot_folder(fresh, folder.name)
