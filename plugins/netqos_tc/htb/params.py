@@ -157,6 +157,11 @@ def smallest_leaf_bps(mtu: int) -> int:
     return 8 * max(32, -(-2 * frame_bytes(mtu) * 1_000_000_000 // (MAX_TICKS * TICK_NS)))
 
 
+def rounded_count(leaves: int) -> int:
+    """Round the leaves that share a budget up to a power of two, so that one more pod rarely rewrites them all."""
+    return 1 << max(leaves - 1, 0).bit_length()
+
+
 def leaf_rates(level: Level, guarantee_bps: int, leaves: int) -> LeafRates:
     """Return a level's leaf rates, scaled down to at most half of its guarantee m in sum.
 
@@ -164,8 +169,7 @@ def leaf_rates(level: Level, guarantee_bps: int, leaves: int) -> LeafRates:
     leaves each get 2 percent of m, at least 2M but at most m/8. Larger rates break the total: one L2 leaf with a
     rate of 400M turned a total of 600M into 900M.
 
-    `leaves` excludes the host and critical leaves. For scaling it is rounded up to a power of two, so that one more
-    pod rarely rewrites every class.
+    `leaves` excludes the host and critical leaves.
     """
     if level is Level.L0:
         host_bps = min(max(guarantee_bps * 2 // 100, 2 * _MEGA), guarantee_bps // 8)
@@ -174,7 +178,7 @@ def leaf_rates(level: Level, guarantee_bps: int, leaves: int) -> LeafRates:
         host_bps, pod_rate_bps = 0, max(8_000, guarantee_bps // 8192)
     budget_bps = guarantee_bps // 2 - 2 * host_bps
     if pod_rate_bps * leaves > budget_bps:
-        pod_rate_bps = budget_bps // (1 << max(leaves - 1, 0).bit_length())
+        pod_rate_bps = budget_bps // rounded_count(leaves)
     return LeafRates(pod_bps=pod_rate_bps, host_bps=host_bps)
 
 

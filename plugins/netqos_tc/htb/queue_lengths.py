@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Final
 
 from netqos.model.quantities import bytes_per_s
-from netqos_tc.htb.params import ETHERNET_BYTES, FLOOR_BPS, FRAME_HEADER, frame_bytes
+from netqos_tc.htb.params import ETHERNET_BYTES, FLOOR_BPS, FRAME_HEADER, frame_bytes, rounded_count
 
 UNKNOWN_QUEUE_BPS: Final = 10**9
 """The rate that queues are sized for when the link capacity is unknown."""
@@ -112,12 +112,8 @@ def fair_bytes(rate_bps: int, *, mtu: int) -> int:
 
 
 def leaf_memory_bytes(leaves: int) -> int:
-    """Return each leaf's part of the memory for a tree's flow queues, which floods in all pods at once could fill.
-
-    The count is rounded up to a power of two, so that one more pod rarely rewrites every qdisc.
-    """
-    rounded_leaves = 1 << max(leaves - 1, 0).bit_length()
-    return min(_TREE_MEMORY // rounded_leaves, MAX_LEAF_MEMORY)
+    """Return each leaf's part of the memory for a tree's flow queues, which floods in all pods at once could fill."""
+    return min(_TREE_MEMORY // rounded_count(leaves), MAX_LEAF_MEMORY)
 
 
 def fair_target_us(rate_bps: int, *, target_ms: int, mtu: int) -> int:
