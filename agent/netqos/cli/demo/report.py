@@ -134,8 +134,11 @@ def _line(row: Sequence[str], widths: Sequence[int]) -> str:
 
 
 def _rows(phase: PhaseResult, scenario: Scenario) -> list[tuple[str, ...]]:
-    passed = {one: "ceiling only" if one in scenario.policed else "yes" for one in phase.sides}
-    return [row for one, side in phase.sides.items() for row in _side_rows(side, one, passed[one])]
+    rows = []
+    for direction, side in phase.sides.items():
+        passed = "ceiling only" if direction in scenario.policed else "yes"
+        rows += _side_rows(side, direction, passed)
+    return rows
 
 
 def _side_rows(side: SideResult, direction: Direction, passed: str) -> list[tuple[str, ...]]:
