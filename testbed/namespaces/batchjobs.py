@@ -5,7 +5,9 @@ No payload is copied, so that hundreds of flows leave the CPU to the shaper, als
 
 import contextlib
 import itertools
+import math
 import os
+import sched
 import select
 import socket
 import struct
@@ -25,7 +27,8 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 class Job(NamedTuple):
     """`flows` connections at a time. With `object_bytes`, each ends after that many, and another takes its place.
 
-    `port` is the sender's, which needs a single sender.
+    `port` is the sender's, which needs a single sender. With `every_s`, the job works in bursts: its connections begin
+    only at the multiples of that time on the monotonic clock.
     """
 
     flows: int
@@ -33,6 +36,10 @@ class Job(NamedTuple):
     object_bytes: int | None = None
     is_upload: bool = False
     port: int = 0
+    every_s: float = 0
+
+    def next_burst_s(self, now_s):
+        return math.ceil(now_s / self.every_s) * self.every_s
 
 
 @contextlib.contextmanager
@@ -57,6 +64,7 @@ class _Transfers:
 
     def __init__(self, jobs, peer):
         self._poll, self._handlers = select.epoll(), {}
+        self._connects = sched.scheduler()
         self._sink = bytearray(16 * _CHUNK_BYTES)
         self._source = os.memfd_create("payload")
         os.write(self._source, bytes(_CHUNK_BYTES))
@@ -64,13 +72,14 @@ class _Transfers:
             ends = [(pod, peer) if job.is_upload else (peer, pod) for pod in pods]
             routes = [(receiver, self._listen(sender, job)) for sender, receiver in ends]
             for receiver, address in itertools.islice(itertools.cycle(routes), job.flows):
-                self._connect(receiver, address)
+                self._connect_when_due(receiver, address, job)
 
     def run(self):
         end_s = time.monotonic() + _MAX_S
         while time.monotonic() < end_s:
             time.sleep(_PAUSE_S)
-            for descriptor, _ in self._poll.poll(1):
+            next_connect_s = self._connects.run(blocking=False)
+            for descriptor, _ in self._poll.poll(1 if next_connect_s is None else next_connect_s):
                 with contextlib.suppress(BlockingIOError):
                     self._handlers[descriptor]()
 
@@ -103,7 +112,14 @@ class _Transfers:
 
         self._watch(connection, select.EPOLLOUT, send)
 
-    def _connect(self, receiver, address):
+    def _connect_when_due(self, receiver, address, job):
+        if job.every_s:
+            start_s = job.next_burst_s(time.monotonic())
+            self._connects.enterabs(start_s, 0, self._connect, (receiver, address, job))
+        else:
+            self._connect(receiver, address, job)
+
+    def _connect(self, receiver, address, job):
         with receiver.entered():
             connection = socket.socket()
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -111,7 +127,7 @@ class _Transfers:
         def receive():
             if not connection.recv_into(self._sink, 0, socket.MSG_TRUNC):
                 connection.close()
-                self._connect(receiver, address)
+                self._connect_when_due(receiver, address, job)
 
         self._watch(connection, select.EPOLLIN, receive)
         connection.connect_ex(address)
