@@ -110,11 +110,10 @@ class NetworkReader:
         return found
 
     async def qdiscs(self, *, skip_leaves_of: frozenset[int]) -> list[tc.Qdisc]:
-        """Return the qdiscs of all devices, except the leaf qdiscs of trees with the given majors."""
-        return await self._dump(
-            qdiscs.dump_qdiscs(),
-            lambda body: None if tc.is_leaf_qdisc_of(body, skip_leaves_of) else tc.decode_qdisc(body),
-        )
+        """Return the qdiscs of all devices, except those in the leaves of trees with the given majors."""
+        replies = await self._route.dump(qdiscs.dump_qdiscs())
+        bodies = tc.without_leaf_qdiscs((reply.body for reply in replies), skip_leaves_of)
+        return _decoded(bodies, tc.decode_qdisc)
 
     async def class_rates(self, device: int) -> dict[int, tuple[int, float]]:
         """Map each classid of a device to its HTB rate in bits per second and its burst in seconds."""

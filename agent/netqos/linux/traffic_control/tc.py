@@ -173,10 +173,18 @@ class Flowtable:
     is_offloaded: bool
 
 
-def is_leaf_qdisc_of(body: bytes, majors: frozenset[int]) -> bool:
-    """Check whether a qdisc's parent is a class with one of these majors, without reading its attributes."""
-    parent = TCMSG.unpack_from(body)[3]
-    return parent != ROOT and parent >> 16 in majors
+def without_leaf_qdiscs(bodies: Iterable[bytes], majors: frozenset[int]) -> list[bytes]:
+    """Leave out the leaf qdiscs of the trees with these majors, and the children of those qdiscs."""
+    leaf_majors: set[tuple[int, int]] = set()
+    others = []
+    for body in bodies:
+        _family, ifindex, handle, parent, _info = TCMSG.unpack_from(body)
+        if parent != ROOT and parent >> 16 in majors:
+            leaf_majors.add((ifindex, handle >> 16))
+        else:
+            others.append((ifindex, parent >> 16, body))
+    # A dump is in hash order, so a child can come before its parent.
+    return [body for ifindex, parent_major, body in others if (ifindex, parent_major) not in leaf_majors]
 
 
 def attribute_of(body: bytes, kind: int) -> bytes:

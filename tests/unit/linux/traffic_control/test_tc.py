@@ -75,8 +75,7 @@ def test_a_redirect_that_is_not_the_first_action() -> None:
     assert tc.decode_filter(tcmsg(attribute(1, b"matchall\0"), options)).target == 9
 
 
-def test_leaf_qdiscs_are_recognised_by_their_parent() -> None:
-    managed = frozenset({0x4E51})
-    assert tc.is_leaf_qdisc_of(tcmsg(parent=0x4E511001), managed)
-    assert not tc.is_leaf_qdisc_of(tcmsg(parent=tc.ROOT), managed)
-    assert not tc.is_leaf_qdisc_of(tcmsg(parent=0x10030), managed)
+def test_leaf_qdiscs_and_their_children_are_recognised_by_their_parent() -> None:
+    child, leaf = tcmsg(parent=0x80010001), tcmsg(handle=0x80010000, parent=0x4E511001)
+    others = [tcmsg(parent=tc.ROOT), tcmsg(parent=0x10030), tcmsg(device=8, parent=0x80010001)]
+    assert tc.without_leaf_qdiscs([child, leaf, *others], frozenset({0x4E51})) == others
