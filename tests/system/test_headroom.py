@@ -17,6 +17,7 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from testbed.namespaces.batchjobs import Job, batch_job
 from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.bursts import delays_in_bursts
 from testbed.namespaces.ordinarynode import running_agent
 from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
 from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
@@ -28,6 +29,7 @@ pytestmark = [pytest.mark.kernel("veth", "tbf", "bridge", "u32"), pytest.mark.se
 LINE_BPS, TOTAL_BPS = 100 * M, 98 * M
 LEVELS = {"service": Level.L1, "db": Level.L0, "cache": Level.L1, "batch1": Level.L2, "batch2": Level.L2}
 DOWNLOADS, FETCHES = Job(64), Job(16, object_bytes=M)
+BURSTS = Job(8, object_bytes=400_000, every_s=1)
 on_tc = pytest.mark.parametrize("datapath", datapaths("tc"))
 on_both = pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
 
@@ -220,6 +222,38 @@ def test_a_few_steady_downloads_lose_next_to_nothing(datapath, job, line_bps):
             assert statistics.mean(sampled(lambda: ingress(daemon)["headroom_bps"], 3)) < 0.03 * TOTAL_BPS
 
         assert_unless_stalled(check)
+
+
+@on_tc
+@pytest.mark.parametrize("every_s", [1, 4], ids=["fast loop", "calm loop"])
+def test_a_service_does_not_wait_from_a_jobs_third_burst_on_and_no_headroom_counts_in_a_pause(
+    datapath, every_s
+):
+    with node(datapath, has_service=False) as daemon:
+        rig, service = daemon.rig, daemon.rig.pod("service")
+        job = BURSTS._replace(every_s=every_s)
+        with thin_flow(rig.wire, service, service.address, HEARTBEAT._replace(gap_s=0.01)) as ask:
+
+            def check():
+                bursts = delays_in_bursts(rig, job, ["batch1"], ask, bursts=4, line_bps=LINE_BPS)
+                assert max(burst.percentile_s(50) for burst in bursts[2:]) < 0.005
+
+            ask(3).result()
+            assert_unless_stalled(check)
+            ask(120)
+            wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
+            assert withholds(rig)
+            with downloading(rig, Job(1)):
+                wait_until(lambda: not withholds(rig), timeout_s=5)
+
+
+@on_tc
+def test_a_job_that_bursts_alone_gives_up_no_headroom(datapath):
+    with (
+        node(datapath, has_service=False) as daemon,
+        batch_job(BURSTS, [daemon.rig.pod("batch1")], daemon.rig.wire),
+    ):
+        assert statistics.mean(sampled(lambda: withholds(daemon.rig), 10)) < 0.25
 
 
 @on_both

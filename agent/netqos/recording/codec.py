@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 import math
 import types
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass
 from functools import cache
 from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
@@ -21,13 +21,17 @@ from netqos.model.texts import format_value
 T = TypeVar("T")
 Unpack = Callable[[object], Any]
 
-ADDED_FIELDS: Mapping[str, tuple[str, ...]] = {
-    "Decision": ("headroom_bps: int",),
-    "LoopPolicy": ("max_headroom_bps: int", "min_headroom_bps: int"),
-    "UnitSample": ("arrived_bytes: int | None",),
-    "UnitState": ("headroom: HeadroomState",),
+ADDED_FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
+    "0.4.0": {
+        "Decision": ("headroom_bps",),
+        "LoopPolicy": ("max_headroom_bps",),
+        "UnitSample": ("arrived_bytes",),
+        "UnitState": ("headroom",),
+    },
+    "0.5.0": {"LoopPolicy": ("min_headroom_bps",)},
+    "0.6.0": {"HeadroomState": ("bursts", "kept_bps"), "LoopPolicy": ("keeps_headroom",)},
 }
-"""The last fields of each type, which earlier recordings lack. Their defaults give those releases' decisions."""
+"""The fields that each release appended to a type. Their defaults give the decisions of the earlier releases."""
 
 _SCALARS: Mapping[Any, tuple[str, Callable[[object], bool]]] = {
     bool: ("true or false", lambda tree: type(tree) is bool),
@@ -58,12 +62,25 @@ def unpack(kind: type[T], tree: object) -> T:
     return value
 
 
-def schema_of(kind: type) -> dict[str, list[str]]:
-    """Return the schema of a type: every dataclass in it, with its fields and their annotations as written."""
-    return {
-        cls.__name__: [f"{field.name}: {field.type}" for field in fields(cls)]
-        for cls in sorted(set(_dataclasses(kind, set())), key=lambda cls: cls.__name__)
-    }
+def schema_of(kind: type, *, without: Sequence[str] = ()) -> dict[str, list[str]]:
+    """Return the schema of a type: every dataclass in it, with its fields and their annotations as written.
+
+    The fields that the releases in `without` added are left out, and so are the types that only those fields have.
+    """
+    schema = {}
+    for cls in sorted(set(_dataclasses(kind, set(), without)), key=lambda cls: cls.__name__):
+        added = _added_fields(cls, without)
+        schema[cls.__name__] = [
+            f"{field.name}: {field.type}" for field in fields(cls) if field.name not in added
+        ]
+    return schema
+
+
+def _added_fields(kind: Any, releases: Iterable[str]) -> set[str]:
+    names: set[str] = set()
+    for release in releases:
+        names.update(ADDED_FIELDS[release].get(kind.__name__, ()))
+    return names
 
 
 @cache
@@ -71,17 +88,18 @@ def _field_names(kind: Any) -> tuple[str, ...]:
     return tuple(field.name for field in fields(kind))
 
 
-def _dataclasses(kind: Any, seen: set[Any]) -> Iterator[Any]:
+def _dataclasses(kind: Any, seen: set[Any], without: Sequence[str]) -> Iterator[Any]:
     if kind in seen:
         return
     seen.add(kind)
     origin = get_origin(kind) or kind
     if is_dataclass(origin):
         yield origin
-        for argument in get_type_hints(origin).values():
-            yield from _dataclasses(argument, seen)
+        for name, annotation in get_type_hints(origin).items():
+            if name not in _added_fields(origin, without):
+                yield from _dataclasses(annotation, seen, without)
     for argument in get_args(kind):
-        yield from _dataclasses(argument, seen)
+        yield from _dataclasses(argument, seen, without)
 
 
 @cache
@@ -123,7 +141,7 @@ def _record(kind: type, args: tuple[Any, ...]) -> Unpack:
     type_arguments = dict(zip(getattr(kind, "__parameters__", ()), args, strict=True))
     hints = get_type_hints(kind)
     parts = [(name, _unpacker(type_arguments.get(hints[name], hints[name]))) for name in _field_names(kind)]
-    lengths = range(len(parts) - len(ADDED_FIELDS.get(kind.__name__, ())), len(parts) + 1)
+    lengths = range(len(parts) - len(_added_fields(kind, ADDED_FIELDS)), len(parts) + 1)
 
     def unpack_one(tree: object) -> object:
         if not isinstance(tree, list) or len(tree) not in lengths:

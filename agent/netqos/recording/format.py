@@ -19,11 +19,10 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import netqos
-from netqos.engine.control.headroom import HeadroomState
 from netqos.engine.control.rounds import Steering, Taken
 from netqos.engine.control.state import LoopPolicy
 from netqos.errors import Rejected
@@ -45,20 +44,15 @@ _SAMPLES = tuple[UnitSample, ...]
 _DECISIONS = tuple[Decision, ...]
 
 
-def recording_schema() -> dict[str, list[str]]:
-    """Return the schema of all recorded values."""
-    return {**schema_of(Taken), **schema_of(Steering)}
+def recording_schema(*, without: Sequence[str] = ()) -> dict[str, list[str]]:
+    """Return the schema of all recorded values, less the additions of the releases in `without`."""
+    return {**schema_of(Taken, without=without), **schema_of(Steering, without=without)}
 
 
 def _readable_schemas() -> list[dict[str, list[str]]]:
-    """Return the schemas of this version, of 0.4.0, and of the releases before that."""
-    current = recording_schema()
-    first = {
-        name: [field for field in fields if field not in ADDED_FIELDS.get(name, ())]
-        for name, fields in current.items()
-        if name != HeadroomState.__name__
-    }
-    return [current, current | {"LoopPolicy": [*first["LoopPolicy"], "max_headroom_bps: int"]}, first]
+    """Return the schemas of this version and of all earlier ones."""
+    releases = list(ADDED_FIELDS)
+    return [recording_schema(without=releases[first:]) for first in range(len(releases) + 1)]
 
 
 def schema_differences(found: object) -> list[str]:

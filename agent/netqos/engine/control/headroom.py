@@ -1,7 +1,8 @@
 """Lend less of the ingress total while more than the total keeps arriving (see docs/loop.md).
 
 Shaping limits what is delivered. More arrives, by the shaper's own drops and by every slow start, and keeps the queue
-outside the node full. The headroom grows quickly while that lasts, and shrinks slowly otherwise.
+outside the node full. The headroom grows quickly while that lasts, and shrinks slowly otherwise. For loads that are
+too short for this, see `netqos.engine.control.bursts`.
 
 Rates are bits per second. A load is the arriving rate as a fraction of the room: the total less host traffic.
 """
@@ -10,6 +11,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from netqos.engine.control import bursts
+from netqos.engine.control.bursts import JobBursts
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import UnitSample
@@ -77,6 +80,7 @@ Its senders lose nothing, so arrivals look harmless. But their windows are large
 """
 
 _NO_RATES = PerLevel(0, 0, 0)
+_NO_BURSTS = JobBursts()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +90,7 @@ class HeadroomState:
     `base` starts the current window. `mean_load` and the delivered `mean_rates_bps` cover about `AVERAGING_S`.
     The headroom is no trial before `needed_until_s`, and `flooded_s` is the time for which it has been useless. It does
     not grow before `retry_at_s`, nor before `paused_until_s`, which ends the pause of `backoff_s` after a flood.
+    `kept_bps` is the headroom that is kept for `bursts`.
     """
 
     bps: int = 0
@@ -99,6 +104,18 @@ class HeadroomState:
     retry_at_s: float = 0.0
     paused_until_s: float = 0.0
     backoff_s: float = 0.0
+    bursts: JobBursts = _NO_BURSTS
+    kept_bps: int = 0
+
+    @property
+    def applied_bps(self) -> int:
+        """The headroom that the backend applies, also in the pause between two bursts."""
+        return max(self.bps, self.kept_bps)
+
+    @property
+    def taken_bps(self) -> int:
+        """The headroom that holds traffic back. In a pause it would make an idle link look used."""
+        return self.bps if self.bursts.load_since_s is None else self.applied_bps
 
     def for_new_senders(self) -> HeadroomState:
         """Forget the signs of a standing queue and of a flood, whose cause may have ended."""
@@ -109,7 +126,7 @@ class HeadroomState:
         return round(self.mean_load * room_bps) - sum(self.mean_rates_bps)
 
 
-def update(
+def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports this one
     state: HeadroomState,
     sample: UnitSample,
     *,
@@ -118,6 +135,7 @@ def update(
     bands: PerLevel[Band],
     max_bps: int,
     min_bps: int = 0,
+    is_kept_for_bursts: bool = False,
 ) -> HeadroomState:
     """Process one sample.
 
@@ -129,8 +147,9 @@ def update(
     base, now_s = state.base, sample.taken_at_s
     if not max_bps or sample.arrived_bytes is None:
         return state
-    if state.bps > room_bps // 2:  # host traffic has shrunk the room within this window
-        state = replace(state, bps=room_bps // 2)
+    half_bps = room_bps // 2
+    if state.applied_bps > half_bps:  # host traffic has shrunk the room within this window
+        state = replace(state, bps=min(state.bps, half_bps), kept_bps=min(state.kept_bps, half_bps))
     if base is None or base.arrived_bytes is None:
         return replace(state, base=sample)
     window_s = now_s - base.taken_at_s
@@ -140,7 +159,10 @@ def update(
     state = _add_window(state, base, sample, load)
     if state.full_windows > 1 and load * room_bps + host_bps >= FAST_LINE * (room_bps + host_bps):
         state = replace(state, retry_at_s=now_s + RETRY_S)
-    limit_bps = min(max_bps, room_bps // 2, _lent_bps(state.mean_rates_bps, bands, room_bps))
+    limit_bps = min(max_bps, half_bps, _lent_bps(state.mean_rates_bps, bands, room_bps))
+    if is_kept_for_bursts:
+        noted = _note_bursts(state.bursts, base, sample, load=load, busy_load=1 - limit_bps / room_bps - LULL)
+        state = replace(state, bursts=noted, kept_bps=max(0, limit_bps) if now_s < noted.kept_until_s else 0)
     state = _note_need(state, load, room_bps, now_s)
     # Under a limit that rules out the sign of a queue, every trial would fail.
     is_trial = (
@@ -173,6 +195,16 @@ def _add_window(state: HeadroomState, base: UnitSample, sample: UnitSample, load
         mean_rates_bps=PerLevel(*map(mean_bps, Level)),
         full_windows=state.full_windows + 1 if load > FULL_LOAD else 0,
     )
+
+
+def _note_bursts(
+    state: JobBursts, base: UnitSample, sample: UnitSample, *, load: float, busy_load: float
+) -> JobBursts:
+    # A calm loop's window is longer than some bursts, so there a busy part of it is enough.
+    window_s = sample.taken_at_s - base.taken_at_s
+    is_busy = load * window_s >= busy_load * min(window_s, bursts.PAUSE_S)
+    has_waited = sample.has_backlog or (sample.dropped or 0) > (base.dropped or 0)
+    return bursts.update(state, sample.taken_at_s, is_busy=is_busy, has_waited=has_waited)
 
 
 def _note_need(state: HeadroomState, load: float, room_bps: int, now_s: float) -> HeadroomState:

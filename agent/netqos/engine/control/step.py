@@ -144,10 +144,10 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
         contention=after.contention,
         ceilings_bps=after.ceilings_bps,
         changed=applied_values(after) != applied_values(state)
-        or bool(after.headroom.bps) != bool(state.headroom.bps),
+        or bool(after.headroom.taken_bps) != bool(state.headroom.taken_bps),
         room_bps=after.room_bps,
         guarantees_bps=after.guarantees_bps,
-        headroom_bps=after.headroom.bps,
+        headroom_bps=after.headroom.taken_bps,
     )
 
 
@@ -170,9 +170,15 @@ def _next_state(
         bands=policy.bands,
         max_bps=policy.max_headroom_bps,
         min_bps=policy.min_headroom_bps,
+        is_kept_for_bursts=policy.keeps_headroom,
     )
     contention, onset, calm_since_s = _detect_contention(
-        state, policy, now_s, rates=rates, backlogged=backlogged, usable_bps=policy.total_bps - withheld.bps
+        state,
+        policy,
+        now_s,
+        rates=rates,
+        backlogged=backlogged,
+        usable_bps=policy.total_bps - withheld.taken_bps,
     )
     newest = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=policy.headroom)
     needs = (*state.needs[1 - NEED_HISTORY_TICKS :], newest) if is_same_policy else (newest,)

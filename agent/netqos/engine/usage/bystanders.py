@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
 from netqos.engine.usage.record import Cause, Use
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
@@ -54,7 +55,10 @@ def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_cont
     """
     receivers = {uid: use for uid, use in uses.items() if use.rate_bps}
     bulk = {uid for uid, use in receivers.items() if use.is_bulk} if is_contended else set()
-    busy = (uid for uid in bulk if receivers[uid].cause is Cause.LEVEL)
+    busy = {uid for uid in bulk if receivers[uid].cause is Cause.LEVEL}
+    if is_contended and not busy:
+        busy = _bursting(receivers)
+        bulk |= busy
     bulk_at_s = {uid: at_s for uid, at_s in state.bulk_at_s.items() if now_s - at_s < BULK_TAIL_S}
     bulk_at_s |= dict.fromkeys(bulk, now_s)
     known = {
@@ -77,3 +81,13 @@ def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_cont
         is_present=is_present,
         has_candidate=len(light) > len(known),
     )
+
+
+def _bursting(receivers: Mapping[PodUid, Use]) -> set[PodUid]:
+    """Return the pods that have filled the link for only a part of the interval, so that their level shows no cause.
+
+    Such a pod is not light, and its queue has overflowed although no limit holds it.
+    """
+    unlimited = {uid: use for uid, use in receivers.items() if use.cause is None}
+    share_bps = busy_rate([use.rate_bps for use in unlimited.values()], host_rates=())
+    return {uid for uid, use in unlimited.items() if use.drops and use.rate_bps >= LIGHT_SHARE * share_bps}

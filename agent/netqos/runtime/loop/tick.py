@@ -184,7 +184,7 @@ class Controller:
                     room_bps=decision.room_bps,
                     guarantees_bps=decision.guarantees_bps,
                 )
-            self._withhold(context, decision.headroom_bps)
+            self._withhold(context, context.state.headroom.applied_bps)
         if (listener := self.on_sample) is not None:
             listener(
                 Taken(before=before, after=after, samples=samples, policies=policies, decisions=decisions)

@@ -177,3 +177,51 @@ def test_a_margin_stays_beside_a_long_queue_and_ends_with_it():
     assert set(node.run(10, losing(0))) == {0.08}
     node.policy = policy_of()
     assert node.run(0.1, losing(0))[-1] == 0
+
+
+def burst(node, seconds=0.3):
+    """Return the headroom that the backend applies at the burst's start, and the one in its decision."""
+    node.run(2 * TICK_S, losing(0.1))
+    first = node.state.headroom.applied_bps / TOTAL, node.decision.headroom_bps / TOTAL
+    node.run(seconds, losing(0.1))
+    return first
+
+
+def rest(node, seconds):
+    node.run(seconds, lambda _: 0.01)
+
+
+def test_later_bursts_meet_the_whole_headroom_which_does_not_count_in_the_pauses():
+    node = Node()
+    assert burst(node) == (0, 0)
+    for _ in range(3):
+        rest(node, 50)
+        assert (node.state.headroom.applied_bps, node.decision.headroom_bps) == (200 * M, 0)
+        assert burst(node) == (0.2, 0.2)
+    rest(node, 61)
+    assert node.state.headroom.applied_bps == 0
+
+
+def test_a_steady_load_ends_the_headroom_for_bursts_within_seconds_and_leaves_none():
+    node = Node()
+    burst(node)
+    rest(node, 1)
+    node.run(2.1, losing(0))
+    assert node.state.headroom.applied_bps == 0
+    rest(node, 1)
+    assert node.state.headroom.applied_bps == 0
+
+
+def test_headroom_for_bursts_takes_only_what_is_lent():
+    node = Node((0.3, 0.3))
+    burst(node)
+    rest(node, 1)
+    assert burst(node) == pytest.approx((0.08, 0.08), abs=0.001)
+
+
+def test_the_policy_of_an_older_recording_keeps_nothing_for_bursts():
+    node = Node()
+    node.policy = replace(node.policy, keeps_headroom=False)
+    burst(node)
+    rest(node, 1)
+    assert burst(node) == (0, 0)

@@ -41,3 +41,18 @@ def test_the_start_and_end_of_a_download_and_the_host_make_no_bystander():
     assert not any(
         presence((0, ["job", DOWNLOADS_UID], []), (1, [], ["job"]), (11, ["job"], []), (21, [], []))
     )
+
+
+@pytest.mark.parametrize(
+    ("service_level", "job_level", "is_present"), [(None, L2, False), (L1, L2, True), (L2, L1, False)]
+)
+def test_a_job_whose_bursts_are_shorter_than_an_interval_is_a_bulk_receiver(
+    service_level, job_level, is_present
+):
+    receivers = {"job": Use(job_level, 25, drops=5)}
+    if service_level is not None:
+        receivers["web"] = Use(service_level, 1, drops=1)
+    state = Bystanders()
+    for now_s in range(3):
+        state = step(state, now_s, receivers, is_contended=True)
+    assert (state.bulk_at_s.keys(), state.is_present) == ({"job"}, is_present)
