@@ -37,13 +37,15 @@ class DesiredDirection:
 
     `levels` is None if network QoS is off or the total is unknown. `is_narrowed` is set if the total was lowered
     below the configured one because of a bottleneck outside the node. `cut_bps` is the amount by which the capacity
-    estimator lowered it.
+    estimator lowered it. With `has_l1_overload`, a lowered ingress total is not enough to keep the downloads of L1 from
+    starving another level.
     """
 
     total_bps: int | None
     levels: PerLevel[Band] | None
     is_narrowed: bool = False
     cut_bps: int = 0
+    has_l1_overload: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

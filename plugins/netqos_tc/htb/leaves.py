@@ -33,6 +33,10 @@ class SharedClass(NamedTuple):
     limit_bps: int | None
 
 
+LONG_QUEUE_LEVELS: Final = (Level.L1, Level.L2)
+"""L0 never gets a long queue."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
     """A workload's level and its limit in bits per second. `long_queue_ms` replaces that of the tree."""
@@ -59,7 +63,7 @@ class TreeParameters:
     - `has_flow_queues`: leaves queue in fq_codel instead of a FIFO, with at most `leaf_memory_bytes` each.
     - `filters`: the kernel has cls_u32.
     - `parts`: the number of uplinks that share `total_bps` and `bands`.
-    - `long_queue_ms`: if set, L1 and L2 get long queues (`queue_lengths.long_queue_bytes`).
+    - `long_queue_ms`: if set, the `long_queue_levels` get long queues (`queue_lengths.long_queue_bytes`).
     - `has_tbf`: the kernel has sch_tbf, which leaves use to split GSO packets.
     - `uplink_mtu`: the MTU on the wire, where it may be below the device's `mtu`.
     """
@@ -73,6 +77,7 @@ class TreeParameters:
     parts: int = 1
     codel_ms: int | None = None
     long_queue_ms: int | None = None
+    long_queue_levels: tuple[Level, ...] = LONG_QUEUE_LEVELS
     has_flow_queues: bool = False
     leaf_memory_bytes: int = queue_lengths.MAX_LEAF_MEMORY
     has_tbf: bool = True
@@ -156,7 +161,7 @@ class TreeParameters:
         ceiling_bps = self.capped_bps(level, limit_bps)
         if limit_bps is not None:
             rate_bps = queue_lengths.limited_queue_bps(rate_bps, ceiling_bps=ceiling_bps)
-        if level is Level.L0 or self._is_queue_configured or self.long_queue_ms is None:
+        if level not in self.long_queue_levels or self._is_queue_configured or self.long_queue_ms is None:
             return self.queue(level, rate_bps, ceiling_bps=ceiling_bps)
         return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or self._fifo(
             level,
@@ -240,7 +245,10 @@ class LeafFactory:
         """Return the factory for a workload that may have a long queue of its own."""
         if long_queue_ms is None:
             return self
-        return replace(self, parameters=replace(self.parameters, long_queue_ms=long_queue_ms))
+        parameters = replace(
+            self.parameters, long_queue_ms=long_queue_ms, long_queue_levels=LONG_QUEUE_LEVELS
+        )
+        return replace(self, parameters=parameters)
 
     def shape(self, level: Level, rate_bps: int, ceil_bps: int) -> Shape:
         """Shape a class below a level. Its cburst covers two turns, so that it reaches its ceiling in a full level."""

@@ -115,7 +115,7 @@ def limit_composition(composed: Composition, limits: Limits, settings: Settings)
     for unit in limits.keys() - by_device.keys():
         policy = baseline_policy(composed, unit.direction)
         if policy is not None and limits[unit].total_bps <= policy.floor_bps:
-            desired = _limit_all_uplinks(desired, unit.direction, limits[unit].total_bps)
+            desired = _limit_all_uplinks(desired, unit.direction, limits[unit])
     if desired is composed.desired:
         return composed
 
@@ -144,8 +144,9 @@ def limit_desired_state(configured_state: DesiredState, limits: Limits, settings
     )
 
 
-def _limit_all_uplinks(state: DesiredState, direction: Direction, total_bps: int) -> DesiredState:
+def _limit_all_uplinks(state: DesiredState, direction: Direction, limit: AppliedTotal) -> DesiredState:
     """Lower the node's total in one direction. Several uplinks share it by demand, also if each had its own."""
+    total_bps = limit.total_bps
     shaped = [uplink for uplink in state.uplinks if uplink.total_bps[direction] is not None]
     key, pool_bps = direction.value, total_bps if len(shaped) > 1 else None
 
@@ -160,7 +161,9 @@ def _limit_all_uplinks(state: DesiredState, direction: Direction, total_bps: int
         )
 
     levels = scale_bands(state.directions[direction], total_bps)
-    lowered = DesiredDirection(total_bps=total_bps, levels=levels, is_narrowed=True)
+    lowered = DesiredDirection(
+        total_bps=total_bps, levels=levels, is_narrowed=True, has_l1_overload=limit.has_l1_overload
+    )
     directions = replace(state.directions, **{key: lowered})
     return replace(state, uplinks=tuple(map(limited, state.uplinks)), directions=directions)
 
@@ -207,6 +210,7 @@ def _limit_direction(
         levels=bands and reserve_guarantees(bands, reserved, total_bps=total_bps),
         is_narrowed=total_bps < configured.total_bps,
         cut_bps=configured.total_bps - total_bps if is_estimate else 0,
+        has_l1_overload=any(limit.has_l1_overload for limit in by_device.values()),
     )
 
 

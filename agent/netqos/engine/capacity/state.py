@@ -107,11 +107,13 @@ class AppliedTotal:
     """The total applied in place of the configured one, and the levels whose guarantees must not be borrowed.
 
     `is_estimate` is false if the total follows from the uplinks' configured capacities, and so needs no floor.
+    For `has_l1_overload`, see `netqos.engine.capacity.l1_overload`.
     """
 
     total_bps: int
     reserved: frozenset[Level] = frozenset()
     is_estimate: bool = True
+    has_l1_overload: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

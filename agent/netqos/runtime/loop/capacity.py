@@ -14,8 +14,9 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from netqos.engine.capacity import estimator, full_uplink, plateau
+from netqos.engine.capacity import estimator, full_uplink, l1_overload, plateau
 from netqos.engine.capacity.full_uplink import FullUplink, UplinkLoad
+from netqos.engine.capacity.l1_overload import L1Overload
 from netqos.engine.capacity.limits import ALL_UPLINKS, Limits, floor_bps, path_policy
 from netqos.engine.capacity.plateau import PlateauState
 from netqos.engine.capacity.signals import WINDOW_S, ZEROS, PathPolicy, Tick, Window, add_ticks, make_window
@@ -78,6 +79,7 @@ class CapacityMonitor:
         self._full: dict[Unit, FullUplink] = {}
         self._baseline = BaselineTracker()
         self._plateaus = dict.fromkeys(Direction, PlateauState())
+        self._l1_overload = L1Overload()
         self._log = get_logger("netqos.path")
 
     def tick(self, decided: Sequence[DecisionContext]) -> None:
@@ -117,6 +119,8 @@ class CapacityMonitor:
             idle = Window(at_s=now_s, span_s=WINDOW_S, rates_bps=ZEROS, backlog_share=0.0)
             whole = make_window(add_ticks(ticks), now_s, losses.get(direction)) or idle
             self._step_direction(composed, direction, whole, loads)
+            if direction is Direction.RX:
+                self._step_l1_overload(desired, whole)
         for unit, policy in self._policies.items():
             window = make_window(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
             if self._baseline.is_lowered(unit.direction):
@@ -125,7 +129,7 @@ class CapacityMonitor:
             elif window is not None and not self._follow_full_uplink(unit, window, policy, loads):
                 self._step(unit, window, policy)
         self._states = {unit: state for unit, state in self._states.items() if unit in self._policies}
-        self._limits.set({**self._applied(), **self._baseline.limits()})
+        self._limits.set(self._with_l1_overload({**self._applied(), **self._baseline.limits()}))
         uplinks = [uplink.name for uplink in desired.uplinks] if self._wants_losses() else []
         await self._losses.arm(uplinks, counters)
 
@@ -277,6 +281,23 @@ class CapacityMonitor:
             )
         )
 
+    def _step_l1_overload(self, desired: DesiredState, window: Window) -> None:
+        limits = self._limits.value
+        lowered_bps = min(
+            (limits[unit].total_bps for unit in limits if unit.direction is Direction.RX), default=None
+        )
+        self._l1_overload = l1_overload.step(
+            self._l1_overload, window, desired.directions.rx, lowered_bps=lowered_bps
+        )
+
+    def _with_l1_overload(self, limits: Limits) -> Limits:
+        if not self._l1_overload.victims:
+            return limits
+        return {
+            unit: replace(limit, has_l1_overload=unit.direction is Direction.RX)
+            for unit, limit in limits.items()
+        }
+
     def _step(self, unit: Unit, window: Window, policy: PathPolicy) -> None:
         state = self._states.get(unit) or PathState()
         self._states[unit], change = estimator.step(state, window, policy)
@@ -310,6 +331,8 @@ class CapacityMonitor:
         }
 
     def _wants_losses(self) -> bool:
+        if self._l1_overload.wants_losses:
+            return True
         if self._baseline.wants_losses() or any(map(plateau.wants_losses, self._plateaus.values())):
             return True
         return any(

@@ -224,3 +224,28 @@ def test_only_the_pods_of_an_overload_get_long_queues_which_share_one_length():
     assert job[1] == job[2] > job[3] > job[4] > job[0]
     assert job[3] == pytest.approx(2 * job[4], rel=0.01)
     assert set(other) == {job[0]}
+
+
+def test_under_a_lowered_total_l1_gets_long_queues_only_while_it_overloads():
+    pods = [
+        states.pod(f"ns/{level.name}", level, addresses=[f"10.1.0.{7 + level.value}"], cgroup=None)
+        for level in Level
+    ]
+    node = states.node(pods)
+
+    def queue_lengths(**flags):
+        directions = replace(node.directions, rx=replace(node.directions.rx, **flags))
+        layout = plan_desired.build_layout(
+            replace(node, directions=directions), TcObserved(), Options(), KernelFeatures()
+        )
+        return {
+            pod.level: layout.specs[QueueKey(handles.IFB_INDEX, minor)].limit
+            for minor, pod in layout.placed.pods.items()
+        }
+
+    def lengthened(**flags):
+        usual = queue_lengths()
+        return {level for level, length in queue_lengths(**flags).items() if length > usual[level]}
+
+    assert lengthened(is_narrowed=True) == {Level.L2}
+    assert lengthened(is_narrowed=True, has_l1_overload=True) == {Level.L1, Level.L2}

@@ -1,0 +1,60 @@
+"""The start and the end of L1's long queues. Rows are as in `test_estimator`, under guarantees of 50, 30 and 20%."""
+
+import pytest
+
+from netqos.engine.capacity.l1_overload import L1Overload, step
+from netqos.engine.capacity.signals import WINDOW_S
+from netqos.model.desired import Band, DesiredDirection
+from netqos.model.levels import Level, PerLevel
+from tests.unit.engine.capacity.test_estimator import M, window
+
+CONFIGURED = DesiredDirection(
+    total_bps=200 * M,
+    levels=PerLevel(100, 60, 40).map(lambda mbps: Band(guarantee_bps=mbps * M, ceiling_bps=200 * M)),
+)
+STARVING_L0 = ((24, 162, 0), 1.0, (30, 0, 0), (1000, 0, 0))
+SHARING = ((93, 93, 0), 1.0, None, None)
+BESIDE_LIGHT_L0 = ((1, 185, 0), 1.0, (0, 0, 0), (40, 0, 0))
+
+
+class Path:
+    def __init__(self, lowered_bps=186 * M):
+        self.state, self.lowered_bps, self._now_s = L1Overload(), lowered_bps, 0
+
+    def victims_after(self, seconds, row):
+        for _ in range(round(seconds / WINDOW_S)):
+            self._now_s += WINDOW_S
+            self.state = step(self.state, window(row, self._now_s), CONFIGURED, lowered_bps=self.lowered_bps)
+        return self.state.victims
+
+
+@pytest.mark.parametrize(
+    "row",
+    [((0, 186, 0), 1.0, None, None), BESIDE_LIGHT_L0, ((24, 10, 152), 1.0, (30, 9, 0), (1000, 400, 0))],
+    ids=["alone", "beside a light level", "L2 overloads"],
+)
+def test_downloads_in_l1_that_starve_no_level_keep_short_queues(row):
+    assert not Path().victims_after(30, row)
+
+
+def test_losses_are_counted_only_while_they_can_show_a_victim():
+    path = Path()
+    path.victims_after(2, BESIDE_LIGHT_L0)
+    assert path.state.wants_losses
+    path.victims_after(2, SHARING)
+    assert not path.state.wants_losses
+
+
+@pytest.mark.parametrize("last_row", [BESIDE_LIGHT_L0, ((186, 1, 0), 1.0, None, None)], ids=["victim", "L1"])
+def test_an_overload_lasts_until_the_downloads_of_either_level_end(last_row):
+    path = Path()
+    assert path.victims_after(2, STARVING_L0) == {Level.L0}
+    assert path.victims_after(300, SHARING) == {Level.L0}
+    assert not path.victims_after(12, last_row)
+
+
+def test_a_path_that_loses_nothing_gets_long_queues_for_its_first_probe():
+    path = Path(lowered_bps=None)
+    assert path.victims_after(2, ((24, 136, 0), 0.0, None, None)) == {Level.L0}
+    path.lowered_bps = 153 * M
+    assert not path.victims_after(12, ((24, 129, 0), 1.0, None, None))
