@@ -1,9 +1,9 @@
 """bottleneck: guarantees behind a next hop with 100%, 97% and 80% of the configured total (also 102% for ingress).
 
-L0 and L1 have one flow each and L2 has sixteen, so a shared FIFO would give L2 nearly everything. Each figure covers
-one run from the start of traffic, measured at the receiver. A single BBR flow pauses for 0.2 s every 10 s
-(PROBE_RTT), so its worst second can be 80% without any interference; check the mean in that case. The baseline is
-static HTB in front of the same hop.
+L0 and L1 have one flow each and L2 has sixteen, so a shared FIFO would give L2 nearly everything. Some cases give
+the sixteen to L1 instead. Each figure covers one run from the start of traffic, measured at the receiver. A single BBR
+flow pauses for 0.2 s every 10 s (PROBE_RTT), so its worst second can be 80% without any interference; check the mean in
+that case. The baseline is static HTB in front of the same hop.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from netqos.rig.traffic import Traffic, arriving
 TOTAL_BPS = 200 * M
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 FLOWS = {"web": 1, "api": 1, "batch": 16}
+MANY_IN_L1 = {"web": 1, "api": 16, "batch": 1}
 GUARANTEES = {"web": 0.5, "api": 0.3, "batch": 0.2}
 NETWORK = Network(hop=True)
 _NARROW = ((1.0, False), (0.97, False), (0.8, True))
@@ -48,6 +49,7 @@ class Path:
 
     direction: Direction
     share: float
+    has_many_in_l1: bool = False
 
     @property
     def carries_bps(self) -> int:
@@ -78,8 +80,9 @@ def contended(rig: Rig, path: Path, congestion: str) -> Iterator[Meter]:
     devices.set_bottleneck(rig.hop, path.direction, path.carries_bps)
     traffic = Traffic(rig)
     towards_pod = path.direction is Direction.RX
+    streams = MANY_IN_L1 if path.has_many_in_l1 else FLOWS
     flows = [
-        traffic.tcp(name, congestion=congestion, streams=FLOWS[name], towards_pod=towards_pod)
+        traffic.tcp(name, congestion=congestion, streams=streams[name], towards_pod=towards_pod)
         for name in PODS
     ]
     with Meter(rig.wire, {name: arriving(rig, name, path.direction) for name in PODS}) as meter:
@@ -111,7 +114,8 @@ class _Case:
     auto: bool
 
     def __str__(self) -> str:
-        return f"{self.path.direction.pod_word}, {self.congestion}, path of {self.path.share:.0%}"
+        name = f"{self.path.direction.pod_word}, {self.congestion}, path of {self.path.share:.0%}"
+        return f"{name}, many flows in L1" if self.path.has_many_in_l1 else name
 
 
 def bottleneck(options: Options) -> list[Figure]:
@@ -122,8 +126,17 @@ def bottleneck(options: Options) -> list[Figure]:
         for congestion in congestions()
         for share, auto in _SHARES[direction]
     )
+    crowded_l1 = (
+        _Case(
+            path=Path(direction=Direction.RX, share=share, has_many_in_l1=True),
+            congestion=congestion,
+            auto=auto,
+        )
+        for congestion in congestions()
+        for share, auto in _NARROW
+    )
     figures: list[Figure] = []
-    for case in options.chosen(cases):
+    for case in options.chosen([*cases, *crowded_l1]):
         say(f"bottleneck: {options.runs} times {case}")
         results = [_run(case.path, case.congestion, auto=case.auto) for _ in range(options.runs)]
         figures += _figures(str(case), results, auto=case.auto)

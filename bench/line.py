@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import json
 import os
 import select
 import struct
@@ -43,6 +44,14 @@ def add_line(rig: Rig, rate_bps: int, *, delay_ms: int = 0, queue_ms: int = _QUE
         _start_relay(hop, delay_ms / 1000)
         _divert(hop, devices.FAR, f"redirect dev {_TAP}")
         _divert(hop, _TAP, f"redirect dev {devices.NEAR}")
+
+
+def set_path_mtu(rig: Rig, mtu: int) -> None:
+    """Set the MTU of every device between the pods and the far side of the line."""
+    assert rig.hop is not None
+    for namespace in (rig.wire, rig.hop, rig.node, *rig.pods.values()):
+        links = json.loads(namespace.run(["ip", "-json", "link", "show", "type", "veth"]).stdout)
+        devices.batch(namespace, [f"link set {link['ifname']} mtu {mtu}" for link in links])
 
 
 def _divert(hop: Namespace, device: str, mirred: str) -> None:

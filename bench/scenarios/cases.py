@@ -9,7 +9,7 @@ from pathlib import Path
 
 from bench.figures import Figure, at_most
 from bench.options import Options, say
-from bench.scenarios.drawing import draw
+from bench.scenarios.drawing import draw, with_own_service
 from bench.scenarios.judging import TOLERANCES, Check, Violation, judge, summary
 from bench.scenarios.running import run
 from bench.shapers import M
@@ -78,6 +78,8 @@ def _is_emulated() -> bool:
 
 def _run_case(case: Case) -> list[Violation]:
     scenario = draw(case.seed, max_total_bps=200 * M if _is_emulated() else 1000 * M)
+    if find("fq_codel").is_present:
+        scenario = with_own_service(scenario)
     say(f"{case}: {scenario}".replace("\n", "\n  "))
     start_s = time.monotonic()
     unshaped, shaped = run(scenario, case.backend)

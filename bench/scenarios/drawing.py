@@ -18,6 +18,9 @@ MAX_DELAYED_BPS = 200 * M
 BPS_PER_BBR_FLOW = 2 * M
 """BBR keeps six packets of each flow in flight, so no shaper can slow much more than one flow for each Mbit/s."""
 
+_MIN_OWN_SERVICE_BPS = 20 * M
+"""A response waits for its pod's next turn, and then takes one. At this share, those take about 1 ms."""
+
 _TOTALS_BPS = tuple(mbps * M for mbps in (100, 100, 150, 200, 200, 400, 600, 1000, 1000))
 _MESSAGE_BYTES = (100, 1000, 1000, 8000, 32_000, 32_000)
 _GAPS_S = (0.01, 0.02, 0.05)
@@ -53,6 +56,20 @@ def draw(seed: int, *, max_total_bps: int = 1000 * M) -> Scenario:
         temporary=tuple(temporary),
     )
     return _feasible(scenario, max_without_gso_bps=max_total_bps // 5)
+
+
+def with_own_service(scenario: Scenario) -> Scenario:
+    """Let a steadily uploading pod answer small requests too, which needs flow queues."""
+    for transfer in scenario.steady:
+        if transfer.direction is not Direction.TX:
+            continue
+        least_share_bps = fair_shares(scenario, Phase.DURING, Direction.TX)[transfer.name]
+        if least_share_bps >= _MIN_OWN_SERVICE_BPS:
+            service = Service(
+                name=transfer.name, level=transfer.level, request_bytes=100, response_bytes=1000, gap_s=0.02
+            )
+            return replace(scenario, own_services=(service,))
+    return scenario
 
 
 def _transfer(random: Random, name: str, direction: Direction, total_bps: int) -> Transfer:

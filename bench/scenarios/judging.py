@@ -120,7 +120,7 @@ def summary(scenario: Scenario, *, shaped: Run, unshaped: Run) -> Iterator[str]:
         delays = [
             f"{service.name} {number(_p95_ms(shaped, phase, service.name))} ms "
             f"(unshaped {number(_p95_ms(unshaped, _same_load(phase), service.name))})"
-            for service in scenario.services
+            for service in scenario.all_services
         ]
         yield f"{phase.value}: {', '.join([*rates, *delays])}"
 
@@ -165,7 +165,7 @@ def _shares(
 
 
 def _delays(scenario: Scenario, run: Run, unshaped: Run) -> Iterator[Violation]:
-    for name in (service.name for service in scenario.services):
+    for name in (service.name for service in scenario.all_services):
         p95_ms = {phase: _p95_ms(run, phase, name) for phase in Phase}
         for phase in Phase:
             unshaped_ms = _p95_ms(unshaped, _same_load(phase), name)

@@ -72,7 +72,8 @@ class Service:
 class Scenario:
     """A node with the default policy. The total and the shared limit apply to each direction.
 
-    The pods under the shared limit are all in one level and one namespace.
+    The pods under the shared limit are all in one level and one namespace. Each of `own_services` runs in the pod
+    of the steady upload whose name it has.
     """
 
     total_bps: int
@@ -80,8 +81,14 @@ class Scenario:
     idle_pods: int = 0
     shared_limit_bps: int | None = None
     services: tuple[Service, ...] = ()
+    own_services: tuple[Service, ...] = ()
     steady: tuple[Transfer, ...] = ()
     temporary: tuple[Transfer, ...] = ()
+
+    @property
+    def all_services(self) -> tuple[Service, ...]:
+        """The light services, and those that run beside their own pod's uploads."""
+        return self.services + self.own_services
 
     @property
     def transfers(self) -> tuple[Transfer, ...]:
@@ -102,5 +109,10 @@ class Scenario:
         node += f", {self.idle_pods} idle pods"
         if self.shared_limit_bps:
             node += f", shared limit {format_bandwidth(self.shared_limit_bps)}"
-        groups = {"light": self.services, "steady": self.steady, "temporary": self.temporary}
+        groups = {
+            "light": self.services,
+            "own": self.own_services,
+            "steady": self.steady,
+            "temporary": self.temporary,
+        }
         return "\n".join([node, *(f"  {kind} {pod}" for kind, pods in groups.items() for pod in pods)])

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import replace
 
-from bench import crowd
+from bench import baseline, crowd
 from bench.line import add_line
 from bench.options import say
 from bench.scenarios import agent
@@ -22,6 +22,7 @@ from netqos.rig.probes import Delays
 from netqos.rig.processes import Call
 from netqos.rig.stalls import StallWitness
 from netqos.rig.traffic import arriving
+from testbed.features import find
 from testbed.namespaces.batchjobs import Job, batch_jobs
 from testbed.namespaces.thinflows import Exchange, thin_flow
 
@@ -34,20 +35,25 @@ _POLL_S = 1
 
 
 def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
-    """Return the measurements without netqos and with it, behind a line that is 2% faster than the total."""
+    """Return the measurements without netqos and with it, behind a line that is 2% faster than the total.
+
+    Without netqos it is a stock node, if the kernel has fq_codel. Otherwise egress waits in the line's FIFO too.
+    """
+    line_bps = scenario.total_bps * 102 // 100
     with Rig(pods=[pod.name for pod in scenario.pods], network=Network(hop=True)) as rig:
-        add_line(rig, scenario.total_bps * 102 // 100, delay_ms=scenario.round_trip_ms)
+        add_line(rig, line_bps, delay_ms=scenario.round_trip_ms)
         if scenario.idle_pods:
             rig.add_pod(crowd.NAME)
             crowd.add_devices(rig, scenario.idle_pods)
         for transfer in scenario.transfers:
             if not transfer.has_gso:
                 rig.pod(transfer.name).run(["ip", "link", "set", "eth0", "gso_max_segs", "1"])
-        for service in scenario.services:
+        for service in scenario.all_services:
             # Where BBR is the default, the client would pace its requests by what earlier phases have taught it.
             route = f"{rig.pod(service.name).address} via {rig.node.address} congctl cubic"
             rig.wire.run(f"ip route replace {route}".split())
-        unshaped = _run_phases(rig, scenario, _UNSHAPED, dict)
+        with _stock_node(rig, line_bps) if find("fq_codel").is_present else nullcontext():
+            unshaped = _run_phases(rig, scenario, _UNSHAPED, dict)
         with agent.shaping(rig, scenario, backend) as daemon:
             # Warnings on the idle node describe this machine, such as a feature that its kernel lacks.
             expected = agent.warnings(daemon)
@@ -59,6 +65,13 @@ def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
     return unshaped, replace(shaped, warnings=warnings, cuts_bps=cuts_bps)
 
 
+@contextmanager
+def _stock_node(rig: Rig, line_bps: int) -> Iterator[None]:
+    baseline.install_stock(rig, line_bps=line_bps)
+    yield
+    baseline.batch(rig, [f"qdisc del dev {rig.uplink} root"])
+
+
 def _run_phases(
     rig: Rig, scenario: Scenario, schedule: Schedule, read_warnings: Callable[[], Mapping[str, str]]
 ) -> Run:
@@ -67,7 +80,9 @@ def _run_phases(
     with ExitStack() as stack:
         witness = stack.enter_context(StallWitness())
         meter = stack.enter_context(Meter(rig.wire, _sources(rig, scenario), interval_s=0.1))
-        starts = {service.name: stack.enter_context(_serving(rig, service)) for service in scenario.services}
+        starts = {
+            service.name: stack.enter_context(_serving(rig, service)) for service in scenario.all_services
+        }
         clients = {name: start(sum(map(sum, schedule.values()))) for name, start in starts.items()}
         end_s = time.monotonic()
         stack.enter_context(_transferring(rig, scenario.steady))

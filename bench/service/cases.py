@@ -9,9 +9,9 @@ from itertools import product
 
 from bench.figures import Figure, Target, at_least, at_most
 from bench.options import Options, congestions, say
-from bench.service import latency, own_traffic, pulls, same_level, settings
+from bench.service import bursts, cut_totals, latency, own_traffic, pulls, same_level, settings
 from bench.service.latency import Quantity
-from bench.service.shapers import BACKENDS, CAKE, STATIC, STOCK, UNSHAPED, missing
+from bench.service.shapers import BACKENDS, CAKE, STATIC, STOCK, TC, UNSHAPED, missing
 from bench.shapers import M
 from netqos.model.quantities import format_bandwidth
 
@@ -66,6 +66,8 @@ def _cases() -> Iterator[Case]:
             yield Case(str(pull), shaper, partial(pulls.beside, pull), pulls.TARGETS)
     yield from _own_traffic_cases(200 * M, added_ms=2)
     yield from _own_traffic_cases(1000 * M, added_ms=5)  # packets are not split
+    yield from _burst_cases()
+    yield from _cut_total_cases()
     for shaper in (UNSHAPED, STATIC, *BACKENDS):
         yield Case("beside small packets", shaper, settings.beside_small_packets)
         yield Case("1 MB at a limit of 10M", shaper, settings.large_response)
@@ -79,6 +81,23 @@ def _own_traffic_cases(line_bps: int, *, added_ms: int) -> Iterator[Case]:
         yield Case(f"{name}, five pods upload", shaper, five_pods, {delay: at_most(added_ms)})
         yield Case(f"{name}, 20 MB over 80 ms", shaper, partial(own_traffic.far_upload, line_bps))
         yield Case(f"{name}, alone", shaper, partial(own_traffic.alone, line_bps))
+        yield Case(f"{name}, jumbo frames", shaper, partial(own_traffic.alone, line_bps, mtu=9000))
     for shaper in BACKENDS:
         targets = {delay: at_most(2), own_traffic.LOST: at_most(0)}
         yield Case(f"{name}, limit of 20M", shaper, partial(own_traffic.under_a_limit, line_bps), targets)
+
+
+def _burst_cases() -> Iterator[Case]:
+    for load, baseline in ((bursts.UPLOADS, STOCK), (bursts.FETCHES, CAKE)):
+        for shaper in (UNSHAPED, baseline, *BACKENDS):
+            yield Case(str(load), shaper, partial(bursts.beside, load), load.targets)
+
+
+def _cut_total_cases() -> Iterator[Case]:
+    name = "100M, lower total"
+    for shaper in (UNSHAPED, TC):
+        yield Case(f"{name}, configured", shaper, partial(cut_totals.beside_own_downloads, is_cut=False))
+    yield Case(f"{name}, estimated", TC, partial(cut_totals.beside_own_downloads, is_cut=True))
+    yield Case(
+        f"{name}, after a lossy client", TC, cut_totals.after_a_lossy_client, {cut_totals.CUT: at_most(0)}
+    )

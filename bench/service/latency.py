@@ -6,11 +6,11 @@ import json
 import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 
 from bench import crowd
-from bench.line import add_line
+from bench.line import add_line, set_path_mtu
 from bench.service import redis
 from bench.service.shapers import Setup, shaped
 from bench.shapers import M
@@ -101,7 +101,6 @@ class Timings:
         }
 
 
-@contextmanager
 def node(
     line_bps: int,
     shaper: str,
@@ -109,19 +108,29 @@ def node(
     *,
     crowd_pods: int = 0,
     limits_bps: Mapping[str, int] | None = None,
-) -> Iterator[Rig]:
+) -> AbstractContextManager[Rig]:
     """Provide a shaped node with Redis in L1, the pods of `levels`, and a crowd. Its total is 98% of the line."""
-    levels = {redis.POD: Level.L1, **levels}
-    with Rig(pods=tuple(levels), network=Network(hop=True)) as rig:
+    setup = Setup(
+        total_bps=line_bps * 98 // 100,
+        levels={redis.POD: Level.L1, **levels},
+        crowd_pods=crowd_pods,
+        limits_bps=limits_bps or {},
+    )
+    return node_with(line_bps, shaper, setup)
+
+
+@contextmanager
+def node_with(line_bps: int, shaper: str, setup: Setup, *, mtu: int | None = None) -> Iterator[Rig]:
+    """Provide a shaped node with the pods of `setup`, which include Redis's. `mtu` applies to the whole path."""
+    with Rig(pods=tuple(setup.levels), network=Network(hop=True)) as rig:
+        if mtu:
+            set_path_mtu(rig, mtu)
         # netem's stand-in is a process, which cannot carry 1G.
         add_line(rig, line_bps, delay_ms=1 if find("netem").is_present else 0)
-        if crowd_pods:
+        if setup.crowd_pods:
             rig.add_pod(crowd.NAME)
-            crowd.add_devices(rig, crowd_pods)
+            crowd.add_devices(rig, setup.crowd_pods)
         redis.start(rig, _SMALL_BYTES, _LARGE_BYTES)
-        setup = Setup(
-            total_bps=line_bps * 98 // 100, levels=levels, crowd_pods=crowd_pods, limits_bps=limits_bps or {}
-        )
         with shaped(rig, shaper, setup):
             yield rig
 

@@ -7,12 +7,12 @@ import time
 
 from bench.line import add_line
 from bench.service import redis
-from bench.service.latency import BATCH_PODS, SMALL_READ, Quantity, node, time_beside
+from bench.service.latency import BATCH_PODS, SMALL_READ, Quantity, node, node_with, time_beside
 from bench.service.shapers import Setup, shaped
 from bench.shapers import M
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import summarize
-from netqos.rig.meter import Meter
+from netqos.rig.meter import Meter, tcp_framing
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import arriving
@@ -48,13 +48,14 @@ def under_a_limit(line_bps: int, shaper: str) -> dict[Quantity, float]:
     return timings.figures(line_bps, added=[SMALL_READ]) | {LOST: 100 * lost}
 
 
-def alone(line_bps: int, shaper: str) -> dict[Quantity, float]:
+def alone(line_bps: int, shaper: str, *, mtu: int = 1500) -> dict[Quantity, float]:
     """Measure what a pod without a limit sends on an idle link."""
-    with node(line_bps, shaper, {}) as rig:
+    setup = Setup(total_bps=line_bps * 98 // 100, levels={redis.POD: Level.L1})
+    with node_with(line_bps, shaper, setup, mtu=mtu) as rig:
         lost = lost_in_bursts(rig, redis.POD, datagrams=600, mean_bps=line_bps / 7)
         figures = {("bursts of 600 datagrams, lost", "%"): 100 * lost}
         for name, jobs in _LOADS_ALONE.items():
-            figures[f"{name}, of the line", "%"] = 100 * _sent_bps(rig, jobs) / line_bps
+            figures[f"{name}, of the line", "%"] = 100 * _sent_bps(rig, jobs, mtu=mtu) / line_bps
     return figures
 
 
@@ -67,9 +68,9 @@ def far_upload(line_bps: int, shaper: str) -> dict[Quantity, float]:
     return {("time", "s"): statistics.median(seconds)}
 
 
-def _sent_bps(rig: Rig, jobs: list[Job]) -> float:
+def _sent_bps(rig: Rig, jobs: list[Job], *, mtu: int) -> float:
     pods = [rig.pod(redis.POD)]
-    sources = {redis.POD: arriving(rig, redis.POD, Direction.TX)}
+    sources = {redis.POD: arriving(rig, redis.POD, Direction.TX, framing=tcp_framing(mtu=mtu))}
     with Meter(rig.wire, sources) as meter, batch_jobs([(job, pods) for job in jobs], rig.wire):
         start_s = time.monotonic() + _SETTLE_S
         time.sleep(_SETTLE_S + _MEASURED_S + 0.1)

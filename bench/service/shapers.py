@@ -14,6 +14,7 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import workload
 from netqos.rig.node import Rig
 from testbed.features import find
+from testbed.namespaces.cut_totals import store_ingress_cut
 
 UNSHAPED, STATIC, CAKE, TC, EBPF = "no shaping", "uplink HTB", "CAKE", "netqos tc", "netqos ebpf"
 STOCK = "stock node"
@@ -25,6 +26,7 @@ class Setup:
     """The total, and the pods' levels and egress limits. Only netqos has `level_settings`, and a `burst` on a limit.
 
     `crowd_pods` is the number of further pods in L1, from `crowd.add_devices`. Uplink HTB has no classes for them.
+    tc starts with `ingress_cut_bps` as the estimator's limit.
     """
 
     total_bps: int
@@ -32,6 +34,7 @@ class Setup:
     crowd_pods: int = 0
     limits_bps: Mapping[str, int] = field(default_factory=dict)
     burst: str | None = None
+    ingress_cut_bps: int | None = None
     level_settings: Mapping[str, object] = field(default_factory=dict)
 
 
@@ -44,6 +47,8 @@ def missing() -> list[str]:
 @contextmanager
 def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
     """Shape the rig's node."""
+    if setup.ingress_cut_bps:
+        store_ingress_cut(rig, setup.ingress_cut_bps)
     if shaper in BACKENDS:
         with backend_sections(BACKENDS[shaper]) as sections, running(rig, _config(rig, setup) | sections):
             yield

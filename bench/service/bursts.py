@@ -1,0 +1,79 @@
+"""Redis's response times during the bursts of jobs, which end before any feedback can follow them."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+
+from bench.figures import Target, at_most
+from bench.service import redis
+from bench.service.latency import REQUESTS, SMALL_READ, STARTED_S, Quantity, node
+from bench.shapers import M
+from netqos.model.levels import Level
+from netqos.model.quantities import format_bandwidth
+from netqos.rig.analysis import percentile
+from netqos.rig.probes import Delays
+from netqos.rig.processes import Call
+from testbed.namespaces.batchjobs import Job
+from testbed.namespaces.bursts import delays_in_bursts
+
+_BURSTS = 6
+_FIRST = (f"{SMALL_READ}, p50 in the first burst", "ms")
+_LATER = (f"{SMALL_READ}, p50 from the third burst", "ms")
+_LATER_P95 = (f"{SMALL_READ}, p95 from the third burst", "ms")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Load:
+    """A job that works in bursts, its pods, and the line that it fills."""
+
+    line_bps: int
+    job: Job
+    pods: int
+    level: Level
+    target_ms: int
+
+    def __str__(self) -> str:
+        kind = "upload" if self.job.is_upload else "fetch"
+        size_mb = self.job.flows * self.job.object_bytes / self.pods / M
+        what = f"{self.pods} in {self.level.name} {kind} {size_mb:g} MB every {self.job.every_s:g} s"
+        return f"{format_bandwidth(self.line_bps)}, bursts, {what}"
+
+    @property
+    def targets(self) -> dict[Quantity, Target]:
+        """The targets of a backend."""
+        return {_LATER: at_most(self.target_ms)}
+
+
+UPLOADS = Load(
+    line_bps=400 * M,
+    job=Job(16, object_bytes=3 * M, is_upload=True, every_s=6),
+    pods=16,
+    level=Level.L1,
+    target_ms=2,
+)
+FETCHES = Load(
+    line_bps=200 * M, job=Job(8, object_bytes=800_000, every_s=1), pods=1, level=Level.L2, target_ms=5
+)
+
+
+def beside(load: Load, shaper: str) -> dict[Quantity, float]:
+    """Measure Redis in the first burst, and in those from the third on."""
+    pods = [f"batch{number}" for number in range(load.pods)]
+    request, pause_s = REQUESTS[SMALL_READ]
+    with node(load.line_bps, shaper, dict.fromkeys(pods, load.level)) as rig:
+
+        def ask(seconds: float) -> Call[Delays]:
+            until_s = time.monotonic() + seconds
+            return rig.wire.fork(redis.time_requests, rig, request, pause_s=pause_s, until_s=until_s)
+
+        ask(STARTED_S).result()
+        first, _second, *later = delays_in_bursts(
+            rig, load.job, pods, ask, bursts=_BURSTS, line_bps=load.line_bps
+        )
+    later_s = [seconds for burst in later for seconds in burst.seconds]
+    return {
+        _FIRST: 1000 * first.percentile_s(50),
+        _LATER: 1000 * percentile(later_s, 50),
+        _LATER_P95: 1000 * percentile(later_s, 95),
+    }
