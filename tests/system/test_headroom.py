@@ -248,12 +248,15 @@ def test_a_service_does_not_wait_from_a_jobs_third_burst_on_and_no_headroom_coun
 
 
 @on_tc
-def test_a_job_that_bursts_alone_gives_up_no_headroom(datapath):
+@pytest.mark.parametrize(
+    "job", [BURSTS, Job(1, object_bytes=2 * M, every_s=2)], ids=["eight flows", "one flow"]
+)
+def test_a_job_that_bursts_alone_gives_up_no_headroom(datapath, job):
     with (
         node(datapath, has_service=False) as daemon,
-        batch_job(BURSTS, [daemon.rig.pod("batch1")], daemon.rig.wire),
+        batch_job(job, [daemon.rig.pod("batch1")], daemon.rig.wire),
     ):
-        assert statistics.mean(sampled(lambda: withholds(daemon.rig), 10)) < 0.25
+        assert statistics.mean(sampled(lambda: withholds(daemon.rig), 10)) < 0.05
 
 
 @on_both

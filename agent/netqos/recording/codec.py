@@ -29,7 +29,7 @@ ADDED_FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "UnitState": ("headroom",),
     },
     "0.5.0": {"LoopPolicy": ("min_headroom_bps",)},
-    "0.6.0": {"HeadroomState": ("bursts", "kept_bps"), "LoopPolicy": ("keeps_headroom",)},
+    "0.6.0": {"HeadroomState": ("bursts", "standby_bps"), "LoopPolicy": ("keeps_headroom",)},
 }
 """The fields that each release appended to a type. Their defaults give the decisions of the earlier releases."""
 

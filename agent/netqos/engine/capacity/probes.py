@@ -77,7 +77,8 @@ def evaluate_downward(state: PathState, probe: Probe, now_s: float, policy: Path
     has_eased = signals.have_losses_stopped(before) or summarize(windows[1:]).have_losses_stopped(before)
     recovered_levels = signals.recovered_levels(before, guarantees)
     if _needs_recovery(before, state.limit_bps or policy.total_bps, guarantees):
-        has_eased = has_eased and bool(recovered_levels & before.starved_levels(guarantees))
+        recovered_levels &= before.starved_levels(guarantees)
+        has_eased = has_eased and bool(recovered_levels)
     if signals.is_limited_locally(probe.applied_bps) and (has_eased or recovered_levels):
         if has_eased or state.recovery_bps is not None:
             return _confirm(state, probe, now_s), Reason.EASED if has_eased else Reason.GAINED_AGAIN

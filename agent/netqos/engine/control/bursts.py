@@ -4,7 +4,7 @@
 A job that fetches for 0.3 s in every second would therefore fill the line's queue each time.
 
 So once a short load has filled the link and paused, the next ones get the whole headroom from their first packet.
-That costs nothing in the pauses. It ends a minute after the last burst, or when a load turns out to be steady.
+Meanwhile every short load gets that much less. This ends a minute after the last burst, or with a steady load.
 """
 
 from __future__ import annotations
@@ -26,22 +26,28 @@ KEEP_S: Final = 60.0
 class JobBursts:
     """The current load, and the time until which the whole headroom is kept for the next one.
 
-    The load has lasted from `load_since_s` to `busy_at_s`. `load_since_s` is None in a pause. A load that
-    `has_waited` on the node has reached the total.
+    The load has lasted from `load_since_s` to `busy_at_s`. `load_since_s` is None in a pause.
     """
 
     load_since_s: float | None = None
     busy_at_s: float = 0.0
-    has_waited: bool = False
-    kept_until_s: float = 0.0
+    was_held_back: bool = False
+    standby_until_s: float = 0.0
 
 
-def update(state: JobBursts, now_s: float, *, is_busy: bool, has_waited: bool) -> JobBursts:
-    """Add a window. The link `is_busy` if nearly as much arrived as the whole headroom would leave."""
+def update(state: JobBursts, now_s: float, *, is_busy: bool, is_held_back: bool) -> JobBursts:
+    """Add a window. The link `is_busy` if nearly as much arrived as the whole headroom would leave.
+
+    A load `is_held_back` if it waits on the node and takes all that is lent. So a burst that meets the headroom
+    prolongs it. Trying without would cost a service a slow burst every minute.
+    """
     if is_busy:
         load_since_s = now_s if state.load_since_s is None else state.load_since_s
         state = replace(
-            state, load_since_s=load_since_s, busy_at_s=now_s, has_waited=state.has_waited or has_waited
+            state,
+            load_since_s=load_since_s,
+            busy_at_s=now_s,
+            was_held_back=state.was_held_back or is_held_back,
         )
     if state.load_since_s is None:
         return state
@@ -49,7 +55,7 @@ def update(state: JobBursts, now_s: float, *, is_busy: bool, has_waited: bool) -
     has_ended = now_s - state.busy_at_s >= PAUSE_S
     is_steady = state.busy_at_s - state.load_since_s > MAX_BURST_S
     if is_steady:
-        return JobBursts() if has_ended else replace(state, kept_until_s=0.0)
+        return JobBursts() if has_ended else replace(state, standby_until_s=0.0)
     if has_ended:
-        return JobBursts(kept_until_s=now_s + KEEP_S if state.has_waited else state.kept_until_s)
+        return JobBursts(standby_until_s=now_s + KEEP_S if state.was_held_back else state.standby_until_s)
     return state

@@ -90,7 +90,7 @@ class HeadroomState:
     `base` starts the current window. `mean_load` and the delivered `mean_rates_bps` cover about `AVERAGING_S`.
     The headroom is no trial before `needed_until_s`, and `flooded_s` is the time for which it has been useless. It does
     not grow before `retry_at_s`, nor before `paused_until_s`, which ends the pause of `backoff_s` after a flood.
-    `kept_bps` is the headroom that is kept for `bursts`.
+    `standby_bps` is the headroom that stands ready for the next of a job's `bursts`.
     """
 
     bps: int = 0
@@ -105,12 +105,12 @@ class HeadroomState:
     paused_until_s: float = 0.0
     backoff_s: float = 0.0
     bursts: JobBursts = _NO_BURSTS
-    kept_bps: int = 0
+    standby_bps: int = 0
 
     @property
     def applied_bps(self) -> int:
         """The headroom that the backend applies, also in the pause between two bursts."""
-        return max(self.bps, self.kept_bps)
+        return max(self.bps, self.standby_bps)
 
     @property
     def taken_bps(self) -> int:
@@ -135,12 +135,12 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
     bands: PerLevel[Band],
     max_bps: int,
     min_bps: int = 0,
-    is_kept_for_bursts: bool = False,
+    keeps_headroom: bool = False,
 ) -> HeadroomState:
     """Process one sample.
 
     A new limit, which follows from every new total, starts without headroom. So headroom in use proves that the path
-    carries the current total, and cannot hide a slow path from the capacity estimator.
+    carries the current total, and cannot hide a slow path from the capacity estimator for longer than a burst.
     """
     if max_bps != state.max_bps:
         state = HeadroomState(max_bps=max_bps, paused_until_s=state.paused_until_s, backoff_s=state.backoff_s)
@@ -149,7 +149,7 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
         return state
     half_bps = room_bps // 2
     if state.applied_bps > half_bps:  # host traffic has shrunk the room within this window
-        state = replace(state, bps=min(state.bps, half_bps), kept_bps=min(state.kept_bps, half_bps))
+        state = replace(state, bps=min(state.bps, half_bps), standby_bps=min(state.standby_bps, half_bps))
     if base is None or base.arrived_bytes is None:
         return replace(state, base=sample)
     window_s = now_s - base.taken_at_s
@@ -160,9 +160,9 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
     if state.full_windows > 1 and load * room_bps + host_bps >= FAST_LINE * (room_bps + host_bps):
         state = replace(state, retry_at_s=now_s + RETRY_S)
     limit_bps = min(max_bps, half_bps, _lent_bps(state.mean_rates_bps, bands, room_bps))
-    if is_kept_for_bursts:
-        noted = _note_bursts(state.bursts, base, sample, load=load, busy_load=1 - limit_bps / room_bps - LULL)
-        state = replace(state, bursts=noted, kept_bps=max(0, limit_bps) if now_s < noted.kept_until_s else 0)
+    noted = _note_bursts(state, base, sample, load=load, room_bps=room_bps, limit_bps=limit_bps)
+    expects_burst = keeps_headroom and now_s < noted.standby_until_s
+    state = replace(state, bursts=noted, standby_bps=max(0, limit_bps) if expects_burst else 0)
     state = _note_need(state, load, room_bps, now_s)
     # Under a limit that rules out the sign of a queue, every trial would fail.
     is_trial = (
@@ -198,13 +198,19 @@ def _add_window(state: HeadroomState, base: UnitSample, sample: UnitSample, load
 
 
 def _note_bursts(
-    state: JobBursts, base: UnitSample, sample: UnitSample, *, load: float, busy_load: float
+    state: HeadroomState, base: UnitSample, sample: UnitSample, *, load: float, room_bps: int, limit_bps: int
 ) -> JobBursts:
-    # A calm loop's window is longer than some bursts, so there a busy part of it is enough.
-    window_s = sample.taken_at_s - base.taken_at_s
-    is_busy = load * window_s >= busy_load * min(window_s, bursts.PAUSE_S)
-    has_waited = sample.has_backlog or (sample.dropped or 0) > (base.dropped or 0)
-    return bursts.update(state, sample.taken_at_s, is_busy=is_busy, has_waited=has_waited)
+    now_s = sample.taken_at_s
+    # A calm loop's window is longer than some bursts, so assume that all of it arrived within one of those.
+    peak_load = load * max(1, (now_s - base.taken_at_s) / bursts.PAUSE_S)
+    unused_bps = (1 - LULL - peak_load) * room_bps
+    has_waited = sample.has_backlog or sample.dropped > base.dropped
+    return bursts.update(
+        state.bursts,
+        now_s,
+        is_busy=unused_bps <= limit_bps,
+        is_held_back=has_waited and unused_bps <= state.applied_bps,
+    )
 
 
 def _note_need(state: HeadroomState, load: float, room_bps: int, now_s: float) -> HeadroomState:

@@ -33,8 +33,8 @@ class LoopPolicy:
     - `is_shared`: the total and the bands belong to several uplinks together (`netqos.engine.control.shared_total`).
       `most_bps` is then this uplink's own capacity, or None if it can carry the whole total.
     - `max_headroom_bps`: the limit of the ingress headroom (`netqos.engine.control.headroom`). On a busy link,
-      it does not shrink below `min_headroom_bps`. `keeps_headroom` enables `netqos.engine.control.bursts`, and is
-      false only in older recordings.
+      it does not shrink below `min_headroom_bps`. With `keeps_headroom`, it outlasts the pauses of a job
+      (`netqos.engine.control.bursts`).
     """
 
     total_bps: int

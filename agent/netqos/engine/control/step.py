@@ -170,7 +170,7 @@ def _next_state(
         bands=policy.bands,
         max_bps=policy.max_headroom_bps,
         min_bps=policy.min_headroom_bps,
-        is_kept_for_bursts=policy.keeps_headroom,
+        keeps_headroom=policy.keeps_headroom,
     )
     contention, onset, calm_since_s = _detect_contention(
         state,

@@ -47,6 +47,11 @@ class Bystanders:
     is_present: bool = False
     has_candidate: bool = False
 
+    @property
+    def has_several_receivers(self) -> bool:
+        """Whether more than one pod has received lately. If not, a pod that bursts can look like a bystander itself."""
+        return len(self.light.keys() | self.bulk_at_s.keys()) > 1
+
 
 def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_contended: bool) -> Bystanders:
     """Add an interval. Bulk receivers exist only in contention.
@@ -88,6 +93,7 @@ def _bursting(receivers: Mapping[PodUid, Use]) -> set[PodUid]:
 
     Such a pod is not light, and its queue has overflowed although no limit holds it.
     """
-    unlimited = {uid: use for uid, use in receivers.items() if use.cause is None}
-    share_bps = busy_rate([use.rate_bps for use in unlimited.values()], host_rates=())
-    return {uid for uid, use in unlimited.items() if use.drops and use.rate_bps >= LIGHT_SHARE * share_bps}
+    least_bps = LIGHT_SHARE * busy_rate([use.rate_bps for use in receivers.values()], host_rates=())
+    return {
+        uid for uid, use in receivers.items() if use.cause is None and use.drops and use.rate_bps >= least_bps
+    }

@@ -287,11 +287,15 @@ class CapacityMonitor:
             (limits[unit].total_bps for unit in limits if unit.direction is Direction.RX), default=None
         )
         self._l1_overload = l1_overload.step(
-            self._l1_overload, window, desired.directions.rx, lowered_bps=lowered_bps
+            self._l1_overload,
+            window,
+            desired.directions.rx,
+            lowered_bps=lowered_bps,
+            can_count_losses=self._losses.can_count,
         )
 
     def _with_l1_overload(self, limits: Limits) -> Limits:
-        if not self._l1_overload.victims:
+        if self._l1_overload.until_s is None:
             return limits
         return {
             unit: replace(limit, has_l1_overload=unit.direction is Direction.RX)

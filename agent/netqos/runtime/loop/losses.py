@@ -85,11 +85,15 @@ class LossTracker:
             for direction in Direction
         }
 
+    @property
+    def can_count(self) -> bool:
+        """Whether losses can be counted, which is assumed until the first try."""
+        return not self._is_created or (self._counter is not None and self._counter.problem is None)
+
     def findings(self, *, needed: bool) -> tuple[Finding, ...]:
         """Report why losses cannot be counted, if they are `needed`."""
         problem: NetqosError | None = self._counter.problem if self._counter is not None else None
-        is_unavailable = self._is_created and (self._counter is None or problem is not None)
-        if not (needed and is_unavailable):
+        if not needed or self.can_count:
             return ()
         reason = str(problem) if problem is not None else "nftables is not available"
         return (info("losses-not-counted", "path", f"cannot count packet loss beyond the node: {reason}"),)

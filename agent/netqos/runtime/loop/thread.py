@@ -49,6 +49,7 @@ class FastLoop:
         self.settings = settings
         self.has_bystanders = False
         """Whether ingress headroom would help a pod (`netqos.engine.usage.bystanders`). Any thread may set it."""
+        self.has_several_receivers = False
         self._on_lost = on_lost
         self._on_tick = on_tick
         self._on_idle = on_idle
@@ -146,7 +147,12 @@ class FastLoop:
         with self._lock:
             started_s, due_s = time.monotonic(), self._controller.next_s
             try:
-                decided = self._controller.tick(started_s, self.settings, has_bystanders=self.has_bystanders)
+                decided = self._controller.tick(
+                    started_s,
+                    self.settings,
+                    has_bystanders=self.has_bystanders,
+                    has_several_receivers=self.has_several_receivers,
+                )
             except (NetqosError, OSError) as problem:
                 self._release()
                 self._on_lost(str(problem))

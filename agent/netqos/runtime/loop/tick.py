@@ -86,6 +86,7 @@ class Controller:
         self.writes = 0
         self._withholding: Withholding | None = None
         self._without_headroom: Mapping[Unit, LoopPolicy] = {}
+        self._without_standby: Mapping[Unit, LoopPolicy] = {}
         self._state = Steering(states={})
         self._settles_s: dict[Direction, float] = {}
         self._schedule = Schedule({}, 0.0)
@@ -106,6 +107,9 @@ class Controller:
         self._without_headroom = {
             unit: replace(policy, max_headroom_bps=0) for unit, policy in policies.items()
         }
+        self._without_standby = {
+            unit: replace(policy, keeps_headroom=False) for unit, policy in policies.items()
+        }
         self.attachment = attachment
 
     def detach(self) -> None:
@@ -120,13 +124,23 @@ class Controller:
         self.newest.clear()
 
     def tick(
-        self, now_s: float, settings: LoopSettings, *, has_bystanders: bool = False
+        self,
+        now_s: float,
+        settings: LoopSettings,
+        *,
+        has_bystanders: bool = False,
+        has_several_receivers: bool = False,
     ) -> tuple[DecisionContext, ...] | None:
-        """Run one tick and return its decisions, or None if no unit is due. Headroom is taken only for bystanders."""
+        """Run one tick and return its decisions, or None if no unit is due.
+
+        Headroom is taken only for bystanders. It outlasts a pause only if they need not be the ones that burst.
+        """
         attachment, due = self.attachment, self._schedule.due(now_s)
         if attachment is None or not due:
             return None
-        policies = attachment.policies if has_bystanders else self._without_headroom
+        policies = self._without_headroom
+        if has_bystanders:
+            policies = attachment.policies if has_several_receivers else self._without_standby
         decided = self._run_round(attachment.path, policies, due)
         for context in decided:
             direction = context.decision.unit.direction

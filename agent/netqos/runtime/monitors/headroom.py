@@ -45,7 +45,9 @@ class HeadroomMonitor(Monitor):
             )
         bulk, is_present = self._bystanders.bulk_at_s.keys(), self._bystanders.is_present
         self._controls.set_headroom(
-            has_bystanders=is_present, has_other_senders=not before.bulk_at_s.keys() <= bulk
+            has_bystanders=is_present,
+            has_several_receivers=self._bystanders.has_several_receivers,
+            has_other_senders=not before.bulk_at_s.keys() <= bulk,
         )
         self._overload = overload.step(
             self._overload,

@@ -127,6 +127,13 @@ def test_beside_a_busy_queue_only_a_faster_level_confirms_a_probe(sent_mbps, rep
     assert [reason for reason, _ in steps] == [Reason.TRY_LOWER, outcome]
 
 
+def test_beside_a_busy_queue_a_level_that_lost_nothing_does_not_confirm_a_probe():
+    lossy: Row = ((10, 6, 184), 1.0, (0, 18, 0), (400, 670, 700))
+    faster_l0: Row = ((60, 6, 124), 1.0, (0, 0, 0), (2400, 670, 700))
+    steps, _ = run_estimator([*[lossy] * 6, *[faster_l0] * 5], FIXED)
+    assert [reason for reason, _ in steps] == [Reason.TRY_LOWER, Reason.NOT_PROVEN]
+
+
 def test_a_level_that_recovered_before_the_probe_does_not_confirm_it():
     """Measured with BBR behind a line of 204M, where headroom had already ended the starvation."""
     starved: Row = ((3, 5, 192), 1.0, (26, 73, 0), (161, 206, 0))

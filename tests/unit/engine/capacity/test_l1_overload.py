@@ -5,7 +5,7 @@ import pytest
 from netqos.engine.capacity.l1_overload import L1Overload, step
 from netqos.engine.capacity.signals import WINDOW_S
 from netqos.model.desired import Band, DesiredDirection
-from netqos.model.levels import Level, PerLevel
+from netqos.model.levels import PerLevel
 from tests.unit.engine.capacity.test_estimator import M, window
 
 CONFIGURED = DesiredDirection(
@@ -18,14 +18,21 @@ BESIDE_LIGHT_L0 = ((1, 185, 0), 1.0, (0, 0, 0), (40, 0, 0))
 
 
 class Path:
-    def __init__(self, lowered_bps=186 * M):
+    def __init__(self, lowered_bps=186 * M, *, can_count_losses=True):
         self.state, self.lowered_bps, self._now_s = L1Overload(), lowered_bps, 0
+        self._can_count = can_count_losses
 
-    def victims_after(self, seconds, row):
+    def overloads_after(self, seconds, row):
         for _ in range(round(seconds / WINDOW_S)):
             self._now_s += WINDOW_S
-            self.state = step(self.state, window(row, self._now_s), CONFIGURED, lowered_bps=self.lowered_bps)
-        return self.state.victims
+            self.state = step(
+                self.state,
+                window(row, self._now_s),
+                CONFIGURED,
+                lowered_bps=self.lowered_bps,
+                can_count_losses=self._can_count,
+            )
+        return self.state.until_s is not None
 
 
 @pytest.mark.parametrize(
@@ -34,27 +41,37 @@ class Path:
     ids=["alone", "beside a light level", "L2 overloads"],
 )
 def test_downloads_in_l1_that_starve_no_level_keep_short_queues(row):
-    assert not Path().victims_after(30, row)
+    assert not Path().overloads_after(30, row)
 
 
 def test_losses_are_counted_only_while_they_can_show_a_victim():
     path = Path()
-    path.victims_after(2, BESIDE_LIGHT_L0)
+    path.overloads_after(2, BESIDE_LIGHT_L0)
     assert path.state.wants_losses
-    path.victims_after(2, SHARING)
+    path.overloads_after(2, SHARING)
     assert not path.state.wants_losses
 
 
 @pytest.mark.parametrize("last_row", [BESIDE_LIGHT_L0, ((186, 1, 0), 1.0, None, None)], ids=["victim", "L1"])
-def test_an_overload_lasts_until_the_downloads_of_either_level_end(last_row):
+def test_an_overload_ends_a_minute_after_the_downloads_of_either_level(last_row):
     path = Path()
-    assert path.victims_after(2, STARVING_L0) == {Level.L0}
-    assert path.victims_after(300, SHARING) == {Level.L0}
-    assert not path.victims_after(12, last_row)
+    assert path.overloads_after(2, STARVING_L0)
+    assert path.overloads_after(300, SHARING)
+    assert path.overloads_after(55, last_row)
+    assert not path.overloads_after(10, last_row)
 
 
-def test_a_path_that_loses_nothing_gets_long_queues_for_its_first_probe():
+def test_without_loss_counts_any_level_below_its_guarantee_is_a_victim():
+    assert Path(can_count_losses=False).overloads_after(2, ((24, 162, 0), 1.0, None, None))
+
+
+@pytest.mark.parametrize(
+    "before", [((24, 170, 0), 0.0, None, None), STARVING_L0], ids=["deep queue", "losses"]
+)
+def test_long_queues_last_through_a_probe_and_end_if_the_lower_total_is_enough(before):
     path = Path(lowered_bps=None)
-    assert path.victims_after(2, ((24, 136, 0), 0.0, None, None)) == {Level.L0}
-    path.lowered_bps = 153 * M
-    assert not path.victims_after(12, ((24, 129, 0), 1.0, None, None))
+    assert path.overloads_after(2, before)
+    path.lowered_bps = 186 * M
+    assert path.overloads_after(3, STARVING_L0)
+    assert not path.overloads_after(8, SHARING)
+    assert path.overloads_after(2, STARVING_L0)

@@ -46,17 +46,18 @@ class Node:
             arrived_bytes=0,
         )
 
-    def run(self, seconds, arriving):
+    def run(self, seconds, arriving, *, has_backlog=True):
         """Return each tick's headroom. It, and the argument and result of `arriving`, are fractions of the total."""
-        return [self._tick(arriving) for _ in range(round(seconds / TICK_S))]
+        return [self._tick(arriving, has_backlog) for _ in range(round(seconds / TICK_S))]
 
-    def _tick(self, arriving):
+    def _tick(self, arriving, has_backlog):
         last, size = self._sample, TOTAL * TICK_S / 8
-        delivered = (self.policy.total_bps - self.state.headroom.bps) / TOTAL
+        delivered = (self.policy.total_bps - self.state.headroom.applied_bps) / TOTAL
         shares = zip(last.level_bytes, (*self._others, delivered - sum(self._others)), strict=True)
         self._sample = replace(
             last,
             taken_at_s=last.taken_at_s + TICK_S,
+            backlogged=has_backlog,
             level_bytes=PerLevel(*(count + round(share * size) for count, share in shares)),
             arrived_bytes=last.arrived_bytes + round(arriving(delivered) * size),
         )
@@ -188,7 +189,7 @@ def burst(node, seconds=0.3):
 
 
 def rest(node, seconds):
-    node.run(seconds, lambda _: 0.01)
+    node.run(seconds, lambda _: 0.01, has_backlog=False)
 
 
 def test_later_bursts_meet_the_whole_headroom_which_does_not_count_in_the_pauses():
@@ -208,6 +209,16 @@ def test_a_steady_load_ends_the_headroom_for_bursts_within_seconds_and_leaves_no
     rest(node, 1)
     node.run(2.1, losing(0))
     assert node.state.headroom.applied_bps == 0
+    rest(node, 1)
+    assert node.state.headroom.applied_bps == 0
+
+
+@pytest.mark.parametrize(
+    ("load", "has_backlog"), [(0.99, False), (0.85, True)], ids=["fits", "waits for a limit"]
+)
+def test_a_peak_that_the_total_does_not_hold_back_is_no_burst(load, has_backlog):
+    node = Node()
+    node.run(0.3, lambda _: load, has_backlog=has_backlog)
     rest(node, 1)
     assert node.state.headroom.applied_bps == 0
 

@@ -56,3 +56,11 @@ def test_a_job_whose_bursts_are_shorter_than_an_interval_is_a_bulk_receiver(
     for now_s in range(3):
         state = step(state, now_s, receivers, is_contended=True)
     assert (state.bulk_at_s.keys(), state.is_present) == ({"job"}, is_present)
+
+
+def test_one_drop_makes_no_bulk_receiver_of_a_service_beside_downloads_at_their_limit():
+    receivers = {"job": Use(L2, 90, cause=Cause.LIMIT, is_bulk=True), "web": Use(L1, 5, drops=1)}
+    state = Bystanders()
+    for now_s in range(2):
+        state = step(state, now_s, receivers, is_contended=True)
+    assert state.is_present
