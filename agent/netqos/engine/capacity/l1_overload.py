@@ -22,7 +22,7 @@ WINDOWS: Final = 3
 """Half of what a probe needs, so the queues are long when the total falls."""
 
 PROBING_S: Final = 10.0
-"""The time for the probes that find a lower total. Afterwards that total is tried without long queues in L1."""
+"""The time for the probes that find a lower total. A level that then stays far below its guarantee is just light."""
 
 HOLD_S: Final = 60.0
 """An overload ends this long after its cause."""
@@ -30,14 +30,13 @@ HOLD_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class L1Overload:
-    """The recent windows, and the time until which L1 has long queues if the total is lowered.
+    """The recent windows, and the levels that L1 has pushed below their guarantees, which count until `until_s`.
 
-    `victims` are the levels that L1 has starved in spite of that total. With `wants_losses`, only the losses of the
-    next windows can tell whether there is one.
+    With `wants_losses`, only the losses of the next windows can tell whether there is such a victim.
     """
 
     windows: tuple[Window, ...] = ()
-    until_s: float | None = None
+    until_s: float = 0.0
     victims: frozenset[Level] = frozenset()
     wants_losses: bool = False
 
@@ -62,22 +61,24 @@ def step(
     is_borrowing = signals.rates_bps.l1 > SURPLUS_FRACTION * guarantees.l1
     short_levels = frozenset(signals.deficits(guarantees) if is_borrowing else ())
     starved_levels = short_levels & signals.starved_levels(guarantees) if can_count_losses else short_levels
-    is_lasting = state.until_s is not None and now_s < state.until_s
+    is_lasting = now_s < state.until_s
     state = replace(state, windows=windows, wants_losses=False) if is_lasting else L1Overload(windows=windows)
 
     if lowered_bps is None:
         # A probe fails if L1 ignores it. On a path with a deep queue, a level can be short without any loss.
-        may_be_probed = starved_levels or (short_levels and signals.has_deficit_without_backlog(guarantees))
-        return replace(state, until_s=max(state.until_s or 0, now_s + PROBING_S)) if may_be_probed else state
-
-    is_probing = is_lasting and not state.victims
-    if is_probing:
-        return state
+        victims = short_levels if signals.has_deficit_without_backlog(guarantees) else starved_levels
+        return _with_victims(state, victims, until_s=now_s + PROBING_S) if victims else state
     if starved_levels:
-        return replace(state, until_s=now_s + HOLD_S, victims=state.victims | starved_levels)
+        # The losses from before a probe last into it, so they do not prolong the overload.
+        state = _with_victims(state, starved_levels, until_s=state.until_s if is_lasting else now_s + HOLD_S)
 
-    # A long queue hides whether it is still needed, so it stays while L1 and a victim share the path.
+    # A long queue hides whether it is still needed, so it stays while L1 and a victim share the path. A try
+    # without it cost L0 nine tenths of its guarantee for seconds.
     busy_levels = {level for level in Level if signals.rates_bps[level] > PAUSED_FRACTION * guarantees[level]}
     if Level.L1 in busy_levels and state.victims & busy_levels:
         return replace(state, until_s=now_s + HOLD_S)
-    return replace(state, wants_losses=bool(short_levels) and not is_lasting)
+    return replace(state, wants_losses=bool(short_levels) and not state.victims)
+
+
+def _with_victims(state: L1Overload, victims: frozenset[Level], *, until_s: float) -> L1Overload:
+    return replace(state, victims=state.victims | victims, until_s=max(state.until_s, until_s))

@@ -295,7 +295,7 @@ class CapacityMonitor:
         )
 
     def _with_l1_overload(self, limits: Limits) -> Limits:
-        if self._l1_overload.until_s is None:
+        if not self._l1_overload.victims:
             return limits
         return {
             unit: replace(limit, has_l1_overload=unit.direction is Direction.RX)

@@ -32,7 +32,7 @@ class Path:
                 lowered_bps=self.lowered_bps,
                 can_count_losses=self._can_count,
             )
-        return self.state.until_s is not None
+        return bool(self.state.victims)
 
 
 @pytest.mark.parametrize(
@@ -68,10 +68,10 @@ def test_without_loss_counts_any_level_below_its_guarantee_is_a_victim():
 @pytest.mark.parametrize(
     "before", [((24, 170, 0), 0.0, None, None), STARVING_L0], ids=["deep queue", "losses"]
 )
-def test_long_queues_last_through_a_probe_and_end_if_the_lower_total_is_enough(before):
-    path = Path(lowered_bps=None)
-    assert path.overloads_after(2, before)
-    path.lowered_bps = 186 * M
-    assert path.overloads_after(3, STARVING_L0)
-    assert not path.overloads_after(8, SHARING)
-    assert path.overloads_after(2, STARVING_L0)
+def test_long_queues_last_through_a_probe_and_stay_only_if_the_other_level_recovers(before):
+    for after, stays in ((SHARING, True), (BESIDE_LIGHT_L0, False)):
+        path = Path(lowered_bps=None)
+        assert path.overloads_after(2, before)
+        path.lowered_bps = 186 * M
+        assert path.overloads_after(5, after)
+        assert path.overloads_after(8, after) is stays
