@@ -320,16 +320,16 @@ def summarize(windows: Sequence[Window]) -> PathSignals:
     reports = [sum(loss.reports[level] for loss in losses) for level in Level]
     packets = [sum(loss.packets[level] for loss in losses) for level in Level]
     shares = [count / sent if sent else 0.0 for count, sent in zip(reports, packets, strict=True)]
-
-    def rate(level: Level) -> int:
-        return sorted(window.rates_bps[level] for window in windows)[len(windows) // 2]
-
+    level_rates = [sorted(rates) for rates in zip(*(window.rates_bps for window in windows), strict=True)]
+    window_ratios = sorted(
+        window.sum_variance / window.level_variance if window.level_variance else 1.0 for window in windows
+    )
     return PathSignals(
         count=len(windows),
         sum_bps=median,
         spread=(sums[-1] - sums[0]) / max(1, median),
-        rates_bps=PerLevel(*map(rate, Level)),
-        lowest_bps=PerLevel(*(min(window.rates_bps[level] for window in windows) for level in Level)),
+        rates_bps=PerLevel(*(rates[len(windows) // 2] for rates in level_rates)),
+        lowest_bps=PerLevel(*(rates[0] for rates in level_rates)),
         latest_bps=windows[-1].rates_bps,
         backlog_share=sum(window.backlog_share for window in windows) / len(windows),
         loss_share=sum(reports) / sum(packets) if any(packets) else 0.0,
@@ -338,7 +338,7 @@ def summarize(windows: Sequence[Window]) -> PathSignals:
         packets=PerLevel(*packets),
         peak_ratio=sums[-1] / max(1, median),
         variance_ratio=_variance_ratio(windows),
-        median_variance_ratio=sorted(_variance_ratio([window]) for window in windows)[len(windows) // 2],
+        median_variance_ratio=window_ratios[len(windows) // 2],
     )
 
 
