@@ -25,6 +25,9 @@ from netqos.engine.capacity.probes import Change, evaluate_downward, evaluate_up
 from netqos.engine.capacity.signals import (
     BACKLOG_LOW,
     BACKLOG_PARTIAL,
+    COMPETING_VARIANCE_RATIO,
+    MAX_SPREAD,
+    MIN_COMPETING_PLATEAU,
     MIN_PLATEAU,
     PathPolicy,
     PathSignals,
@@ -42,6 +45,7 @@ from netqos.engine.capacity.state import (
     Reason,
     update_shortfall,
 )
+from netqos.model.levels import Level
 
 SETTLE_S = 0.7
 """The time for a new limit to reach the kernel and for senders to adapt to it."""
@@ -62,6 +66,12 @@ COUNT_LOSSES_S, COUNT_LOSSES_EVERY_S = 4.5, 20.0
 """Once a deficit or a loss-free plateau has lasted long, losses are counted for only `COUNT_LOSSES_S` in every
 `COUNT_LOSSES_EVERY_S`.
 """
+
+FLAT_WINDOWS = 3
+"""A total rate that is flat for this many windows may be a plateau. Enough windows remain for its single ticks."""
+
+NEW_LOAD = 0.2
+"""A load is new if the levels' rates have together moved by this fraction of it. Random requests move them less."""
 
 Outcome = tuple[PathState, LimitChange | None]
 
@@ -95,6 +105,29 @@ def wants_losses(state: PathState, policy: PathPolicy) -> bool:
     if is_too_soon or not signals.is_limited_locally(applied) or not signals.deficits(guarantees):
         return False
     return is_counting_period or not is_long or not summarize(state.windows[:2]).deficits(guarantees)
+
+
+def wants_ticks(state: PathState, policy: PathPolicy) -> bool:
+    """Return whether the next window needs the control loop's full pace, to show whether the levels compete.
+
+    Steady services are as flat as a bottleneck. So a plateau is examined while it is new, and after that only if its
+    levels vary at each other's expense, between ticks or between windows.
+    """
+    if not state.windows:
+        return False
+    recent = summarize(state.windows[-FLAT_WINDOWS:])
+    if recent.sum_bps < MIN_COMPETING_PLATEAU * policy.total_bps:
+        return False
+    # After an idle time, half of the windows suffice for a shortfall, so none can be spent on waiting for a flat rate.
+    if len(state.windows) < MAX_WINDOWS or recent.variance_ratio <= COMPETING_VARIANCE_RATIO:
+        return True
+    if recent.spread > MAX_SPREAD:
+        return False
+    oldest = summarize(state.windows[:FLAT_WINDOWS])
+    moved_bps = sum(abs(recent.rates_bps[level] - oldest.rates_bps[level]) for level in Level)
+    if moved_bps > NEW_LOAD * recent.sum_bps:
+        return True
+    return summarize(state.windows).variance_ratio <= COMPETING_VARIANCE_RATIO
 
 
 def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:

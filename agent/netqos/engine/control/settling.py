@@ -26,11 +26,14 @@ A load that fills the link late in a settled interval may stay below this. It is
 """
 
 COMPETING_LOAD: Final = 0.001
-"""Two levels with this fraction of the total may compete for a slower path, such as a cloud machine's baseline."""
+"""A slower path shows in single ticks only if two levels compete for it, each with this fraction of the total."""
 
 
-def full_pace_s(context: DecisionContext) -> float:
-    """Return for how long after a tick the next ones must follow at the configured intervals."""
+def full_pace_s(context: DecisionContext, *, is_path_suspect: bool) -> float:
+    """Return for how long after a tick the next ones must follow at the configured intervals.
+
+    With `is_path_suspect`, the rate may be that of a slower path, such as a cloud machine's baseline.
+    """
     decision, state, policy = context.decision, context.state, context.policy
     is_onset = state.onset is not None and state.onset.at_s == decision.at_s
     if policy.is_shared or not policy.lends or is_onset:
@@ -40,7 +43,7 @@ def full_pace_s(context: DecisionContext) -> float:
         return CONTENDED_SETTLE_S if is_urgent else 0.0
     has_backlog = state.base is not None and state.base.has_backlog
     is_loaded = sum(decision.rates_bps) + state.room.kept_bps >= CALM_LOAD * policy.total_bps
-    may_compete = sorted(decision.rates_bps)[-2] >= COMPETING_LOAD * policy.total_bps
+    may_compete = is_path_suspect and sorted(decision.rates_bps)[-2] >= COMPETING_LOAD * policy.total_bps
     return SETTLE_S if decision.changed or has_backlog or is_loaded or may_compete else 0.0
 
 

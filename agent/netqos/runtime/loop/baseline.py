@@ -55,6 +55,10 @@ class BaselineTracker:
         """Return whether to count losses in the next window."""
         return any(map(baseline.wants_losses, self._states.values()))
 
+    def suspect_directions(self) -> set[Direction]:
+        """Return the directions whose rate is near the baseline while the total is not lowered to it."""
+        return {direction for direction, state in self._states.items() if state.windows}
+
     def limits(self) -> Limits:
         """Return the totals to apply."""
         return {

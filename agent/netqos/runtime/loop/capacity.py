@@ -80,11 +80,16 @@ class CapacityMonitor:
         self._baseline = BaselineTracker()
         self._plateaus = dict.fromkeys(Direction, PlateauState())
         self._l1_overload = L1Overload()
+        self._suspect_directions: frozenset[Direction] = frozenset()
         self._log = get_logger("netqos.path")
 
     def tick(self, decided: Sequence[DecisionContext]) -> None:
         """Queue a tick's decisions. Called from a loop's thread."""
         self._decided.extend(decided)
+
+    def suspect_directions(self) -> frozenset[Direction]:
+        """Return the directions in which only single ticks can show a slower path. Called from a loop's thread."""
+        return self._suspect_directions
 
     async def run(
         self, get_composition: Callable[[], Composition | None], counters: Counters, traffic: ReadTraffic
@@ -130,6 +135,7 @@ class CapacityMonitor:
                 self._step(unit, window, policy)
         self._states = {unit: state for unit, state in self._states.items() if unit in self._policies}
         self._limits.set(self._with_l1_overload({**self._applied(), **self._baseline.limits()}))
+        self._suspect_directions = self._find_suspect_directions()
         uplinks = [uplink.name for uplink in desired.uplinks] if self._wants_losses() else []
         await self._losses.arm(uplinks, counters)
 
@@ -333,6 +339,14 @@ class CapacityMonitor:
             for unit, limit in applied.items()
             if limit != AppliedTotal(self._policies[unit].total_bps)
         }
+
+    def _find_suspect_directions(self) -> frozenset[Direction]:
+        on_plateau = {
+            unit.direction
+            for unit, state in self._states.items()
+            if estimator.wants_ticks(state, self._policies[unit])
+        }
+        return frozenset(on_plateau | self._baseline.suspect_directions())
 
     def _wants_losses(self) -> bool:
         if self._l1_overload.wants_losses:

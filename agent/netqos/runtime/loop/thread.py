@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from netqos.backend import FastPath
 from netqos.engine.control.reasons import DecisionContext
@@ -20,6 +20,7 @@ from netqos.engine.control.rounds import Taken
 from netqos.engine.control.state import LoopPolicy
 from netqos.errors import NetqosError
 from netqos.host.scheduling import name_thread
+from netqos.model.levels import Direction
 from netqos.model.traffic import Unit
 from netqos.runtime.loop.history import DecisionHistory, TickStatistics
 from netqos.runtime.loop.tick import Attachment, Controller
@@ -40,11 +41,12 @@ class FastLoop:
             [tuple[DecisionContext, ...], float, float], None
         ] = lambda _decided, _late, _took: None,
         on_idle: Callable[[], None] = lambda: None,
+        suspect_directions: Callable[[], Collection[Direction]] = tuple,
     ) -> None:
         """Create a detached loop. The callbacks run in the loop's thread and must not block.
 
-        `on_lost(reason)` reports a failed fast path, `on_tick(decided, late_s, took_s)` follows every tick, and the
-        last callback runs when no unit is left to control.
+        `on_lost(reason)` reports a failed fast path, `on_tick(decided, late_s, took_s)` follows every tick, and
+        `on_idle` runs when no unit is left to control. `suspect_directions` is read for each `Controller.tick`.
         """
         self.settings = settings
         self.has_bystanders = False
@@ -53,6 +55,7 @@ class FastLoop:
         self._on_lost = on_lost
         self._on_tick = on_tick
         self._on_idle = on_idle
+        self._suspect_directions = suspect_directions
         self._lock = threading.Lock()
         self._wakeup = threading.Event()
         self._stopping = False
@@ -152,6 +155,7 @@ class FastLoop:
                     self.settings,
                     has_bystanders=self.has_bystanders,
                     has_several_receivers=self.has_several_receivers,
+                    suspect_directions=self._suspect_directions(),
                 )
             except (NetqosError, OSError) as problem:
                 self._release()

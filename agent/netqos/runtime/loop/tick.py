@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from netqos.backend import FastPath, Withholding
@@ -130,10 +130,12 @@ class Controller:
         *,
         has_bystanders: bool = False,
         has_several_receivers: bool = False,
+        suspect_directions: Collection[Direction] = (),
     ) -> tuple[DecisionContext, ...] | None:
         """Run one tick and return its decisions, or None if no unit is due.
 
         Headroom is taken only for bystanders. It outlasts a pause only if they need not be the ones that burst.
+        In `suspect_directions`, single ticks must show whether the path is slower than the total.
         """
         attachment, due = self.attachment, self._schedule.due(now_s)
         if attachment is None or not due:
@@ -144,9 +146,8 @@ class Controller:
         decided = self._run_round(attachment.path, policies, due)
         for context in decided:
             direction = context.decision.unit.direction
-            self._settles_s[direction] = max(
-                self._settles_s[direction], now_s + settling.full_pace_s(context)
-            )
+            full_pace_s = settling.full_pace_s(context, is_path_suspect=direction in suspect_directions)
+            self._settles_s[direction] = max(self._settles_s[direction], now_s + full_pace_s)
         intervals_s = {unit: self._interval_s(attachment.path, unit, settings, now_s) for unit in due}
         self._schedule.advance(intervals_s, now_s)
         return decided

@@ -170,7 +170,12 @@ def _make_runner(
         return loop_policies(desired, path, inputs.settings.value.loop)
 
     loop = FastLoop(
-        backend.name, inputs.settings.value.loop, on_lost=on_lost, on_tick=on_tick, on_idle=hooks.on_idle
+        backend.name,
+        inputs.settings.value.loop,
+        on_lost=on_lost,
+        on_tick=on_tick,
+        on_idle=hooks.on_idle,
+        suspect_directions=capacity.suspect_directions,
     )
     hooks.on_loop(backend.name, loop)
     runner = BackendRunner(backend, loop, policies, clock)

@@ -126,7 +126,7 @@ def test_a_calm_node_wakes_the_loop_four_times_a_second():
     ("rates", "given", "expected"),
     [
         (constant(l1=400), policy(), 20),
-        (constant(l1=40, l2=10), policy(), 20),
+        (constant(l1=40, l2=10), policy(), 4),
         (constant(5, 10, 985), policy(), 9.1),
         (constant(500, 300, 200), policy(), 50),
         (constant(), replace(policy(), lends=False), 20),
@@ -136,6 +136,12 @@ def test_a_calm_node_wakes_the_loop_four_times_a_second():
 )
 def test_the_loop_keeps_its_pace_where_a_late_tick_would_cost(rates, given, expected):
     assert ticks_per_s(VirtualPath({TX: rates}), given) == pytest.approx(expected, abs=0.2)
+
+
+def test_only_a_suspect_direction_keeps_its_pace_for_two_light_levels():
+    path = VirtualPath({TX: constant(l1=40, l2=10), RX: constant(l1=40, l2=10)})
+    run(path, 20.01, suspect_directions={Direction.RX})
+    assert path.samples == {TX: 113, RX: 401}
 
 
 class IngressPath(VirtualPath):
