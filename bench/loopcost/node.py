@@ -13,6 +13,7 @@ from pathlib import Path
 
 from bench import crowd
 from bench.line import add_line
+from bench.loopcost.services import serving
 from bench.shapers import M
 from netqos.model.levels import Level
 from netqos.rig.bpffs import backend_sections
@@ -27,6 +28,7 @@ from testbed.namespaces.batchjobs import Job, batch_jobs
 
 _TOTAL_BPS, _LINE_BPS = 100 * M, 105 * M
 _BUSY_PODS = {Level.L0: "web", Level.L1: "api", Level.L2: "batch"}
+_SERVICES_BPS = {Level.L0: 0.06 * _TOTAL_BPS, Level.L1: 0.14 * _TOTAL_BPS}
 _LEVEL_ANNOTATION = "koordinator.sh/net-qos-class"
 _LIMITS = {"koordinator.sh/egress-bandwidth": "10M", "koordinator.sh/ingress-bandwidth": "20M"}
 _LISTEN = "127.0.0.1:9469"
@@ -68,6 +70,14 @@ class Node:
             for is_upload in (True, False)
         ]
         return batch_jobs(jobs, self.rig.wire)
+
+    @contextmanager
+    def serving(self) -> Iterator[None]:
+        """Run a service in L0 and one in L1, which together use a fifth of the total in both directions."""
+        with ExitStack() as stack:
+            for level, rate_bps in _SERVICES_BPS.items():
+                stack.enter_context(serving(self.rig, _BUSY_PODS[level], rate_bps))
+            yield
 
     def replace_pod(self) -> None:
         """Start a pod and end the last one, in the steps of a kubelet and a CNI."""

@@ -35,6 +35,7 @@ class _State:
     target: float
     pods: int = 110
     busy_levels: tuple[Level, ...] = ()
+    has_services: bool = False
     has_churn: bool = False
 
     def __str__(self) -> str:
@@ -43,6 +44,7 @@ class _State:
 
 _STATES = (
     _State("idle", 0.45),
+    _State("services in two levels use a fifth of the link", 0.45, has_services=True),
     _State("an L2 job fills the link", 0.6, busy_levels=(Level.L2,)),
     _State("all levels fill the link", 0.75, busy_levels=tuple(Level)),
     _State("one pod a second is replaced", 0.6, has_churn=True),
@@ -83,6 +85,8 @@ def _measure(nodes: Mapping[str, Node], state: _State, runs: int) -> dict[str, l
     with ExitStack() as stack:
         for node in nodes.values() if state.busy_levels else ():
             stack.enter_context(node.filling(state.busy_levels))
+        for node in nodes.values() if state.has_services else ():
+            stack.enter_context(node.serving())
         _spend(_SETTLE_S, list(nodes.values()), state)
         for _ in range(runs):
             start_s = time.monotonic()
