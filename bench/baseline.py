@@ -124,6 +124,11 @@ def install_stock(rig: Rig, *, line_bps: int) -> None:
     )
 
 
+def install_tbf(rig: Rig, device: str, *, rate_bps: int) -> None:
+    """Limit what a device of the node sends, with the bandwidth plugin's latency and a burst of one GSO packet."""
+    batch(rig, [f"qdisc add dev {device} root tbf rate {rate_bps}bit burst 70000 latency 25ms"])
+
+
 def direct_device(rig: Rig, direction: Direction) -> str:
     """Return the device that shapes a direction: the uplink, or a new IFB to which all pod devices redirect."""
     if direction is Direction.TX:

@@ -144,7 +144,7 @@ static __noinline const struct action *match_rules(__u32 id, const struct header
 	__builtin_memcpy(key.value, remote, sizeof(*remote));
 	by_address = set->any_address | matching_rules(&key, 128);
 	by_port = set->any_port;
-	if (by_address & ~by_port && (headers->protocol == IPPROTO_TCP || headers->protocol == IPPROTO_UDP)) {
+	if (by_address & ~by_port && has_ports(headers)) {
 		key.kind = headers->protocol == IPPROTO_TCP ? MATCH_TCP : MATCH_UDP;
 		*(__be16 *)key.value = direction == TX ? headers->destination_port : headers->source_port;
 		by_port |= matching_rules(&key, 16);

@@ -68,6 +68,13 @@ static __always_inline __s64 time_of(__u64 bytes, __u64 cost)
 	return (bytes * cost + (1 << (COST_SHIFT - 1))) >> COST_SHIFT;
 }
 
+/* Move a time forward to `later`, unless it is already there. */
+static __always_inline void raise_to(__s64 *time, __s64 later)
+{
+	if (ONCE(*time) < later)
+		ONCE(*time) = later;
+}
+
 /* Add time to a clock, which first catches up with `floor`.
  *
  * The plain store can lose another CPU's booking, but only while the queue is empty. Compare-and-swap would need
@@ -88,6 +95,19 @@ static __always_inline bool spend(__s64 *budget, __s64 now, __s64 burst, __s64 t
 		return false;
 	book(budget, now - burst, min(time, MAX_DEBT));
 	return true;
+}
+
+/* Add time to a clock, and check whether it is at most `burst` ahead of `now`.
+ *
+ * Time that does not fit counts too, so a sender above the rate gets nothing rather than the rate. It counts only up to
+ * a second burst, so the sender recovers soon after it slows down.
+ */
+static __always_inline bool conforms(__s64 *clock, __s64 now, __s64 time, __s64 burst)
+{
+	__s64 lead = max(ONCE(*clock) - now, 0) + time;
+
+	ONCE(*clock) = now + min(lead, 2 * burst);
+	return lead <= burst;
 }
 
 /* Check whether a backlog can only have been booked at a far lower rate, and so should be forgiven. */

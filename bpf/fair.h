@@ -51,17 +51,10 @@ static __always_inline __s64 wait_alone(const struct arrival *arrival)
 	return clamp(ONCE(arrival->member->alone) - arrival->now, 0, arrival->wait);
 }
 
-/* Add time to a clock, and check whether it is at most `burst` ahead of `now`.
- *
- * Time that does not fit counts too, so a sender above the rate gets nothing rather than the rate. It counts only up to
- * a second burst, so the sender recovers soon after it slows down.
- */
-static __always_inline bool conforms(__s64 *clock, __s64 now, __s64 time, __s64 burst)
+/* Return the time that a light pod is charged for sending this long. */
+static __always_inline __s64 with_unused_part(__u64 time)
 {
-	__s64 lead = max(ONCE(*clock) - now, 0) + time;
-
-	ONCE(*clock) = now + min(lead, 2 * burst);
-	return lead <= burst;
+	return time + time / (UNUSED_PART - 1);
 }
 
 /* Check whether a packet may skip the queue within the budget that all such packets share. */
@@ -135,8 +128,7 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 		return arrival->wait;
 	served = ONCE(queue->served);
 	is_light = !packet->is_ack &&
-		   conforms(&member->light, served, arrival->time + arrival->time / (UNUSED_PART - 1ULL),
-			    message + message / (UNUSED_PART - 1ULL));
+		   conforms(&member->light, served, with_unused_part(arrival->time), with_unused_part(message));
 	/* What skips a longer backlog would queue outside the node, and delay every level. */
 	if (is_light && 2 * (arrival->wait + arrival->time) <= 3 * horizon && overtakes(arrival, queue, message))
 		return TURN_LIGHT;
@@ -154,7 +146,7 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 }
 
 /* Add a packet to its pod's backlog. */
-static __always_inline void add_to_member(const struct arrival *arrival)
+static __always_inline void add_to_member(const struct arrival *arrival, __s64 turn)
 {
 	struct fair_queue *queue = join(arrival);
 	__u64 time = (__u64)arrival->time / weight_of(arrival->slot), factor, own;
@@ -163,6 +155,9 @@ static __always_inline void add_to_member(const struct arrival *arrival)
 
 	if (!queue)
 		return;
+	/* find_turn() has not seen this packet. Without it, the rest of a busy pod's traffic would look light. */
+	if (turn == TURN_THIN)
+		book(&member->light, ONCE(queue->served), with_unused_part(arrival->time));
 	book(&member->finish, ONCE(queue->served), time);
 	own = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
 	factor = slowdown(arrival, queue);
@@ -191,7 +186,7 @@ static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn
 			wait = reserve(arrival->queue_id, now, turn < 0 ? now : now + max(turn, arrival->min_wait),
 				       arrival->time, arrival->horizon) - now;
 		if (turn != TURN_FREE)
-			add_to_member(arrival);
+			add_to_member(arrival, turn);
 		if (is_following ? turn >= 0 : turn > 0 && turn >= arrival->min_wait)
 			ONCE(arrival->member->departure) = now + max(wait, arrival->min_wait);
 	}

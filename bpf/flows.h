@@ -16,11 +16,6 @@
 /* The least that the first fragment of a datagram carries, on a path with IPv4's minimum datagram size of 576. */
 #define MIN_FRAGMENT_BYTES 512
 
-static __always_inline bool has_ports(const struct headers *headers)
-{
-	return headers->protocol == IPPROTO_TCP || headers->protocol == IPPROTO_UDP;
-}
-
 static __always_inline bool is_shaped_by_flow(__u32 number)
 {
 	const struct slot *slot = element(&nq_slots, index_of(number, RX));

@@ -155,6 +155,11 @@ static __always_inline void parse(struct __sk_buff *skb, __u32 network_offset, s
 	parse_as(skb, skb->protocol, network_offset, headers);
 }
 
+static __always_inline bool has_ports(const struct headers *headers)
+{
+	return headers->protocol == IPPROTO_TCP || headers->protocol == IPPROTO_UDP;
+}
+
 /* Rule out most Ethernet frames that are not bare ACKs, without the cost of parsing them. */
 static __always_inline bool may_be_ack(struct __sk_buff *skb)
 {

@@ -20,6 +20,7 @@
 #define MAX_RULES 64
 #define SENDERS 32768
 #define PERIODS 64 /* of a calendar */
+#define TICKETS 96 /* of a shaping point, for blocks of packets in fq */
 
 /* The fair queues of the levels come before those of the shared limits. */
 #define LEVEL_QUEUES_PER_POINT 4
@@ -30,7 +31,7 @@ enum direction { TX, RX };
 enum mode {
 	MODE_OFF,    /* count only */
 	MODE_EDT,    /* write departure times, which fq enforces */
-	MODE_HOLD,   /* ingress: pass the data, and delay the pod's ACKs in the uplink's fq */
+	MODE_HOLD,   /* ingress: pass the data, and delay the pod's replies in the uplink's fq */
 	MODE_POLICE, /* drop only */
 };
 
@@ -242,22 +243,46 @@ struct member {
 
 /* The flows with one hash, while their slot has packets waiting. */
 struct waiting_flow {
-	__s64 clock; /* at the rate of a thin flow */
-	__s64 last;  /* departure of the latest delayed packet */
+	__u32 queued_bytes; /* since it last had no packet waiting */
+	__u32 bulk_at;      /* when it last queued more than a burst */
+	__s64 last;         /* departure of the latest delayed packet */
+};
+
+/* A connection that has received while its pod had holds. */
+struct connection {
+	__s64 held_until;
+	__u32 key;
+	__u32 reserved;
+};
+
+/* The hold of the packet that a CPU has last taken from a pod's device. */
+struct noted_hold {
+	__s64 held_until;
+	__u32 pod;
+	__u32 reserved;
+};
+
+/* A slot's latest packets that wait in fq. */
+struct block {
+	__u64 packets;
+	__s64 end;      /* the latest departure */
+	__s64 retry_at; /* when a full block may ask for a ticket again */
 };
 
 /* The virtual queue of one slot in one direction. */
 struct queue {
 	__s64 limit;      /* clock of the slot's limit */
 	__s64 last;       /* departure of the latest delayed packet */
-	__s64 hold;       /* ingress: the slot's ACKs leave no earlier */
+	__s64 hold;       /* ingress: the latest hold of the slot's connections */
 	__u64 reserved[3]; /* older programs write these */
 	__s64 small;       /* budgets */
 	__s64 level_acks;
 	__s64 limit_acks;
 	__s64 minimum;
 	__s64 packets; /* clock of the pod's packet rate */
-	__u64 reserved2[3];
+	__s64 latest_hold; /* ingress: that of a pod and its rules together; 0 once it has passed */
+	__s64 thin_earned; /* all the bytes ever added to `thin_bytes` */
+	__s64 thin_demand; /* a clock in those bytes, for the thin packets that could be bulk data */
 	__u64 limit_hits; /* segments that the pod's limit or packet rate delayed or dropped; only user space reads it */
 	__s64 thin_bytes; /* what its thin flows may still send ahead of its other flows */
 };
@@ -326,6 +351,9 @@ MAP(nq_devices, BPF_MAP_TYPE_HASH, __u32, __u32, 2048, 0);
 MAP(nq_addresses, BPF_MAP_TYPE_HASH, struct address, __u32, 4096, 0);
 MAP(nq_cgroups, BPF_MAP_TYPE_HASH, __u64, __u32, 4096, 0);
 
+/* The pods' devices whose fq holds their ingress, by ifindex. The value is unused. */
+MAP(nq_fq_devices, BPF_MAP_TYPE_HASH, __u32, __u32, 2048, 0);
+
 /* Classification of the ingress that passes no pod device. Only the programs use nq_flows. */
 MAP(nq_siblings, BPF_MAP_TYPE_HASH, struct address, struct sibling, 4096, 0);
 MAP(nq_flows, BPF_MAP_TYPE_LRU_HASH, struct flow_key, struct flow, 65536, 0);
@@ -333,6 +361,12 @@ MAP(nq_flows, BPF_MAP_TYPE_LRU_HASH, struct flow_key, struct flow, 65536, 0);
 /* By a flow's hash: the clocks of each that the host sends, and those of any slot. Only the programs use them. */
 MAP(nq_senders, BPF_MAP_TYPE_ARRAY, __u32, __s64, SENDERS, 0);
 MAP(nq_waiting, BPF_MAP_TYPE_ARRAY, __u32, struct waiting_flow, SENDERS, 0);
+
+/* Only the programs use these. hold.h and crowding.h have their indices. */
+MAP(nq_connections, BPF_MAP_TYPE_ARRAY, __u32, struct connection, SENDERS, 0);
+MAP(nq_noted_hold, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct noted_hold, 1, 0);
+MAP(nq_blocks, BPF_MAP_TYPE_ARRAY, __u32, struct block, SLOTS * 2, 0);
+MAP(nq_tickets, BPF_MAP_TYPE_ARRAY, __u32, __s64, DOMAINS * 2 * TICKETS, 0);
 
 /* Rules, by the id in nq_rule_ids. */
 MAP(nq_rule_sets, BPF_MAP_TYPE_HASH, __u32, struct rule_set, SLOTS * 4, BPF_F_NO_PREALLOC);

@@ -16,7 +16,7 @@ static __always_inline __u32 slot_by_device(const struct __sk_buff *skb)
 
 static __always_inline int from_pod(struct __sk_buff *skb)
 {
-	__u32 tag = slot_by_device(skb), pod;
+	__u32 tag = slot_by_device(skb), pod = tag;
 	struct headers headers;
 
 	if (!tag || may_be_ack(skb) || rule_set_of(tag, TX)) {
@@ -27,6 +27,8 @@ static __always_inline int from_pod(struct __sk_buff *skb)
 		if (tag % SLOTS != pod)
 			set_note(skb, NOTE_RULE | (tag % SLOTS) << NOTE_SLOT_SHIFT);
 	}
+	if (has_holds(pod))
+		note_hold(skb, pod);
 	set_tag(skb, tag);
 	return PASS;
 }
@@ -147,7 +149,7 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 	packet.is_ack = tag & TAG_ACK;
 	if (tunnel == TUNNEL_PROCESS && slot < SLOT_FIRST_POD) {
 		if (slot == SLOT_DOWNLOADS)
-			hold_ack(skb, slot);
+			postpone(skb, slot_hold(slot));
 		return PASS;
 	}
 	if (tunnel) { /* count the frame as the pod sent it */
@@ -162,8 +164,8 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 		verdict = shape(skb, &packet, uplink->tx_domain, TX, true);
 	else if (!packet.is_ack)
 		restore_departure(skb, slot);
-	if (packet.is_ack)
-		hold_ack(skb, slot);
+	if (verdict == PASS)
+		hold_reply(skb, slot, packet.is_ack);
 	if (tunnel == TUNNEL_WIREGUARD)
 		set_note(skb, NOTE_SHAPED);
 	set_tag(skb, SLOT_CHARGED);
@@ -176,6 +178,7 @@ static __always_inline int shape_without_device(struct __sk_buff *skb, const str
 {
 	struct packet packet = { .slot = apply_rules(skb, headers, slot, RX), .bytes = bytes, .is_ack = headers->is_ack };
 
+	packet.header_bytes = headers->network_offset;
 	return shape(skb, &packet, domain, RX, false);
 }
 
@@ -289,7 +292,7 @@ VERIFIED_ONCE int between_pods(struct __sk_buff *skb, __u32 tag, __u32 is_inside
 /* Shape a packet on its way to a pod. */
 static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
 {
-	struct packet packet = {};
+	struct packet packet = { .header_bytes = ETH_HLEN };
 	__u32 tag = tag_of(skb);
 	struct headers headers;
 

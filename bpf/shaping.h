@@ -6,6 +6,7 @@
 
 #include <linux/pkt_cls.h>
 
+#include "hold.h"
 #include "lending.h"
 #include "levels.h"
 #include "limits.h"
@@ -14,20 +15,6 @@
 
 /* Equal to TCX_NEXT: the other programs and filters on the hook still run. */
 #define PASS TC_ACT_UNSPEC
-
-/* A timestamp this far ahead is a time of day, left over from receiving the packet. */
-#define OTHER_CLOCK (365 * 86400 * SECOND)
-
-/* Return a slot's settings. A rule's slot stands for its pod in the other direction, and a deleted slot is unknown. */
-static __always_inline struct slot *resolve(__u16 *number, enum direction direction)
-{
-	struct slot *slot = element(&nq_slots, index_of(*number, direction));
-
-	if (!slot || slot->is_used)
-		return slot;
-	*number = slot->parent ?: SLOT_UNKNOWN;
-	return element(&nq_slots, index_of(*number, direction));
-}
 
 /* Note that the packet cannot leave before a wait, and return false if that is DROP. */
 static __always_inline bool waits_for(struct packet *packet, __s64 wait)
@@ -105,6 +92,12 @@ static __always_inline __s64 follow(struct __sk_buff *skb, struct packet *packet
 	return max(after - packet->now, 0);
 }
 
+/* Check whether a packet will wait behind others of its slot. A bare ACK does once its slot's budget is spent. */
+static __always_inline bool joins_backlog(const struct packet *packet, const struct queue *queue, __s64 order_wait)
+{
+	return packet->is_ack ? ONCE(queue->level_acks) > packet->now : order_wait && !packet->is_thin;
+}
+
 /* Return the packet's departure time, or 0 for now. */
 static __always_inline __s64 departure(struct __sk_buff *skb, const struct packet *packet, enum direction direction,
 				       __s64 wait)
@@ -115,34 +108,6 @@ static __always_inline __s64 departure(struct __sk_buff *skb, const struct packe
 		note_departure(index_of(packet->slot, direction), bpf_get_hash_recalc(skb),
 			       packet->is_thin ? 0 : packet->bytes, packet->now + wait);
 	return packet->now + wait;
-}
-
-/* The loader zeroes the number of a helper that the kernel lacks, and the verifier then skips the call. */
-const volatile __u32 set_tstamp_helper SEC(".rodata.helpers") = BPF_FUNC_skb_set_tstamp;
-
-/* Write a departure time, or 0 for none. From Linux 5.18 a timestamp has a clock type, without which forwarding erases
- * it and newer kernels log a warning. The helper accepts only IP packets.
- */
-static __always_inline void set_departure(struct __sk_buff *skb, __u64 leave)
-{
-	if (!set_tstamp_helper || bpf_skb_set_tstamp(skb, leave, BPF_SKB_TSTAMP_DELIVERY_MONO))
-		ONCE(skb->tstamp) = leave;
-}
-
-/* Set the departure time. The sender's own pacing stays, up to the horizon: packets that are stamped far ahead
- * would fill fq, and then leave in one burst.
- */
-static __always_inline void stamp(struct __sk_buff *skb, const struct packet *packet, __s64 leave)
-{
-	__u64 own = skb->tstamp;
-
-	if (own <= packet->now + packet->horizon) {
-		if (leave <= own)
-			return;
-	} else if (own <= packet->now + OTHER_CLOCK) {
-		leave = max(leave, packet->now + packet->horizon);
-	}
-	set_departure(skb, leave);
 }
 
 static __always_inline void count(struct counters *counters, __u32 bytes, __u32 segments, __s64 wait)
@@ -159,7 +124,7 @@ static __always_inline void count(struct counters *counters, __u32 bytes, __u32 
 }
 
 /* Shape and count a packet, and return the verdict. `can_stamp` is false on a hook that no qdisc follows, where
- * MODE_EDT works like MODE_HOLD.
+ * MODE_EDT works like MODE_HOLD. Before a pod's device with fq, MODE_HOLD works like MODE_EDT.
  */
 static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, __u32 domain, enum direction direction,
 				 bool can_stamp)
@@ -197,15 +162,21 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		if (packet->has_level && is_lending_due(point_index, packet->now))
 			lend(point_index, packet->now);
 		order_wait = follow(skb, packet, queue, direction);
-		wait = admit(point_index, WORDS_OF(packet));
+		if (joins_backlog(packet, queue, order_wait) && crowds_fq(point_index, packet->slot, packet->now))
+			wait = DROP;
+		else
+			wait = admit(point_index, WORDS_OF(packet));
 	}
 	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
 		__s64 leave = departure(skb, packet, direction, max(wait, order_wait));
 
-		if ((mode == MODE_EDT || packet->must_wait) && can_stamp)
+		if (can_stamp && (mode == MODE_EDT || packet->must_wait || (leave && has_fq(skb)))) {
 			stamp(skb, packet, leave);
-		else if (leave > ONCE(queue->hold))
-			ONCE(queue->hold) = leave;
+			if (leave)
+				count_waiting(index_of(packet->slot, direction), leave);
+		} else if (direction == RX && (leave || has_holds(packet->pod))) {
+			hold_connection(skb, packet->header_bytes, packet->slot, packet->pod, leave);
+		}
 	} else if (wait != DROP) {
 		wait = 0;
 	}
@@ -213,13 +184,6 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	if (!packet->skips_level)
 		count(&totals->levels[level_index(level)], packet->bytes + packet->added_bytes, segments, wait);
 	return wait == DROP ? TC_ACT_SHOT : PASS;
-}
-
-/* Let the packet leave no earlier than `leave`. */
-static __always_inline void postpone(struct __sk_buff *skb, __u64 leave)
-{
-	if (leave > skb->tstamp && leave > bpf_ktime_get_ns())
-		set_departure(skb, leave);
 }
 
 /* Give a packet that was just shaped its departure time again, which a redirect has cleared (__bpf_tx_skb()). */
@@ -232,16 +196,4 @@ static __always_inline void restore_departure(struct __sk_buff *skb, __u16 numbe
 	queue = element(&nq_queues, index_of(number, TX));
 	if (queue)
 		postpone(skb, ONCE(queue->last));
-}
-
-/* Delay a slot's outgoing ACK until the data that it acknowledges would have left a real ingress queue. */
-static __always_inline void hold_ack(struct __sk_buff *skb, __u16 number)
-{
-	struct queue *queue;
-
-	if (!resolve(&number, RX))
-		return;
-	queue = element(&nq_queues, index_of(number, RX));
-	if (queue)
-		postpone(skb, ONCE(queue->hold));
 }

@@ -4,19 +4,25 @@
 
 #include "clock.h"
 
-/* A flow is thin up to 32 kB/s plus a burst of 32 kB. netqos.model.host_ingress has the same numbers. */
+/* A flow of the host is thin up to 32 kB/s plus a burst of 32 kB. netqos.model.host_ingress has the same numbers. */
 #define THIN_FLOW_NS_PER_BYTE (SECOND / 32000)
 #define THIN_FLOW_BURST SECOND
 
-/* Bulk data fills its packets, which are then at least IPv6's minimum MTU. A pod's flow of smaller ones is thin up to
- * this many times the rate.
- */
+/* Bulk data fills its packets, which are then at least IPv6's minimum MTU. Smaller ones count only this part. */
 #define FULL_PACKET_BYTES 1280
 #define SMALL_PACKET_FACTOR 8
 
-/* A slot's thin flows may send this part of what its other flows do, and save up to two bursts. */
-#define THIN_FLOWS_PART 4
-#define THIN_FLOWS_BYTES (64 << 10)
+/* A slot's thin flows may send this part of what its bulk flows do, so their budget grows with the slot's rate. They
+ * save up one burst, and some more for small packets.
+ */
+#define THIN_PART 4
+#define THIN_BURST_BYTES (48 << 10)
+#define SMALL_PACKETS_BYTES (16 << 10)
+#define THIN_BUDGET_BYTES (THIN_BURST_BYTES + SMALL_PACKETS_BYTES)
+
+/* A flow stays a bulk flow for about a second. The time is kept in ticks of about a millisecond, to fit 32 bits. */
+#define TICK_SHIFT 20
+#define BULK_TICKS 1000
 
 /* The largest GSO packet without BIG TCP. */
 #define GSO_PACKET_BYTES (64 << 10)
@@ -69,6 +75,46 @@ static __always_inline struct waiting_flow *waiting_flow(__u32 queue_index, __u3
 	return element(&nq_waiting, (hash + queue_index) % SENDERS);
 }
 
+/* Count a packet, and check whether its flow is a bulk flow: one that has lately queued more than a burst without a pause.
+ *
+ * The verdict outlasts the pause after a loss. A bulk flow would otherwise skip the queue with its next window, which
+ * then waits outside the node and delays every pod.
+ */
+static __always_inline bool is_bulk(struct waiting_flow *flow, __u32 bytes, __s64 now)
+{
+	__u32 queued = ONCE(flow->last) > now ? ONCE(flow->queued_bytes) : 0;
+	__u32 tick = now >> TICK_SHIFT;
+
+	queued += bytes < FULL_PACKET_BYTES ? bytes / SMALL_PACKET_FACTOR : bytes;
+	if (queued > THIN_BURST_BYTES) {
+		ONCE(flow->bulk_at) = tick;
+		queued = 0;
+	}
+	ONCE(flow->queued_bytes) = queued;
+	return tick - ONCE(flow->bulk_at) < BULK_TICKS;
+}
+
+/* Check whether a packet fits into the budget of its slot's thin flows, and charge that budget if so.
+ *
+ * Hundreds of equal flows have so small windows that none looks like a bulk flow. But together they ask for more than
+ * the budget, and then none of their packets pass. Small packets of idle flows, such as requests, still do.
+ */
+static __always_inline bool spend_thin(struct queue *queue, __u32 bytes, bool is_flow_idle)
+{
+	__s64 saved = ONCE(queue->thin_bytes) - bytes;
+	__s64 must_remain = 0;
+
+	if (bytes >= FULL_PACKET_BYTES || !is_flow_idle) {
+		if (!conforms(&queue->thin_demand, ONCE(queue->thin_earned), bytes, THIN_BURST_BYTES))
+			return false;
+		must_remain = SMALL_PACKETS_BYTES;
+	}
+	if (saved < must_remain)
+		return false;
+	ONCE(queue->thin_bytes) = saved;
+	return true;
+}
+
 /* Count a packet of a slot that has packets waiting, and return the departure that it must follow: that of its own flow
  * if the flow is thin, or else the slot's latest.
  */
@@ -76,21 +122,15 @@ VERIFIED_ONCE __s64 find_predecessor(__u32 queue_index, __u32 hash, __u32 bytes,
 {
 	struct waiting_flow *flow = waiting_flow(queue_index, hash);
 	struct queue *queue = element(&nq_queues, queue_index);
-	bool is_small = bytes < FULL_PACKET_BYTES;
-	__s64 lead, last, saved;
+	__s64 slot_last, flow_last;
 
 	if (!flow || !queue)
 		return 0;
-	lead = max(ONCE(flow->clock) - now, 0) +
-	       (__s64)bytes * (is_small ? THIN_FLOW_NS_PER_BYTE / SMALL_PACKET_FACTOR : THIN_FLOW_NS_PER_BYTE);
-	ONCE(flow->clock) = now + min(lead, 2 * THIN_FLOW_BURST);
-	last = ONCE(queue->last);
-	saved = ONCE(queue->thin_bytes);
-	/* Every new connection is thin at first, so full packets leave half of the budget to the small ones. */
-	if (lead > THIN_FLOW_BURST || ONCE(flow->last) >= last || saved - bytes < (is_small ? 0 : THIN_FLOWS_BYTES / 2))
-		return last;
-	ONCE(queue->thin_bytes) = saved - bytes;
-	return ONCE(flow->last);
+	slot_last = ONCE(queue->last);
+	flow_last = ONCE(flow->last);
+	if (is_bulk(flow, bytes, now) || flow_last >= slot_last)
+		return slot_last;
+	return spend_thin(queue, bytes, flow_last <= now) ? flow_last : slot_last;
 }
 
 /* Record the departure of a delayed packet that adds `bulk_bytes` to its slot's queue, and return 0. */
@@ -98,11 +138,13 @@ VERIFIED_ONCE int note_departure(__u32 queue_index, __u32 hash, __u32 bulk_bytes
 {
 	struct waiting_flow *flow = waiting_flow(queue_index, hash);
 	struct queue *queue = element(&nq_queues, queue_index);
+	__s64 earned = bulk_bytes / THIN_PART;
 
 	if (!flow || !queue)
 		return 0;
-	ONCE(flow->last) = max(ONCE(flow->last), leave);
-	ONCE(queue->last) = max(ONCE(queue->last), leave);
-	ONCE(queue->thin_bytes) = min(ONCE(queue->thin_bytes) + bulk_bytes / THIN_FLOWS_PART, THIN_FLOWS_BYTES);
+	raise_to(&flow->last, leave);
+	raise_to(&queue->last, leave);
+	__sync_fetch_and_add(&queue->thin_earned, earned);
+	ONCE(queue->thin_bytes) = min(ONCE(queue->thin_bytes) + earned, THIN_BUDGET_BYTES);
 	return 0;
 }

@@ -6,10 +6,11 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from testbed.environment import Unavailable, cache_folder
@@ -31,11 +32,30 @@ def program(name: str) -> Path:
 
 def unpacked(package: str) -> Path:
     """Return the folder with a package's files. Raises `Unavailable` if apt cannot fetch it."""
-    folder = cache_folder() / "debian" / package
+    return _cached(package, lambda: [_current_name(package)])
+
+
+def ngtcp2() -> Path:
+    """Return the folder with ngtcp2's QUIC client and server, and the libraries that only they need.
+
+    Raises `Unavailable` if apt cannot fetch them.
+    """
+
+    def packages() -> list[str]:
+        programs = ["ngtcp2-client", "ngtcp2-server"]
+        dependencies = run("apt-cache", "depends", *programs)
+        libraries = set(re.findall(r"Depends: (lib(?:ngtcp2|nghttp3|ev)\S+)", dependencies))
+        return [*programs, *libraries]
+
+    return _cached("ngtcp2", packages)
+
+
+def _cached(name: str, packages: Callable[[], Sequence[str]]) -> Path:
+    folder = cache_folder() / "debian" / name
     if not folder.exists():
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
-            files = extract([_current_name(package)], Path(scratch))
+            files = extract(packages(), Path(scratch))
             with contextlib.suppress(OSError):  # another process was faster
                 files.rename(folder)
     return folder

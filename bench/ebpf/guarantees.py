@@ -23,7 +23,7 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.values import Mode
 
-TOTALS = {"200M": 200 * M, "2G": 2000 * M}
+TOTALS = {"200M": 200 * M, "2G": 2000 * M, "10G": 10_000 * M}
 _BEFORE_S, _SETTLE_S, _MEASURE_S = 0.7, 0.6, 2.5
 _EGRESS, _INGRESS, _BOTH = (Direction.TX,), (Direction.RX,), tuple(Direction)
 

@@ -26,7 +26,10 @@ START_S = 120
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setting:
-    """The total and the pods' limits, which are the same in both directions, and the ingress mode."""
+    """The total and the pods' limits, which are the same in both directions, and the ingress mode.
+
+    HOLD stands for the default, in which limited pods and those in L2 have a queue.
+    """
 
     total_bps: int
     limits_bps: Mapping[str, int] = field(default_factory=dict)
@@ -58,7 +61,7 @@ class Setting:
         options = {
             "pinPath": str(pins),
             "egress": "police" if self.egress is Mode.POLICE else "auto",
-            "ingress": self.ingress.value,
+            "ingress": "auto" if self.ingress is Mode.HOLD else self.ingress.value,
         }
         return {
             "node": {"bandwidth": {one.value: str(self.total_bps) for one in Direction}},
@@ -105,7 +108,8 @@ def best_mode() -> Mode:
 @contextlib.contextmanager
 def running_node(setting: Setting, *, hop: bool = True) -> Iterator[Node]:
     """Run netqosd with the ebpf backend on a node with `PODS`."""
-    with private_bpffs() as folder, Rig(pods=tuple(PODS), network=Network(hop=hop, families=(4,))) as rig:
+    network = Network(hop=hop, families=(4,), uplink_queues=4)
+    with private_bpffs() as folder, Rig(pods=tuple(PODS), network=network) as rig:
         node = Node(rig, folder / "netqos", setting)
         node.daemon.start(timeout_s=START_S)
         try:

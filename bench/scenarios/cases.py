@@ -16,17 +16,28 @@ from bench.shapers import M
 from testbed.features import find
 
 _SEEDS = {"tc": 60, "ebpf": 8}
+_FAST_SEEDS = 8
+_FAST_TOTAL_BPS = 9800 * M
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A backend and a seed. `--case 'tc 07'` selects one, and `--case 'tc [0-2]?'` the first thirty."""
+    """A backend and a seed. `--case 'tc 07'` selects one, and `--case 'tc [0-2]?'` the first thirty.
+
+    A case that `is_fast` has a line of 10G, and a NIC with several queues.
+    """
 
     backend: str
     seed: int
+    is_fast: bool = False
+
+    @property
+    def group(self) -> str:
+        """The name under which the report counts the case."""
+        return f"{self.backend} at 10G" if self.is_fast else self.backend
 
     def __str__(self) -> str:
-        return f"{self.backend} {self.seed:02}"
+        return f"{self.group} {self.seed:02}"
 
 
 def scenarios(options: Options) -> list[Figure]:
@@ -37,15 +48,16 @@ def scenarios(options: Options) -> list[Figure]:
         say(
             "ebpf needs fq, which this kernel lacks; use ./dev vm --steady python -m bench scenarios --case ebpf"
         )
-    cases = options.chosen(Case(backend, seed) for backend in backends for seed in range(_SEEDS[backend]))
-    return figures({case: _run_case(case) for case in cases})
+    cases = [Case(backend, seed) for backend in backends for seed in range(_SEEDS[backend])]
+    cases += [Case(backend, seed, is_fast=True) for backend in backends for seed in range(_FAST_SEEDS)]
+    return figures({case: _run_case(case) for case in options.chosen(cases)})
 
 
 def figures(results: Mapping[Case, Sequence[Violation]]) -> list[Figure]:
     """Count the scenarios that fail each check, and name their seeds."""
     found = []
-    for backend in dict.fromkeys(case.backend for case in results):
-        own = {case.seed: violations for case, violations in results.items() if case.backend == backend}
+    for group in dict.fromkeys(case.group for case in results):
+        own = {case.seed: violations for case, violations in results.items() if case.group == group}
         for check in Check:
             faulty = _seeds(own, check, is_stalled=False)
             stalled = [seed for seed in _seeds(own, check, is_stalled=True) if seed not in faulty]
@@ -53,7 +65,7 @@ def figures(results: Mapping[Case, Sequence[Violation]]) -> list[Figure]:
             found.append(
                 Figure(
                     bench="scenarios",
-                    what=f"{backend}, {check.value}: scenarios with a fault",
+                    what=f"{group}, {check.value}: scenarios with a fault",
                     unit=f"of {len(own)}",
                     runs=(len(faulty),),
                     target=at_most(0),
@@ -77,7 +89,11 @@ def _is_emulated() -> bool:
 
 
 def _run_case(case: Case) -> list[Violation]:
-    scenario = draw(case.seed, max_total_bps=200 * M if _is_emulated() else 1000 * M)
+    scenario = draw(
+        case.seed,
+        max_total_bps=200 * M if _is_emulated() else 1000 * M,
+        fixed_total_bps=_FAST_TOTAL_BPS if case.is_fast else None,
+    )
     if find("fq_codel").is_present:
         scenario = with_own_service(scenario)
     say(f"{case}: {scenario}".replace("\n", "\n  "))

@@ -27,10 +27,15 @@ _GAPS_S = (0.01, 0.02, 0.05)
 _DIRECTIONS = ((Direction.TX,), (Direction.RX,), (Direction.TX, Direction.RX))
 
 
-def draw(seed: int, *, max_total_bps: int = 1000 * M) -> Scenario:
-    """Return the scenario of a seed. `max_total_bps` is the rate that the machine can carry with GSO."""
+def draw(seed: int, *, max_total_bps: int = 1000 * M, fixed_total_bps: int | None = None) -> Scenario:
+    """Return the scenario of a seed.
+
+    `max_total_bps` is the rate that the machine can carry in small GSO packets. A higher `fixed_total_bps` is possible,
+    because TCP makes the packets of a fast flow large.
+    """
     random = Random(seed)
     total_bps = random.choice([bps for bps in _TOTALS_BPS if bps <= max_total_bps])
+    total_bps = fixed_total_bps or total_bps
     round_trip_ms = random.choice((0, 1, 2, 5, 10)) if total_bps <= MAX_DELAYED_BPS else 0
     directions = random.choice(_DIRECTIONS)
     steady_count, temporary_count = random.choice((0, 1, 1, 2, 3, 4)), random.choice((1, 2, 3, 4, 6, 8))

@@ -9,14 +9,13 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from dataclasses import replace
 
 from bench import baseline, crowd
-from bench.line import add_line
+from bench.line import add_line, network_for
 from bench.options import say
 from bench.scenarios import agent
 from bench.scenarios.judging import Run, Window, column
 from bench.scenarios.model import HOST, Phase, Scenario, Service, Transfer
 from netqos.model.levels import Direction
 from netqos.rig.meter import TCP_WITH_ACKS, Meter, Source
-from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
 from netqos.rig.processes import Call
@@ -40,7 +39,7 @@ def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
     Without netqos it is a stock node, if the kernel has fq_codel. Otherwise egress waits in the line's FIFO too.
     """
     line_bps = scenario.total_bps * 102 // 100
-    with Rig(pods=[pod.name for pod in scenario.pods], network=Network(hop=True)) as rig:
+    with Rig(pods=[pod.name for pod in scenario.pods], network=network_for(line_bps)) as rig:
         add_line(rig, line_bps, delay_ms=scenario.round_trip_ms)
         if scenario.idle_pods:
             rig.add_pod(crowd.NAME)

@@ -9,11 +9,13 @@ from itertools import product
 
 from bench.figures import Figure, Target, at_least, at_most
 from bench.options import Options, congestions, say
-from bench.service import bursts, cut_totals, latency, own_traffic, pulls, same_level, settings
+from bench.service import bursts, cut_totals, latency, own_ingress, own_traffic, pulls, same_level, settings
 from bench.service.latency import Quantity
-from bench.service.shapers import BACKENDS, CAKE, STATIC, STOCK, TC, UNSHAPED, missing
+from bench.service.shapers import BACKENDS, CAKE, HOLD, STATIC, STOCK, TBF, TC, UNSHAPED, missing
 from bench.shapers import M
+from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
+from testbed.namespaces.batchjobs import Job
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,8 @@ def _cases() -> Iterator[Case]:
             yield Case(str(pull), shaper, partial(pulls.beside, pull), pulls.TARGETS)
     yield from _own_traffic_cases(200 * M, added_ms=2)
     yield from _own_traffic_cases(1000 * M, added_ms=5)  # packets are not split
+    yield from _own_ingress_cases()
+    yield from _fast_line_cases()
     yield from _burst_cases()
     yield from _cut_total_cases()
     for shaper in (UNSHAPED, STATIC, *BACKENDS):
@@ -85,6 +89,31 @@ def _own_traffic_cases(line_bps: int, *, added_ms: int) -> Iterator[Case]:
     for shaper in BACKENDS:
         targets = {delay: at_most(2), own_traffic.LOST: at_most(0)}
         yield Case(f"{name}, limit of 20M", shaper, partial(own_traffic.under_a_limit, line_bps), targets)
+
+
+def _own_ingress_cases() -> Iterator[Case]:
+    name = f"{format_bandwidth(own_ingress.LINE_BPS)}, own ingress"
+    for shaper in (TBF, *BACKENDS, HOLD):
+        writes = own_ingress.writes_under_a_limit
+        yield Case(f"{name}, writes at 20M", shaper, writes, {own_ingress.P99: at_most(20)})
+        connections = own_ingress.new_connections
+        yield Case(f"{name}, new connections at 20M", shaper, connections, {own_ingress.P99: at_most(65)})
+        yield Case(
+            f"{name}, QUIC at 10M", shaper, own_ingress.quic_download, {own_ingress.OFFERED: at_most(12)}
+        )
+    for shaper in (UNSHAPED, *BACKENDS):
+        fetches = own_ingress.fetches_beside_downloads
+        yield Case(f"{name}, fetches of 8 kB", shaper, fetches, {own_ingress.TIMEOUTS: at_most(0)})
+
+
+def _fast_line_cases() -> Iterator[Case]:
+    """Four pods fill a line of 10G. An emulated CPU cannot carry that in many short flows."""
+    delay = latency.added_p95(latency.SMALL_READ)
+    for is_upload, level, congestion in product((True, False), (Level.L1, Level.L2), congestions()):
+        load = latency.Load(latency.FAST_LINE_BPS, Job(8, congestion, is_upload=is_upload), level)
+        targets = {delay: at_most(5), latency.USE: at_least(93 if is_upload else 85)}
+        for shaper in (STOCK if is_upload else UNSHAPED, *BACKENDS):
+            yield Case(str(load), shaper, partial(latency.beside, load), targets)
 
 
 def _burst_cases() -> Iterator[Case]:

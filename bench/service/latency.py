@@ -10,13 +10,12 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 
 from bench import crowd
-from bench.line import add_line, set_path_mtu
+from bench.line import add_line, network_for, set_path_mtu
 from bench.service import redis
 from bench.service.shapers import Setup, shaped
 from bench.shapers import M
 from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
-from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
 from testbed.features import find
@@ -26,6 +25,8 @@ Quantity = tuple[str, str]
 """A name and a unit."""
 
 USE = ("use of the line", "%")
+
+FAST_LINE_BPS = 10_000 * M
 
 BATCH_PODS = ("batch1", "batch2", "batch3", "batch4")
 _SMALL_BYTES, _LARGE_BYTES = 1000, 32_000
@@ -122,7 +123,7 @@ def node(
 @contextmanager
 def node_with(line_bps: int, shaper: str, setup: Setup, *, mtu: int | None = None) -> Iterator[Rig]:
     """Provide a shaped node with the pods of `setup`, which include Redis's. `mtu` applies to the whole path."""
-    with Rig(pods=tuple(setup.levels), network=Network(hop=True)) as rig:
+    with Rig(pods=tuple(setup.levels), network=network_for(line_bps)) as rig:
         if mtu:
             set_path_mtu(rig, mtu)
         # netem's stand-in is a process, which cannot carry 1G.

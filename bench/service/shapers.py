@@ -8,16 +8,17 @@ from dataclasses import dataclass, field
 
 from bench import baseline, crowd
 from bench.shapers import running
+from netqos.errors import Unsupported
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import workload
+from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
 from testbed.features import find
 from testbed.namespaces.cut_totals import store_ingress_cut
 
 UNSHAPED, STATIC, CAKE, TC, EBPF = "no shaping", "uplink HTB", "CAKE", "netqos tc", "netqos ebpf"
-STOCK = "stock node"
+STOCK, TBF, HOLD = "stock node", "plain tbf", "ebpf with hold"
 BACKENDS = {TC: "tc", EBPF: "ebpf"}
 
 
@@ -26,13 +27,14 @@ class Setup:
     """The total, and the pods' levels and egress limits. Only netqos has `level_settings`, and a `burst` on a limit.
 
     `crowd_pods` is the number of further pods in L1, from `crowd.add_devices`. Uplink HTB has no classes for them.
-    tc starts with `ingress_cut_bps` as the estimator's limit.
+    Only netqos and a plain tbf apply `ingress_limits_bps`. tc starts with `ingress_cut_bps` as the estimator's limit.
     """
 
     total_bps: int
     levels: Mapping[str, Level]
     crowd_pods: int = 0
     limits_bps: Mapping[str, int] = field(default_factory=dict)
+    ingress_limits_bps: Mapping[str, int] = field(default_factory=dict)
     burst: str | None = None
     ingress_cut_bps: int | None = None
     level_settings: Mapping[str, object] = field(default_factory=dict)
@@ -40,7 +42,7 @@ class Setup:
 
 def missing() -> list[str]:
     """Return the shapers whose qdisc this kernel lacks. Without fq, ebpf would only police."""
-    qdiscs = {STOCK: "fq_codel", CAKE: "cake", EBPF: "fq"}
+    qdiscs = {STOCK: "fq_codel", CAKE: "cake", EBPF: "fq", HOLD: "fq"}
     return [shaper for shaper, qdisc in qdiscs.items() if not find(qdisc).is_present]
 
 
@@ -49,8 +51,9 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
     """Shape the rig's node."""
     if setup.ingress_cut_bps:
         store_ingress_cut(rig, setup.ingress_cut_bps)
-    if shaper in BACKENDS:
-        with backend_sections(BACKENDS[shaper]) as sections, running(rig, _config(rig, setup) | sections):
+    if shaper in {*BACKENDS, HOLD}:
+        with _backend(shaper) as sections, running(rig, _config(rig, setup) | sections) as daemon:
+            _check_enforcing(daemon)
             yield
         return
     if shaper == STATIC:
@@ -59,12 +62,33 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
         baseline.install_stock(rig, line_bps=setup.total_bps * 100 // 98)
     elif shaper == CAKE:
         baseline.install_cake(rig, total_bps=setup.total_bps)
+    elif shaper == TBF:
+        for name, limit_bps in setup.ingress_limits_bps.items():
+            baseline.install_tbf(rig, rig.pod(name).link, rate_bps=limit_bps)
     yield
+
+
+@contextmanager
+def _backend(shaper: str) -> Iterator[Document]:
+    sections: Document
+    with backend_sections(BACKENDS.get(shaper, "ebpf")) as sections:
+        if shaper == HOLD:
+            sections["backendOptions"]["ebpf"]["ingress"] = "hold"
+        yield sections
+
+
+def _check_enforcing(daemon: Daemon) -> None:
+    """Raise `Unsupported` instead of measuring an unshaped node under netqos's name."""
+    status = daemon.client.get("/v1/status")
+    if not any(backend["enforces"] for backend in status["backends"].values()):
+        raise Unsupported("; ".join(finding["message"] for finding in status["findings"]))
 
 
 def _config(rig: Rig, setup: Setup) -> dict[str, object]:
     burst = {"egressBurst": setup.burst} if setup.burst else {}
     limits = {name: {"egress": bps, **burst} for name, bps in setup.limits_bps.items()}
+    for name, bps in setup.ingress_limits_bps.items():
+        limits.setdefault(name, {})["ingress"] = bps
     return {
         "node": {"bandwidth": {"tx": setup.total_bps, "rx": setup.total_bps}, "hostIngress": "auto"},
         "policy": {"enable": True, "levels": setup.level_settings},

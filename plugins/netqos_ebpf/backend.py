@@ -145,9 +145,9 @@ class EbpfBackend:
         now_s, network = self._context.monotonic(), self._network()
         if await network.pairs.has_changed():
             return False
-        if now_s - self._read_s >= AWAITING_RECHECK_S and (
-            now_s - self._read_s >= RECHECK_S or self._awaits_sibling()
-        ):
+        age_s = now_s - self._read_s
+        is_due = age_s >= RECHECK_S or (age_s >= AWAITING_RECHECK_S and self._awaits_sibling())
+        if is_due or network.has_other_tx_queues():
             network.invalidate()
         if network.is_stale():
             found = await self._read()

@@ -13,7 +13,16 @@ from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
 from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Downloads, Program, Slot
-from netqos_ebpf.plan.objects import DOWNLOADS, DeviceKey, HookKey, IngressPlace, Layout, Observed, SlotKey
+from netqos_ebpf.plan.objects import (
+    DOWNLOADS,
+    DeviceKey,
+    FqDeviceKey,
+    HookKey,
+    IngressPlace,
+    Layout,
+    Observed,
+    SlotKey,
+)
 
 _UNUSED: Final = Counters()
 
@@ -86,16 +95,17 @@ def _leaf(
 
 def _packet_path(number: int, direction: Direction, layout: Layout, observed: Observed) -> PacketWay:
     pod = layout.pods[number]
-    devices = [
-        observed.network.device_name(key.ifindex)
-        for key, slot in observed.specs.items()
-        if isinstance(key, DeviceKey) and slot == number
+    ifindexes = [
+        key.ifindex for key, slot in observed.specs.items() if isinstance(key, DeviceKey) and slot == number
     ]
+    devices = [observed.network.device_name(ifindex) for ifindex in ifindexes]
     claims = [f"device {one}" for one in devices] + [f"address {one}" for one in pod.addresses]
     shaping = f"slot {number} in {pod.level.name} ({layout.modes[direction].value})"
     if direction is Direction.RX and (place := layout.ingress_places.get(number)):
         state = "" if _has_ingress_programs(subject_of(pod), layout, observed) else ", not attached"
         shaping += f" {place.value}{state}"
+        if any(FqDeviceKey(ifindex) in observed.specs for ifindex in ifindexes):
+            shaping += ", queued in its fq"
     source, uplinks = ", ".join(devices) or "the pod", ", ".join(layout.uplinks.values())
     steps = (source, shaping, uplinks) if direction is Direction.TX else (uplinks, shaping, source)
     return PacketWay(steps, tuple(claims) or (f"cgroup {pod.cgroup}",))

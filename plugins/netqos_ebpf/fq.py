@@ -8,12 +8,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from pyroute2.netlink import rtnl
+
 from netqos.errors import Retryable
 from netqos.linux import netlink
 from netqos.linux.netlink import KernelError, NetlinkSocket, Request, attributes
 from netqos.linux.network.links import u32
 from netqos.linux.traffic_control.qdiscs import dump_qdiscs, make_qdisc, read_qdiscs, root_of
 from netqos.linux.traffic_control.tc import CLSACT, ROOT, Qdisc
+from netqos.linux.traffic_control.tc_requests import request
 from netqos_ebpf.plan.objects import FQ_FLOW_LIMIT, FQ_LIMIT, FQ_ORPHAN_MASK, ROOT_HANDLE, Queues
 
 _LOOPBACK: Final = 1
@@ -32,8 +35,8 @@ class Limits(NamedTuple):
 async def is_supported(route: NetlinkSocket) -> bool:
     """Check for fq with a request that cannot succeed: the kernel says EINVAL if it knows the kind, else ENOENT."""
     no_buckets = _U32_ATTRIBUTE.pack(8, _BUCKETS_LOG, 0)
-    request = make_qdisc(_LOOPBACK, parent=ROOT, handle=0, kind="fq", options=no_buckets)
-    (failure,) = await route.write([replace(request, flags=netlink.CREATE | netlink.EXCLUSIVE)])
+    invalid = make_qdisc(_LOOPBACK, parent=ROOT, handle=0, kind="fq", options=no_buckets)
+    (failure,) = await route.write([_only_if_absent(invalid)])
     return failure is None or failure.code != errno.ENOENT
 
 
@@ -75,6 +78,17 @@ async def install(route: NetlinkSocket, ifindex: int, *, per_queue: bool) -> Non
     raise_first(await route.write(requests))
 
 
+async def add_root(route: NetlinkSocket, ifindex: int) -> None:
+    """Add fq to a device that has only its default qdisc. Raises `Retryable` if another program was faster."""
+    root = _make_fq(ifindex, Limits(), parent=ROOT, handle=ROOT_HANDLE)
+    raise_first(await route.write([_only_if_absent(root)]))
+
+
+async def delete_root(route: NetlinkSocket, ifindex: int) -> None:
+    """Delete the managed root qdisc. Raises `Retryable` if another has taken its place, which then stays."""
+    raise_first(await route.write([request(rtnl.RTM_DELQDISC, 0, ifindex, handle=ROOT_HANDLE, parent=ROOT)]))
+
+
 async def set_limits(route: NetlinkSocket, ifindex: int, limits: Limits) -> None:
     """Change the limits of each queue's fq in place, which keeps its other parameters. Raises `Retryable`."""
     queues = _queue_qdiscs(read_qdiscs(await route.dump(dump_qdiscs())).get(ifindex, ()))
@@ -90,6 +104,10 @@ def _make_fq(ifindex: int, limits: Limits, *, parent: int, handle: int) -> Reque
     values = {_LIMIT: limits.limit, _FLOW_LIMIT: limits.flow_limit, _ORPHAN_MASK: limits.orphan_mask}
     options = b"".join(_U32_ATTRIBUTE.pack(8, attribute, value) for attribute, value in values.items())
     return make_qdisc(ifindex, parent=parent, handle=handle, kind="fq", options=options)
+
+
+def _only_if_absent(creation: Request) -> Request:
+    return replace(creation, flags=netlink.CREATE | netlink.EXCLUSIVE)
 
 
 def _queue_qdiscs(qdiscs: Sequence[Qdisc]) -> list[Qdisc]:

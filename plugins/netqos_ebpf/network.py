@@ -14,6 +14,7 @@ from pyroute2.netlink import rtnl
 from netqos.backend.new_devices import PairTracker
 from netqos.linux import bpf, monitor
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
+from netqos.linux.network.ethtool import read_tx_queues
 from netqos.linux.network.links import Link, as_device, decode_link, link_index
 from netqos.linux.network.peer_addresses import PeerAddresses
 from netqos.linux.network.routes import TABLE_MAIN
@@ -47,6 +48,7 @@ class NetworkCache:
         self._namespace_ids: dict[int, int] = {}
         self._links: Mapping[int, Link] = {}
         self._qdiscs: set[tuple[Qdisc, bytes]] = set()
+        self._tx_queues: dict[str, int | None] = {}
         self._network: Network | None = None
 
     def close(self) -> None:
@@ -58,8 +60,12 @@ class NetworkCache:
         self.pairs.close()
 
     def invalidate(self) -> None:
-        """Make the next `read` ask the kernel. Some changes, such as a NIC's number of queues, cause no event."""
+        """Make the next `read` ask the kernel."""
         self._network = None
+
+    def has_other_tx_queues(self) -> bool:
+        """Check whether `ethtool -L` has changed a NIC. Its new queues get the default qdisc, without an event."""
+        return any(read_tx_queues(device) != count for device, count in self._tx_queues.items())
 
     def is_stale(self) -> bool:
         """Check whether anything may have changed since the last `read`."""
@@ -94,6 +100,9 @@ class NetworkCache:
                 peers=peers,
                 counts_peer_redirects=bpf.counts_peer_redirects(),
             )
+            with_mq = [qdisc.device for qdisc in qdiscs if qdisc.kind == "mq" and qdisc.handle]
+            names = map(self._network.device_name, with_mq)
+            self._tx_queues = {name: read_tx_queues(name) for name in names}
             self._namespace_ids = _needing_addresses(self._network)
         return replace(self._network, peer_addresses=await self._addresses.read(self._namespace_ids))
 

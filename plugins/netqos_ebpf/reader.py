@@ -26,6 +26,7 @@ from netqos_ebpf.plan.objects import (
     AddressKey,
     CgroupKey,
     DeviceKey,
+    FqDeviceKey,
     FqLimitsKey,
     HookKey,
     Key,
@@ -110,6 +111,7 @@ def _entries(datapath: Datapath) -> dict[Key, object]:
     specs.update((SlotKey(number), slot) for number, slot in datapath.slots().items())
     specs.update((RulesKey(*key), digest) for key, digest in datapath.rule_digests().items())
     specs.update((DeviceKey(ifindex), slot) for ifindex, slot in datapath.devices.items().items())
+    specs.update((FqDeviceKey(ifindex), PRESENT) for ifindex in datapath.fq_devices())
     specs.update((AddressKey(address), slot) for address, slot in datapath.addresses.items().items())
     specs.update((CgroupKey(number), slot) for number, slot in datapath.cgroups.items().items())
     if (downloads := datapath.downloads()) is not None:

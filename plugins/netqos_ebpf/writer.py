@@ -29,6 +29,7 @@ from netqos_ebpf.plan.objects import (
     DeviceKey,
     DownloadsKey,
     EntryKey,
+    FqDeviceKey,
     FqLimitsKey,
     HookKey,
     Key,
@@ -98,6 +99,19 @@ class Writer:
                     _write_entry(datapath, key, edit)
 
     async def _write_qdisc(self, ifindex: int, edit: Edit) -> None:
+        # A node has hundreds of pods' devices, and reading one root qdisc means dumping them all.
+        if not edit.is_uplink and (edit.root is None or edit.root.is_default):
+            if edit.before is None:
+                await fq.add_root(self.route, ifindex)
+            elif edit.after is None:
+                await fq.delete_root(self.route, ifindex)
+            else:
+                await fq.install(self.route, ifindex, per_queue=False)
+            self.state.delete(document_name(edit.device))
+        else:
+            await self._replace_root(ifindex, edit)
+
+    async def _replace_root(self, ifindex: int, edit: Edit) -> None:
         queues, document = (await fq.read(self.route)).get(ifindex), document_name(edit.device)
         is_managed = queues is not None and queues.root.owner == "ebpf"
         if edit.after is None and is_managed:
@@ -132,6 +146,8 @@ def _write_entry(datapath: Datapath, key: EntryKey, edit: Edit) -> None:  # noqa
             _store(datapath.uplinks, key.ifindex, edit.after)
         case DeviceKey():
             _store(datapath.devices, key.ifindex, edit.after)
+        case FqDeviceKey():
+            datapath.set_fq_device(key.ifindex, has_fq=edit.after is not None)
         case AddressKey():
             _store(datapath.addresses, key.address, edit.after)
         case SiblingKey():

@@ -87,6 +87,22 @@ class Simulation:
         self._at(_START_NS + start_s * SECOND, send)
         return flow
 
+    def responses(self, slot, sizes, pause_s, *, start_s=0):
+        """Send packets of some sizes at once, and again a pause after the last of them has arrived."""
+        flow = self._flow(slot)
+
+        def send_later():
+            self._at(self._now_ns + pause_s * SECOND, send)
+
+        def send():
+            for size in sizes[:-1]:
+                self._send(flow, size, lambda: None)
+            if not self._send(flow, sizes[-1], send_later):
+                self._at(self._now_ns + _RETRY_NS, send_later)
+
+        self._at(_START_NS + start_s * SECOND, send)
+        return flow
+
     def _flow(self, slot, flow_hash=None):
         ports = divmod(self._random.getrandbits(32) if flow_hash is None else flow_hash, 1 << 16)
         return Flow(slot, frame(ports=ports, payload=0))

@@ -38,7 +38,7 @@ static __always_inline int arrive(struct __sk_buff *skb, enum direction directio
 		*now = skb->tstamp;
 	verdict = shape(skb, &packet, 0, direction, true);
 	if (direction == RX)
-		hold_ack(skb, packet.slot);
+		postpone(skb, slot_hold(packet.slot));
 	return verdict;
 }
 

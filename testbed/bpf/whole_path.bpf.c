@@ -31,6 +31,16 @@ SEC("tc") int new_connection(struct __sk_buff *skb)
 	return to_wire(skb);
 }
 
+/* Send each repetition for a random pod. The lower half of skb->mark is the first slot, and the upper their number. */
+SEC("tc") int random_pod(struct __sk_buff *skb)
+{
+	__u32 first_slot = skb->mark & 0xffff, slots = skb->mark >> 16;
+
+	skb->tstamp = 0;
+	set_tag(skb, (first_slot + bpf_get_prandom_u32() % slots) % SLOTS);
+	return to_wire(skb);
+}
+
 SEC("tc") int nothing(struct __sk_buff *skb)
 {
 	return PASS;

@@ -32,6 +32,7 @@ def main() -> int:
         kernel = kernels.fetched(options.kernel)
         for package in debian.OVN_PACKAGES:  # the guest has no network
             debian.unpacked(package)
+        debian.ngtcp2()
         # Compile on the host: the guest is twenty times slower and discards its writes.
         for sources in (ROOT / "agent", ROOT / "plugins", sysconfig.get_path("purelib")):
             compileall.compile_dir(sources, quiet=2)

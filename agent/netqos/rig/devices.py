@@ -42,17 +42,30 @@ _STACK_COMMANDS = {
 
 
 class End(NamedTuple):
-    """One end of a veth pair."""
+    """One end of a veth pair. Only the end that is created first can have several TX `queues`."""
 
     namespace: Namespace
     device: str
     mac: str
+    queues: int = 1
 
 
 def create_veth(one: End, other: End) -> None:
     """Create a veth pair between two namespaces, with both ends down."""
-    argv = ["ip", "-n", one.namespace.name, "link", "add", one.device, "address", one.mac, "type", "veth"]
-    argv += ["peer", "name", other.device, "address", other.mac, "netns", other.namespace.name]
+    argv = ["ip", "-n", one.namespace.name, "link", "add", one.device, "address", one.mac]
+    if one.queues > 1:
+        argv += ["numtxqueues", str(one.queues)]
+    argv += [
+        "type",
+        "veth",
+        "peer",
+        "name",
+        other.device,
+        "address",
+        other.mac,
+        "netns",
+        other.namespace.name,
+    ]
     run_tool(argv)
 
 

@@ -96,6 +96,7 @@ class Network:
     addresses        addresses per pod and family
     second           pods have a second interface on its own bridge
     uplinks          with 2, the second interfaces use the second uplink
+    uplink_queues    TX queues of the first uplink's veth
     filtered_bridge  bridged frames pass the IP hooks (br_netfilter), if the kernel supports it
     resolves         use ARP and NDP; otherwise neighbours are permanent and only test traffic is sent
     hop              a switch behind the uplink can act as the bottleneck (`netqos.rig.devices`)
@@ -114,6 +115,7 @@ class Network:
     resolves: bool = False
     hop: bool = False
     stack: tuple[str, ...] = ()
+    uplink_queues: int = 1
 
     def __post_init__(self) -> None:
         """Reject unsupported combinations."""

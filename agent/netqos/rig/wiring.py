@@ -108,7 +108,8 @@ def attach(pod: PodSite) -> None:
 
 def _build_uplink(site: Site) -> None:
     network, wire, node = site.network, site.wire, site.node
-    near, far = End(node, UPLINK, NODE_MAC), End(wire, "wire0", WIRE_MAC)
+    near = End(node, UPLINK, NODE_MAC, queues=network.uplink_queues)
+    far = End(wire, "wire0", WIRE_MAC)
     if site.hop is None:
         build_stack(network.stack, near, far)
     else:

@@ -240,6 +240,18 @@ class Datapath:
         else:
             self._maps["nq_siblings"].set(key, layout.SIBLING.pack(_check_slot(slot), False))  # noqa: FBT003 - a field
 
+    def fq_devices(self) -> list[int]:
+        """Return the pods' devices on which ingress waits in fq, although the mode is HOLD."""
+        entries = self._maps["nq_fq_devices"].items() if "nq_fq_devices" in self._maps else ()
+        return [_IFINDEX.decode(key) for key, _unused in entries]
+
+    def set_fq_device(self, ifindex: int, *, has_fq: bool) -> None:
+        """Let ingress wait in a device's fq, or stop doing so. Raises `MapFull`."""
+        if has_fq:
+            self._maps["nq_fq_devices"].set(U32.pack(ifindex), b"")
+        else:
+            self._maps["nq_fq_devices"].delete(U32.pack(ifindex))
+
     def downloads(self) -> Downloads | None:
         """Return the settings of the host's downloads, or None if they are not shaped."""
         slot = self._read_slot(DOWNLOADS_SLOT, b"", {})

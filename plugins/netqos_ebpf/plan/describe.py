@@ -18,6 +18,7 @@ from netqos_ebpf.plan.objects import (
     DeadLinksKey,
     DeviceKey,
     DownloadsKey,
+    FqDeviceKey,
     FqLimitsKey,
     HookKey,
     Key,
@@ -37,6 +38,7 @@ _REMOVALS: Final[Mapping[type[Key], str]] = {
     DatapathKey: "unloaded, and their pins removed",
     DeadLinksKey: "their pins are removed",
     HookKey: "detached",
+    FqDeviceKey: "the pod's replies are held instead",
     QdiscKey: "the earlier root qdisc is restored",
     FqLimitsKey: "the earlier limits are restored",
 }
@@ -66,6 +68,8 @@ def subject(key: Key, network: Network) -> str:  # noqa: C901, PLR0911, PLR0912 
             return f"{direction.pod_word} rules of slot {slot}"
         case DeviceKey(ifindex):
             return f"pod device {network.device_name(ifindex)}"
+        case FqDeviceKey(ifindex):
+            return f"ingress queue on {network.device_name(ifindex)}"
         case AddressKey(address):
             return f"address {address}"
         case SiblingKey(address):
@@ -102,6 +106,8 @@ def _spec(key: Key, spec: object) -> str:
         return f"slot {spec}"
     if isinstance(key, HookKey):
         return f"first on the {key.program.hook} hook"
+    if isinstance(key, FqDeviceKey):
+        return "packets wait in its fq"
     if isinstance(key, QdiscKey | FqLimitsKey):
         return f"limit {FQ_LIMIT}, flow_limit {FQ_FLOW_LIMIT}, orphan_mask {FQ_ORPHAN_MASK} on each queue"
     return "loaded" if isinstance(key, DatapathKey) else str(spec)

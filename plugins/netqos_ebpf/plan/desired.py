@@ -9,8 +9,17 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.errors import MOUNT_BPFFS
-from netqos_ebpf.kernel.values import Program
-from netqos_ebpf.plan import devices, identity, levels, other_nics, slots, tunnels, uplink_ingress
+from netqos_ebpf.kernel.values import Mode, Program
+from netqos_ebpf.plan import (
+    devices,
+    identity,
+    ingress_queues,
+    levels,
+    other_nics,
+    slots,
+    tunnels,
+    uplink_ingress,
+)
 from netqos_ebpf.plan.locations import locate
 from netqos_ebpf.plan.objects import DATAPATH, OTHER_LAYOUTS, PRESENT, HookKey, Layout, Observed
 from netqos_ebpf.plan.options import Options
@@ -39,6 +48,8 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
     new = new_devices.find(desired, observed.network, observed.pairs)
     found = locate(desired, observed, layout, new)
     devices.add_devices(desired, found, options, queues)
+    if options.queues_ingress and layout.modes[Direction.RX] is Mode.HOLD:
+        ingress_queues.add_queues(desired, found, new, queues)
     uplink_ingress.add_uplink_ingress(desired, found, queues)
     tunnels.add_tunnels(desired, options, queues)
     other_nics.add_limits(desired, found, queues)

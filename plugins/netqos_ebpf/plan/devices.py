@@ -14,6 +14,7 @@ from netqos_ebpf.plan.locations import Locations
 from netqos_ebpf.plan.objects import (
     PRESENT,
     DeviceKey,
+    FqDeviceKey,
     HookKey,
     IngressPlace,
     Key,
@@ -77,6 +78,8 @@ def withhold_qdiscs(new: NewDevices, observed: Observed, layout: Layout) -> None
     }
     for key in withheld:
         del layout.specs[key]
+        if isinstance(key, QdiscKey):
+            layout.specs.pop(FqDeviceKey(key.ifindex), None)
     layout.withheld = frozenset(withheld.values())
     layout.findings += new.findings(layout.withheld, network)
 

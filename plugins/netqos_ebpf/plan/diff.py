@@ -29,6 +29,7 @@ from netqos_ebpf.plan.objects import (
     DeviceKey,
     DownloadsKey,
     EntryKey,
+    FqDeviceKey,
     FqLimitsKey,
     HookKey,
     Key,
@@ -47,7 +48,7 @@ from netqos_ebpf.plan.slots import owner_of
 
 _ORDER: Final = (
     *(DatapathKey, QdiscKey, FqLimitsKey, SlotKey, RulesKey, AddressKey, SiblingKey, CgroupKey),
-    *(DeviceKey, PolicyKey, UplinkKey, DownloadsKey, OtherLayoutsKey, HookKey, DeadLinksKey),
+    *(DeviceKey, FqDeviceKey, PolicyKey, UplinkKey, DownloadsKey, OtherLayoutsKey, HookKey, DeadLinksKey),
 )
 _DENIES: Final = {
     Program.FROM_POD: "egress",
@@ -160,6 +161,8 @@ def _needs(key: Key, after: object, layout: Layout, observed: Observed) -> Itera
         yield from (
             one for one, slot in layout.specs.items() if isinstance(one, CgroupKey) and slot == CRITICAL_SLOT
         )
+    elif isinstance(key, FqDeviceKey):
+        yield QdiscKey(key.ifindex)
     elif isinstance(key, LookupKey) and isinstance(after, int):
         yield SlotKey(after)
     elif isinstance(key, RulesKey):

@@ -98,6 +98,13 @@ class DeviceKey:
 
 
 @dataclass(frozen=True, slots=True)
+class FqDeviceKey:
+    """A pod's host-side device on which ingress waits in fq, although the mode is hold."""
+
+    ifindex: int
+
+
+@dataclass(frozen=True, slots=True)
 class AddressKey:
     """A pod's address; the spec is its slot."""
 
@@ -133,7 +140,7 @@ class HookKey:
 
 
 LookupKey = DeviceKey | AddressKey | SiblingKey | CgroupKey
-EntryKey = PolicyKey | UplinkKey | SlotKey | RulesKey | DownloadsKey | LookupKey
+EntryKey = PolicyKey | UplinkKey | SlotKey | RulesKey | DownloadsKey | FqDeviceKey | LookupKey
 Key = DatapathKey | OtherLayoutsKey | DeadLinksKey | QdiscKey | FqLimitsKey | HookKey | EntryKey
 
 PRESENT: Final = True

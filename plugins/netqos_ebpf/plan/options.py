@@ -33,11 +33,13 @@ class Options:
 
     `egress` and `ingress` are the preferred modes; without fq a direction falls back to `police`. `horizon_ns` is the
     longest delay before a packet is dropped, or None for the default. `pod_namespaces` is the folder of the pods'
-    network namespaces, or None to attach nothing inside pods.
+    network namespaces, or None to attach nothing inside pods. With `queues_ingress`, mode hold leaves limited pods and
+    those in L2 to an fq on their device.
     """
 
     egress: Mode = Mode.EDT
     ingress: Mode = Mode.HOLD
+    queues_ingress: bool = True
     horizon_ns: int | None = None
     use_tcx: bool = True
     pin_path: str = DEFAULT_PIN_PATH
@@ -53,9 +55,12 @@ class Options:
 def parse(options: Mapping[str, object], *, default_pin_path: str = DEFAULT_PIN_PATH) -> Options:
     """Parse the options, or raise `Rejected` listing every problem."""
     problems = [f"{key}: unknown option; allowed: {', '.join(KEYS)}" for key in options if key not in KEYS]
+    egress = _choice(options, "egress", problems)
+    ingress = _choice(options, "ingress", problems)
     parsed = Options(
-        egress=_EGRESS[_choice(options, "egress", problems)],
-        ingress=_INGRESS[_choice(options, "ingress", problems)],
+        egress=_EGRESS[egress],
+        ingress=_INGRESS[ingress],
+        queues_ingress=ingress == "auto",
         horizon_ns=_horizon_ns(options.get("horizon"), problems),
         use_tcx=_choice(options, "attach", problems) == "auto",
         pin_path=_folder(options, "pinPath", problems) or default_pin_path,

@@ -64,6 +64,10 @@ class QueuePlanner:
             return None
         return takeover.obstacle(queues.root, name, backend="ebpf", allowed=self.takeover)
 
+    def is_free(self, ifindex: int) -> bool:
+        """Check whether a device can have fq without replacing a root qdisc that another program configured."""
+        return self.obstacle(ifindex) is None and not self._has_configured_root(ifindex)
+
     def add(self, ifindex: int, *concerns: str) -> None:
         """Plan fq on a device without an obstacle.
 

@@ -1,5 +1,6 @@
 """Shares and delays within a level and a shared limit, with simulated senders on a virtual clock."""
 
+import itertools
 from dataclasses import replace
 
 import pytest
@@ -15,6 +16,7 @@ from netqos_ebpf.kernel.values import (
     Mode,
     Policy,
 )
+from netqos_ebpf.plan.objects import FQ_LIMIT
 from testbed.bpf.programs import G, M, bands, compiled, slot
 from testbed.bpf.simulation import FRAME, GSO, Simulation
 
@@ -269,6 +271,67 @@ def test_many_thin_flows_get_their_pod_no_larger_share(path):
     thin = [node.messages(PODS[0], [1000], 0.05, start_s=number / 2000) for number in range(100)]
     node.run(END_S)
     assert (bps(bulk, *thin), bps(other)) == pytest.approx((10 * M, 10 * M), rel=0.05)
+
+
+@pytest.mark.parametrize(("flows", "size"), [(1, GSO), (2, GSO), (2, 15_000), (16, 6000)])
+def test_a_flow_with_a_seventh_of_its_pods_rate_is_thin_and_delays_no_other_pod(path, flows, size):
+    node = simulate(path)
+    for number in (SERVICE, *PODS[:4]):
+        for _ in range(flows):
+            node.window(number, 4, size, grows=True)
+    responses = node.responses(SERVICE, MESSAGE, 0.05, start_s=0.5)
+    neighbour = node.messages(PODS[4], [1090], 0.011)
+    node.run(8)
+    assert responses.delay_ms(95, START_S) < 3
+    assert neighbour.delay_ms(95, START_S) < 2
+
+
+@pytest.mark.parametrize("held_by", ["level", "limit", "shared limit"])
+@pytest.mark.parametrize("size", [FRAME, 600])
+def test_256_equal_flows_exceed_neither_their_pods_share_nor_its_limits(path, held_by, size):
+    """Each has so small a part of the pod's rate that it is thin."""
+    rate_bps = 50 * M
+    node = simulate(path, total_bps=2 * rate_bps if held_by == "level" else TOTAL_BPS)
+    if held_by == "limit":
+        path.set_slot(SERVICE, slot(limit_bps=rate_bps))
+    elif held_by == "shared limit":
+        share_limit(path, rate_bps, [SERVICE])
+    flows = [node.window(SERVICE, 1, size, grows=True, start_s=number / 1000) for number in range(256)]
+    node.window(PODS[0], 20, 15_000)
+    neighbour = node.messages(PODS[1], [200], 0.011)
+    node.run(END_S)
+    assert bps(*flows) == pytest.approx(rate_bps, rel=0.03)
+    assert neighbour.delay_ms(95, START_S) < 2
+
+
+def most_waiting(flows):
+    """Return the largest number of packets that waited for their departure at one time."""
+    changes = []
+    for flow in flows:
+        for arrived, left, _through, _size in flow.sent:
+            changes += [(arrived, 1), (left, -1)]
+    return max(itertools.accumulate(change for _time, change in sorted(changes)))
+
+
+@pytest.mark.parametrize(("pods", "limit_bps"), [(1, None), (8, None), (1, 700 * M)])
+def test_a_flood_of_small_packets_gets_its_rate_and_leaves_room_in_fq(path, pods, limit_bps):
+    """The horizon alone would admit 25,000 of them or more."""
+    for number in PODS[:pods]:
+        path.set_slot(number, slot(Level.L2, limit_bps))
+    node = simulate(path, total_bps=G)
+    floods = [node.messages(number, [100] * 25, 10e-6 * pods) for number in PODS[:pods]]
+    node.run(0.04)
+    assert most_waiting(floods) < 0.7 * FQ_LIMIT
+    assert sum(flood.bps(0.02, 0.04) for flood in floods) == pytest.approx(limit_bps or G, rel=0.05)
+
+
+def test_a_pod_without_gso_keeps_its_share_of_a_fast_link(path):
+    node = simulate(path, total_bps=10 * G)
+    frames = node.messages(SERVICE, [FRAME] * 10, 20e-6)
+    for number in PODS[:3]:
+        node.window(number, 100)
+    node.run(0.15)
+    assert frames.bps(0.08, 0.15) == pytest.approx(2.5 * G, rel=0.1)
 
 
 def test_only_an_overloading_pod_queues_for_two_horizons(path):

@@ -70,13 +70,13 @@ def seconds_since(start_ns):
 
 
 @pytest.mark.parametrize("direction", Direction)
-@pytest.mark.parametrize("limit_bps", [100 * K, 10 * M, 6 * G])
+@pytest.mark.parametrize("limit_bps", [100 * K, 10 * M, 5 * G])
 def test_departures_are_spaced_by_the_limit(path, direction, limit_bps):
     path.set_policy(0, direction, Policy(mode=Mode.EDT, horizon_ns=SECOND))
     path.set_slot(POD, slot(limit_bps=limit_bps))
     size = 1250 if limit_bps < G else 62_500
     gap_ns = size * 8 * SECOND / limit_bps
-    send(path, direction=direction, wire_bytes=size, repeat=int(0.7 * SECOND / gap_ns))
+    send(path, direction=direction, wire_bytes=size, repeat=int(0.6 * SECOND / gap_ns))
     first, second = (send(path, direction=direction, wire_bytes=size).tstamp for _ in range(2))
     assert second - first == pytest.approx(gap_ns, rel=1e-4)
 

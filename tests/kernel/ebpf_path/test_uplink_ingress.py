@@ -119,7 +119,7 @@ def test_a_workloads_connection_is_limited_once_it_has_sent(host, addresses, pro
         (Mode.HOLD, "ipip", WORKLOAD),
     ],
 )
-def test_only_the_acks_of_a_shaped_connection_are_held(host, mode, overlay, sender):
+def test_only_a_shaped_connection_is_held(host, mode, overlay, sender):
     wrap, shaped = OVERLAYS.get(overlay, bytes), DOWNLOADS_SLOT if sender == HOST_SLOT else sender
     host.set_policy(0, RX, Policy(mode=mode, total_bps=100 * K, levels=bands(100 * K), horizon_ns=SECOND))
     send(host, sender=sender, wrap=wrap)
@@ -127,7 +127,9 @@ def test_only_the_acks_of_a_shaped_connection_are_held(host, mode, overlay, send
     receive(host, repeat=100, wrap=wrap)
     assert list(offered(host)) == [shaped]
     assert send(host, sender=sender, wrap=wrap).tstamp
-    assert not send(host, sender=sender, wrap=wrap, payload=10).tstamp
+    if not overlay:  # the uplink tells an overlay's connections apart only by their bare ACKs
+        assert send(host, sender=sender, payload=10).tstamp
+    assert not send(host, port=3, wrap=wrap, payload=10).tstamp
     assert not send(host, port=3, wrap=wrap).tstamp
     assert {number for number, direction in host.counters() if direction is TX} == {sender, HOST_SLOT}
 

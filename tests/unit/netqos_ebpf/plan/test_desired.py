@@ -78,7 +78,7 @@ def with_root(kind, handle, flow_limit=None):
 def test_with_fq_everything_is_enforced():
     made = layout()
     assert (made.modes, made.findings) == ({TX: Mode.EDT, RX: Mode.HOLD}, [])
-    assert [key for key in made.specs if isinstance(key, QdiscKey)] == [QdiscKey(UPLINK)]
+    assert [key for key in made.specs if isinstance(key, QdiscKey)] == [QdiscKey(UPLINK), QdiscKey(12)]
     assert made.pods[made.specs[DeviceKey(12)]].name == "batch/crunch"
 
 

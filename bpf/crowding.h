@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* Keep a flood of small packets from filling fq, which would then drop the packets of every level.
+ *
+ * fq holds a number of packets, but the horizon bounds a time. At 10 Gbit/s, 20 ms are 380 GSO packets, or 250,000 of
+ * 100 bytes. So a slot's waiting packets are counted in blocks, and each full block takes one of its shaping point's
+ * tickets until its last packet has left. A slot gets a ticket only while it has fewer than are free, and cannot start
+ * another block without one. So one flood gets half of the tickets, and two get a third each.
+ */
+#pragma once
+
+#include "clock.h"
+
+/* TICKETS blocks are 12,288 of the 20,000 packets that fq holds. The rest is for the blocks that are not full yet. */
+#define BLOCK_PACKETS 128
+
+/* A slot that was refused asks again after this time. */
+#define RETRY_TIME (MILLISECOND / 10)
+
+/* The sum of weigh_ticket() has the slot's own tickets in its upper half, and all that are taken in the lower. */
+#define OWN_TICKET (1 << 16)
+
+/* A ticket is the departure of its block's last packet, with the slot in place of the lowest bits. */
+static __always_inline __s64 ticket_for(__u32 slot, __s64 leave)
+{
+	return (leave & -SLOTS) | slot;
+}
+
+/* Return 0 for a free ticket, and otherwise its part of the sum. */
+VERIFIED_ONCE __u32 weigh_ticket(__u32 ticket_index, __u32 slot, __s64 now)
+{
+	const __s64 *ticket = element(&nq_tickets, ticket_index);
+
+	if (!ticket || ONCE(*ticket) <= now)
+		return 0;
+	return (ONCE(*ticket) & (SLOTS - 1)) == slot ? OWN_TICKET + 1 : 1;
+}
+
+/* Take a ticket for a slot's full block, which ends at `leave`, if the slot may have one more. Return whether it did. */
+VERIFIED_ONCE int take_ticket(__u32 point_index, __u32 slot, __s64 now, __s64 leave)
+{
+	__u32 first = point_index * TICKETS, free_index = first, sum = 0;
+	__s64 *ticket;
+
+	for (__u32 i = 0; i < TICKETS; i++) {
+		__u32 weight = weigh_ticket(first + i, slot, now);
+
+		if (!weight)
+			free_index = first + i;
+		sum += weight;
+	}
+	ticket = element(&nq_tickets, free_index);
+	if (!ticket || sum / OWN_TICKET >= TICKETS - sum % OWN_TICKET)
+		return false;
+	ONCE(*ticket) = ticket_for(slot, leave);
+	return true;
+}
+
+/* Check whether a slot must not add a waiting packet, because its block is full and gets no ticket. */
+VERIFIED_ONCE int crowds_fq(__u32 point_index, __u32 slot, __s64 now)
+{
+	struct block *block = element(&nq_blocks, index_of(slot, point_index & 1));
+
+	if (!block || ONCE(block->packets) < BLOCK_PACKETS)
+		return false;
+	if (ONCE(block->end) > now) {
+		if (ONCE(block->retry_at) > now)
+			return true;
+		if (!take_ticket(point_index, slot, now, ONCE(block->end))) {
+			ONCE(block->retry_at) = now + RETRY_TIME;
+			return true;
+		}
+	}
+	ONCE(block->packets) = 0;
+	return false;
+}
+
+/* Count a packet that waits in fq until `leave`. */
+static __always_inline void count_waiting(__u32 queue_index, __s64 leave)
+{
+	struct block *block = element(&nq_blocks, queue_index);
+
+	if (!block)
+		return;
+	__sync_fetch_and_add(&block->packets, 1);
+	raise_to(&block->end, leave);
+}

@@ -1,0 +1,82 @@
+"""Mode hold, one frame at a time: what waits on the way out, and when ingress waits itself."""
+
+import time
+from dataclasses import replace
+
+import pytest
+
+from netqos.model.levels import Direction, PerDirection
+from netqos_ebpf.kernel.values import Mode, Policy
+from netqos_ebpf.plan.objects import FQ_LIMIT
+from testbed.bpf.programs import LOOPBACK, MS, PASS, TCP, UDP, M, frame, run, slot
+from tests.kernel.ebpf_path.test_shaping import POD, send
+
+TX, RX = Direction
+IPV4, IPV6 = ("10.0.0.1", "10.9.9.9"), ("fd00::1", "fd00:9::9")
+HELD_NS = 900 * MS
+
+
+@pytest.fixture
+def path(path):
+    path.set_policy(0, TX, Policy(mode=Mode.EDT))
+    path.set_policy(0, RX, Policy(mode=Mode.HOLD))
+    path.set_slot(POD, replace(slot(), limit_bps=PerDirection(tx=None, rx=M)))
+    return path
+
+
+def incoming(addresses=IPV4, *, port=80, protocol=TCP, payload=1000):
+    return frame(*reversed(addresses), ports=(port, 5000), protocol=protocol, payload=payload)
+
+
+def outgoing(addresses=IPV4, *, port=80, protocol=TCP, payload=1000):
+    return frame(*addresses, ports=(5000, port), protocol=protocol, payload=payload)
+
+
+def download(path, data):
+    """Receive what the limit needs `HELD_NS` for, and return the last packet's result."""
+    return send(path, data=data, direction=RX, wire_bytes=1250, repeat=91)
+
+
+@pytest.mark.parametrize("addresses", [IPV4, IPV6], ids=["IPv4", "IPv6"])
+@pytest.mark.parametrize(("protocol", "payload"), [(TCP, 0), (TCP, 1000), (UDP, 30)])
+def test_whatever_a_pod_sends_on_a_held_connection_waits(path, addresses, protocol, payload):
+    start_ns = time.monotonic_ns()
+    assert download(path, incoming(addresses, protocol=protocol))[:2] == (PASS, 0)
+    held_ns = send(path, data=outgoing(addresses, protocol=protocol, payload=payload)).tstamp
+    assert start_ns + HELD_NS <= held_ns <= time.monotonic_ns() + HELD_NS
+
+
+@pytest.mark.parametrize("payload", [0, 1000], ids=["bare ACK", "response"])
+def test_a_thin_connection_beside_a_held_one_does_not_wait(path, payload):
+    download(path, incoming())
+    send(path, data=incoming(port=81, payload=100), direction=RX)
+    assert send(path, data=outgoing(port=81, payload=payload)).tstamp == 0
+
+
+def test_of_a_connection_with_other_headers_on_its_way_in_only_bare_acks_wait(path):
+    """A CNI's program can translate a Service's address after netqos's has run."""
+    download(path, incoming())
+    assert send(path, data=outgoing(port=8080, payload=0)).tstamp
+    assert send(path, data=outgoing(port=8080)).tstamp == 0
+
+
+def test_a_connection_stays_held_behind_nat(path):
+    download(path, incoming())
+    run(path, "netqos_from_pod", outgoing())
+    masqueraded = outgoing(("192.0.2.1", IPV4[1]))
+    assert run(path, "netqos_to_wire", masqueraded, ingress_ifindex=LOOPBACK).tstamp
+
+
+def test_a_flood_on_a_held_connection_cannot_fill_fq(path):
+    download(path, incoming(protocol=UDP))
+    results = [run(path, "pod_to_wire", outgoing(protocol=UDP)) for _ in range(FQ_LIMIT // 2)]
+    assert {result.verdict for result in results} == {PASS}
+    assert results[0].tstamp
+    assert not results[-1].tstamp
+
+
+def test_before_a_device_with_fq_the_data_waits_and_its_acks_do_not(path):
+    path.set_fq_device(LOOPBACK, has_fq=True)
+    start_ns = time.monotonic_ns()
+    assert start_ns + HELD_NS <= download(path, incoming()).tstamp <= time.monotonic_ns() + HELD_NS
+    assert send(path, data=outgoing(payload=0)).tstamp == 0
