@@ -224,4 +224,5 @@ class EbpfBackend:
         managed = [key.ifindex for key in found.specs if isinstance(key, QdiscKey)]
         saved = self._saved_roots.update({ifindex: found.network.device_name(ifindex) for ifindex in managed})
         problems = probe.check_options(self.name, self._options, self._handle.root)
-        return replace(found, saved=saved, findings=(*self._saved_roots.findings, *problems))
+        findings = (*self._saved_roots.findings, *problems, *self._network().fq_drops.findings)
+        return replace(found, saved=saved, findings=findings)

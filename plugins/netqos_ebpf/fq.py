@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import errno
 import struct
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -65,6 +66,15 @@ def queues_of(qdiscs: Sequence[Qdisc]) -> Queues | None:
         limit=min(u32(values.get(_LIMIT)) for values in options),
         orphan_mask=min(u32(values.get(_ORPHAN_MASK)) for values in options),
     )
+
+
+def count_drops(qdiscs: Iterable[Qdisc]) -> Counter[int]:
+    """Add up the drops of each device's fq qdiscs."""
+    drops = Counter[int]()
+    for qdisc in qdiscs:
+        if qdisc.kind == "fq":
+            drops[qdisc.device] += qdisc.counters.drops
+    return drops
 
 
 async def install(route: NetlinkSocket, ifindex: int, *, per_queue: bool) -> None:

@@ -22,6 +22,7 @@ from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.traffic_control.qdiscs import by_device
 from netqos.linux.traffic_control.tc import Qdisc, decode_qdisc
 from netqos_ebpf import fq
+from netqos_ebpf.fq_drops import FqDrops
 from netqos_ebpf.plan.objects import Network
 
 _GROUPS: Final = (rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_TC, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV6_ROUTE)
@@ -40,6 +41,8 @@ class NetworkCache:
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         """Open the sockets."""
+        self._monotonic = monotonic
+        self.fq_drops = FqDrops()
         self._events = monitor.Subscription(_GROUPS, ignore=_OTHER_TABLES)
         self._reader = NetworkReader()
         self.route = NetlinkSocket.route()
@@ -100,11 +103,20 @@ class NetworkCache:
                 peers=peers,
                 counts_peer_redirects=bpf.counts_peer_redirects(),
             )
-            with_mq = [qdisc.device for qdisc in qdiscs if qdisc.kind == "mq" and qdisc.handle]
-            names = map(self._network.device_name, with_mq)
-            self._tx_queues = {name: read_tx_queues(name) for name in names}
+            self._note_queues(self._network, qdiscs)
             self._namespace_ids = _needing_addresses(self._network)
         return replace(self._network, peer_addresses=await self._addresses.read(self._namespace_ids))
+
+    def _note_queues(self, network: Network, qdiscs: Iterable[Qdisc]) -> None:
+        """Read what changes without an event, on the devices whose root qdisc is not the kernel's default."""
+        roots = {
+            ifindex: queues.root for ifindex, queues in network.queues.items() if not queues.root.is_default
+        }
+        with_mq = [network.device_name(ifindex) for ifindex, root in roots.items() if root.kind == "mq"]
+        self._tx_queues = {device: read_tx_queues(device) for device in with_mq}
+        drops = fq.count_drops(qdisc for qdisc in qdiscs if qdisc.device in roots)
+        by_name = {network.device_name(ifindex): packets for ifindex, packets in drops.items()}
+        self.fq_drops.update(by_name, self._monotonic())
 
     async def has_foreign_program(self, ifindex: int, hook: str, managed: frozenset[int]) -> bool:
         """Check a device's hook for a BPF program whose id is not in `managed`."""

@@ -44,6 +44,8 @@ _REMOVALS: Final[Mapping[type[Key], str]] = {
 }
 """The details of a deletion, for the objects whose spec would read as if they were being added."""
 
+_STATES: Final[Mapping[type[Key], str]] = {DatapathKey: "loaded", FqDeviceKey: "packets wait in its fq"}
+
 
 def subject(key: Key, network: Network) -> str:  # noqa: C901, PLR0911, PLR0912 - one case for each kind of key
     """Name an object. Different objects have different names."""
@@ -106,11 +108,9 @@ def _spec(key: Key, spec: object) -> str:
         return f"slot {spec}"
     if isinstance(key, HookKey):
         return f"first on the {key.program.hook} hook"
-    if isinstance(key, FqDeviceKey):
-        return "packets wait in its fq"
     if isinstance(key, QdiscKey | FqLimitsKey):
         return f"limit {FQ_LIMIT}, flow_limit {FQ_FLOW_LIMIT}, orphan_mask {FQ_ORPHAN_MASK} on each queue"
-    return "loaded" if isinstance(key, DatapathKey) else str(spec)
+    return _STATES.get(type(key), str(spec))
 
 
 def _uplink(uplink: Uplink) -> str:

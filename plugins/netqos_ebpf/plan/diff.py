@@ -155,6 +155,11 @@ def _needs(key: Key, after: object, layout: Layout, observed: Observed) -> Itera
         return
     if key != DATAPATH:
         yield DATAPATH
+    yield from _prerequisites(key, after, layout)
+
+
+def _prerequisites(key: Key, after: object, layout: Layout) -> Iterator[Key]:
+    """Yield the objects that must exist before this one is written."""
     if isinstance(key, HookKey):
         yield OTHER_LAYOUTS  # both layouts' programs would charge each packet
     elif key == DOWNLOADS:  # without its cgroup, a critical service would count as a download

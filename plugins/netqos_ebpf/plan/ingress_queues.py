@@ -7,33 +7,31 @@ serves until a new device has its fq, and for the packets that a CNI hands past 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from netqos.backend.new_devices import NewDevices
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.levels import Direction, Level
 from netqos.model.rules import level_of
 from netqos_ebpf.plan.locations import Locations
-from netqos_ebpf.plan.objects import PRESENT, FqDeviceKey
+from netqos_ebpf.plan.objects import PRESENT, FqDeviceKey, Layout
 from netqos_ebpf.plan.queues import QueuePlanner
 
 
 def add_queues(desired: DesiredState, locations: Locations, new: NewDevices, queues: QueuePlanner) -> None:
     """Add fq and its entry for each such device. One with another program's root qdisc keeps that, and mode hold."""
-    layout = queues.layout
     has_levels = desired.directions.rx.levels is not None
-    for ifindex, slots in sorted(locations.slots.items()):
-        pods: Iterable[DesiredPod]
-        if (
-            ifindex in locations.shared
-        ):  # any pod of its bridge may be behind it, so go by the addresses there
-            pods = new.pods.get(ifindex, ())
-        else:
-            pods = (layout.pods[slot] for slot in slots)
+    for ifindex in sorted(locations.slots):
+        pods = _pods_behind(ifindex, locations, new, queues.layout)
         is_held_back = any(_is_held_back(pod, has_levels=has_levels) for pod in pods)
         if is_held_back and queues.is_free(ifindex):
             queues.add(ifindex)
-            layout.add(FqDeviceKey(ifindex), PRESENT)
+            queues.layout.add(FqDeviceKey(ifindex), PRESENT)
+
+
+def _pods_behind(ifindex: int, locations: Locations, new: NewDevices, layout: Layout) -> list[DesiredPod]:
+    # A bridge's port has the slots of all the bridge's pods, so only the addresses behind it tell its own.
+    if ifindex in locations.shared:
+        return new.pods.get(ifindex, [])
+    return [layout.pods[slot] for slot in locations.slots[ifindex]]
 
 
 def _is_held_back(pod: DesiredPod, *, has_levels: bool) -> bool:

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import json
+import socket
+from dataclasses import replace
 
 import pytest
+from pyroute2.ethtool.ioctl import IoctlEthtool
 
 from netqos.model.desired import NOTHING
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, Level, PerDirection
+from netqos.testing import states
 from netqos.testing.harness import converge, expect_settled
+from netqos_ebpf.kernel.datapath import Datapath
 from tests.kernel.ebpf.host import NODE, Host
 
 pytestmark = [pytest.mark.kernel("veth", "bpf", "fq")]
@@ -54,6 +59,76 @@ async def test_single_queue_devices_get_a_root_fq_and_a_foreign_root_needs_takeo
         await expect_settled(backend, NODE)
         for device in ("up0", "pod10"):
             assert [line.split()[:4] for line in queues(host, device)] == [["qdisc", "fq", "4e53:", "root"]]
+        await converge(backend, NOTHING)
+        assert host.foreign() == before
+
+
+async def test_queues_that_ethtool_adds_get_fq_at_the_next_drift_check():
+    with contextlib.closing(Host(queues=4)) as host:
+        set_tx_queues("up0", 2)
+        backend = await started(host)
+        await converge(backend, NODE)
+        await expect_settled(backend, NODE)
+        set_tx_queues("up0", 4)
+        assert not await backend.is_untouched()
+        await converge(backend, NODE)
+        assert sum("limit 20000p" in line for line in queues(host)) == 4
+
+
+def set_tx_queues(device, count):
+    with contextlib.closing(IoctlEthtool(device)) as ethtool:
+        channels = ethtool.get_channels()
+        channels.tx_count = count
+        ethtool.set_channels(channels)
+
+
+async def test_the_drops_of_a_full_fq_are_reported():
+    with contextlib.closing(Host()) as host:
+        host.namespace.run(["ip", "address", "add", "192.0.2.1/24", "dev", "up0"])
+        host.namespace.run(
+            ["ip", "neighbour", "add", "192.0.2.2", "lladdr", "02:00:00:00:00:02", "dev", "up0"]
+        )
+        backend = await started(host)
+        await converge(backend, NODE)
+        await expect_settled(backend, NODE)
+        host.tc("qdisc change dev up0 root fq limit 10 maxrate 8kbit")
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
+            for _ in range(100):
+                sender.sendto(bytes(1000), ("192.0.2.2", 9))
+        plan = await converge(backend, NODE)
+        assert [(finding.code, finding.subject) for finding in plan.findings] == [("ebpf-fq-drops", "up0")]
+
+
+def devices_with_fq(host):
+    return {name for name in host.pods if any("qdisc fq" in line for line in queues(host, name))}
+
+
+def with_pods(*pods):
+    return replace(NODE, pods=pods)
+
+
+async def test_a_pods_device_has_fq_only_while_the_pod_is_limited_or_in_l2():
+    addresses = [(f"10.88.0.{number}",) for number in (10, 11, 12)]
+    web, api, batch = (
+        states.pod(name, level, addresses=own, cgroup=None)
+        for name, level, own in zip(("web", "api", "batch"), Level, addresses, strict=True)
+    )
+    with contextlib.closing(Host()) as host:
+        before = host.foreign()
+        backend = await started(host)
+        await converge(backend, with_pods(web, api, batch))
+        assert devices_with_fq(host) == {"pod12"}
+        limited = replace(web, limits_bps=PerDirection(tx=None, rx=10_000_000))
+        changed = with_pods(limited, api, replace(batch, level=Level.L1))
+        await converge(backend, changed)
+        await expect_settled(backend, changed)
+        assert devices_with_fq(host) == {"pod10"}
+        host.tc("qdisc replace dev pod10 root handle 1: tbf rate 1gbit burst 1mb latency 10ms")
+        assert not (await converge(backend, changed)).findings
+        with Datapath.existing(host.root) as datapath:
+            assert (devices_with_fq(host), datapath.fq_devices()) == (set(), [])
+        host.tc("qdisc del dev pod10 root")
+        await converge(backend, changed)
         await converge(backend, NOTHING)
         assert host.foreign() == before
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.backend.new_devices import Pair, Stage
 from netqos.errors import Rejected
 from netqos.linux.network.topology import Device, Route, Routes
 from netqos.linux.traffic_control.root_qdisc import Root
@@ -24,6 +25,7 @@ from netqos_ebpf.plan.diff import after_operations, make_operations, touches_lev
 from netqos_ebpf.plan.objects import (
     DOWNLOADS,
     DeviceKey,
+    FqDeviceKey,
     FqLimitsKey,
     HookKey,
     Network,
@@ -80,6 +82,53 @@ def test_with_fq_everything_is_enforced():
     assert (made.modes, made.findings) == ({TX: Mode.EDT, RX: Mode.HOLD}, [])
     assert [key for key in made.specs if isinstance(key, QdiscKey)] == [QdiscKey(UPLINK), QdiscKey(12)]
     assert made.pods[made.specs[DeviceKey(12)]].name == "batch/crunch"
+
+
+def queued_devices(made):
+    devices = [key.ifindex for key in made.specs if isinstance(key, FqDeviceKey)]
+    assert {key.ifindex for key in made.specs if isinstance(key, QdiscKey)} <= {UPLINK, *devices}
+    return devices
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_queued"),
+    [
+        ({}, False),
+        ({"limits_bps": PerDirection(tx=M, rx=None)}, False),
+        ({"rules": PerDirection(tx=(RULE,), rx=(replace(RULE, maximum_bps=None, dscp=8),))}, False),
+        ({"level": Level.L2}, True),
+        ({"limits_bps": PerDirection(tx=None, rx=M)}, True),
+        ({"packet_rates": PerDirection(tx=None, rx=1000)}, True),
+        ({"rules": PerDirection(tx=(), rx=(RULE,))}, True),
+        ({"rules": PerDirection(tx=(), rx=(replace(RULE, maximum_bps=None, level=Level.L2),))}, True),
+    ],
+)
+def test_only_a_pod_whose_ingress_is_held_back_gets_a_queue(settings, is_queued):
+    pod = replace(states.pod("api", Level.L1, addresses=("10.88.0.11",)), **settings)
+    assert queued_devices(layout(replace(NODE, pods=(pod,)))) == ([11] if is_queued else [])
+
+
+@pytest.mark.parametrize("given", [{"ingress": "hold"}, {"ingress": "police"}, {"has_fq": False}])
+def test_no_pod_gets_a_queue_in_an_explicit_mode_or_without_fq(given):
+    assert queued_devices(layout(**given)) == []
+
+
+def test_a_device_gets_no_queue_while_its_cni_chain_may_run():
+    observed = Observed(network=ROUTED, pairs={12: Pair(Stage.FRESH)})
+    assert queued_devices(layout(observed=observed)) == []
+
+
+def test_a_cnis_limiter_is_not_replaced_by_a_queue_even_if_its_kind_may_be_taken_over():
+    network = replace(ROUTED, queues={12: Queues(root=Root(kind="tbf", handle=0x10000))})
+    assert queued_devices(layout(network=network, takeover=["tbf"])) == []
+
+
+def test_on_a_bridge_only_the_port_with_the_pods_address_gets_a_queue():
+    ports = {ifindex: replace(device, master=5) for ifindex, device in VETHS.items()}
+    devices = {UPLINK: Device(name="up0"), 5: Device(name="cni0", kind="bridge"), **ports}
+    network = Network(devices=devices, routes=routes({"10.88.0.0/24": 5, "fd00:88::/64": 5}))
+    pairs = {ifindex: Pair(Stage.SETTLED, frozenset({f"10.88.0.{ifindex}"})) for ifindex in ports}
+    assert queued_devices(layout(observed=Observed(network=network, pairs=pairs))) == [12]
 
 
 @pytest.mark.parametrize("given", [{"horizon": "30ms"}, {"ingress": "edt"}, {"ingress": "police"}])
