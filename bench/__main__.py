@@ -33,6 +33,7 @@ from bench.ebpf.cost import ebpf_packet_cost, ebpf_program
 from bench.ebpf.guarantees import ebpf_guarantee
 from bench.ebpf.limits import ebpf_limits
 from bench.edgecost import edge_cost
+from bench.fast_nic import fast_nic
 from bench.figures import Figure, markdown, table
 from bench.harm import harm
 from bench.kubefaults import kube_outage
@@ -73,6 +74,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "harm": harm,
     "wake-up": wake_up,
     "take-over": take_over,
+    "fast-nic": fast_nic,
     "shaping-cost": shaping_cost,
     "packet-cost": packet_cost,
     "edge-cost": edge_cost,

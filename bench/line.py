@@ -21,9 +21,10 @@ from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from testbed.features import find
 
+FAST_NIC_QUEUES = 4
+
 _QUEUE_MS = 20
 _FAST_NIC_BPS = 9_000_000_000
-_FAST_NIC_QUEUES = 4
 _TAP = "delay"
 _TUNSETIFF, _TUNSETOFFLOAD = 0x400454CA, 0x400454D0  # include/uapi/linux/if_tun.h
 _TAP_FLAGS = 0x0002 | 0x1000 | 0x4000  # IFF_TAP, IFF_NO_PI, IFF_VNET_HDR
@@ -33,7 +34,7 @@ _MAX_PACKET_BYTES = 70_000
 
 def network_for(rate_bps: int) -> Network:
     """Return a network with a hop for a line. A fast line has a NIC with several queues."""
-    return Network(hop=True, uplink_queues=_FAST_NIC_QUEUES if rate_bps >= _FAST_NIC_BPS else 1)
+    return Network(hop=True, uplink_queues=FAST_NIC_QUEUES if rate_bps >= _FAST_NIC_BPS else 1)
 
 
 def add_line(rig: Rig, rate_bps: int, *, delay_ms: int = 0, queue_ms: int = _QUEUE_MS) -> None:

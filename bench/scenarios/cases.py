@@ -16,7 +16,7 @@ from bench.shapers import M
 from testbed.features import find
 
 _SEEDS = {"tc": 60, "ebpf": 8}
-_FAST_SEEDS = 8
+_FAST_SEEDS = 16
 _FAST_TOTAL_BPS = 9800 * M
 
 

@@ -18,18 +18,22 @@ POD = "redis"
 _PORT = 6379
 
 
-def start(rig: Rig, *value_bytes: int) -> None:
-    """Start a server with one value of each size. Debian's redis-server adds only this link, and a running service."""
+def start(rig: Rig, *value_bytes: int) -> int:
+    """Start a server with one value of each size, and return its process id.
+
+    Debian's redis-server adds only this link, and a running service.
+    """
     program, server, pod = shutil.which("redis-check-rdb"), rig.folder / "redis-server", rig.pod(POD)
     if program is None:
         raise Unsupported("Redis is not installed", hint="apt-get install redis-tools")
     server.symlink_to(program)
-    pod.popen(
+    process = pod.popen(
         [str(server), "--bind", pod.address, "--protected-mode", "no", "--save", "", "--dir", str(rig.folder)]
     )
     wait_until(lambda: rig.wire.run(["redis-cli", "-h", pod.address, "ping"], check=False).returncode == 0)
     for size in value_bytes:
         time_once(rig, write(size))
+    return process.pid
 
 
 def read(size: int) -> bytes:
@@ -58,9 +62,13 @@ def time_requests(rig: Rig, request: bytes, *, pause_s: float, until_s: float) -
     return Delays(seconds=tuple(answered.values()), sent_at_s=tuple(answered))
 
 
-def benchmark(rig: Rig, size: int, *, requests: int) -> dict[str, float]:
-    """Read a value with redis-benchmark and four clients, and return its figures by name."""
-    command = f"redis-benchmark -h {rig.pod(POD).address} -n {requests} -c 4 --csv get {size}"
+def benchmark(
+    rig: Rig, size: int, *, requests: int, clients: int = 4, cpu: int | None = None
+) -> dict[str, float]:
+    """Read a value with redis-benchmark, on one `cpu` or on any, and return its figures by name."""
+    command = f"redis-benchmark -h {rig.pod(POD).address} -n {requests} -c {clients} --csv get {size}"
+    if cpu is not None:
+        command = f"taskset --cpu-list {cpu} {command}"
     (row,) = csv.DictReader(rig.wire.run(command.split(), timeout_s=300).stdout.splitlines())
     return {name: float(value) for name, value in row.items() if name != "test"}
 
