@@ -82,8 +82,10 @@ def _own_traffic_cases(line_bps: int, *, added_ms: int) -> Iterator[Case]:
     delay = latency.added_p95(latency.SMALL_READ)
     for shaper in (STOCK, CAKE, *BACKENDS):
         five_pods = partial(own_traffic.beside_own_uploads, line_bps)
-        yield Case(f"{name}, five pods upload", shaper, five_pods, {delay: at_most(added_ms)})
-        yield Case(f"{name}, 20 MB over 80 ms", shaper, partial(own_traffic.far_upload, line_bps))
+        targets = {delay: at_most(added_ms), ("32 kB read, p95", "ms"): at_most(30)}
+        yield Case(f"{name}, five pods upload", shaper, five_pods, targets)
+        far_upload = partial(own_traffic.far_upload, line_bps)
+        yield Case(f"{name}, 20 MB over 80 ms", shaper, far_upload, {own_traffic.TIME: at_most(1.9)})
         yield Case(f"{name}, alone", shaper, partial(own_traffic.alone, line_bps))
         yield Case(f"{name}, jumbo frames", shaper, partial(own_traffic.alone, line_bps, mtu=9000))
     for shaper in BACKENDS:

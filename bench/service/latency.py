@@ -102,6 +102,11 @@ class Timings:
         }
 
 
+def total_for(line_bps: int) -> int:
+    """Return the shapers' total, which leaves 2% of the line free."""
+    return line_bps * 98 // 100
+
+
 def node(
     line_bps: int,
     shaper: str,
@@ -110,9 +115,9 @@ def node(
     crowd_pods: int = 0,
     limits_bps: Mapping[str, int] | None = None,
 ) -> AbstractContextManager[Rig]:
-    """Provide a shaped node with Redis in L1, the pods of `levels`, and a crowd. Its total is 98% of the line."""
+    """Provide a shaped node with Redis in L1, the pods of `levels`, and a crowd."""
     setup = Setup(
-        total_bps=line_bps * 98 // 100,
+        total_bps=total_for(line_bps),
         levels={redis.POD: Level.L1, **levels},
         crowd_pods=crowd_pods,
         limits_bps=limits_bps or {},

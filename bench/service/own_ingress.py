@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 
 from bench.service import quic, redis
-from bench.service.latency import Quantity, node, node_with
+from bench.service.latency import Quantity, node, node_with, total_for
 from bench.service.shapers import Setup
 from bench.shapers import M
 from netqos.model.levels import Direction, Level
@@ -73,7 +73,7 @@ def quic_download(shaper: str) -> dict[Quantity, float]:
 
 def _limited_node(shaper: str, limit_bps: int) -> AbstractContextManager[Rig]:
     setup = Setup(
-        total_bps=LINE_BPS * 98 // 100,
+        total_bps=total_for(LINE_BPS),
         levels={redis.POD: Level.L1},
         ingress_limits_bps={redis.POD: limit_bps},
     )

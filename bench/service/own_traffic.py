@@ -7,7 +7,7 @@ import time
 
 from bench.line import add_line
 from bench.service import redis
-from bench.service.latency import BATCH_PODS, SMALL_READ, Quantity, node, node_with, time_beside
+from bench.service.latency import BATCH_PODS, SMALL_READ, Quantity, node, node_with, time_beside, total_for
 from bench.service.shapers import Setup, shaped
 from bench.shapers import M
 from netqos.model.levels import Direction, Level
@@ -20,6 +20,7 @@ from testbed.namespaces.batchjobs import Job, batch_jobs
 from testbed.namespaces.short_transfers import lost_in_bursts, upload_seconds
 
 LOST = ("bursts of 60 datagrams, lost", "%")
+TIME = ("time", "s")
 
 _LIMIT_BPS = 20 * M
 _UPLOAD = Job(1, is_upload=True)
@@ -50,7 +51,7 @@ def under_a_limit(line_bps: int, shaper: str) -> dict[Quantity, float]:
 
 def alone(line_bps: int, shaper: str, *, mtu: int = 1500) -> dict[Quantity, float]:
     """Measure what a pod without a limit sends on an idle link."""
-    setup = Setup(total_bps=line_bps * 98 // 100, levels={redis.POD: Level.L1})
+    setup = Setup(total_bps=total_for(line_bps), levels={redis.POD: Level.L1})
     with node_with(line_bps, shaper, setup, mtu=mtu) as rig:
         lost = lost_in_bursts(rig, redis.POD, datagrams=600, mean_bps=line_bps / 7)
         figures = {("bursts of 600 datagrams, lost", "%"): 100 * lost}
@@ -63,9 +64,9 @@ def far_upload(line_bps: int, shaper: str) -> dict[Quantity, float]:
     """Time the median of three uploads of 20 MB over a round trip of 80 ms."""
     with Rig(pods=("copy",), network=Network(hop=True)) as rig:
         add_line(rig, line_bps, delay_ms=80)
-        with shaped(rig, shaper, Setup(total_bps=line_bps * 98 // 100, levels={"copy": Level.L1})):
+        with shaped(rig, shaper, Setup(total_bps=total_for(line_bps), levels={"copy": Level.L1})):
             seconds = [upload_seconds(rig, "copy", 20 * M) for _ in range(3)]
-    return {("time", "s"): statistics.median(seconds)}
+    return {TIME: statistics.median(seconds)}
 
 
 def _sent_bps(rig: Rig, jobs: list[Job], *, mtu: int) -> float:

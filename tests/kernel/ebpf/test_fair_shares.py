@@ -15,7 +15,9 @@ from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import Mode, Policy
 from testbed.bpf.node import add_fq, attach_all
 from testbed.bpf.programs import M, bands, slot
+from testbed.namespaces import closed_loop
 from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.closed_loop import Clients
 from testbed.namespaces.thinflows import Exchange, thin_flow
 from testbed.rates import about, assert_rates, assert_unless_stalled
 from testbed.waiting import pause
@@ -119,3 +121,16 @@ def test_a_pods_requests_are_not_dropped_beside_its_own_downloads(node):
     with node.sending({"service": 64}, Direction.RX):
         pause(1)
         node.assert_delays([REQUEST], percent=99, below_s=0.1)
+
+
+def test_requests_whose_acks_ride_on_the_responses_are_slowed_and_not_dropped(node):
+    """The pod's device has no fq here, so its responses are held. A retransmission takes 200 ms."""
+    clients = Clients(count=16, request_bytes=1000, response_bytes=5)
+    limited = node.rig.pod("limited")
+
+    def check():
+        delays = closed_loop.start(clients, client=node.rig.wire, server=limited, seconds=2).result()
+        assert delays.percentile_s(99) < 0.02
+        assert 8 * len(delays.seconds) * clients.request_bytes / 2 < LIMIT_BPS
+
+    assert_unless_stalled(check)
