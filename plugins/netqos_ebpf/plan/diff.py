@@ -97,7 +97,7 @@ def make_operations(
     now, later = list[Operation](), list[Operation]()
     for edit in edits:
         operation = _operation(edit, layout, observed)
-        if desired.complete or _is_safe(edit, desired, observed, listed):
+        if desired.complete or edit.key in layout.displaced or _is_safe(edit, desired, observed, listed):
             now.append(operation)
         else:
             later.append(replace(operation, concerns=()) if edit.after is None else operation)

@@ -253,7 +253,8 @@ class Layout:
     `pods` maps each pod's slot to the pod, and `rule_slots` each rule's slot to its pod's slot and its index.
     `concerns` names the finding subjects that depend on an object. `domains` gives the domain of each shaping point
     that has levels. `ingress_places` says for each pod's slot where its ingress is shaped. The `withheld` devices
-    get no qdisc until their CNI chain has ended.
+    get no qdisc until their CNI chain has ended. The `displaced` objects are those of rules that must give their slot
+    to a pod, also while a source is missing.
     """
 
     specs: dict[Key, object] = field(default_factory=dict)
@@ -266,6 +267,7 @@ class Layout:
     uplinks: dict[int, str] = field(default_factory=dict)
     ingress_places: dict[int, IngressPlace] = field(default_factory=dict)
     withheld: frozenset[int] = frozenset()
+    displaced: frozenset[Key] = frozenset()
     findings: list[Finding] = field(default_factory=list)
 
     def add(self, key: Key, spec: object, *concerns: str) -> None:

@@ -1,6 +1,7 @@
 """Give each pod, and each rule with a level or a rate, a slot: its clock and counters in the kernel.
 
-A slot stores the name of its owner, so an owner keeps its slot across restarts. Pods get slots before rules do.
+A slot stores the name of its owner, so an owner keeps its slot across restarts. Pods get slots before rules do, and
+take a rule's if none is free.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.rules import Rule, level_of
 from netqos_ebpf.kernel.values import FIRST_SLOT, MAX_RULES, SLOTS, Slot, SlotRule, rules_digest
-from netqos_ebpf.plan.objects import Layout, Observed, RulesKey, SlotKey
+from netqos_ebpf.plan.objects import Key, Layout, Observed, RulesKey, SlotKey
 
 CAPACITY: Final = SLOTS - FIRST_SLOT
 
@@ -42,10 +43,10 @@ def is_shaped_by_flow(pod: DesiredPod, desired: DesiredState) -> bool:
 def add_slots(desired: DesiredState, pods: Sequence[DesiredPod], observed: Observed, layout: Layout) -> None:
     """Add the slots and rules of `pods` to the layout, with a finding for each that gets no slot."""
     existing = {slot.owner: number for number, slot in observed.slots.items()}
-    by_need = sorted(pods, key=lambda pod: (owner_of(pod) not in existing, not pod.is_limited))
-    rule_owners = [owner for pod in by_need for owner in _rule_owners(pod)]
-    owners = [*map(owner_of, by_need), *sorted(rule_owners, key=lambda owner: owner not in existing)]
-    numbers = _allocate(owners, existing, keeps_others=not desired.complete)
+    owners = _by_precedence(pods, existing, kept={} if desired.complete else observed.slots)
+    numbers = _allocate(owners[:CAPACITY], existing)
+    displaced = [existing[owner] for owner in owners[CAPACITY:] if owner in existing]
+    layout.displaced = frozenset(_keys_of_rules(displaced, observed.slots))
     queues = _shared_queues(pods, observed)
     for pod in pods:
         number = numbers.get(owner_of(pod))
@@ -74,15 +75,42 @@ def add_slots(desired: DesiredState, pods: Sequence[DesiredPod], observed: Obser
                 _add_rules(pod, RulesKey(number, direction), numbers, layout, parent=slot)
 
 
-def _allocate(owners: Sequence[str], existing: Mapping[str, int], *, keeps_others: bool) -> dict[str, int]:
-    """Number as many owners as fit, in order.
+def _by_precedence(
+    pods: Sequence[DesiredPod], existing: Mapping[str, int], *, kept: Mapping[int, Slot]
+) -> list[str]:
+    """List the owners that need a slot: all pods, then the rules that have one, then new rules.
+
+    The owners of the `kept` slots count too, because a missing source may still list them.
+    """
+    by_need = sorted(pods, key=lambda pod: (owner_of(pod) not in existing, not pod.is_limited))
+    rule_owners = [owner for pod in by_need for owner in _rule_owners(pod)]
+    owners = (
+        *(slot.owner for slot in kept.values() if not slot.parent),
+        *map(owner_of, by_need),
+        *(owner for owner in rule_owners if owner in existing),
+        *(slot.owner for slot in kept.values()),
+        *rule_owners,
+    )
+    return list(dict.fromkeys(owners))
+
+
+def _keys_of_rules(numbers: Sequence[int], slots: Mapping[int, Slot]) -> Iterator[Key]:
+    """Yield each of these slots that is a rule's, and the list of rules that selects it."""
+    for number in numbers:
+        slot = slots[number]
+        if slot.direction is not None:
+            yield SlotKey(number)
+            yield RulesKey(slot.parent, slot.direction)
+
+
+def _allocate(owners: Sequence[str], existing: Mapping[str, int]) -> dict[str, int]:
+    """Number the owners in order, while numbers are free.
 
     A number that this plan frees is not reused before the next, so that no packet is charged to another owner.
     """
-    kept = len(existing.keys() - set(owners)) if keeps_others else 0
     used = set(existing.values())
     free = (number for number in range(FIRST_SLOT, SLOTS) if number not in used)
-    numbers = {owner: existing.get(owner) or next(free, 0) for owner in owners[: CAPACITY - kept]}
+    numbers = {owner: existing.get(owner) or next(free, 0) for owner in owners}
     return {owner: number for owner, number in numbers.items() if number}
 
 
