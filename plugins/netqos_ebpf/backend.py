@@ -19,14 +19,14 @@ from netqos.engine.reconcile import still_expected
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Plan
-from netqos_ebpf import counters, fq, probe, reader
+from netqos_ebpf import counters, fq, probe, reader, survey
 from netqos_ebpf.fastpath import LendingMonitor
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pin_record
 from netqos_ebpf.kernel.errors import PinsUnreachable
 from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Mode
 from netqos_ebpf.network import NetworkCache
-from netqos_ebpf.plan import options
+from netqos_ebpf.plan import options, shortfalls
 from netqos_ebpf.plan.desired import make_layout
 from netqos_ebpf.plan.diff import after_operations, edited_keys, make_operations, touches_levels
 from netqos_ebpf.plan.objects import HookKey, Key, Layout, Observed, PolicyKey, QdiscKey, SiblingKey
@@ -89,6 +89,14 @@ class EbpfBackend:
     async def has_objects(self) -> bool:
         """Check for a managed program or qdisc. Pins alone may belong to a daemon in another network namespace."""
         return any(isinstance(key, HookKey | QdiscKey) for key in (await self._read()).specs)
+
+    async def shortfalls(self, desired: DesiredState) -> list[str]:
+        """Describe where this backend would enforce less than tc."""
+        self._locate_pins()
+        uplinks = [uplink.index for uplink in desired.uplinks]
+        cgroup_root = Path(self._context.cgroup_root)
+        host = await survey.read(self._handle, self._network(), uplinks, cgroup_root=cgroup_root)
+        return shortfalls.find(desired, host, self._options)
 
     async def observe(self) -> Observed:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""

@@ -33,7 +33,7 @@ def add_uplinks(desired: DesiredState, options: Options, queues: QueuePlanner) -
     shaped = _within_domains(desired.uplinks, layout)
     domains: dict[tuple[int, Direction], int] = {}
     for direction in Direction:
-        for domain, group in enumerate(_groups(shaped, direction)):
+        for domain, group in enumerate(by_domain(shaped, direction)):
             mode = _choose_mode(desired, direction, group, options=options, queues=queues)
             policy = _policy(desired, direction, group[0], mode, horizon_ns=options.horizon_ns)
             layout.add(PolicyKey(domain, direction), policy, direction.value)
@@ -69,7 +69,7 @@ def with_long_queues(desired: DesiredState, options: Options, layout: Layout) ->
     return desired if is_allowed else replace(desired, overloading=frozenset())
 
 
-def _groups(uplinks: Sequence[DesiredUplink], direction: Direction) -> list[list[DesiredUplink]]:
+def by_domain(uplinks: Sequence[DesiredUplink], direction: Direction) -> list[list[DesiredUplink]]:
     """Group the uplinks by domain; those with a shared total come first."""
     shared = [one for one in uplinks if one.pool_bps[direction] is not None]
     return [*([shared] if shared else []), *([one] for one in uplinks if one not in shared)]
@@ -79,7 +79,7 @@ def _within_domains(uplinks: Sequence[DesiredUplink], layout: Layout) -> tuple[D
     excess = {
         one.name
         for direction in Direction
-        for group in _groups(uplinks, direction)[DOMAINS:]
+        for group in by_domain(uplinks, direction)[DOMAINS:]
         for one in group
     }
     layout.findings += [
