@@ -105,7 +105,7 @@ def test_a_start_on_a_full_disk_reports_the_root_qdisc_and_saves_everything_late
     rig: Rig, daemon: Daemon
 ) -> None:
     documents = {"configuration", "configuration-owner", "backends-used", "last-good", "mode", "overrides"}
-    documents |= {"backends/tc/root-up0", "backends/tc/rules"}
+    documents |= {"first-choice", "backends/tc/root-up0", "backends/tc/rules"}
     fill(daemon)
     with started(daemon):
         daemon.client.put("/v1/overrides?pod=web", {"egress": "7M", "ttl": "1h"})

@@ -192,6 +192,12 @@ class StateFolder:
         """Check whether the document's file exists, valid or not."""
         return self._path(name).exists()
 
+    def was_written(self) -> bool:
+        """Check whether a document was ever saved here. Only `delete_documents` removes the folder."""
+        with contextlib.suppress(OSError):
+            return self._folder.is_dir()
+        return False
+
     def _save(self, name: str, content: Callable[[], bytes]) -> None:
         path = self._path(name)
         with self._lock:

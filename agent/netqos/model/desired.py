@@ -17,6 +17,9 @@ from netqos.model.rules import Rule
 MAX_OVERLOADING_PODS = 8
 """The highest `DesiredState.overloading_pods`. From this many pods on, each gets the shortest long queue."""
 
+FAST_UPLINK_BPS = 9_000_000_000
+"""The lowest total of a fast uplink. It leaves room for the margins that are usual on a 10G NIC."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Band:
@@ -55,6 +58,9 @@ class DesiredUplink:
     `pool_bps` is the capacity that it shares with other uplinks, if any. The control loop then assigns each uplink a
     share, `total_bps` is the largest possible share, and the levels' guarantees refer to the pool. See `UplinkFacts`
     for `egress_program`; fq may honour the departure times that such a program sets.
+
+    An uplink `is_fast` if its NIC has several active TX queues and its total in either direction is at least
+    `FAST_UPLINK_BPS`, before any estimate lowers it. A lock that all CPUs share may then limit the node.
     """
 
     name: IfName
@@ -63,6 +69,7 @@ class DesiredUplink:
     total_bps: PerDirection[int | None]
     pool_bps: PerDirection[int | None] = NO_LIMITS
     egress_program: str = ""
+    is_fast: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

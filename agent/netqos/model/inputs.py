@@ -225,7 +225,8 @@ class UplinkFacts:
 
     `present` is False if the link does not exist. `speed_bps` is None if unknown, and `why_no_speed` then describes
     what the driver reports. `egress_program` names a foreign eBPF program on the device's egress, if any.
-    A NIC that `is_paravirtual` can carry more than its speed.
+    A NIC that `is_paravirtual` can carry more than its speed. A bond or VLAN `is_multiqueue` if one of its NICs has
+    several active TX queues.
     """
 
     name: IfName
@@ -238,6 +239,7 @@ class UplinkFacts:
     is_paravirtual: bool = False
     configured: PerDirection[int | None] = NO_LIMITS
     egress_program: str = ""
+    is_multiqueue: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -245,6 +245,7 @@ class Reconciler:
         desired, delivered = self._desired_now(), self.inputs.delivered.value
         self.mode.commit()
         await self._select_backends()
+        self.backend_set.commit()
         if self.mode.is_enforcing and self._pulls_up_to_bps() is not None:
             for runner in self.backend_set.runners.values():
                 if not runner.cannot_run:
@@ -269,9 +270,11 @@ class Reconciler:
         )
         await self.backend_set.select(
             self.inputs.settings.value,
+            self._compose().desired,
             of_slo=slo.backends if slo is not None else None,
             pod_network=self.inputs.node.value.pod_network,
             may_switch=may_switch,
+            is_enforcing=self.mode.is_enforcing,
             now_s=self._clock.monotonic(),
         )
         return self.enabled_backends()

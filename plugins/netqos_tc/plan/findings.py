@@ -13,7 +13,6 @@ from netqos.backend import takeover
 from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
-from netqos.model.quantities import format_bandwidth
 from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
 from netqos_tc.model import describe, handles
 from netqos_tc.model.keys import ADDRESS_MAPS, ClassKey, ElementKey, FilterKey, Key, RootKey
@@ -25,7 +24,7 @@ from netqos_tc.plan import koordlet
 _SHOWN: Final = 5
 
 ONE_LOCK_BPS: Final = 25_000_000_000
-"""From this rate on, the lock that all CPUs share in HTB may limit throughput."""
+"""From this total on, `one-lock` also appears for a NIC that has one TX queue or does not report their number."""
 
 
 def root_findings(uplink: DesiredUplink, observed: TcObserved, options: Options) -> list[Finding]:
@@ -88,15 +87,15 @@ def _wrong_root(uplink: DesiredUplink, managed: RootSpec, desired: RootSpec) -> 
 
 def speed_findings(uplink: DesiredUplink) -> list[Finding]:
     """Report an uplink so fast that HTB's lock may limit it."""
-    total_bps = uplink.total_bps.tx
-    if total_bps is None or total_bps < ONE_LOCK_BPS:
+    if not uplink.is_fast and (uplink.total_bps.tx or 0) < ONE_LOCK_BPS:
         return []
     return [
         info(
             "one-lock",
             uplink.name,
-            f"all CPUs share one lock in HTB, which may keep the link below {format_bandwidth(total_bps)}",
-            hint="compare the throughput with network QoS off",
+            "all CPUs share one lock in HTB, which may limit the link to about 0.56 million packets a second "
+            "(published for 24 cores); with requests of 200 bytes, that can be 1 to 2 Gbit/s",
+            hint="if the node needs more, set `backends: [ebpf]`; docs/ebpf.md compares the backends",
         )
     ]
 

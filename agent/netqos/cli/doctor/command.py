@@ -38,7 +38,7 @@ def examine(call: Call, where: Host) -> list[Check]:
     checks = [*host.versions(where), *checks]
     daemon.ignore_counting_programs(call.client)
     found, links = network.uplinks(settings)
-    chosen, names = daemon.backend_choice(settings, links)
+    chosen, names = daemon.backend_choice(settings, links, call.client)
     settings = replace(settings, backends=names)
     uses_ebpf = EBPF in settings.backends
     sees_redirects = settings.backends == (EBPF,)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Collection, Mapping
+from pathlib import Path
 
 import netqos
 from netqos.backend import Backend, Capabilities
@@ -13,16 +14,21 @@ from netqos.cli.client import InputRejected, Problem, StatusClient
 from netqos.cli.doctor.check import Check, fail, from_findings, ok, warn
 from netqos.cli.local import NoSuchFile, all_backends, load_settings, load_settings_or_last_good
 from netqos.cli.output.format import count
+from netqos.engine.compose import compose
 from netqos.errors import NetqosError, Rejected
 from netqos.host.network.links import LinkReport
+from netqos.host.state import StateFolder
 from netqos.linux import bpf
+from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.health import error
+from netqos.model.inputs import NodeFacts
 from netqos.model.levels import Direction, PerDirection, PerLevel
-from netqos.runtime.backends.choice import EBPF, choose
-from netqos.runtime.backends.registry import NAME, build_backends
+from netqos.runtime.backends.choice import BECAUSE, EBPF, Probe, Verdict, choose
+from netqos.runtime.backends.first_choice import assess
+from netqos.runtime.backends.registry import NAME, build_backends, load_first_choice
 from netqos.runtime.backends.runner import PROBE_DEADLINE_S
-from netqos.settings.values import Settings
+from netqos.settings.values import AUTO_BACKEND, Settings
 
 ASSUMED_BPS = 1_000_000_000
 
@@ -94,7 +100,9 @@ def running(client: StatusClient) -> list[str]:
     return []
 
 
-def backend_choice(settings: Settings, links: LinkReport) -> tuple[list[Check], tuple[str, ...]]:
+def backend_choice(
+    settings: Settings, links: LinkReport, client: StatusClient
+) -> tuple[list[Check], tuple[str, ...]]:
     """Resolve `auto` as the daemon would with this process's rights. Return the checks and the backends' names."""
 
     async def probe(name: str) -> Capabilities:
@@ -108,9 +116,38 @@ def backend_choice(settings: Settings, links: LinkReport) -> tuple[list[Check], 
                 await backend.close()
         return Capabilities(available=False, findings=tuple(findings))
 
-    choice = asyncio.run(choose(settings.backends, links.pod_network, probe))
+    verdict = None
+    if AUTO_BACKEND in settings.backends and not links.pod_network:
+        verdict = _daemons_verdict(client) or _local_verdict(settings, links, probe)
+    choice = asyncio.run(choose(settings.backends, links.pod_network, probe, verdict=verdict))
     checks = [ok("backends", f"auto chooses {choice.reason}")] if choice.reason else []
     return [*checks, *from_findings("backends", choice.findings)], choice.names
+
+
+def _daemons_verdict(client: StatusClient) -> Verdict | None:
+    """Return what the running daemon chose. Only it knows a total that comes from Kubernetes."""
+    with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
+        backend, _, reason = str(client.get("/v1/status")["backend_reason"]).partition(BECAUSE)
+        if reason:
+            return Verdict(backend=backend, reason=reason)
+    return None
+
+
+def _local_verdict(settings: Settings, links: LinkReport, probe: Probe) -> Verdict | None:
+    """Return the saved verdict, or else that for the totals of the configuration and the NICs."""
+    desired = compose(
+        settings=settings,
+        slo=None,
+        pods=(),
+        overrides={},
+        node=NodeFacts(name="", uplinks=links.uplinks, tunnels=links.tunnels),
+        last_good=EMPTY_LAST_GOOD,
+        complete=True,
+    ).desired
+    first_choice = load_first_choice(StateFolder(Path(settings.paths.state)))
+    if first_choice.verdict is not None:
+        return first_choice.verdict_for(desired)
+    return asyncio.run(assess(settings, desired, build=build_backends, probe=probe))
 
 
 def backends(settings: Settings, links: LinkReport) -> list[Check]:

@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from netqos.engine.control.state import scale_bands
 from netqos.engine.node.totals import FILE, MIN_TOTAL_BPS, NIC, NIC_PERCENT, Totals, speed_mismatch_findings
-from netqos.model.desired import DesiredDirection, DesiredState, DesiredUplink
+from netqos.model.desired import FAST_UPLINK_BPS, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NO_LIMITS, NodeFacts, UplinkFacts
@@ -82,6 +82,7 @@ def _uplink(
         total_bps=max_bps,
         pool_bps=shared,
         egress_program=facts.egress_program,
+        is_fast=facts.is_multiqueue and max(max_bps.tx or 0, max_bps.rx or 0) >= FAST_UPLINK_BPS,
     )
 
 

@@ -7,7 +7,14 @@ from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
 from netqos.host.network.stacking import carriers
-from netqos.linux.network.link_kinds import HARDWARE_KINDS, INTERNAL_KINDS, OVS, TUNNELS
+from netqos.linux.network.link_kinds import (
+    HARDWARE_KINDS,
+    INTERNAL_KINDS,
+    OVS,
+    POD_KINDS,
+    SWITCH_KINDS,
+    TUNNELS,
+)
 from netqos.linux.network.links import IFF_LOOPBACK, IFF_UP, Link
 
 _CNI_NAME = re.compile(
@@ -36,6 +43,22 @@ def is_paravirtual(link: Link, known: Mapping[int, Link], driver: Callable[[str]
     below = [known[index] for index in carriers(link, known) if index in known]
     nics = [other for other in below if other.kind in HARDWARE_KINDS and not _is_paired_vf(other, known)]
     return bool(nics) and all(driver(nic.name) in _PARAVIRTUAL_DRIVERS for nic in nics)
+
+
+def is_multiqueue(link: Link, known: Mapping[int, Link], tx_queues: Callable[[str], int | None]) -> bool:
+    """Check whether a link's NIC, or one of them, has several active TX queues. `tx_queues` takes a name.
+
+    A bond's own queues say nothing about its members'. A veth is the NIC of a node in a container, but below a bridge
+    it may be a pod's.
+    """
+    below = [known[index] for index in carriers(link, known) if index in known]
+    nics = [
+        device
+        for device in (link, *below)
+        if device.kind in HARDWARE_KINDS
+        or (device.kind in POD_KINDS and (device is link or device.slave_kind not in SWITCH_KINDS))
+    ]
+    return any((tx_queues(nic.name) or 1) > 1 for nic in nics)
 
 
 def _is_paired_vf(link: Link, known: Mapping[int, Link]) -> bool:

@@ -24,6 +24,7 @@ from netqos.host.network.policy_routing import PolicyRoutes
 from netqos.host.network.stacking import carriers, lower_device, shaping_points, switch_nics
 from netqos.host.network.uplinks import Candidate, Selection, is_nic, select, unshaped_nics
 from netqos.linux.monitor import Rule, Subscription, byte_is, byte_is_not, is_type
+from netqos.linux.network.ethtool import read_tx_queues
 from netqos.linux.network.link_kinds import BOND_KINDS, MASTER_KINDS, OVS
 from netqos.linux.network.links import Link, decode_link, link_index
 from netqos.linux.reader import READ_ERRORS, NetworkReader
@@ -229,6 +230,7 @@ class LinkTracker:
             link=link,
             speed_mbit=self._speeds_mbit.get(link.name),
             is_paravirtual=device_kinds.is_paravirtual(link, known, partial(_driver, self._sys_root)),
+            is_multiqueue=device_kinds.is_multiqueue(link, known, read_tx_queues),
             carriers=carriers(link, known),
             members=tuple(other for other in known.values() if other.master == link.index),
             sysfs=_sysfs_identity(self._sys_root, link.name),

@@ -46,6 +46,7 @@ class Candidate:
     configured: PerDirection[int | None] = NO_LIMITS
     speed_mbit: int | None = None
     is_paravirtual: bool = False
+    is_multiqueue: bool = False
     carriers: tuple[int, ...] = ()
     members: tuple[Link, ...] = ()
     serves: tuple[Link, ...] = ()
@@ -182,6 +183,7 @@ def _facts(candidate: Candidate, sibling: Candidate | None) -> UplinkFacts:
         why_no_speed=why_no_speed,
         is_paravirtual=candidate.is_paravirtual,
         configured=candidate.configured,
+        is_multiqueue=candidate.is_multiqueue,
     )
 
 

@@ -1,4 +1,4 @@
-"""Resolve `auto` in `backends` to tc or ebpf, from the pod network and the backends' probes.
+"""Resolve `auto` in `backends` to tc or ebpf, from the pod network, the backends' probes and `first_choice`.
 
 Traffic never affects the choice, because a pod could then switch its node's backend.
 """
@@ -17,6 +17,9 @@ TC: Final = "tc"
 EBPF: Final = "ebpf"
 TERWAY: Final = "terway"
 
+BECAUSE: Final = ", because "
+"""Separates the backend from the rest of `Choice.reason`."""
+
 Probe = Callable[[str], Awaitable[Capabilities]]
 """Probes a backend by name, and never raises."""
 
@@ -26,7 +29,8 @@ class Choice:
     """The enabled backends in order.
 
     `setting` is the key that names them (`backends` or `netQOSPolicy`), or empty if `auto` chose. `reason` then says
-    which backend it chose and why. A choice `is_provisional` while a backend that it would prefer cannot run.
+    which backend it chose and why. A choice `is_provisional` while a backend that it would prefer cannot run, or while
+    it rests on a verdict that is not final.
     """
 
     names: tuple[str, ...] = ()
@@ -36,35 +40,53 @@ class Choice:
     is_provisional: bool = False
 
 
-async def choose(configured: tuple[str, ...], pod_network: str, probe: Probe, *, keep: str = "") -> Choice:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Verdict:
+    """The backend for a node on which both tc and ebpf would work, and the reason."""
+
+    backend: str
+    reason: str
+
+
+async def choose(
+    configured: tuple[str, ...],
+    pod_network: str,
+    probe: Probe,
+    *,
+    keep: str = "",
+    verdict: Verdict | None = None,
+) -> Choice:
     """Resolve the list `backends`. `pod_network` names software that forwards pod traffic past nftables, if any.
 
-    `auto` stays with the backend `keep`, if that can run.
+    `auto` stays with the backend `keep`, if that can run. Without a `verdict`, it prefers tc.
     """
     if AUTO_BACKEND not in configured:
         return Choice(names=configured, setting="backends")
     if keep and (await probe(keep)).available:
         choice = Choice(names=(keep,), reason="it ran before, and the Node and its pods are not known yet")
     else:
-        choice = await _choose_kernel_backend(pod_network, probe)
+        choice = await _choose_kernel_backend(pod_network, probe, verdict)
     (chosen,) = choice.names
     return replace(
         choice,
         names=tuple(chosen if name == AUTO_BACKEND else name for name in configured),
-        reason=f"{chosen}, because {choice.reason}",
+        reason=f"{chosen}{BECAUSE}{choice.reason}",
     )
 
 
-async def _choose_kernel_backend(pod_network: str, probe: Probe) -> Choice:
+async def _choose_kernel_backend(pod_network: str, probe: Probe, verdict: Verdict | None) -> Choice:
     if pod_network:
         return await _prefer_ebpf(f"pods are attached through {pod_network}", probe)
+    if verdict is not None and verdict.backend == EBPF:
+        return await _prefer_ebpf(verdict.reason, probe)
     tc = await probe(TC)
     if not tc.available:
-        choice = await _prefer_ebpf(f"tc cannot run ({_obstacles(tc)})", probe)
+        choice = await _prefer_ebpf(f"tc cannot run ({describe_errors(tc)})", probe)
         return replace(choice, is_provisional=True)
     if tc.degraded:
         return await _prefer_ebpf(tc.degraded, probe)
-    return Choice(names=(TC,), reason="neither the pod network nor the kernel needs ebpf")
+    reason = verdict.reason if verdict else "neither the pod network, the kernel nor an uplink needs ebpf"
+    return Choice(names=(TC,), reason=reason)
 
 
 async def _prefer_ebpf(reason: str, probe: Probe) -> Choice:
@@ -75,12 +97,13 @@ async def _prefer_ebpf(reason: str, probe: Probe) -> Choice:
     finding = warning(
         "backend-fallback",
         f"backend {EBPF}",
-        f"auto would choose it, because {reason}, but it cannot run: {_obstacles(ebpf)}",
+        f"auto would choose it, because {reason}, but it cannot run: {describe_errors(ebpf)}",
         hint=next((found.hint for found in ebpf.findings if found.hint), "run `netqosctl doctor`"),
     )
     return Choice(names=(TC,), reason="ebpf cannot run", findings=(finding,), is_provisional=True)
 
 
-def _obstacles(probed: Capabilities) -> str:
+def describe_errors(probed: Capabilities) -> str:
+    """Say why a backend cannot run."""
     errors = [finding.message for finding in probed.findings if finding.severity is Severity.ERROR]
     return "; ".join(errors) or "its probe failed"

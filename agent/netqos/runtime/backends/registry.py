@@ -27,6 +27,7 @@ from netqos.linux.nftables import Nftables
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.runtime.backends.choice import EBPF, TC, Choice, choose
+from netqos.runtime.backends.first_choice import BuildBackends, FirstChoice, assess, fast_uplinks, has_total
 from netqos.runtime.backends.runner import DEADLINE_S, BackendRunner
 from netqos.settings.values import AUTO_BACKEND, Settings
 from netqos.telemetry.logs import get_logger
@@ -37,7 +38,6 @@ USED = "backends-used"
 REPROBE_S = 60.0
 """The interval at which `auto` tries a preferred backend again, and a failed search for objects is repeated."""
 
-BuildBackends = Callable[[Settings, Iterable[str]], tuple[list[Backend], list[Finding]]]
 Options = Mapping[str, object]
 
 NAME = "files"
@@ -73,6 +73,19 @@ def make_context(settings: Settings, name: str, state: StateFolder | None = None
     )
 
 
+def load_first_choice(state: StateFolder) -> FirstChoice:
+    """Load the verdict of `auto`, and take tc's traces in the state folder into account.
+
+    Every release lists tc before its first write, and unlists it when it begins to observe. The folder in which tc
+    saved the original root qdiscs stays.
+    """
+    used = _parse_names(state.load(USED))
+    first_choice = FirstChoice(state, used=used)
+    if TC in used or state.of_backend(TC).was_written():
+        first_choice.note_earlier_tc()
+    return first_choice
+
+
 class BackendSet:
     """The runners by backend name: enabled backends in order, then disabled ones that still need cleanup."""
 
@@ -83,6 +96,7 @@ class BackendSet:
         make_runner: Callable[[Backend], BackendRunner],
         state: StateStore,
         discover: tuple[str, ...] = (),
+        first_choice: FirstChoice | None = None,
     ) -> None:
         """`build` creates backends from settings; `make_runner` wraps one in a runner with its own control loop.
 
@@ -100,6 +114,7 @@ class BackendSet:
         self._make_runner = make_runner
         self._state = state
         self._used = _parse_names(state.load(USED))
+        self._first_choice = first_choice or FirstChoice(state, used=self._used)
         self._undiscovered = discover
         self._discover_s = -math.inf
         self._discovered: tuple[str, ...] = ()
@@ -109,18 +124,26 @@ class BackendSet:
     async def select(
         self,
         settings: Settings,
+        desired: DesiredState,
         *,
         of_slo: tuple[str, ...] | None,
         pod_network: str,
         may_switch: bool,
+        is_enforcing: bool,
         now_s: float,
     ) -> None:
         """Update `choice` and the runners. A NodeSLO's backends (`of_slo`) override the configured ones.
 
-        Without `may_switch`, `auto` keeps the backend that ran last.
+        Without `may_switch`, `auto` keeps the backend that ran last. Call `commit` before acting on the choice.
         """
         async with self._selecting:  # a request for the plan can arrive during a pass
             await self._discover(settings, now_s)
+            if TC in (
+                *self._used,
+                *self._discovered,
+                *self._undiscovered,
+            ):  # a failed search rules nothing out
+                self._first_choice.note_earlier_tc()
             latest_first = (name for name in (*reversed(self._used), *self._discovered) if name in {TC, EBPF})
             keep = "" if may_switch else next(latest_first, "")
             chosen_for = (
@@ -130,6 +153,10 @@ class BackendSet:
                 pod_network,
                 keep,
                 self._discovered,
+                fast_uplinks(desired),
+                has_total(desired),
+                is_enforcing,
+                may_switch,
             )
             is_retry_due = self.choice.is_provisional and now_s - self._chosen_s >= REPROBE_S
             if chosen_for == self._chosen_for and not is_retry_due:
@@ -137,11 +164,31 @@ class BackendSet:
             if named := of_slo or settings.policy.backends:
                 choice = Choice(names=named, setting="netQOSPolicy")
             else:
-                choice = await choose(
-                    settings.backends, pod_network, partial(self._probe, settings), keep=keep
-                )
+                is_final = is_enforcing and may_switch
+                choice = await self._choose(settings, desired, pod_network, keep=keep, is_final=is_final)
+            if is_enforcing and TC in choice.names:
+                self._first_choice.note_enforcing_tc(is_named=bool(choice.setting))
             await self._ensure(settings, choice.names)
             self.choice, self._chosen_for, self._chosen_s = choice, chosen_for, now_s
+
+    def commit(self) -> None:
+        """Save what `select` has decided for good."""
+        self._first_choice.commit()
+
+    async def _choose(
+        self, settings: Settings, desired: DesiredState, pod_network: str, *, keep: str, is_final: bool
+    ) -> Choice:
+        """Resolve `backends`. A node without a verdict is assessed, and with `is_final` keeps the result."""
+        probe = partial(self._probe, settings)
+        first_choice = self._first_choice
+        assessed = None
+        if first_choice.verdict is None and AUTO_BACKEND in settings.backends and not (keep or pod_network):
+            assessed = await assess(settings, desired, build=self._build, probe=probe)
+            if is_final:
+                first_choice.decide(desired, assessed)
+        verdict = first_choice.verdict_for(desired) or assessed
+        choice = await choose(settings.backends, pod_network, probe, keep=keep, verdict=verdict)
+        return replace(choice, is_provisional=True) if assessed and not is_final else choice
 
     async def _discover(self, settings: Settings, now_s: float) -> None:
         """Find the backends that have objects in the kernel, although the state folder does not list them."""
@@ -166,7 +213,7 @@ class BackendSet:
 
     async def _probe(self, settings: Settings, name: str) -> Capabilities:
         """Probe a backend for `auto`. A new runner is kept for `_ensure`, so that it is not probed twice."""
-        if self._needs_build(name, settings):
+        if name not in self._candidates and self._needs_build(name, settings):
             backends, findings = self._build(settings, [name])
             if backends:
                 self._candidates[name] = self._make_runner(backends[0])
@@ -208,7 +255,8 @@ class BackendSet:
             self.save()
 
     def save(self) -> None:
-        """Save the list of backends that may need cleanup."""
+        """Save the list of backends that may need cleanup, and the verdict of `auto`."""
+        self._first_choice.save()
         self._state.save(USED, list(self._used))
 
     async def forget(self, name: str) -> None:

@@ -25,7 +25,13 @@ from netqos.model.mode import ModeLabel
 from netqos.model.traffic import Unit
 from netqos.runtime.backends.choice import EBPF, TC
 from netqos.runtime.backends.registry import NAME as FILES
-from netqos.runtime.backends.registry import BackendSet, PublishedFiles, build_backends, make_context
+from netqos.runtime.backends.registry import (
+    BackendSet,
+    PublishedFiles,
+    build_backends,
+    load_first_choice,
+    make_context,
+)
 from netqos.runtime.backends.runner import BackendRunner
 from netqos.runtime.inputs.mode_switch import ModeSwitch, is_from_older_release
 from netqos.runtime.loop.capacity import CapacityMonitor
@@ -118,6 +124,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
             make_runner=make_runner,
             state=state,
             discover=(TC, EBPF, "terway"),
+            first_choice=load_first_choice(state),
         ),
         publisher=make_runner(PublishedFiles(make_context(settings, FILES), settings.paths.net)),
         mode=ModeSwitch(state, has_older_state=is_from_older_release(state)),

@@ -1,8 +1,8 @@
-"""Paravirtual NICs, and the VF that Azure pairs with one."""
+"""Paravirtual and multi-queue NICs, and the VF that Azure pairs with one."""
 
 import pytest
 
-from netqos.host.network.device_kinds import expand, is_paravirtual
+from netqos.host.network.device_kinds import expand, is_multiqueue, is_paravirtual
 from netqos.linux.network.links import IFF_UP, Link
 
 
@@ -29,3 +29,24 @@ def test_a_device_is_paravirtual_if_all_its_nics_are():
     known = {device.index: device for device in links}
     found = [device.name for device in links if is_paravirtual(device, known, drivers.get)]
     assert found == ["eth0", "eth0.7", "eth1"]
+
+
+@pytest.mark.parametrize(
+    ("tx_queues", "expected"),
+    [
+        ({"bond0": 16, "bond0.7": 16, "eth0": 1, "eth1": None}, []),
+        ({"eth1": 8}, ["bond0", "bond0.7", "eth1"]),
+        ({"veth0": 4}, ["veth0"]),
+    ],
+)
+def test_bonds_and_vlans_count_by_their_nics_queues_and_a_bridge_not_by_its_pods(tx_queues, expected):
+    links = [
+        link(2, "bond0", kind="bond"),
+        link(3, "bond0.7", kind="vlan", lower=2),
+        link(4, "eth0", master=2, slave_kind="bond"),
+        link(5, "eth1", master=2, slave_kind="bond"),
+        link(6, "br0", kind="bridge"),
+        link(7, "veth0", kind="veth", master=6, slave_kind="bridge"),
+    ]
+    known = {device.index: device for device in links}
+    assert [device.name for device in links if is_multiqueue(device, known, tx_queues.get)] == expected

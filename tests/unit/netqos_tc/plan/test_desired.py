@@ -644,7 +644,11 @@ def test_which_roots_are_taken_over(root: Root, is_taken: bool) -> None:
     assert any(device_of(key) == 2 for key in model.specs) is is_taken
 
 
-def test_a_fast_link_gets_the_one_lock_finding() -> None:
-    fast = states.uplink(index=2, tx_bps=100 * G)
-    made = plan(states.node((WEB,), uplinks=(fast,), tx=states.direction(100 * G)), kernel().observe())
-    assert "one-lock" in {one.code for one in made.findings}
+@pytest.mark.parametrize(
+    ("total_bps", "is_fast", "is_reported"),
+    [(25 * G, False, True), (9 * G, True, True), (24 * G, False, False)],
+)
+def test_a_fast_link_gets_the_one_lock_finding(total_bps: int, is_fast: bool, is_reported: bool) -> None:
+    uplink = replace(states.uplink(index=2, tx_bps=total_bps), is_fast=is_fast)
+    made = plan(states.node((WEB,), uplinks=(uplink,), tx=states.direction(total_bps)), kernel().observe())
+    assert ("one-lock" in {finding.code for finding in made.findings}) is is_reported
