@@ -36,6 +36,7 @@ _BATCH_DATAGRAMS = 64
 _DATAGRAMS_PER_S = 50_000
 _DATAGRAM_BYTES = 200
 _MAX_JOB_S = 60
+_UDP_SEGMENT = 103
 
 
 def fast_nic(options: Options) -> list[Figure]:
@@ -98,12 +99,14 @@ def _compute_and_receive(rig: Rig, cpu: int) -> None:
     receiver.bind((pod.address, 0))
     receiver.setblocking(False)  # noqa: FBT003 - the standard library's signature
     sender.connect(receiver.getsockname())
-    datagram = bytes(_DATAGRAM_BYTES)
+    # The wire splits one GSO packet into a batch, which the node then handles in one softirq.
+    rig.wire.run(["ip", "link", "set", "wire0", "gso_max_segs", "1"])
+    sender.setsockopt(socket.IPPROTO_UDP, _UDP_SEGMENT, _DATAGRAM_BYTES)
+    batch = bytes(_BATCH_DATAGRAMS * _DATAGRAM_BYTES)
     due_s = time.monotonic()
     end_s = due_s + _MAX_JOB_S
     while due_s < end_s:
-        for _ in range(_BATCH_DATAGRAMS):
-            sender.send(datagram)
+        sender.send(batch)
         due_s += _BATCH_DATAGRAMS / _DATAGRAMS_PER_S
         while time.monotonic() < due_s:
             with suppress(BlockingIOError):
