@@ -19,10 +19,18 @@
 /* The sum of weigh_ticket() has the slot's own tickets in its upper half, and all that are taken in the lower. */
 #define OWN_TICKET (1 << 16)
 
+/* A slot's held replies can wait for a second, where its other packets wait for milliseconds. So they count as a slot of
+ * their own here, or they would keep the tickets that those need.
+ */
+static __always_inline __u32 held_replies_of(__u32 slot)
+{
+	return SLOTS + slot;
+}
+
 /* A ticket is the departure of its block's last packet, with the slot in place of the lowest bits. */
 static __always_inline __s64 ticket_for(__u32 slot, __s64 leave)
 {
-	return (leave & -SLOTS) | slot;
+	return (leave & -BLOCK_OWNERS) | slot;
 }
 
 /* Return 0 for a free ticket, and otherwise its part of the sum. */
@@ -32,7 +40,7 @@ VERIFIED_ONCE __u32 weigh_ticket(__u32 ticket_index, __u32 slot, __s64 now)
 
 	if (!ticket || ONCE(*ticket) <= now)
 		return 0;
-	return (ONCE(*ticket) & (SLOTS - 1)) == slot ? OWN_TICKET + 1 : 1;
+	return (ONCE(*ticket) & (BLOCK_OWNERS - 1)) == slot ? OWN_TICKET + 1 : 1;
 }
 
 /* Take a ticket for a slot's full block, which ends at `leave`, if the slot may have one more. Return whether it did. */

@@ -116,7 +116,7 @@ static __always_inline __s64 slot_hold(__u16 number)
 /* Delay a packet on an uplink if its connection is held, and return 0. */
 VERIFIED_ONCE int hold_reply(struct __sk_buff *skb, __u32 slot, __u32 is_ack)
 {
-	const struct noted_hold *noted;
+	struct noted_hold *noted;
 	const struct uplink *uplink;
 	__u32 pod = pod_of(slot);
 	__s64 held_until;
@@ -129,12 +129,13 @@ VERIFIED_ONCE int hold_reply(struct __sk_buff *skb, __u32 slot, __u32 is_ack)
 		return 0;
 	/* The host and the pods without a device on it pass no earlier hook. */
 	held_until = noted->pod == pod ? noted->held_until : find_hold(skb, uplink->header_bytes, pod);
+	noted->pod = SLOT_NONE;
 	if (held_until == NO_RECORD)
 		held_until = is_ack ? slot_hold(slot) : 0;
 	/* A pod could otherwise fill fq with a flood on a held connection. */
-	if (!held_until || crowds_fq(index_of(uplink->tx_domain, TX), slot, bpf_ktime_get_ns()))
+	if (!held_until || crowds_fq(index_of(uplink->tx_domain, TX), held_replies_of(slot), bpf_ktime_get_ns()))
 		return 0;
 	if (postpone(skb, held_until))
-		count_waiting(index_of(slot, TX), held_until);
+		count_waiting(index_of(held_replies_of(slot), TX), held_until);
 	return 0;
 }

@@ -21,6 +21,7 @@
 #define SENDERS 32768
 #define PERIODS 64 /* of a calendar */
 #define TICKETS 96 /* of a shaping point, for blocks of packets in fq */
+#define BLOCK_OWNERS (2 * SLOTS) /* each slot, and its held replies */
 
 /* The fair queues of the levels come before those of the shared limits. */
 #define LEVEL_QUEUES_PER_POINT 4
@@ -365,7 +366,7 @@ MAP(nq_waiting, BPF_MAP_TYPE_ARRAY, __u32, struct waiting_flow, SENDERS, 0);
 /* Only the programs use these. hold.h and crowding.h have their indices. */
 MAP(nq_connections, BPF_MAP_TYPE_ARRAY, __u32, struct connection, SENDERS, 0);
 MAP(nq_noted_hold, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct noted_hold, 1, 0);
-MAP(nq_blocks, BPF_MAP_TYPE_ARRAY, __u32, struct block, SLOTS * 2, 0);
+MAP(nq_blocks, BPF_MAP_TYPE_ARRAY, __u32, struct block, BLOCK_OWNERS * 2, 0);
 MAP(nq_tickets, BPF_MAP_TYPE_ARRAY, __u32, __s64, DOMAINS * 2 * TICKETS, 0);
 
 /* Rules, by the id in nq_rule_ids. */

@@ -92,10 +92,13 @@ static __always_inline __s64 follow(struct __sk_buff *skb, struct packet *packet
 	return max(after - packet->now, 0);
 }
 
-/* Check whether a packet will wait behind others of its slot. A bare ACK does once its slot's budget is spent. */
+/* Check whether a packet will wait behind others of its slot. */
 static __always_inline bool joins_backlog(const struct packet *packet, const struct queue *queue, __s64 order_wait)
 {
-	return packet->is_ack ? ONCE(queue->level_acks) > packet->now : order_wait && !packet->is_thin;
+	if (!packet->is_ack)
+		return order_wait && !packet->is_thin;
+	/* A bare ACK waits only for a packet rate, or once its budget in the level or under the limit is spent. */
+	return max(ONCE(queue->packets), max(ONCE(queue->level_acks), ONCE(queue->limit_acks))) > packet->now;
 }
 
 /* Return the packet's departure time, or 0 for now. */

@@ -78,7 +78,7 @@ MAPS: Final = {
     "nq_fq_devices": MapShape(HASH, 4, 4, 2048),
     "nq_connections": MapShape(ARRAY, 4, 16, 32768),
     "nq_noted_hold": MapShape(PERCPU_ARRAY, 4, 16, 1),
-    "nq_blocks": MapShape(ARRAY, 4, 24, SLOTS * 2),
+    "nq_blocks": MapShape(ARRAY, 4, 24, SLOTS * 4),
     "nq_tickets": MapShape(ARRAY, 4, 8, DOMAINS * 2 * 96),
     "nq_rule_sets": MapShape(HASH, 4, RULE_SET.size, SLOTS * 4),
     "nq_matches": MapShape(LPM_TRIE, MATCH_KEY.size, 8, 262144),

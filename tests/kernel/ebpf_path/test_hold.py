@@ -8,7 +8,7 @@ import pytest
 from netqos.model.levels import Direction, PerDirection
 from netqos_ebpf.kernel.values import Mode, Policy
 from netqos_ebpf.plan.objects import FQ_LIMIT
-from testbed.bpf.programs import LOOPBACK, MS, PASS, TCP, UDP, M, frame, run, slot
+from testbed.bpf.programs import LOOPBACK, MS, PASS, SECOND, TCP, UDP, M, frame, run, slot
 from tests.kernel.ebpf_path.test_shaping import POD, send
 
 TX, RX = Direction
@@ -73,6 +73,36 @@ def test_a_flood_on_a_held_connection_cannot_fill_fq(path):
     assert {result.verdict for result in results} == {PASS}
     assert results[0].tstamp
     assert not results[-1].tstamp
+
+
+def test_a_held_reply_takes_no_room_in_fq_from_the_pods_uploads(path):
+    path.set_slot(POD, replace(slot(), limit_bps=PerDirection(tx=1000 * M, rx=M)))
+    download(path, incoming())
+    assert send(path, data=outgoing(payload=0)).tstamp
+    for _ in range(10):
+        send(path, data=outgoing(port=99, protocol=UDP), repeat=1000)
+        time.sleep(0.01)  # until these have left
+    assert path.counters()[POD, TX].drops == 0
+
+
+def test_a_pod_without_a_device_is_held_in_the_slot_of_an_earlier_pod_with_one(path):
+    download(path, incoming())
+    assert not send(path, data=outgoing(port=8080)).tstamp
+    path.addresses.set(IPV4[0], POD)
+    assert run(path, "netqos_to_wire", outgoing(), ingress_ifindex=LOOPBACK).tstamp
+
+
+def test_a_flood_of_bare_acks_under_a_limit_cannot_fill_fq(path):
+    path.set_policy(0, TX, Policy(mode=Mode.EDT, horizon_ns=SECOND))
+    path.set_slot(POD, slot(limit_bps=50 * M))
+    ack = outgoing(payload=0)
+    send(path, data=ack, repeat=60_000)  # spends what the ACKs have saved up
+    time.sleep(0.45)
+    earlier = path.counters()[POD, TX].delayed
+    start_s = time.monotonic()
+    send(path, data=ack, repeat=70_000)
+    departed = (time.monotonic() - start_s) * 50 * M / (8 * len(ack))
+    assert path.counters()[POD, TX].delayed - earlier - departed < FQ_LIMIT / 2
 
 
 def test_before_a_device_with_fq_the_data_waits_and_its_acks_do_not(path):
