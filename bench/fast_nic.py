@@ -97,7 +97,7 @@ def _compute_and_receive(rig: Rig, cpu: int) -> None:
     with rig.wire.entered():
         sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     receiver.bind((pod.address, 0))
-    receiver.setblocking(False)  # noqa: FBT003 - the standard library's signature
+    receiver.setblocking(False)
     sender.connect(receiver.getsockname())
     # The wire splits one GSO packet into a batch, which the node then handles in one softirq.
     rig.wire.run(["ip", "link", "set", "wire0", "gso_max_segs", "1"])

@@ -90,13 +90,13 @@ class EbpfBackend:
         """Check for a managed program or qdisc. Pins alone may belong to a daemon in another network namespace."""
         return any(isinstance(key, HookKey | QdiscKey) for key in (await self._read()).specs)
 
-    async def shortfalls(self, desired: DesiredState) -> list[str]:
+    async def shortfalls(self, desired: DesiredState, *, has_cni: bool) -> list[str]:
         """Describe where this backend would enforce less than tc."""
         self._locate_pins()
         uplinks = [uplink.index for uplink in desired.uplinks]
         cgroup_root = Path(self._context.cgroup_root)
         host = await survey.read(self._handle, self._network(), uplinks, cgroup_root=cgroup_root)
-        return shortfalls.find(desired, host, self._options)
+        return shortfalls.find(desired, host, self._options, has_cni=has_cni)
 
     async def observe(self) -> Observed:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""

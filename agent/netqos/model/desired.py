@@ -92,6 +92,7 @@ class DesiredPod:
     only. See `PodFacts` for `inner_cgroups`. `packet_rates` are in packets per second. `burst_bytes` may pass above the
     limit after a pause, and are set only where there is a limit. A pod that `is_starting` has its network, but its
     runtime may still be building a sandbox around it. No burst, minimum or rule may lift the `shared_limit`.
+    A pod `asks_cni_for_ingress_limit` with the ingress annotation of Kubernetes or Calico.
     """
 
     uid: PodUid
@@ -108,6 +109,7 @@ class DesiredPod:
     burst_bytes: PerDirection[int | None] = NO_LIMITS
     is_starting: bool = False
     shared_limit: SharedLimit | None = None
+    asks_cni_for_ingress_limit: bool = False
 
     def shared_bps(self, direction: Direction) -> int | None:
         """Return the shared limit in one direction."""

@@ -81,7 +81,11 @@ def withhold_qdiscs(new: NewDevices, observed: Observed, layout: Layout) -> None
         if isinstance(key, QdiscKey):
             layout.specs.pop(FqDeviceKey(key.ifindex), None)
     layout.withheld = frozenset(withheld.values())
-    layout.findings += new.findings(layout.withheld, network)
+    # An fq on which no pod depends only improves on holding or dropping its packets.
+    unshaped = {
+        ifindex for key, ifindex in withheld.items() if isinstance(key, HookKey) or layout.concerns[key]
+    }
+    layout.findings += new.findings(unshaped, network)
 
 
 def _add_bridges(found: Locations, observed: Observed, layout: Layout) -> None:

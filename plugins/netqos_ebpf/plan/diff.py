@@ -196,7 +196,8 @@ def _listed_slots(desired: DesiredState, observed: Observed) -> frozenset[int]:
 def _is_safe(edit: Edit, desired: DesiredState, observed: Observed, listed: frozenset[int]) -> bool:
     """Check whether an edit is right whatever the missing source will deliver."""
     key = edit.key
-    if key == DEAD_LINKS:
+    has_lost_fq = isinstance(key, FqDeviceKey) and QdiscKey(key.ifindex) not in observed.specs
+    if key == DEAD_LINKS or has_lost_fq:
         return True
     if isinstance(key, HookKey) and OTHER_LAYOUTS in observed.specs:
         return False

@@ -21,6 +21,8 @@ def add_queues(desired: DesiredState, locations: Locations, new: NewDevices, que
     has_levels = desired.directions.rx.levels is not None
     for ifindex in sorted(locations.slots):
         pods = _pods_behind(ifindex, locations, new, queues.layout)
+        if _is_left_to_calico(queues.observed.network.device_name(ifindex), pods):
+            continue
         is_held_back = any(_is_held_back(pod, has_levels=has_levels) for pod in pods)
         if is_held_back and queues.is_free(ifindex):
             queues.add(ifindex)
@@ -32,6 +34,11 @@ def _pods_behind(ifindex: int, locations: Locations, new: NewDevices, layout: La
     if ifindex in locations.shared:
         return new.pods.get(ifindex, [])
     return [layout.pods[slot] for slot in locations.slots[ifindex]]
+
+
+def _is_left_to_calico(device_name: str, pods: list[DesiredPod]) -> bool:
+    """Calico also adds its limiter to running pods. It fails, and tries again, while the device has a root qdisc."""
+    return device_name.startswith("cali") and any(pod.asks_cni_for_ingress_limit for pod in pods)
 
 
 def _is_held_back(pod: DesiredPod, *, has_levels: bool) -> bool:

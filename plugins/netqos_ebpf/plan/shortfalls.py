@@ -33,13 +33,13 @@ class Host:
     ingress_qdisc: frozenset[int] = frozenset()
 
 
-def find(desired: DesiredState, host: Host, options: Options) -> list[str]:
-    """Describe each shortfall once."""
+def find(desired: DesiredState, host: Host, options: Options, *, has_cni: bool) -> list[str]:
+    """Describe each shortfall once. A node that `has_cni` runs Kubernetes."""
     shortfalls = (
         *_of_queues(desired, host, options),
         *_of_totals(desired),
         *_of_hooks(desired, host, options),
-        *_of_coverage(desired, host),
+        *_of_coverage(desired, host, has_cni=has_cni),
     )
     return list(dict.fromkeys(shortfalls))
 
@@ -81,7 +81,10 @@ def _of_hooks(desired: DesiredState, host: Host, options: Options) -> Iterator[s
             yield f"without tcx, it cannot run first on the egress of {uplink.name}"
 
 
-def _of_coverage(desired: DesiredState, host: Host) -> Iterator[str]:
+def _of_coverage(desired: DesiredState, host: Host, *, has_cni: bool) -> Iterator[str]:
+    # Such a limit takes the place of clsact, and any pod can ask for one.
+    if has_cni and not host.has_tcx:
+        yield "without tcx, it cannot shape the ingress of a pod whose egress the CNI limits"
     if not host.has_bpffs:
         yield "it has no writable BPF file system"
     if not host.has_cgroup_v2:

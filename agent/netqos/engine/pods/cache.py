@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from netqos.engine.pods.addresses import AssignedAddresses
+from netqos.engine.pods.cni import asks_for_ingress_limit
 from netqos.engine.pods.resolve import NO_RULES, PodContext, ResolvedPod, Rules, resolve_pod
 from netqos.koordinator.pod_findings import limit_findings
 from netqos.model.composed import PodView
@@ -119,6 +120,7 @@ def _desired(pod: ResolvedPod, claimed: AssignedAddresses, rules: Rules) -> Desi
         burst_bytes=pod.bursts.map(lambda burst: burst.value),
         is_starting=facts.is_starting,
         shared_limit=pod.shared_limit,
+        asks_cni_for_ingress_limit=asks_for_ingress_limit(facts),
     )
 
 

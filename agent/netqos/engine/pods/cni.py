@@ -15,6 +15,12 @@ from netqos.model.quantities import parse_bandwidth
 _ROUNDING = 1.01
 _MAX_LISTED = 3
 _EGRESS_LIMITS = (CALICO_BANDWIDTHS.tx, BANDWIDTHS.format(domain="kubernetes.io", word="egress"))
+_INGRESS_LIMITS = (CALICO_BANDWIDTHS.rx, BANDWIDTHS.format(domain="kubernetes.io", word="ingress"))
+
+
+def asks_for_ingress_limit(facts: PodFacts) -> bool:
+    """Check for an annotation that a CNI enforces with a root qdisc on the pod's device."""
+    return any(map(facts.annotations.get, _INGRESS_LIMITS))
 
 
 def is_trusted(

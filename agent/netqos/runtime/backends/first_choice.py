@@ -19,7 +19,7 @@ from netqos.model.inputs import NO_LIMITS
 from netqos.model.quantities import format_bandwidth
 from netqos.runtime.backends.choice import EBPF, TC, Probe, Verdict, describe_errors
 from netqos.runtime.backends.runner import DEADLINE_S
-from netqos.settings.values import Settings
+from netqos.settings.values import Settings, Toggle
 
 DOCUMENT: Final = "first-choice"
 
@@ -35,7 +35,7 @@ BuildBackends = Callable[[Settings, Sequence[str]], tuple[list[Backend], list[Fi
 class Comparable(Protocol):
     """A backend that can tell where it would enforce less than tc."""
 
-    async def shortfalls(self, desired: DesiredState) -> list[str]:
+    async def shortfalls(self, desired: DesiredState, *, has_cni: bool) -> list[str]:
         """Describe each such case, whatever the pods are. The backend need not have been probed."""
         ...
 
@@ -134,10 +134,11 @@ async def assess(
 async def _find_shortfalls(settings: Settings, desired: DesiredState, build: BuildBackends) -> list[str]:
     """Ask a new instance, because a reading would disturb the drift check of one that runs."""
     backends, _findings = build(settings, [EBPF])
+    has_cni = settings.kubernetes.enable is Toggle.ON
     for backend in backends:
         try:
             if isinstance(backend, Comparable):
-                return await asyncio.wait_for(backend.shortfalls(desired), DEADLINE_S)
+                return await asyncio.wait_for(backend.shortfalls(desired, has_cni=has_cni), DEADLINE_S)
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             return [f"it cannot inspect the node ({str(problem) or type(problem).__name__})"]
         finally:

@@ -59,3 +59,17 @@ def test_only_the_direction_that_calico_limits_is_left_to_it() -> None:
     desired, view = only(composed([facts], node=replace(NODE, held=held)))
     assert desired.limits_bps == PerDirection(tx=10 * M, rx=None)
     assert sorted(codes(view.findings)) == ["calico-limit-adopted", "limited-by-cni"]
+
+
+@pytest.mark.parametrize(
+    ("key", "asks"),
+    [
+        ("qos.projectcalico.org/ingressBandwidth", True),
+        ("kubernetes.io/ingress-bandwidth", True),
+        ("koordinator.sh/ingress-bandwidth", False),
+        (CALICO, False),
+    ],
+)
+def test_backends_learn_of_the_annotations_for_which_calico_adds_a_root_qdisc(key, asks) -> None:
+    desired, _view = only(composed([pod("prod/web", {key: "10M"})]))
+    assert desired.asks_cni_for_ingress_limit is asks

@@ -118,6 +118,29 @@ def test_a_device_gets_no_queue_while_its_cni_chain_may_run():
     assert queued_devices(layout(observed=observed)) == []
 
 
+def test_a_pod_that_only_waits_for_its_queue_is_enforced():
+    observed = Observed(network=ROUTED, pairs={12: Pair(Stage.FRESH)}, needs_clsact=False)
+    made = layout(observed=observed)
+    assert (made.withheld, made.findings) == ({12}, [])
+
+
+@pytest.mark.parametrize(
+    ("name", "is_annotated", "queued"), [("cali12", True, []), ("cali12", False, [12]), ("lxc12", True, [12])]
+)
+def test_the_root_of_a_device_stays_free_for_calicos_limiter(name, is_annotated, queued):
+    network = replace(ROUTED, devices={**ROUTED.devices, 12: replace(ROUTED.devices[12], name=name)})
+    pods = tuple(replace(pod, asks_cni_for_ingress_limit=is_annotated) for pod in NODE.pods)
+    assert queued_devices(layout(replace(NODE, pods=pods), network)) == queued
+
+
+def test_hold_takes_over_from_a_replaced_queue_while_a_source_is_missing():
+    specs = dict(layout().specs)
+    del specs[QdiscKey(12)]
+    network = replace(ROUTED, queues={12: Queues(root=Root(kind="tbf", handle=0x10000))})
+    _now, _later, after = step(replace(NODE, complete=False), Observed(ours=specs, network=network))
+    assert FqDeviceKey(12) not in after.specs
+
+
 def test_a_cnis_limiter_is_not_replaced_by_a_queue_even_if_its_kind_may_be_taken_over():
     network = replace(ROUTED, queues={12: Queues(root=Root(kind="tbf", handle=0x10000))})
     assert queued_devices(layout(network=network, takeover=["tbf"])) == []

@@ -21,8 +21,9 @@ WITH_EGRESS_PROGRAM = states.node(uplinks=[replace(states.uplink(), egress_progr
 NINE_UPLINKS = [states.uplink(f"up{number}", index=20 + number) for number in range(9)]
 
 
-def find(desired=NODE, given=None, network=ROUTED, **host):
-    return shortfalls.find(desired, shortfalls.Host(network=network, **host), options.parse(given or {}))
+def find(desired=NODE, given=None, network=ROUTED, *, has_cni=False, **features):
+    host = shortfalls.Host(network=network, **features)
+    return shortfalls.find(desired, host, options.parse(given or {}), has_cni=has_cni)
 
 
 @pytest.mark.parametrize(
@@ -30,6 +31,7 @@ def find(desired=NODE, given=None, network=ROUTED, **host):
     [
         {},
         {"has_tcx": False},
+        {"has_cni": True},
         {"network": with_root("htb", 0x4E510000)},
         {"network": with_root("mq", 0x10000, flow_limit=100)},
         {"network": FOREIGN_ROOT, "given": {"takeover": ["tbf"]}},
@@ -57,6 +59,7 @@ def test_ebpf_covers_the_node(case):
         ({"shared_ingress": ON_UPLINK}, "foreign program"),
         ({"has_tcx": False, "desired": WITH_EGRESS_PROGRAM}, "tcx"),
         ({"has_tcx": False, "ingress_qdisc": ON_UPLINK}, "tcx"),
+        ({"has_tcx": False, "has_cni": True}, "tcx"),
         ({"has_bpffs": False}, "BPF file system"),
         ({"has_cgroup_v2": False}, "cgroup v2"),
         ({"desired": replace(NODE, limits_within_node=True)}, "withinNode"),

@@ -40,7 +40,7 @@ class FakeEbpf(FakeBackend):
         super().__init__(host.kernel("ebpf"), name="ebpf", unavailable="no rights" * ("ebpf" in host.broken))
         self._host = host
 
-    async def shortfalls(self, _desired):
+    async def shortfalls(self, _desired, **_node):
         if self._host.is_unreadable:
             raise Retryable("netlink failed")
         return self._host.shortfalls
