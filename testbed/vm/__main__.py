@@ -25,6 +25,11 @@ def main() -> int:
         action="store_true",
         help="count instructions also while the guest is idle, for measuring rates; uses a whole core",
     )
+    parser.add_argument(
+        "--fast",
+        action="store_true",
+        help="give the guest a CPU that is four times as fast, for rates of 10G",
+    )
     parser.add_argument("program", help="program to run as root in the guest: pytest, sh, netqosctl")
     parser.add_argument("arguments", nargs=argparse.REMAINDER)
     options = parser.parse_args()
@@ -36,7 +41,8 @@ def main() -> int:
         # Compile on the host: the guest is twenty times slower and discards its writes.
         for sources in (ROOT / "agent", ROOT / "plugins", sysconfig.get_path("purelib")):
             compileall.compile_dir(sources, quiet=2)
-        return guest.run(kernel, [options.program, *options.arguments], is_steady=options.steady)
+        command = [options.program, *options.arguments]
+        return guest.run(kernel, command, is_steady=options.steady, is_fast=options.fast)
     except Unavailable as problem:
         sys.exit(f"dev vm: {problem}")
     except KeyboardInterrupt:

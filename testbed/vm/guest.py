@@ -23,19 +23,24 @@ _PASSED_ON = ("PATH", "HOME", "CI", "VIRTUAL_ENV")
 # With address randomization, QEMU would retranslate a program each time it starts.
 _KERNEL_OPTIONS = "console=ttyS0 quiet panic=-1 oops=panic mitigations=off norandmaps init_on_alloc=0"
 
+# QEMU counts at least a nanosecond for an instruction. So a fast guest gets a slow clock instead: its kernel is told
+# that the TSC runs at 4 GHz instead of 1, and the divisor of the APIC's timer is raised from 16 to 64 to match.
+_FAST_KERNEL_OPTIONS = "tsc_early_khz=4000000 tsc=reliable iomem=relaxed nohz=off"
+_SLOW_DOWN_TIMER = "busybox devmem 0xfee003e0 32 9"
 
-def run(kernel: Kernel, command: Sequence[str], *, is_steady: bool = False) -> int:
+
+def run(kernel: Kernel, command: Sequence[str], *, is_steady: bool = False, is_fast: bool = False) -> int:
     """Run a command as root in the guest, forwarding its output; return its exit code.
 
-    With `is_steady`, the guest is never idle. Raises `Unavailable`, with the end of the kernel log, if the guest exits
-    before the command does.
+    With `is_steady`, the guest is never idle. With `is_fast`, it runs four instructions a nanosecond. Raises
+    `Unavailable`, with the end of the kernel log, if the guest exits before the command does.
     """
     with tempfile.TemporaryDirectory(prefix="netqos-vm-") as name:
         folder = Path(name)
-        _pack(kernel, _job(command, is_steady=is_steady), folder)
+        _pack(kernel, _job(command, is_steady=is_steady, is_fast=is_fast), folder)
         for port in ("log", "code"):
             (folder / port).touch()
-        subprocess.run(_qemu(kernel), cwd=folder, stdin=subprocess.DEVNULL, check=False)
+        subprocess.run(_qemu(kernel, is_fast=is_fast), cwd=folder, stdin=subprocess.DEVNULL, check=False)
         if code := (folder / "code").read_text(encoding="ascii").strip():
             return int(code)
         log = (folder / "log").read_text(encoding="utf-8", errors="replace")
@@ -58,20 +63,23 @@ def _pack(kernel: Kernel, job: str, folder: Path) -> None:
     subprocess.run(archive, input=names, cwd=root, text=True, check=True, capture_output=True)
 
 
-def _job(command: Sequence[str], *, is_steady: bool) -> str:
+def _job(command: Sequence[str], *, is_steady: bool, is_fast: bool) -> str:
     variables = [f"{name}={os.environ[name]}" for name in _PASSED_ON if name in os.environ]
     job = shlex.join(["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/tmp", "NO_COLOR=1", *variables, *command])
     spin = shlex.join([sys.executable, "-IS", str(Path(__file__).with_name("spin.py"))])
+    if is_fast:
+        job = f"{_SLOW_DOWN_TIMER} && {job}"
     return f"{spin} &\n{job}" if is_steady else job
 
 
-def _qemu(kernel: Kernel) -> list[str]:
+def _qemu(kernel: Kernel, *, is_fast: bool) -> list[str]:
+    options = f"{_KERNEL_OPTIONS} {_FAST_KERNEL_OPTIONS}" if is_fast else _KERNEL_OPTIONS
     return [
         *("setpriv", "--pdeathsig", "KILL"),
         *("qemu-system-x86_64", "-nodefaults", "-no-reboot", "-display", "none", "-m", "2G"),
         *("-accel", "tcg", "-icount", "shift=0"),
         *("-cpu", "Nehalem"),  # x86-64-v2, which some Python wheels need and QEMU's default lacks
-        *("-kernel", str(kernel.image), "-initrd", "initramfs", "-append", _KERNEL_OPTIONS),
+        *("-kernel", str(kernel.image), "-initrd", "initramfs", "-append", options),
         *("-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"),
         *("-serial", "file:log", "-serial", "stdio", "-serial", "file:code"),
     ]
