@@ -16,8 +16,15 @@
 /* A slot that was refused asks again after this time. */
 #define RETRY_TIME (MILLISECOND / 10)
 
-/* The sum of weigh_ticket() has the slot's own tickets in its upper half, and all that are taken in the lower. */
-#define OWN_TICKET (1 << 16)
+/* What a search of the tickets has seen so far. It is one word, because a VERIFIED_ONCE function takes only scalars. */
+union tally {
+	struct {
+		__u16 taken;
+		__u16 own;        /* those of the slot that asks */
+		__u32 free_index; /* of any free ticket */
+	};
+	__u64 word;
+};
 
 /* A slot's held replies can wait for a second, where its other packets wait for milliseconds. So they count as a slot of
  * their own here, or they would keep the tickets that those need.
@@ -33,31 +40,32 @@ static __always_inline __s64 ticket_for(__u32 slot, __s64 leave)
 	return (leave & -BLOCK_OWNERS) | slot;
 }
 
-/* Return 0 for a free ticket, and otherwise its part of the sum. */
-VERIFIED_ONCE __u32 weigh_ticket(__u32 ticket_index, __u32 slot, __s64 now)
+/* Return the tally with one more ticket in it. With these branches in the loop below, Linux 6.1 would follow every path. */
+VERIFIED_ONCE __u64 count_ticket(__u64 tally_word, __u32 ticket_index, __u32 slot, __s64 now)
 {
 	const __s64 *ticket = element(&nq_tickets, ticket_index);
+	union tally tally = { .word = tally_word };
 
-	if (!ticket || ONCE(*ticket) <= now)
-		return 0;
-	return (ONCE(*ticket) & (BLOCK_OWNERS - 1)) == slot ? OWN_TICKET + 1 : 1;
+	if (!ticket || ONCE(*ticket) <= now) {
+		tally.free_index = ticket_index;
+		return tally.word;
+	}
+	tally.taken++;
+	if ((ONCE(*ticket) & (BLOCK_OWNERS - 1)) == slot)
+		tally.own++;
+	return tally.word;
 }
 
 /* Take a ticket for a slot's full block, which ends at `leave`, if the slot may have one more. Return whether it did. */
 VERIFIED_ONCE int take_ticket(__u32 point_index, __u32 slot, __s64 now, __s64 leave)
 {
-	__u32 first = point_index * TICKETS, free_index = first, sum = 0;
+	union tally tally = {};
 	__s64 *ticket;
 
-	for (__u32 i = 0; i < TICKETS; i++) {
-		__u32 weight = weigh_ticket(first + i, slot, now);
-
-		if (!weight)
-			free_index = first + i;
-		sum += weight;
-	}
-	ticket = element(&nq_tickets, free_index);
-	if (!ticket || sum / OWN_TICKET >= TICKETS - sum % OWN_TICKET)
+	for (__u32 i = 0; i < TICKETS; i++)
+		tally.word = count_ticket(tally.word, point_index * TICKETS + i, slot, now);
+	ticket = element(&nq_tickets, tally.free_index);
+	if (!ticket || tally.own >= TICKETS - tally.taken)
 		return false;
 	ONCE(*ticket) = ticket_for(slot, leave);
 	return true;
