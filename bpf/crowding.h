@@ -4,7 +4,8 @@
  * fq holds a number of packets, but the horizon bounds a time. At 10 Gbit/s, 20 ms are 380 GSO packets, or 250,000 of
  * 100 bytes. So a slot's waiting packets are counted in blocks, and each full block takes one of its shaping point's
  * tickets until its last packet has left. A slot gets a ticket only while it has fewer than are free, and cannot start
- * another block without one. So one flood gets half of the tickets, and two get a third each.
+ * another block without one. So one flood gets half of the tickets, and two get a third each. Some tickets count as free
+ * only for the higher levels.
  */
 #pragma once
 
@@ -12,6 +13,9 @@
 
 /* TICKETS blocks are 12,288 of the 20,000 packets that fq holds. The rest is for the blocks that are not full yet. */
 #define BLOCK_PACKETS 128
+
+/* A level leaves this many tickets to each level above it. */
+#define RESERVED_TICKETS 16
 
 /* A slot that was refused asks again after this time. */
 #define RETRY_TIME (MILLISECOND / 10)
@@ -59,13 +63,18 @@ VERIFIED_ONCE __u64 count_ticket(__u64 tally_word, __u32 ticket_index, __u32 slo
 /* Take a ticket for a slot's full block, which ends at `leave`, if the slot may have one more. Return whether it did. */
 VERIFIED_ONCE int take_ticket(__u32 point_index, __u32 slot, __s64 now, __s64 leave)
 {
+	const struct slot *settings = element(&nq_slots, index_of(slot % SLOTS, point_index & 1));
 	union tally tally = {};
 	__s64 *ticket;
+	int free_tickets;
 
+	if (!settings)
+		return false;
 	for (__u32 i = 0; i < TICKETS; i++)
 		tally.word = count_ticket(tally.word, point_index * TICKETS + i, slot, now);
 	ticket = element(&nq_tickets, tally.free_index);
-	if (!ticket || tally.own >= TICKETS - tally.taken)
+	free_tickets = TICKETS - tally.taken - settings->level * RESERVED_TICKETS;
+	if (!ticket || tally.own >= free_tickets)
 		return false;
 	ONCE(*ticket) = ticket_for(slot, leave);
 	return true;

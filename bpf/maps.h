@@ -244,7 +244,7 @@ struct member {
 
 /* The flows with one hash, while their slot has packets waiting. */
 struct waiting_flow {
-	__u32 queued_bytes; /* since it last had no packet waiting */
+	__u32 queued_clock; /* what it has queued without a pause, plus what is_bulk() has forgiven in its slot */
 	__u32 bulk_at;      /* when it last queued more than a burst */
 	__s64 last;         /* departure of the latest delayed packet */
 };

@@ -20,6 +20,9 @@
 #define SMALL_PACKETS_BYTES (16 << 10)
 #define THIN_BUDGET_BYTES (THIN_BURST_BYTES + SMALL_PACKETS_BYTES)
 
+/* A flow that sends less than this part of what its slot's bulk flows do never adds up to a burst. */
+#define TRICKLE_PART 256
+
 /* A flow stays a bulk flow for about a second. The time is kept in ticks of about a millisecond, to fit 32 bits. */
 #define TICK_SHIFT 20
 #define BULK_TICKS 1000
@@ -80,17 +83,20 @@ static __always_inline struct waiting_flow *waiting_flow(__u32 queue_index, __u3
  * The verdict outlasts the pause after a loss. A bulk flow would otherwise skip the queue with its next window, which
  * then waits outside the node and delays every pod.
  */
-static __always_inline bool is_bulk(struct waiting_flow *flow, __u32 bytes, __s64 now)
+static __always_inline bool is_bulk(struct waiting_flow *flow, const struct queue *queue, __u32 bytes, __s64 now)
 {
-	__u32 queued = ONCE(flow->last) > now ? ONCE(flow->queued_bytes) : 0;
+	__u32 forgiven = (__u64)ONCE(queue->thin_earned) / (TRICKLE_PART / THIN_PART);
 	__u32 tick = now >> TICK_SHIFT;
+	__u32 queued = 0;
 
+	if (ONCE(flow->last) > now)
+		queued = clamp((__s32)(ONCE(flow->queued_clock) - forgiven), 0, THIN_BURST_BYTES);
 	queued += bytes < FULL_PACKET_BYTES ? bytes / SMALL_PACKET_FACTOR : bytes;
 	if (queued > THIN_BURST_BYTES) {
 		ONCE(flow->bulk_at) = tick;
 		queued = 0;
 	}
-	ONCE(flow->queued_bytes) = queued;
+	ONCE(flow->queued_clock) = forgiven + queued;
 	return tick - ONCE(flow->bulk_at) < BULK_TICKS;
 }
 
@@ -128,7 +134,7 @@ VERIFIED_ONCE __s64 find_predecessor(__u32 queue_index, __u32 hash, __u32 bytes,
 		return 0;
 	slot_last = ONCE(queue->last);
 	flow_last = ONCE(flow->last);
-	if (is_bulk(flow, bytes, now) || flow_last >= slot_last)
+	if (is_bulk(flow, queue, bytes, now) || flow_last >= slot_last)
 		return slot_last;
 	return spend_thin(queue, bytes, flow_last <= now) ? flow_last : slot_last;
 }

@@ -286,6 +286,16 @@ def test_a_flow_with_a_seventh_of_its_pods_rate_is_thin_and_delays_no_other_pod(
     assert neighbour.delay_ms(95, START_S) < 2
 
 
+def test_a_light_flow_on_a_fast_link_is_thin_again_after_one_large_message(path):
+    """It sends on while its packets wait behind the uploads, so it never pauses."""
+    node = simulate(path, total_bps=2 * G)
+    node.window(SERVICE, 100)
+    node.messages(SERVICE, [GSO], 100, start_s=0.2, flow_hash=7)
+    light = node.messages(SERVICE, [1400], 0.005, start_s=0.2, flow_hash=7)
+    node.run(2)
+    assert light.delay_ms(95, start_s=1.5) < 2
+
+
 @pytest.mark.parametrize("held_by", ["level", "limit", "shared limit"])
 @pytest.mark.parametrize("size", [FRAME, 600])
 def test_256_equal_flows_exceed_neither_their_pods_share_nor_its_limits(path, held_by, size):
@@ -323,6 +333,19 @@ def test_a_flood_of_small_packets_gets_its_rate_and_leaves_room_in_fq(path, pods
     node.run(0.04)
     assert most_waiting(floods) < 0.7 * FQ_LIMIT
     assert sum(flood.bps(0.02, 0.04) for flood in floods) == pytest.approx(limit_bps or G, rel=0.05)
+
+
+def test_floods_of_a_whole_node_in_l2_leave_room_in_fq_for_a_busy_pod_in_l0(path):
+    flooding = range(SERVICE + 1, SERVICE + 111)
+    for number in flooding:
+        path.set_slot(number, slot(Level.L2))
+    path.set_slot(SERVICE, slot(Level.L0))
+    node = simulate(path, total_bps=G)
+    floods = [node.messages(number, [60] * 25, 0.001) for number in flooding]
+    service = node.window(SERVICE, 400, FRAME, start_s=0.03)
+    node.run(0.08)
+    assert most_waiting([service, *floods]) < FQ_LIMIT
+    assert service.drops == 0
 
 
 def test_a_pod_without_gso_keeps_its_share_of_a_fast_link(path):
