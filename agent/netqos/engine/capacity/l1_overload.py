@@ -22,7 +22,7 @@ WINDOWS: Final = 3
 """Half of what a probe needs, so the queues are long when the total falls."""
 
 PROBING_S: Final = 10.0
-"""The time for the probes that find a lower total. A level that then stays far below its guarantee is just light."""
+"""The time for the probes that find a lower total. A level that then stays below its guarantee is just light."""
 
 HOLD_S: Final = 60.0
 """An overload ends this long after its cause."""
@@ -75,6 +75,9 @@ def step(
     # A long queue hides whether it is still needed, so it stays while L1 and a victim share the path. A try
     # without it cost L0 nine tenths of its guarantee for seconds.
     busy_levels = {level for level in Level if signals.rates_bps[level] > PAUSED_FRACTION * guarantees[level]}
+    has_only_probed = state.until_s <= now_s + PROBING_S
+    if has_only_probed:  # a level that the long queues have not helped just sends little
+        busy_levels -= short_levels
     if Level.L1 in busy_levels and state.victims & busy_levels:
         return replace(state, until_s=now_s + HOLD_S)
     return replace(state, wants_losses=bool(short_levels) and not state.victims)

@@ -15,6 +15,7 @@ CONFIGURED = DesiredDirection(
 STARVING_L0 = ((24, 162, 0), 1.0, (30, 0, 0), (1000, 0, 0))
 SHARING = ((93, 93, 0), 1.0, None, None)
 BESIDE_LIGHT_L0 = ((1, 185, 0), 1.0, (0, 0, 0), (40, 0, 0))
+BESIDE_STEADY_L0 = ((60, 126, 0), 1.0, None, None)
 
 
 class Path:
@@ -69,7 +70,7 @@ def test_without_loss_counts_any_level_below_its_guarantee_is_a_victim():
     "before", [((24, 170, 0), 0.0, None, None), STARVING_L0], ids=["deep queue", "losses"]
 )
 def test_long_queues_last_through_a_probe_and_stay_only_if_the_other_level_recovers(before):
-    for after, stays in ((SHARING, True), (BESIDE_LIGHT_L0, False)):
+    for after, stays in ((SHARING, True), (BESIDE_LIGHT_L0, False), (BESIDE_STEADY_L0, False)):
         path = Path(lowered_bps=None)
         assert path.overloads_after(2, before)
         path.lowered_bps = 186 * M
