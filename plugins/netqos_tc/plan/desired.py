@@ -61,7 +61,6 @@ def _egress_uplinks(
         problems = plan_findings.root_findings(uplink, observed, options)
         findings += problems
         if not any(one.code == "foreign-root-qdisc" for one in problems):
-            findings += plan_findings.speed_findings(uplink)
             found.append(uplink)
     return found
 
@@ -212,6 +211,8 @@ def build_layout(
         desired = _without_packet_rates(desired, findings)
     uplinks = _egress_uplinks(desired, observed, options, findings)
     has_ingress = _shapes_ingress(desired, observed, findings, is_supported=features.ingress)
+    for uplink in desired.uplinks if has_ingress else uplinks:
+        findings += plan_findings.speed_findings(uplink)
     findings += plan_findings.queue_findings(options, has_fq_codel=features.fq_codel)
     findings += rule_classes.findings(desired, {Direction.TX: bool(uplinks), Direction.RX: has_ingress})
     if not uplinks and not has_ingress:

@@ -652,3 +652,10 @@ def test_a_fast_link_gets_the_one_lock_finding(total_bps: int, is_fast: bool, is
     uplink = replace(states.uplink(index=2, tx_bps=total_bps), is_fast=is_fast)
     made = plan(states.node((WEB,), uplinks=(uplink,), tx=states.direction(total_bps)), kernel().observe())
     assert ("one-lock" in {finding.code for finding in made.findings}) is is_reported
+
+
+def test_a_fast_link_gets_the_one_lock_finding_if_only_its_ingress_is_shaped() -> None:
+    uplink = replace(states.uplink(index=2), is_fast=True)
+    unlimited = states.pod("prod/web", addresses=WEB.addresses)
+    made = plan(states.node((unlimited,), uplinks=(uplink,), tx=states.direction(None)), kernel().observe())
+    assert "one-lock" in {finding.code for finding in made.findings}
