@@ -52,7 +52,7 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
         ingress_queues.add_queues(desired, found, new, queues)
     uplink_ingress.add_uplink_ingress(desired, found, queues)
     tunnels.add_tunnels(desired, options, queues)
-    other_nics.add_limits(desired, found, queues)
+    other_nics.add_limits(desired, found, new, queues)
     devices.withhold_qdiscs(new, observed, layout)
     layout.findings += [
         *secondary,

@@ -7,6 +7,8 @@ serves until a new device has its fq, and for the packets that a CNI hands past 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from netqos.backend.new_devices import NewDevices
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.levels import Direction, Level
@@ -19,14 +21,22 @@ from netqos_ebpf.plan.queues import QueuePlanner
 def add_queues(desired: DesiredState, locations: Locations, new: NewDevices, queues: QueuePlanner) -> None:
     """Add fq and its entry for each such device. One with another program's root qdisc keeps that, and mode hold."""
     has_levels = desired.directions.rx.levels is not None
+    for ifindex in held_back_devices(locations, new, queues, has_levels=has_levels):
+        if queues.is_free(ifindex):
+            queues.add(ifindex)
+            queues.layout.add(FqDeviceKey(ifindex), PRESENT)
+
+
+def held_back_devices(
+    locations: Locations, new: NewDevices, queues: QueuePlanner, *, has_levels: bool
+) -> Iterator[int]:
+    """Yield the devices of the pods whose ingress has a limit, or with `has_levels` is in L2."""
     for ifindex in sorted(locations.slots):
         pods = _pods_behind(ifindex, locations, new, queues.layout)
         if _is_left_to_calico(queues.observed.network.device_name(ifindex), pods):
             continue
-        is_held_back = any(_is_held_back(pod, has_levels=has_levels) for pod in pods)
-        if is_held_back and queues.is_free(ifindex):
-            queues.add(ifindex)
-            queues.layout.add(FqDeviceKey(ifindex), PRESENT)
+        if any(_is_held_back(pod, has_levels=has_levels) for pod in pods):
+            yield ifindex
 
 
 def _pods_behind(ifindex: int, locations: Locations, new: NewDevices, layout: Layout) -> list[DesiredPod]:

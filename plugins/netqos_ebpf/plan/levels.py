@@ -63,7 +63,7 @@ def add_uplinks(desired: DesiredState, options: Options, queues: QueuePlanner) -
 def with_long_queues(desired: DesiredState, options: Options, layout: Layout) -> DesiredState:
     """Keep the overloading pods only if they may queue for longer: in mode hold, with the default horizon.
 
-    That mode delays the pods' ACKs and not their data, so the longer horizon costs fq little memory.
+    That mode keeps no data waiting in the uplink's fq, which all pods share.
     """
     is_allowed = layout.modes.get(Direction.RX) is Mode.HOLD and options.horizon_ns is None
     return desired if is_allowed else replace(desired, overloading=frozenset())

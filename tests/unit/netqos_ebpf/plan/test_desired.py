@@ -133,6 +133,17 @@ def test_the_root_of_a_device_stays_free_for_calicos_limiter(name, is_annotated,
     assert queued_devices(layout(replace(NODE, pods=pods), network)) == queued
 
 
+def test_the_root_also_stays_free_for_calico_beside_a_second_nic():
+    devices = {**ROUTED.devices, 7: Device(name="up1"), 12: replace(ROUTED.devices[12], name="cali12")}
+    network = Network(devices=devices, routes=routes({"10.88.0.12": 12, "192.168.7.0/24": 7}))
+    pod = states.pod("prod/web", addresses=("10.88.0.12",), rx_bps=M)
+    for is_annotated in (False, True):
+        pods = (replace(pod, asks_cni_for_ingress_limit=is_annotated),)
+        specs = layout(replace(NODE, pods=pods), network).specs
+        assert specs[UplinkKey(7)].tunnel is Tunnel.OTHER_NIC
+        assert (QdiscKey(12) in specs) is not is_annotated
+
+
 def test_hold_takes_over_from_a_replaced_queue_while_a_source_is_missing():
     specs = dict(layout().specs)
     del specs[QdiscKey(12)]
