@@ -45,8 +45,12 @@ class Case:
     def setting(self) -> Setting:
         return Setting(total_bps=TOTALS[self.total], ingress=self.mode)
 
+    def _describe(self, direction: Direction) -> str:
+        mode = self.setting.mode(direction)
+        return f"{direction.pod_word} {'auto' if mode is Mode.HOLD else mode.value}"
+
     def __str__(self) -> str:
-        modes = " and ".join(f"{one.pod_word} {self.setting.mode(one).value}" for one in self.directions)
+        modes = " and ".join(self._describe(direction) for direction in self.directions)
         extras = {"UDP flood": self.flood, "10 ms": self.has_delay, "link 2% above": self.has_tight_link}
         return ", ".join(
             [modes, self.total, self.congestion, *(name for name, is_on in extras.items() if is_on)]

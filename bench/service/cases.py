@@ -45,7 +45,7 @@ def service(options: Options) -> list[Figure]:
                 what=f"{case}: {name}",
                 unit=unit,
                 runs=tuple(run[name, unit] for run in runs),
-                target=case.targets.get((name, unit)) if case.shaper in BACKENDS else None,
+                target=case.targets.get((name, unit)) if case.shaper in {*BACKENDS, HOLD} else None,
             )
             for name, unit in runs[0]
         )
