@@ -71,7 +71,7 @@ class Host:
         loop = FastLoop(backend.name, ON.loop, on_lost=lambda _reason: None)
         return BackendRunner(backend, loop, lambda _desired, _capabilities: {}, self.clock)
 
-    def start(self, settings: Settings = ON, pods: tuple[PodFacts, ...] = (WEB,)) -> Started:
+    def start(self, settings: Settings = ON, pods: tuple[PodFacts, ...] = (WEB,), *, discover=()) -> Started:
         wake = Wake()
         inputs = Inputs(
             wake=wake,
@@ -92,7 +92,9 @@ class Host:
             inputs=inputs,
             overrides=OverrideStore([], self.clock),
             clock=self.clock,
-            backend_set=BackendSet(build=self.build, make_runner=self.runner, state=self.state),
+            backend_set=BackendSet(
+                build=self.build, make_runner=self.runner, state=self.state, discover=discover
+            ),
             publisher=self.runner(FakeBackend(self.kernel("files"), name="files")),
             mode=ModeSwitch(self.state),
             last_good=EMPTY_LAST_GOOD,

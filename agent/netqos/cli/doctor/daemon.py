@@ -29,6 +29,7 @@ from netqos.runtime.backends.first_choice import assess
 from netqos.runtime.backends.registry import NAME, build_backends, load_first_choice
 from netqos.runtime.backends.runner import PROBE_DEADLINE_S
 from netqos.settings.values import AUTO_BACKEND, Settings
+from netqos.sources.environment import is_in_cluster, resolve_kubernetes_auto
 
 ASSUMED_BPS = 1_000_000_000
 
@@ -147,6 +148,7 @@ def _local_verdict(settings: Settings, links: LinkReport, probe: Probe) -> Verdi
     first_choice = load_first_choice(StateFolder(Path(settings.paths.state)))
     if first_choice.verdict is not None:
         return first_choice.verdict_for(desired)
+    settings = resolve_kubernetes_auto(settings, in_cluster=is_in_cluster())
     return asyncio.run(assess(settings, desired, build=build_backends, probe=probe))
 
 

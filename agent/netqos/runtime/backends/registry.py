@@ -138,11 +138,8 @@ class BackendSet:
         """
         async with self._selecting:  # a request for the plan can arrive during a pass
             await self._discover(settings, now_s)
-            if TC in (
-                *self._used,
-                *self._discovered,
-                *self._undiscovered,
-            ):  # a failed search rules nothing out
+            # A failed search rules nothing out, but a node that only observes can wait for the next one.
+            if self.is_used(TC) or (is_enforcing and TC in self._undiscovered):
                 self._first_choice.note_earlier_tc()
             latest_first = (name for name in (*reversed(self._used), *self._discovered) if name in {TC, EBPF})
             keep = "" if may_switch else next(latest_first, "")

@@ -146,6 +146,19 @@ async def test_observing_names_the_backend_that_would_run_and_decides_nothing():
     assert await chosen(agent, FAST) == "tc"
 
 
+@pytest.mark.parametrize(("settings", "expected"), [(OBSERVING, "ebpf"), (FAST, "tc")])
+async def test_a_failed_search_for_tcs_objects_keeps_tc_only_on_a_node_that_enforces(
+    settings, expected, monkeypatch
+):
+    async def has_objects(_backend):
+        raise Retryable("netlink failed")
+
+    monkeypatch.setattr(FakeBackend, "has_objects", has_objects, raising=False)
+    agent = FastHost().start(settings, discover=("tc",))
+    agent.inputs.node.set(MULTIQUEUE)
+    assert await chosen(agent) == expected
+
+
 async def test_tc_runs_without_a_verdict_until_the_total_is_known():
     host = FastHost()
     assert await chosen(host.boot(NO_TOTAL)) == "tc"
