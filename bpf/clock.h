@@ -7,7 +7,7 @@
 #define ONCE(field) (*(volatile typeof(field) *)&(field))
 
 /* The verifier checks a global function once, not on every path that leads to it. Linux 5.10 passes it only scalars and
- * the skb.
+ * the skb, which a kernel recognises only if it has BTF.
  */
 #define VERIFIED_ONCE __noinline
 

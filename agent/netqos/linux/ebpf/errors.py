@@ -36,7 +36,7 @@ class VerifierRefused(Unsupported):
         reasons = [line for line in log.splitlines() if line and not line.startswith("processed ")]
         super().__init__(
             f"the kernel rejected the BPF programs: {reasons[-1] if reasons else os.strerror(code)}",
-            hint="use Linux 5.10 or later, or the tc backend",
+            hint="use Linux 5.10 or later with BTF (/sys/kernel/btf/vmlinux), or the tc backend",
         )
         self.log = log
 
