@@ -1,10 +1,26 @@
-"""Lend less of the ingress total while more than the total keeps arriving (see docs/loop.md).
+"""Keep the queue outside the node empty, by leaving a part of the ingress total unused (see docs/loop.md).
 
-Shaping limits what is delivered. More arrives, by the shaper's own drops and by every slow start, and keeps the queue
-outside the node full. The headroom grows quickly while that lasts, and shrinks slowly otherwise. For loads that are
-too short for this, see `netqos.engine.control.bursts`.
+Ingress is shaped after it has crossed the line, so shaping limits only what is delivered. More arrives, by the shaper's
+own drops and by every slow start. That keeps the queue before the line full, and every pod's packets wait in it. The
+cure is to deliver less, until the arrivals fit the line.
 
-Rates are bits per second. A load is the arriving rate as a fraction of the room: the total less host traffic.
+- The *room* is the total less the host's unshaped traffic.
+- The *headroom* is the part of the room that the levels L0, L1 and L2 may not borrow. Their guarantees still hold.
+- A *window* is the time over which arrivals are measured. Its *load* is the arriving rate as a fraction of the room.
+
+The headroom grows quickly while more than the room arrives, and shrinks slowly otherwise. It costs throughput, so it is
+given back at once on an idle link, and in two cases in which it does not help:
+
+- Headroom starts as a *trial*. The trial fails if arrivals fall before any sign that they were queueing.
+- A *flood* keeps the line full even at the largest headroom.
+
+For example, the room is 1000 Mbit/s, a window takes 20 ms, and the line carries 1020 Mbit/s. A job's senders keep
+sending 100 Mbit/s more than is delivered, so the line is full. The headroom grows by 20 Mbit/s in each window. After
+five of them 900 are delivered and 1000 arrive, and the queue drains. That took more than 9% of the room, so the trial
+has succeeded. The headroom now shrinks by 1 Mbit/s in each window. At 96, 95 and 94 more than 1003 arrive, so it grows
+to 114, and then keeps moving between 94 and 114.
+
+Rates are bits per second. For loads that are too short for all this, see `netqos.engine.control.bursts`.
 """
 
 from __future__ import annotations
@@ -17,66 +33,78 @@ from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import UnitSample
 
-MIN_WINDOW_S, MIN_WINDOW_BYTES = 0.015, 400_000
-"""A window spans six GSO packets, also on a slow line."""
+MIN_WINDOW_S = 0.015
+MIN_WINDOW_BYTES = 400_000
+"""A window lasts until the room could have carried this much, so that it spans six GSO packets also on a slow line."""
 
 AVERAGING_S = 0.15
+"""The mean load and the mean rates cover about this time."""
 
-FULL_WINDOWS, FULL_LOAD, FULL_MEAN_LOAD = 3, 1.003, 0.9
-"""The line is full from this many windows in a row above this load, at this mean load.
+FULL_LOAD = 1.003
+"""A window above this load is full."""
 
-A calm download exceeds the room in single windows, and senders that catch up after a pause have a low mean.
-"""
+FULL_WINDOWS = 3
+"""The line is full only from this many full windows in a row. A calm download exceeds the room in single ones."""
 
-GROWTH, DECAY_PER_S = 0.02, 0.05
-"""The growth in a full window, and the decay otherwise, as fractions of the room.
+FULL_MEAN_LOAD = 0.9
+"""A full line also has this mean load. Senders that catch up after a pause fill windows too, but have a low mean."""
 
-The decay goes by time, because the start of a steady download would otherwise cost a slow line for many seconds.
+GROWTH = 0.02
+"""The headroom grows by this fraction of the room in each window in which the line is full."""
+
+DECAY_PER_S = 0.05
+"""Otherwise it shrinks by this fraction of the room in a second.
+
+The decay goes by time. A slow line has long windows, so the start of a steady download would otherwise cost it
+throughput for many seconds.
 """
 
 IDLE_LOAD = 0.5
 """Below this mean load, all headroom is given back."""
 
-QUEUE_SIGN, QUEUE_SIGN_S = 0.09, 60.0
-"""A line that stays full until this fraction of the room is taken has a standing queue, which counts this long."""
+QUEUE_SIGN = 0.09
+QUEUE_SIGN_S = 60.0
+"""A line that stays full until `QUEUE_SIGN` of the room is taken has a standing queue, which counts this long."""
 
-LULL, LULL_S = 0.05, 1.0
-"""Arrivals this far below the lent rate show senders that burst, which counts this long.
-
-Without either sign, headroom is only a trial, and ends as soon as arrivals fall. A few steady downloads exceed the
-room by their drops too, but their windows are too small to queue anywhere.
-"""
+LULL = 0.05
+LULL_S = 1.0
+"""Arrivals that stay `LULL` of the room below what may be delivered show senders that burst, which counts this long."""
 
 MIN_TRIAL_BPS = 50_000_000
-"""On a slower line even a few windows queue, and one long window drains that queue before the sign is reached."""
+"""A smaller room gets its headroom without a trial.
+
+On so slow a line even a few TCP windows queue, and one long measuring window drains that queue before `QUEUE_SIGN`.
+"""
 
 RETRY_S = 1.0
-"""Headroom does not grow for this long after a trial, or after a sign of a faster line."""
+"""Headroom does not grow for this long after a failed trial, or after a sign of a faster line."""
 
 FAST_LINE = 1.2
-"""A full line pins arrivals just above the total. This multiple shows a faster one.
-
-It counts only after a full window, because a line that is limited by a token bucket bursts after every lull.
-"""
+"""A full line pins arrivals just above the total. Arrivals of this multiple of the total show a faster line."""
 
 MIN_LENT = 0.02
 """The fraction of the room that is always lent. An HTB root that is slower than the guarantees in use runs up a debt
 of tokens, and then lends nothing for up to a minute.
 """
 
-FLOOD_LOAD, FLOOD_S = 0.99, 3.0
-"""Headroom is useless if the mean load stays this high for this long, although nearly all of it is taken.
+FLOOD_LOAD = 0.99
+"""Headroom is useless while the mean load stays this high, although nearly all of it is taken."""
 
-The long queues of an overload need up to 2 s to slow BBR.
+FLOOD_S = 3.0
+"""Headroom that is useless for this long shows a flood.
+
+The long queues that overloading pods get (`netqos.engine.usage.overload`) need up to 2 s to slow BBR.
 """
 
-MIN_BACKOFF_S, MAX_BACKOFF_S = 5.0, 20.0
-"""A longer pause would let a tenant turn the headroom off with a rare flood."""
+MIN_BACKOFF_S = 5.0
+MAX_BACKOFF_S = 20.0
+"""The bounds of the pause after a flood. A longer one would let a tenant turn the headroom off with a rare flood."""
 
 LONG_QUEUE_MARGIN = 0.08
-"""The fraction of the total that stays unused beside a long queue.
+"""The fraction of the total that stays unused while a pod has a long queue. It reaches `update` as `min_bps`.
 
-Its senders lose nothing, so arrivals look harmless. But their windows are large, and their bursts queue on a full line.
+That pod's senders lose nothing, so arrivals look harmless. But their TCP windows are large, and their bursts queue on a
+full line.
 """
 
 _NO_RATES = PerLevel(0, 0, 0)
@@ -85,27 +113,32 @@ _NO_BURSTS = JobBursts()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeadroomState:
-    """The headroom `bps`, taken under the limit `max_bps`.
-
-    `base` starts the current window. `mean_load` and the delivered `mean_rates_bps` cover about `AVERAGING_S`.
-    The headroom is no trial before `needed_until_s`, and `flooded_s` is the time for which it has been useless. It does
-    not grow before `retry_at_s`, nor before `paused_until_s`, which ends the pause of `backoff_s` after a flood.
-    `standby_bps` is the headroom that stands ready for the next of a job's `bursts`.
-    """
+    """The headroom, and the measurements that it follows from. Recordings store these fields."""
 
     bps: int = 0
+    """The headroom that the arrivals call for."""
     max_bps: int = 0
+    """The policy's limit under which this state was built up."""
     base: UnitSample | None = None
+    """The sample that starts the current window."""
     mean_load: float = 0.0
     mean_rates_bps: PerLevel[int] = _NO_RATES
+    """The rates that were delivered to the levels."""
     full_windows: int = 0
+    """The number of full windows in a row."""
     needed_until_s: float = 0.0
+    """Until then a sign shows that the headroom is needed, so it is no trial."""
     flooded_s: float = 0.0
+    """For how long the headroom has been useless."""
     retry_at_s: float = 0.0
+    """The headroom does not grow before then, because of a failed trial or a faster line."""
     paused_until_s: float = 0.0
+    """The headroom does not grow before then, because of a flood."""
     backoff_s: float = 0.0
+    """The length of the last such pause."""
     bursts: JobBursts = _NO_BURSTS
     standby_bps: int = 0
+    """The headroom that stands ready for the next of a job's `bursts`."""
 
     @property
     def applied_bps(self) -> int:
@@ -114,7 +147,10 @@ class HeadroomState:
 
     @property
     def taken_bps(self) -> int:
-        """The headroom that holds traffic back. In a pause it would make an idle link look used."""
+        """The headroom that holds traffic back, and so counts as used capacity.
+
+        In the pause between two bursts it leaves out `standby_bps`, which would make an idle link look used.
+        """
         return self.bps if self.bursts.load_since_s is None else self.applied_bps
 
     def for_new_senders(self) -> HeadroomState:
@@ -137,50 +173,76 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
     min_bps: int = 0,
     keeps_headroom: bool = False,
 ) -> HeadroomState:
-    """Process one sample.
+    """Process one sample of the counters, and adjust the headroom if the sample completes a window.
 
-    A new limit, which follows from every new total, starts without headroom. So headroom in use proves that the path
-    carries the current total, and cannot hide a slow path from the capacity estimator for longer than a burst.
+    `host_bps` is reserved for host traffic, and `bands` has the levels' guarantees. The headroom stays within
+    `max_bps`, so 0 turns it off. On a busy link it does not decay below `min_bps`. With `keeps_headroom`, it stands
+    ready in the pauses of a job that works in bursts.
     """
     if max_bps != state.max_bps:
-        state = HeadroomState(max_bps=max_bps, paused_until_s=state.paused_until_s, backoff_s=state.backoff_s)
-    base, now_s = state.base, sample.taken_at_s
+        state = _start_over(state, max_bps)
     if not max_bps or sample.arrived_bytes is None:
         return state
-    half_bps = room_bps // 2
-    if state.applied_bps > half_bps:  # host traffic has shrunk the room within this window
-        state = replace(state, bps=min(state.bps, half_bps), standby_bps=min(state.standby_bps, half_bps))
+
+    # Headroom never exceeds half of the room. Host traffic can shrink the room before the window is complete.
+    half_room_bps = room_bps // 2
+    if state.applied_bps > half_room_bps:
+        state = _cap(state, half_room_bps)
+
+    # 1. Measure the load, once the window is long enough.
+    base = state.base
     if base is None or base.arrived_bytes is None:
         return replace(state, base=sample)
+    now_s = sample.taken_at_s
     window_s = now_s - base.taken_at_s
     if window_s < max(MIN_WINDOW_S, 8 * MIN_WINDOW_BYTES / room_bps):
         return state
     load = 8 * max(0, sample.arrived_bytes - base.arrived_bytes) / window_s / room_bps
     state = _add_window(state, base, sample, load)
-    if state.full_windows > 1 and load * room_bps + host_bps >= FAST_LINE * (room_bps + host_bps):
+
+    # 2. A line that is much faster than the total is not full, so more headroom would drain nothing.
+    if _shows_faster_line(state, load, room_bps=room_bps, host_bps=host_bps):
         state = replace(state, retry_at_s=now_s + RETRY_S)
-    limit_bps = min(max_bps, half_bps, _lent_bps(state.mean_rates_bps, bands, room_bps))
-    noted = _note_bursts(state, base, sample, load=load, room_bps=room_bps, limit_bps=limit_bps)
-    expects_burst = keeps_headroom and now_s < noted.standby_until_s
-    state = replace(state, bursts=noted, standby_bps=max(0, limit_bps) if expects_burst else 0)
+
+    # 3. Find the most that may be taken now. Guarantees come first, so only lent bandwidth counts.
+    limit_bps = min(max_bps, half_room_bps, _lent_bps(state.mean_rates_bps, bands, room_bps))
+
+    # 4. A burst is over before the headroom has grown, so keep all of it ready while another is expected.
+    job_bursts = _note_bursts(state, base, sample, load=load, room_bps=room_bps, limit_bps=limit_bps)
+    expects_burst = keeps_headroom and now_s < job_bursts.standby_until_s
+    state = replace(state, bursts=job_bursts, standby_bps=max(0, limit_bps) if expects_burst else 0)
+
+    # 5. Give the headroom back if no queue needed it. A pod's long queue (`min_bps`) needs it without any sign.
     state = _note_need(state, load, room_bps, now_s)
-    # Under a limit that rules out the sign of a queue, every trial would fail.
-    is_trial = (
-        now_s >= state.needed_until_s and limit_bps > QUEUE_SIGN * room_bps and room_bps >= MIN_TRIAL_BPS
-    )
-    if is_trial and state.bps and not min_bps and max(load, state.mean_load) < FULL_LOAD:
+    if not min_bps and _has_trial_failed(state, load, room_bps=room_bps, limit_bps=limit_bps, now_s=now_s):
         return replace(state, bps=0, flooded_s=0.0, retry_at_s=now_s + RETRY_S)
-    is_useless = (
-        state.bps > 0 and state.bps >= limit_bps - GROWTH * room_bps and state.mean_load >= FLOOD_LOAD
-    )
+
+    # 6. Give it back if even all of it does not slow the senders.
+    is_useless = _is_useless(state, room_bps=room_bps, limit_bps=limit_bps)
     flooded_s = state.flooded_s + window_s if is_useless else 0.0
     if flooded_s >= FLOOD_S:
         return _back_off(state, now_s)
-    desired_bps = _desired_bps(state, room_bps, now_s=now_s, window_s=window_s, min_bps=min_bps)
+
+    # 7. Otherwise follow the arrivals.
+    desired_bps = _grow_or_decay(state, room_bps, now_s=now_s, window_s=window_s, min_bps=min_bps)
     return replace(state, bps=max(0, min(desired_bps, limit_bps)), flooded_s=flooded_s)
 
 
+def _start_over(state: HeadroomState, max_bps: int) -> HeadroomState:
+    """Start without headroom under a new limit, which follows from every new total. Only a flood's pause remains.
+
+    So headroom in use proves that the path carries the current total. It cannot hide a slow path from the capacity
+    estimator (`netqos.engine.capacity.estimator`) for longer than a burst.
+    """
+    return HeadroomState(max_bps=max_bps, paused_until_s=state.paused_until_s, backoff_s=state.backoff_s)
+
+
+def _cap(state: HeadroomState, cap_bps: int) -> HeadroomState:
+    return replace(state, bps=min(state.bps, cap_bps), standby_bps=min(state.standby_bps, cap_bps))
+
+
 def _add_window(state: HeadroomState, base: UnitSample, sample: UnitSample, load: float) -> HeadroomState:
+    """Add the window from `base` to `sample` to the means, weighted by its length, and start the next window."""
     window_s = sample.taken_at_s - base.taken_at_s
     weight = min(1.0, window_s / AVERAGING_S)
 
@@ -197,12 +259,34 @@ def _add_window(state: HeadroomState, base: UnitSample, sample: UnitSample, load
     )
 
 
+def _shows_faster_line(state: HeadroomState, load: float, *, room_bps: int, host_bps: int) -> bool:
+    """Return whether far more than the total has crossed the line, the host's traffic included."""
+    # A line that is limited by a token bucket bursts after every lull, so the first full window proves nothing.
+    if state.full_windows <= 1:
+        return False
+    arriving_bps = load * room_bps + host_bps
+    total_bps = room_bps + host_bps
+    return arriving_bps >= FAST_LINE * total_bps
+
+
+def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) -> int:
+    """Return the part of the room that can be taken, because no level uses it within its guarantee.
+
+    It is negative if the levels' guaranteed use leaves less than `MIN_LENT`.
+    """
+    guaranteed_use_bps = sum(min(rates_bps[level], bands[level].guarantee_bps) for level in Level)
+    return round((1 - MIN_LENT) * room_bps) - guaranteed_use_bps
+
+
 def _note_bursts(
     state: HeadroomState, base: UnitSample, sample: UnitSample, *, load: float, room_bps: int, limit_bps: int
 ) -> JobBursts:
+    """Describe the window to `bursts.update`, which defines "busy" and "held back"."""
     now_s = sample.taken_at_s
+    window_s = now_s - base.taken_at_s
     # A calm loop's window is longer than some bursts, so assume that all of it arrived within one of those.
-    peak_load = load * max(1, (now_s - base.taken_at_s) / bursts.PAUSE_S)
+    peak_load = load * max(1, window_s / bursts.PAUSE_S)
+    # Arrivals that come within `LULL` of a rate count as reaching it.
     unused_bps = (1 - LULL - peak_load) * room_bps
     has_waited = sample.has_backlog or sample.dropped > base.dropped
     return bursts.update(
@@ -214,36 +298,55 @@ def _note_bursts(
 
 
 def _note_need(state: HeadroomState, load: float, room_bps: int, now_s: float) -> HeadroomState:
-    taken = state.bps / room_bps
-    if taken >= QUEUE_SIGN:
+    """Look for the two signs that the headroom is needed: a standing queue, and senders that burst."""
+    taken_fraction = state.bps / room_bps
+    has_standing_queue = taken_fraction >= QUEUE_SIGN
+    if has_standing_queue:
         return replace(state, needed_until_s=now_s + QUEUE_SIGN_S)
-    if min(load, state.mean_load) < 1 - taken - LULL:
+    deliverable_load = 1 - taken_fraction
+    is_lull = min(load, state.mean_load) < deliverable_load - LULL
+    if is_lull:
         return replace(state, needed_until_s=max(state.needed_until_s, now_s + LULL_S))
     return state
 
 
-def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) -> int:
-    """Return the part of the room that can be taken, because no level uses it within its guarantee."""
-    guaranteed_bps = sum(min(rates_bps[level], bands[level].guarantee_bps) for level in Level)
-    return round((1 - MIN_LENT) * room_bps) - guaranteed_bps
+def _has_trial_failed(
+    state: HeadroomState, load: float, *, room_bps: int, limit_bps: int, now_s: float
+) -> bool:
+    """Return whether headroom is taken and arrivals have fallen, without a sign that it is needed.
+
+    A few steady downloads exceed the room by their drops too, but their TCP windows are too small to queue anywhere.
+    """
+    if not state.bps or now_s < state.needed_until_s:
+        return False
+    # Under a limit that rules out the sign of a queue, every trial would fail.
+    can_show_queue = limit_bps > QUEUE_SIGN * room_bps and room_bps >= MIN_TRIAL_BPS
+    return can_show_queue and max(load, state.mean_load) < FULL_LOAD
 
 
-def _desired_bps(state: HeadroomState, room_bps: int, *, now_s: float, window_s: float, min_bps: int) -> int:
-    if state.mean_load < IDLE_LOAD:
-        return 0
-    is_full = state.full_windows >= FULL_WINDOWS and state.mean_load >= FULL_MEAN_LOAD
-    change = (
-        GROWTH
-        if is_full and now_s >= max(state.retry_at_s, state.paused_until_s)
-        else -DECAY_PER_S * window_s
-    )
-    return max(state.bps + round(change * room_bps), min(state.bps, min_bps))
+def _is_useless(state: HeadroomState, *, room_bps: int, limit_bps: int) -> bool:
+    """Return whether the line is still full although the headroom is within one step of its limit."""
+    is_nearly_all_taken = state.bps > 0 and state.bps >= limit_bps - GROWTH * room_bps
+    return is_nearly_all_taken and state.mean_load >= FLOOD_LOAD
 
 
 def _back_off(state: HeadroomState, now_s: float) -> HeadroomState:
-    """Give the headroom back and pause. The pause doubles while one flood lasts."""
+    """Give the headroom back and pause. The pause doubles while one flood lasts: 5, 10, 20, 20 s."""
     is_same_flood = now_s - state.paused_until_s < MAX_BACKOFF_S
-    backoff_s = (
-        min(max(2 * state.backoff_s, MIN_BACKOFF_S), MAX_BACKOFF_S) if is_same_flood else MIN_BACKOFF_S
-    )
+    doubled_s = max(2 * state.backoff_s, MIN_BACKOFF_S)
+    backoff_s = min(doubled_s, MAX_BACKOFF_S) if is_same_flood else MIN_BACKOFF_S
     return replace(state, bps=0, flooded_s=0.0, paused_until_s=now_s + backoff_s, backoff_s=backoff_s)
+
+
+def _grow_or_decay(
+    state: HeadroomState, room_bps: int, *, now_s: float, window_s: float, min_bps: int
+) -> int:
+    """Return the next headroom, before its limit applies."""
+    if state.mean_load < IDLE_LOAD:
+        return 0
+    is_line_full = state.full_windows >= FULL_WINDOWS and state.mean_load >= FULL_MEAN_LOAD
+    may_grow = is_line_full and now_s >= max(state.retry_at_s, state.paused_until_s)
+    change_fraction = GROWTH if may_grow else -DECAY_PER_S * window_s
+    # `min_bps` only stops the decay. It does not raise a smaller headroom.
+    floor_bps = min(state.bps, min_bps)
+    return max(state.bps + round(change_fraction * room_bps), floor_bps)
