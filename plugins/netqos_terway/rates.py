@@ -139,7 +139,7 @@ def is_lighter(rate: int, *, than: int, total: int) -> bool:
 
 
 def _with_headroom(rate: int, total: int) -> int:
-    """Add headroom to a rate and round it up to a whole step."""
+    """Add the demand margin to a rate and round it up to a whole step."""
     step = max(1, total // STEPS)
     return -(-(rate + rate // HEADROOM) // step) * step
 

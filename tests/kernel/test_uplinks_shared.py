@@ -71,7 +71,7 @@ def test_shares_follow_traffic_and_guarantees_hold_across_uplinks(rig: Rig, stac
                 flows[stops].stop()
             stack.callback(flows[starts].stop)
             flows[starts].start()
-            # Shares move in steps, and each uplink has some headroom, which the level on it can borrow.
+            # Shares move in steps, and each uplink has a demand margin, which the level on it can borrow.
             rates_bps = {name: part * TOTAL_BPS for name, part in parts.items()}
             assert_rates(meter, shares(rates_bps, 0.1, burst_bytes=GSO_BYTES), settle_s=0.8, windows=2)
     judge(meter.series(), witness.stalls, {tuple(flows): at_most(1.15 * TOTAL_BPS)}, window_s=0.2)

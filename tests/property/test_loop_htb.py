@@ -212,7 +212,7 @@ def test_uplinks_of_one_total_give_each_level_what_one_link_would(
 ) -> None:
     """The shares never exceed the total, and each level gets what it would on one link.
 
-    The tolerance covers the minimum share, the rounding to steps and each uplink's headroom. Headroom counts both
+    The tolerance covers the minimum share, the rounding to steps and each uplink's demand margin. That counts both
     ways: a level on one uplink loses it, and a greedy level on the uplink that holds it borrows it.
     """
     shared = LoopPolicy(

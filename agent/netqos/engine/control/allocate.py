@@ -1,6 +1,6 @@
 """The allocation algorithm: compute the levels' ceilings from their guarantees and needs (see docs/loop.md).
 
-All amounts are integers in bits per second, so equal input gives identical output. The headroom is the only
+All amounts are integers in bits per second, so equal input gives identical output. The demand margin is the only
 fraction, and its product is rounded before further use.
 """
 
@@ -45,7 +45,7 @@ def configured_ceilings(bands: PerLevel[Band]) -> PerLevel[int]:
 def needs_bps(
     *, bands: PerLevel[Band], rates_bps: PerLevel[int], backlogged: PerLevel[bool], headroom: float
 ) -> PerLevel[int]:
-    """Estimate each level's demand: its ceiling if it is backlogged, else its rate plus headroom, up to its ceiling."""
+    """Estimate each level's demand: its ceiling if backlogged, else its rate plus the demand margin, up to that."""
     return PerLevel(
         _need_bps(bands.l0.ceiling_bps, rates_bps.l0, headroom, is_backlogged=backlogged.l0),
         _need_bps(bands.l1.ceiling_bps, rates_bps.l1, headroom, is_backlogged=backlogged.l1),

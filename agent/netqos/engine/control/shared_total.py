@@ -25,7 +25,7 @@ FLOOR_PERCENT = 5
 """Every uplink's minimum share, which lets traffic start on an idle uplink."""
 
 HEADROOM = 0.1
-"""The fraction added to a measured rate, because uplinks cannot borrow from each other."""
+"""The demand margin: the fraction added to a measured rate, because uplinks cannot borrow from each other."""
 
 FULL = 0.95
 """At this fraction of a share or a ceiling, that limit is taken to be the bottleneck."""

@@ -20,7 +20,7 @@ NO_HOST_TRAFFIC = RoomState()
 NO_HEADROOM = HeadroomState()
 
 HEADROOM = 0.1
-"""The fraction added to a level's measured rate when the backend cannot lend."""
+"""The demand margin: the fraction added to a level's measured rate when the backend cannot lend."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,7 +28,7 @@ class LoopPolicy:
     """A unit's capacity, its levels' guarantees and ceilings, and the loop's thresholds.
 
     - `lends`: the backend lends unused bandwidth itself, as HTB does, so the loop adjusts only L0's ceiling.
-    - `headroom` is the margin that is added to a measured rate, as a fraction. Recordings fix its name.
+    - `headroom` is the demand margin: the fraction that is added to a measured rate. Recordings fix its name.
     - `enter`, `enter_backlogged` and `leave` are fractions of the total.
     - `is_shared`: the total and the bands belong to several uplinks together (`netqos.engine.control.shared_total`).
       `most_bps` is then this uplink's own capacity, or None if it can carry the whole total.

@@ -5,6 +5,9 @@ ceilings (`netqos.engine.control.allocate`) within the capacity that host traffi
 (`netqos.engine.control.host_traffic`), and damps the result. It also sets the ingress headroom
 (`netqos.engine.control.headroom`).
 
+The *demand margin* is the fraction that is added to a level's measured rate to estimate its need. It has nothing to do
+with the ingress headroom, but recordings fix its field's name as `LoopPolicy.headroom`.
+
 Damping keeps measurement noise from causing a kernel write at every tick. Ceilings rise at once, but a small
 decrease waits until the allocation has been steady for the hold-down time. With a backend that lends, too high an L0
 ceiling cannot hurt the other levels' guarantees, while too low a ceiling costs L0 a tick each time. That ceiling
@@ -49,18 +52,23 @@ def elapsed_between(base: UnitSample | None, sample: UnitSample) -> float | None
     """Return the seconds between two samples, or None if a counter went backwards or the gap is implausible."""
     if base is None or base.unit != sample.unit:
         return None
-    elapsed_s, now, before = sample.taken_at_s - base.taken_at_s, sample.level_bytes, base.level_bytes
-    is_monotonic = now.l0 >= before.l0 and now.l1 >= before.l1 and now.l2 >= before.l2
+    elapsed_s = sample.taken_at_s - base.taken_at_s
+    end_bytes = sample.level_bytes
+    start_bytes = base.level_bytes
+    is_monotonic = (
+        end_bytes.l0 >= start_bytes.l0 and end_bytes.l1 >= start_bytes.l1 and end_bytes.l2 >= start_bytes.l2
+    )
     return elapsed_s if is_monotonic and 0 <= elapsed_s <= MAX_GAP_S else None
 
 
 def rates_over(base: UnitSample, sample: UnitSample, elapsed_s: float) -> PerLevel[int]:
     """Return the levels' rates in bits per second between two samples that are `elapsed_s` apart."""
-    now, before = sample.level_bytes, base.level_bytes
+    end_bytes = sample.level_bytes
+    start_bytes = base.level_bytes
     return PerLevel(
-        round((now.l0 - before.l0) * 8 / elapsed_s),
-        round((now.l1 - before.l1) * 8 / elapsed_s),
-        round((now.l2 - before.l2) * 8 / elapsed_s),
+        round((end_bytes.l0 - start_bytes.l0) * 8 / elapsed_s),
+        round((end_bytes.l1 - start_bytes.l1) * 8 / elapsed_s),
+        round((end_bytes.l2 - start_bytes.l2) * 8 / elapsed_s),
     )
 
 
@@ -72,50 +80,54 @@ def rates_between(base: UnitSample | None, sample: UnitSample) -> PerLevel[int] 
     return rates_over(base, sample, elapsed_s)
 
 
-def damped(old: PerLevel[int], new: PerLevel[int], policy: LoopPolicy, *, has_stood: bool) -> PerLevel[int]:
+def damped(
+    current: PerLevel[int], desired: PerLevel[int], policy: LoopPolicy, *, has_stood: bool
+) -> PerLevel[int]:
     """Return the next ceilings for a backend that cannot lend.
 
-    `has_stood` says that the allocation `new` has been steady for the hold-down time.
+    `has_stood` says that the allocation `desired` has been steady for the hold-down time.
     """
     if has_stood:
-        return new
+        return desired
     return PerLevel(
-        _defer_small_decrease(old.l0, new.l0, policy.bands.l0, policy),
-        _defer_small_decrease(old.l1, new.l1, policy.bands.l1, policy),
-        _defer_small_decrease(old.l2, new.l2, policy.bands.l2, policy),
+        _defer_small_decrease(current.l0, desired.l0, policy.bands.l0, policy),
+        _defer_small_decrease(current.l1, desired.l1, policy.bands.l1, policy),
+        _defer_small_decrease(current.l2, desired.l2, policy.bands.l2, policy),
     )
 
 
 def peak_hold(
-    old: int, new: int, peak: Peak | None, policy: LoopPolicy, *, now_s: float, has_stood: bool
+    current: int, desired: int, peak: Peak | None, policy: LoopPolicy, *, now_s: float, has_stood: bool
 ) -> tuple[int, Peak | None]:
     """Return L0's next ceiling for a backend that lends, and the peak, which is None until the first increase."""
     band = policy.bands.l0
-    if new > old:
-        raised = max(new, old + step_bps(policy.total_bps, policy.headroom))
-        return min(raised, band.ceiling_bps), Peak(now_s)
-    if has_stood or new == old:
-        return new, peak and Peak(now_s)
+    if desired > current:
+        raised_bps = max(desired, current + step_bps(policy.total_bps, demand_margin=policy.headroom))
+        return min(raised_bps, band.ceiling_bps), Peak(now_s)
+    if has_stood or desired == current:
+        return desired, peak and Peak(now_s)
     if peak is None:
-        return _defer_small_decrease(old, new, band, policy), None
-    if new > peak.bps:
-        peak = Peak(peak.since_s, new)
+        return _defer_small_decrease(current, desired, band, policy), None
+    if desired > peak.bps:
+        peak = Peak(peak.since_s, desired)
     if now_s - peak.since_s < policy.hold_s:
-        return min(old, band.ceiling_bps), peak
-    return _defer_small_decrease(old, peak.bps, band, policy), Peak(now_s)
+        return min(current, band.ceiling_bps), peak
+    return _defer_small_decrease(current, peak.bps, band, policy), Peak(now_s)
 
 
-def step_bps(total_bps: int, headroom: float) -> int:
+def step_bps(total_bps: int, demand_margin: float) -> int:
     """Return the size of a small change.
 
-    It grows with the headroom, so that demand that varies by 1% of the total in either direction changes no ceiling.
+    It grows with the demand margin, so that demand that varies by 1% of the total in either direction changes no
+    ceiling.
     """
-    return round(total_bps * MIN_STEP * (1 + 2 * headroom))
+    return round(total_bps * MIN_STEP * (1 + 2 * demand_margin))
 
 
-def _defer_small_decrease(old: int, new: int, band: Band, policy: LoopPolicy) -> int:
-    is_small_decrease = 0 < old - new <= step_bps(policy.total_bps, policy.headroom)
-    return min(old if is_small_decrease else new, band.ceiling_bps)
+def _defer_small_decrease(current: int, desired: int, band: Band, policy: LoopPolicy) -> int:
+    small_change_bps = step_bps(policy.total_bps, demand_margin=policy.headroom)
+    is_small_decrease = 0 < current - desired <= small_change_bps
+    return min(current if is_small_decrease else desired, band.ceiling_bps)
 
 
 def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[UnitState, Decision | None]:
@@ -131,23 +143,23 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
         return state, None
     assert state.base is not None
     rates = rates_over(state.base, sample, elapsed_s)
-    host, policy = _subtract_host_traffic(state.room, sample, policy)
+    room, policy = _subtract_host_traffic(state.room, sample, policy)
     backlogged = _backlogged(sample, rates, policy)
-    after = _next_state(state, sample, policy, rates=rates, backlogged=backlogged, host=host)
-    assert after.ceilings_bps is not None
-    return after, Decision(
+    next_state = _next_state(state, sample, policy, rates=rates, backlogged=backlogged, room=room)
+    assert next_state.ceilings_bps is not None
+    return next_state, Decision(
         unit=sample.unit,
         at_s=sample.taken_at_s,
         elapsed_s=elapsed_s,
         rates_bps=rates,
         backlogged=backlogged,
-        contention=after.contention,
-        ceilings_bps=after.ceilings_bps,
-        changed=applied_values(after) != applied_values(state)
-        or bool(after.headroom.taken_bps) != bool(state.headroom.taken_bps),
-        room_bps=after.room_bps,
-        guarantees_bps=after.guarantees_bps,
-        headroom_bps=after.headroom.taken_bps,
+        contention=next_state.contention,
+        ceilings_bps=next_state.ceilings_bps,
+        changed=applied_values(next_state) != applied_values(state)
+        or bool(next_state.headroom.taken_bps) != bool(state.headroom.taken_bps),
+        room_bps=next_state.room_bps,
+        guarantees_bps=next_state.guarantees_bps,
+        headroom_bps=next_state.headroom.taken_bps,
     )
 
 
@@ -158,15 +170,16 @@ def _next_state(
     *,
     rates: PerLevel[int],
     backlogged: PerLevel[bool],
-    host: RoomState,
+    room: RoomState,
 ) -> UnitState:
     """Compute the next state. Needs and ceilings from a different policy are not comparable and are dropped."""
-    now_s, is_same_policy = sample.taken_at_s, _is_same_policy(state.policy, policy)
-    withheld = headroom.update(
+    now_s = sample.taken_at_s
+    is_same_policy = _is_same_policy(state.policy, policy)
+    ingress_headroom = headroom.update(
         state.headroom,
         sample,
         room_bps=policy.total_bps,
-        host_bps=host.kept_bps,
+        host_bps=room.kept_bps,
         bands=policy.bands,
         max_bps=policy.max_headroom_bps,
         min_bps=policy.min_headroom_bps,
@@ -178,15 +191,18 @@ def _next_state(
         now_s,
         rates=rates,
         backlogged=backlogged,
-        usable_bps=policy.total_bps - withheld.taken_bps,
+        usable_bps=policy.total_bps - ingress_headroom.taken_bps,
     )
-    newest = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=policy.headroom)
-    needs = (*state.needs[1 - NEED_HISTORY_TICKS :], newest) if is_same_policy else (newest,)
+    demand_margin = policy.headroom
+    new_needs = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=demand_margin)
+    needs = (*state.needs[1 - NEED_HISTORY_TICKS :], new_needs) if is_same_policy else (new_needs,)
     desired = _allocated(needs, policy) if contention else configured_ceilings(policy.bands)
-    since_s = state.wanted_since_s if desired == state.wanted_bps else now_s
-    ceilings, peak = desired, None
+    desired_since_s = state.wanted_since_s if desired == state.wanted_bps else now_s
+    ceilings = desired
+    peak: Peak | None = None
     if contention and is_same_policy:
-        ceilings, peak = _damped(state, desired, policy, now_s, has_stood=now_s - since_s >= policy.hold_s)
+        has_stood = now_s - desired_since_s >= policy.hold_s
+        ceilings, peak = _damped(state, desired, policy, now_s, has_stood=has_stood)
     elif contention and state.peak is not None:
         peak = Peak(now_s)
     return UnitState(
@@ -199,23 +215,23 @@ def _next_state(
         needs=needs,
         ceilings_bps=ceilings,
         wanted_bps=desired,
-        wanted_since_s=since_s,
+        wanted_since_s=desired_since_s,
         peak=peak,
-        room=host,
+        room=room,
         room_bps=policy.total_bps if policy.is_shared or sample.offered_bytes is not None else None,
         guarantees_bps=policy.bands.map(lambda band: band.guarantee_bps) if policy.is_shared else None,
-        headroom=withheld,
+        headroom=ingress_headroom,
     )
 
 
 def _subtract_host_traffic(
-    host: RoomState, sample: UnitSample, policy: LoopPolicy
+    room: RoomState, sample: UnitSample, policy: LoopPolicy
 ) -> tuple[RoomState, LoopPolicy]:
     """Measure host traffic and reduce the policy's total by it. An uplink's share is already a reduced total."""
     if policy.is_shared or sample.offered_bytes is None:
-        return host, policy
-    host = host_traffic.measure(host, sample, total_bps=policy.total_bps)
-    return host, _policy_with_reserve(policy, host.kept_bps) if host.kept_bps else policy
+        return room, policy
+    room = host_traffic.measure(room, sample, total_bps=policy.total_bps)
+    return room, _policy_with_reserve(policy, room.kept_bps) if room.kept_bps else policy
 
 
 def _policy_with_reserve(policy: LoopPolicy, kept_bps: int) -> LoopPolicy:
@@ -224,9 +240,9 @@ def _policy_with_reserve(policy: LoopPolicy, kept_bps: int) -> LoopPolicy:
     return replace(policy, total_bps=room_bps, bands=host_traffic.fit_bands(policy.bands, room_bps))
 
 
-def applied_values(made: UnitState | Decision) -> tuple[object, ...]:
+def applied_values(outcome: UnitState | Decision) -> tuple[object, ...]:
     """Return the values that a decision writes to the backend."""
-    return made.ceilings_bps, made.room_bps, made.guarantees_bps
+    return outcome.ceilings_bps, outcome.room_bps, outcome.guarantees_bps
 
 
 def _backlogged(sample: UnitSample, rates: PerLevel[int], policy: LoopPolicy) -> PerLevel[bool]:
@@ -260,14 +276,16 @@ def _detect_contention(
         return True, onset, None
     if not state.contention or load >= policy.leave:
         return state.contention, state.onset, None
-    since_s = now_s if state.calm_since_s is None else state.calm_since_s
-    return (False, None, None) if now_s - since_s >= policy.hold_s else (True, state.onset, since_s)
+    calm_since_s = now_s if state.calm_since_s is None else state.calm_since_s
+    if now_s - calm_since_s >= policy.hold_s:
+        return False, None, None
+    return True, state.onset, calm_since_s
 
 
-def _is_same_policy(before: LoopPolicy | None, policy: LoopPolicy) -> bool:
+def _is_same_policy(previous: LoopPolicy | None, policy: LoopPolicy) -> bool:
     """Compare two policies. Shares of one total count as the same policy, because they change at almost every tick."""
-    return before is not None and (
-        before is policy or (before.is_shared and policy.is_shared) or before == policy
+    return previous is not None and (
+        previous is policy or (previous.is_shared and policy.is_shared) or previous == policy
     )
 
 
@@ -284,10 +302,10 @@ def _lowest(needs: tuple[PerLevel[int], ...]) -> PerLevel[int]:
 def _damped(
     state: UnitState, desired: PerLevel[int], policy: LoopPolicy, now_s: float, *, has_stood: bool
 ) -> tuple[PerLevel[int], Peak | None]:
-    old = state.ceilings_bps or desired
+    current = state.ceilings_bps or desired
     if not policy.lends:
-        return damped(old, desired, policy, has_stood=has_stood), None
-    l0_bps, peak = peak_hold(old.l0, desired.l0, state.peak, policy, now_s=now_s, has_stood=has_stood)
+        return damped(current, desired, policy, has_stood=has_stood), None
+    l0_bps, peak = peak_hold(current.l0, desired.l0, state.peak, policy, now_s=now_s, has_stood=has_stood)
     return PerLevel(l0_bps, desired.l1, desired.l2), peak
 
 

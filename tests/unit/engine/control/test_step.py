@@ -99,7 +99,7 @@ TABLE: list[tuple[Rates, str, bool, Rates, Rates]] = [
     ((0, 800, 150), "1", True, (550, 800, 200), (535, 800, 200)),
     ((850, 100, 50), "0", True, (850, 300, 200), (835, 300, 200)),
 ]
-"""Rates, backlogged levels, contention, and the ceilings with a headroom of 0 and of 0.1."""
+"""Rates, backlogged levels, contention, and the ceilings with a demand margin of 0 and of 0.1."""
 
 
 def table(column: int) -> list[tuple[object, ...]]:

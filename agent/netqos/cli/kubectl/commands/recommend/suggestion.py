@@ -10,7 +10,7 @@ from netqos.cli.output.format import span
 from netqos.engine.usage.record import Cause
 
 ABOVE_P95, ABOVE_PEAK = 1.5, 1.2
-"""Headroom. Even a peak is a mean over some time, within which traffic comes in bursts."""
+"""Safety factors. Even a peak is a mean over some time, within which traffic comes in bursts."""
 
 MIN_LIMIT_BPS = 1_000_000
 MIN_OBSERVED_S = 24 * 3600
