@@ -1,6 +1,22 @@
-"""Find the light leaves of a tree: those that wait for their turn although they use less than their share.
+"""Find the leaves of an HTB tree that wait for their turn although they use less than their share.
 
-`netqos_tc.htb.own_rates` gives them a rate of their own. Rates are bytes per second.
+Each pod has a leaf class in a priority level, either directly or below a class with a limit. When such a parent has no
+bandwidth to spare, its leaves take turns, and a service's message waits behind every batch job. This module tells the
+two apart from the leaves' counters, about once a second. `netqos_tc.htb.own_rates` then gives the service an *own
+rate*, which HTB serves before the turns.
+
+- A level or a class with a limit is *full* if a leaf below it waits, while it is at its guarantee or limit.
+- The *share* of a full class is the rate that a busy leaf gets in it.
+- A leaf is *light* if its recent rate is below three quarters of its share (`LIGHT_SHARE`).
+- The *shortfall* of a leaf with a limit is how far it is below its share. A low limit has a short queue or quantum,
+  and so short turns.
+
+Example: a level is guaranteed 7.5 MB/s of a link of 25 MB/s. Two jobs send 12 MB/s each and have a backlog, and a
+service sends 1 MB/s. The jobs wait while the level is beyond its guarantee, so the level is full, with a share of
+12 MB/s. The service is below 9 MB/s, so it is light. If the jobs pause and the service goes on, it stays light for
+another minute.
+
+Rates are bytes per second, and a class is identified by the minor of its classid.
 """
 
 from __future__ import annotations
@@ -38,7 +54,10 @@ _NEAR_SHARE: Final = 0.25
 """Above this fraction of its share, a leaf's turns and the rate of a light leaf can add up to more than the share."""
 
 _IDLE_RATE: Final = 100
+"""A silent leaf is forgotten once its recent rate has fallen below this."""
+
 _TOLERANCE: Final = 0.03
+"""A leaf that misses its share by less than this fraction, either way, has no shortfall."""
 
 
 class LeafTraffic(NamedTuple):
@@ -58,11 +77,13 @@ class RecentShare(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
-    """The state of one tree, by minor: each active leaf's recent rate, and when each full class was last seen so.
+    """The state of one tree after an interval, by minor.
 
-    `light_rates` are the recent rates of the light leaves. `shortfalls` has the leaves with a limit, and how far each
-    is below its share, or above if negative. A low limit has a short queue or quantum, and so short turns.
-    `recent_shares` has the classes that were full within `KEEP_S`.
+    - `recent_rates`: the recent rate of each active leaf.
+    - `full_at_s`: the classes that count as full, and when each was last seen so.
+    - `recent_shares`: the shares of the classes that were full within `KEEP_S`.
+    - `light_rates`: the recent rates of the light leaves.
+    - `shortfalls`: how far each leaf with a limit is below its share, or above it if negative.
     """
 
     recent_rates: Mapping[int, float] = field(default_factory=dict)
@@ -75,110 +96,181 @@ class History:
 def step(
     history: History, tree: Hierarchy, traffic: Mapping[int, LeafTraffic], *, now_s: float, interval_s: float
 ) -> History:
-    """Add an interval. `traffic` has the leaves that sent or waited in it."""
-    traffic = {leaf: moved for leaf, moved in traffic.items() if leaf in tree.ancestors}
+    """Return the history after one more interval. `traffic` has the leaves that sent or waited in it."""
+    # 1. Update the recent rates. Only the leaves below a level take part.
+    traffic = {leaf: sample for leaf, sample in traffic.items() if leaf in tree.ancestors}
     decay = 0.5 ** (interval_s / HALF_LIFE_S)
-    recent = {
-        leaf: rate * decay
-        for leaf, rate in history.recent_rates.items()
-        if rate * decay >= _IDLE_RATE and leaf in tree.ancestors
-    }
-    recent |= {leaf: max(moved.rate, recent.get(leaf, 0)) for leaf, moved in traffic.items()}
-    below: dict[int, dict[int, float]] = defaultdict(dict)
-    for leaf, moved in traffic.items():
-        for minor in (leaf, *tree.ancestors[leaf]):
-            below[minor][leaf] = moved.rate
+    recent_rates = _recent_rates(history, tree, traffic, decay)
+
+    # 2. Find the full classes, by asking of each waiting leaf which class it waits for.
+    rates_below = _rates_below(tree, traffic)
+    causes = _causes_of_waits(tree, traffic, rates_below)
     full_at_s = {minor: at_s for minor, at_s in history.full_at_s.items() if now_s - at_s < HOLD_S}
-    causes = {leaf: _cause_of_wait(leaf, tree, below) for leaf, moved in traffic.items() if moved.has_waited}
-    full_at_s |= {minor: now_s for minor in causes.values() if minor is not None}
-    busy_rates = {minor: _share(minor, {leaf: traffic[leaf] for leaf in below[minor]}) for minor in full_at_s}
-    recent_shares = _recent_shares(history, busy_rates, full_at_s, now_s=now_s, decay=decay)
-    light, shortfalls = {}, {}
-    for leaf, rate in recent.items():
-        if history.full_at_s and leaf not in history.recent_rates and traffic[leaf].has_waited:
-            continue  # a job that began during the interval looks slower than it is
-        share = min((busy_rates[minor] for minor in tree.ancestors[leaf] if minor in busy_rates), default=0)
-        if rate < LIGHT_SHARE * share and not _is_slowed_by_its_quantum(leaf, tree, traffic, share):
-            light[leaf] = rate
-        elif leaf in history.light_rates:
-            # A leaf that waits for a full class may be a job, so only the present share counts for it.
-            is_competing = causes.get(leaf) is not None
-            shares = [recent_shares[minor].rate for minor in tree.ancestors[leaf] if minor in recent_shares]
-            if not is_competing and rate < LIGHT_SHARE * min(shares, default=0):
-                light[leaf] = rate
+    full_at_s |= dict.fromkeys(causes.values(), now_s)
+
+    # 3. Measure the share in each full class, and remember it for the pauses between a job's bursts.
+    shares = {minor: _share(minor, rates_below[minor], traffic) for minor in full_at_s}
+    recent_shares = _recent_shares(history, shares, full_at_s, now_s=now_s, decay=decay)
+
+    # 4. Compare each leaf with the lowest share above it, which is 0 if no class above it is full.
+    light_rates = {}
+    shortfalls = {}
+    for leaf, recent_rate in recent_rates.items():
+        if _is_starting_job(leaf, history, traffic):
+            continue
+        share = min((shares[minor] for minor in tree.ancestors[leaf] if minor in shares), default=0)
+        is_below_share = recent_rate < LIGHT_SHARE * share
+        is_light = is_below_share and not _is_slowed_by_its_quantum(leaf, tree, traffic, share)
+
+        # A light leaf stays light by the remembered share. But a leaf that waits for a full class may be a
+        # job, so only the present share counts for it.
+        if not is_light and leaf in history.light_rates and leaf not in causes:
+            is_light = recent_rate < LIGHT_SHARE * _lowest_recent_share(leaf, tree, recent_shares)
+        if is_light:
+            light_rates[leaf] = recent_rate
+
+        # A limit can shorten a leaf's turns. The leaf is due its share, or its limit if that is lower.
         if share and leaf in traffic and tree.is_limited(leaf):
             shortfalls[leaf] = _shortfall(traffic[leaf], min(share, tree.classes[leaf].ceil))
+
     return History(
-        recent_rates=recent,
+        recent_rates=recent_rates,
         full_at_s=full_at_s,
         recent_shares=recent_shares,
-        light_rates=light,
+        light_rates=light_rates,
         shortfalls=shortfalls,
     )
 
 
+def _recent_rates(
+    history: History, tree: Hierarchy, traffic: Mapping[int, LeafTraffic], decay: float
+) -> dict[int, float]:
+    """Decay the earlier rates, and raise each to its leaf's present rate. Forget idle and deleted leaves."""
+    recent_rates = {}
+    for leaf, earlier_rate in history.recent_rates.items():
+        decayed_rate = earlier_rate * decay
+        if decayed_rate >= _IDLE_RATE and leaf in tree.ancestors:
+            recent_rates[leaf] = decayed_rate
+    for leaf, sample in traffic.items():
+        recent_rates[leaf] = max(sample.rate, recent_rates.get(leaf, 0))
+    return recent_rates
+
+
+def _rates_below(tree: Hierarchy, traffic: Mapping[int, LeafTraffic]) -> defaultdict[int, dict[int, float]]:
+    """Return for each class the rates of the leaves below it. A leaf counts as below itself."""
+    rates_below: defaultdict[int, dict[int, float]] = defaultdict(dict)
+    for leaf, sample in traffic.items():
+        for minor in (leaf, *tree.ancestors[leaf]):
+            rates_below[minor][leaf] = sample.rate
+    return rates_below
+
+
+def _causes_of_waits(
+    tree: Hierarchy, traffic: Mapping[int, LeafTraffic], rates_below: Mapping[int, Mapping[int, float]]
+) -> dict[int, int]:
+    """Return the leaves that have waited for a full class, each with that class."""
+    causes = {}
+    for leaf, sample in traffic.items():
+        if not sample.has_waited:
+            continue
+        cause = _cause_of_wait(leaf, tree, rates_below)
+        if cause is not None:
+            causes[leaf] = cause
+    return causes
+
+
+def _cause_of_wait(leaf: int, tree: Hierarchy, rates_below: Mapping[int, Mapping[int, float]]) -> int | None:
+    """Return the lowest class above a leaf that is full. Return None if there is none, or the leaf is at its limit."""
+    for minor, parent in pairwise((leaf, *tree.ancestors[leaf])):
+        ceil = tree.classes[minor].ceil
+        has_limit = ceil < tree.classes[parent].ceil
+        if has_limit and sum(rates_below[minor].values()) >= REACHED * ceil:
+            return None if minor == leaf else minor
+
+    # Within its guarantee a level waits only for its own bursts.
+    level = tree.ancestors[leaf][-1]
+    guarantee = tree.classes[level].rate
+    return level if sum(rates_below[level].values()) >= REACHED * guarantee else None
+
+
+def _share(minor: int, leaf_rates: Mapping[int, float], traffic: Mapping[int, LeafTraffic]) -> float:
+    """Return the share of a busy leaf below the full class `minor`, whose leaves sent at `leaf_rates`."""
+    # A leaf gets by taking turns whatever it sends beyond its own rate.
+    borrowed_rates = {leaf: max(rate - traffic[leaf].own_rate, 0) for leaf, rate in leaf_rates.items()}
+    pod_rates = [rate for leaf, rate in borrowed_rates.items() if leaf not in WEIGHTED]
+    host_rates = [rate for leaf, rate in borrowed_rates.items() if leaf in WEIGHTED]
+    share_by_turns = busy_rate(pod_rates, host_rates=host_rates)
+    is_level = minor in handles.INNER
+    if is_level:
+        return share_by_turns
+
+    # Below a limit, own rates can be most of the traffic. So there the share is the mean rate, own rates
+    # included, of the leaves that take turns.
+    busy_from = LIGHT_SHARE * share_by_turns
+    busy_rates = [leaf_rates[leaf] for leaf, rate in borrowed_rates.items() if rate >= busy_from]
+    return fmean(busy_rates) if busy_rates else share_by_turns
+
+
 def _recent_shares(
     history: History,
-    busy_rates: Mapping[int, float],
+    shares: Mapping[int, float],
     full_at_s: Mapping[int, float],
     *,
     now_s: float,
     decay: float,
 ) -> dict[int, RecentShare]:
-    """Follow a share's rise at once, and its fall only in a full class, because a burst's end understates it."""
-    shares = {
+    """Merge the present `shares` into those of the last `KEEP_S`. A rise counts at once."""
+    recent_shares = {
         minor: share for minor, share in history.recent_shares.items() if now_s - share.full_at_s < KEEP_S
     }
-    for minor, rate in busy_rates.items():
-        earlier_rate = shares[minor].rate if minor in shares else 0
+    for minor, share_rate in shares.items():
+        earlier_rate = recent_shares[minor].rate if minor in recent_shares else 0
+        # The end of a burst understates the share, so it falls only while the class is seen to be full.
         if full_at_s[minor] == now_s:
             earlier_rate *= decay
-        shares[minor] = RecentShare(max(rate, earlier_rate), full_at_s[minor])
-    return shares
+        recent_shares[minor] = RecentShare(max(share_rate, earlier_rate), full_at_s[minor])
+    return recent_shares
+
+
+def _is_starting_job(leaf: int, history: History, traffic: Mapping[int, LeafTraffic]) -> bool:
+    """Check for a leaf that became active while a class was full, and has waited already.
+
+    A job that began during the interval looks slower than it is, so it is judged only after the next one.
+    """
+    was_any_class_full = bool(history.full_at_s)
+    return was_any_class_full and leaf not in history.recent_rates and traffic[leaf].has_waited
 
 
 def _is_slowed_by_its_quantum(
     leaf: int, tree: Hierarchy, traffic: Mapping[int, LeafTraffic], share: float
 ) -> bool:
-    """Check for a busy leaf that only looks light, because a shared limit shortens its turns.
+    """Check for a busy leaf that only looks light, because its namespace's shared limit shortens its turns.
 
     It gets just its shortfall. Twice its rate, on top of its turns, would exceed its share.
     """
-    moved = traffic.get(leaf)
-    if moved is None or not moved.has_waited or moved.own_rate or moved.rate <= _NEAR_SHARE * share:
-        return False
-    level, quantum = tree.ancestors[leaf][-1], tree.classes[leaf].quantum or 0
-    neighbours = (other for other in traffic.keys() - WEIGHTED if tree.ancestors[other][-1] == level)
-    return any((tree.classes[other].quantum or 0) > quantum for other in neighbours)
+    sample = traffic.get(leaf)
+    if sample is None or not sample.has_waited:
+        return False  # not busy
+    if sample.own_rate or sample.rate <= _NEAR_SHARE * share:
+        return False  # it has more than its turns already, or is too slow to exceed its share
 
-
-def _shortfall(moved: LeafTraffic, share: float) -> float:
-    missing = share - moved.rate
-    is_served = missing > 0 and not moved.has_waited
-    return 0 if is_served or abs(missing) < _TOLERANCE * share else missing
-
-
-def _cause_of_wait(leaf: int, tree: Hierarchy, below: Mapping[int, Mapping[int, float]]) -> int | None:
-    """Return the lowest class above a leaf that is full. Return None if there is none, or the leaf is at its limit."""
+    # Its turns are short if another active pod of its level has a larger quantum.
     level = tree.ancestors[leaf][-1]
-    for minor, parent in pairwise((leaf, *tree.ancestors[leaf])):
-        ceil = tree.classes[minor].ceil
-        if ceil < tree.classes[parent].ceil and sum(below[minor].values()) >= REACHED * ceil:
-            return None if minor == leaf else minor
-    # Within its guarantee a level waits only for its own bursts.
-    return level if sum(below[level].values()) >= REACHED * tree.classes[level].rate else None
+    quantum = tree.classes[leaf].quantum or 0
+    pod_leaves = (other for other in traffic.keys() - WEIGHTED if tree.ancestors[other][-1] == level)
+    return any((tree.classes[other].quantum or 0) > quantum for other in pod_leaves)
 
 
-def _share(minor: int, traffic: Mapping[int, LeafTraffic]) -> float:
-    """Return the share of a busy leaf below a full class. In a level, that is what it gets by taking turns.
+def _lowest_recent_share(leaf: int, tree: Hierarchy, recent_shares: Mapping[int, RecentShare]) -> float:
+    """Return the lowest remembered share among the classes above a leaf, or 0 if none has one."""
+    rates = [recent_shares[minor].rate for minor in tree.ancestors[leaf] if minor in recent_shares]
+    return min(rates, default=0)
 
-    Below a limit, own rates can be most of the traffic, so the share is the mean rate of the leaves that take turns.
-    """
-    borrowed = {leaf: max(moved.rate - moved.own_rate, 0) for leaf, moved in traffic.items()}
-    pod_rates = [rate for leaf, rate in borrowed.items() if leaf not in WEIGHTED]
-    host_rates = [rate for leaf, rate in borrowed.items() if leaf in WEIGHTED]
-    by_turns = busy_rate(pod_rates, host_rates=host_rates)
-    if minor in handles.INNER:
-        return by_turns
-    busy = [traffic[leaf].rate for leaf, rate in borrowed.items() if rate >= LIGHT_SHARE * by_turns]
-    return fmean(busy) if busy else by_turns
+
+def _shortfall(sample: LeafTraffic, share: float) -> float:
+    """Return the rate that a leaf lacks of `share`, which is negative if it got more."""
+    missing_rate = share - sample.rate
+    wants_no_more = missing_rate > 0 and not sample.has_waited
+    if wants_no_more or abs(missing_rate) < _TOLERANCE * share:
+        return 0
+    return missing_rate

@@ -1,15 +1,31 @@
-"""Give light leaves a rate of their own. HTB serves a leaf within its rate before any leaf that borrows.
+"""Raise the HTB rate of the leaves that would otherwise wait too long or get less than their share.
 
-Such a leaf also ignores its parents. So all rates below a level stay within half of its guarantee, and those below a
-limit within that limit. The planned rates, which include the rules' minimums, come first. Each burst
-is in proportion to its rate, which bounds their sum too.
+Each pod has a leaf class in one of the priority levels L0, L1 and L2. The tree is planned with tiny leaf rates, so the
+leaves borrow nearly everything and take turns. In a full level, a service's message then waits for the turns of all
+batch jobs. But HTB serves a leaf within its rate before any leaf that borrows. So two kinds of leaf get an *own rate*,
+which is added to the planned one. `netqos_tc.htb.light_leaves` finds both:
 
-Rates are bytes per second.
+- A *light* leaf uses well below its *share*, which is what a busy leaf gets. It gets at least twice its recent rate
+  and, in L0 and L1, a burst. If it turns greedy, it loses both at the next decision.
+- In any level, a low limit can give a leaf too short a queue to fill its turn. Such a leaf gets a *top-up*: the rate
+  that it lacks of its share.
 
-A light leaf of L0 or L1 gets at least twice its recent rate, and a burst. In any level, a leaf whose low limit gives
-it too short a queue to fill its turn gets what it lacks of its share. If the rates do not fit, the highest are cut. A
-leaf that turns greedy loses its rate at the next decision. When a leaf first gets a rate, its debt may be cleared too
-(`netqos_tc.kernel.token_debt`).
+A leaf within its rate also ignores its parents. So each parent has a *budget* for all the rates below it: half of a
+level's guarantee, or the whole of a limit. The planned rates, which include the minimums of the pods' traffic rules,
+come first. Each burst is in proportion to its rate, so the budget bounds the sum of the bursts too.
+
+Example: L1 is guaranteed 7,500 kB/s and has eight leaves, planned at 1 kB/s each. That leaves 3,742 kB/s of its budget.
+Five leaves are light. Rates are rounded up to a power of the square root of 2.
+
+    leaves           recent rate    needed       desired      granted      burst
+    one service      1,000 kB/s     2,097 kB/s   2,097 kB/s   2,097 kB/s   140 kB
+    four quiet pods     10 kB/s        23 kB/s     524 kB/s     262 kB/s    26 kB
+
+The quiet pods desire `MESSAGE_RATE` for the sake of its burst. The desired rates add up to 4,194 kB/s, which does not
+fit. So the quiet pods get half of theirs, which is still more than they need.
+
+Rates are bytes per second, and a class is identified by the minor of its classid. `netqos_tc.balancer` writes the
+rates. When a leaf first gets one, its token debt may be cleared too (`netqos_tc.kernel.token_debt`).
 """
 
 from __future__ import annotations
@@ -18,7 +34,7 @@ import math
 from collections import defaultdict
 from collections.abc import Mapping, Set
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from netqos.model.levels import Level
 from netqos_tc.htb import params
@@ -28,130 +44,203 @@ from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
 
 MARGIN: Final = 2
-"""A leaf needs this multiple of its recent rate, so that it has tokens for most of its messages."""
+"""A light leaf needs this multiple of its recent rate, so that it has tokens for most of its messages."""
 
-BURST_S, MAX_BURST_BYTES = 0.1, 140_000
-"""With the default guarantees, the bursts of L1 add up to at most 15 ms of the total."""
+BURST_S: Final = 0.1
+"""A burst holds this much of its own rate. With the default guarantees, L1's add up to at most 15 ms of the link."""
+
+MAX_BURST_BYTES: Final = 140_000
 
 MESSAGE_RATE: Final = 2**19
 """At this rate the burst holds a message of 32 kB and some small ones. Any light leaf gets it if the budget lasts."""
 
 _MAX_TOP_UP: Final = 4
-"""A leaf that is below its share gets at most this multiple of its rate, because it may want no more."""
+"""A top-up is at most this multiple of the leaf's recent rate, because the leaf may want no more."""
 
 _MIN_PACKET_SHARE: Final = 0.25
+"""Even the quietest leaf is expected to send this fraction of the largest packet at once."""
+
 _STEP: Final = 2**0.5
 _L2: Final = handles.LEVELS[Level.L2]
 
 
+class _Request(NamedTuple):
+    """The own rate that a leaf needs, and the one that it gets if the budgets allow."""
+
+    needed: float
+    desired: float
+
+
 def grant(tree: Hierarchy, history: History, applied: Mapping[int, ClassSpec]) -> dict[int, ClassSpec]:
     """Return the classes of the leaves that get an own rate. `applied` has those that have one now."""
+    # 1. Each leaf with an own rate can overshoot its burst by a packet, so a level admits only so many.
+    light_rates = _admit_light_leaves(tree, history, applied.keys())
 
-    def current(leaf: int) -> int:
-        return applied[leaf].rate - tree.classes[leaf].rate if leaf in applied else 0
+    # 2. Work out each leaf's rate as if there were no budgets.
+    requests = _request_rates(tree, history, light_rates, applied)
 
-    light = _within_overshoot(tree, history, applied.keys())
-    needs = {
-        leaf: min(current(leaf) + shortfall, _MAX_TOP_UP * history.recent_rates[leaf])
-        for leaf, shortfall in history.shortfalls.items()
-    }
-    desired = dict(needs)
-    for leaf, recent in light.items():
-        topped_up = needs[leaf] if history.shortfalls.get(leaf, 0) > 0 else 0
-        needs[leaf] = max(topped_up, _step_above(MARGIN * recent))
-        desired[leaf] = max(topped_up, _light_rate(recent, current(leaf)))
-    rates = {
-        leaf: min(rate, tree.classes[leaf].ceil - tree.classes[leaf].rate)
-        for leaf, rate in desired.items()
-        if rate > 0
-    }
-    members: dict[tuple[int, int], list[int]] = defaultdict(list)
-    for leaf in rates:
-        for depth, minor in enumerate(reversed(tree.ancestors[leaf])):
-            members[depth, minor].append(leaf)
-    for (_depth, minor), leaves in sorted(members.items(), reverse=True):
-        spare = _budget(minor, tree.classes[minor]) - tree.leaf_rates[minor]
-        rates |= _fit({leaf: rates[leaf] for leaf in leaves}, needs, spare)
-    return {leaf: _with_rate(leaf, tree, rate) for leaf, rate in rates.items() if rate >= 1}
+    # 3. The planned rate and the own rate together must stay within the leaf's ceiling.
+    rates = _desired_within_ceilings(tree, requests)
+
+    # 4. HTB does not hold these rates to the parents' limits, so cut them to each parent's budget here.
+    for parent, leaves in _group_by_parent(tree, rates):
+        spare_rate = _budget(parent, tree.classes[parent]) - tree.leaf_rates[parent]
+        rates_below = {leaf: rates[leaf] for leaf in leaves}
+        rates |= _fit(rates_below, requests, spare_rate)
+
+    # 5. A leaf whose rate was cut to nothing stays as planned.
+    return {leaf: _class_with_own_rate(leaf, tree, rate) for leaf, rate in rates.items() if rate >= 1}
 
 
-def _within_overshoot(tree: Hierarchy, history: History, granted: Set[int]) -> dict[int, float]:
-    """Return the recent rates of the light leaves that may have an own rate.
+def _admit_light_leaves(tree: Hierarchy, history: History, granted: Set[int]) -> dict[int, float]:
+    """Return the recent rates of the light leaves that may have an own rate. The `granted` leaves have one now.
 
-    A leaf with any tokens sends one whole packet beyond its burst. These packets together may take as long as the
-    bursts. A quiet leaf is expected to send at most a second of its traffic, but a quarter of the largest packet.
-    The busiest leaves come first, because the planned rate serves the quietest.
+    A leaf with any tokens sends one whole packet beyond its burst. In each level, these packets together may take as
+    long as the bursts.
     """
-    spare = {level: _budget(level, tree.classes[level]) * BURST_S for level in handles.LEVELS.values()}
-    chosen = {}
-    ranked = sorted(
-        history.light_rates.items(),
-        key=lambda item: item[1] * (MARGIN if item[0] in granted else 1),
-        reverse=True,
-    )
-    for leaf, recent in ranked:
-        level, largest_bytes = tree.ancestors[leaf][-1], tree.classes[leaf].quantum or 0
-        packet_bytes = min(max(recent, _MIN_PACKET_SHARE * largest_bytes), largest_bytes)
-        if _can_gain(leaf, tree) and packet_bytes <= spare[level]:
-            spare[level] -= packet_bytes
-            chosen[leaf] = recent
-    return chosen
+
+    def rank(leaf: int) -> float:
+        # The busiest leaves come first, because the planned rate serves the quietest. A granted leaf counts
+        # double, so it keeps its place against a slightly busier one.
+        return history.light_rates[leaf] * (MARGIN if leaf in granted else 1)
+
+    spare_bytes = {level: _budget(level, tree.classes[level]) * BURST_S for level in handles.LEVELS.values()}
+    admitted = {}
+    for leaf in sorted(history.light_rates, key=rank, reverse=True):
+        recent_rate = history.light_rates[leaf]
+        level = tree.ancestors[leaf][-1]
+        # The quantum is the size of the leaf's largest packet. A quiet leaf is expected to send less than
+        # that: a second of its traffic.
+        largest_bytes = tree.classes[leaf].quantum or 0
+        packet_bytes = min(max(recent_rate, _MIN_PACKET_SHARE * largest_bytes), largest_bytes)
+        if _can_gain(leaf, tree) and packet_bytes <= spare_bytes[level]:
+            spare_bytes[level] -= packet_bytes
+            admitted[leaf] = recent_rate
+    return admitted
+
+
+def _budget(parent: int, spec: ClassSpec) -> int:
+    """Return the most that the rates below a class may add up to: half of a level's guarantee, or a limit."""
+    is_level = parent in handles.INNER
+    return spec.rate // 2 if is_level else spec.ceil
 
 
 def _can_gain(leaf: int, tree: Hierarchy) -> bool:
-    """The host has its leaves for thin flows. L2 is promised no short delay, but its pods must reach their limits."""
-    return leaf not in WEIGHTED and (tree.ancestors[leaf][-1] != _L2 or tree.is_limited(leaf))
+    """Check whether a light leaf has a use for an own rate."""
+    if leaf in WEIGHTED:
+        return False  # the host has separate leaves for its thin flows
+    # L2 is promised no short delay, but its pods must reach their limits.
+    level = tree.ancestors[leaf][-1]
+    return level != _L2 or tree.is_limited(leaf)
 
 
-def _light_rate(recent: float, current: int) -> int:
-    """Keep the current rate while it is enough and at most twice that, so that a steady pod causes no writes."""
-    desired = max(MARGIN * recent, MESSAGE_RATE)
-    return current if desired <= current <= 2 * desired else _step_above(desired)
+def _request_rates(
+    tree: Hierarchy, history: History, light_rates: Mapping[int, float], applied: Mapping[int, ClassSpec]
+) -> dict[int, _Request]:
+    """Return the requests of the leaves with a shortfall, and of the admitted light leaves in `light_rates`."""
+
+    def current_rate(leaf: int) -> int:
+        return applied[leaf].rate - tree.classes[leaf].rate if leaf in applied else 0
+
+    requests: dict[int, _Request] = {}
+    for leaf, shortfall in history.shortfalls.items():
+        # The shortfall was measured with the current own rate, so it corrects that rate, up or down.
+        top_up = min(current_rate(leaf) + shortfall, _MAX_TOP_UP * history.recent_rates[leaf])
+        requests[leaf] = _Request(needed=top_up, desired=top_up)
+
+    for leaf, recent_rate in light_rates.items():
+        # A leaf that is both light and short of its share gets the higher of the two rates.
+        is_short = history.shortfalls.get(leaf, 0) > 0
+        top_up = requests[leaf].needed if is_short else 0
+        requests[leaf] = _Request(
+            needed=max(top_up, _round_up_to_step(MARGIN * recent_rate)),
+            desired=max(top_up, _desired_light_rate(recent_rate, current_rate(leaf))),
+        )
+    return requests
 
 
-def _budget(minor: int, spec: ClassSpec) -> int:
-    return spec.rate // 2 if minor in handles.INNER else spec.ceil
+def _round_up_to_step(rate: float) -> int:
+    """Round up to a power of `_STEP`. A rate that is one already stays, despite floating-point error."""
+    steps = math.ceil(math.log(max(rate, 1), _STEP) - 1e-9)
+    return round(_STEP**steps)
 
 
-def _fit(rates: Mapping[int, float], needs: Mapping[int, float], budget: int) -> Mapping[int, float]:
-    """Lower the rates until they fit: first the part that exceeds each leaf's need, and then the highest rates.
+def _desired_light_rate(recent_rate: float, current_rate: int) -> int:
+    """Return a light leaf's desired rate. A current rate that suits it stays, so that a steady pod causes no writes."""
+    enough = max(MARGIN * recent_rate, MESSAGE_RATE)
+    if enough <= current_rate <= 2 * enough:
+        return current_rate
+    return _round_up_to_step(enough)
+
+
+def _desired_within_ceilings(tree: Hierarchy, requests: Mapping[int, _Request]) -> dict[int, float]:
+    """Return the positive desired rates, each cut to the gap between its leaf's planned rate and ceiling."""
+    rates: dict[int, float] = {}
+    for leaf, request in requests.items():
+        if request.desired > 0:
+            planned = tree.classes[leaf]
+            rates[leaf] = min(request.desired, planned.ceil - planned.rate)
+    return rates
+
+
+def _group_by_parent(tree: Hierarchy, rates: Mapping[int, float]) -> list[tuple[int, list[int]]]:
+    """Return each class above the leaves in `rates`, with those of them that are anywhere below it.
+
+    The deepest classes come first, so that a level's budget is shared among rates that already fit their limits.
+    """
+    groups: dict[tuple[int, int], list[int]] = defaultdict(list)
+    for leaf in rates:
+        for depth, parent in enumerate(reversed(tree.ancestors[leaf])):
+            groups[depth, parent].append(leaf)
+    return [(parent, leaves) for (_depth, parent), leaves in sorted(groups.items(), reverse=True)]
+
+
+def _fit(
+    rates: Mapping[int, float], requests: Mapping[int, _Request], spare_rate: int
+) -> Mapping[int, float]:
+    """Lower the rates until their sum fits: first the part that exceeds each leaf's need, and then the highest rates.
 
     Both fall in coarse steps, so that a small change in one pod's traffic does not rewrite the other classes.
     """
-    if budget <= 0:
+    if spare_rate <= 0:
         return dict.fromkeys(rates, 0)
-    needed = {leaf: min(rate, needs[leaf]) for leaf, rate in rates.items()}
-    if sum(needed.values()) > budget:
-        return _capped(needed, budget)
-    fitted, floor = rates, float(MESSAGE_RATE)
-    while sum(fitted.values()) > budget:
-        fitted, floor = (
-            {leaf: min(rates[leaf], max(rate, floor)) for leaf, rate in needed.items()},
-            floor // 2,
-        )
+
+    needs = {leaf: min(rate, requests[leaf].needed) for leaf, rate in rates.items()}
+    if sum(needs.values()) > spare_rate:
+        return _cap_highest(needs, spare_rate)
+
+    # The needs fit. A leaf that needs less than the allowance keeps up to the allowance, which halves until
+    # the sum fits too.
+    fitted = rates
+    allowance = float(MESSAGE_RATE)
+    while sum(fitted.values()) > spare_rate:
+        fitted = {leaf: min(rates[leaf], max(need, allowance)) for leaf, need in needs.items()}
+        allowance //= 2
     return fitted
 
 
-def _capped(rates: Mapping[int, float], budget: int) -> Mapping[int, float]:
-    """Share the budget max-min fairly."""
-    left, cap = float(budget), 0.0
-    for index, rate in enumerate(sorted(rates.values())):
-        cap = left / (len(rates) - index)
+def _cap_highest(rates: Mapping[int, float], spare_rate: int) -> Mapping[int, float]:
+    """Share `spare_rate` max-min fairly: the low rates stay, and the others get equal parts of the rest."""
+    remaining = float(spare_rate)
+    cap = 0.0
+    for served_count, rate in enumerate(sorted(rates.values())):
+        cap = remaining / (len(rates) - served_count)
         if rate > cap:
             break
-        left -= rate
+        remaining -= rate
+
+    # Round down, with eight steps to each doubling.
     cap = 2 ** (math.floor(8 * math.log2(cap)) / 8)
     return {leaf: min(rate, cap) for leaf, rate in rates.items()}
 
 
-def _step_above(rate: float) -> int:
-    return round(_STEP ** math.ceil(math.log(max(rate, 1), _STEP) - 1e-9))
-
-
-def _with_rate(leaf: int, tree: Hierarchy, added: float) -> ClassSpec:
+def _class_with_own_rate(leaf: int, tree: Hierarchy, own_rate: float) -> ClassSpec:
+    """Add an own rate to a leaf's planned class. L2 is promised no short delay, so it keeps its planned burst."""
     planned = tree.classes[leaf]
-    rate = planned.rate + int(added)
-    burst = params.burst_bytes(planned.buffer, planned.rate)
-    if tree.ancestors[leaf][-1] != _L2:
-        burst = max(burst, min(round(added * BURST_S), MAX_BURST_BYTES))
-    return replace(planned, rate=rate, buffer=params.burst_ticks(burst, rate))
+    rate = planned.rate + int(own_rate)
+    burst_bytes = params.burst_bytes(planned.buffer, planned.rate)
+    level = tree.ancestors[leaf][-1]
+    if level != _L2:
+        own_burst_bytes = min(round(own_rate * BURST_S), MAX_BURST_BYTES)
+        burst_bytes = max(burst_bytes, own_burst_bytes)
+    return replace(planned, rate=rate, buffer=params.burst_ticks(burst_bytes, rate))

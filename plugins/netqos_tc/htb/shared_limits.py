@@ -1,9 +1,22 @@
-"""Build the class of a namespace's shared limit, and fit the classes below it.
+"""Build the HTB class of a namespace's shared limit, and fit the pods' classes below it.
 
-A class within its own rate ignores its parents. So the limit is only the class's ceiling, or it would be taken from
-other levels; and the planned rates below it stay within half of it, like those below a level.
+A *shared limit* caps what the pods of one namespace send or receive together in a priority level. It is a class between
+the level and the pods' leaves. But a class within its rate ignores its parents, which has two consequences:
 
-The pods' queues are sized for the limit.
+- The limit is only the class's ceiling. As its rate, it would be taken from other levels.
+- The planned rates of the leaves stay within half of the limit, as those below a level stay within half of its
+  guarantee.
+
+So the leaves are built as if their level's *band*, its guarantee and ceiling, ended at the limit. That also sizes their
+queues for the limit.
+
+Example: a level is guaranteed 300 Mbit/s and may use 1 Gbit/s. A namespace in it has three pods and a shared limit of
+30 Mbit/s. The limit's class gets a ceiling of 30 Mbit/s, and a rate of only 256 bit/s.
+
+                         other pods of the level    the three pods
+    band                 300 Mbit/s to 1 Gbit/s     30 Mbit/s to 30 Mbit/s
+    the leaf's rate      37 kbit/s                  8 kbit/s
+    the leaf's quantum   68 KiB, one GSO packet     7,500 bytes, which is 2 ms of the limit
 """
 
 from __future__ import annotations
@@ -16,48 +29,75 @@ from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos_tc.htb import params, rounds
 from netqos_tc.htb.leaves import LeafFactory, Member, SharedClass, class_spec, leaf_factory
+from netqos_tc.htb.params import LeafRates
 from netqos_tc.htb.rule_classes import PodClasses
 from netqos_tc.model.specs import ClassSpec
 
 
 def factory_below(
-    shared: SharedClass, tree: LeafFactory, members: Mapping[int, Member], ruled_pods: Sequence[PodClasses]
+    shared: SharedClass,
+    tree_factory: LeafFactory,
+    members: Mapping[int, Member],
+    ruled_pods: Sequence[PodClasses],
 ) -> LeafFactory:
-    """Return the factory for the `members` below a shared limit, which see it as their level's band."""
-    bands, limit_bps, level = tree.parameters.bands, shared.limit_bps, shared.level
-    if bands is None or limit_bps is None:
-        return replace(tree, shared=shared._replace(limit_bps=None))
-    band = Band(
+    """Return the factory that builds the leaves below a shared limit. `tree_factory` builds the tree's other leaves.
+
+    `members` are the pods that share the limit, and `ruled_pods` are those of them that have traffic rules.
+    """
+    parameters = tree_factory.parameters
+    if parameters.bands is None or shared.limit_bps is None:
+        # Levels are off, or this direction has no limit. The class is still the leaves' parent, because a
+        # minor has the same parent in all trees.
+        return replace(tree_factory, shared=shared._replace(limit_bps=None))
+
+    # 1. Plan the leaves as if the limit were their whole level.
+    bands = _narrow_band(parameters.bands, shared.level, shared.limit_bps)
+    limit_factory = leaf_factory(replace(parameters, bands=bands), members, ruled_pods)
+
+    # 2. Under a low limit the leaves split GSO packets, so their turns can be short enough for the limit. But
+    # the quantum is also a pod's weight in its level. `netqos_tc.htb.own_rates` makes up for a smaller one.
+    quanta = tree_factory.quanta
+    if limit_factory.parameters.splits(shared.level):
+        turn_bytes = rounds.turn_bytes(shared.limit_bps, mtu=parameters.mtu)
+        quanta = quanta.map(lambda quantum: min(quantum, turn_bytes))
+
+    # 3. The budget of the whole level still applies, so no leaf or rule gets more than outside the limit.
+    rates = _lower_rates(limit_factory.rates, tree_factory.rates)
+    admitted = _lower_fractions(limit_factory.admitted, tree_factory.admitted)
+    return replace(limit_factory, shared=shared, quanta=quanta, rates=rates, admitted=admitted)
+
+
+def shared_class(shared: SharedClass, tree_factory: LeafFactory, limit_factory: LeafFactory) -> ClassSpec:
+    """Build the class of a shared limit. `limit_factory` is the result of `factory_below`."""
+    ceiling_bps = limit_factory.parameters.ceiling_bps(shared.level)
+
+    # Asking for no rate gives the lowest one. In any level, the burst is an L1 leaf's, which is small enough
+    # for that rate.
+    shape = params.leaf_shape(Level.L1, 0, ceiling_bps, mtu=tree_factory.parameters.mtu)
+
+    # The cburst is that of any class below the level, which lets it reach its ceiling in a full level.
+    cbuffer = tree_factory.shape(shared.level, 0, ceiling_bps).cbuffer
+    return class_spec(tree_factory.parent(shared.level), replace(shape, cbuffer=cbuffer))
+
+
+def _narrow_band(bands: PerLevel[Band], level: Level, limit_bps: int) -> PerLevel[Band]:
+    """Return `bands` with the guarantee and ceiling of one level cut to a limit."""
+    narrowed = Band(
         guarantee_bps=min(bands[level].guarantee_bps, limit_bps),
         ceiling_bps=min(bands[level].ceiling_bps, limit_bps),
     )
-    narrowed = PerLevel(*(band if other is level else bands[other] for other in Level))
-    own = leaf_factory(replace(tree.parameters, bands=narrowed), members, ruled_pods)
-    # The quantum is also a pod's weight in its level. `netqos_tc.htb.own_rates` makes up for a smaller one.
-    turn_bytes = rounds.turn_bytes(limit_bps, mtu=tree.parameters.mtu)
-    quanta = (
-        tree.quanta.map(lambda size: min(size, turn_bytes)) if own.parameters.splits(level) else tree.quanta
-    )
-    # The budget of the whole level still applies.
-    return replace(
-        own,
-        shared=shared,
-        quanta=quanta,
-        rates=PerLevel(
-            *(min(pair, key=lambda rates: rates.pod_bps) for pair in zip(own.rates, tree.rates, strict=True))
-        ),
-        admitted=PerLevel(
-            *(
-                min(pair, key=lambda part: Fraction(*part))
-                for pair in zip(own.admitted, tree.admitted, strict=True)
-            )
-        ),
-    )
+    return PerLevel(*(narrowed if other is level else bands[other] for other in Level))
 
 
-def shared_class(shared: SharedClass, tree: LeafFactory, below: LeafFactory) -> ClassSpec:
-    """Build the class. It has the lowest rate, and an L1 leaf's small burst, which fits that rate."""
-    ceiling_bps = below.parameters.ceiling_bps(shared.level)
-    small = params.leaf_shape(Level.L1, 0, ceiling_bps, mtu=tree.parameters.mtu)
-    cbuffer = tree.shape(shared.level, 0, ceiling_bps).cbuffer
-    return class_spec(tree.parent(shared.level), replace(small, cbuffer=cbuffer))
+def _lower_rates(first: PerLevel[LeafRates], second: PerLevel[LeafRates]) -> PerLevel[LeafRates]:
+    """Return for each level the leaf rates that give a pod less."""
+    pairs = zip(first, second, strict=True)
+    return PerLevel(*(min(pair, key=lambda rates: rates.pod_bps) for pair in pairs))
+
+
+def _lower_fractions(
+    first: PerLevel[tuple[int, int]], second: PerLevel[tuple[int, int]]
+) -> PerLevel[tuple[int, int]]:
+    """Return for each level the lower fraction of its minimum that a rule gets, as numerator and denominator."""
+    pairs = zip(first, second, strict=True)
+    return PerLevel(*(min(pair, key=lambda fraction: Fraction(*fraction)) for pair in pairs))
