@@ -1,7 +1,25 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /* Queue a packet in a level or a shared limit, so that each busy pod gets an equal share and a light pod does not wait.
  *
- * find_turn() decides, and take_turn() charges once no other limit can drop the packet.
+ * A priority level, or the limit that a namespace's pods share, is a rate for many pods. In one FIFO, a pod's share
+ * would follow its bytes in flight, and a short message would wait behind all of them. No packets are stored here: the
+ * queue is a set of clocks, from which each packet gets a wait when it arrives. Amounts of data are therefore times, in
+ * nanoseconds at the queue's rate.
+ *
+ *   backlog   the data that the queue has accepted and not yet served. fluid.h divides it among the pods.
+ *   member    a pod's state in one queue. A slot is the number of a pod, or of one of its traffic rules.
+ *   horizon   the longest wait, beyond which packets are dropped.
+ *   turn      how long a packet waits for its own pod's backlog, which drains at an equal share of the rate.
+ *   calendar  the departure times that are taken (calendar.h). A packet gets the first free one from its turn on.
+ *   light     said of a pod that stays below 7/8 of an equal share, apart from a burst of one message.
+ *
+ * Example: at 1 Gbit/s with a horizon of 40 ms, three greedy pods have a backlog of 10 ms each. Each drains at a third of
+ * the rate, so a pod's next packet waits 30 ms. The horizon has 10 ms of room left, and a pod whose backlog exceeds that
+ * room loses packets. Now a fourth pod sends one packet of 64 KiB, which is 0.5 ms. That pod is light, so the packet
+ * leaves at once. Its 0.5 ms are still added to the backlog.
+ *
+ * There are two entry points, each below its helpers. find_turn() decides, and is needed only if there is a backlog.
+ * take_turn() charges, once no other limit can drop the packet.
  */
 #pragma once
 
@@ -9,19 +27,23 @@
 #include "fluid.h"
 #include "packet.h"
 
-/* In place of a wait, for a packet that skips the other pods' packets. */
+/* In place of a wait, for a packet that skips the other pods' packets. The callers choose the first two instead of
+ * calling find_turn(), for such packets as bare ACKs and those of thin flows.
+ */
 #define TURN_FREE (-2)  /* leaves now, on top of its pod's share */
-#define TURN_THIN (-3)  /* leaves now */
+#define TURN_THIN (-3)  /* leaves now, and counts towards its pod's share */
 #define TURN_LIGHT (-4) /* waits only for its pod's earlier packets */
 
 /* A message of 128 KiB with its headers, and some small packets beside it. */
 #define MESSAGE_BYTES (160 << 10)
 
+/* Each _PART below is a divisor: 8 means an eighth. A budget of 1/n of the rate charges n times a packet's time. */
+
 /* A light pod leaves at least this part of an equal share unused, after a burst of one message. */
 #define UNUSED_PART 8
 
-/* All light pods together use at most this part, after a burst of one message plus this time. Their packets leave
- * beside those that already have a departure time, so a longer burst would queue outside the node.
+/* All light pods together use at most this part of the rate, after a burst of one message plus this time. Their packets
+ * leave beside those that already have a departure time, so a longer burst would queue outside the node.
  */
 #define ALL_LIGHT_PART 3
 #define ALL_LIGHT_BURST (2 * MILLISECOND)
@@ -29,7 +51,7 @@
 /* While this many pods wait, the light ones get half of that part. Most are then the start of another burst. */
 #define CROWD 8
 
-/* The packets that skip the queue without being a light pod's use at most this part together. */
+/* The packets that skip the queue without being a light pod's use at most this part of the rate together. */
 #define EXPRESS_PART 2
 
 /* A packet at a fair queue. */
@@ -39,9 +61,9 @@ struct arrival {
 	__u32 queue_id;
 	__u32 slot; /* whose share it uses */
 	__s64 now;
-	__s64 wait;     /* the whole backlog */
+	__s64 wait;     /* the whole backlog, which would be its wait in a FIFO */
 	__s64 time;     /* its length at the queue's rate */
-	__s64 min_wait; /* for its limits, and to keep its order */
+	__s64 min_wait; /* what it waits anyway: for its limits, and to keep its order */
 	__s64 horizon;
 };
 
@@ -51,20 +73,20 @@ static __always_inline __s64 wait_alone(const struct arrival *arrival)
 	return clamp(ONCE(arrival->member->alone) - arrival->now, 0, arrival->wait);
 }
 
-/* Return the time that a light pod is charged for sending this long. */
+/* Return the time that a light pod is charged for sending this long: 8/7 of it, so that 7/8 of a share costs it all. */
 static __always_inline __s64 with_unused_part(__u64 time)
 {
 	return time + time / (UNUSED_PART - 1);
 }
 
-/* Check whether a packet may skip the queue within the budget that all such packets share. */
+/* Check whether a packet may have TURN_FREE or TURN_THIN within the budget that such packets share, and charge it. */
 static __always_inline bool spend_express(const struct arrival *arrival)
 {
 	return arrival->wait <= MAX_HORIZONS * arrival->horizon &&
 	       spend(&arrival->backlog->express, arrival->now, arrival->horizon, arrival->time * EXPRESS_PART);
 }
 
-/* Return the queue of a packet that finds a backlog, with the packet's slot as a member. */
+/* Return the queue of a packet that finds a backlog, with the packet's slot as an up-to-date member. */
 static __always_inline struct fair_queue *join(const struct arrival *arrival)
 {
 	struct fair_queue *queue = element(&nq_fair_queues, arrival->queue_id);
@@ -73,10 +95,13 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
 	if (!queue)
 		return NULL;
 	catch_up(queue, arrival->backlog, arrival->horizon);
+
+	/* These two clocks count in one queue's virtual time, `served`, and mean nothing in another queue. */
 	if (member->queue_id != arrival->queue_id) {
 		member->finish = member->light = 0;
 		member->queue_id = arrival->queue_id;
 	}
+
 	/* Forgive the backlog of a pod that has passed nothing for a horizon, if it is paid for at the shares that the pod had
 	 * when it sent. A crowd that arrives later would otherwise turn it into seconds of drops.
 	 */
@@ -85,113 +110,157 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
 	return queue;
 }
 
-/* Return the fraction by which the queue is faster than a waiting member of weight 1. */
+/* Return how many times faster the queue is than a waiting member of weight 1, where WHOLE means once.
+ *
+ * That is about the number of waiting pods, as a recent average. It is at least the weight of the packet's own slot.
+ */
 static __always_inline __u64 slowdown(const struct arrival *arrival, const struct fair_queue *queue)
 {
 	return max((__u64)FULL_SPEED * WHOLE / max(ONCE(queue->speed), FULL_SPEED / (2 * SLOTS)),
 		   weight_of(arrival->slot) * WHOLE);
 }
 
-/* Check whether a light pod's packet skips the other pods' packets, and charge the budget for that. */
-static __always_inline bool overtakes(const struct arrival *arrival, struct fair_queue *queue, __s64 message)
+/* Check whether a light pod's packet skips the other pods' packets, and charge the budget of all light pods for that. */
+static __always_inline bool overtakes(const struct arrival *arrival, struct fair_queue *queue, __s64 message_time)
 {
 	__s64 part = slowdown(arrival, queue) >= CROWD * WHOLE ? 2 * ALL_LIGHT_PART : ALL_LIGHT_PART;
-	__s64 now = arrival->now, burst = (message + ALL_LIGHT_BURST) * part;
+	__s64 now = arrival->now, burst = (message_time + ALL_LIGHT_BURST) * part;
 
 	/* Skipping gains nothing if the backlog is the pod's own, or ends before the pod's earlier packets leave. */
 	if (wait_alone(arrival) >= arrival->wait || ONCE(arrival->member->departure) > now + arrival->wait)
 		return false;
-	/* Pods that wait anyway, mostly for their limits, leave half of the budget to the others. They have a clock of their
-	 * own for what they exceed, or a crowd of them would keep sending on top of the level.
+
+	/* A pod that waits anyway for longer than a message takes, mostly for its limit, does not skip if:
+	 * - such pods together exceed the budget. They have a clock of their own for what they exceed, or a crowd of them
+	 *   would keep sending on top of the level;
+	 * - the full part of the calendar ends before the packet can leave; or
+	 * - half of the budget is spent. These pods leave the other half to the rest.
 	 */
-	if (arrival->min_wait > message &&
+	if (arrival->min_wait > message_time &&
 	    (!conforms(&queue->delayed_light, now, arrival->time * part, burst) ||
 	     now + arrival->min_wait >= ONCE(queue->full_until) || 2 * (ONCE(queue->light) - now) > burst))
 		return false;
 	return conforms(&queue->light, now, arrival->time * part, burst);
 }
 
-/* Return the wait of a packet at its pod's share of the queue's rate, TURN_LIGHT or DROP.
- *
- * A pod may queue no more than the room that is left. So n greedy pods wait for n / (n + 1) of the horizon, and a flood
- * cannot keep the others out. `cost` is the queue's.
+/* Return the wait of a packet at its pod's share of the queue's rate, TURN_LIGHT or DROP. `cost` is the queue's time for
+ * a byte. This charges the budgets for being light and for skipping, but no backlog.
  */
 static __always_inline __s64 find_turn(const struct arrival *arrival, const struct packet *packet, __u64 cost)
 {
 	struct fair_queue *queue = join(arrival);
 	struct member *member = arrival->member;
-	__s64 message = time_of(MESSAGE_BYTES, cost), horizon = arrival->horizon;
-	__s64 served, own, wait, room;
+	__s64 message_time = time_of(MESSAGE_BYTES, cost), horizon = arrival->horizon;
+	__s64 served, pod_backlog, share_wait, room;
 	bool is_light;
 
 	if (!queue)
 		return arrival->wait;
+
+	/* 1. Is the pod light? `served` is what a pod has had if it was always waiting. So a budget that refills with
+	 * `served`, and not with real time, compares the pod with an equal share.
+	 */
 	served = ONCE(queue->served);
 	is_light = !packet->is_ack &&
-		   conforms(&member->light, served, with_unused_part(arrival->time), with_unused_part(message));
-	/* What skips a longer backlog would queue outside the node, and delay every level. */
-	if (is_light && 2 * (arrival->wait + arrival->time) <= 3 * horizon && overtakes(arrival, queue, message))
+		   conforms(&member->light, served, with_unused_part(arrival->time), with_unused_part(message_time));
+
+	/* 2. A light pod may skip a backlog of up to one and a half horizons. What skips a longer backlog would queue outside
+	 * the node, and delay every level.
+	 */
+	if (is_light && 2 * (arrival->wait + arrival->time) <= 3 * horizon && overtakes(arrival, queue, message_time))
 		return TURN_LIGHT;
-	own = clamp(ONCE(member->finish) - served, 0, MAX_DEBT);
-	wait = (__u64)own * slowdown(arrival, queue) >> FRACTION_SHIFT;
+
+	/* 3. Any other packet finds its own pod's backlog ahead of it, which drains at the pod's share. */
+	pod_backlog = clamp(ONCE(member->finish) - served, 0, MAX_DEBT);
+	share_wait = (__u64)pod_backlog * slowdown(arrival, queue) >> FRACTION_SHIFT;
+
+	/* 4. A pod may queue no more than the room that is left, and its wait plus its backlog must fit the horizon. So n
+	 * greedy pods wait for n / (n + 1) of the horizon, and a flood cannot keep the others out.
+	 *
+	 * A pod that the agent has marked as overloading the ingress gets two horizons, which is what the shifts do. While its
+	 * packets may be waiting, every pod's room is measured against two horizons as well.
+	 */
 	if (packet->is_overloading)
 		ONCE(queue->overloaded_until) = arrival->now + 2 * horizon;
 	room = (horizon << (arrival->now < ONCE(queue->overloaded_until))) - arrival->wait;
-	if (own > room || wait + own > horizon << packet->is_overloading)
+	if (pod_backlog > room || share_wait + pod_backlog > horizon << packet->is_overloading)
 		return DROP;
+
+	/* 5. A light pod's packet or a bare ACK that could not skip waits only for the calendar. For the others, the wait
+	 * counts from `updated`, the time of `served`. It is at least 1, by which take_turn() tells the two kinds apart.
+	 */
 	if (is_light || packet->is_ack)
 		return 0;
-	ONCE(queue->last_turn) = max(ONCE(queue->last_turn), ONCE(queue->updated) + wait + arrival->time);
-	return max(ONCE(queue->updated) + wait - arrival->now, 1);
+	ONCE(queue->last_turn) = max(ONCE(queue->last_turn), ONCE(queue->updated) + share_wait + arrival->time);
+	return max(ONCE(queue->updated) + share_wait - arrival->now, 1);
 }
 
-/* Add a packet to its pod's backlog. */
+/* Add a packet to its pod's backlog. A member of weight 4 is charged a quarter of the time, and so gets four shares. */
 static __always_inline void add_to_member(const struct arrival *arrival, __s64 turn)
 {
 	struct fair_queue *queue = join(arrival);
-	__u64 time = (__u64)arrival->time / weight_of(arrival->slot), factor, own;
-	__u32 *waiting, bit = 1U << arrival->slot % 32;
+	__u64 charge = (__u64)arrival->time / weight_of(arrival->slot), pod_slowdown, pod_backlog;
+	__u32 *waiting_word, bit = 1U << arrival->slot % 32;
 	struct member *member = arrival->member;
 
 	if (!queue)
 		return;
+
 	/* find_turn() has not seen this packet. Without it, the rest of a busy pod's traffic would look light. */
 	if (turn == TURN_THIN)
 		book(&member->light, ONCE(queue->served), with_unused_part(arrival->time));
-	book(&member->finish, ONCE(queue->served), time);
-	own = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
-	factor = slowdown(arrival, queue);
-	ONCE(member->paid) = min(max(ONCE(member->paid), arrival->now) + (time * factor >> FRACTION_SHIFT),
-				 arrival->now + (own * factor >> FRACTION_SHIFT));
-	/* If another CPU overwrites the bit, the pod's next packet sets it again. */
-	waiting = &queue->waiting[arrival->slot % SLOTS / 32];
-	if (!(ONCE(*waiting) & bit))
-		ONCE(*waiting) |= bit;
+	book(&member->finish, ONCE(queue->served), charge);
+
+	/* Note for join() when the backlog will be paid for. Each packet adds its time at the present share, but the whole
+	 * backlog takes no longer than it would at that share.
+	 */
+	pod_backlog = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
+	pod_slowdown = slowdown(arrival, queue);
+	ONCE(member->paid) = min(max(ONCE(member->paid), arrival->now) + (charge * pod_slowdown >> FRACTION_SHIFT),
+				 arrival->now + (pod_backlog * pod_slowdown >> FRACTION_SHIFT));
+
+	/* Mark the pod as waiting, for fluid.h. If another CPU overwrites the bit, the pod's next packet sets it again. */
+	waiting_word = &queue->waiting[arrival->slot % SLOTS / 32];
+	if (!(ONCE(*waiting_word) & bit))
+		ONCE(*waiting_word) |= bit;
 }
 
-/* Charge a packet, and return its wait. `turn` is a result of find_turn() or another TURN_ value. */
+/* Charge a packet, and return its wait. `turn` is a result of find_turn(), another TURN_ value, or 0 if there was no
+ * backlog. A policed packet is never delayed, so it needs no time in the calendar.
+ */
 static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn, bool is_policed)
 {
-	__s64 now = arrival->now, alone = wait_alone(arrival), wait = 0;
+	__s64 now = arrival->now, alone_wait = wait_alone(arrival), calendar_wait = 0;
 	/* Whether the packet waits for one that this queue has delayed, rather than for a limit. It then needs a time in the
 	 * calendar even after the backlog has ended, or all such packets would leave together.
 	 */
 	bool is_following = arrival->min_wait && now + arrival->min_wait <= ONCE(arrival->member->departure);
 
+	/* A packet that finds no backlog should cost little, so it only leaves a note for catch_up(). */
 	if (!arrival->wait)
 		ONCE(arrival->backlog->began) = now;
 	if (arrival->wait || is_following) {
-		/* A packet that skips the queue takes the first free time too, which lets the link catch up. */
+		/* 1. Reserve a departure time. A packet that skips the queue (turn < 0) takes the first free time too, which
+		 * lets the link catch up.
+		 */
 		if (!is_policed)
-			wait = reserve(arrival->queue_id, now, turn < 0 ? now : now + max(turn, arrival->min_wait),
-				       arrival->time, arrival->horizon) - now;
+			calendar_wait = reserve(arrival->queue_id, now, turn < 0 ? now : now + max(turn, arrival->min_wait),
+						arrival->time, arrival->horizon) - now;
+
+		/* 2. Charge the pod's share. */
 		if (turn != TURN_FREE)
 			add_to_member(arrival, turn);
+
+		/* 3. Record the departure if this queue delays the packet: by its turn, or behind an earlier packet. fluid.h
+		 * keeps a share for the pod until about then, which would go unused if the pod waited for its limit instead.
+		 */
 		if (is_following ? turn >= 0 : turn > 0 && turn >= arrival->min_wait)
-			ONCE(arrival->member->departure) = now + max(wait, arrival->min_wait);
+			ONCE(arrival->member->departure) = now + max(calendar_wait, arrival->min_wait);
 	}
-	ONCE(arrival->member->alone) = now + alone + arrival->time;
+
+	/* 4. Charge the queue for every packet, even one that skips, because the queue's clock enforces the rate. */
+	ONCE(arrival->member->alone) = now + alone_wait + arrival->time;
 	book(&arrival->backlog->clock, now, arrival->time);
 	__sync_fetch_and_add(&arrival->backlog->booked, arrival->time);
-	return turn == TURN_LIGHT ? alone : turn < 0 ? 0 : wait;
+	return turn == TURN_LIGHT ? alone_wait : turn < 0 ? 0 : calendar_wait;
 }
