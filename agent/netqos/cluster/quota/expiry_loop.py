@@ -56,19 +56,19 @@ class ExpiryLoop:
         next_s = self._clock() + _PERIOD_S
         charged = list(self._charged())
         uids = {record.uid for record, _ in charged}
-        self._warnings = {uid: each for uid, each in self._warnings.items() if uid in uids}
-        self._reported = {uid: each for uid, each in self._reported.items() if uid in uids}
+        self._warnings = {uid: warning for uid, warning in self._warnings.items() if uid in uids}
+        self._reported = {uid: expiry for uid, expiry in self._reported.items() if uid in uids}
         for record, ends in charged:
             with skipping(self._context, record.ref, "lifetimes"):
                 deletion = first_deletion(ends) if self._context.options.is_enforcing else None
-                reported = [each for each in ends if deletion is None or each.at_s < deletion.at_s]
+                reported = [expiry for expiry in ends if deletion is None or expiry.at_s < deletion.at_s]
                 next_s = min(
                     next_s, self._report(record, reported), await self._warn_or_delete(record, deletion)
                 )
         return next_s
 
     def _report(self, record: Record, ends: list[Expiry]) -> float:
-        expiry = min(ends, key=lambda each: each.at_s, default=None)
+        expiry = min(ends, key=lambda end: end.at_s, default=None)
         if expiry is None or expiry.at_s > self._clock():
             return expiry.at_s if expiry else math.inf
         if self._reported.get(record.uid) != expiry:
@@ -142,8 +142,8 @@ class ExpiryLoop:
                 for top in tree.tops():
                     is_settled = top.owner is None or top.created_s <= now_s - _SETTLE_S
                     can_expire = (has_lifetime or top.expires) and is_settled and not top.is_terminating
-                    # The child of an unread kind has the lifetime of its owner, which may have been extended.
-                    if can_expire and tree.planned(top) and not context.view.unread_kind_of(top):
+                    # The child of a never-listed kind has the lifetime of its owner, which may have been extended.
+                    if can_expire and tree.planned(top) and not context.view.never_listed_kind_of(top):
                         yield top, expiries(top, quotas)
 
 

@@ -27,7 +27,7 @@ from netqos.cluster.quota.project_quotas import (
     quotas_of,
 )
 from netqos.cluster.quota.reports import CHECK_S, note_mode, note_time
-from netqos.cluster.quota.unread_kinds import HeldUsage, charge_of_children, note_unread
+from netqos.cluster.quota.unread_kinds import HeldUsage, charge_of_children, note_never_listed
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.skipping import skipping
 
@@ -72,8 +72,8 @@ class Census:
                     self._ends_s[namespace] = tree.next_change_s()
         return add_up(self._usage[namespace] for namespace in self._namespaces(project))
 
-    def of_unread_kinds(self, project: str) -> Charge:
-        """Return the part of a project's usage whose owners are of unread kinds. Call `of` first."""
+    def of_never_listed(self, project: str) -> Charge:
+        """Return the part of a project's usage whose owners are of never-listed kinds. Call `of` first."""
         return add_up(self._children.get(namespace, Counter()) for namespace in self._namespaces(project))
 
     def count_all(self) -> None:
@@ -139,7 +139,7 @@ class QuotaResync:
             view.revisions,
         ]
         """The stores without which nothing can be counted. Those of declared kinds are not among them."""
-        self._unread: list[Resource] = []
+        self._never_listed: list[Resource] = []
         self._held = HeldUsage()
         self.census = Census(context, stack)
         self._resync = LedgerResync(context, stores, (PROJECTS, QUOTAS), stack)
@@ -151,8 +151,8 @@ class QuotaResync:
         """Write the ledgers that differ from the view. Return the seconds until the next resync at the latest."""
         context, view = self._context, self._context.view
         self.census.expire(time.time())
-        if (unread := [view.served(kind) for kind in view.unread_kinds()]) != self._unread:
-            self._unread, self._held = unread, HeldUsage()
+        if (never_listed := [view.served(kind) for kind in view.kinds_never_listed()]) != self._never_listed:
+            self._never_listed, self._held = never_listed, HeldUsage()
             self.census.clear()
         if self.census.is_cleared:
             start_s = time.monotonic()
@@ -165,14 +165,14 @@ class QuotaResync:
             edits[quota_ledger(context, quota.name)] = functools.partial(self._edit_quota, quota.name)
         self._publish()
         next_s = min(await self._resync.store(edits), max(0.0, self.census.next_change_s() - time.time()))
-        return min(next_s, RETRY_S) if self._unread else next_s
+        return min(next_s, RETRY_S) if self._never_listed else next_s
 
     def _usage(self, ref: LedgerRef, ledger: Ledger, payers: list[tuple[str, str]]) -> Amounts:
         """Return this cluster's usage in a ledger that counts these projects, each for one application group."""
         counted = add_up(share(self.census.of(project), group) for project, group in payers)
-        if not self._unread:
+        if not self._never_listed:
             return counted
-        children = add_up(share(self.census.of_unread_kinds(project), group) for project, group in payers)
+        children = add_up(share(self.census.of_never_listed(project), group) for project, group in payers)
         stored = self._resync.stored_usage(ledger)
         usage = self._held.complete(ref, stored=stored, counted=counted, children=children)
         if ref.resource == QUOTAS:
@@ -189,16 +189,16 @@ class QuotaResync:
         if project is None:
             return
         if settle_name(self._context, ledger):
-            note_unread(self._context, ledger)
+            note_never_listed(self._context, ledger)
             self._resync.recount(
                 ledger, self._usage(project_ledger(self._context, name), ledger, [(name, ALL)])
             )
         quotas = self._all_quotas().get(name)
         excesses = [
-            f'NetworkQuota "{binding.name}" {each}'
+            f'NetworkQuota "{binding.name}" {overrun}'
             for binding in (quotas.bound if quotas else ())
             if binding.ledger.resource == PROJECTS
-            for each in excess(binding.spec.hard, ledger.counted())
+            for overrun in excess(binding.spec.hard, ledger.counted())
         ]
         unusable = (
             [f'NetworkQuota "{quota}" {why}' for quota, (_, why) in quotas.unusable.items()] if quotas else []
@@ -233,7 +233,7 @@ class QuotaResync:
             else:
                 for _, binding in bindings:
                     used = binding.ledger.watched().counted()
-                    excesses += [f"{binding.ledger} {each}" for each in excess(quota.spec.hard, used)]
+                    excesses += [f"{binding.ledger} {overrun}" for overrun in excess(quota.spec.hard, used)]
         set_conditions(ledger, quota, excesses)
         if has_name and quota.spec is not None:
             self._note_report(ledger)
@@ -262,8 +262,8 @@ class QuotaResync:
 
     def _all_quotas(self) -> dict[str, ProjectQuotas]:
         if self._quotas is None:
-            found = (quotas_of(self._context, project) for project in self._context.view.projects.values())
-            self._quotas = {quotas.project: quotas for quotas in found if quotas is not None}
+            resolved = (quotas_of(self._context, project) for project in self._context.view.projects.values())
+            self._quotas = {quotas.project: quotas for quotas in resolved if quotas is not None}
         return self._quotas
 
     def _spec_changed(self, old: Any, new: Any) -> None:

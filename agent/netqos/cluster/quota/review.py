@@ -22,7 +22,7 @@ from netqos.cluster.quota.lifetime import check_start
 from netqos.cluster.quota.names import take_name
 from netqos.cluster.quota.pending import PendingPods
 from netqos.cluster.quota.project_quotas import BoundQuota, ProjectQuotas, count_ledger, quotas_of
-from netqos.cluster.quota.unread_kinds import refuse_defaults, refuse_unread, uncounted_kinds
+from netqos.cluster.quota.unread_kinds import kinds_barred_from_growth, refuse_barred, refuse_defaults
 from netqos.cluster.quota.waking import check_waking
 from netqos.cluster.quota.writes import Refusal, Write, read_write, refuse, wait_until
 from netqos.cluster.state.context import Context
@@ -69,21 +69,21 @@ class QuotaGate:
         context, review, quotas = self._context, attempt.review, attempt.quotas
         if quotas is None or not (quotas.bound or quotas.unusable):
             return await self._reserve(attempt, Change(), deadline_s)
-        uncounted = uncounted_kinds(context, quotas.project)
+        barred_kinds = kinds_barred_from_growth(context, quotas.project)
         if review.is_for(PROJECTS):
             old = parse_project(review.old).spec
             # Even a brief failure can hide a new object that relies on the defaults.
-            uncounted += context.view.failing_kinds()
-            refuse(refuse_defaults(uncounted, old.defaults, quotas.defaults) if old else None)
+            barred_kinds += context.view.kinds_failing_now()
+            refuse(refuse_defaults(barred_kinds, old.defaults, quotas.defaults) if old else None)
             change = measure_defaults(context, old.defaults, quotas) if old else Change()
             return await self._reserve(attempt, change, deadline_s)
         write = await read_write(context, review, quotas)
         if write is None:
             return await self._reserve(attempt, Change(), deadline_s)
         remeasure = functools.partial(measure, context, write, quotas, self._pending)
-        if uncounted:
+        if barred_kinds:
             is_trusted = context.options.is_trusted(review.user)
-            refuse(refuse_unread(context.view, uncounted, write, remeasure(), is_trusted=is_trusted))
+            refuse(refuse_barred(context.view, barred_kinds, write, remeasure(), is_trusted=is_trusted))
         if warning := check_waking(context, write, quotas, self._pending):
             warn(warning)
             if not review.is_dry_run:  # KEDA writes the HPA itself, so its user would see no warning.
@@ -136,7 +136,7 @@ class QuotaGate:
             return unusable
         growths = self._in_quotas(attempt, change, is_outdated)
         in_domains = self._in_domains(review) if self._in_domains else ()
-        growths += [replace(each, reserve=attempt.reserve_in_domain) for each in in_domains]
+        growths += [replace(growth, reserve=attempt.reserve_in_domain) for growth in in_domains]
         refusal = (
             await self._context.ledgers.reserve(growths, review, deadline_s=deadline_s) if growths else None
         )

@@ -55,7 +55,7 @@ async def read_write(context: Context, review: Review, quotas: ProjectQuotas) ->
         return await _of_pod(context, review, quotas) if review.subresource in {"", "status"} else None
     if review.is_for(HPAS):
         return None if review.subresource else await _of_autoscaler(context, review)
-    kind = next((each for each in context.view.kinds if review.is_for(each.resource)), None)
+    kind = next((known for known in context.view.kinds if review.is_for(known.resource)), None)
     if kind is not None and review.subresource == "scale":
         return await _of_scale(context, review, kind)
     return None if kind is None or review.subresource else await _of_workload(context, review, kind, quotas)
@@ -124,10 +124,10 @@ async def _checked(context: Context, review: Review, quotas: ProjectQuotas, writ
     """Find out whether a controller writes for an owner, and judge the expiry of any other write."""
     view, new, old = context.view, write.new, write.old
     is_trusted = context.options.is_trusted(review.user)
-    if is_trusted and (owner := new.owner) and not view.unread_kind_of(new):
+    if is_trusted and (owner := new.owner) and not view.never_listed_kind_of(new):
         group = owner.api_version.rpartition("/")[0]
         if any(
-            each.resource.group == group and each.resource.kind in {owner.kind, ""} for each in view.kinds
+            kind.resource.group == group and kind.resource.kind in {owner.kind, ""} for kind in view.kinds
         ):
             await wait_until(lambda: view.workload(owner.uid) is not None, _OWNER_LAG_S)
     is_child = view.top_owner(new) is not None
@@ -165,7 +165,7 @@ async def _of_autoscaler(context: Context, review: Review) -> Write | None:
             continue
         target = await _read(context, kind, new.namespace, new.target_name)
         if target is not None and new.scales(target):
-            others = [each for each in await _autoscalers(context, target) if each.uid != new.uid]
+            others = [hpa for hpa in await _autoscalers(context, target) if hpa.uid != new.uid]
             return Write(
                 old=target, new=target, old_autoscalers=[*others, *earlier], new_autoscalers=[*others, new]
             )
@@ -177,8 +177,8 @@ async def _autoscalers(context: Context, workload: Workload) -> list[Autoscaler]
     if not workload.is_scalable:
         return []
     documents = await context.home.list(HPAS.path(namespace=workload.namespace), timeout_s=_READ_S)
-    found = (parse_autoscaler(document) for document in documents)
-    return [hpa for hpa in found if hpa.scales(workload)]
+    autoscalers = (parse_autoscaler(document) for document in documents)
+    return [hpa for hpa in autoscalers if hpa.scales(workload)]
 
 
 async def _read(context: Context, kind: WorkloadKind, namespace: str, name: str) -> Workload | None:
@@ -186,7 +186,7 @@ async def _read(context: Context, kind: WorkloadKind, namespace: str, name: str)
     try:
         document = await context.home.find(path, timeout_s=_READ_S)
     except ApiError:
-        if kind.resource in context.view.failing_kinds():
+        if kind.resource in context.view.kinds_failing_now():
             raise Refusal(unreadable(kind.resource)) from None
         raise
     return parse_workload(document, kind, context.settings) if document else None

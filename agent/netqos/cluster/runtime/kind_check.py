@@ -14,9 +14,9 @@ async def run(context: Context) -> None:
     view = context.view
     declared = {resource: store for resource, store in view.workloads.items() if resource.is_declared}
     while declared:
-        unavailable = view.unavailable_kinds()
+        unreadable_kinds = view.kinds_failing_persistently()
         for resource, store in declared.items():
-            if resource in unavailable:
+            if resource in unreadable_kinds:
                 context.report(
                     "KindUnreadable",
                     f"{resource.full_name} cannot be read, so its usage stays charged and its growth is refused "

@@ -152,7 +152,10 @@ class Replica:
 
     def _missing(self) -> list[str]:
         context = self._context
-        optional = {*context.view.unread_kinds(), *(() if context.hub is context.home else HUB_RESOURCES)}
+        optional = {
+            *context.view.kinds_never_listed(),
+            *(() if context.hub is context.home else HUB_RESOURCES),
+        }
         is_overdue = time.monotonic() - self._started_s > _PATIENCE_S
         reasons = [
             f"{resource.plural}: {informer.store.error or 'not listed yet'}"

@@ -60,12 +60,12 @@ class View:
         self.pods_by_owner = self.pods.index(lambda pod: pod.owner and pod.owner.uid)
         self.pods_by_namespace = self.pods.index(lambda pod: pod.namespace)
         self.autoscalers_by_target = self.autoscalers.index(
-            lambda one: (one.namespace, one.target_kind, one.target_name)
+            lambda hpa: (hpa.namespace, hpa.target_kind, hpa.target_name)
         )
-        self.autoscalers_by_uid = self.autoscalers.index(lambda one: one.uid)
+        self.autoscalers_by_uid = self.autoscalers.index(lambda hpa: hpa.uid)
         self.labelled_orphans = self.pods.index(lambda pod: pod.namespace if pod.labels else None)
         self.workload_index = WorkloadIndex(self.workloads.values(), self.pods, self.pods_by_owner)
-        self._limit_ranges_by_namespace = self.limit_ranges.index(lambda one: one.namespace)
+        self._limit_ranges_by_namespace = self.limit_ranges.index(lambda limit_range: limit_range.namespace)
         self._finished_pods: OrderedDict[tuple[str, str], None] = OrderedDict()
         self._policy_totals: dict[str, PerDirection[int | None]] = {}
         self.policies.subscribe(lambda _old, _new: self._policy_totals.clear())
@@ -97,29 +97,29 @@ class View:
         first = next((other for other in self.stores() if other.plural == resource.plural), resource)
         return resource.plural if first == resource else resource.full_name
 
-    def unread_kinds(self) -> list[Resource]:
-        """Return the declared kinds that this replica has never been able to list."""
+    def kinds_never_listed(self) -> list[Resource]:
+        """Return the declared kinds that this replica has never been able to list. The view lacks their objects."""
         return [
             resource
             for resource, store in self.workloads.items()
             if resource.is_declared and not store.is_synced
         ]
 
-    def failing_kinds(self) -> list[Resource]:
-        """Return the declared kinds whose watch fails, unless the whole API server is unreachable."""
+    def kinds_failing_now(self) -> list[Resource]:
+        """Return the declared kinds whose watch fails, even briefly, unless the whole API server is unreachable."""
         failing = (
             resource for resource, store in self.workloads.items() if resource.is_declared and store.error
         )
         return list(failing) if self.pods.is_fresh else []
 
-    def unavailable_kinds(self) -> list[Resource]:
-        """Return the failing kinds whose failure has outlasted an ordinary reconnection."""
+    def kinds_failing_persistently(self) -> list[Resource]:
+        """Return the failing kinds whose failure has outlasted an ordinary reconnection (`_RECONNECT_S`)."""
         before_s = time.monotonic() - _RECONNECT_S
-        return [kind for kind in self.failing_kinds() if self.workloads[kind].failed_at_s <= before_s]
+        return [kind for kind in self.kinds_failing_now() if self.workloads[kind].failed_at_s <= before_s]
 
-    def unread_kind_of(self, top: Pod | Workload) -> Resource | None:
-        """Return the unread kind that an apparent top owner has, or names as its owner."""
-        return self.kind_among(self.unread_kinds(), top)
+    def never_listed_kind_of(self, top: Pod | Workload) -> Resource | None:
+        """Return the never-listed kind that an apparent top owner has, or names as its owner."""
+        return self.kind_among(self.kinds_never_listed(), top)
 
     def kind_among(self, kinds: list[Resource], record: Pod | Workload) -> Resource | None:
         """Return the first of these declared kinds that an object has, or names as its owner."""
@@ -137,10 +137,10 @@ class View:
             self._finished_pods.popitem(last=False)
 
     def may_exist(self, resource: Resource, name: str, namespace: str) -> bool:
-        """Return whether the view has an object, or would lack it: a pod that finished lately, or an unread kind."""
+        """Return whether the view has an object, or would lack it: a lately finished pod, or a never-listed kind."""
         has_finished = resource == resources.PODS and (namespace, name) in self._finished_pods
         store = self.stores()[resource]
-        return has_finished or store.get(name, namespace) is not None or resource in self.unread_kinds()
+        return has_finished or store.get(name, namespace) is not None or resource in self.kinds_never_listed()
 
     @property
     def placement(self) -> Placement:
@@ -171,7 +171,9 @@ class View:
 
     def defaulted_fields(self, namespace: str) -> ResourceFields:
         """Return the container resources that a namespace's LimitRanges fill in."""
-        return NO_FIELDS.union(*(one.defaulted for one in self._limit_ranges_by_namespace.get(namespace)))
+        return NO_FIELDS.union(
+            *(limit_range.defaulted for limit_range in self._limit_ranges_by_namespace.get(namespace))
+        )
 
     def project_name(self, namespace: str) -> str | None:
         """Return the project in a namespace's label, which may not exist; else `default` if that exists."""
@@ -191,10 +193,12 @@ class View:
 
     def domains_of(self, node: Node) -> list[Domain]:
         """Return the valid domains that contain a node, by name."""
-        found = (
-            one for one in self.domains.values() if one.spec and one.spec.node_selector.matches(node.labels)
+        containing = (
+            domain
+            for domain in self.domains.values()
+            if domain.spec and domain.spec.node_selector.matches(node.labels)
         )
-        return sorted(found, key=lambda domain: domain.name)
+        return sorted(containing, key=lambda domain: domain.name)
 
     def nodes_of(self, domain: Domain) -> list[Node]:
         """Return a domain's nodes; a broken domain has none."""
@@ -204,7 +208,7 @@ class View:
     def total_bps(self, node: Node) -> PerDirection[int | None]:
         """Return a node's capacity: its agent's, at most that of its annotation or else its policy. None is unknown."""
         report, bps = self.loads.get(node.name), node.annotated_bps
-        own = NO_LIMITS if report is None else report.load.directions.map(lambda one: one.total_bps)
+        own = NO_LIMITS if report is None else report.load.directions.map(lambda load: load.total_bps)
         stated = NO_LIMITS.map(lambda _: bps) if bps else self._policy_total(node)
         return PerDirection(
             tx=min(filter(None, (own.tx, stated.tx)), default=None),
