@@ -72,17 +72,21 @@ def build_sbom(lock: str) -> Component:
 
 def locked_hashes(lock: str) -> dict[tuple[str, str], list[str]]:
     """Return the lock file's SHA-256 hashes by package name and version."""
-    return {(normalize(found[1]), found[2]): _HASH.findall(found[3]) for found in _PINNED.finditer(lock)}
+    return {(normalize(match[1]), match[2]): _HASH.findall(match[3]) for match in _PINNED.finditer(lock)}
 
 
 def python_packages(hashes: dict[tuple[str, str], list[str]]) -> list[Component]:
     """Return a component for each installed Python package except netqos."""
-    found = {normalize(item.metadata["Name"]): item for item in importlib.metadata.distributions()}
-    del found["netqos"]
-    unlocked = [f"{key} {item.version}" for key, item in found.items() if (key, item.version) not in hashes]
+    distributions = {normalize(item.metadata["Name"]): item for item in importlib.metadata.distributions()}
+    del distributions["netqos"]
+    unlocked = [
+        f"{key} {item.version}" for key, item in distributions.items() if (key, item.version) not in hashes
+    ]
     if unlocked:
         raise ValueError(f"not in the lock: {', '.join(sorted(unlocked))}")
-    return [python_package(key, item, hashes[key, item.version]) for key, item in sorted(found.items())]
+    return [
+        python_package(key, item, hashes[key, item.version]) for key, item in sorted(distributions.items())
+    ]
 
 
 def python_package(key: str, item: importlib.metadata.Distribution, digests: list[str]) -> Component:

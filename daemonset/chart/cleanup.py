@@ -146,17 +146,17 @@ def saved_state(daemonset: Document) -> Document | None:
     """Return the values saved by an earlier run, or None if the annotation is missing or malformed."""
     text = daemonset["metadata"].get("annotations", {}).get(ANNOTATION)
     try:
-        found = json.loads(text or "null")
+        state = json.loads(text or "null")
     except ValueError:
         return None
     is_valid = (
-        isinstance(found, dict)
-        and found.keys() == {"updateStrategy", "terminationGracePeriodSeconds", "container"}
-        and isinstance(found["updateStrategy"], dict)
-        and isinstance(found["container"], dict)
-        and found["container"].keys() >= set(PATCHED_FIELDS)
+        isinstance(state, dict)
+        and state.keys() == {"updateStrategy", "terminationGracePeriodSeconds", "container"}
+        and isinstance(state["updateStrategy"], dict)
+        and isinstance(state["container"], dict)
+        and state["container"].keys() >= set(PATCHED_FIELDS)
     )
-    return found if is_valid else None
+    return state if is_valid else None
 
 
 def refresh(before: Document) -> Document:

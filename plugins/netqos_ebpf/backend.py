@@ -100,14 +100,14 @@ class EbpfBackend:
 
     async def observe(self) -> Observed:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""
-        found, self._changed = self._changed, None
+        observed, self._changed = self._changed, None
         if (
-            found is None
+            observed is None
             or self._context.monotonic() - self._read_s > _RECENT_S
             or self._network().is_stale()
         ):
-            found = await self._read()
-        self._observed = replace(found, expected=self._expected)
+            observed = await self._read()
+        self._observed = replace(observed, expected=self._expected)
         return self._observed
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
@@ -158,8 +158,8 @@ class EbpfBackend:
         if is_due or network.has_other_tx_queues():
             network.invalidate()
         if network.is_stale():
-            found = await self._read()
-            self._changed = None if found == self._observed else found
+            observed = await self._read()
+            self._changed = None if observed == self._observed else observed
             return self._changed is None
         expected = {key: spec for key, spec in self._observed.specs.items() if isinstance(key, PolicyKey)}
         return reader.policies(self._handle.current()) == expected and not self._saved_roots.recheck(now_s)
@@ -188,11 +188,13 @@ class EbpfBackend:
         if datapath is None:
             return {}
         last_slot = max(slots, default=DOWNLOADS_SLOT)
-        found = datapath.counters(last_slot)
+        slot_counters = datapath.counters(last_slot)
         for key, hits in datapath.limit_hits(last_slot).items():
-            found[key] = replace(found.get(key, Counters()), limit_hits=hits)
+            slot_counters[key] = replace(slot_counters.get(key, Counters()), limit_hits=hits)
         layout, observed = self._layout, self._observed
-        return counters.by_pod(found, layout, observed) | counters.downloads(found, layout, observed)
+        return counters.by_pod(slot_counters, layout, observed) | counters.downloads(
+            slot_counters, layout, observed
+        )
 
     async def close(self) -> None:
         """Close the descriptors and sockets. The programs stay attached."""
@@ -226,11 +228,15 @@ class EbpfBackend:
         earlier = state.load(_POD_NAMESPACES) if configured is None else None
         folder = earlier if isinstance(earlier, str) else configured
         self._read_s = self._context.monotonic()
-        found = await reader.read(self._handle, self._network(), state, pod_namespaces=folder)
-        if earlier is not None and not any(isinstance(key, HookKey) and key.namespace for key in found.specs):
+        observed = await reader.read(self._handle, self._network(), state, pod_namespaces=folder)
+        if earlier is not None and not any(
+            isinstance(key, HookKey) and key.namespace for key in observed.specs
+        ):
             state.delete(_POD_NAMESPACES)
-        managed = [key.ifindex for key in found.specs if isinstance(key, QdiscKey)]
-        saved = self._saved_roots.update({ifindex: found.network.device_name(ifindex) for ifindex in managed})
+        managed = [key.ifindex for key in observed.specs if isinstance(key, QdiscKey)]
+        saved = self._saved_roots.update(
+            {ifindex: observed.network.device_name(ifindex) for ifindex in managed}
+        )
         problems = probe.check_options(self.name, self._options, self._handle.root)
         findings = (*self._saved_roots.findings, *problems, *self._network().fq_drops.findings)
-        return replace(found, saved=saved, findings=findings)
+        return replace(observed, saved=saved, findings=findings)

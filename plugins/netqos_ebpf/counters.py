@@ -31,7 +31,7 @@ def by_pod(
     counters: Mapping[tuple[int, Direction], Counters], layout: Layout, observed: Observed
 ) -> dict[PodUid, tuple[LeafCounters, ...]]:
     """Assign the counters of the slots that exist as planned to their pods. Packets wait in fq, not in a slot."""
-    found: dict[PodUid, list[LeafCounters]] = {}
+    leaves_by_pod: dict[PodUid, list[LeafCounters]] = {}
     existing = observed.slots
     for number in (*layout.pods, *layout.rule_slots):
         pod_slot, rule = layout.rule_slots.get(number, (number, None))
@@ -45,8 +45,8 @@ def by_pod(
                 leaf = _leaf(counters, number, direction, level=slot.level[direction], rule=rule, way=way)
                 if direction is Direction.RX and layout.ingress_places.get(pod_slot) is IngressPlace.POD:
                     leaf = replace(leaf, is_inside_pod=True)
-                found.setdefault(pod.uid, []).append(leaf)
-    return {uid: tuple(leaves) for uid, leaves in found.items()}
+                leaves_by_pod.setdefault(pod.uid, []).append(leaf)
+    return {uid: tuple(leaves) for uid, leaves in leaves_by_pod.items()}
 
 
 def downloads(
@@ -77,15 +77,15 @@ def _leaf(
     rule: int | None,
     way: Callable[[], PacketWay] | None,
 ) -> LeafCounters:
-    one = counters.get((number, direction), _UNUSED)
+    slot_counters = counters.get((number, direction), _UNUSED)
     return LeafCounters(
         direction=direction,
-        sent_bytes=one.bytes,
-        sent_packets=one.packets,
-        drops=one.drops,
+        sent_bytes=slot_counters.bytes,
+        sent_packets=slot_counters.packets,
+        drops=slot_counters.drops,
         backlog_bytes=0,
-        delays=one.delayed,
-        limit_hits=one.limit_hits,
+        delays=slot_counters.delayed,
+        limit_hits=slot_counters.limit_hits,
         where=f"slot {number} {direction.pod_word}",
         level=level,
         rule=rule,
@@ -99,7 +99,7 @@ def _packet_path(number: int, direction: Direction, layout: Layout, observed: Ob
         key.ifindex for key, slot in observed.specs.items() if isinstance(key, DeviceKey) and slot == number
     ]
     devices = [observed.network.device_name(ifindex) for ifindex in ifindexes]
-    claims = [f"device {one}" for one in devices] + [f"address {one}" for one in pod.addresses]
+    claims = [f"device {device}" for device in devices] + [f"address {address}" for address in pod.addresses]
     shaping = f"slot {number} in {pod.level.name} ({layout.modes[direction].value})"
     if direction is Direction.RX and (place := layout.ingress_places.get(number)):
         state = "" if _has_ingress_programs(subject_of(pod), layout, observed) else ", not attached"

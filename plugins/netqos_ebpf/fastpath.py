@@ -124,7 +124,7 @@ class LendingMonitor:
         return UnitSample(
             unit=unit,
             taken_at_s=taken_at_s,
-            level_bytes=counters.map(lambda one: one.bytes),
+            level_bytes=counters.map(lambda level_counters: level_counters.bytes),
             backlogged=any(backlogged),
             level_backlogged=backlogged,
             # The loop uses only the difference of these two, which the kernel has already taken.

@@ -57,9 +57,9 @@ def queues_of(qdiscs: Sequence[Qdisc]) -> Queues | None:
     if root is None:
         return None
     leaves = _queue_qdiscs(qdiscs)
-    if not leaves or any(one.kind != "fq" for one in leaves):
+    if not leaves or any(leaf.kind != "fq" for leaf in leaves):
         return Queues(root=root)
-    options = [attributes(one.options) for one in leaves]
+    options = [attributes(leaf.options) for leaf in leaves]
     return Queues(
         root=root,
         flow_limit=min(u32(values.get(_FLOW_LIMIT)) for values in options),
@@ -122,14 +122,14 @@ def _only_if_absent(creation: Request) -> Request:
 
 def _queue_qdiscs(qdiscs: Sequence[Qdisc]) -> list[Qdisc]:
     """Return the qdisc of each of a device's queues."""
-    roots = [one for one in qdiscs if one.parent == ROOT]
+    roots = [qdisc for qdisc in qdiscs if qdisc.parent == ROOT]
     return _leaves(qdiscs) if roots and roots[0].kind == "mq" else roots
 
 
 def _leaves(qdiscs: Sequence[Qdisc]) -> list[Qdisc]:
     """Return the qdiscs directly below the root."""
-    major = next((one.handle >> 16 for one in qdiscs if one.parent == ROOT), None)
-    return [one for one in qdiscs if one.parent not in {ROOT, CLSACT} and one.parent >> 16 == major]
+    major = next((qdisc.handle >> 16 for qdisc in qdiscs if qdisc.parent == ROOT), None)
+    return [qdisc for qdisc in qdiscs if qdisc.parent not in {ROOT, CLSACT} and qdisc.parent >> 16 == major]
 
 
 def raise_first(errors: Sequence[KernelError | None]) -> None:

@@ -41,14 +41,14 @@ class DatapathHandle:
     @property
     def is_loaded(self) -> bool:
         """Whether this release's programs and all their maps are open."""
-        names = {*MAPS, *(one.value for one in Program)}
+        names = {*MAPS, *(program.value for program in Program)}
         return self._open is not None and self._open.descriptors.keys() >= names
 
     @property
     def program_ids(self) -> list[int]:
         """The kernel's ids of the open programs."""
         descriptors = self._open.descriptors.values() if self._open is not None else ()
-        return sorted(one.id for one in descriptors if one.kind == "prog")
+        return sorted(descriptor.id for descriptor in descriptors if descriptor.kind == "prog")
 
     @property
     def uses_tcx(self) -> bool:

@@ -98,7 +98,7 @@ class NetworkCache:
                 routes=await self._reader.main_routes(),
                 queues=fq.summarize(by_device(qdiscs)),
                 headerless=frozenset(
-                    one.index for one in links.values() if len(one.mac) != _ETHERNET_ADDRESS
+                    link.index for link in links.values() if len(link.mac) != _ETHERNET_ADDRESS
                 ),
                 peers=peers,
                 counts_peer_redirects=bpf.counts_peer_redirects(),
@@ -122,15 +122,19 @@ class NetworkCache:
         """Check a device's hook for a BPF program whose id is not in `managed`."""
         programs = set(bpf.attached(ifindex, hook))
         with contextlib.suppress(*READ_ERRORS):  # the device is gone
-            programs |= {one.program_id for one in await self._reader.filters(ifindex, hook) if one.program}
+            programs |= {
+                tc_filter.program_id
+                for tc_filter in await self._reader.filters(ifindex, hook)
+                if tc_filter.program
+            }
         return bool(programs - managed)
 
     async def _peers(self, links: Iterable[Link], folder: Path) -> Mapping[int, tuple[str, int]]:
         paths = {await self._namespace_id(path): str(path) for path in sorted(folder.glob("*"))}  # noqa: ASYNC240 - a tmpfs
         return {
-            one.index: (paths[one.peer_namespace], one.peer)
-            for one in links
-            if one.peer_namespace is not None and one.peer_namespace in paths
+            link.index: (paths[link.peer_namespace], link.peer)
+            for link in links
+            if link.peer_namespace is not None and link.peer_namespace in paths
         }
 
     async def _namespace_id(self, path: Path) -> int:
@@ -154,9 +158,9 @@ def _needing_addresses(network: Network) -> dict[int, int]:
     routed = network.routes.host_devices()
     bridges = {ifindex for ifindex, device in network.devices.items() if device.kind == "bridge"}
     return {
-        ifindex: one.peer_namespace
-        for ifindex, one in network.devices.items()
-        if one.peer_namespace is not None
-        if (ifindex not in routed and one.master not in bridges)
+        ifindex: device.peer_namespace
+        for ifindex, device in network.devices.items()
+        if device.peer_namespace is not None
+        if (ifindex not in routed and device.master not in bridges)
         or (network.peers and ifindex not in network.peers)
     }

@@ -70,17 +70,19 @@ async def read(
     if datapath is not None:
         specs |= _entries(datapath)
         specs |= {SiblingKey(address): slot for address, (slot, _is_seen) in siblings.items()}
-    for key, one in attached:
+    for key, attachment in attached:
         # A tcx link can always be moved to the front; a filter cannot pass another with preference 1.
-        is_placed = (one.kind == "tcx") == uses_tcx and (one.is_first or one.kind == "clsact")
-        specs[key] = one.is_current and is_placed and key not in specs
-    managed = frozenset(one.program_id for _key, one in attached)
-    overlays = [ifindex for ifindex, one in network.devices.items() if one.kind in OVERLAY_KINDS]
+        is_placed = (attachment.kind == "tcx") == uses_tcx and (
+            attachment.is_first or attachment.kind == "clsact"
+        )
+        specs[key] = attachment.is_current and is_placed and key not in specs
+    managed = frozenset(attachment.program_id for _key, attachment in attached)
+    overlays = [ifindex for ifindex, device in network.devices.items() if device.kind in OVERLAY_KINDS]
     # A CNI treats all pods alike, so one port stands for its bridge.
     ports = {
-        one.master: ifindex
-        for ifindex, one in network.devices.items()
-        if one.master and one.kind in POD_KINDS
+        device.master: ifindex
+        for ifindex, device in network.devices.items()
+        if device.master and device.kind in POD_KINDS
     }
     entries = {*overlays, *ports.values(), *(key.ifindex for key in specs if isinstance(key, UplinkKey))}
     return Observed(
@@ -90,12 +92,12 @@ async def read(
         needs_clsact=not (uses_tcx and pins.is_on_bpffs(handle.root)),
         lacks_bpffs=handle.could_use_tcx and not uses_tcx,
         seen_siblings=frozenset(address for address, (_slot, is_seen) in siblings.items() if is_seen),
-        preceded=frozenset(key for key, one in attached if specs[key] and not one.is_first),
+        preceded=frozenset(key for key, attachment in attached if specs[key] and not attachment.is_first),
         shared_ingress=frozenset(
-            [one for one in entries if await cache.has_foreign_program(one, "ingress", managed)]
+            [ifindex for ifindex in entries if await cache.has_foreign_program(ifindex, "ingress", managed)]
         ),
         shared_egress=frozenset(
-            [one for one in overlays if await cache.has_foreign_program(one, "egress", managed)]
+            [ifindex for ifindex in overlays if await cache.has_foreign_program(ifindex, "egress", managed)]
         ),
     )
 
@@ -120,10 +122,13 @@ def _entries(datapath: Datapath) -> dict[Key, object]:
 
 
 def _attachments(hooks: Hooks, network: Network) -> Iterator[tuple[HookKey, Attachment]]:
-    yield from ((HookKey(one.ifindex, one.program), one) for one in hooks.attached())
+    yield from (
+        (HookKey(attachment.ifindex, attachment.program), attachment) for attachment in hooks.attached()
+    )
     for namespace in sorted({namespace for namespace, _peer in network.peers.values()}):
         # If the namespace cannot be entered, attaching fails too and reports the reason for its pod.
         with contextlib.suppress(DeviceGone, HookUnavailable):
             yield from (
-                (HookKey(one.ifindex, one.program, namespace), one) for one in hooks.attached(Path(namespace))
+                (HookKey(attachment.ifindex, attachment.program, namespace), attachment)
+                for attachment in hooks.attached(Path(namespace))
             )

@@ -106,16 +106,16 @@ class Ownership:
         self.redirected: frozenset[int] = frozenset()
         self.minors: dict[str, int] = {}
 
-    def observe(self, found: Inventory, *, devices: Collection[int], owners: Collection[str]) -> None:
+    def observe(self, inventory: Inventory, *, devices: Collection[int], owners: Collection[str]) -> None:
         """Learn from an inventory and remove foreign redirects from it. Keep only `devices` and `owners`."""
-        marked = {ifindex for ifindex, spec in found.redirects().items() if spec.owns_hook}
-        hooked = (key.ifindex for key in found.attached if key.ifindex in found.hooks)
-        marked |= {ifindex for ifindex in hooked if found.hooks[ifindex].is_managed}
+        marked = {ifindex for ifindex, spec in inventory.redirects().items() if spec.owns_hook}
+        hooked = (key.ifindex for key in inventory.attached if key.ifindex in inventory.hooks)
+        marked |= {ifindex for ifindex in hooked if inventory.hooks[ifindex].is_managed}
         self.own_hooks = self.own_hooks.intersection(devices) | marked
-        found.disown_unmarked_redirects(self.own_hooks)
-        self.redirected = self.redirected.intersection(devices).union(found.redirects())
+        inventory.disown_unmarked_redirects(self.own_hooks)
+        self.redirected = self.redirected.intersection(devices).union(inventory.redirects())
         kept = {name: minor for name, minor in self.minors.items() if classids.owner_in(name) in owners}
-        self.minors = {**kept, **classids.names_of(found.specs)}
+        self.minors = {**kept, **classids.names_of(inventory.specs)}
 
     def note_writes(self, operations: Sequence[Operation]) -> None:
         """Learn from operations that are about to be applied."""
@@ -179,45 +179,45 @@ class TcBackend:
     async def observe(self) -> TcObserved:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""
         kernel = self._open()
-        found = await kernel.cache.observe(self._watched_devices())
-        kernel.balancer.hide(found.specs)
+        inventory = await kernel.cache.observe(self._watched_devices())
+        kernel.balancer.hide(inventory.specs)
         if not kernel.priority_scanner.has_scanned:
             await self._scan_priority_rules(kernel)
         if self._net_classes is not None:
             self._net_classes_seen = self._net_classes.read()
-            found.specs |= self._net_classes_seen.elements()
+            inventory.specs |= self._net_classes_seen.elements()
         devices = kernel.monitor.devices
-        self._ownership.observe(found, devices=devices.keys(), owners=self._scope.uids)
-        saved = self._saved_roots.update({ifindex: link.name for ifindex, link in found.links.items()})
+        self._ownership.observe(inventory, devices=devices.keys(), owners=self._scope.uids)
+        saved = self._saved_roots.update({ifindex: link.name for ifindex, link in inventory.links.items()})
         # Before the first plan, existing limiters show that the ports are needed to keep them.
-        kernel.ports.has_limiters = any(isinstance(key, LimiterKey) for key in found.attached)
+        kernel.ports.has_limiters = any(isinstance(key, LimiterKey) for key in inventory.attached)
         self._observed = TcObserved(
-            ours=cast("Mapping[Hashable, object]", found.specs),
-            roots=found.roots,
-            names={ifindex: link.name for ifindex, link in found.links.items()},
+            ours=cast("Mapping[Hashable, object]", inventory.specs),
+            roots=inventory.roots,
+            names={ifindex: link.name for ifindex, link in inventory.links.items()},
             saved=saved,
             last_minors=dict(self._ownership.minors),
             routes=kernel.monitor.routes,
             devices=devices,
             node_addresses=kernel.monitor.addresses,
-            hooks=found.hooks,
-            plain_devices=await kernel.sandboxes.plain_devices(devices, found.hooks),
+            hooks=inventory.hooks,
+            plain_devices=await kernel.sandboxes.plain_devices(devices, inventory.hooks),
             ports=await kernel.ports.read(
-                devices, kernel.monitor.routes, found.hooks, self._context.monotonic()
+                devices, kernel.monitor.routes, inventory.hooks, self._context.monotonic()
             ),
             own_hooks=self._ownership.own_hooks,
             pairs=await kernel.pairs.read(devices, kernel.monitor.routes),
             expected=self._expected,
-            foreign_ifb=found.foreign_ifb,
+            foreign_ifb=inventory.foreign_ifb,
             net_classes=None if self._net_classes is None else self._net_classes_seen.numbers,
             # A plan must see the qdiscs that a CNI chain has just added, or it would replace or collide with them.
             trusted_s=0.0 if kernel.pairs.has_new_devices else TRUSTED_S,
             edge_matches=await kernel.edge_matches.update(
-                self._scope.edge, has_table=EdgeKey() in found.specs
+                self._scope.edge, has_table=EdgeKey() in inventory.specs
             ),
             last_pod_devices=self._scope.edge.pod_devices,
             rewrites=kernel.priority_scanner.found,
-            findings=(*kernel.bypass.findings(found), *self._saved_roots.findings),
+            findings=(*kernel.bypass.findings(inventory), *self._saved_roots.findings),
         )
         self._leaf_counters = None
         return self._observed

@@ -87,7 +87,7 @@ async def try_kernel(route: NetlinkSocket) -> ProbeResults:
     )
     no_rate = make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind=TBF, options=b"")
     invalid = (no_options, short_options, no_flows, no_rate)
-    root, bfifo, fq_codel, tbf = await route.write([_exclusive(one) for one in invalid])
+    root, bfifo, fq_codel, tbf = await route.write([_exclusive(request) for request in invalid])
     created = await _try_in_new_namespace() or {}
     can_load, fails_open = bpf_classifier.loadable()
     return ProbeResults(
@@ -156,10 +156,11 @@ async def _try_ingress(route: NetlinkSocket) -> dict[str, Support]:
     requests = [tc_requests.make_clsact(_LOOPBACK), *redirect.make_redirect(_LOOPBACK, spec)]
     replies = zip(requests, await route.write(requests), strict=True)
     is_refused = any(
-        one is not None and not redirect.is_harmless_error(request, one.code) for request, one in replies
+        failure is not None and not redirect.is_harmless_error(request, failure.code)
+        for request, failure in replies
     )
-    found = {"ifb": Support.YES, "redirect": Support.NO if is_refused else Support.YES}
-    return found | {"bpf": await _try_bpf_classifier(route)}
+    support_by_feature = {"ifb": Support.YES, "redirect": Support.NO if is_refused else Support.YES}
+    return support_by_feature | {"bpf": await _try_bpf_classifier(route)}
 
 
 async def _try_bpf_classifier(route: NetlinkSocket) -> Support:
@@ -197,9 +198,9 @@ async def _try_in_new_namespace() -> dict[str, Support] | None:
 
 def feature_findings(results: ProbeResults) -> list[Finding]:
     """Report the missing features."""
-    found = []
+    findings = []
     if results.may_write is Support.NO:
-        found.append(
+        findings.append(
             error(
                 "no-right",
                 "backend tc",
@@ -208,20 +209,22 @@ def feature_findings(results: ProbeResults) -> list[Finding]:
             )
         )
     if results.htb is Support.NO:
-        found.append(_missing("sch_htb", "CONFIG_NET_SCH_HTB", "nothing can be shaped"))
+        findings.append(_missing("sch_htb", "CONFIG_NET_SCH_HTB", "nothing can be shaped"))
     if results.bfifo is Support.NO:
-        found.append(_missing("bfifo", "CONFIG_NET_SCH_FIFO", "leaf queues cannot be limited"))
+        findings.append(_missing("bfifo", "CONFIG_NET_SCH_FIFO", "leaf queues cannot be limited"))
     if results.tbf is Support.NO:
-        found.append(_no_tbf())
+        findings.append(_no_tbf())
     if results.ifb is Support.NO:
-        found.append(_no_ingress("ifb", "the IFB driver is missing", "modprobe ifb numifbs=0 (CONFIG_IFB)"))
+        findings.append(
+            _no_ingress("ifb", "the IFB driver is missing", "modprobe ifb numifbs=0 (CONFIG_IFB)")
+        )
     if results.redirect is Support.NO:
         hint = "modprobe act_mirred cls_u32 (CONFIG_NET_CLS_ACT, CONFIG_NET_ACT_MIRRED, CONFIG_NET_CLS_U32)"
-        found.append(_no_ingress("mirred", "egress redirects (mirred) are unsupported", hint))
+        findings.append(_no_ingress("mirred", "egress redirects (mirred) are unsupported", hint))
     if results.ingress and results.may_write is Support.YES:
-        found += _classifier_findings(results)
+        findings += _classifier_findings(results)
     if results.u32 is Support.NO:
-        found.append(
+        findings.append(
             warning(
                 "no-u32",
                 "backend tc",
@@ -229,7 +232,7 @@ def feature_findings(results: ProbeResults) -> list[Finding]:
                 hint="modprobe cls_u32 (CONFIG_NET_CLS_U32)",
             )
         )
-    return found
+    return findings
 
 
 def _no_tbf() -> Finding:
@@ -295,7 +298,7 @@ async def probe(
     min_cgroup_depth = probe_nft.namespace_depth(probe_nft.mountinfo())
     nft_findings, cgroup_support, sources, has_fib = probe_nft.try_nft(nft, min_cgroup_depth)
     if has_net_cls:
-        nft_findings = tuple(one for one in nft_findings if one.code != "no-socket-cgroup")
+        nft_findings = tuple(finding for finding in nft_findings if finding.code != "no-socket-cgroup")
     no_meters = () if cgroup_support is None else probe_nft.meter_findings(nft)
     findings = (*feature_findings(results), *nft_findings, *no_meters)
     is_available = (

@@ -76,7 +76,7 @@ def existing_trees(
             name=IfName(links.decode_link(link.body).name),
             planned=adjustable,
             initially=adjustable.adopt_loop_state(
-                {one.minor: one.spec for one in map(htb.read_class, classes)}
+                {htb_class.minor: htb_class.spec for htb_class in map(htb.read_class, classes)}
             ),
             receivers=uplinks if ifindex == handles.IFB_INDEX else (),
         )

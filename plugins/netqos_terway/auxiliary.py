@@ -28,12 +28,12 @@ class AuxiliaryChange:
 
 def operations(desired: DesiredState, observed: ObservedState) -> Sequence[Operation]:
     """Return the operations that bring both objects to the desired state."""
-    found = {
+    observed_specs = {
         key: spec
         for key in (METER, POLICY)
         if isinstance(spec := observed.ours.get(key), (MeterSpec, SavedPolicy))
     }
-    difference = diff(_desired_specs(desired, found, can_count=_can_count(observed)), found)
+    difference = diff(_desired_specs(desired, observed_specs, can_count=_can_count(observed)), observed_specs)
     return [
         *(_operation(Verb.CREATE, key, spec) for key, spec in difference.creates.items()),
         *(_operation(Verb.CHANGE, key, change.new) for key, change in difference.changes.items()),
@@ -45,7 +45,9 @@ def _can_count(observed: ObservedState) -> bool:
     return not any(finding.code == NO_METER for finding in observed.findings)
 
 
-def _desired_specs(desired: DesiredState, found: Mapping[str, Spec], *, can_count: bool) -> dict[str, Spec]:
+def _desired_specs(
+    desired: DesiredState, observed_specs: Mapping[str, Spec], *, can_count: bool
+) -> dict[str, Spec]:
     specs: dict[str, Spec] = {}
     table, policy = meter.desired_meter(desired), desired_policy(desired)
     if table is not None and can_count:
@@ -55,18 +57,18 @@ def _desired_specs(desired: DesiredState, found: Mapping[str, Spec], *, can_coun
     if desired.complete and not desired.lacks_uplink:
         return specs
     if desired.is_policy_known and not desired.lacks_uplink:
-        found = {key: spec for key, spec in found.items() if key != POLICY}
-    return _keep_existing(specs, found)
+        observed_specs = {key: spec for key, spec in observed_specs.items() if key != POLICY}
+    return _keep_existing(specs, observed_specs)
 
 
-def _keep_existing(specs: dict[str, Spec], found: Mapping[str, Spec]) -> dict[str, Spec]:
+def _keep_existing(specs: dict[str, Spec], observed_specs: Mapping[str, Spec]) -> dict[str, Spec]:
     """Keep the existing addresses and saved policy while the desired state is incomplete or lacks its uplink."""
-    table, existing = specs.get(METER), found.get(METER)
-    merged = {**found, **specs}
+    table, existing = specs.get(METER), observed_specs.get(METER)
+    merged = {**observed_specs, **specs}
     if isinstance(table, MeterSpec) and isinstance(existing, MeterSpec):
         merged[METER] = meter.merge(existing, table)
-    if POLICY in found:
-        merged[POLICY] = found[POLICY]
+    if POLICY in observed_specs:
+        merged[POLICY] = observed_specs[POLICY]
     return merged
 
 

@@ -120,7 +120,7 @@ class TerwayBackend(FileSet):
             *coverage.within_node_ignored(desired, self.name),
             *coverage.extras_ignored(desired, self.name),
             *self._lowered(desired, rows, observed),
-            *(one for one in observed.findings if rows is not None or one.code == koordlet.CODE),
+            *(finding for finding in observed.findings if rows is not None or finding.code == koordlet.CODE),
         )
 
     def _lowered(
@@ -131,8 +131,10 @@ class TerwayBackend(FileSet):
         if rows is None:
             return
         stays = isinstance(existing, FileSpec) and self.accepts(desired, self._global, existing)
-        found = encode.parse_global(existing.content) if isinstance(existing, FileSpec) and stays else None
-        written = found or nearest_rows(rows)
+        existing_rows = (
+            encode.parse_global(existing.content) if isinstance(existing, FileSpec) and stays else None
+        )
+        written = existing_rows or nearest_rows(rows)
         if written is not None:
             yield from findings.lowered(rows, written)
 
@@ -145,10 +147,13 @@ class TerwayBackend(FileSet):
             existing = observed.ours.get(self._global)
             self._applied = encode.parse_global(existing.content) if isinstance(existing, FileSpec) else None
             self._policy = self._policy or from_document(self.context.state.load(DOCUMENT))
-            found = {METER: self._meter.find(), POLICY: self._policy}
+            auxiliary_specs = {METER: self._meter.find(), POLICY: self._policy}
         present = [path.name for path in self.watched if self.context.files.signature(path) is not None]
         return ObservedState(
-            ours={**observed.ours, **{key: spec for key, spec in found.items() if spec is not None}},
+            ours={
+                **observed.ours,
+                **{key: spec for key, spec in auxiliary_specs.items() if spec is not None},
+            },
             foreign={**observed.foreign, **{name: findings.FOREIGN[name].message for name in present}},
             findings=(*self._meter.findings, *self._conflict),
         )
@@ -158,11 +163,13 @@ class TerwayBackend(FileSet):
     ) -> None:
         """Only changes since the previous check count: files found at the start may be leftovers."""
         changed = [path for path in self.paths if before is not None and before[path] != self.last_seen(path)]
-        found = (observed.ours.get(path) for path in changed)
+        changed_specs = (observed.ours.get(path) for path in changed)
         now_s = self.context.monotonic()
         self._koordlet = self._koordlet.after(
             now_s,
-            is_written=any(isinstance(one, FileSpec) and koordlet.is_koordlets(one.content) for one in found),
+            is_written=any(
+                isinstance(spec, FileSpec) and koordlet.is_koordlets(spec.content) for spec in changed_specs
+            ),
             is_deleted=any(self.last_seen(path) is None for path in changed),
         )
         self._conflict = self._koordlet.findings(now_s)
@@ -182,9 +189,9 @@ class TerwayBackend(FileSet):
         """Plan the files. The nft table and the saved policy are created before them and deleted after them."""
         files = super().plan(desired, observed)
         auxiliary_operations = auxiliary.operations(desired, observed)
-        first = tuple(one for one in auxiliary_operations if one.verb is not Verb.DELETE)
-        last = tuple(one for one in auxiliary_operations if one.verb is Verb.DELETE)
-        touches_policy = any(one.subject == POLICY for one in auxiliary_operations)
+        first = tuple(operation for operation in auxiliary_operations if operation.verb is not Verb.DELETE)
+        last = tuple(operation for operation in auxiliary_operations if operation.verb is Verb.DELETE)
+        touches_policy = any(operation.subject == POLICY for operation in auxiliary_operations)
         return replace(
             files,
             operations=(*first, *files.operations, *last),

@@ -144,13 +144,17 @@ def _raised(direction: Direction, policy: Row, row: Row) -> Iterator[Finding]:
     """Report the values that differ from the policy because of `SMALLEST_RATE`."""
     subject = f"{SUBJECT} {direction.value}"
     cause = f"terway-qos treats a rate under {_text(SMALLEST_RATE)} as unlimited"
-    if changes := _changes(policy.levels.map(lambda one: one.low), row.levels.map(lambda one: one.low)):
+    if changes := _changes(
+        policy.levels.map(lambda bounds: bounds.low), row.levels.map(lambda bounds: bounds.low)
+    ):
         hint = f"guarantee every level {_text(SMALLEST_RATE)} or more, or use the tc backend"
         yield warning(
             "terway-guarantee-adjusted", subject, f"{cause}; guarantees written: {changes}", hint=hint
         )
-    ceilings = replace(row.levels, l0=policy.levels.l0).map(lambda one: one.high)  # L0's is ignored anyway
-    if changes := _changes(policy.levels.map(lambda one: one.high), ceilings):
+    ceilings = replace(row.levels, l0=policy.levels.l0).map(
+        lambda bounds: bounds.high
+    )  # L0's is ignored anyway
+    if changes := _changes(policy.levels.map(lambda bounds: bounds.high), ceilings):
         hint = "use the tc backend for rates this small"
         yield warning("terway-ceiling-too-small", subject, f"{cause}; ceilings written: {changes}", hint=hint)
 
@@ -229,7 +233,11 @@ def _has_rules(pod: DesiredPod) -> bool:
 
 
 def _slow_directions(pod: DesiredPod) -> list[Direction]:
-    return [one for one in Direction if (limit := pod.limits_bps[one]) is not None and limit < _MIN_BPS]
+    return [
+        direction
+        for direction in Direction
+        if (limit := pod.limits_bps[direction]) is not None and limit < _MIN_BPS
+    ]
 
 
 def _ceilings(row: Row) -> str:

@@ -37,8 +37,8 @@ class Evidence:
 
     def after(self, now_s: float, *, is_written: bool, is_deleted: bool) -> Evidence:
         """Add the result of one check of the files."""
-        found = replace(self, written_s=now_s) if is_written else self
-        return replace(found, deleted_s=now_s, deleted_before_s=self.deleted_s) if is_deleted else found
+        evidence = replace(self, written_s=now_s) if is_written else self
+        return replace(evidence, deleted_s=now_s, deleted_before_s=self.deleted_s) if is_deleted else evidence
 
     def findings(self, now_s: float) -> tuple[Finding, ...]:
         """Return the error while the evidence is recent. A single deletion is not reported: it may be a person's."""

@@ -40,7 +40,10 @@ class MeterSpec:
 
 def desired_meter(desired: DesiredState) -> MeterSpec | None:
     """Return the desired table, or None if levels are off."""
-    shaped = any(one.levels is not None for one in (desired.directions.tx, desired.directions.rx))
+    shaped = any(
+        desired_direction.levels is not None
+        for desired_direction in (desired.directions.tx, desired.directions.rx)
+    )
     if not desired.enabled or not shaped:
         return None
     return MeterSpec(
@@ -63,10 +66,10 @@ def _normalized(text: str) -> Iterator[str]:
         yield str(address)
 
 
-def merge(found: MeterSpec, desired: MeterSpec) -> MeterSpec:
+def merge(observed: MeterSpec, desired: MeterSpec) -> MeterSpec:
     """Return the desired addresses plus the existing ones that they do not mention."""
     known = {address for address, _ in desired.levels}
-    kept = {pair for pair in found.levels if pair[0] not in known}
+    kept = {pair for pair in observed.levels if pair[0] not in known}
     return MeterSpec(levels=frozenset(kept | desired.levels))
 
 
@@ -77,12 +80,12 @@ def script(spec: MeterSpec) -> str:
 
 def upgrade_script(listed: Mapping[str, object]) -> str:
     """Return the commands that delete the maps and sets of release 0.2.0 from a listed table, if it has them."""
-    found = {body.get("name") for kind, body in _objects(listed) if kind in {"map", "set"}}
-    if "tx4" not in found:
+    set_names = {body.get("name") for kind, body in _objects(listed) if kind in {"map", "set"}}
+    if "tx4" not in set_names:
         return ""
     names = (f"{prefix}{family}" for prefix in ("tx", "rx", "here") for family in _PROTOCOLS)
     return f"flush table {TABLE}\n" + "".join(
-        f"delete set {TABLE} {name}\n" for name in names if name in found
+        f"delete set {TABLE} {name}\n" for name in names if name in set_names
     )
 
 
@@ -143,10 +146,12 @@ def parse_table(listed: Mapping[str, object]) -> MeterSpec:
 
 def parse_counters(listed: Mapping[str, object]) -> Counts:
     """Parse the JSON output of `list counters`. A missing counter reads 0."""
-    found = {str(body.get("name")): body.get("bytes") for kind, body in _objects(listed) if kind == "counter"}
+    bytes_by_counter = {
+        str(body.get("name")): body.get("bytes") for kind, body in _objects(listed) if kind == "counter"
+    }
 
     def count(direction: Direction) -> PerLevel[int]:
-        l0, l1, l2 = (found.get(counter_name(direction, level)) for level in Level)
+        l0, l1, l2 = (bytes_by_counter.get(counter_name(direction, level)) for level in Level)
         return PerLevel(_number(l0), _number(l1), _number(l2))
 
     return PerDirection(tx=count(Direction.TX), rx=count(Direction.RX))

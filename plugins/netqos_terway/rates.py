@@ -118,7 +118,7 @@ def nearest(row: Row, rates: PerLevel[int] = IDLE, *, reserved: int = 0) -> Row 
     The excess of the L1 and L2 ceilings over the total is taken from the level with less traffic (`rates`), or from
     L2 on a tie. Unused bandwidth goes first, then used bandwidth down to the guarantees. `reserved` is left to L0.
     """
-    l1, l2 = (replace(one, high=min(one.high, row.total)) for one in (row.levels.l1, row.levels.l2))
+    l1, l2 = (replace(bounds, high=min(bounds.high, row.total)) for bounds in (row.levels.l1, row.levels.l2))
     used = rates.map(lambda rate: _with_headroom(rate, row.total))
     unused_guarantees = max(0, l1.low - used.l1) + max(0, l2.low - used.l2)
     excess = max(0, l1.high + l2.high - row.total + max(0, reserved - unused_guarantees))

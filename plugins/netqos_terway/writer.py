@@ -85,7 +85,7 @@ class CeilingWriter:
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
         """Return the latest counters; there are none without nftables or with several uplinks."""
         self._raise_if_closed()
-        return tuple(one for one in self._samples if units is None or one.unit in units)
+        return tuple(sample for sample in self._samples if units is None or sample.unit in units)
 
     def current_ceilings(self, unit: Unit) -> PerLevel[int] | None:
         """Return the ceilings in the file, in bits per second."""

@@ -165,28 +165,28 @@ class FileSet(ABC):
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """Compare the encoded and the observed files. Writes come before removals."""
-        found = {path: spec for path, spec in observed.ours.items() if isinstance(spec, FileSpec)}
-        operations = self._operations(desired, found)
+        existing_files = {path: spec for path, spec in observed.ours.items() if isinstance(spec, FileSpec)}
+        operations = self._operations(desired, existing_files)
         return Plan(
             backend=self.name,
             operations=operations,
             disturbs_loop=any(payload(operation).path in self.steers for operation in operations),
             findings=self.findings(desired, observed),
-            deferred=() if desired.complete else self._deferred(desired, found, operations),
+            deferred=() if desired.complete else self._deferred(desired, existing_files, operations),
         )
 
     def _deferred(
-        self, desired: DesiredState, found: Mapping[Hashable, FileSpec], planned: Sequence[Operation]
+        self, desired: DesiredState, existing_files: Mapping[Hashable, FileSpec], planned: Sequence[Operation]
     ) -> tuple[Operation, ...]:
         """List what a complete plan would add. An outdated file in `steers` means that the levels are not enforced."""
-        subjects = {one.subject for one in planned}
-        directions = tuple(one.value for one in Direction)
+        subjects = {operation.subject for operation in planned}
+        directions = tuple(direction.value for direction in Direction)
         return tuple(
-            replace(one, concerns=directions)
-            if one.verb is not Verb.DELETE and payload(one).path in self.steers
-            else one
-            for one in self._operations(replace(desired, complete=True), found)
-            if one.subject not in subjects
+            replace(operation, concerns=directions)
+            if operation.verb is not Verb.DELETE and payload(operation).path in self.steers
+            else operation
+            for operation in self._operations(replace(desired, complete=True), existing_files)
+            if operation.subject not in subjects
         )
 
     def _is_final(self, desired: DesiredState, path: Hashable) -> bool:
@@ -196,9 +196,15 @@ class FileSet(ABC):
             return False
         return desired.complete or (desired.is_policy_known and self.holds_policy(path))
 
-    def _operations(self, desired: DesiredState, found: Mapping[Hashable, FileSpec]) -> tuple[Operation, ...]:
-        target = self._desired_files(desired, found)
-        left = {key: found[key] for key in found if self._is_final(desired, key) or key in target}
+    def _operations(
+        self, desired: DesiredState, existing_files: Mapping[Hashable, FileSpec]
+    ) -> tuple[Operation, ...]:
+        target = self._desired_files(desired, existing_files)
+        left = {
+            key: existing_files[key]
+            for key in existing_files
+            if self._is_final(desired, key) or key in target
+        }
         difference = diff(target, left)
         return (
             *(write_operation(Verb.CREATE, key, spec) for key, spec in difference.creates.items()),
@@ -304,12 +310,12 @@ class FileSet(ABC):
     # ------------------------------------------------------------ planning
 
     def _desired_files(
-        self, desired: DesiredState, found: Mapping[Hashable, FileSpec]
+        self, desired: DesiredState, existing_files: Mapping[Hashable, FileSpec]
     ) -> dict[Hashable, FileSpec]:
         """Return the desired files, keeping observed ones that are acceptable or `refused`."""
         target: dict[Hashable, FileSpec] = {}
         for path, content in self.encode(desired).items():
-            existing = found.get(path)
+            existing = existing_files.get(path)
             target[path] = (
                 FileSpec(content=content)
                 if existing is None
@@ -317,8 +323,8 @@ class FileSet(ABC):
             )
         for path in self.refused(desired):
             target.pop(path, None)
-            if path in found:
-                target[path] = found[path]
+            if path in existing_files:
+                target[path] = existing_files[path]
         return target
 
     def _choose_content(

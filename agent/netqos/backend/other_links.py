@@ -54,14 +54,14 @@ def stack_of(top: int, devices: Mapping[int, Device]) -> dict[int, Device]:
 
     These are more than the devices whose qdiscs its packets pass: an InfiniBand partition skips that of its parent.
     """
-    found: dict[int, Device] = {}
+    stack: dict[int, Device] = {}
     pending = {top}
     while pending:
         ifindex = pending.pop()
-        found[ifindex] = device = devices.get(ifindex, Device(name="", kind="unknown"))
+        stack[ifindex] = device = devices.get(ifindex, Device(name="", kind="unknown"))
         ports = (port for port, other in devices.items() if other.master == ifindex)
-        pending |= {*(ports if device.kind in MASTER_KINDS else ()), _lower(device)} - {0} - found.keys()
-    return found
+        pending |= {*(ports if device.kind in MASTER_KINDS else ()), _lower(device)} - {0} - stack.keys()
+    return stack
 
 
 def _lower(device: Device) -> int:

@@ -70,13 +70,13 @@ def load(
     backends: list[Backend] = []
     findings: list[Finding] = []
     for name in dict.fromkeys(names):
-        found = [candidate for candidate in candidates if candidate.name == name]
-        if not found:
+        matching = [candidate for candidate in candidates if candidate.name == name]
+        if not matching:
             findings.append(_missing(name, candidates))
             continue
-        if len(found) > 1:
-            findings.append(_ambiguous(name, found))
-        made = _create(found[0], make_context, on_failure)
+        if len(matching) > 1:
+            findings.append(_ambiguous(name, matching))
+        made = _create(matching[0], make_context, on_failure)
         if isinstance(made, Finding):
             findings.append(made)
         else:
@@ -108,7 +108,12 @@ def _candidates() -> list[EntryPoint]:
     """Sort the entry points by name; within one name netqos's own comes first, then the others by distribution."""
     return sorted(
         entry_points(group=GROUP),
-        key=lambda one: (one.name, _distribution(one) != HOME, _distribution(one), one.value),
+        key=lambda entry_point: (
+            entry_point.name,
+            _distribution(entry_point) != HOME,
+            _distribution(entry_point),
+            entry_point.value,
+        ),
     )
 
 
@@ -198,8 +203,8 @@ def _missing(name: str, candidates: list[EntryPoint]) -> Finding:
     )
 
 
-def _ambiguous(name: str, found: list[EntryPoint]) -> Finding:
-    first, *others = (_origin(candidate) for candidate in found)
+def _ambiguous(name: str, candidates: list[EntryPoint]) -> Finding:
+    first, *others = (_origin(candidate) for candidate in candidates)
     return warning(
         "backend-ambiguous",
         f"backend {name}",

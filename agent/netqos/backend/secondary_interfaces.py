@@ -46,12 +46,12 @@ def _shared_namespaces(desired: DesiredState, observed: Topology) -> dict[int, i
     for ifindex, device in observed.devices.items():
         if device.peer_namespace is not None:
             devices.setdefault(device.peer_namespace, []).append(ifindex)
-    uplinks = {one.index for one in desired.uplinks}
+    uplinks = {uplink.index for uplink in desired.uplinks}
     return {
         ifindex: namespace
-        for namespace, found in devices.items()
-        if len(found) > 1 and uplinks.isdisjoint(found)
-        for ifindex in found
+        for namespace, ifindexes in devices.items()
+        if len(ifindexes) > 1 and uplinks.isdisjoint(ifindexes)
+        for ifindex in ifindexes
     }
 
 
@@ -59,8 +59,10 @@ def _unlisted(devices: Mapping[str, int], owners: Mapping[str, DesiredPod]) -> d
     """Assign the addresses on a namespace's unlisted devices to its pod, unless several workloads share it."""
     listed = {address: device for address, device in devices.items() if address in owners}
     uids = {owners[address].uid for address in listed}
-    found = tuple(sorted(address for address, device in devices.items() if device not in listed.values()))
-    return {uids.pop(): found} if found and len(uids) == 1 else {}
+    unlisted_addresses = tuple(
+        sorted(address for address, device in devices.items() if device not in listed.values())
+    )
+    return {uids.pop(): unlisted_addresses} if unlisted_addresses and len(uids) == 1 else {}
 
 
 def _finding(pods: Iterable[str]) -> Finding:

@@ -18,24 +18,24 @@ def findings(desired: DesiredState, observed: Topology, shaped: Sequence[Desired
     On an uplink without a total the limits still apply, so only the level is reported.
     """
     has_levels = desired.directions.tx.levels is not None
-    with_limits = {one.name for one in shaped}
-    with_levels = {one.name for one in shaped if not has_levels or one.total_bps.tx is not None}
+    with_limits = {uplink.name for uplink in shaped}
+    with_levels = {uplink.name for uplink in shaped if not has_levels or uplink.total_bps.tx is not None}
     if not shaped or next(_outside(desired.routing, with_levels), None) is None:
         return
     for pod in desired.pods:
         if not has_levels and not pod.is_held(Direction.TX):
             continue
         rules = list(_rules_of(pod, desired.routing, observed))
-        if found := next(_outside(rules, with_limits), None):
-            yield _unshaped(pod, *found)
-        elif found := next(_outside(rules, with_levels), None):
-            yield _without_levels(pod, *found)
+        if rule_and_exit := next(_outside(rules, with_limits), None):
+            yield _unshaped(pod, *rule_and_exit)
+        elif rule_and_exit := next(_outside(rules, with_levels), None):
+            yield _without_levels(pod, *rule_and_exit)
 
 
 def _outside(rules: Sequence[RoutedRule], uplinks: Collection[str]) -> Iterator[tuple[RoutedRule, Exit]]:
     """Yield the exits that pass none of the uplinks."""
-    for one in rules:
-        yield from ((one, out) for out in one.exits if not any(name in uplinks for name in out.uplinks))
+    for rule in rules:
+        yield from ((rule, out) for out in rule.exits if not any(name in uplinks for name in out.uplinks))
 
 
 def _rules_of(pod: DesiredPod, rules: Sequence[RoutedRule], observed: Topology) -> Iterator[RoutedRule]:

@@ -189,7 +189,7 @@ def _as_problem(status: int, error: Json) -> Problem:
     """Convert an API error to the `Problem` subclass with the right exit status."""
     code, message = str(error.get("code", "")), str(error.get("message", "no reason given"))
     details = error.get("problems")
-    problems = tuple(str(one) for one in details) if isinstance(details, list) else ()
+    problems = tuple(str(detail) for detail in details) if isinstance(details, list) else ()
     if code == "no-such-resource":
         return UnknownRoute(f"netqosd is too old for this command: {message}", hint=UPGRADE_HINT)
     kind = Problem

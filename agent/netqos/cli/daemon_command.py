@@ -58,8 +58,8 @@ def _run(arguments: argparse.Namespace) -> int:
 def _list_backends() -> int:
     from netqos.backend.registry import list_backends  # noqa: PLC0415 - as above
 
-    for one in list_backends():
-        print(f"{one.name}\t{one.distribution} {one.version}\t{one.state}")
+    for backend in list_backends():
+        print(f"{backend.name}\t{backend.distribution} {backend.version}\t{backend.state}")
     return DONE
 
 

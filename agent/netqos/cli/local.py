@@ -76,7 +76,7 @@ def _valid_paths_and_options(path: Path) -> Settings:
 
 def _is_absent(path: Path, problem: Rejected) -> bool:
     """Check whether the only problem is a missing main file. A dangling symlink counts as an invalid file."""
-    codes = [one.code for one in problem.findings] if isinstance(problem, Unreadable) else []
+    codes = [finding.code for finding in problem.findings] if isinstance(problem, Unreadable) else []
     return codes == ["configuration-missing"] and not path.is_symlink()
 
 

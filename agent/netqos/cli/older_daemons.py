@@ -39,7 +39,7 @@ def decode_response(text: str | bytes) -> Any:
 def request_fields(openapi: dict[str, Any], method: str, path: str) -> AbstractSet[str]:
     """Return the query parameters and body keys that a daemon's OpenAPI document lists for a route."""
     operation = openapi["paths"][path][method.lower()]
-    names = {one["name"] for one in operation.get("parameters", ())}
+    names = {parameter["name"] for parameter in operation.get("parameters", ())}
     for content in operation.get("requestBody", {}).get("content", {}).values():
         model = content["schema"]["$ref"].rpartition("/")[2]
         names |= openapi["components"]["schemas"][model]["properties"].keys()
@@ -54,10 +54,12 @@ def _model_of(sent: frozenset[str], missing: str) -> type | None:
     """
     from netqos.status import schema  # noqa: PLC0415 - would slow the start of every command
 
-    models = [one for one in vars(schema).values() if isinstance(one, type) and is_dataclass(one)]
-    names = {one: [field.name for field in fields(one)] for one in models}
-    matching = [one for one in models if names[one][0] in sent and {*sent, missing} <= set(names[one])]
-    return min(matching, key=lambda one: len(names[one]), default=None)
+    models = [member for member in vars(schema).values() if isinstance(member, type) and is_dataclass(member)]
+    names = {model: [field.name for field in fields(model)] for model in models}
+    matching = [
+        model for model in models if names[model][0] in sent and {*sent, missing} <= set(names[model])
+    ]
+    return min(matching, key=lambda model: len(names[model]), default=None)
 
 
 def _empty_value(model: type, name: str) -> Any:

@@ -53,8 +53,10 @@ class _Node:
 
     @property
     def levels(self) -> PerDirection[PerLevel[Band] | None]:
-        found = {direction: bands.levels for direction, bands in self.bands.items()}
-        return PerDirection(tx=found.get(Direction.TX), rx=found.get(Direction.RX))
+        levels_by_direction = {direction: bands.levels for direction, bands in self.bands.items()}
+        return PerDirection(
+            tx=levels_by_direction.get(Direction.TX), rx=levels_by_direction.get(Direction.RX)
+        )
 
     @property
     def directions(self) -> PerDirection[DesiredDirection]:

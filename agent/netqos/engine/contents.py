@@ -17,13 +17,13 @@ def json_table(entries: Mapping[str, object]) -> bytes:
     return f"{{\n{lines}\n}}\n".encode() if lines else b"{}\n"
 
 
-def merge_json_tables(found: bytes, wanted: bytes) -> bytes:
+def merge_json_tables(existing: bytes, wanted: bytes) -> bytes:
     """Merge the desired table `wanted` over the existing table `found`, sorted by key.
 
     Malformed existing content is dropped. So are workloads missing from `wanted`: they come from the configuration
     file, which is always available.
     """
-    before = json_object(found) or {}
+    before = json_object(existing) or {}
     kept = {
         key: entry
         for key, entry in before.items()
@@ -61,11 +61,11 @@ def _different_entries(
 
     Parsing two whole files of 500 pods with rules takes 60 ms.
     """
-    if all(one.startswith(b"{\n") and one.endswith(b"\n}\n") for one in (old, new)):
-        lines = [[line.rstrip(b",") for line in one.splitlines()[1:-1]] for one in (old, new)]
+    if all(content.startswith(b"{\n") and content.endswith(b"\n}\n") for content in (old, new)):
+        lines = [[line.rstrip(b",") for line in content.splitlines()[1:-1]] for content in (old, new)]
         common = set(lines[0]).intersection(lines[1])
-        rest = (b",".join(line for line in one if line not in common) for one in lines)
-        before, after = (json_object(b"{" + one + b"}") for one in rest)
+        rest = (b",".join(line for line in file_lines if line not in common) for file_lines in lines)
+        before, after = (json_object(b"{" + entries + b"}") for entries in rest)
         if before is not None and after is not None:
             return before, after
     return _entries(old), _entries(new)
@@ -101,5 +101,5 @@ def _list(verb: str, names: list[str]) -> str:
     return f"{verb} {', '.join(shown[:MAX_NAMES_SHOWN])}{more}"
 
 
-def _count(number: int, one: str, many: str) -> str:
-    return f"{number} {one if number == 1 else many}"
+def _count(number: int, singular: str, many: str) -> str:
+    return f"{number} {singular if number == 1 else many}"

@@ -133,11 +133,11 @@ def _measure(before: Reading, now: Reading, uids: list[PodUid]) -> dict[PodUid, 
     if not uids or before.classes is None or now.classes is None:
         return {}
     bps_per_byte = 8 / (now.at_s - before.at_s)
-    counted = {uid: _increase(before.classes.get(uid), one) for uid, one in now.classes.items()}
+    counted = {uid: _increase(before.classes.get(uid), counters) for uid, counters in now.classes.items()}
     unattributed_bytes = (
-        now.uplink_bytes - before.uplink_bytes - sum(one.sent_bytes for one in counted.values())
+        now.uplink_bytes - before.uplink_bytes - sum(increase.sent_bytes for increase in counted.values())
     )
-    found = {}
+    escapes = {}
     for uid in counted.keys() & uids:
         old, new = before.devices[uid], now.devices[uid]
         # The device also carries what the pod's classes then drop, which is most of a flood.
@@ -151,8 +151,8 @@ def _measure(before: Reading, now: Reading, uids: list[PodUid]) -> dict[PodUid, 
         # With several uplinks, the classes themselves may count more than the limit.
         excess_bps = escape.rate_bps - max(escape.limit_bps, escape.counted_bps)
         if excess_bps > TOLERANCE * escape.limit_bps and escape.unattributed_bps >= _FRAMING * excess_bps:
-            found[uid] = escape
-    return found
+            escapes[uid] = escape
+    return escapes
 
 
 def _increase(before: PodClasses | None, now: PodClasses) -> PodClasses:

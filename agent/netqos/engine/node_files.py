@@ -24,7 +24,7 @@ def node_file(desired: DesiredState) -> bytes | None:
     If only one direction has levels, the other gets zeros, which readers treat as unlimited.
     """
     both = (desired.directions.tx, desired.directions.rx)
-    if not desired.enabled or all(one.levels is None for one in both):
+    if not desired.enabled or all(desired_direction.levels is None for desired_direction in both):
         return None
     values = dict(_node_values(desired))
     return f"{json.dumps(values)}\n".encode()

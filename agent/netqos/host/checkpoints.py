@@ -116,8 +116,8 @@ def _validate_percentages(document: object) -> object:
 
 
 def _is_percentage(text: str) -> bool:
-    found = _PERCENTAGE.fullmatch(text)
-    return found is not None and int(found[1]) <= 100 * int(found[2] or 1) != 0
+    match = _PERCENTAGE.fullmatch(text)
+    return match is not None and int(match[1]) <= 100 * int(match[2] or 1) != 0
 
 
 def _require_finite_expiry(override: Override) -> Override:

@@ -61,7 +61,11 @@ class NodeSurvey:
                 *links.findings,
                 *cgroup_findings,
                 *cni_limits.findings(seen, held, indexes),
-                *(found for found in bypass.findings(seen, indexes) if found.severity is not Severity.INFO),
+                *(
+                    finding
+                    for finding in bypass.findings(seen, indexes)
+                    if finding.severity is not Severity.INFO
+                ),
                 *bypass.terway_filters(seen),
             ),
         )
@@ -115,13 +119,13 @@ def _by_addresses(workload: WorkloadSettings, own_addresses: frozenset[str]) -> 
 
 def _by_cgroup(workload: WorkloadSettings, cgroups: Cgroups, units: Mapping[str, CgroupPath]) -> PodFacts:
     path = units.get(workload.match.unit) if workload.match.unit is not None else workload.match.cgroup
-    found = cgroups.locate(path) if path is not None else None
-    is_elsewhere = found is not None and cgroups.is_elsewhere(found.path)
+    cgroup = cgroups.locate(path) if path is not None else None
+    is_elsewhere = cgroup is not None and cgroups.is_elsewhere(cgroup.path)
     return _facts(
         workload,
-        cgroup=found or (Cgroup(path=workload.match.cgroup, id=None) if workload.match.cgroup else None),
+        cgroup=cgroup or (Cgroup(path=workload.match.cgroup, id=None) if workload.match.cgroup else None),
         host_network=not is_elsewhere,
-        findings=_cgroup_findings(workload, cgroups, found, is_elsewhere=is_elsewhere),
+        findings=_cgroup_findings(workload, cgroups, cgroup, is_elsewhere=is_elsewhere),
     )
 
 
@@ -152,7 +156,7 @@ def _facts(
 
 
 def _cgroup_findings(
-    workload: WorkloadSettings, cgroups: Cgroups, found: Cgroup | None, *, is_elsewhere: bool
+    workload: WorkloadSettings, cgroups: Cgroups, cgroup: Cgroup | None, *, is_elsewhere: bool
 ) -> Iterator[Finding]:
     subject, selector = f"workload {workload.name}", _cgroup_selector(workload)
     if not cgroups.tells_packets():
@@ -162,7 +166,7 @@ def _cgroup_findings(
             f"the workload is matched by {selector}, but this host cannot classify packets by cgroup (no cgroup v2)",
             hint="match it by its addresses",
         )
-    elif found is None:
+    elif cgroup is None:
         yield info(
             "workload-pending",
             subject,
@@ -173,15 +177,15 @@ def _cgroup_findings(
         yield warning(
             "workload-in-another-namespace",
             subject,
-            f"the processes of {found.path} are in another network namespace; their packets lose the cgroup "
+            f"the processes of {cgroup.path} are in another network namespace; their packets lose the cgroup "
             "when they leave it, so they are not classified as this workload",
             hint="match it by its addresses",
         )
-    elif cgroups.is_hidden(found.path):
+    elif cgroups.is_hidden(cgroup.path):
         yield info(
             "workload-not-seen",
             subject,
-            f"the processes of {found.path} are not visible from this container, so netqos cannot check whether "
+            f"the processes of {cgroup.path} are not visible from this container, so netqos cannot check whether "
             "they are in another network namespace, where their packets would lose the cgroup",
             hint="match it by its addresses, or run netqosd with hostPID",
         )

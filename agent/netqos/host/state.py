@@ -87,7 +87,7 @@ def _check_size(size_bytes: int) -> None:
 
 def _decoded(content: bytes) -> object:
     try:
-        found: object = json.loads(
+        document: object = json.loads(
             content, parse_int=_parse_int, parse_float=_parse_float, parse_constant=_reject_constant
         )
     except json.JSONDecodeError as problem:
@@ -96,7 +96,7 @@ def _decoded(content: bytes) -> object:
         raise ValueError(f"it is not JSON: {problem.reason}") from None
     except RecursionError:
         raise ValueError("it is not JSON that netqos wrote: nested too deep") from None
-    return found
+    return document
 
 
 def _parse_int(text: str) -> int:
@@ -275,8 +275,8 @@ class StateFolder:
 
 def documents_in(folder: Path) -> tuple[Path, ...]:
     """List the documents in a state folder and its backend folders, ignoring foreign files."""
-    found = [path for directory in (folder, *folder.glob(f"{BACKENDS}/*")) for path in directory.glob("*")]
-    return tuple(sorted(path for path in found if _STATE_FILE.fullmatch(path.name) and _is_document(path)))
+    paths = [path for directory in (folder, *folder.glob(f"{BACKENDS}/*")) for path in directory.glob("*")]
+    return tuple(sorted(path for path in paths if _STATE_FILE.fullmatch(path.name) and _is_document(path)))
 
 
 def delete_documents(folder: Path) -> None:

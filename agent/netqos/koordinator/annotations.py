@@ -49,8 +49,11 @@ CALICO_BANDWIDTHS = PerDirection(
 CALICO_BURSTS = PerDirection(tx="qos.projectcalico.org/egressBurst", rx="qos.projectcalico.org/ingressBurst")
 CNI_ANNOTATIONS = frozenset(
     key
-    for one in Direction
-    for key in (BANDWIDTHS.format(domain="kubernetes.io", word=one.pod_word), CALICO_BANDWIDTHS[one])
+    for direction in Direction
+    for key in (
+        BANDWIDTHS.format(domain="kubernetes.io", word=direction.pod_word),
+        CALICO_BANDWIDTHS[direction],
+    )
 )
 """The annotations that a CNI's own limiter may already enforce."""
 
@@ -248,19 +251,21 @@ def parse_annotations(
     def limits(direction: Direction) -> tuple[LimitCandidate, ...]:
         whole_pod, word = config.limits[direction], direction.pod_word
         kubernetes_key = BANDWIDTHS.format(domain="kubernetes.io", word=word)
-        found = (
+        candidates = (
             network_qos.limits[direction],
             None if whole_pod is None else _whole_pod(whole_pod, subject),
             _bandwidth(annotations, BANDWIDTHS.format(domain="koordinator.sh", word=word), subject),
             _bandwidth(annotations, CALICO_BANDWIDTHS[direction], subject),
             _bandwidth(annotations, kubernetes_key, subject) if kubernetes_limits else None,
         )
-        return tuple(candidate for candidate in found if candidate is not None)
+        return tuple(candidate for candidate in candidates if candidate is not None)
 
     both = PerDirection(tx=limits(Direction.TX), rx=limits(Direction.RX))
     levels = _levels(annotations, labels, classes, subject)
     own = [level.finding for level in levels] + [limit.finding for limit in (*both.rx, *both.tx)]
-    unique = dict.fromkeys(one for one in (*own, *network_qos.findings, *findings) if one is not None)
+    unique = dict.fromkeys(
+        finding for finding in (*own, *network_qos.findings, *findings) if finding is not None
+    )
     return AnnotationInputs(
         limits=both, rules=config.rules, levels=levels, findings=limit_findings(tuple(unique))
     )
@@ -321,15 +326,17 @@ def _levels(
             )
         return level
 
-    found = []
+    candidates = []
     if NET_QOS_CLASS in annotations:
         source = f"annotation {NET_QOS_CLASS}"
         value = annotations[NET_QOS_CLASS]
-        found.append(level_candidate(value, source=source, subject=subject, parse=parse_level))
+        candidates.append(level_candidate(value, source=source, subject=subject, parse=parse_level))
     if QOS_CLASS in labels:
         source = f"label {QOS_CLASS}"
-        found.append(level_candidate(labels[QOS_CLASS], source=source, subject=subject, parse=parse_class))
-    return tuple(found)
+        candidates.append(
+            level_candidate(labels[QOS_CLASS], source=source, subject=subject, parse=parse_class)
+        )
+    return tuple(candidates)
 
 
 def _class_hint(value: object, classes: Mapping[str, Level]) -> str:

@@ -98,7 +98,7 @@ def encode_load(load: Load) -> str:
         **({"mode": load.mode.value} if load.mode is Mode.OBSERVE else {}),
         **{direction.pod_word: _encode_direction(load.directions[direction]) for direction in Direction},
         "findings": {severity: load.findings.get(severity, 0) for severity in SEVERITIES},
-        **({"codes": {key: one[:MAX_CODES] for key, one in load.codes.items()}} if load.codes else {}),
+        **({"codes": {key: codes[:MAX_CODES] for key, codes in load.codes.items()}} if load.codes else {}),
         **({"bypassed": load.bypassed_pods} if load.bypassed_pods else {}),
     }
     return json.dumps(document, separators=(",", ":"))

@@ -103,7 +103,8 @@ def _is_lsr_ignored(spec: Tree) -> bool:
     if ls.get("networkQOS") is None:
         return False
     used, ignored = (
-        nodeslo_shapes.parse_class(_map_at(one, ("networkQOS",)), (), Issues()) for one in (ls, lsr)
+        nodeslo_shapes.parse_class(_map_at(qos_class, ("networkQOS",)), (), Issues())
+        for qos_class in (ls, lsr)
     )
     return ignored not in (used, LevelPolicy(), LevelPolicy(enabled=False))
 

@@ -129,7 +129,7 @@ def has_upstream(spec: Tree) -> bool:
     ignored = Issues()
     strategy = section(spec, "resourceQOSStrategy", (), ignored)
     classes = [section(strategy, name, (), ignored) for names in CLASSES.values() for name in names]
-    return any(one.get("networkQOS") is not None for one in classes)
+    return any(qos_class.get("networkQOS") is not None for qos_class in classes)
 
 
 def parse_upstream(spec: Tree, path: Path, issues: Issues) -> ParsedPolicy:
@@ -140,8 +140,12 @@ def parse_upstream(spec: Tree, path: Path, issues: Issues) -> ParsedPolicy:
         return ParsedPolicy(invalid=frozenset(Level))
     path = (*path, "resourceQOSStrategy")
     classes = {level: _parse_upstream_level(strategy, level, path, issues) for level in Level}
-    levels = {level: one.policy for level, one in classes.items() if one.policy is not None}
-    invalid = frozenset(level for level, one in classes.items() if one.is_invalid)
+    levels = {
+        level: parsed_class.policy
+        for level, parsed_class in classes.items()
+        if parsed_class.policy is not None
+    }
+    invalid = frozenset(level for level, parsed_class in classes.items() if parsed_class.is_invalid)
     switches = {policy.enabled for policy in levels.values()}
     is_certain = not invalid and not any(policy.unparsed_enable for policy in levels.values())
     return ParsedPolicy(enabled=_is_enabled(switches, is_certain=is_certain), levels=levels, invalid=invalid)
@@ -186,13 +190,13 @@ def parse_class_amount(value: object) -> Amount:
 
 def _reject_quoted_percent(value: object) -> None:
     """Reject `50%` and `"50"` with the spelling that Koordinator takes. `"0"` is a valid quantity."""
-    found = _QUOTED_PERCENT.fullmatch(value) if isinstance(value, str) else None
-    if found is None or float(found[1]) > 100 or (float(found[1]) == 0 and not found[2]):
+    match = _QUOTED_PERCENT.fullmatch(value) if isinstance(value, str) else None
+    if match is None or float(match[1]) > 100 or (float(match[1]) == 0 and not match[2]):
         return
     raise Rejected(
         f"{format_value(value)} is a string, which is read as a quantity in bits per second; "
-        f"write {round(float(found[1]))}: a whole number is a percentage here",
-        hint="remove the percent sign" if found[2] else "write the number without quotes or leading zeros",
+        f"write {round(float(match[1]))}: a whole number is a percentage here",
+        hint="remove the percent sign" if match[2] else "write the number without quotes or leading zeros",
     )
 
 

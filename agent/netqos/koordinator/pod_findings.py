@@ -21,10 +21,10 @@ def limit_findings(findings: Sequence[Finding]) -> tuple[Finding, ...]:
         return tuple(findings)
     seen: Counter[str] = Counter()
     ranks = []
-    for index, one in enumerate(findings):
-        is_minor = one.severity is Severity.INFO or one.code == Code.UNKNOWN_KEY.value
-        ranks.append((seen[one.code] > 0, is_minor, index))
-        seen[one.code] += 1
+    for index, finding in enumerate(findings):
+        is_minor = finding.severity is Severity.INFO or finding.code == Code.UNKNOWN_KEY.value
+        ranks.append((seen[finding.code] > 0, is_minor, index))
+        seen[finding.code] += 1
     *kept, last = (findings[index] for index in sorted(rank[2] for rank in sorted(ranks)[:MAX_POD_FINDINGS]))
     note = " (further findings are not shown)"
     return (*kept, replace(last, message=last.message.removesuffix(note) + note))

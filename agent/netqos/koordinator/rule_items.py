@@ -144,24 +144,24 @@ def _maps(trees: object, path: Path, keys: tuple[str, ...], issues: Issues) -> l
         message = f"{len(trees)} entries; allowed: {MAX_MATCH_ENTRIES}"
         issues.add(Code.RULES, path, message, hint="merge or remove entries")
         return []
-    found = []
+    located_maps = []
     for index, tree in enumerate(trees):
         if isinstance(tree, Mapping):
             # Each unknown key costs a similarity search, and further issues would not change the item's result.
             if len(issues) < MAX_UNKNOWN_KEYS:
                 check_keys(tree, keys, (*path, index), issues)
-            found.append(LocatedMap(path=(*path, index), value=tree))
+            located_maps.append(LocatedMap(path=(*path, index), value=tree))
         else:
             issues.add(
                 Code.RULES,
                 (*path, index),
                 f"{format_value(tree)}; allowed: an object with {join_alternatives(keys)}",
             )
-    return found
+    return located_maps
 
 
 def _by_name(actions: list[LocatedMap], issues: Issues) -> dict[str, Located]:
-    found: dict[str, Located] = {}
+    values_by_name: dict[str, Located] = {}
     for action in actions:
         name = action.value.get("action", action.value.get("type"))
         if not isinstance(name, str) or name not in ACTIONS:
@@ -171,13 +171,13 @@ def _by_name(actions: list[LocatedMap], issues: Issues) -> dict[str, Located]:
                 f"action {format_value(name)}; allowed: {join_alternatives(ACTIONS)}",
                 hint="correct it",
             )
-        elif name in found:
+        elif name in values_by_name:
             issues.add(
                 Code.RULES, action.path, f"a second {name} in one item; allowed: one", hint="remove one"
             )
         elif not _is_empty(action.value.get("value")):
-            found[name] = Located(path=(*action.path, "value"), value=action.value["value"])
-    return found
+            values_by_name[name] = Located(path=(*action.path, "value"), value=action.value["value"])
+    return values_by_name
 
 
 def _is_empty(value: object) -> bool:

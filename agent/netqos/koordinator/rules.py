@@ -54,7 +54,10 @@ def _match(match: Match) -> dict[str, object]:
 
 
 def _ports(match: PortMatch) -> str:
-    return ",".join(str(one.low) if one.low == one.high else f"{one.low}-{one.high}" for one in match.ranges)
+    return ",".join(
+        str(port_range.low) if port_range.low == port_range.high else f"{port_range.low}-{port_range.high}"
+        for port_range in match.ranges
+    )
 
 
 def _actions(rule: Rule) -> list[dict[str, object]]:
@@ -130,15 +133,15 @@ def _parse_items(trees: object, path: Path) -> _ParsedItems:
     amounts: list[Located] = []
     limit: WholePodLimit | None = None
     for index, tree in enumerate(_items(trees, path, errors)):
-        found = Issues()
-        item = read_item(tree, (*path, index), found)
+        item_issues = Issues()
+        item = read_item(tree, (*path, index), item_issues)
         if item.is_whole_pod_limit:
-            limit = _whole_pod_limit(item, found, before=limit)
-            notes.extend(found)
+            limit = _whole_pod_limit(item, item_issues, before=limit)
+            notes.extend(item_issues)
         else:
-            rules.append(_rule(item, found))
+            rules.append(_rule(item, item_issues))
             amounts += (action for name, action in item.actions.items() if name.startswith("bandwidth_"))
-            errors.extend(found)
+            errors.extend(item_issues)
     return _ParsedItems(
         rules=None if errors else tuple(rules),
         limit=limit,

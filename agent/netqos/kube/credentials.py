@@ -86,7 +86,7 @@ def _from_configuration(configuration: Any) -> Credentials:
     def headers() -> dict[str, str]:
         # The client keeps a token file's trailing newline, which is invalid in a header.
         settings = configuration.auth_settings().values()
-        return {one["key"]: one["value"].strip() for one in settings if one["in"] == "header"}
+        return {setting["key"]: setting["value"].strip() for setting in settings if setting["in"] == "header"}
 
     pool = without_strict_x509(client.ApiClient(configuration).rest_client.pool_manager)
     return Credentials(

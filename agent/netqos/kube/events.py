@@ -172,8 +172,8 @@ class EventScheduler:
         """Return (rejection, None) if one is due, else (None, seconds until one is), or (None, None) if none waits."""
         current = list(rejections(pods))
         self._forget(current)
-        waiting = [one for one in current if _key(one) not in self._sent]
-        due = [one for one in waiting if self._until_s(one) <= now_s]
+        waiting = [rejection for rejection in current if _key(rejection) not in self._sent]
+        due = [rejection for rejection in waiting if self._until_s(rejection) <= now_s]
         if due:
             return min(due, key=self._last_turns), None
         until_s = min(map(self._until_s, waiting), default=None)
@@ -212,7 +212,7 @@ class EventScheduler:
         if len(self._turns) > MAX_TRACKED:
             names = {name for pod, _ in current for name in (pod.namespace, str(pod.uid))}
             self._turns = {name: at for name, at in self._turns.items() if name in names}
-            self._backoffs = {name: one for name, one in self._backoffs.items() if name in names}
+            self._backoffs = {name: backoff for name, backoff in self._backoffs.items() if name in names}
 
 
 def _key(rejection: Rejection) -> Key:

@@ -69,6 +69,6 @@ def is_managed(item: object) -> bool:
     """Check whether koord-manager is among the field managers of a NodeSLO."""
     match item:
         case {"metadata": {"managedFields": list(entries)}}:
-            return any(isinstance(one, dict) and one.get("manager") in _MANAGERS for one in entries)
+            return any(isinstance(entry, dict) and entry.get("manager") in _MANAGERS for entry in entries)
         case _:
             return False

@@ -41,33 +41,33 @@ def query_similar_names(connection: Connection, name: str) -> tuple[str, ...]:
     lower = name.lower()
     candidates = {lower, lower.partition(".")[0]} - {name}
     queries: list[Mapping[str, object]] = [
-        *({"fieldSelector": f"metadata.name={one}"} for one in sorted(candidates)),
+        *({"fieldSelector": f"metadata.name={candidate}"} for candidate in sorted(candidates)),
         {"limit": MAX_NODES_SCANNED},
     ]
-    found: set[str] = set()
+    node_names: set[str] = set()
     for query in queries:
         try:
-            found |= _names(connection, query)
+            node_names |= _names(connection, query)
         except RequestFailed:
             break
-    return similar_names(name, found)
+    return similar_names(name, node_names)
 
 
 def _names(connection: Connection, query: Mapping[str, object]) -> set[str]:
-    found: set[str] = set()
+    node_names: set[str] = set()
 
     def each(item: object) -> None:
         metadata = item.get("metadata") if isinstance(item, dict) else None
         name = metadata.get("name") if isinstance(metadata, dict) else None
         if isinstance(name, str):
-            found.add(name[:253])
+            node_names.add(name[:253])
 
     response = connection.request("GET", NODES, query=query, accept=_NAMES_ONLY)
     try:
         read_page(response.pieces(), "PartialObjectMetadata", each)
     finally:
         response.close()
-    return found
+    return node_names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,5 +129,5 @@ def _label(labels: Mapping[str, object], key: str) -> str | None:
 
 
 def _section(document: object, key: str) -> Mapping[str, object]:
-    found = document.get(key) if isinstance(document, Mapping) else None
-    return found if isinstance(found, Mapping) else {}
+    section = document.get(key) if isinstance(document, Mapping) else None
+    return section if isinstance(section, Mapping) else {}

@@ -52,22 +52,22 @@ def apply(
 ) -> Sequence[ApplyOutcome]:
     """Apply the document under each node's name. Only a lost connection skips the remaining nodes."""
     query = {"fieldManager": MANAGER, "force": str(force).lower(), **({"dryRun": "All"} if dry_run else {})}
-    found: list[ApplyOutcome] = []
+    outcomes: list[ApplyOutcome] = []
     for index, node in enumerate(nodes):
         try:
             spec = _apply_one(connection, {**document, "metadata": {"name": node}}, query)
         except RequestFailed as problem:
-            found.append(ApplyOutcome(node=node, result="failed", message=problem.failure.detail))
+            outcomes.append(ApplyOutcome(node=node, result="failed", message=problem.failure.detail))
             if problem.failure.kind is FailureKind.LOST:
-                found += [
+                outcomes += [
                     ApplyOutcome(node=rest, result="failed", message=_SKIPPED) for rest in nodes[index + 1 :]
                 ]
                 break
         else:
             earlier = before.get(node)
             result = "created" if earlier is None else "unchanged" if earlier == spec else "changed"
-            found.append(ApplyOutcome(node=node, result=result))
-    return found
+            outcomes.append(ApplyOutcome(node=node, result=result))
+    return outcomes
 
 
 def _apply_one(connection: Connection, document: Mapping[str, object], query: Mapping[str, object]) -> Spec:
@@ -85,8 +85,8 @@ def _list_specs(
     connection: Connection, kind: str, path: str, selectors: Mapping[str, object]
 ) -> list[tuple[str, Spec]]:
     """Return (name, spec) of every object in a collection."""
-    found: list[tuple[str, Spec]] = []
-    collect = _collector(found)
+    named_specs: list[tuple[str, Spec]] = []
+    collect = _collector(named_specs)
     query: dict[str, object] = {**selectors, "limit": _PAGE_SIZE}
     while True:
         response = connection.request("GET", path, query=query)
@@ -95,15 +95,15 @@ def _list_specs(
         finally:
             response.close()
         if not meta.token:
-            return found
+            return named_specs
         query["continue"] = meta.token
 
 
-def _collector(found: list[tuple[str, Spec]]) -> Callable[[object], None]:
+def _collector(named_specs: list[tuple[str, Spec]]) -> Callable[[object], None]:
     def collect(item: object) -> None:
         metadata, spec = (item.get(key) if isinstance(item, dict) else None for key in ("metadata", "spec"))
         name = metadata.get("name") if isinstance(metadata, dict) else None
         if isinstance(name, str):
-            found.append((name, spec if isinstance(spec, dict) else {}))
+            named_specs.append((name, spec if isinstance(spec, dict) else {}))
 
     return collect

@@ -84,9 +84,13 @@ def _secondary_networks(status: str) -> list[str]:
         listed = load_json(status)
     except Rejected:
         return []
-    networks = [one for one in listed if isinstance(one, dict)] if isinstance(listed, list) else []
+    networks = (
+        [network for network in listed if isinstance(network, dict)] if isinstance(listed, list) else []
+    )
     return [
-        one["name"] for one in networks if isinstance(one.get("name"), str) and one.get("default") is not True
+        network["name"]
+        for network in networks
+        if isinstance(network.get("name"), str) and network.get("default") is not True
     ]
 
 
@@ -127,14 +131,16 @@ def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
         name=name,
         addresses=tuple(_addresses(status)),
         host_network=spec.get("hostNetwork") is True,
-        labels=_select(labels, LABELS, [one.key for one in missed if one.kind == LABEL]),
-        annotations=_select(annotations, ANNOTATIONS, [one.key for one in missed if one.kind == ANNOTATION]),
+        labels=_select(labels, LABELS, [near_miss.key for near_miss in missed if near_miss.kind == LABEL]),
+        annotations=_select(
+            annotations, ANNOTATIONS, [near_miss.key for near_miss in missed if near_miss.kind == ANNOTATION]
+        ),
         kubernetes_qos=_qos(spec, status),
         system_critical=is_static(annotations) or spec.get("priorityClassName") in CRITICAL_CLASSES,
         owner=parse_owner(metadata),
         findings=(
             *_secondary_network_findings(annotations.get(NETWORK_STATUS), subject),
-            *(one.finding(subject) for one in missed),
+            *(near_miss.finding(subject) for near_miss in missed),
         ),
     )
     return uid, KubePod(
@@ -155,8 +161,15 @@ def parse_owner(metadata: Mapping[str, object]) -> PodOwner | None:
     """
     references = metadata.get("ownerReferences")
     listed = references if isinstance(references, list) else []
-    found = next((one for one in listed if isinstance(one, dict) and one.get("controller") is True), {})
-    kind, name = (_text(found.get(key), _MAX_NAME_LENGTH) for key in ("kind", "name"))
+    controller = next(
+        (
+            reference
+            for reference in listed
+            if isinstance(reference, dict) and reference.get("controller") is True
+        ),
+        {},
+    )
+    kind, name = (_text(controller.get(key), _MAX_NAME_LENGTH) for key in ("kind", "name"))
     if not kind or not name or kind == "Node":
         return None
     prefix, _, suffix = name.rpartition("-")
@@ -177,8 +190,8 @@ def _static_uid(annotations: Mapping[str, object], *, is_started: bool) -> str:
     Anyone who may create pods can write the annotation, but a kubelet starts no such pod and reports a status only for
     the mirrors of its own static pods. `config.hash` has the same value, but can be edited later.
     """
-    found = _text(annotations.get(MIRROR), _MAX_NAME_LENGTH) if is_started else ""
-    return found if found.replace("-", "").isalnum() else ""
+    uid = _text(annotations.get(MIRROR), _MAX_NAME_LENGTH) if is_started else ""
+    return uid if uid.replace("-", "").isalnum() else ""
 
 
 def _qos(spec: Mapping[str, object], status: Mapping[str, object]) -> KubernetesQos | None:
@@ -189,20 +202,24 @@ def _qos(spec: Mapping[str, object], status: Mapping[str, object]) -> Kubernetes
 def _addresses(status: Mapping[str, object]) -> Iterator[str]:
     """Yield the pod's unique addresses in order, in canonical form."""
     listed = status.get("podIPs")
-    listed_ips = [_map({"one": one}, "one").get("ip") for one in listed] if isinstance(listed, list) else []
-    found: dict[str, None] = {}
+    listed_ips = (
+        [_map({"one": pod_ip}, "one").get("ip") for pod_ip in listed] if isinstance(listed, list) else []
+    )
+    addresses: dict[str, None] = {}
     for value in (*listed_ips[:_MAX_ADDRESSES], status.get("podIP")):
         text = _text(value, 64)
         if text:
-            found.setdefault(ids.canonical_address(text))
-    yield from found
+            addresses.setdefault(ids.canonical_address(text))
+    yield from addresses
 
 
 def _select(texts: Mapping[str, object], keys: tuple[str, ...], missed: list[str]) -> Mapping[str, str]:
     """Keep the `keys` entries, and the `missed` keys without values so that a saved pod gives the same findings."""
-    found = {key: texts[key] for key in keys if key in texts}
+    selected = {key: texts[key] for key in keys if key in texts}
     kept = {
-        key: _text(value, MAX_ANNOTATION_LENGTH + 1) for key, value in found.items() if isinstance(value, str)
+        key: _text(value, MAX_ANNOTATION_LENGTH + 1)
+        for key, value in selected.items()
+        if isinstance(value, str)
     }
     return (kept | dict.fromkeys(missed, "")) or _EMPTY
 

@@ -28,7 +28,7 @@ Amounts = dict[str, Fraction]
 
 def qos_of_name(name: object) -> KubernetesQos | None:
     """Return the QoS class with this name, or None."""
-    return next((one for one in KubernetesQos if one.value == name), None)
+    return next((qos for qos in KubernetesQos if qos.value == name), None)
 
 
 def qos_of_spec(spec: Mapping[str, object]) -> KubernetesQos:
@@ -54,7 +54,7 @@ def _containers(spec: Mapping[str, object]) -> Iterator[Mapping[str, object]]:
     for key in ("containers", "initContainers"):
         listed = spec.get(key)
         if isinstance(listed, list):
-            yield from (one for one in listed if isinstance(one, Mapping))
+            yield from (container for container in listed if isinstance(container, Mapping))
 
 
 def _amounts(holder: Mapping[str, object], kind: str) -> Amounts:
@@ -75,11 +75,11 @@ def parse_quantity(value: object) -> Fraction:
     """Parse a Kubernetes quantity; return 0 if it is invalid or negative."""
     if isinstance(value, int) and not isinstance(value, bool):
         return Fraction(value)
-    found = _QUANTITY.fullmatch(value) if isinstance(value, str) else None
-    if found is None or found[1] == "-":
+    match = _QUANTITY.fullmatch(value) if isinstance(value, str) else None
+    if match is None or match[1] == "-":
         return Fraction(0)
-    suffix = found[3] or ""
+    suffix = match[3] or ""
     scale = _SUFFIXES.get(suffix)
     if scale is None:
         scale = Fraction(10) ** int(suffix[1:]) if suffix[1:].lstrip("+-").isdigit() else Fraction(0)
-    return Fraction(found[2].rstrip(".")) * scale
+    return Fraction(match[2].rstrip(".")) * scale

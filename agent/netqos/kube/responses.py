@@ -23,31 +23,31 @@ _MAX_VALUE_BYTES = 8 << 20
 """Size limit of one JSON value in a list. An object in etcd has at most 1.5 MiB."""
 
 
-def scan_list(pieces: Iterable[bytes], kind: str, each: Callable[[object], None]) -> Mapping[str, object]:
+def scan_list(pieces: Iterable[bytes], kind: str, on_item: Callable[[object], None]) -> Mapping[str, object]:
     """Pass each item of a list to `each` and return the list's metadata.
 
     Raise `ValueError` or `RecursionError` unless the input is a list of this kind. Only the top level is parsed here;
     the C decoder parses the values.
     """
     stream = _JsonStream(pieces)
-    found: dict[str, object] = {}
+    top_level: dict[str, object] = {}
     stream.expect("{")
     if stream.peek() != "}":
         while True:
             key = stream.value()
             stream.expect(":")
             if key == "items" and stream.peek() == "[":
-                _scan_items(stream, each)
-                _keep(found, key, None)
+                _scan_items(stream, on_item)
+                _keep(top_level, key, None)
             else:
-                _keep(found, key, stream.value())
+                _keep(top_level, key, stream.value())
             if stream.peek() == "}":
                 break
             stream.expect(",")
     stream.expect("}")
     if stream.peek():
         raise ValueError("trailing data after the list")
-    return _list_metadata(found, kind)
+    return _list_metadata(top_level, kind)
 
 
 class _JsonStream:
@@ -62,8 +62,8 @@ class _JsonStream:
     def peek(self) -> str:
         """Return the next non-space character without consuming it, or an empty string at the end."""
         while True:
-            found = _SPACE.match(self._text, self._at)
-            self._at = found.end() if found is not None else self._at
+            match = _SPACE.match(self._text, self._at)
+            self._at = match.end() if match is not None else self._at
             if self._at < len(self._text):
                 return self._text[self._at]
             if not self._fill():
@@ -105,17 +105,17 @@ class _JsonStream:
         return size > 0
 
 
-def _keep(found: dict[str, object], key: object, value: object) -> None:
+def _keep(top_level: dict[str, object], key: object, value: object) -> None:
     if isinstance(key, str) and key in {"kind", "metadata", "items"}:
-        found[key] = value
+        top_level[key] = value
 
 
-def _list_metadata(found: Mapping[str, object], expected_kind: str) -> Mapping[str, object]:
+def _list_metadata(top_level: Mapping[str, object], expected_kind: str) -> Mapping[str, object]:
     """Check a list's kind and items (Go encodes an empty slice as null), and return its metadata."""
-    kind, metadata = found.get("kind"), found.get("metadata")
+    kind, metadata = top_level.get("kind"), top_level.get("metadata")
     if kind != expected_kind:
         raise ValueError(f"its kind is {format_value(kind)}, not {expected_kind}")
-    if "items" not in found or found["items"] is not None:
+    if "items" not in top_level or top_level["items"] is not None:
         raise ValueError("it has no items")
     if isinstance(metadata, dict):
         return metadata
@@ -130,11 +130,11 @@ def _checked_item(item: object) -> object:
     return item
 
 
-def _scan_items(stream: _JsonStream, each: Callable[[object], None]) -> None:
+def _scan_items(stream: _JsonStream, on_item: Callable[[object], None]) -> None:
     stream.expect("[")
     if stream.peek() != "]":
         while True:
-            each(_checked_item(stream.value()))
+            on_item(_checked_item(stream.value()))
             if stream.peek() == "]":
                 break
             stream.expect(",")
@@ -204,14 +204,14 @@ class WatchEvent:
 
 
 def read_page(
-    pieces: Iterable[bytes], kind: str, each: Callable[[object], None], *, has_version: bool = True
+    pieces: Iterable[bytes], kind: str, on_item: Callable[[object], None], *, has_version: bool = True
 ) -> ListMeta:
     """Pass each item to `each` as it arrives. Raise `RequestFailed` unless the response is a list of `kind`.
 
     The items are valid only once this function returns. Only the kubelet's lists need `has_version=False`.
     """
     try:
-        metadata = scan_list(pieces, f"{kind}List", each)
+        metadata = scan_list(pieces, f"{kind}List", on_item)
     except (ValueError, RecursionError) as problem:
         raise malformed_response(f"the response is not a list: {_describe(problem)}") from None
     version, token = metadata.get("resourceVersion", ""), metadata.get("continue", "")
@@ -223,22 +223,22 @@ def read_page(
 def read_object(data: bytes, kind: str) -> Mapping[str, object]:
     """Decode the response to a write. Raise `RequestFailed` if it is not a `kind`: the write may not have happened."""
     try:
-        found = json.loads(data)
+        document = json.loads(data)
     except (ValueError, RecursionError) as problem:
         raise malformed_response(f"the response is not JSON: {_describe(problem)}") from None
-    if not isinstance(found, dict) or found.get("kind") != kind or not _metadata_text(found, "name"):
+    if not isinstance(document, dict) or document.get("kind") != kind or not _metadata_text(document, "name"):
         raise malformed_response(f"the response is not a valid {kind}")
-    return found
+    return document
 
 
 def read_event(line: bytes, kind: str) -> WatchEvent:
     """Decode one watch line. Raise `RequestFailed` unless it is an ERROR or holds a versioned object of `kind`."""
     try:
-        found = json.loads(line)
+        document = json.loads(line)
     except (ValueError, RecursionError) as problem:
         raise malformed_response(f"the watch sent invalid JSON: {_describe(problem)}") from None
-    type_name = found.get("type") if isinstance(found, dict) else None
-    content = found.get("object") if isinstance(found, dict) else None
+    type_name = document.get("type") if isinstance(document, dict) else None
+    content = document.get("object") if isinstance(document, dict) else None
     if (
         not isinstance(type_name, str)
         or type_name not in EventType.__members__
@@ -310,7 +310,7 @@ def _status_failure(code: int, document: object, retry_after: str | None) -> Fai
 def _has_cause(details: object, reason: str) -> bool:
     causes = details.get("causes") if isinstance(details, dict) else None
     return isinstance(causes, list) and any(
-        isinstance(one, dict) and one.get("reason") == reason for one in causes
+        isinstance(cause, dict) and cause.get("reason") == reason for cause in causes
     )
 
 

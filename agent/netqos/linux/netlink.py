@@ -144,7 +144,9 @@ class DumpDecoder(Generic[T]):
         """Decode the messages in order."""
         last = self._last
         decoded = [last[message.body] if message.body in last else self._read(message) for message in dump]
-        self._last = {message.body: one for message, one in zip(dump, decoded, strict=True)}
+        self._last = {
+            message.body: decoded_message for message, decoded_message in zip(dump, decoded, strict=True)
+        }
         return decoded
 
 
@@ -206,10 +208,10 @@ class NetlinkSocket:
 
     async def get(self, request: Request) -> Message:
         """Return one object. Raises `RequestFailed` if it does not exist."""
-        found = await self.find(request)
-        if found is None:
+        reply = await self.find(request)
+        if reply is None:
             raise RequestFailed(KernelError(code=errno.ENOENT), f"netlink request {request.type}")
-        return found
+        return reply
 
     async def find(self, request: Request, *absent: int) -> Message | None:
         """Return one object, or None if the request fails with an errno in `absent`.
@@ -529,10 +531,10 @@ def attribute(buffer: bytes, kind: int, offset: int = 0) -> bytes:
     """Return the first attribute of type `kind` from `offset` on, or b"" if there is none."""
     unpack, end = _ATTRIBUTE.unpack_from, len(buffer)
     while offset + 4 <= end:
-        length, found = unpack(buffer, offset)
+        length, attribute_type = unpack(buffer, offset)
         if length < 4 or offset + length > end:
             raise ValueError(f"netlink attribute of {length} bytes where {end - offset} are left")
-        if found & _TYPE_MASK == kind:
+        if attribute_type & _TYPE_MASK == kind:
             return buffer[offset + 4 : offset + length]
         offset += (length + 3) & ~3
     return b""

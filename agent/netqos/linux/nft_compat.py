@@ -52,7 +52,7 @@ class OwnTable(NamedTuple):
     @classmethod
     def of(cls, commands: str) -> OwnTable | None:
         """Return the table of a script with one command per line, or None unless it is a single table of netqos."""
-        tables = [cls(*found) for found in set(_COMMAND.findall(commands))]
+        tables = [cls(*family_and_name) for family_and_name in set(_COMMAND.findall(commands))]
         return tables[0] if len(tables) == 1 and tables[0].name.startswith("netqos") else None
 
     def confine(self, commands: str) -> str:
@@ -71,12 +71,12 @@ def adapted(commands: str, version: Version) -> str:
 
 def user_data(data: bytes) -> dict[int, bytes]:
     """Decode libnftnl user data, whose entries are a type byte, a length byte and the value."""
-    found, offset = {}, 0
+    values_by_type, offset = {}, 0
     while offset + 2 <= len(data):
         end = offset + 2 + data[offset + 1]
-        found[data[offset]] = data[offset + 2 : end]
+        values_by_type[data[offset]] = data[offset + 2 : end]
         offset = end
-    return found
+    return values_by_type
 
 
 def crashes_old_versions(set_attributes: Mapping[int, bytes]) -> bool:
@@ -106,8 +106,8 @@ class TableInspector:
 
     def handle(self, table: OwnTable) -> int | None:
         """Return a table's handle, or None if it does not exist."""
-        found = self._ask(_request(nftsocket.NFT_MSG_GETTABLE, NLM_F_ACK, table))
-        return int.from_bytes(found[0][_TABLE_HANDLE], "big") if found else None
+        replies = self._ask(_request(nftsocket.NFT_MSG_GETTABLE, NLM_F_ACK, table))
+        return int.from_bytes(replies[0][_TABLE_HANDLE], "big") if replies else None
 
     def crashes_old_versions(self, table: OwnTable) -> bool:
         """Check whether a table has a set that old versions cannot decode."""
@@ -127,12 +127,12 @@ class TableInspector:
     def _ask(self, request: bytes) -> list[Mapping[int, bytes]]:
         """Return the attributes of each reply. The kernel replies within send() and recv(), so nothing waits."""
         self._socket.send(request)
-        found: list[Mapping[int, bytes]] = []
+        replies: list[Mapping[int, bytes]] = []
         while True:
             for message in netlink.messages(self._socket.recv(65536)):
                 if message.type in {NLMSG_DONE, NLMSG_ERROR}:
-                    return found
-                found.append(netlink.attributes(message.body, _NFGENMSG_SIZE))
+                    return replies
+                replies.append(netlink.attributes(message.body, _NFGENMSG_SIZE))
 
 
 @lru_cache(maxsize=32)

@@ -111,8 +111,8 @@ class Nftables:
             output = self._execute("list flowtables arp", flags=_OUTPUT_JSON)
         except NetqosError:
             return nft_compat.NEW
-        found = re.search(r'"version": "(\d+(?:\.\d+)*)', output)
-        return tuple(map(int, found[1].split("."))) if found else nft_compat.NEW
+        match = re.search(r'"version": "(\d+(?:\.\d+)*)', output)
+        return tuple(map(int, match[1].split("."))) if match else nft_compat.NEW
 
     def _own_table(self, commands: str) -> OwnTable | None:
         """Return the table to which the library can be confined for these commands."""

@@ -62,8 +62,8 @@ class NetworkReader:
 
     async def links(self) -> dict[int, Link]:
         """Return all links by ifindex."""
-        found = await self._dump(links.dump_links(), links.decode_link)
-        return {link.index: link for link in found}
+        dumped_links = await self._dump(links.dump_links(), links.decode_link)
+        return {link.index: link for link in dumped_links}
 
     async def link(self, name: str) -> Link | None:
         """Look up a link by its name or one of its alternative names."""
@@ -75,9 +75,11 @@ class NetworkReader:
         if devices is None:
             replies = await self._route.dump(links.dump_traffic())
         else:
-            found = [await self._route.find(links.get_traffic(one), errno.ENODEV) for one in devices]
-            replies = [one for one in found if one is not None]
-        return {links.link_index(one.body): links.decode_traffic(one.body) for one in replies}
+            optional_replies = [
+                await self._route.find(links.get_traffic(ifindex), errno.ENODEV) for ifindex in devices
+            ]
+            replies = [reply for reply in optional_replies if reply is not None]
+        return {links.link_index(reply.body): links.decode_traffic(reply.body) for reply in replies}
 
     async def addresses(self) -> frozenset[str]:
         """Return all local IP addresses, in canonical form."""
@@ -85,11 +87,11 @@ class NetworkReader:
 
     async def default_routes(self) -> list[DefaultRoute]:
         """Return the /0 and /1 routes of all tables in the kernel's order, with nexthop objects resolved."""
-        found = [
+        resolved_routes = [
             route if route.devices else replace(route, devices=await self._nexthop_devices(route.nexthop))
             for route in await self._routes(routes.decode_default_route)
         ]
-        return [route for route in found if route.devices]
+        return [route for route in resolved_routes if route.devices]
 
     async def main_routes(self) -> Routes:
         """Return the unicast routes of the main table."""
@@ -97,17 +99,17 @@ class NetworkReader:
 
     async def rules(self) -> list[TableLookup]:
         """Return the routing rules of both families that can select a default route."""
-        found: list[TableLookup] = []
+        lookups: list[TableLookup] = []
         for family in IP_VERSIONS:
             try:
                 replies = await self._route.dump(_request(rtnl.RTM_GETRULE, fibmsg, family=family))
             except RequestFailed as error:
                 if error.refused.code not in {errno.EAFNOSUPPORT, errno.EOPNOTSUPP}:
                     raise
-                found.append(routes.main_lookup(family))
+                lookups.append(routes.main_lookup(family))
             else:
-                found += routes.decode_rules(reply.body for reply in replies)
-        return found
+                lookups += routes.decode_rules(reply.body for reply in replies)
+        return lookups
 
     async def qdiscs(self, *, skip_leaves_of: frozenset[int]) -> list[tc.Qdisc]:
         """Return the qdiscs of all devices, except those in the leaves of trees with the given majors."""
@@ -121,8 +123,8 @@ class NetworkReader:
 
     async def filters(self, device: int, hook: str) -> list[tc.Filter]:
         """Return the filters on a device's `ingress` or `egress` hook."""
-        found = await self._dump(tc_requests.dump_filters(device, tc.HOOKS[hook]), tc.decode_filter)
-        return [entry for entry in tc.without_counting(found) if entry.sees_packets]
+        dumped_filters = await self._dump(tc_requests.dump_filters(device, tc.HOOKS[hook]), tc.decode_filter)
+        return [entry for entry in tc.without_counting(dumped_filters) if entry.sees_packets]
 
     async def flowtables(self) -> list[tc.Flowtable]:
         """Return all flowtables, or none if the kernel lacks nftables or this process may not use it."""
@@ -135,12 +137,12 @@ class NetworkReader:
         return [tc.decode_flowtable(reply.body) for reply in replies]
 
     async def _routes(self, decode: Callable[[bytes], _T | None]) -> list[_T]:
-        found: list[_T] = []
+        decoded_routes: list[_T] = []
         for family in IP_VERSIONS:
             replies = await self._route.dump(routes.dump_routes(family))
             # A kernel without IPv6 answers that family's request with the routes of all other families.
-            found += _decoded((reply.body for reply in replies if reply.body[0] == family), decode)
-        return found
+            decoded_routes += _decoded((reply.body for reply in replies if reply.body[0] == family), decode)
+        return decoded_routes
 
     async def _nexthop_devices(self, nexthop: int) -> tuple[int, ...]:
         """Return the devices of a nexthop object or group. The kernel does not allow nested groups."""

@@ -185,11 +185,11 @@ class DesiredState:
     @property
     def shared_limits(self) -> dict[SharedLimit, list[DesiredPod]]:
         """The pods under each shared limit."""
-        found: dict[SharedLimit, list[DesiredPod]] = {}
+        pods_by_limit: dict[SharedLimit, list[DesiredPod]] = {}
         for pod in self.pods:
             if pod.shared_limit is not None:
-                found.setdefault(pod.shared_limit, []).append(pod)
-        return found
+                pods_by_limit.setdefault(pod.shared_limit, []).append(pod)
+        return pods_by_limit
 
     @property
     def lacks_uplink(self) -> bool:

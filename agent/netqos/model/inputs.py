@@ -208,9 +208,9 @@ class CniLimiters:
         """Return the limiters of the pod with these addresses."""
         if not self.by_address and self.of_all == NO_CNI_LIMITER:
             return NO_CNI_LIMITER
-        limiters = [self.of_all, *(self.by_address.get(one, NO_CNI_LIMITER) for one in addresses)]
+        limiters = [self.of_all, *(self.by_address.get(address, NO_CNI_LIMITER) for address in addresses)]
         first = {
-            direction: next((one[direction] for one in limiters if one[direction]), "")
+            direction: next((limiter[direction] for limiter in limiters if limiter[direction]), "")
             for direction in Direction
         }
         return PerDirection(tx=first[Direction.TX], rx=first[Direction.RX])

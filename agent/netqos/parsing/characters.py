@@ -48,7 +48,7 @@ def misleading_characters(text: str, name: str) -> Iterator[Problem]:
     if text.isascii():
         return
     for number, line in enumerate(re.split(r"\r\n?|\n", text), start=1):
-        bare = _EXEMPT.sub(lambda found: " " * len(found[0]), line)
+        bare = _EXEMPT.sub(lambda match: " " * len(match[0]), line)
         char = next(filter(_is_misleading, bare), None)
         if char is not None:
             message = f"{unicodedata.name(char, 'control character').lower()} (U+{ord(char):04X})"

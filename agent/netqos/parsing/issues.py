@@ -73,7 +73,7 @@ class Issues:
     @property
     def refusals(self) -> int:
         """The number of rejected values. Unknown keys do not count, because their siblings still apply."""
-        return sum(one.code is not Code.UNKNOWN_KEY for one in self._issues)
+        return sum(issue.code is not Code.UNKNOWN_KEY for issue in self._issues)
 
     def add(self, code: Code, path: Path, message: str, *, hint: str = "") -> None:
         """Record an issue."""
@@ -98,13 +98,11 @@ class Issues:
 
 def check_keys(tree: Mapping[Any, object], known: Collection[str], path: Path, issues: Issues) -> None:
     """Record an issue for each of the first `MAX_UNKNOWN_KEYS` unknown keys, and one summary for the rest."""
-    found = [str(key) for key in tree if key not in known]
-    for key in found[:MAX_UNKNOWN_KEYS]:
+    unknown_keys = [str(key) for key in tree if key not in known]
+    for key in unknown_keys[:MAX_UNKNOWN_KEYS]:
         issues.add(Code.UNKNOWN_KEY, (*path, key), unknown_key(key, known), hint="correct or remove it")
-    if len(found) > MAX_UNKNOWN_KEYS:
-        message = (
-            f"{len(found) - MAX_UNKNOWN_KEYS} more unknown keys; allowed: {join_alternatives(sorted(known))}"
-        )
+    if len(unknown_keys) > MAX_UNKNOWN_KEYS:
+        message = f"{len(unknown_keys) - MAX_UNKNOWN_KEYS} more unknown keys; allowed: {join_alternatives(sorted(known))}"
         issues.add(Code.UNKNOWN_KEY, path, message, hint="correct or remove them")
 
 
@@ -117,7 +115,7 @@ def unknown_key(key: str, known: Collection[str]) -> str:
 
 def similar_key(key: str, known: Collection[str], *, cutoff: float = 0.6) -> str | None:
     """Return the known key that is most like `key`, ignoring case; `cutoff` is the least similarity, 0 to 1."""
-    by_lower = {one.lower(): one for one in known}
+    by_lower = {known_key.lower(): known_key for known_key in known}
     close = difflib.get_close_matches(key[:64].lower(), by_lower, n=1, cutoff=cutoff)
     return by_lower[close[0]] if close else None
 
@@ -165,7 +163,10 @@ class InvalidConfiguration(Rejected):
         """Sort the problems; `order` lists the file names in loading order."""
         places = {name: place for place, name in enumerate(order)}
         self.located = tuple(
-            sorted(dict.fromkeys(problems), key=lambda one: (places.get(one.file, 0), one.line, one.column))
+            sorted(
+                dict.fromkeys(problems),
+                key=lambda problem: (places.get(problem.file, 0), problem.line, problem.column),
+            )
         )
         first = str(self.located[0]) if self.located else ""
         more = f", and {len(self.located) - 1} more" if len(self.located) > 1 else ""

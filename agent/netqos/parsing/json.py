@@ -55,10 +55,10 @@ def _decode(text: str) -> object:
 
 
 def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
-    found: dict[str, object] = {}
+    members: dict[str, object] = {}
     for key, value in pairs:
-        found[key] = REPEATED if key in found else value
-    return found
+        members[key] = REPEATED if key in members else value
+    return members
 
 
 def _reject_constant(word: str) -> object:
@@ -67,4 +67,4 @@ def _reject_constant(word: str) -> object:
 
 def _without_trailing_commas(text: str) -> str:
     """Replace trailing commas outside strings with spaces, which preserves error positions."""
-    return _TRAILING_COMMA.sub(lambda found: " " if found[1] else found[0], text)
+    return _TRAILING_COMMA.sub(lambda match: " " if match[1] else match[0], text)

@@ -60,13 +60,15 @@ def parse_dscp(value: object) -> int:
 
 def parse_protocol(value: object) -> Protocol:
     """Parse `tcp` or `udp`, ignoring case."""
-    found = {"tcp": Protocol.TCP, "udp": Protocol.UDP}.get(value.lower()) if isinstance(value, str) else None
-    if found is None:
+    protocol = (
+        {"tcp": Protocol.TCP, "udp": Protocol.UDP}.get(value.lower()) if isinstance(value, str) else None
+    )
+    if protocol is None:
         raise Rejected(
             f"{format_value(value)} is not a supported protocol; allowed: tcp, udp",
             hint="omit proto to match both",
         )
-    return found
+    return protocol
 
 
 def parse_networks(value: object) -> tuple[str, ...]:
@@ -112,7 +114,7 @@ def parse_ports(value: object) -> tuple[PortRange, ...]:
         ranges = _compared(compared[1], int(compared[2]))
     else:
         ranges = tuple(_range(part, value) for part in _parts(value.strip().removeprefix("=")))
-    if not ranges or any(not 0 <= one.low <= one.high <= LARGEST_PORT for one in ranges):
+    if not ranges or any(not 0 <= port_range.low <= port_range.high <= LARGEST_PORT for port_range in ranges):
         raise _invalid_ports(value)
     return _merged(ranges)
 
@@ -167,23 +169,23 @@ def _compared(operator: str, port: int) -> tuple[PortRange, ...]:
         case "<=":
             return (PortRange(low=0, high=port),)
         case _:
-            return tuple(one for one in (low, high) if one.low <= one.high)
+            return tuple(port_range for port_range in (low, high) if port_range.low <= port_range.high)
 
 
 def _range(text: str, expression: str) -> PortRange:
-    found = _PORTS.fullmatch(text)
-    if found is None:
+    match = _PORTS.fullmatch(text)
+    if match is None:
         raise _invalid_ports(expression)
-    return PortRange(low=int(found[1]), high=int(found[2] or found[1]))
+    return PortRange(low=int(match[1]), high=int(match[2] or match[1]))
 
 
 def _merged(ranges: tuple[PortRange, ...]) -> tuple[PortRange, ...]:
     merged: list[PortRange] = []
-    for one in sorted(ranges, key=lambda one: (one.low, one.high)):
-        if merged and one.low <= merged[-1].high + 1:
-            merged[-1] = PortRange(low=merged[-1].low, high=max(merged[-1].high, one.high))
+    for port_range in sorted(ranges, key=lambda port_range: (port_range.low, port_range.high)):
+        if merged and port_range.low <= merged[-1].high + 1:
+            merged[-1] = PortRange(low=merged[-1].low, high=max(merged[-1].high, port_range.high))
         else:
-            merged.append(one)
+            merged.append(port_range)
     return tuple(merged)
 
 

@@ -33,8 +33,8 @@ def read_document(text: str, name: str) -> tuple[Node | None, tuple[Problem, ...
     root, problems = read_yaml(text, name)
     if root is None:
         return None, problems
-    found = list(problems)
-    return _standardize(root, "", found), tuple(found)
+    all_problems = list(problems)
+    return _standardize(root, "", all_problems), tuple(all_problems)
 
 
 def class_case_warnings(root: Node) -> Iterator[Finding]:

@@ -353,7 +353,7 @@ class _Builder:
 
     def _maps_to_merge(self, node: Node, mark: Mark) -> list[Node]:
         maps = list(node.items()) or [node]
-        if all(isinstance(one.value, Mapping) for one in maps):
+        if all(isinstance(map_node.value, Mapping) for map_node in maps):
             return maps
         self.complain_at(mark, "merge key << needs a map or a list of maps", hint="write <<: *anchor")
         return []

@@ -55,15 +55,15 @@ def _readable_schemas() -> list[dict[str, list[str]]]:
     return [recording_schema(without=releases[first:]) for first in range(len(releases) + 1)]
 
 
-def schema_differences(found: object) -> list[str]:
+def schema_differences(recorded_forms: object) -> list[str]:
     """Describe how a recording's schema differs from this version's, listing at most `MAX_LISTED` types."""
-    if not isinstance(found, dict):
-        return [f"forms is {format_value(found)}, a map is expected"]
+    if not isinstance(recorded_forms, dict):
+        return [f"forms is {format_value(recorded_forms)}, a map is expected"]
     expected = recording_schema()
     messages = [
-        f"{format_value(name)} {_describe_fields(expected.get(name), found.get(name))}"
-        for name in sorted({*expected, *found})
-        if expected.get(name) != found.get(name)
+        f"{format_value(name)} {_describe_fields(expected.get(name), recorded_forms.get(name))}"
+        for name in sorted({*expected, *recorded_forms})
+        if expected.get(name) != recorded_forms.get(name)
     ]
     return _truncated(messages)
 

@@ -50,11 +50,11 @@ class End(NamedTuple):
     queues: int = 1
 
 
-def create_veth(one: End, other: End) -> None:
+def create_veth(end: End, other: End) -> None:
     """Create a veth pair between two namespaces, with both ends down."""
-    argv = ["ip", "-n", one.namespace.name, "link", "add", one.device, "address", one.mac]
-    if one.queues > 1:
-        argv += ["numtxqueues", str(one.queues)]
+    argv = ["ip", "-n", end.namespace.name, "link", "add", end.device, "address", end.mac]
+    if end.queues > 1:
+        argv += ["numtxqueues", str(end.queues)]
     argv += [
         "type",
         "veth",
@@ -82,12 +82,14 @@ def bridge_batch(namespace: Namespace, lines: Sequence[str]) -> None:
 def up_with(device: str, addresses: Iterable[str]) -> list[str]:
     """Return `ip` commands that bring a device up and add CIDR addresses, without duplicate address detection."""
     lines = [f"link set {device} up"]
-    return lines + [f"addr add {one} dev {device}{' nodad' if ':' in one else ''}" for one in addresses]
+    return lines + [
+        f"addr add {address} dev {device}{' nodad' if ':' in address else ''}" for address in addresses
+    ]
 
 
 def permanent(device: str, mac: str, addresses: Iterable[str]) -> list[str]:
     """Return `ip` commands that add permanent neighbour entries."""
-    return [f"neigh replace {one} lladdr {mac} dev {device} nud permanent" for one in addresses]
+    return [f"neigh replace {address} lladdr {mac} dev {device} nud permanent" for address in addresses]
 
 
 def default_via(gateway: str, device: str = "") -> str:

@@ -60,15 +60,15 @@ class CounterReader:
     def read(self) -> dict[str, tuple[int, int]]:
         """Return (bytes, packets) by counter name. Raises OSError if the table is gone or the dump fails."""
         self._socket.send(self._request)
-        found: dict[str, tuple[int, int]] = {}
+        counters: dict[str, tuple[int, int]] = {}
         while True:
             for kind, body in _messages(self._socket.recv(1 << 16)):
                 if kind == _DONE:
-                    return found
+                    return counters
                 if kind == _ERROR:
                     raise OSError(-struct.unpack_from("=i", body)[0], "the counters cannot be read")
                 name, numbers = _counter(body[4:])
-                found[name] = numbers
+                counters[name] = numbers
 
     def close(self) -> None:
         """Close the socket."""
@@ -226,11 +226,11 @@ class Meter:
 
     def _metered(self) -> list[tuple[NamespaceHandle, dict[int, Source]]]:
         """Group the sources by namespace, keyed by their index among all sources."""
-        found: dict[str, tuple[NamespaceHandle, dict[int, Source]]] = {}
+        sources_by_namespace: dict[str, tuple[NamespaceHandle, dict[int, Source]]] = {}
         for index, source in enumerate(self._sources.values()):
             namespace = source.at or self._namespace
-            found.setdefault(namespace.name, (namespace, {}))[1][index] = source
-        return list(found.values())
+            sources_by_namespace.setdefault(namespace.name, (namespace, {}))[1][index] = source
+        return list(sources_by_namespace.values())
 
     def _drain(self) -> None:
         if self._call is None:
@@ -254,12 +254,12 @@ class Meter:
                 readers.append(CounterReader(_TABLE))
         names = [f"c{index}" for index in range(len(self._sources))]
         timed = TimedReader(
-            lambda: {name: numbers for one in readers for name, numbers in one.read().items()}
+            lambda: {name: numbers for reader in readers for name, numbers in reader.read().items()}
         )
         deadline_s = time.monotonic()
         while not select.select([stop], [], [], max(0.0, deadline_s - time.monotonic()))[0]:
-            at_s, found = timed.read()
-            os.write(data, self._record.pack(at_s, *(number for name in names for number in found[name])))
+            at_s, counters = timed.read()
+            os.write(data, self._record.pack(at_s, *(number for name in names for number in counters[name])))
             deadline_s += self._interval_s
 
 

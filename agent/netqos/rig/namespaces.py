@@ -307,16 +307,16 @@ def owned_name(role: str) -> str:
 
 def find_orphans(folder: Path) -> list[Path]:
     """Return the entries of `folder` whose names identify a dead owner."""
-    found = folder.glob("nq-*") if folder.is_dir() else ()
-    return sorted(path for path in found if _is_left_over(path.name))
+    paths = folder.glob("nq-*") if folder.is_dir() else ()
+    return sorted(path for path in paths if _is_left_over(path.name))
 
 
 def _is_left_over(name: str) -> bool:
     """Return whether the owner is dead. Owners in other PID namespaces are invisible and count as alive."""
-    found = _NAME.fullmatch(name)
-    if found is None or int(found["pid_space"]) != _pid_namespace():
+    match = _NAME.fullmatch(name)
+    if match is None or int(match["pid_space"]) != _pid_namespace():
         return False
-    return _start_time(int(found["pid"])) != int(found["start"])
+    return _start_time(int(match["pid"])) != int(match["start"])
 
 
 def _pids_inside(path: Path) -> tuple[int, ...]:
@@ -324,14 +324,14 @@ def _pids_inside(path: Path) -> tuple[int, ...]:
         identity = path.stat()
     except OSError:
         return ()
-    found = []
+    pids = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdecimal():
             with contextlib.suppress(OSError):
                 other = (entry / "ns/net").stat()
                 if (other.st_dev, other.st_ino) == (identity.st_dev, identity.st_ino):
-                    found.append(int(entry.name))
-    return tuple(sorted(found))
+                    pids.append(int(entry.name))
+    return tuple(sorted(pids))
 
 
 def _remove(path: Path) -> None:

@@ -78,9 +78,9 @@ def outward(rig: Rig, name: str) -> tuple[Path, ...]:
     return tuple(_outward(rig, name))
 
 
-def between(rig: Rig, one: str, other: str) -> tuple[Path, ...]:
+def between(rig: Rig, pod_name: str, other: str) -> tuple[Path, ...]:
     """Return the paths between two pods on the node."""
-    asker, answerer = rig.pod(one), rig.pod(other)
+    asker, answerer = rig.pod(pod_name), rig.pod(other)
     paths = [
         Path(name=f"to pod {address}", asker=asker, answerer=answerer, target=address)
         for address in rig.addresses(other)

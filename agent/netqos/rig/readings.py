@@ -37,4 +37,4 @@ class TimedReader(Generic[T]):
             self._quickest_s = min(self._quickest_s, took_s)
             if is_quick:
                 break
-        return min(tries, key=lambda one: one[0])[1:]
+        return min(tries, key=lambda attempt: attempt[0])[1:]

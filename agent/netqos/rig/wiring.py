@@ -184,15 +184,15 @@ def _attach_routed(pod: PodSite) -> None:
     create_veth(End(pod.site.node, pod.pod.link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
     gateways = [_HOST_GATEWAY[family == 6] for family in pod.network.families]
     resolves = pod.network.resolves
-    gateway_addresses = [one + "/64" for one in gateways if resolves and ":" in one]
+    gateway_addresses = [gateway + "/64" for gateway in gateways if resolves and ":" in gateway]
     batch(
         pod.site.node,
         [
             *up_with(pod.pod.link, gateway_addresses),
             *([] if resolves else permanent(pod.pod.link, pod.far_mac, pod.addresses)),
             *(
-                f"route add {one} dev {pod.pod.link}{'' if ':' in one else ' scope link'}"
-                for one in pod.addresses
+                f"route add {address} dev {pod.pod.link}{'' if ':' in address else ' scope link'}"
+                for address in pod.addresses
             ),
         ],
     )
@@ -206,8 +206,8 @@ def _attach_routed(pod: PodSite) -> None:
         [
             *up_with("eth0", pod.addresses),
             *([] if resolves else permanent("eth0", pod.near_mac, gateways)),
-            *(f"route add {one} dev eth0 scope link" for one in gateways if ":" not in one),
-            *(default_via(one, "eth0") for one in gateways),
+            *(f"route add {gateway} dev eth0 scope link" for gateway in gateways if ":" not in gateway),
+            *(default_via(gateway, "eth0") for gateway in gateways),
         ],
     )
 
@@ -218,7 +218,7 @@ def _attach_bridged(pod: PodSite) -> None:
     link, mtu, subnet = pod.pod.link, pod.network.mtu, pod_subnet(pod.network)
     create_veth(End(pod.site.node, link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
     batch(pod.site.node, [f"link set {link} mtu {mtu} master {bridge}", f"link set {link} up"])
-    addresses = [f"{one}/{subnet.length(6 if ':' in one else 4)}" for one in pod.addresses]
+    addresses = [f"{address}/{subnet.length(6 if ':' in address else 4)}" for address in pod.addresses]
     gateways = [default_via(subnet.host(gateway, family)) for family in pod.network.families]
     batch(pod.pod, [f"link set eth0 mtu {mtu}", *up_with("eth0", addresses), *gateways])
 
@@ -230,7 +230,10 @@ def _attach_subinterface(pod: PodSite) -> None:
     batch(pod.site.node, [command])
     subnet, families = networks.WIRE, pod.network.families
     gateways = [default_via(subnet.host(OUTSIDE, family)) for family in families]
-    batch(pod.pod, [*up_with("eth0", [subnet.with_length(pod.number, one) for one in families]), *gateways])
+    batch(
+        pod.pod,
+        [*up_with("eth0", [subnet.with_length(pod.number, family) for family in families]), *gateways],
+    )
 
 
 def _attach_second(pod: PodSite) -> None:
@@ -238,8 +241,10 @@ def _attach_second(pod: PodSite) -> None:
     create_veth(End(pod.site.node, link, mac(0x11, number)), End(pod.pod, "net1", mac(0x21, number)))
     batch(pod.site.node, [f"link set {link} master {SECOND_BRIDGE}", f"link set {link} up"])
     subnet, external = networks.SECOND_PODS, networks.SECOND_WIRE
-    routes = [f"route add {external.prefix(one)} via {subnet.host(GATEWAY, one)}" for one in families]
-    batch(pod.pod, [*up_with("net1", [subnet.with_length(number, one) for one in families]), *routes])
+    routes = [
+        f"route add {external.prefix(family)} via {subnet.host(GATEWAY, family)}" for family in families
+    ]
+    batch(pod.pod, [*up_with("net1", [subnet.with_length(number, family) for family in families]), *routes])
 
 
 _ATTACH: Mapping[Attachment, Callable[[PodSite], None]] = {

@@ -328,21 +328,33 @@ class Reconciler:
 
     def _host_findings(self) -> tuple[Finding, ...]:
         """Return the findings about the host, except those that do not concern the backends in use."""
-        found = self.inputs.node.value.findings
+        findings = self.inputs.node.value.findings
         if TERWAY in self.choice.names:
-            found = tuple(finding for finding in found if finding.code != TERWAY_FILTER_CODE)
+            findings = tuple(finding for finding in findings if finding.code != TERWAY_FILTER_CODE)
         probed = [runner.capabilities for runner in self.backend_set.runners.values()]
-        if probed and all(one is not None and one.sees_redirects for one in probed):
-            return tuple(one for one in found if one.code not in REDIRECT_CODES)
-        return found
+        if probed and all(
+            capabilities is not None and capabilities.sees_redirects for capabilities in probed
+        ):
+            return tuple(finding for finding in findings if finding.code not in REDIRECT_CODES)
+        return findings
 
     def _host_ingress_findings(self) -> list[Finding]:
         """Report that no backend can shape the host's downloads, unless one has given its own reason."""
         runners = self.backend_set.runners
-        probed = {name: one.capabilities for name, one in runners.items() if one.capabilities is not None}
-        if self.composition is None or not probed or any(one.host_ingress for one in probed.values()):
+        probed = {
+            name: runner.capabilities for name, runner in runners.items() if runner.capabilities is not None
+        }
+        if (
+            self.composition is None
+            or not probed
+            or any(capabilities.host_ingress for capabilities in probed.values())
+        ):
             return []
-        if any(one.code == DOWNLOADS_NOT_SHAPED for runner in runners.values() for one in runner.findings()):
+        if any(
+            finding.code == DOWNLOADS_NOT_SHAPED
+            for runner in runners.values()
+            for finding in runner.findings()
+        ):
             return []
         return downloads_not_shaped(
             self.composition.desired,

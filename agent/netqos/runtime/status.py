@@ -118,11 +118,11 @@ class RunningAgent:
     def history(self) -> tuple[ExplainedDecision, ...]:
         """Return the recorded decisions of all control loops, oldest first."""
         decisions = [
-            one
+            explained
             for runner in self._reconciler.all_runners().values()
-            for one in runner.loop.history.decisions()
+            for explained in runner.loop.history.decisions()
         ]
-        return tuple(sorted(decisions, key=lambda one: one.decision.at_s))
+        return tuple(sorted(decisions, key=lambda explained: explained.decision.at_s))
 
     def stream(self) -> AsyncGenerator[tuple[StreamItem[DecisionContext], ...], None]:
         """Stream the decisions of each future tick."""
@@ -205,11 +205,13 @@ class RunningAgent:
             return LoopView()
         busiest = max(views, key=lambda view: view.ticks)
         return LoopView(
-            newest={unit: one for view in reversed(views) for unit, one in view.newest.items()},
+            newest={unit: context for view in reversed(views) for unit, context in view.newest.items()},
             written={unit: view.written.get(unit) for view in reversed(views) for unit in view.newest},
             ticks=sum(view.ticks for view in views),
             figures=busiest.figures,
-            contention_s={unit: one for view in reversed(views) for unit, one in view.contention_s.items()},
+            contention_s={
+                unit: seconds for view in reversed(views) for unit, seconds in view.contention_s.items()
+            },
             writes=sum(view.writes for view in views),
             last_tick_s=max(
                 (view.last_tick_s for view in views if view.last_tick_s is not None), default=None

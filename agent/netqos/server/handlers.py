@@ -133,7 +133,7 @@ class StatusApi:
 
     async def _plan(self, _request: Request, _params: Params) -> Response:
         plans = (await self._plan_cache.get()).result
-        return _json(schema.PlanWire(plans=[convert.plan(one) for one in plans]))
+        return _json(schema.PlanWire(plans=[convert.plan(plan) for plan in plans]))
 
     async def _history(self, _request: Request, params: Params) -> Response:
         moment = Moment.now(self._clock)
@@ -144,7 +144,7 @@ class StatusApi:
         head = b'{"now_s":%.6f,"steps":%s,"overrides":%s,"decisions":[' % (
             moment.monotonic_s,
             schema.encode(convert.capacity_steps(view.paths, moment, scope)),
-            schema.encode([convert.override_change(one) for one in changes if one.at_s >= after_s]),
+            schema.encode([convert.override_change(change) for change in changes if change.at_s >= after_s]),
         )
         entries = (entry for entry in self._agent.history() if matches(entry.decision))
         return await _json_list(head, (decision(entry, moment, view.rates) for entry in entries))
@@ -198,14 +198,18 @@ class StatusApi:
             async for batch in rounds:
                 yield _join_lines(
                     line
-                    for one in batch
-                    for line in writer.lines(one.number, one.item.backend, one.item.taken)
+                    for numbered_round in batch
+                    for line in writer.lines(
+                        numbered_round.number, numbered_round.item.backend, numbered_round.item.taken
+                    )
                 )
 
     async def _overrides(self, _request: Request, _params: Params) -> Response:
         view, moment = self._agent.view(), Moment.now(self._clock)
         return _json(
-            schema.OverridesWire(overrides=[convert.override(one, view, moment) for one in view.overrides])
+            schema.OverridesWire(
+                overrides=[convert.override(override, view, moment) for override in view.overrides]
+            )
         )
 
     async def _put_override(self, request: Request, params: Params) -> Response:
@@ -217,7 +221,14 @@ class StatusApi:
     async def _override_pod(self, request: Request, pod: PodView) -> Response:
         accepted = await self._agent.set_override(pod.uid, requests.parse_override(request))
         view = self._agent.view()
-        change = next((one for one in view.override_changes if one.override is accepted), None)
+        change = next(
+            (
+                override_change
+                for override_change in view.override_changes
+                if override_change.override is accepted
+            ),
+            None,
+        )
         return _json(convert.override(accepted, view, Moment.now(self._clock), change))
 
     async def _delete_override(self, request: Request, params: Params) -> Response:

@@ -87,8 +87,8 @@ def _read(documents: Sequence[tuple[str, str]]) -> tuple[Node, list[Problem]]:
     trees: list[Node] = []
     problems: list[Problem] = []
     for name, text in documents:
-        node, found = read_document(text, name)
-        problems += islice(found, MAX_PROBLEMS)
+        node, document_problems = read_document(text, name)
+        problems += islice(document_problems, MAX_PROBLEMS)
         if node is None or node.value is None:
             continue
         if isinstance(node.value, dict):

@@ -20,12 +20,12 @@ Keys = Iterator[tuple[AmountKey, Path]]
 
 def amount_locations(root: Node) -> Mapping[AmountKey, FileLocation]:
     """Return the location of each guarantee and ceiling that the files set."""
-    found = {}
+    locations = {}
     for key, path in (*_levels_paths(), *_proposal_paths(), *_upstream_paths(root)):
         node = root.get(*path)
         if node is not None and node.value is not None:
-            found[key] = FileLocation(path=path, file=node.mark.file, line=node.mark.line)
-    return found
+            locations[key] = FileLocation(path=path, file=node.mark.file, line=node.mark.line)
+    return locations
 
 
 def levels_path(level: Level, direction: Direction, bound: Bound) -> Path:

@@ -23,12 +23,12 @@ def file_notices(root: Node) -> tuple[Finding, ...]:
         mark = root.locate(path)
         return f"{mark.file} line {mark.line}"
 
-    found = [_number_warning(root, path, value, subject(path)) for path, value in _numbers(root, ())]
+    notices = [_number_warning(root, path, value, subject(path)) for path, value in _numbers(root, ())]
     policy = root.get("policy")
     spec = policy.plain() if policy is not None else None
     if isinstance(spec, dict):
-        found += spec_notices(spec, ("policy",), subject)
-    return tuple(dict.fromkeys(filter(None, found)))
+        notices += spec_notices(spec, ("policy",), subject)
+    return tuple(dict.fromkeys(filter(None, notices)))
 
 
 def _numbers(node: Node, path: Path) -> Iterator[tuple[Path, int | str]]:

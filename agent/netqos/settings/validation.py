@@ -84,9 +84,9 @@ def _names(root: Node, path: Path) -> Values:
 
 def _matched(root: Node, key: str) -> Values:
     for index, node in enumerate(root.items_at(("workloads",))):
-        found = node.get("match", key)
-        if found is not None and isinstance(found.value, str):
-            yield ("workloads", index, "match", key), found.value
+        match_node = node.get("match", key)
+        if match_node is not None and isinstance(match_node.value, str):
+            yield ("workloads", index, "match", key), match_node.value
 
 
 def _addresses(root: Node) -> Values:
@@ -118,15 +118,15 @@ def _check_matches(root: Node) -> Iterator[Issue]:
 
 def _check_shapes(root: Node) -> Iterator[Issue]:
     policy = root.get("policy")
-    found = [
+    shape_keys = [
         key for key in _SHAPES if policy is not None and (node := policy.get(key)) and node.value is not None
     ]
-    for key in found[1:]:
-        mark = root.locate(("policy", found[0]))
+    for key in shape_keys[1:]:
+        mark = root.locate(("policy", shape_keys[0]))
         yield Issue(
             code=Code.TWO_SHAPES,
             path=("policy", key),
-            message=f"a second policy format; {found[0]} is set in {mark.file} line {mark.line}; allowed: one",
+            message=f"a second policy format; {shape_keys[0]} is set in {mark.file} line {mark.line}; allowed: one",
             hint="remove one of them",
         )
 

@@ -39,15 +39,15 @@ def trim_to_limits(pods: Sequence[KubePod]) -> list[KubePod]:
     An oversized pod loses its longest values but is still saved. If the total is too large, the largest pods are
     trimmed first, never below an equal share, so one pod's annotations cannot displace another's.
     """
-    found = [_trim(pod, MAX_POD_BYTES) for pod in pods]
-    sizes = [size_bytes(pod) for pod in found]
+    trimmed_pods = [_trim(pod, MAX_POD_BYTES) for pod in pods]
+    sizes = [size_bytes(pod) for pod in trimmed_pods]
     share, excess = MAX_TOTAL_BYTES // max(len(pods), 1), sum(sizes) - MAX_TOTAL_BYTES
-    for number in sorted(range(len(pods)), key=lambda one: -sizes[one]):
+    for number in sorted(range(len(pods)), key=lambda index: -sizes[index]):
         if excess <= 0:
             break
-        found[number] = _trim(found[number], share)
-        excess -= sizes[number] - size_bytes(found[number])
-    return found
+        trimmed_pods[number] = _trim(trimmed_pods[number], share)
+        excess -= sizes[number] - size_bytes(trimmed_pods[number])
+    return trimmed_pods
 
 
 def size_bytes(pod: KubePod) -> int:
@@ -63,7 +63,7 @@ def _trim(pod: KubePod, max_bytes: int) -> KubePod:
     texts = {**pod.facts.annotations, **pod.facts.labels}
     sizes = {key: len(json.dumps(text)) for key, text in texts.items()}
     left = set(texts)
-    for key in sorted(texts, key=lambda one: (-sizes[one], one)):
+    for key in sorted(texts, key=lambda text_key: (-sizes[text_key], text_key)):
         if excess <= 0:
             break
         left.discard(key)
@@ -95,8 +95,8 @@ def encode_pod(pod: KubePod) -> dict[str, object]:
 
 def decode_pods(document: object) -> Iterator[KubePod]:
     """Decode a saved list of pods, skipping invalid entries."""
-    for one in document if isinstance(document, list) else ():
-        parsed = parse_pod(one)
+    for pod_document in document if isinstance(document, list) else ():
+        parsed = parse_pod(pod_document)
         if parsed is not None and parsed[1] is not None:
             yield parsed[1]
 
@@ -144,9 +144,11 @@ class KubeCheckpoint:
         """Load when each source was last fresh, on the current monotonic clock. Times may be negative."""
         document = self._state.load(FRESH_TIMES)
         entries = document.items() if isinstance(document, dict) else ()
-        found = {str(name): _parse_timestamp(entry) for name, entry in entries}
+        timestamps = {str(name): _parse_timestamp(entry) for name, entry in entries}
         return {
-            name: self._monotonic_s(timestamp) for name, timestamp in found.items() if timestamp is not None
+            name: self._monotonic_s(timestamp)
+            for name, timestamp in timestamps.items()
+            if timestamp is not None
         }
 
     def versions(self, sources: Sequence[str]) -> Mapping[str, str]:
@@ -179,7 +181,7 @@ class KubeCheckpoint:
         if is_due and not (self._are_saved(pods) and self._state.has(PODS)):
             self._saved_s, self._saved_pods = now_s, pods
             kept = trim_to_limits(pods)
-            trimmed = sum(one is not pod for one, pod in zip(kept, pods, strict=True))
+            trimmed = sum(kept_pod is not pod for kept_pod, pod in zip(kept, pods, strict=True))
             if trimmed:
                 get_logger("netqos.state").warning("texts-of-pods-not-kept", pods=trimmed)
             self._state.save_each(PODS, map(encode_pod, kept))

@@ -150,7 +150,7 @@ class Unreadable(Rejected):
         self.findings = tuple(findings)
         self.documents = documents
         texts = tuple(problems) or tuple(map(_describe, self.findings))
-        message = "; ".join(f"{one.subject}: {one.message}" for one in self.findings)
+        message = "; ".join(f"{finding.subject}: {finding.message}" for finding in self.findings)
         super().__init__(message, hint=self.findings[0].hint, problems=texts)
 
 
@@ -182,11 +182,11 @@ def watched_folders(path: Path) -> tuple[Path, ...]:
     A mounted ConfigMap is updated by replacing its `..data` symlink. A missing folder is represented by its nearest
     existing ancestor.
     """
-    found: dict[Path, None] = {}
+    unique_folders: dict[Path, None] = {}
     for file_path in (path, path.parent / FOLDER, path.parent / FOLDER / "any.yaml"):
         for folder in _folders_of(file_path):
-            found.setdefault(folder)
-    return tuple(found)
+            unique_folders.setdefault(folder)
+    return tuple(unique_folders)
 
 
 def ignored_files(path: Path) -> tuple[Finding, ...]:
@@ -207,11 +207,11 @@ def _read_all(path: Path) -> Documents:
         (path.name, path),
         *((f"{FOLDER}/{file_path.name}", file_path) for file_path in more),
     ]:
-        found = _read_text(name, file_path)
-        if isinstance(found, Finding):
-            findings.append(found)
+        text_or_finding = _read_text(name, file_path)
+        if isinstance(text_or_finding, Finding):
+            findings.append(text_or_finding)
         else:
-            texts.append((name, found))
+            texts.append((name, text_or_finding))
     if findings:
         raise Unreadable(findings, documents=tuple(texts))
     return tuple(texts)

@@ -58,12 +58,12 @@ def with_saved_ages(
 
 def last_fresh_times(states: Mapping[str, SourceState], now_s: float) -> dict[str, float]:
     """Return when each source that has delivered since start-up was last fresh (monotonic)."""
-    found = {
+    fresh_times_s = {
         name: now_s if state.freshness is Freshness.FRESH else state.since_s
         for name, state in states.items()
         if state.freshness is not Freshness.WAITING
     }
-    return {name: at_s for name, at_s in found.items() if at_s is not None}
+    return {name: at_s for name, at_s in fresh_times_s.items() if at_s is not None}
 
 
 def undelivered(states: Mapping[str, SourceState]) -> dict[str, str]:
@@ -145,11 +145,11 @@ class KubeInputs:
     @property
     def completeness(self) -> Completeness:
         """The parts that are final. None is until the Node is found, because a wrong name gives empty lists too."""
-        found = Completeness.NONE
+        complete_parts = Completeness.NONE
         for source, part in ((NODESLO, Completeness.POLICY), (PODS, Completeness.PODS)):
             if self.node is not None and source in self.responded:
-                found |= part
-        return found
+                complete_parts |= part
+        return complete_parts
 
 
 class NodeInformers:
@@ -215,7 +215,7 @@ class NodeInformers:
 
     def versions(self) -> dict[str, str]:
         """Return the newest resource version that each watched source has seen."""
-        return {one.name: one.newest_version for one in (self._pods, self._slo, self._node)}
+        return {informer.name: informer.newest_version for informer in (self._pods, self._slo, self._node)}
 
     def node_uid(self) -> str:
         """Return the Node's UID, or an empty string while it is unknown."""

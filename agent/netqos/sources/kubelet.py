@@ -119,16 +119,16 @@ class Kubelet:
 
     def _read(self, response: Response) -> tuple[KubePod, ...]:
         previous = {pod.facts.uid: pod for pod in self._items or ()}
-        found: dict[str, KubePod] = {}
+        pods_by_uid: dict[str, KubePod] = {}
 
         def each(document: object) -> None:
             parsed = parse_pod(document)
             if parsed is not None and parsed[1] is not None:
                 before = previous.get(parsed[1].facts.uid)
-                found[parsed[0]] = before if before == parsed[1] and before is not None else parsed[1]
+                pods_by_uid[parsed[0]] = before if before == parsed[1] and before is not None else parsed[1]
 
         try:
             read_page(response.pieces(), "Pod", each, has_version=False)
         finally:
             response.close()
-        return tuple(found.values())
+        return tuple(pods_by_uid.values())

@@ -86,11 +86,13 @@ def findings_of(problem: Rejected) -> tuple[Finding, ...]:
             return tuple(
                 error(
                     "configuration-invalid",
-                    f"{one.file} line {one.line}",
-                    f"{one.path}: {one.message}" if one.path else one.message,
-                    hint=one.hint,
+                    f"{located_problem.file} line {located_problem.line}",
+                    f"{located_problem.path}: {located_problem.message}"
+                    if located_problem.path
+                    else located_problem.message,
+                    hint=located_problem.hint,
                 )
-                for one in problem.located
+                for located_problem in problem.located
             )
         case _:
             return (error("configuration-invalid", problem.subject, problem.message, hint=problem.hint),)

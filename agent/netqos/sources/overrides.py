@@ -35,13 +35,15 @@ class OverrideStore:
     def __init__(self, overrides: Iterable[Override], clock: Clock) -> None:
         """Take the saved overrides. Those that ran out while the daemon was down count as just expired."""
         self._clock = clock
-        self._overrides = {one.uid: one for one in overrides}
+        self._overrides = {override.uid: override for override in overrides}
         self._expired: list[Override] = []
         self.active()
 
     def active(self) -> Mapping[PodUid, Override]:
         """Drop the expired overrides and return the rest."""
-        for override in [one for one in self._overrides.values() if not is_active(one, self._clock)]:
+        for override in [
+            candidate for candidate in self._overrides.values() if not is_active(candidate, self._clock)
+        ]:
             self._expired.append(self._overrides.pop(override.uid))
         return dict(self._overrides)
 
@@ -53,7 +55,10 @@ class OverrideStore:
     def next_expiry_s(self) -> float | None:
         """Return the seconds until the next expiry, or None if there are no overrides."""
         wall, boot = self._clock.wall(), self._clock.boot()
-        ends = [min(one.expires_wall_s - wall, one.expires_boot_s - boot) for one in self._overrides.values()]
+        ends = [
+            min(override.expires_wall_s - wall, override.expires_boot_s - boot)
+            for override in self._overrides.values()
+        ]
         return max(0.0, min(ends)) if ends else None
 
     def put(self, override: Override) -> None:

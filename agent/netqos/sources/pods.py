@@ -51,10 +51,12 @@ class CgroupLocator:
         """Return the pods' facts with their cgroups, in order, and forget pods that are gone."""
         listed = {pod.facts.uid: pod for pod in pods}
         due = [pod for uid, pod in listed.items() if self._is_due(pod, self._known.get(uid), now_s)]
-        found = self._finder.pods({pod.cgroup_uid: pod.facts.kubernetes_qos for pod in due})
+        cgroups_by_uid = self._finder.pods({pod.cgroup_uid: pod.facts.kubernetes_qos for pod in due})
         for pod in due:
             uid = pod.facts.uid
-            self._known[uid] = self._update(pod, found.get(pod.cgroup_uid), self._known.get(uid), now_s)
+            self._known[uid] = self._update(
+                pod, cgroups_by_uid.get(pod.cgroup_uid), self._known.get(uid), now_s
+            )
         self._known = {uid: self._known[uid] for uid in listed}
         return tuple(known.facts for known in self._known.values())
 
@@ -104,8 +106,8 @@ def merge(
     if api is not None:
         api = _without_foreign_cgroups(api, kubelet or ())
     if api is None or kubelet is None:
-        found = api if kubelet is None else kubelet
-        return None if found is None else tuple(found)
+        delivered_pods = api if kubelet is None else kubelet
+        return None if delivered_pods is None else tuple(delivered_pods)
     known = {pod.cgroup_uid: pod for pod in api}
     from_kubelet = {pod.cgroup_uid: pod for pod in kubelet}
     kept = (

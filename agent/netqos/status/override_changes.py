@@ -78,11 +78,11 @@ def describe_settings(override: Override) -> str:
 
 
 def _settings(override: Override) -> dict[str, str]:
-    found = {"level": override.level.name} if override.level is not None else {}
+    settings = {"level": override.level.name} if override.level is not None else {}
     for direction in Direction:
         if (bps := override.limits[direction]) is not None:
-            found[direction.pod_word] = format_bandwidth(bps) if bps else "unlimited"
-    return found
+            settings[direction.pod_word] = format_bandwidth(bps) if bps else "unlimited"
+    return settings
 
 
 def format_ttl(seconds: float) -> str:

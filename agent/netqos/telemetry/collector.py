@@ -88,8 +88,16 @@ def _node(view: AgentView, moment: Moment) -> Iterator[Sample]:
 
 
 def _direction(view: AgentView, direction: Direction, counters: Leaves) -> Iterator[Sample]:
-    decisions = [one.decision for one in view.loop.reasoned() if one.decision.unit.direction is direction]
-    contention_s = sum(one for unit, one in view.loop.contention_s.items() if unit.direction is direction)
+    decisions = [
+        explained.decision
+        for explained in view.loop.reasoned()
+        if explained.decision.unit.direction is direction
+    ]
+    contention_s = sum(
+        unit_contention_s
+        for unit, unit_contention_s in view.loop.contention_s.items()
+        if unit.direction is direction
+    )
     composition, direction_label = view.composition, direction.value
     total_bps = composition.desired.directions[direction].total_bps if composition is not None else None
     source = composition.total_sources[direction] if composition is not None else "unknown"
@@ -100,7 +108,7 @@ def _direction(view: AgentView, direction: Direction, counters: Leaves) -> Itera
         (direction_label,),
         sum(decision.headroom_bps for decision in decisions),
     )
-    yield Sample("netqos_contention", (direction_label,), any(one.contention for one in decisions))
+    yield Sample("netqos_contention", (direction_label,), any(decision.contention for decision in decisions))
     yield Sample("netqos_contention_seconds", (direction_label,), contention_s)
     enforced = bool(Enforcement(view).levels(direction).by)
     backlog_bytes = _backlog(pods_and_downloads(view), counters, direction)
@@ -118,7 +126,7 @@ def _level(
     levels = view.composition.desired.directions[direction].levels if view.composition is not None else None
     labels = (direction.value, level.name)
     ceiling = levels[level].ceiling_bps if levels is not None else UNSHAPED
-    current = sum(one.ceilings_bps[level] for one in decisions) if decisions else UNSHAPED
+    current = sum(decision.ceilings_bps[level] for decision in decisions) if decisions else UNSHAPED
     yield Sample(
         "netqos_level_guarantee_bits_per_second", labels, levels[level].guarantee_bps if levels else 0
     )
@@ -129,7 +137,7 @@ def _level(
         rate_bps = sum(source.rates_bps[level] for source in measured)
         yield Sample("netqos_level_rate_bits_per_second", labels, rate_bps)
         yield Sample("netqos_level_sent_bytes", labels, view.rates.sent_bytes(direction, level))
-    yield Sample("netqos_level_backlogged", labels, any(one.backlogged[level] for one in decisions))
+    yield Sample("netqos_level_backlogged", labels, any(decision.backlogged[level] for decision in decisions))
 
 
 def _backlog(pods: Iterable[PodView], counters: Leaves, direction: Direction) -> Counter[Level]:
@@ -162,7 +170,7 @@ def _pods(view: AgentView, pods: list[PodView], counters: Leaves) -> Iterator[Sa
             verdict = evidence_of(view, pod.uid, direction).verdict
             yield Sample("netqos_pod_evidence", (*labels, direction_label, verdict.value), 1)
             yield from _held(view, pod, direction)
-            pod_counters = [one for one in counters.get(pod.uid, ()) if one.direction is direction]
+            pod_counters = [leaf for leaf in counters.get(pod.uid, ()) if leaf.direction is direction]
             if pod_counters:
                 peak_bps = peaks_bps.get((pod.uid, direction), 0)
                 yield Sample("netqos_pod_peak_bits_per_second", (*labels, direction_label), peak_bps)
@@ -209,18 +217,18 @@ def _host_downloads(view: AgentView, leaves: Sequence[LeafCounters]) -> Iterator
 
 def _counters(prefix: str, labels: tuple[str, ...], leaves: Sequence[LeafCounters]) -> Iterator[Sample]:
     """Sum a class's counters, of which there are several with several uplinks."""
-    yield Sample(f"{prefix}_sent_bytes", labels, sum(one.sent_bytes for one in leaves))
-    yield Sample(f"{prefix}_sent_packets", labels, sum(one.sent_packets for one in leaves))
-    yield Sample(f"{prefix}_dropped_packets", labels, sum(one.drops for one in leaves))
-    yield Sample(f"{prefix}_backlog_bytes", labels, sum(one.backlog_bytes for one in leaves))
+    yield Sample(f"{prefix}_sent_bytes", labels, sum(leaf.sent_bytes for leaf in leaves))
+    yield Sample(f"{prefix}_sent_packets", labels, sum(leaf.sent_packets for leaf in leaves))
+    yield Sample(f"{prefix}_dropped_packets", labels, sum(leaf.drops for leaf in leaves))
+    yield Sample(f"{prefix}_backlog_bytes", labels, sum(leaf.backlog_bytes for leaf in leaves))
 
 
 def _sources(view: AgentView, moment: Moment) -> Iterator[Sample]:
     for name, state in view.sources.items():
         age_s = source_age_s(state, moment)
         yield Sample("netqos_source_age_seconds", (name,), math.inf if age_s is None else age_s)
-        for one in Freshness:
-            yield Sample("netqos_source_state", (name, one.value), state.freshness is one)
+        for freshness in Freshness:
+            yield Sample("netqos_source_state", (name, freshness.value), state.freshness is freshness)
 
 
 def _backend(backend: BackendView, moment: Moment) -> Iterator[Sample]:
@@ -242,8 +250,10 @@ def _backend(backend: BackendView, moment: Moment) -> Iterator[Sample]:
 
 
 def _findings(findings: tuple[Finding, ...]) -> Iterator[Sample]:
-    by_severity = Counter(one.severity for one in findings)
+    by_severity = Counter(finding.severity for finding in findings)
     for severity in Severity:
         yield Sample("netqos_findings", (severity.value,), by_severity[severity])
-    for labels, count in sorted(Counter((one.code, one.severity.value) for one in findings).items()):
+    for labels, count in sorted(
+        Counter((finding.code, finding.severity.value) for finding in findings).items()
+    ):
         yield Sample("netqos_finding", labels, count)

@@ -13,7 +13,9 @@ from netqos.telemetry.exposition import Sample
 from netqos.telemetry.metrics import METRICS, POD_LABELS
 
 _IS_PER_POD = {
-    one.name: one.labels[: len(POD_LABELS)] == POD_LABELS for one in METRICS if one.kind == "counter"
+    metric.name: metric.labels[: len(POD_LABELS)] == POD_LABELS
+    for metric in METRICS
+    if metric.kind == "counter"
 }
 
 

@@ -124,7 +124,9 @@ class Reporter:
     def step(self) -> float | None:
         """Send at most one annotation and one Event. Return the seconds until the next step, or None if idle."""
         now_s = self._clock.monotonic()
-        waits = [one for one in (self._step_status(now_s), self._step_event(now_s)) if one is not None]
+        waits = [
+            wait_s for wait_s in (self._step_status(now_s), self._step_event(now_s)) if wait_s is not None
+        ]
         return min(waits, default=None)
 
     def _run(self) -> None:

@@ -51,7 +51,7 @@ class LoadMeter:
                 # Without pods, even a controller that ignores the mode finds nothing to evict here.
                 return DirectionLoad(total_bps=total_bps, rates_bps=self._observed_rates(direction))
             units = [means for unit, means in series.items() if unit.direction is direction and means]
-            means = [_average(one, start_s) for one in units]
+            means = [_average(unit_means, start_s) for unit_means in units]
             bands = composition.desired.directions[direction].levels
             return DirectionLoad(
                 guarantees_bps=None if bands is None else bands.map(lambda band: band.guarantee_bps),
@@ -67,8 +67,10 @@ class LoadMeter:
 
         directions = PerDirection(tx=load_of(Direction.TX), rx=load_of(Direction.RX))
         is_busy = any(
-            one.total_bps and one.rates_bps and 2 * sum(one.rates_bps) > one.total_bps
-            for one in (directions.tx, directions.rx)
+            direction_load.total_bps
+            and direction_load.rates_bps
+            and 2 * sum(direction_load.rates_bps) > direction_load.total_bps
+            for direction_load in (directions.tx, directions.rx)
         )
         findings = Findings(view)
         # The plugin asks one node for the text of each code, so the codes include those that only a pod lists.
@@ -113,7 +115,10 @@ class LoadMeter:
             for pod in composition.pods
             if pod.namespace  # a workload of the configuration file is no pod
         )
-        ranked = sorted((one for one in loads if one.rate_bps), key=lambda one: (-one.rate_bps, one.uid))
+        ranked = sorted(
+            (pod_load for pod_load in loads if pod_load.rate_bps),
+            key=lambda pod_load: (-pod_load.rate_bps, pod_load.uid),
+        )
         return tuple(ranked[:MAX_PODS])
 
     def _rate_bps(self, key: Key) -> int:

@@ -35,7 +35,10 @@ def is_due(load: Load, written: Load | None, age_s: float) -> bool:
     """
     if written is None or load.mode is not written.mode or age_s >= min(load.period_s, written.period_s):
         return True
-    totals, written_totals = (one.directions.map(lambda each: each.total_bps) for one in (load, written))
+    totals, written_totals = (
+        node_load.directions.map(lambda direction_load: direction_load.total_bps)
+        for node_load in (load, written)
+    )
     return totals != written_totals and age_s >= load.window_s / 4
 
 

@@ -158,7 +158,9 @@ class BackendContract:
             more = states.with_pods(fewer, states.pod("dev/new", Level.L1, addresses=("10.88.0.15",)))
             for state in (fewer, unknown, more):
                 plan = backend.plan(state, await backend.observe())
-                assert not [one for one in plan.operations if one.verb is Verb.DELETE], plan.operations
+                assert not [operation for operation in plan.operations if operation.verb is Verb.DELETE], (
+                    plan.operations
+                )
                 await converge(backend, state)
                 await expect_settled(backend, state)
                 assert (await backend.observe()).ours.keys() >= before.keys()
@@ -216,7 +218,9 @@ class BackendContract:
             samples = path.sample()
             assert len({sample.unit for sample in samples}) == len(samples)
             for sample in samples:
-                assert [one.unit for one in path.sample((sample.unit,))] == [sample.unit]
+                assert [selected_sample.unit for selected_sample in path.sample((sample.unit,))] == [
+                    sample.unit
+                ]
             for sample in samples:
                 levels = self.first.directions[sample.unit.direction].levels
                 assert levels is not None

@@ -84,7 +84,9 @@ async def converge(backend: Backend, desired: DesiredState) -> Plan:
 async def expect_settled(backend: Backend, desired: DesiredState) -> None:
     """Assert that the plan for `desired` is empty."""
     plan = backend.plan(desired, await backend.observe())
-    assert not plan, f"still to do: {[(one.verb, one.subject, one.detail) for one in plan.operations]}"
+    assert not plan, (
+        f"still to do: {[(operation.verb, operation.subject, operation.detail) for operation in plan.operations]}"
+    )
 
 
 async def succeeds(backend: Backend, plan: Plan) -> bool:

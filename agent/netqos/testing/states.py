@@ -143,7 +143,7 @@ def node(
 
 def switched_off(state: DesiredState) -> DesiredState:
     """Return the state with QoS disabled: pod limits remain, and levels are not shaped."""
-    directions = state.directions.map(lambda one: replace(one, levels=None))
+    directions = state.directions.map(lambda desired_direction: replace(desired_direction, levels=None))
     return replace(state, enabled=False, directions=directions)
 
 
@@ -159,9 +159,9 @@ def without(state: DesiredState, *names: str) -> DesiredState:
 
 def with_pods(state: DesiredState, *pods: DesiredPod) -> DesiredState:
     """Return the state with these pods added, replacing any with the same UID."""
-    both = {one.uid: one for one in (*state.pods, *pods)}
+    both = {pod.uid: pod for pod in (*state.pods, *pods)}
     return replace(state, pods=_by_uid(tuple(both.values())))
 
 
 def _by_uid(pods: Sequence[DesiredPod]) -> tuple[DesiredPod, ...]:
-    return tuple(sorted(pods, key=lambda one: one.uid))
+    return tuple(sorted(pods, key=lambda pod: pod.uid))

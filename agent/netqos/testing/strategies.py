@@ -55,8 +55,10 @@ def directions(draw: st.DrawFn, total_bps: int | None = None) -> DesiredDirectio
 
 def limits() -> st.SearchStrategy[PerDirection[int | None]]:
     """Generate a pod's limits, which are usually absent."""
-    one = st.none() | rates(1_000, 40 * G)
-    return st.just(NO_LIMITS) | st.builds(lambda tx, rx: PerDirection(tx=tx, rx=rx), one, one)
+    optional_rate = st.none() | rates(1_000, 40 * G)
+    return st.just(NO_LIMITS) | st.builds(
+        lambda tx, rx: PerDirection(tx=tx, rx=rx), optional_rate, optional_rate
+    )
 
 
 def matches() -> st.SearchStrategy[Match]:
@@ -71,7 +73,7 @@ def matches() -> st.SearchStrategy[Match]:
         lambda items, protocol: PortMatch(
             ranges=tuple(items),
             protocol=protocol,
-            expression=",".join(f"{one.low}-{one.high}" for one in items),
+            expression=",".join(f"{port_range.low}-{port_range.high}" for port_range in items),
         ),
         st.lists(ports, min_size=1, max_size=2),
         st.none() | st.sampled_from(Protocol),

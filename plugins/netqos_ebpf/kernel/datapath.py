@@ -178,23 +178,23 @@ class Datapath:
     def _has_pinned_objects(self) -> bool:
         for name in self._paths.keys() & self.descriptors.keys():
             try:
-                found = Descriptor.pinned(self._paths[name])
+                pinned = Descriptor.pinned(self._paths[name])
             except OSError:
                 return False
-            if found is None:
+            if pinned is None:
                 return False
-            found.close()
-            if (found.kind, found.id) != (self.descriptors[name].kind, self.descriptors[name].id):
+            pinned.close()
+            if (pinned.kind, pinned.id) != (self.descriptors[name].kind, self.descriptors[name].id):
                 return False
         return bool(self._paths)
 
     def policies(self) -> dict[tuple[int, Direction], Policy]:
         """Return the policy of each domain and direction that has one."""
-        found = {
+        decoded_policies = {
             layout.split_index(key): layout.decode_policy(value)
             for key, value in self._maps["nq_policies"].items()
         }
-        return {key: policy for key, policy in found.items() if policy is not None}
+        return {key: policy for key, policy in decoded_policies.items() if policy is not None}
 
     def set_policy(self, domain: int, direction: Direction, policy: Policy | None) -> None:
         """Set or remove a policy. New rates apply within a millisecond."""

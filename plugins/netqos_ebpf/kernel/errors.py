@@ -39,9 +39,9 @@ class HookUnavailable(Unsupported):
 class ForeignPin(Unsupported):
     """Another program's object is at a path that netqos needs. It is never replaced."""
 
-    def __init__(self, path: Path, found: str) -> None:
+    def __init__(self, path: Path, foreign_object: str) -> None:
         super().__init__(
-            f"found {found}, which netqos did not create",
+            f"found {foreign_object}, which netqos did not create",
             subject=str(path),
             hint="remove it, or set backendOptions.ebpf.pinPath to another folder",
         )

@@ -54,10 +54,10 @@ class Hooks:
 
         async def read(clsact: Clsact) -> tuple[Attachment, ...]:
             filters = [
-                one
+                attachment
                 for ifindex in await clsact.qdiscs()
                 for hook in tc.HOOKS
-                for one in await self._filters(clsact, ifindex, hook)
+                for attachment in await self._filters(clsact, ifindex, hook)
             ]
             return (*self._links(keeps=netns is None), *filters)
 
@@ -72,7 +72,7 @@ class Hooks:
 
         async def change(clsact: Clsact) -> Attachment:
             if self._link_pins is not None:
-                found = self._attach_link(self._link_pins, ifindex, program)
+                attachment = self._attach_link(self._link_pins, ifindex, program)
                 await clsact.detach(ifindex, program.hook, program.value)
             else:
                 await clsact.attach(
@@ -80,10 +80,10 @@ class Hooks:
                 )
                 self._detach_link(ifindex, program)
                 filters = await self._filters(clsact, ifindex, program.hook)
-                found = next((one for one in filters if one.program is program), None)
-            if found is None:
+                attachment = next((candidate for candidate in filters if candidate.program is program), None)
+            if attachment is None:
                 raise KernelError(attempt, errno.ENOENT, "another process removed the program at once")
-            return found
+            return attachment
 
         return _run(attempt, netns, change)
 
@@ -126,10 +126,10 @@ class Hooks:
         namespace = _namespace()
         known, found_links = self._known_links if keeps else {}, {}
         for name, inode in sorted(inodes(self._pins.links).items()):
-            found = _still_attached(known[name, inode]) if (name, inode) in known else None
-            if found := found or self._open_link(self._pins, name, namespace):
-                found_links[name, inode] = found
-                yield found
+            attachment = _still_attached(known[name, inode]) if (name, inode) in known else None
+            if attachment := attachment or self._open_link(self._pins, name, namespace):
+                found_links[name, inode] = attachment
+                yield attachment
         if keeps:
             self._known_links = found_links
 
@@ -137,11 +137,11 @@ class Hooks:
         program = next((kind for kind in Program if name.startswith(f"{kind.value}-{namespace}-")), None)
         if program is None:
             return None
-        found = None
+        attachment = None
         for _path, link in pins.opened([pins.links / name]):
             if name == _link_name(tcx.target(link)[1], program):
-                found = self._link(link, program)
-        return found
+                attachment = self._link(link, program)
+        return attachment
 
     def _link(self, link: Descriptor, program: Program) -> Attachment | None:
         program_id, ifindex = tcx.target(link)
@@ -151,14 +151,16 @@ class Hooks:
         return self._attachment(ifindex, program, "tcx", program_id, is_first=order[0] == program_id)
 
     async def _filters(self, clsact: Clsact, ifindex: int, hook: str) -> list[Attachment]:
-        found = []
-        for position, one in enumerate(await clsact.filters(ifindex, hook)):
-            program = _PROGRAMS.get(program_name(one))
+        attachments = []
+        for position, tc_filter in enumerate(await clsact.filters(ifindex, hook)):
+            program = _PROGRAMS.get(program_name(tc_filter))
             if program is not None and program.hook == hook:
                 # tcx programs run before filters.
                 is_first = position == 0 and not bpf.attached(ifindex, hook)
-                found.append(self._attachment(ifindex, program, "clsact", one.program_id, is_first=is_first))
-        return found
+                attachments.append(
+                    self._attachment(ifindex, program, "clsact", tc_filter.program_id, is_first=is_first)
+                )
+        return attachments
 
     def _attachment(
         self,
@@ -183,9 +185,9 @@ class Hooks:
         path, descriptor = pins.links / _link_name(ifindex, program), self._programs[program.value]
         if link := pins.open(path):
             with contextlib.closing(link):
-                found = self._link(link, program)
-                if found is not None and found.ifindex == ifindex and found.is_first:
-                    if not found.is_current:
+                attachment = self._link(link, program)
+                if attachment is not None and attachment.ifindex == ifindex and attachment.is_first:
+                    if not attachment.is_current:
                         tcx.swap(link, descriptor)
                     return self._attachment(ifindex, program, "tcx", descriptor.id, is_first=True)
                 # A link cannot move, and a hook takes a program only once. Packets pass unshaped for a moment.

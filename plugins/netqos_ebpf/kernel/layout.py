@@ -288,9 +288,9 @@ def decode_slot(owner: bytes, tx: SlotSettings, rx: SlotSettings) -> Slot:
     used = [direction for direction in Direction if fields[direction][5]]
     return Slot(
         owner=owner.rstrip(b"\0").decode(errors="replace"),
-        level=fields.map(lambda one: Level(min(one[4], 2))),
-        limit_bps=fields.map(lambda one: one[10] if one[0] else None),
-        minimum_bps=fields.map(lambda one: one[11] if one[2] else None),
+        level=fields.map(lambda slot_fields: Level(min(slot_fields[4], 2))),
+        limit_bps=fields.map(lambda slot_fields: slot_fields[10] if slot_fields[0] else None),
+        minimum_bps=fields.map(lambda slot_fields: slot_fields[11] if slot_fields[2] else None),
         packet_rate=requested.map(lambda pair: pair[0] or None),
         burst_bytes=requested.map(lambda pair: pair[1] or None),
         parent=fields.tx[3],
@@ -311,7 +311,9 @@ def encode_owner(owner: str) -> bytes:
 
 def encode_uplink(uplink: Uplink) -> bytes:
     """Encode a `struct uplink`."""
-    tx, rx = (check_range("a domain", one, 0, DOMAINS - 1) for one in (uplink.tx_domain, uplink.rx_domain))
+    tx, rx = (
+        check_range("a domain", domain, 0, DOMAINS - 1) for domain in (uplink.tx_domain, uplink.rx_domain)
+    )
     header_bytes = _ETHERNET_HEADER_BYTES if uplink.is_ethernet else 0
     flags = (
         _HAS_FLOWS * uplink.has_flows | _HAS_SIBLINGS * uplink.has_siblings | _HAS_PULLS * uplink.has_pulls
@@ -322,7 +324,7 @@ def encode_uplink(uplink: Uplink) -> bytes:
 def decode_uplink(value: bytes) -> Uplink:
     """Decode a `struct uplink`."""
     tx, rx, header_bytes, kind = _UPLINK.unpack(value)
-    tunnel = next((one for one in Tunnel if one.value == kind), None)
+    tunnel = next((candidate for candidate in Tunnel if candidate.value == kind), None)
     return Uplink(
         tx_domain=tx,
         rx_domain=rx % DOMAINS,

@@ -59,4 +59,8 @@ def _has_pins(root: Path) -> bool:
 
 def _has_links(program_ids: list[object]) -> bool:
     devices = socket.if_nameindex()
-    return any(one in program_ids for ifindex, _name in devices for one in bpf.attached(ifindex, "egress"))
+    return any(
+        program_id in program_ids
+        for ifindex, _name in devices
+        for program_id in bpf.attached(ifindex, "egress")
+    )

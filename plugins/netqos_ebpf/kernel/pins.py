@@ -101,7 +101,9 @@ class Pins:
     def paths(self, code: bytes) -> dict[str, Path]:
         """Return the path of each map and program of an object file, by name."""
         digest = hashlib.sha256(code).hexdigest()[:16]
-        programs = {one.value: self._folder / "programs" / f"{one.value}-{digest}" for one in Program}
+        programs = {
+            program.value: self._folder / "programs" / f"{program.value}-{digest}" for program in Program
+        }
         return {name: self._folder / "maps" / name for name in MAPS} | programs
 
     def open_existing(self, code: bytes) -> dict[str, Descriptor]:
@@ -109,26 +111,26 @@ class Pins:
         for folder in (self._root, self._folder, *(self._folder / name for name in _FOLDERS)):
             if os.path.lexists(folder) and not folder.is_dir():
                 raise ForeignPin(folder, "a file in place of a folder")
-        found = {}
+        descriptors = {}
         with contextlib.ExitStack() as on_error:
             for name, path in self.paths(code).items():
                 if descriptor := self.open(path):
                     on_error.callback(descriptor.close)
-                    found[name] = descriptor
+                    descriptors[name] = descriptor
                     if name in MAPS and (descriptor.name, MapShape.of(descriptor)) != (name, MAPS[name]):
                         raise ForeignPin(path, f"a map {descriptor.name!r} of another type or size")
             on_error.pop_all()
-        return found
+        return descriptors
 
     def load(self, code: bytes, loader: Loader) -> dict[str, Descriptor]:
         """Open all maps and programs, loading and pinning them where necessary. The caller closes them."""
-        paths, found = self.paths(code), self.open_existing(code)
-        if found.keys() == paths.keys():
-            return found
+        paths, existing_descriptors = self.paths(code), self.open_existing(code)
+        if existing_descriptors.keys() == paths.keys():
+            return existing_descriptors
         with contextlib.ExitStack() as on_error:
-            maps = {name: descriptor for name, descriptor in found.items() if name in MAPS}
-            for name in found.keys() - maps.keys():
-                found[name].close()
+            maps = {name: descriptor for name, descriptor in existing_descriptors.items() if name in MAPS}
+            for name in existing_descriptors.keys() - maps.keys():
+                existing_descriptors[name].close()
             for descriptor in maps.values():
                 on_error.callback(descriptor.close)
             loaded = loader.load(code, maps)
@@ -223,12 +225,12 @@ def _is_bpffs(path: Path) -> bool:
 def _forbidden_name(root: Path) -> str | None:
     """Return the first name in `root` that is on bpffs and has a dot. Even looking it up fails with EPERM."""
     existing = _nearest_existing(root)
-    name = next((one for one in root.relative_to(existing).parts if "." in one and one != ".."), None)
+    name = next((part for part in root.relative_to(existing).parts if "." in part and part != ".."), None)
     return name if name and _is_bpffs(existing) else None
 
 
 def _nearest_existing(path: Path) -> Path:
-    return next(one for one in (path, *path.parents) if os.access(one, os.F_OK))
+    return next(ancestor for ancestor in (path, *path.parents) if os.access(ancestor, os.F_OK))
 
 
 def _remove_if_empty(folder: Path) -> None:

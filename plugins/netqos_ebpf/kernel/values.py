@@ -190,4 +190,6 @@ def rules_digest(rules: Sequence[SlotRule]) -> str:
 def _describe(match: Match) -> object:
     if isinstance(match, IpMatch):
         return match.networks
-    return match.protocol and match.protocol.value, [(one.low, one.high) for one in match.ranges]
+    return match.protocol and match.protocol.value, [
+        (port_range.low, port_range.high) for port_range in match.ranges
+    ]

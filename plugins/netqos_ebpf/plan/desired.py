@@ -46,13 +46,13 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
     slots.add_slots(desired, identity.identifiable(desired, layout.findings), observed, layout)
     identity.add_lookups(desired, layout)
     new = new_devices.find(desired, observed.network, observed.pairs)
-    found = locate(desired, observed, layout, new)
-    devices.add_devices(desired, found, options, queues)
+    pod_locations = locate(desired, observed, layout, new)
+    devices.add_devices(desired, pod_locations, options, queues)
     if options.queues_ingress and layout.modes[Direction.RX] is Mode.HOLD:
-        ingress_queues.add_queues(desired, found, new, queues)
-    uplink_ingress.add_uplink_ingress(desired, found, queues)
+        ingress_queues.add_queues(desired, pod_locations, new, queues)
+    uplink_ingress.add_uplink_ingress(desired, pod_locations, queues)
     tunnels.add_tunnels(desired, options, queues)
-    other_nics.add_limits(desired, found, new, queues)
+    other_nics.add_limits(desired, pod_locations, new, queues)
     devices.withhold_qdiscs(new, observed, layout)
     layout.findings += [
         *secondary,
@@ -74,11 +74,11 @@ def _preceded(observed: Observed, layout: Layout) -> Iterator[Finding]:
             device = key.namespace or observed.network.device_name(key.ifindex)
             message = f"not enforced: a foreign filter runs first on the {key.program.hook} hook of {device}"
             if key.program in {Program.TO_WIRE, Program.FROM_WIRE}:
-                yield from (error("not-enforced", one, message, hint=hint) for one in concerns)
+                yield from (error("not-enforced", subject, message, hint=hint) for subject in concerns)
             else:
                 direction = Direction.TX if key.program is Program.FROM_POD else Direction.RX
                 code = f"not-enforced-{direction.pod_word}"
-                yield from (warning(code, one, message, hint=hint) for one in concerns)
+                yield from (warning(code, subject, message, hint=hint) for subject in concerns)
 
 
 def _other_layouts(observed: Observed) -> Iterator[Finding]:

@@ -27,12 +27,12 @@ from netqos_ebpf.plan.options import Options
 from netqos_ebpf.plan.queues import QueuePlanner
 
 
-def add_devices(desired: DesiredState, found: Locations, options: Options, queues: QueuePlanner) -> None:
+def add_devices(desired: DesiredState, locations: Locations, options: Options, queues: QueuePlanner) -> None:
     """Add the programs and lookups of the pod devices to the layout."""
     layout, network = queues.layout, queues.observed.network
-    for ifindex, slots in sorted(found.slots.items()):
+    for ifindex, slots in sorted(locations.slots.items()):
         subjects = [subject_of(layout.pods[slot]) for slot in slots]
-        if len(slots) == 1 and ifindex not in found.shared:
+        if len(slots) == 1 and ifindex not in locations.shared:
             layout.add(DeviceKey(ifindex), next(iter(slots)), *subjects)
         layout.add(HookKey(ifindex, Program.FROM_POD), PRESENT, *subjects)
         if options.pod_namespaces is not None and ifindex in network.peers:
@@ -42,12 +42,12 @@ def add_devices(desired: DesiredState, found: Locations, options: Options, queue
         layout.add(HookKey(ifindex, Program.TO_POD), PRESENT, *subjects)
         if layout.modes.get(Direction.RX) is Mode.EDT:
             _add_fq(ifindex, subjects, queues)
-    _add_bridges(found, queues.observed, layout)
+    _add_bridges(locations, queues.observed, layout)
     if desired.limits_within_node:
-        _add_local_limits(found, queues)
-    layout.ingress_places = _ingress_places(found, options, network, layout)
+        _add_local_limits(locations, queues)
+    layout.ingress_places = _ingress_places(locations, options, network, layout)
     layout.findings += _unseen_redirects(queues.observed, layout)
-    if any(network.devices[ifindex].kind == "netkit" for ifindex in found.slots):
+    if any(network.devices[ifindex].kind == "netkit" for ifindex in locations.slots):
         layout.findings += _netkit_gaps(desired)
     layout.findings += [
         info(
@@ -56,7 +56,7 @@ def add_devices(desired: DesiredState, found: Locations, options: Options, queue
             "its workloads are identified by address; one that spoofs another's gets that one's level and limits",
             hint="drop CAP_NET_RAW from untrusted containers",
         )
-        for ifindex, slots in sorted(found.gateways.items())
+        for ifindex, slots in sorted(locations.gateways.items())
         if len(slots) > 1
     ]
 
@@ -88,24 +88,24 @@ def withhold_qdiscs(new: NewDevices, observed: Observed, layout: Layout) -> None
     layout.findings += new.findings(unshaped, network)
 
 
-def _add_bridges(found: Locations, observed: Observed, layout: Layout) -> None:
+def _add_bridges(locations: Locations, observed: Observed, layout: Layout) -> None:
     """Tag packets again on a pods' bridge whose ports have foreign programs. After NAT, nothing shows their pod."""
-    for bridge in found.gateways:
-        ports = {ifindex for ifindex, one in observed.network.devices.items() if one.master == bridge}
-        if ports <= found.slots.keys() and not ports.isdisjoint(observed.shared_ingress):
+    for bridge in locations.gateways:
+        ports = {ifindex for ifindex, device in observed.network.devices.items() if device.master == bridge}
+        if ports <= locations.slots.keys() and not ports.isdisjoint(observed.shared_ingress):
             layout.add(HookKey(bridge, Program.FROM_POD), PRESENT)
 
 
-def _add_local_limits(found: Locations, queues: QueuePlanner) -> None:
+def _add_local_limits(locations: Locations, queues: QueuePlanner) -> None:
     """Let traffic between pods wait on the receiver's device."""
     layout = queues.layout
     receivers = {
         ifindex
-        for ifindex, slots in found.slots.items()
-        if any(layout.pods[one].limits_bps.rx for one in slots)
+        for ifindex, slots in locations.slots.items()
+        if any(layout.pods[slot].limits_bps.rx for slot in slots)
     }
     if any(pod.limits_bps.tx and pod.addresses for pod in layout.pods.values()):
-        receivers.update(found.slots, found.pairs)
+        receivers.update(locations.slots, locations.pairs)
     for ifindex in sorted(receivers):
         layout.add(HookKey(ifindex, Program.TO_POD), PRESENT)
         # Without fq, the packets above the limit are dropped.
@@ -114,14 +114,14 @@ def _add_local_limits(found: Locations, queues: QueuePlanner) -> None:
 
 
 def _ingress_places(
-    found: Locations, options: Options, network: Network, layout: Layout
+    locations: Locations, options: Options, network: Network, layout: Layout
 ) -> dict[int, IngressPlace]:
     """Return the place of each slot that has a device. Among shared devices, only the address tells a pod's own."""
     outside = IngressPlace.HOST if options.pod_namespaces is None else IngressPlace.UNLISTED
-    places = {slot: outside for slots in found.slots.values() for slot in slots}
+    places = {slot: outside for slots in locations.slots.values() for slot in slots}
     if options.pod_namespaces is not None:
         listed = {
-            slot for ifindex, slots in found.slots.items() if ifindex in network.peers for slot in slots
+            slot for ifindex, slots in locations.slots.items() if ifindex in network.peers for slot in slots
         }
         unlisted = {
             address
@@ -176,7 +176,10 @@ def _add_fq(ifindex: int, subjects: Collection[str], queues: QueuePlanner) -> No
         return
     queues.layout.findings += [
         warning(
-            "not-enforced-ingress", one, f"not enforced: its ingress; {obstacle.reason}", hint=obstacle.hint
+            "not-enforced-ingress",
+            subject,
+            f"not enforced: its ingress; {obstacle.reason}",
+            hint=obstacle.hint,
         )
-        for one in subjects
+        for subject in subjects
     ]

@@ -84,7 +84,7 @@ def make_operations(
     changes = diff(layout.specs, observed.specs)
     pairs: list[tuple[Key, object, object]] = [
         *((key, None, spec) for key, spec in changes.creates.items()),
-        *((key, one.old, one.new) for key, one in changes.changes.items()),
+        *((key, change.old, change.new) for key, change in changes.changes.items()),
         # Removing the maps removes their entries.
         *(
             (key, spec, None)
@@ -116,7 +116,11 @@ def touches_levels(operations: tuple[Operation, ...]) -> bool:
 
 def after_operations(observed: Observed, operations: tuple[Operation, ...]) -> Observed:
     """Return the state that successful operations leave."""
-    written = {one.payload.key: one.payload.after for one in operations if isinstance(one.payload, Edit)}
+    written = {
+        operation.payload.key: operation.payload.after
+        for operation in operations
+        if isinstance(operation.payload, Edit)
+    }
     specs = {**observed.specs, **written}
     return replace(observed, ours={key: spec for key, spec in specs.items() if spec is not None})
 
@@ -148,9 +152,9 @@ def _needs(key: Key, after: object, layout: Layout, observed: Observed) -> Itera
     if after is None:
         if isinstance(key, SlotKey):  # a freed number must not be reachable when it is reused
             yield from (
-                one
-                for one, slot in observed.specs.items()
-                if isinstance(one, LookupKey) and slot == key.number
+                observed_key
+                for observed_key, slot in observed.specs.items()
+                if isinstance(observed_key, LookupKey) and slot == key.number
             )
         return
     if key != DATAPATH:
@@ -164,7 +168,9 @@ def _prerequisites(key: Key, after: object, layout: Layout) -> Iterator[Key]:
         yield OTHER_LAYOUTS  # both layouts' programs would charge each packet
     elif key == DOWNLOADS:  # without its cgroup, a critical service would count as a download
         yield from (
-            one for one, slot in layout.specs.items() if isinstance(one, CgroupKey) and slot == CRITICAL_SLOT
+            desired_key
+            for desired_key, slot in layout.specs.items()
+            if isinstance(desired_key, CgroupKey) and slot == CRITICAL_SLOT
         )
     elif isinstance(key, FqDeviceKey):
         yield QdiscKey(key.ifindex)

@@ -19,18 +19,20 @@ def identifiable(desired: DesiredState, findings: list[Finding]) -> list[Desired
 
     A returned workload without addresses is identified by its cgroup. On a conflict the first owner keeps its key.
     """
-    claims, found = Claims(findings), []
+    claims, identifiable_pods = Claims(findings), []
     for number in {number for _path, number in desired.critical_cgroups}:
         claims.claim(number, "the critical services", "")
     for pod in desired.pods:
         if is_matched_by_address(pod):
             if addresses := claims.addresses(pod):
-                found.append(pod if addresses == pod.addresses else replace(pod, addresses=addresses))
+                identifiable_pods.append(
+                    pod if addresses == pod.addresses else replace(pod, addresses=addresses)
+                )
         elif problem := _cgroup_problem(pod):
             findings.append(problem)
         elif claims.claim(pod.cgroup_id, subject_of(pod), f"cgroup {pod.cgroup}"):
-            found.append(replace(pod, addresses=()))
-    return found
+            identifiable_pods.append(replace(pod, addresses=()))
+    return identifiable_pods
 
 
 def add_lookups(desired: DesiredState, layout: Layout) -> None:

@@ -43,20 +43,20 @@ def add_uplinks(desired: DesiredState, options: Options, queues: QueuePlanner) -
                 layout.domains[Unit(direction, SHARED if is_shared else group[0].name)] = domain
             if layout.modes.get(direction) is not Mode.POLICE:
                 layout.modes[direction] = mode
-            domains |= {(one.index, direction): domain for one in group}
-    for one in shaped:
-        layout.uplinks[one.index] = one.name
+            domains |= {(uplink.index, direction): domain for uplink in group}
+    for uplink in shaped:
+        layout.uplinks[uplink.index] = uplink.name
         spec = Uplink(
-            tx_domain=domains[one.index, Direction.TX],
-            rx_domain=domains[one.index, Direction.RX],
-            is_ethernet=one.index not in network.headerless,
+            tx_domain=domains[uplink.index, Direction.TX],
+            rx_domain=domains[uplink.index, Direction.RX],
+            is_ethernet=uplink.index not in network.headerless,
         )
-        layout.add(UplinkKey(one.index), spec, one.name)
-        layout.add(HookKey(one.index, Program.TO_WIRE), PRESENT, one.name)
-        layout.add(HookKey(one.index, Program.FROM_WIRE), PRESENT, Direction.RX.value)
-        for ifindex in queues.devices_for(one.index):
+        layout.add(UplinkKey(uplink.index), spec, uplink.name)
+        layout.add(HookKey(uplink.index, Program.TO_WIRE), PRESENT, uplink.name)
+        layout.add(HookKey(uplink.index, Program.FROM_WIRE), PRESENT, Direction.RX.value)
+        for ifindex in queues.devices_for(uplink.index):
             if options.needs_fq and queues.obstacle(ifindex) is None:
-                queues.add(ifindex, one.name)
+                queues.add(ifindex, uplink.name)
     return shaped
 
 
@@ -71,16 +71,16 @@ def with_long_queues(desired: DesiredState, options: Options, layout: Layout) ->
 
 def by_domain(uplinks: Sequence[DesiredUplink], direction: Direction) -> list[list[DesiredUplink]]:
     """Group the uplinks by domain; those with a shared total come first."""
-    shared = [one for one in uplinks if one.pool_bps[direction] is not None]
-    return [*([shared] if shared else []), *([one] for one in uplinks if one not in shared)]
+    shared = [uplink for uplink in uplinks if uplink.pool_bps[direction] is not None]
+    return [*([shared] if shared else []), *([uplink] for uplink in uplinks if uplink not in shared)]
 
 
 def _within_domains(uplinks: Sequence[DesiredUplink], layout: Layout) -> tuple[DesiredUplink, ...]:
     excess = {
-        one.name
+        uplink.name
         for direction in Direction
         for group in by_domain(uplinks, direction)[DOMAINS:]
-        for one in group
+        for uplink in group
     }
     layout.findings += [
         error(
@@ -91,7 +91,7 @@ def _within_domains(uplinks: Sequence[DesiredUplink], layout: Layout) -> tuple[D
         )
         for name in sorted(excess)
     ]
-    return tuple(one for one in uplinks if one.name not in excess)
+    return tuple(uplink for uplink in uplinks if uplink.name not in excess)
 
 
 def _choose_mode(
@@ -140,14 +140,14 @@ def _policy(
 
 def _check_shared_total(direction: Direction, group: Sequence[DesiredUplink], layout: Layout) -> None:
     """Report an uplink that can fill up before the shared total does, because only that total is divided."""
-    for one in group:
-        own_bps, pool_bps = one.total_bps[direction], one.pool_bps[direction]
+    for uplink in group:
+        own_bps, pool_bps = uplink.total_bps[direction], uplink.pool_bps[direction]
         if own_bps is not None and pool_bps is not None and own_bps < pool_bps:
             layout.findings.append(
                 warning(
                     "not-enforced-guarantees",
                     direction.value,
-                    f"guarantees are not enforced while {one.name} is full: it carries {format_bandwidth(own_bps)}, "
+                    f"guarantees are not enforced while {uplink.name} is full: it carries {format_bandwidth(own_bps)}, "
                     f"and the levels divide only the shared total of {format_bandwidth(pool_bps)}",
                     hint="give each uplink its own bandwidth in node.uplinks",
                 )

@@ -56,7 +56,7 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout, new: NewDe
     pairs = _pod_pairs(desired, observed, uplinks)
     own = _behind_gateways(pairs, observed, layout)
     unclaimed = sorted(set(pairs).difference(*own.values()))
-    found, ports = Locations(pairs), dict[int, Collection[int]]()
+    locations, ports = Locations(pairs), dict[int, Collection[int]]()
     for slot, pod in layout.pods.items():
         problems = list[Finding]()
         for address in pod.addresses:
@@ -66,7 +66,7 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout, new: NewDe
                 continue
             device = network.devices[routed]
             if routed in uplinks or _leads_to_sibling(device, pod):
-                found.siblings.setdefault(slot, {})[address] = routed
+                locations.siblings.setdefault(slot, {})[address] = routed
                 continue
             if pairs and _is_gateway(device):
                 devices: Collection[int] = own.get(slot) or unclaimed
@@ -76,15 +76,15 @@ def locate(desired: DesiredState, observed: Observed, layout: Layout, new: NewDe
                     ports[routed] = exits(routed, network.devices, uplinks=uplinks)
                 devices = ports[routed]
                 is_exclusive = routed in devices and address in host_routes
-            found.add(slot, devices, gateway=None if is_exclusive else routed)
+            locations.add(slot, devices, gateway=None if is_exclusive else routed)
             if not devices and device.kind in POD_KINDS:
                 problems.append(no_ingress(pod, f"no pod device behind {device.name} has {address}", desired))
         layout.findings += problems[:1]
     # Where the CNI keeps no host routes, any pair beside its pods' may belong to a pod that is not known yet.
     unrouted = (ifindex for ifindex in unclaimed if own and not _is_bridge_port(ifindex, network))
     for ifindex in (*sorted(new.unknown & pairs.keys()), *unrouted):
-        found.slots.setdefault(ifindex, {})
-    return found
+        locations.slots.setdefault(ifindex, {})
+    return locations
 
 
 def _is_bridge_port(ifindex: int, network: Network) -> bool:

@@ -96,9 +96,9 @@ def _choice(options: Mapping[str, object], key: str, problems: list[str]) -> str
 
 
 def _horizon_ns(value: object, problems: list[str]) -> int | None:
-    found = HORIZON.fullmatch(value) if isinstance(value, str) else None
-    if found and 1 <= int(found[1]) <= MAX_HORIZON_MS:
-        return int(found[1]) * 1_000_000
+    match = HORIZON.fullmatch(value) if isinstance(value, str) else None
+    if match and 1 <= int(match[1]) <= MAX_HORIZON_MS:
+        return int(match[1]) * 1_000_000
     if value is not None:
         problems.append(f"horizon: {format_value(value)}; allowed: 1ms to {MAX_HORIZON_MS}ms, with the unit")
     return None

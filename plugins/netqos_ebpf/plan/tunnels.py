@@ -29,13 +29,13 @@ def add_tunnels(desired: DesiredState, options: Options, queues: QueuePlanner) -
     """Add the tunnels' objects to a layout that has its uplinks and pods."""
     layout, observed = queues.layout, queues.observed
     subjects = [subject_of(pod) for pod in layout.pods.values()]
-    for one in desired.tunnels:
-        kind = Tunnel.WIREGUARD if one.keeps_flow_hash else Tunnel.PROCESS
-        _add_programs(one.index, kind, observed, layout, *subjects)
+    for tunnel in desired.tunnels:
+        kind = Tunnel.WIREGUARD if tunnel.keeps_flow_hash else Tunnel.PROCESS
+        _add_programs(tunnel.index, kind, observed, layout, *subjects)
         if kind is Tunnel.PROCESS:
-            layout.findings += coverage.tunnel_hides_levels(one, desired)
+            layout.findings += coverage.tunnel_hides_levels(tunnel, desired)
         if options.needs_fq and queues.has_fq:
-            _add_fq(one.index, desired, queues)
+            _add_fq(tunnel.index, desired, queues)
     # An eBPF CNI's programs erase the tag: on the uplink that of the outer packet, and on the overlay the inner one's.
     is_uplink_shared = not observed.shared_ingress.isdisjoint(layout.uplinks)
     excluded = {*layout.uplinks, *other_links.find(desired, observed.network).nics}

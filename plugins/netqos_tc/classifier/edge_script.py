@@ -35,7 +35,7 @@ def can_change(before: EdgeSpec) -> bool:
     return (
         has_own_sets
         and not before.is_damaged
-        and all(_SAFE_NAME.fullmatch(one.name) for one in before.chains)
+        and all(_SAFE_NAME.fullmatch(chain.name) for chain in before.chains)
     )
 
 
@@ -45,12 +45,12 @@ def change_text(before: EdgeSpec, after: EdgeSpec) -> str:
     lines = [
         *(f"flush chain {_TABLE} {name}" for name in sorted(changed_chains(before, after) & existing)),
         *(
-            f"delete element {_TABLE} {one.set} {{ {one.key} }}"
-            for one in sorted(before.elements - after.elements)
+            f"delete element {_TABLE} {edge_element.set} {{ {edge_element.key} }}"
+            for edge_element in sorted(before.elements - after.elements)
         ),
         *(
             f"delete chain {_TABLE} {name}"
-            for name in sorted(one.name for one in before.chains - after.chains)
+            for name in sorted(chain.name for chain in before.chains - after.chains)
         ),
         *(f"delete set {_TABLE} {name}" for name in sorted(before.sets - after.sets)),
         *_additions(before, after, _TABLE),
@@ -79,10 +79,10 @@ def probe_text() -> str:
 
 
 def _comments(spec: EdgeSpec) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
+    comments_by_chain: dict[str, list[str]] = {}
     for rule in spec.rules:
-        found.setdefault(rule.chain, []).append(rule.comment)
-    return found
+        comments_by_chain.setdefault(rule.chain, []).append(rule.comment)
+    return comments_by_chain
 
 
 def _additions(before: EdgeSpec, after: EdgeSpec, table: str) -> Iterator[str]:
@@ -92,7 +92,7 @@ def _additions(before: EdgeSpec, after: EdgeSpec, table: str) -> Iterator[str]:
     for key, spec in after.constants.items():
         if key.name not in before.sets:
             yield matches.create_set_script(key, spec, table).rstrip()
-    for chain in sorted(after.chains - before.chains, key=lambda one: one.name):
+    for chain in sorted(after.chains - before.chains, key=lambda new_chain: new_chain.name):
         yield f"add chain {table} {chain.name}{_hook(chain)}"
     changed = changed_chains(before, after)
     for rule, text in zip(after.rules, after.texts, strict=True):
@@ -110,6 +110,8 @@ def _hook(chain: ChainSpec) -> str:
 
 def _add_elements(elements: Iterable[EdgeElement], table: str) -> Iterator[str]:
     by_set: dict[str, list[str]] = {}
-    for one in sorted(elements):
-        by_set.setdefault(one.set, []).append(f"{one.key} : {one.value}" if one.value else one.key)
+    for edge_element in sorted(elements):
+        by_set.setdefault(edge_element.set, []).append(
+            f"{edge_element.key} : {edge_element.value}" if edge_element.value else edge_element.key
+        )
     return (f"add element {table} {name} {{ {', '.join(texts)} }}" for name, texts in by_set.items())

@@ -126,7 +126,7 @@ def _declarations() -> Iterator[tuple[str, str, str]]:
 SETS: Final = {name: (kind, body) for name, kind, body in _declarations()}
 """The keyword and the declaration of each set and map that the table always has."""
 
-ADDRESS_SETS: Final = {one.value: one.direction for one in ADDRESS_MAPS.values()}
+ADDRESS_SETS: Final = {address_map.value: address_map.direction for address_map in ADDRESS_MAPS.values()}
 STATIC_SETS: Final = (LEARNED, LEAVES, RULES_MAP, *SIBLINGS.values(), *ADDRESS_SETS)
 """The sets whose elements netqos writes. Packets fill the others, so those are never read."""
 
@@ -200,9 +200,9 @@ def edge_spec(
         chains[heartbeat] = [f"{is_probe} update @alive {{ meta protocol }} drop"]
     chains = {chain: texts for chain, texts in chains.items() if texts or chain.hook < 0}
     rules = [
-        (chain.name, text) for chain in sorted(chains, key=lambda one: one.name) for text in chains[chain]
+        (chain.name, text) for chain in sorted(chains, key=lambda chain: chain.name) for text in chains[chain]
     ]
-    constants = {key: spec for one in traffic.chains.values() for key, spec in one.sets.items()}
+    constants = {key: spec for rules_spec in traffic.chains.values() for key, spec in rules_spec.sets.items()}
     return EdgeSpec(
         sets=frozenset((*SETS, *(key.name for key in constants))),
         chains=frozenset(chains),
@@ -349,7 +349,9 @@ def _elements(traffic: EdgeTraffic) -> Iterator[EdgeElement]:
         for address, minor in traffic.addresses[direction].items():
             name = ADDRESS_MAPS[direction, 6 if ":" in address else 4].value
             yield EdgeElement(name, address, _class(direction, minor))
-    yield from (EdgeElement(SIBLINGS[6 if ":" in one else 4], one) for one in traffic.addresses.rx)
+    yield from (
+        EdgeElement(SIBLINGS[6 if ":" in address else 4], address) for address in traffic.addresses.rx
+    )
     for sender, leaf in traffic.workloads.items():
         yield EdgeElement(LEARNED, _class(Direction.TX, sender))
         yield EdgeElement(LEAVES, _class(Direction.TX, sender), _class(Direction.RX, leaf))

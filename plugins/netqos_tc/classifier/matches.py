@@ -59,7 +59,7 @@ def is_set(name: str) -> bool:
 
 def create_set_script(key: SetKey, spec: SetSpec, table: str = f"inet {TABLE}") -> str:
     """Return the nft command that creates a set. `table` includes the family."""
-    flags = "constant, interval" if any(re.search("[/-]", one) for one in spec.values) else "constant"
+    flags = "constant, interval" if any(re.search("[/-]", member) for member in spec.values) else "constant"
     values = ", ".join(spec.values)
     return f"add set {table} {key.name} {{ typeof {spec.type}; flags {flags}; elements = {{ {values} }}; }}\n"
 
@@ -72,9 +72,12 @@ def delete_set_script(key: SetKey) -> str:
 def lines(rule: Rule, direction: Direction, version: int) -> Iterator[Line]:
     """Yield the alternative match expressions for one IP version (0 for any); none if no packet can match."""
     conditions = _conditions(rule, direction, version)
-    if all(one.values for one in conditions):
+    if all(condition.values for condition in conditions):
         for parts in _expand(conditions):
-            yield Line(" ".join(one.text for one in parts), tuple(each for one in parts for each in one.sets))
+            yield Line(
+                " ".join(part.text for part in parts),
+                tuple(named_set for part in parts for named_set in part.sets),
+            )
 
 
 def leaving_by(ifindexes: Sequence[int]) -> Line:
@@ -84,27 +87,29 @@ def leaving_by(ifindexes: Sequence[int]) -> Line:
 
 def versions(rule: Rule) -> tuple[int, ...]:
     """Return the IP versions that need separate nft rules, or `(0,)` if the rule is independent of the version."""
-    has_networks = any(isinstance(one, IpMatch) and one.networks for one in rule.matches)
+    has_networks = any(isinstance(match, IpMatch) and match.networks for match in rule.matches)
     return (4, 6) if has_networks or rule.dscp is not None else (0,)
 
 
 def _conditions(rule: Rule, direction: Direction, version: int) -> list[_Condition]:
-    found = [_Condition("meta nfproto", (f"ipv{version}",))] if version else []
+    conditions = [_Condition("meta nfproto", (f"ipv{version}",))] if version else []
     for match in rule.matches:
         if isinstance(match, PortMatch):
-            found += _port_conditions(match, direction)
+            conditions += _port_conditions(match, direction)
         elif match.networks:
-            found.append(_network_condition(match.networks, direction, version))
-    restrictive = [one for one in found if not any(value.endswith("/0") for value in one.values)]
-    has_field = any(one.field.startswith(ip(version)) for one in restrictive)
+            conditions.append(_network_condition(match.networks, direction, version))
+    restrictive = [
+        condition for condition in conditions if not any(value.endswith("/0") for value in condition.values)
+    ]
+    has_field = any(condition.field.startswith(ip(version)) for condition in restrictive)
     return restrictive[1:] if version and has_field else restrictive
 
 
 def _network_condition(networks: Iterable[str], direction: Direction, version: int) -> _Condition:
     """Match the remote address. The result has no values if no network is of this IP version."""
     known = [ip_network(text, strict=False) for text in networks]
-    v4 = collapse_addresses(one for one in known if isinstance(one, IPv4Network))
-    v6 = collapse_addresses(one for one in known if isinstance(one, IPv6Network))
+    v4 = collapse_addresses(network for network in known if isinstance(network, IPv4Network))
+    v6 = collapse_addresses(network for network in known if isinstance(network, IPv6Network))
     side = "daddr" if direction is Direction.TX else "saddr"
     return _Condition(f"{ip(version)} {side}", tuple(map(_network_text, v4 if version == 4 else v6)))
 
@@ -119,34 +124,41 @@ def _port_conditions(match: PortMatch, direction: Direction) -> list[_Condition]
     side = "dport" if direction is Direction.TX else "sport"
     ranges = _merged(match.ranges)
     protocols = (Protocol.TCP, Protocol.UDP) if match.protocol is None else (match.protocol,)
-    known = _Condition("meta l4proto", tuple(one.value for one in protocols))
+    known = _Condition("meta l4proto", tuple(protocol.value for protocol in protocols))
     if ranges == [_ALL_PORTS]:
         return [known]
-    values = (str(one.low) if one.low == one.high else f"{one.low}-{one.high}" for one in ranges)
+    values = (
+        str(port_range.low) if port_range.low == port_range.high else f"{port_range.low}-{port_range.high}"
+        for port_range in ranges
+    )
     return [known, _Condition(f"th {side}", tuple(values))]
 
 
 def _merged(ranges: Iterable[PortRange]) -> list[PortRange]:
     """Sort port ranges and merge those that overlap or touch."""
-    found: list[PortRange] = []
-    for one in sorted(ranges, key=lambda one: one.low):
-        if found and one.low <= found[-1].high + 1:
-            found[-1] = PortRange(low=found[-1].low, high=max(found[-1].high, one.high))
+    merged_ranges: list[PortRange] = []
+    for port_range in sorted(ranges, key=lambda port_range: port_range.low):
+        if merged_ranges and port_range.low <= merged_ranges[-1].high + 1:
+            merged_ranges[-1] = PortRange(
+                low=merged_ranges[-1].low, high=max(merged_ranges[-1].high, port_range.high)
+            )
         else:
-            found.append(one)
-    return found
+            merged_ranges.append(port_range)
+    return merged_ranges
 
 
 def _expand(conditions: Sequence[_Condition]) -> Iterator[tuple[Line, ...]]:
     """Expand the conditions into every combination of values, or into set lookups if there would be too many."""
-    alternatives = [[Line(f"{one.field} {value}") for value in one.values] for one in conditions]
+    alternatives = [
+        [Line(f"{condition.field} {value}") for value in condition.values] for condition in conditions
+    ]
     count = 1
     for tests in alternatives:
         count *= len(tests)
     if count > _MAX_EXPANDED_RULES:
         alternatives = [
-            tests if len(tests) == 1 else [_set_lookup(one)]
-            for one, tests in zip(conditions, alternatives, strict=True)
+            tests if len(tests) == 1 else [_set_lookup(condition)]
+            for condition, tests in zip(conditions, alternatives, strict=True)
         ]
     return itertools.product(*alternatives)
 

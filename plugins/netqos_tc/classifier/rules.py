@@ -37,14 +37,14 @@ _SKIP_OUTER: Final = "fib saddr type local return"
 
 def key_of(chain: str) -> RulesKey | None:
     """Parse the name of a workload chain; return None for any other name."""
-    found = _CHAIN.fullmatch(chain)
-    key = RulesKey(Direction(found[2]), int(found[1], 16)) if found else None
+    match = _CHAIN.fullmatch(chain)
+    key = RulesKey(Direction(match[2]), int(match[1], 16)) if match else None
     return key if key is not None and chain_name(key) == chain and handles.is_pod_minor(key.minor) else None
 
 
 def chains_of(chains: Iterable[ChainSpec]) -> frozenset[ChainSpec]:
     """Select the workload chains. A base chain never is one, whatever its name."""
-    return frozenset(one for one in chains if one.hook < 0 and key_of(one.name) is not None)
+    return frozenset(chain for chain in chains if chain.hook < 0 and key_of(chain.name) is not None)
 
 
 def read(
@@ -55,28 +55,33 @@ def read(
     `verdicts` holds the classid, target chain and comment of each verdict map element. An element whose classid has no
     chain of the expected name yields a spec without rules.
     """
-    found: dict[str, list[RuleSpec]] = {one.name: [] for one in chains}
+    rules_by_chain: dict[str, list[RuleSpec]] = {chain_spec.name: [] for chain_spec in chains}
     for rule in rules:
-        if rule.chain in found:
-            found[rule.chain].append(rule)
+        if rule.chain in rules_by_chain:
+            rules_by_chain[rule.chain].append(rule)
     owners: dict[RulesKey, str] = {}
     for source, chain, comment in verdicts:
         direction = next(
-            (one for one in Direction if handles.KINDS[one].major == handles.major_of(source)), None
+            (
+                candidate
+                for candidate in Direction
+                if handles.KINDS[candidate].major == handles.major_of(source)
+            ),
+            None,
         )
         if direction is not None:
             mapped = RulesKey(direction, handles.minor_of(source))
             owners[mapped] = comment if chain == chain_name(mapped) else f"{_WRONG_TARGET} {chain}"
-    keys = [key for name in found if (key := key_of(name)) is not None]
+    keys = [key for name in rules_by_chain if (key := key_of(name)) is not None]
     return {
-        key: _observed_chain(owners.get(key, ""), found.get(chain_name(key), ()))
+        key: _observed_chain(owners.get(key, ""), rules_by_chain.get(chain_name(key), ()))
         for key in dict.fromkeys([*keys, *owners])
     }
 
 
 def _observed_chain(owner: str, rules: Sequence[RuleSpec]) -> RulesSpec:
-    sets = dict.fromkeys((SetKey(name) for one in rules for name in one.sets), SetSpec())
-    return RulesSpec(owner=owner, comments=tuple(one.comment for one in rules), sets=sets)
+    sets = dict.fromkeys((SetKey(name) for rule in rules for name in rule.sets), SetSpec())
+    return RulesSpec(owner=owner, comments=tuple(rule.comment for rule in rules), sets=sets)
 
 
 def classes(spec: RulesSpec) -> Sequence[tuple[int, int]]:
@@ -87,16 +92,16 @@ def classes(spec: RulesSpec) -> Sequence[tuple[int, int]]:
 @lru_cache(maxsize=4096)
 def _classes(comments: tuple[str, ...]) -> tuple[tuple[int, int], ...]:
     parsed = filter(None, map(_COMMENT.fullmatch, comments))
-    return tuple((int(found[1]), minor) for found in parsed if (minor := int(found[2], 16)))
+    return tuple((int(match[1]), minor) for match in parsed if (minor := int(match[2], 16)))
 
 
 @lru_cache(maxsize=8192)
 def has_other_rule(spec: RulesSpec, direction: Direction, item: int, rule: Rule) -> bool:
     """Check whether a chain selects the class of rule index `item` with anything other than `rule`."""
     return any(
-        found[0] not in {_comment(item, minor, line) for line in _lines(rule, direction, minor)}
-        for found in map(_COMMENT.fullmatch, spec.comments)
-        if found and int(found[1]) == item and (minor := int(found[2], 16))
+        match[0] not in {_comment(item, minor, line) for line in _lines(rule, direction, minor)}
+        for match in map(_COMMENT.fullmatch, spec.comments)
+        if match and int(match[1]) == item and (minor := int(match[2], 16))
     )
 
 
@@ -142,8 +147,8 @@ def rules_spec(
     return RulesSpec(
         owner=_safe_owner(owner),
         comments=tuple(comments),
-        texts=tuple(one.text for one in lines),
-        sets={key: spec for one in lines for key, spec in one.sets},
+        texts=tuple(line.text for line in lines),
+        sets={key: spec for line in lines for key, spec in line.sets},
     )
 
 
@@ -168,7 +173,7 @@ def netdev_texts(spec: RulesSpec) -> list[str]:
 
 def sets_of(chains: Iterable[Spec]) -> dict[Key, Spec]:
     """Return all sets that the chains reference."""
-    return {key: spec for one in chains if isinstance(one, RulesSpec) for key, spec in one.sets.items()}
+    return {key: spec for chain in chains if isinstance(chain, RulesSpec) for key, spec in chain.sets.items()}
 
 
 def change_text(key: RulesKey, before: RulesSpec | None, after: RulesSpec | None) -> str:
@@ -211,8 +216,10 @@ def _lines(rule: Rule, direction: Direction, minor: int) -> tuple[Line, ...]:
     verdict = "return"
     if minor:
         verdict = f"meta priority set {handles.text(handles.KINDS[direction].class_id(minor))} return"
-    found: list[Line] = []
+    rule_lines: list[Line] = []
     for version in matches.versions(rule):
         mark = f"{matches.ip(version)} dscp set {rule.dscp} " if version and rule.dscp is not None else ""
-        found += [one.with_statements(mark + verdict) for one in matches.lines(rule, direction, version)]
-    return tuple(found)
+        rule_lines += [
+            line.with_statements(mark + verdict) for line in matches.lines(rule, direction, version)
+        ]
+    return tuple(rule_lines)

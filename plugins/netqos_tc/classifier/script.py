@@ -89,7 +89,7 @@ def repair_text(observed: TableSpec, desired: TableSpec) -> str:
         return removal_text() + text
     stale = (observed.maps - desired.maps) | observed.outdated_maps
     flushes = [f"flush chain inet {TABLE} {name}\n" for name in names]
-    foreign_deletes = [_removal_of(one) for one in foreign_objects]
+    foreign_deletes = [_removal_of(foreign_object) for foreign_object in foreign_objects]
     chain_deletes = [f"delete chain inet {TABLE} {name}\n" for name in wrong]
     map_deletes = [f"delete map inet {TABLE} {name}\n" for name in sorted(stale)]
     return "".join([*flushes, *foreign_deletes, *chain_deletes, *map_deletes, text])

@@ -171,7 +171,11 @@ def has_workload_rules(spec: TableSpec) -> bool:
 
 def maps(*, cgroups: bool) -> tuple[ElementMap, ...]:
     """Return the table's address and cgroup maps."""
-    return tuple(one for one in ElementMap if one is not ElementMap.NC and (cgroups or one.depth is None))
+    return tuple(
+        element_map
+        for element_map in ElementMap
+        if element_map is not ElementMap.NC and (cgroups or element_map.depth is None)
+    )
 
 
 @lru_cache(maxsize=2048)

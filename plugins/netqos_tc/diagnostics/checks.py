@@ -69,10 +69,10 @@ class BypassDetector:
         self._direct = DirectPackets()
         self._reported: tuple[Finding, ...] = ()
 
-    def findings(self, found: Inventory) -> tuple[Finding, ...]:
+    def findings(self, inventory: Inventory) -> tuple[Finding, ...]:
         """Return the findings for a new observation."""
-        names = {ifindex: link.name for ifindex, link in found.links.items()}
-        self._reported = self._direct.findings(found.direct_packets, names, self._monotonic())
+        names = {ifindex: link.name for ifindex, link in inventory.links.items()}
+        self._reported = self._direct.findings(inventory.direct_packets, names, self._monotonic())
         return (*self._reported, *self._checks.findings())
 
     async def has_changed(self, observed: TcObserved, scope: PlanScope) -> bool:
@@ -182,9 +182,11 @@ class CounterChecks:
         self._inbound.watch(dict.fromkeys(receivers, "") if self._should_watch_inbound(trees) else {})
         counts: list[tuple[str, UnclassifiedCount]] = []
         for watch, direction in ((self._egress, Direction.TX), (self._inbound, Direction.RX)):
-            if found := await watch.poll():
+            if unclassified_counts := await watch.poll():
                 names = pod_names(direction)
-                counts += [(names[count.address], count) for count in found if count.address in names]
+                counts += [
+                    (names[count.address], count) for count in unclassified_counts if count.address in names
+                ]
         self._pods.update(counts, now_s)
         self._tree_accounts = {
             ifindex: (name, await self._tree_account(ifindex, receivers, now_s))
@@ -255,7 +257,8 @@ class CounterChecks:
         try:
             total = await self._class_counters(ifindex, handles.TOTAL)
             stats = [
-                await self._route.get(links.get_traffic(one)) for one in (receivers if is_ifb else (ifindex,))
+                await self._route.get(links.get_traffic(device))
+                for device in (receivers if is_ifb else (ifindex,))
             ]
         except RequestFailed:  # a device or the tree is gone
             return CounterCheck()

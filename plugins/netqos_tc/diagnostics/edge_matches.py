@@ -25,7 +25,9 @@ class EdgeMatches:
 
     async def update(self, planned: Edge, *, has_table: bool) -> frozenset[tuple[Direction, str]]:
         """Return the matched elements, and forget the addresses that the last plan no longer has."""
-        self._known = frozenset(one for one in self._known if one[1] in planned.addresses)
+        self._known = frozenset(
+            edge_match for edge_match in self._known if edge_match[1] in planned.addresses
+        )
         # Without a plan, any element may be awaited.
         if has_table and (planned.awaited or planned.spec is None):
             self._known |= await self._reader.matches()

@@ -81,7 +81,9 @@ class PriorityScanner:
         if now_s >= self._next_legacy_s:
             self._next_legacy_s = now_s + _LEGACY_POLL_S
             with contextlib.suppress(OSError, *_UNREADABLE):
-                self._in_legacy = tuple(one for reader in self._legacy_readers for one in _legacy(reader))
+                self._in_legacy = tuple(
+                    rewrite for reader in self._legacy_readers for rewrite in _legacy(reader)
+                )
 
     async def _poll_nftables(self, generation: int, monotonic: Callable[[], float]) -> None:
         if generation == self._generation or monotonic() < self._next_s:
@@ -94,13 +96,13 @@ class PriorityScanner:
         self._next_s = monotonic() + (_PAUSE_FACTOR * used_s if used_s > _CHEAP_S else 0.0)
 
     async def _read(self) -> list[PriorityRewrite]:
-        found = []
+        rewrites = []
         for table in map(foreign_rules.read_table, await self._netfilter.dump(nft.dump_tables())):
             if table is not None and table not in {nft.MANAGED, nft.EDGE}:
                 rules = await self._netfilter.dump(nft.dump_rules(table=table))
                 if setters := list(filter(None, map(foreign_rules.read_setter, rules))):
-                    found += await self._describe(table, rules, setters)
-        return found
+                    rewrites += await self._describe(table, rules, setters)
+        return rewrites
 
     async def _describe(
         self, table: Table, rules: Sequence[Message], setters: Iterable[Setter]
@@ -110,15 +112,15 @@ class PriorityScanner:
             chain.name: chain for message in dumped if (chain := foreign_rules.read_chain(message, table))
         }
         callers: Mapping[str, set[str]] | None = None
-        found = []
+        rewrites = []
         for setter in setters:
             bases = [chains[setter.chain]] if setter.chain in chains else []
             if bases and bases[0].hook is None:
                 callers = await self._callers(table, rules) if callers is None else callers
                 bases = [chains[name] for name in _all_callers(setter.chain, callers) if name in chains]
             if rewrite := _rewrite(table, setter, bases, await self._priorities(table, setter)):
-                found.append(rewrite)
-        return found
+                rewrites.append(rewrite)
+        return rewrites
 
     async def _priorities(self, table: Table, setter: Setter) -> frozenset[int] | None:
         """Return every priority that a rule can set, or None if that depends on the packet."""
@@ -131,7 +133,9 @@ class PriorityScanner:
             ):
                 return None
             else:
-                priorities.update(one for one in await self._map_values(table, value) if isinstance(one, int))
+                priorities.update(
+                    priority for priority in await self._map_values(table, value) if isinstance(priority, int)
+                )
         return frozenset(priorities)
 
     async def _callers(self, table: Table, rules: Iterable[Message]) -> dict[str, set[str]]:
@@ -139,7 +143,10 @@ class PriorityScanner:
         callers: dict[str, set[str]] = {}
         for chain, jumps, maps in map(foreign_rules.read_jumps, rules):
             mapped = [
-                one for name in maps for one in await self._map_values(table, name) if isinstance(one, str)
+                jump_target
+                for name in maps
+                for jump_target in await self._map_values(table, name)
+                if isinstance(jump_target, str)
             ]
             for target in (*jumps, *mapped):
                 callers.setdefault(target, set()).add(chain)
@@ -152,12 +159,12 @@ class PriorityScanner:
 
 def _all_callers(chain: str, callers: Mapping[str, set[str]]) -> set[str]:
     """Return the chains from which `chain` can be reached."""
-    found: set[str] = set()
+    all_callers: set[str] = set()
     frontier = {chain}
     while frontier:
-        frontier = {caller for name in frontier for caller in callers.get(name, ())} - found
-        found |= frontier
-    return found
+        frontier = {caller for name in frontier for caller in callers.get(name, ())} - all_callers
+        all_callers |= frontier
+    return all_callers
 
 
 def _rewrite(
@@ -212,10 +219,14 @@ def _legacy(reader: iptables_legacy.MangleReader) -> Iterator[PriorityRewrite]:
 def _places(family: int, bases: Iterable[ForeignChain]) -> dict[str, bool]:
     """Map each base chain that can affect a class, by its description, to whether it runs after netqos's chains."""
     places: dict[str, bool] = {}
-    for one in bases:
+    for base_chain in bases:
         runs_later = (
-            priority_rules.runs_after_netqos(family, one.hook, one.priority) if one.hook is not None else None
+            priority_rules.runs_after_netqos(family, base_chain.hook, base_chain.priority)
+            if base_chain.hook is not None
+            else None
         )
-        if one.hook is not None and runs_later is not None:
-            places[priority_rules.describe_hook(family, one.hook, one.priority, one.devices)] = runs_later
+        if base_chain.hook is not None and runs_later is not None:
+            places[
+                priority_rules.describe_hook(family, base_chain.hook, base_chain.priority, base_chain.devices)
+            ] = runs_later
     return places

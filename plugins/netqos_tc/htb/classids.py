@@ -91,8 +91,8 @@ class MinorAllocator:
         """Check whether the class at a rule's index still has another rule's packets, token debt and counters."""
         chains = (self._observed.get(RulesKey(direction, leaf)) for leaf in self._in_use.candidates(owner))
         return any(
-            isinstance(one, RulesSpec) and pod_rules.has_other_rule(one, direction, item, rule)
-            for one in chains
+            isinstance(chain, RulesSpec) and pod_rules.has_other_rule(chain, direction, item, rule)
+            for chain in chains
         )
 
     def may_write(self, chains: Mapping[RulesKey, RulesSpec]) -> bool:
@@ -124,13 +124,13 @@ def item_in(name: str) -> int | None:
 def names_of(specs: Mapping[Key, Spec]) -> dict[str, int]:
     """Return the minors of workload leaves and rule classes by name, read from elements and chains."""
     elements = (spec for spec in specs.values() if isinstance(spec, ElementSpec))
-    found = {spec.owner: spec.minor for spec in elements if spec.minor not in OTHER_NIC_LEAVES}
-    owners = {minor: owner for owner, minor in found.items()}
+    minors_by_name = {spec.owner: spec.minor for spec in elements if spec.minor not in OTHER_NIC_LEAVES}
+    owners = {minor: owner for owner, minor in minors_by_name.items()}
     for key, spec in specs.items():
         if isinstance(spec, RulesSpec) and isinstance(key, RulesKey) and key.minor in owners:
             for item, minor in pod_rules.classes(spec):
-                found[rule_name(owners[key.minor], key.direction, item)] = minor
-    return found
+                minors_by_name[rule_name(owners[key.minor], key.direction, item)] = minor
+    return minors_by_name
 
 
 class _MinorsInUse:
@@ -194,11 +194,11 @@ class _MinorsInUse:
         if part == _GROUP:
             parent_sets = [self._parents.get(leaf, ()) for leaf in self.candidates(owner)]
             return sorted({minor for minors in parent_sets for minor in minors if is_pod_minor(minor)})
-        found = [minor for minor in sorted(self._minors.get(name, ())) if is_pod_minor(minor)]
+        candidate_minors = [minor for minor in sorted(self._minors.get(name, ())) if is_pod_minor(minor)]
         last_minors = self._remembered.get(name)
         if last_minors is not None and self._owners.get(last_minors, {name}) == {name}:
-            found.append(last_minors)
-        return found
+            candidate_minors.append(last_minors)
+        return candidate_minors
 
     def has_parent(self, minor: int, parent_minor: int) -> bool:
         return self._parents.get(minor, {parent_minor}) == {parent_minor}

@@ -279,7 +279,9 @@ class LeafFactory:
         """
         specs: dict[Key, Spec] = {}
         limit_bps, burst_bytes = self.parameters.limit_and_burst(pod_classes.limit_bps, pod_classes.extras)
-        same_level = [one for one in pod_classes.rule_classes if one.level is pod_classes.level]
+        same_level = [
+            rule_class for rule_class in pod_classes.rule_classes if rule_class.level is pod_classes.level
+        ]
         for rule_class in pod_classes.rule_classes:
             if rule_class.level is not pod_classes.level:
                 parent = self.kind.class_id(handles.LEVELS[rule_class.level])
@@ -361,8 +363,8 @@ def leaf_factory(
         minima_bps[rule_class.level] += rule_class.minimum_bps // parameters.parts
     l0, l1, l2 = (_rates(parameters, level, counts[level]) for level in Level)
     rates = PerLevel(l0, l1, l2)
-    taken_bps = {one: counts[one] * rates[one].pod_bps + 2 * rates[one].host_bps for one in Level}
-    p0, p1, p2 = (_admitted(parameters, one, taken_bps[one], minima_bps[one]) for one in Level)
+    taken_bps = {level: counts[level] * rates[level].pod_bps + 2 * rates[level].host_bps for level in Level}
+    p0, p1, p2 = (_admitted(parameters, level, taken_bps[level], minima_bps[level]) for level in Level)
     quanta = PerLevel(*map(parameters.quantum, Level))
     return LeafFactory(parameters=parameters, rates=rates, admitted=PerLevel(p0, p1, p2), quanta=quanta)
 

@@ -56,11 +56,11 @@ class Placement:
 
     def _addresses(self, direction: Direction) -> Mapping[int, tuple[str, ...]]:
         maps = ADDRESS_MAPS[direction, 4], ADDRESS_MAPS[direction, 6]
-        found: dict[int, tuple[str, ...]] = {}
+        addresses_by_minor: dict[int, tuple[str, ...]] = {}
         for key, spec in self.elements.items():
             if isinstance(key, ElementKey) and key.map in maps and isinstance(spec, ElementSpec):
-                found[spec.minor] = (*found.get(spec.minor, ()), str(key.value))
-        return found
+                addresses_by_minor[spec.minor] = (*addresses_by_minor.get(spec.minor, ()), str(key.value))
+        return addresses_by_minor
 
 
 def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved) -> Placement:

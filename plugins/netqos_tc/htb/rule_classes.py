@@ -124,27 +124,32 @@ def assign(
         return allocator.assign(above), []
     grouped = {group_name(request.owner): above[request.owner] for request in requests if request.has_group}
     groups = allocator.assign(grouped)
-    parents = {one.owner: groups[group_name(one.owner)] for one in requests if one.has_group}
+    parents = {request.owner: groups[group_name(request.owner)] for request in requests if request.has_group}
     leaves = allocator.assign(above | parents)
     rule_parents = {
-        rule_name(one.owner, direction, item): _parent(one, level, parents)
-        for one in requests
-        for direction, item, level in one.levels
+        rule_name(request.owner, direction, item): _parent(request, level, parents)
+        for request in requests
+        for direction, item, level in request.levels
     }
     minors = allocator.assign(rule_parents, renumber=_replaced(requests, allocator))
     placed = {**groups, **leaves, **minors}
     desired_parents = {**grouped, **above, **parents, **rule_parents}
     ruled = [
-        _ruled(one, tuple(placed[name] for name in _names(one)))
-        for one in requests
-        if all(allocator.has_parent(placed[name], desired_parents[name]) for name in _names(one))
+        _ruled(request, tuple(placed[name] for name in _names(request)))
+        for request in requests
+        if all(allocator.has_parent(placed[name], desired_parents[name]) for name in _names(request))
     ]
-    return leaves, [one for one in ruled if allocator.may_write(one.chains)]
+    return leaves, [ruled_pod for ruled_pod in ruled if allocator.may_write(ruled_pod.chains)]
 
 
 def chains_of(ruled: Iterable[RuledPod], direction: Direction) -> dict[Key, Spec]:
     """Return the workloads' chains of one direction."""
-    return {key: spec for one in ruled for key, spec in one.chains.items() if key.direction is direction}
+    return {
+        key: spec
+        for ruled_pod in ruled
+        for key, spec in ruled_pod.chains.items()
+        if key.direction is direction
+    }
 
 
 def findings(desired: DesiredState, shaped: Mapping[Direction, bool]) -> Iterator[Finding]:
@@ -194,10 +199,10 @@ def _request(owner: str, pod: DesiredPod, desired: DesiredState, exits: Exits) -
 def _replaced(requests: Iterable[_Request], allocator: MinorAllocator) -> set[str]:
     """Return the rule classes whose rule changed. If reused, they would apply new rates to the old rule's packets."""
     return {
-        rule_name(one.owner, direction, item)
-        for one in requests
-        for direction, item, _level in one.levels
-        if allocator.is_replaced(one.owner, direction, item, one.pod.rules[direction][item])
+        rule_name(request.owner, direction, item)
+        for request in requests
+        for direction, item, _level in request.levels
+        if allocator.is_replaced(request.owner, direction, item, request.pod.rules[direction][item])
     }
 
 
@@ -241,8 +246,8 @@ def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
     classes = PerDirection(tx=pod_classes(Direction.TX), rx=pod_classes(Direction.RX))
     names = {group: f"{pod.name} (all traffic)"} if group else {}
     for direction in Direction:
-        for one in classes[direction].rule_classes:
-            names[one.minor] = f"{pod.name}, {direction.pod_word} rule {one.item}"
+        for rule_class in classes[direction].rule_classes:
+            names[rule_class.minor] = f"{pod.name}, {direction.pod_word} rule {rule_class.item}"
     chains = {
         RulesKey(direction, leaf): _chain(request, direction, classes[direction])
         for direction in Direction
@@ -265,7 +270,7 @@ def _rule_classes(request: _Request, direction: Direction, minors: Mapping[str, 
 
 
 def _chain(request: _Request, direction: Direction, pod_classes: PodClasses) -> RulesSpec:
-    minors = {one.item: one.minor for one in pod_classes.rule_classes}
+    minors = {rule_class.item: rule_class.minor for rule_class in pod_classes.rule_classes}
     items = [(rule, minors.get(number, 0)) for number, rule in enumerate(request.pod.rules[direction])]
     is_addressed = bool(request.pod.addresses) and not request.pod.host_network
     packet_rate = packet_rates.rule(request.pod, direction, request.exits)

@@ -155,10 +155,16 @@ class KernelCache:
         """Check whether an event shows no change, or only one that the control loop may have made."""
         if self._is_stale:
             return False
-        found = self._inventory.managed_class(event)
-        if found is not None and found.minor in handles.INNER and found.ifindex in self._adjustable:
-            inner = _inner_classes(self._inventory, found.ifindex) | {found.minor: found.spec}
-            return self._adjustable[found.ifindex].is_loop_state(inner)
+        event_class = self._inventory.managed_class(event)
+        if (
+            event_class is not None
+            and event_class.minor in handles.INNER
+            and event_class.ifindex in self._adjustable
+        ):
+            inner = _inner_classes(self._inventory, event_class.ifindex) | {
+                event_class.minor: event_class.spec
+            }
+            return self._adjustable[event_class.ifindex].is_loop_state(inner)
         return self._inventory.shows(event)
 
     def _invalidate_devices(self, devices: Collection[int] | None) -> None:
@@ -200,11 +206,11 @@ class KernelCache:
         while pending:
             ifindex, minor = pending.pop()
             done.add((ifindex, minor))
-            found = await self._reader.htb_class(ifindex, minor)
-            spec = specs.get(ClassKey(ifindex, minor)) if found is None else found.spec
+            observed_class = await self._reader.htb_class(ifindex, minor)
+            spec = specs.get(ClassKey(ifindex, minor)) if observed_class is None else observed_class.spec
             if isinstance(spec, ClassSpec) and handles.is_allocated(parent := handles.minor_of(spec.parent)):
                 pending |= {(ifindex, parent)} - done
-            _store(specs, ClassKey(ifindex, minor), None if found is None else found.spec)
+            _store(specs, ClassKey(ifindex, minor), None if observed_class is None else observed_class.spec)
             _store(specs, QueueKey(ifindex, minor), await self._reader.leaf_qdisc(ifindex, minor))
 
     async def _read_back_table(self, keys: Collection[Key], commits: int) -> None:
@@ -235,10 +241,10 @@ class KernelCache:
                 return False
             direct_packets[ifindex] = htb.read_direct_packets(root.options)
             for minor in handles.INNER:
-                found = await self._reader.htb_class(ifindex, minor)
-                if found is None:
+                observed_class = await self._reader.htb_class(ifindex, minor)
+                if observed_class is None:
                     return False
-                specs[ClassKey(ifindex, minor)] = found.spec
+                specs[ClassKey(ifindex, minor)] = observed_class.spec
         self._inventory.direct_packets = direct_packets
         return True
 
@@ -294,5 +300,5 @@ def _root_identity(inventory: Inventory, ifindex: int) -> tuple[str, int, int | 
 
 
 def _inner_classes(inventory: Inventory, ifindex: int) -> dict[int, ClassSpec]:
-    found = {minor: inventory.specs.get(ClassKey(ifindex, minor)) for minor in handles.INNER}
-    return {minor: spec for minor, spec in found.items() if isinstance(spec, ClassSpec)}
+    inner_specs = {minor: inventory.specs.get(ClassKey(ifindex, minor)) for minor in handles.INNER}
+    return {minor: spec for minor, spec in inner_specs.items() if isinstance(spec, ClassSpec)}

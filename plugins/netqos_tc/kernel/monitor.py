@@ -107,9 +107,9 @@ class TopologyMonitor:
                 for route in await self._route.dump(routes.dump_routes(family))
             ]
             devices = await self._route.dump(links.dump_links())
-            self.routes = Routes.of(filter(None, (routes.decode_route(one.body) for one in dumped)))
+            self.routes = Routes.of(filter(None, (routes.decode_route(message.body) for message in dumped)))
             self.devices = links.decode_devices(
-                (one.body for one in devices), filtered=self._bridge_netfilter.read()
+                (message.body for message in devices), filtered=self._bridge_netfilter.read()
             )
             if self._tracks_addresses:
                 replies = await self._route.dump(

@@ -71,10 +71,12 @@ class NetClsHierarchy:
 
     def read(self) -> NetClsSnapshot:
         """Read every cgroup."""
-        found = {path: number for path, number in self._walk() if number is not None}
-        managed = [path for path, number in found.items() if is_managed(number)]
+        numbers_by_path = {path: number for path, number in self._walk() if number is not None}
+        managed = [path for path, number in numbers_by_path.items() if is_managed(number)]
         owners = {path: self._owner(path) for path in managed}
-        return NetClsSnapshot(numbers=found, owners={path: one for path, one in owners.items() if one})
+        return NetClsSnapshot(
+            numbers=numbers_by_path, owners={path: owner for path, owner in owners.items() if owner}
+        )
 
     def has_changed(self, seen: NetClsSnapshot) -> bool:
         """Check whether a managed classid differs from `seen`."""

@@ -78,7 +78,7 @@ class Prerequisites:
         reader, ifindex = self._reader, key.ifindex
         if ifindex not in self._minors and len(self._classes) >= _MAX_SINGLE_READS:
             classes = await reader.classes(ifindex) if await reader.has_managed_root(ifindex) else []
-            self._minors[ifindex] = frozenset(one.minor for one in classes)
+            self._minors[ifindex] = frozenset(htb_class.minor for htb_class in classes)
         if ifindex in self._minors:
             return key.minor in self._minors[ifindex]
         if key not in self._classes:

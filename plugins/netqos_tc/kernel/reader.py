@@ -75,8 +75,11 @@ class Inventory:
         The kernel multicasts its reply to another process's read too, and nothing marks that as a read.
         """
         if event.type == rtnl.RTM_NEWTCLASS:
-            found = self.managed_class(event)
-            return found is not None and self.specs.get(ClassKey(found.ifindex, found.minor)) == found.spec
+            event_class = self.managed_class(event)
+            return (
+                event_class is not None
+                and self.specs.get(ClassKey(event_class.ifindex, event_class.minor)) == event_class.spec
+            )
         qdisc = tc.decode_qdisc(event.body)
         # The reply to a request by handle has no parent. Any qdisc but the root then matches nothing below.
         qdisc = replace(qdisc, parent=qdisc.parent or tc.ROOT)
@@ -111,8 +114,8 @@ class Inventory:
 
     def redirects(self) -> dict[int, RedirectSpec]:
         """Return the redirects by device."""
-        found = ((ifindex, self.specs.get(RedirectKey(ifindex))) for ifindex in self.hooks)
-        return {ifindex: spec for ifindex, spec in found if isinstance(spec, RedirectSpec)}
+        redirect_specs = ((ifindex, self.specs.get(RedirectKey(ifindex))) for ifindex in self.hooks)
+        return {ifindex: spec for ifindex, spec in redirect_specs if isinstance(spec, RedirectSpec)}
 
     def disown_unmarked_redirects(self, own_hooks: Collection[int]) -> None:
         """Treat a filter with the redirect's preference but no cookie as foreign, unless netqos made the clsact."""
@@ -139,7 +142,7 @@ class ClsactReader:
 
     def forget_redirects(self) -> None:
         """Read every device that has a redirect again next time."""
-        self.forget([ifindex for ifindex, found in self._cached.items() if found.redirect is not None])
+        self.forget([ifindex for ifindex, clsact in self._cached.items() if clsact.redirect is not None])
 
     async def read(self, qdiscs: Iterable[Qdisc]) -> Mapping[int, Clsact]:
         """Return the filters of each device that has a clsact or ingress qdisc among `qdiscs`."""
@@ -159,8 +162,8 @@ class ClsactReader:
 
     async def has_clsact(self, ifindex: int) -> bool:
         """Check whether a device has a clsact qdisc."""
-        found = await _find(self._route, tc_requests.get_qdisc_at(ifindex, tc.CLSACT))
-        return found is not None and tc.decode_qdisc(found.body).kind == "clsact"
+        reply = await _find(self._route, tc_requests.get_qdisc_at(ifindex, tc.CLSACT))
+        return reply is not None and tc.decode_qdisc(reply.body).kind == "clsact"
 
     async def has_no_foreign_filters(self, ifindex: int) -> bool:
         """Check that a device's clsact qdisc has no filter other than the redirect."""
@@ -175,20 +178,24 @@ class ClsactReader:
             return Clsact(Hook(has_ingress=True))
         egress, ingress = await self._dump(qdisc.device, "egress"), await self._dump(qdisc.device, "ingress")
         limiter = next(filter(redirect.is_ingress_redirect, ingress), None)
-        foreign_ingress = {one.preference for one in ingress if one.sees_packets and one is not limiter}
+        foreign_ingress = {
+            tc_filter.preference
+            for tc_filter in ingress
+            if tc_filter.sees_packets and tc_filter is not limiter
+        }
         hook = Hook(
             has_clsact=True,
-            is_managed=any(one.marks_managed_clsact for one in (*egress, *ingress)),
+            is_managed=any(tc_filter.marks_managed_clsact for tc_filter in (*egress, *ingress)),
             has_block=bool(qdisc.egress_block),
             preferences=redirect.preferences(egress),
             ingress_preferences=tuple(sorted(foreign_ingress)),
             edits=redirect.edits(egress),
         )
-        running = (one for one in egress if one.sees_packets and not one.chain)
+        running = (tc_filter for tc_filter in egress if tc_filter.sees_packets and not tc_filter.chain)
         programs = tuple(
-            (ProgramKey(qdisc.device, program_name(one)), ProgramSpec(is_first=place == 0))
-            for place, one in enumerate(running)
-            if program_name(one) in _PROGRAMS
+            (ProgramKey(qdisc.device, program_name(tc_filter)), ProgramSpec(is_first=place == 0))
+            for place, tc_filter in enumerate(running)
+            if program_name(tc_filter) in _PROGRAMS
         )
         return Clsact(
             hook, redirect.read_redirect(egress), programs, None if limiter is None else limiter.target
@@ -218,22 +225,22 @@ class Reader:
     async def inventory(self) -> Inventory:
         """Read everything except the nft tables."""
         qdiscs = await self._qdiscs()
-        found = Inventory(roots=_foreign_roots(qdiscs))
-        await self._add_ifb(found, qdiscs)
-        await self._add_hooks(found, qdiscs)
+        inventory = Inventory(roots=_foreign_roots(qdiscs))
+        await self._add_ifb(inventory, qdiscs)
+        await self._add_hooks(inventory, qdiscs)
         for root in filter(is_managed_root, qdiscs):
-            if root.device != handles.IFB_INDEX or found.foreign_ifb is None:
-                await self._add_tree(found, root, qdiscs)
-        return found
+            if root.device != handles.IFB_INDEX or inventory.foreign_ifb is None:
+                await self._add_tree(inventory, root, qdiscs)
+        return inventory
 
-    async def update_pod_device(self, found: Inventory, ifindex: int) -> bool:
+    async def update_pod_device(self, inventory: Inventory, ifindex: int) -> bool:
         """Read one device into `found`, as `inventory` would. The device may be gone.
 
         Return False if it has or had more than a redirect, or is one of the backend's own. That needs `inventory`.
         """
         is_own = ifindex == handles.IFB_INDEX or ifindex > handles.LIMITER_IFB_BASE
-        had_more = ifindex in found.links or any(key.ifindex == ifindex for key in found.attached)
-        if is_own or had_more or LinkKey(handles.IFB_INDEX) not in found.specs:
+        had_more = ifindex in inventory.links or any(key.ifindex == ifindex for key in inventory.attached)
+        if is_own or had_more or LinkKey(handles.IFB_INDEX) not in inventory.specs:
             return False
         requests = (tc_requests.get_qdisc_at(ifindex, parent) for parent in (tc.ROOT, tc.CLSACT))
         replies = [await _find(self._route, request) for request in requests]
@@ -243,15 +250,15 @@ class Reader:
         hook = next((qdisc for qdisc in qdiscs if qdisc.parent == tc.CLSACT), None)
         clsact = await self.hooks.read_device(ifindex, hook)
         # Earlier observations share `roots`.
-        found.roots = {index: root for index, root in found.roots.items() if index != ifindex}
-        found.roots |= _foreign_roots(qdiscs)
-        found.hooks.pop(ifindex, None)
-        found.specs.pop(RedirectKey(ifindex), None)
+        inventory.roots = {index: root for index, root in inventory.roots.items() if index != ifindex}
+        inventory.roots |= _foreign_roots(qdiscs)
+        inventory.hooks.pop(ifindex, None)
+        inventory.specs.pop(RedirectKey(ifindex), None)
         if clsact is None:
             return True
-        found.hooks[ifindex] = clsact.hook
+        inventory.hooks[ifindex] = clsact.hook
         if clsact.redirect is not None:
-            found.specs[RedirectKey(ifindex)] = clsact.redirect
+            inventory.specs[RedirectKey(ifindex)] = clsact.redirect
         return not clsact.programs and clsact.limiter_target is None
 
     async def foreign_root(self, ifindex: int) -> Root | None:
@@ -260,8 +267,8 @@ class Reader:
 
     async def managed_root(self, ifindex: int) -> Qdisc | None:
         """Read a device's managed root qdisc."""
-        found = await _find(self._route, tc_requests.get_qdisc_at(ifindex, handles.PARENT_ROOT))
-        root = None if found is None else tc.decode_qdisc(found.body)
+        reply = await _find(self._route, tc_requests.get_qdisc_at(ifindex, handles.PARENT_ROOT))
+        root = None if reply is None else tc.decode_qdisc(reply.body)
         return root if root is not None and is_managed_root(root) else None
 
     async def has_managed_root(self, ifindex: int) -> bool:
@@ -274,8 +281,8 @@ class Reader:
 
     async def htb_class(self, ifindex: int, minor: int) -> HtbClass | None:
         """Read one class of a device's managed tree."""
-        found = await _find(self._route, htb.get_class(ifindex, minor))
-        return None if found is None else htb.read_class(found)
+        reply = await _find(self._route, htb.get_class(ifindex, minor))
+        return None if reply is None else htb.read_class(reply)
 
     async def leaf_qdisc(self, ifindex: int, minor: int) -> LeafQueueSpec | None:
         """Read the leaf qdisc of a class. The kernel's default leaf qdisc is hidden, and reads as None."""
@@ -294,13 +301,13 @@ class Reader:
 
     async def link(self, ifindex: int, name: str = "") -> Link | None:
         """Read one device, by name if `ifindex` is 0."""
-        found = await _find(self._route, links.get_link(ifindex, name))
-        return None if found is None else links.decode_link(found.body)
+        reply = await _find(self._route, links.get_link(ifindex, name))
+        return None if reply is None else links.decode_link(reply.body)
 
     async def _qdiscs(self) -> list[Qdisc]:
         return self._qdisc_decoder.decode(await self._route.dump(dump_qdiscs()))
 
-    async def _add_ifb(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
+    async def _add_ifb(self, inventory: Inventory, qdiscs: Iterable[Qdisc]) -> None:
         link = await self.link(handles.IFB_INDEX)
         if link is not None:
             attached = [qdisc for qdisc in qdiscs if qdisc.device == link.index]
@@ -310,58 +317,67 @@ class Reader:
                 has_foreign_hook=any(qdisc.parent == tc.CLSACT for qdisc in attached),
             )
             if spec is not None:
-                found.specs[LinkKey(handles.IFB_INDEX)] = spec
+                inventory.specs[LinkKey(handles.IFB_INDEX)] = spec
                 return
         link = link or await self.link(0, handles.IFB_NAME)
         if link is not None:
-            found.foreign_ifb = f"there is a device {link.name} (index {link.index})"
+            inventory.foreign_ifb = f"there is a device {link.name} (index {link.index})"
 
-    async def _add_hooks(self, found: Inventory, qdiscs: Sequence[Qdisc]) -> None:
-        if LinkKey(handles.IFB_INDEX) not in found.specs:
+    async def _add_hooks(self, inventory: Inventory, qdiscs: Sequence[Qdisc]) -> None:
+        if LinkKey(handles.IFB_INDEX) not in inventory.specs:
             self.hooks.forget_redirects()  # the IFB may have just been deleted, which leaves them without a target
         others = (
-            qdisc for qdisc in qdiscs if qdisc.device != handles.IFB_INDEX or found.foreign_ifb is not None
+            qdisc
+            for qdisc in qdiscs
+            if qdisc.device != handles.IFB_INDEX or inventory.foreign_ifb is not None
         )
         hooked = await self.hooks.read(others)
-        for ifindex, one in hooked.items():
-            found.hooks[ifindex] = one.hook
-            found.specs.update(one.programs)
-            if one.redirect is not None:
-                found.specs[RedirectKey(ifindex)] = one.redirect
-        ifbs = [links.decode_link(one.body) for one in await self._route.dump(links.dump_links_of("ifb"))]
+        for ifindex, clsact in hooked.items():
+            inventory.hooks[ifindex] = clsact.hook
+            inventory.specs.update(clsact.programs)
+            if clsact.redirect is not None:
+                inventory.specs[RedirectKey(ifindex)] = clsact.redirect
+        ifbs = [
+            links.decode_link(message.body) for message in await self._route.dump(links.dump_links_of("ifb"))
+        ]
         targets = {
-            ifindex: one.limiter_target for ifindex, one in hooked.items() if one.limiter_target is not None
+            ifindex: clsact.limiter_target
+            for ifindex, clsact in hooked.items()
+            if clsact.limiter_target is not None
         }
         limited = limiters.read(qdiscs, ifbs, targets)
-        found.specs.update(limited.items())
-        found.attached = (*limited, *(key for one in hooked.values() for key, _spec in one.programs))
+        inventory.specs.update(limited.items())
+        inventory.attached = (
+            *limited,
+            *(key for clsact in hooked.values() for key, _spec in clsact.programs),
+        )
 
-    async def _add_tree(self, found: Inventory, root: Qdisc, qdiscs: Iterable[Qdisc]) -> None:
+    async def _add_tree(self, inventory: Inventory, root: Qdisc, qdiscs: Iterable[Qdisc]) -> None:
         ifindex = root.device
         link = await self.link(ifindex)
         if link is None:
             return
-        found.links[ifindex] = link
-        found.direct_packets[ifindex] = htb.read_direct_packets(root.options)
-        found.specs[RootKey(ifindex)] = htb.read_root_spec(root)
+        inventory.links[ifindex] = link
+        inventory.direct_packets[ifindex] = htb.read_direct_packets(root.options)
+        inventory.specs[RootKey(ifindex)] = htb.read_root_spec(root)
         classes = await self.classes(ifindex)
-        found.specs.update((ClassKey(ifindex, one.minor), one.spec) for one in classes)
+        inventory.specs.update((ClassKey(ifindex, htb_class.minor), htb_class.spec) for htb_class in classes)
         minors = {
-            handles.class_id(one.minor, ifindex): one.minor
-            for one in classes
-            if one.minor not in handles.INNER
+            handles.class_id(htb_class.minor, ifindex): htb_class.minor
+            for htb_class in classes
+            if htb_class.minor not in handles.INNER
         }
         by_parent = {qdisc.parent: qdisc for qdisc in qdiscs if qdisc.device == ifindex}
         for parent, qdisc in by_parent.items():
             if parent in minors:
                 child = by_parent.get(leaf_qdiscs.child_parent(qdisc))
-                found.specs[QueueKey(ifindex, minors[parent])] = leaf_qdiscs.read_leaf(qdisc, child)
+                inventory.specs[QueueKey(ifindex, minors[parent])] = leaf_qdiscs.read_leaf(qdisc, child)
         filters = await self._filters(ifindex, _FILTER_PARENTS)
         # A filter on a leaf has no effect. But u32 lists all of a tree's filters with one preference under each
         # parent that uses it, so a duplicate may really be attached to a leaf.
         if any(spec.more for spec in filters.values()):
             filters |= await self._filters(ifindex, minors.values())
-        found.specs.update(filters.items())
+        inventory.specs.update(filters.items())
 
     async def _filters(self, ifindex: int, minors: Iterable[int]) -> dict[FilterKey, FilterSpec]:
         """Read the first filter of each preference under these parents, with the number of filters that follow it."""
@@ -408,7 +424,7 @@ def _foreign_roots(qdiscs: Iterable[Qdisc]) -> dict[int, Root]:
     return {
         ifindex: replace(
             root,
-            has_egress_hook=any(one.kind == "clsact" for one in listed),
+            has_egress_hook=any(qdisc.kind == "clsact" for qdisc in listed),
             default_minor=htb.read_default_minor(root.options)
             if root.kind == "htb" and root.options
             else None,

@@ -39,11 +39,11 @@ async def clear(route: NetlinkSocket, leaves: Mapping[ClassKey, LeafQueueSpec]) 
     pending = dict(leaves)
     for _ in range(_ATTEMPTS):
         for key in list(pending):
-            found = await route.find(htb.get_class(key.ifindex, key.minor), errno.ENOENT, errno.ENODEV)
-            if found is None or htb.read_tokens(found)[0] > -_TOLERATED_DEBT:
+            class_reply = await route.find(htb.get_class(key.ifindex, key.minor), errno.ENOENT, errno.ENODEV)
+            if class_reply is None or htb.read_tokens(class_reply)[0] > -_TOLERATED_DEBT:
                 del pending[key]
-            elif _can_refill(found):
-                await _refill(route, key, found, pending.pop(key))
+            elif _can_refill(class_reply):
+                await _refill(route, key, class_reply, pending.pop(key))
         if not pending:
             break
         await asyncio.sleep(_PAUSE_S)

@@ -231,10 +231,10 @@ class Writer:
         return [*requests, *redirect.make_redirect(ifindex, after, program)]
 
     async def _save_root(self, edit: Edit, ifindex: int) -> None:
-        found = await self._tools.reader.foreign_root(ifindex)
+        observed_root = await self._tools.reader.foreign_root(ifindex)
         # Without the device, the write fails with ENODEV, which names the real cause.
-        if found == edit.original_root or await self._tools.reader.link(ifindex) is not None:
-            takeover.save(self._tools.state, edit.device, found=found, planned=edit.original_root)
+        if observed_root == edit.original_root or await self._tools.reader.link(ifindex) is not None:
+            takeover.save(self._tools.state, edit.device, found=observed_root, planned=edit.original_root)
 
     async def _restore_root(self, job: Job) -> None:
         edit, tools, error = job.edit, self._tools, None
@@ -257,12 +257,12 @@ class Writer:
 
     async def _backlog(self, key: ClassKey | LinkKey) -> int:
         reader = self._tools.reader
-        found = (
+        root_or_class = (
             await reader.managed_root(key.ifindex)
             if isinstance(key, LinkKey)
             else await reader.htb_class(key.ifindex, key.minor)
         )
-        return found.counters.backlog_packets if found is not None else 0
+        return root_or_class.counters.backlog_packets if root_or_class is not None else 0
 
 
 def _class_requests(ifindex: int, minor: int, spec: ClassSpec, *, create: bool) -> list[Request]:

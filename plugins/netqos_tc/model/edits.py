@@ -74,7 +74,7 @@ def device_of(key: Key) -> int | None:
 
 def touches_loop(plan: Iterable[Operation]) -> bool:
     """Check whether the operations touch the control loop's classes, their qdisc or device, or its counters."""
-    return any(_touches_loop(one.payload) for one in plan if isinstance(one.payload, Edit))
+    return any(_touches_loop(operation.payload) for operation in plan if isinstance(operation.payload, Edit))
 
 
 def _touches_loop(edit: Edit) -> bool:
@@ -86,7 +86,7 @@ def _touches_loop(edit: Edit) -> bool:
 
 def replaced_roots(operations: Iterable[Operation]) -> list[tuple[int, str, Root]]:
     """Return the ifindex, name and original root qdisc of each uplink that gets a managed tree."""
-    created = (one.payload for one in operations if one.verb is Verb.CREATE)
+    created = (operation.payload for operation in operations if operation.verb is Verb.CREATE)
     return [
         (edit.key.ifindex, edit.device, edit.original_root)
         for edit in created

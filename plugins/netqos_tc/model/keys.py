@@ -131,7 +131,7 @@ ADDRESS_MAPS = {
 OTHER_NIC_MAPS = {4: ElementMap.RX_OTHER4, 6: ElementMap.RX_OTHER6}
 """The destinations that are limited on the NICs that are no uplinks, by IP version."""
 
-CGROUP_MAPS = {one.depth: one for one in ElementMap if one.depth is not None}
+CGROUP_MAPS = {element_map.depth: element_map for element_map in ElementMap if element_map.depth is not None}
 
 
 class ElementKey(NamedTuple):

@@ -66,8 +66,8 @@ class TcObserved(ObservedState):
     def classes_on(self, ifindex: int) -> Mapping[int, ClassSpec]:
         """Return the total and level classes of a device, by minor."""
         keys = {minor: ClassKey(ifindex, minor) for minor in handles.INNER}
-        found = {minor: self.specs.get(key) for minor, key in keys.items()}
-        return {minor: spec for minor, spec in found.items() if isinstance(spec, ClassSpec)}
+        specs_by_minor = {minor: self.specs.get(key) for minor, key in keys.items()}
+        return {minor: spec for minor, spec in specs_by_minor.items() if isinstance(spec, ClassSpec)}
 
     @property
     def specs(self) -> Mapping[Key, Spec]:

@@ -74,9 +74,9 @@ def _queue(value: object, problems: list[str]) -> tuple[int | None, int | None]:
 
 
 def _target_ms(value: object, problems: list[str]) -> int | None:
-    found = TARGET.fullmatch(value) if isinstance(value, str) else None
-    if found and 1 <= int(found[1]) <= MAX_TARGET_MS:
-        return int(found[1])
+    match = TARGET.fullmatch(value) if isinstance(value, str) else None
+    if match and 1 <= int(match[1]) <= MAX_TARGET_MS:
+        return int(match[1])
     problems.append(
         f"queue.target: {format_value(value)} is not a valid duration; allowed: 1ms to {MAX_TARGET_MS}ms"
     )

@@ -37,20 +37,20 @@ def findings(
         if device.master and ifindex not in uplinks and leads_out(device.kind, device.lower)
     }
     pods = (pod for pod in desired.pods if not pod.host_network)
-    found = (
+    pod_findings = (
         _finding(
             pod, list(_reasons(pod, uplinks, observed, is_confirmed=pod.uid in confirmed)), observed.routes
         )
         or _switched(pod, other_nics, observed)
         for pod in pods
     )
-    return tuple(one for one in found if one is not None)
+    return tuple(finding for finding in pod_findings if finding is not None)
 
 
-def without_redundant(others: Iterable[Finding], found: Iterable[Finding]) -> Iterator[Finding]:
+def without_redundant(others: Iterable[Finding], bypass_findings: Iterable[Finding]) -> Iterator[Finding]:
     """Drop the findings about workloads that `found` already reports as bypassed entirely."""
-    bypassed = {one.subject for one in found if one.code == CODE}
-    return (one for one in others if one.subject not in bypassed)
+    bypassed = {finding.subject for finding in bypass_findings if finding.code == CODE}
+    return (finding for finding in others if finding.subject not in bypassed)
 
 
 def leads_past_the_stack(device: int, uplinks: frozenset[int], observed: TcObserved) -> bool:
@@ -83,7 +83,11 @@ def _reason(address: str, device: int, uplinks: frozenset[int], observed: TcObse
         return f"this node reaches {address} by {name}"
     if not _is_unfiltered_bridge(device, address, observed):
         return ""
-    ports = [one for one in uplinks if one in observed.devices and observed.devices[one].master == device]
+    ports = [
+        uplink
+        for uplink in uplinks
+        if uplink in observed.devices and observed.devices[uplink].master == device
+    ]
     if not ports:
         return ""
     return f"{name} bridges {address} with {observed.device_name(ports[0])} and br_netfilter is off for IPv{version}"
@@ -116,7 +120,7 @@ def _switched(pod: DesiredPod, other_nics: Mapping[int, str], observed: TcObserv
 def _finding(pod: DesiredPod, reasons: Sequence[str], routes: Routes) -> Finding | None:
     if not reasons:
         return None
-    is_total = len(reasons) == sum(_device(routes, one) is not None for one in set(pod.addresses))
+    is_total = len(reasons) == sum(_device(routes, address) is not None for address in set(pod.addresses))
     scope = "" if is_total else " for some of its addresses"
     return warning(
         CODE if is_total else PARTIAL_CODE,

@@ -33,7 +33,9 @@ class Unlisted:
         """Return whether an edit leaves the unlisted pods classified and limited."""
         if isinstance(edit.before, EdgeSpec):
             lost = lost_elements(edit.before, edit.after if isinstance(edit.after, EdgeSpec) else EdgeSpec())
-            return self.minors.isdisjoint(one.leaf[1] for one in lost if one.leaf is not None)
+            return self.minors.isdisjoint(
+                lost_element.leaf[1] for lost_element in lost if lost_element.leaf is not None
+            )
         if edit.after is not None:
             return True
         match edit.key:
@@ -60,12 +62,18 @@ def unlisted(desired: DesiredState, observed: TcObserved) -> Unlisted | None:
         is_cgroup = key.map.depth is not None or key.map is ElementMap.NC
         return pods[owner].cgroup is not None if is_cgroup else key.value in pods[owner].addresses
 
-    elements = {key: one.minor for key, one in observed.elements.items() if not is_listed(key, one.owner)}
+    elements = {
+        key: element_spec.minor
+        for key, element_spec in observed.elements.items()
+        if not is_listed(key, element_spec.owner)
+    }
     if not elements:
         return None
     leaves = set(elements.values())
     chains = [observed.specs.get(RulesKey(direction, leaf)) for direction in Direction for leaf in leaves]
-    rules = {minor for one in chains if isinstance(one, RulesSpec) for _item, minor in pod_rules.classes(one)}
+    rules = {
+        minor for chain in chains if isinstance(chain, RulesSpec) for _item, minor in pod_rules.classes(chain)
+    }
     if any(map(pod_rules.has_packet_rate, chains)):
         rules.add(handles.DROP)
     parents = _parents(leaves, observed)
@@ -79,8 +87,10 @@ def _parents(minors: set[int], observed: TcObserved) -> set[int]:
 
 def lost_elements(before: EdgeSpec, after: EdgeSpec) -> list[EdgeElement]:
     """Return the elements that a change of the edge table deletes without a replacement."""
-    kept = {(one.set, one.key) for one in after.elements}
-    return [one for one in before.elements if (one.set, one.key) not in kept]
+    kept = {(edge_element.set, edge_element.key) for edge_element in after.elements}
+    return [
+        edge_element for edge_element in before.elements if (edge_element.set, edge_element.key) not in kept
+    ]
 
 
 def without_higher_rates(desired: Mapping[Key, Spec], observed: TcObserved) -> dict[Key, Spec]:
@@ -93,11 +103,11 @@ def deferred(everything: Iterable[Operation], planned: Iterable[Operation]) -> t
 
     An operation keeps its `concerns` only if a guarantee, ceiling or classification is wrong without it.
     """
-    subjects = {one.subject for one in planned}
+    subjects = {operation.subject for operation in planned}
     return tuple(
-        one if _affects_enforcement(one.payload) else replace(one, concerns=())
-        for one in everything
-        if one.subject not in subjects
+        operation if _affects_enforcement(operation.payload) else replace(operation, concerns=())
+        for operation in everything
+        if operation.subject not in subjects
     )
 
 

@@ -54,15 +54,15 @@ def _egress_uplinks(
     desired: DesiredState, observed: TcObserved, options: Options, findings: list[Finding]
 ) -> list[DesiredUplink]:
     """Return the uplinks that get a tree, and append the findings about their root qdiscs."""
-    found = []
+    usable_uplinks = []
     for uplink in desired.uplinks:
         if not _is_needed(desired, uplink, observed):
             continue
         problems = plan_findings.root_findings(uplink, observed, options)
         findings += problems
-        if not any(one.code == "foreign-root-qdisc" for one in problems):
-            found.append(uplink)
-    return found
+        if not any(problem.code == "foreign-root-qdisc" for problem in problems):
+            usable_uplinks.append(uplink)
+    return usable_uplinks
 
 
 def _is_needed(desired: DesiredState, uplink: DesiredUplink, observed: TcObserved) -> bool:
@@ -145,7 +145,9 @@ class Layout:
     @property
     def adjustable(self) -> Mapping[int, AdjustableClasses]:
         """The classes that the control loop adjusts, by ifindex."""
-        return {ifindex: one.adjustable for ifindex, one in self.trees.items() if one.adjustable is not None}
+        return {
+            ifindex: tree.adjustable for ifindex, tree in self.trees.items() if tree.adjustable is not None
+        }
 
     def names(self, devices: Mapping[int, str]) -> Names:
         """Return the display names of the layout's objects."""
@@ -166,8 +168,8 @@ class Layout:
             devices=devices,
             sharing={minor: tuple(names) for minor, names in sharing.items()},
             workloads=leaf_names | shared | rule_names,
-            pods=leaf_names | {minor: one.pod.name for one in ruled for minor in one.names},
-            rules=frozenset(minor for one in ruled for minor in one.rules),
+            pods=leaf_names | {minor: ruled_pod.pod.name for ruled_pod in ruled for minor in ruled_pod.names},
+            rules=frozenset(minor for ruled_pod in ruled for minor in ruled_pod.rules),
             pods_by_device=self.pods_by_device,
         )
 
@@ -175,19 +177,19 @@ class Layout:
         """Label every desired or observed leaf class with its owner and level, by classid."""
         rule_classes = [
             rule_class
-            for one in self.placed.ruled
+            for ruled_pod in self.placed.ruled
             for direction in Direction
-            for rule_class in one.classes[direction].rule_classes
+            for rule_class in ruled_pod.classes[direction].rule_classes
         ]
         levels = handles.FIXED_LEVELS | {minor: pod.level for minor, pod in self.placed.pods.items()}
         levels |= {rule_class.minor: rule_class.level for rule_class in rule_classes}
-        found = {}
+        labels = {}
         for key, spec in {**observed.specs, **self.specs}.items():
             if isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and spec.prio is not None:
                 level = f", {levels[key.minor].name}" if key.minor in levels else ""
                 label = names.leaf(key.minor) or "an unknown workload"
-                found[handles.class_id(key.minor, key.ifindex)] = label + level
-        return found
+                labels[handles.class_id(key.minor, key.ifindex)] = label + level
+        return labels
 
 
 def build_layout(
@@ -248,7 +250,9 @@ def build_layout(
         )
     tunnelled = tunnels.build(desired, observed, uplinks, options, has_programs=features.has_bpf_classifier)
     limiters = within_node.build(desired, observed, placed, _limiter_options(options, features))
-    parameters = [_tree_parameters(desired, one, options, features) for one in (*uplinks, *tunnelled.shaped)]
+    parameters = [
+        _tree_parameters(desired, device, options, features) for device in (*uplinks, *tunnelled.shaped)
+    ]
     trees = _egress_trees(parameters, placed, observed)
     rules = _table_spec(desired, observed, placed, features, arriving=ingress_layout.other_nics.arrivals)
     return Layout(
@@ -364,10 +368,12 @@ def _egress_trees(
     parameters: Iterable[TreeParameters], placed: Placement, observed: TcObserved
 ) -> dict[int, Tree]:
     members = {minor: placed.member(minor, Direction.TX) for minor in placed.pods}
-    ruled_pods = [one.classes.tx for one in placed.ruled]
+    ruled_pods = [ruled_pod.classes.tx for ruled_pod in placed.ruled]
     return {
-        one.ifindex: build_tree(one, members, observed.classes_on(one.ifindex), ruled_pods)
-        for one in parameters
+        tree_parameters.ifindex: build_tree(
+            tree_parameters, members, observed.classes_on(tree_parameters.ifindex), ruled_pods
+        )
+        for tree_parameters in parameters
     }
 
 
@@ -375,7 +381,7 @@ def _tree_parameters(
     desired: DesiredState, uplink: DesiredUplink, options: Options, features: KernelFeatures
 ) -> TreeParameters:
     total_bps, pool_bps = uplink.total_bps.tx, uplink.pool_bps.tx
-    sharing = [one for one in desired.uplinks if one.pool_bps.tx is not None]
+    sharing = [other_uplink for other_uplink in desired.uplinks if other_uplink.pool_bps.tx is not None]
     return TreeParameters(
         ifindex=uplink.index,
         mtu=uplink.mtu,
@@ -418,8 +424,8 @@ class PlanScope:
     @classmethod
     def of(cls, desired: DesiredState, layout: Layout) -> PlanScope:
         """Extract the scope from a desired state and its layout."""
-        uplinks = tuple(one.index for one in desired.uplinks if one.index > 0)
-        tunnelled = tuple(one.index for one in desired.tunnels)
+        uplinks = tuple(uplink.index for uplink in desired.uplinks if uplink.index > 0)
+        tunnelled = tuple(tunnel.index for tunnel in desired.tunnels)
         limiter_devices = (handles.limiter_device(key.ifindex, key.direction) for key in layout.limiters.pods)
         return cls(
             is_shaping=bool(layout.specs),
@@ -474,12 +480,12 @@ def make_plan(
 
 
 def _names(layout: Layout, desired: DesiredState, observed: TcObserved) -> Names:
-    devices = {ifindex: one.name for ifindex, one in observed.devices.items()}
+    devices = {ifindex: device.name for ifindex, device in observed.devices.items()}
     return layout.names(
         {
             **devices,
             **observed.names,
-            **{one.index: one.name for one in desired.uplinks},
-            **{one.index: one.name for one in desired.tunnels},
+            **{uplink.index: uplink.name for uplink in desired.uplinks},
+            **{tunnel.index: tunnel.name for tunnel in desired.tunnels},
         }
     )

@@ -88,9 +88,9 @@ def operations(
         difference = diff(desired, _without_trees(broken, observed))
     edits = _edits(difference, desired, observed, names)
     if unlisted is not None:
-        edits = [one for one in edits if unlisted.allows(one)]
+        edits = [edit for edit in edits if unlisted.allows(edit)]
     elif not complete:
-        edits = [one for one in edits if one.before is None or _is_safe_when_incomplete(one)]
+        edits = [edit for edit in edits if edit.before is None or _is_safe_when_incomplete(edit)]
     causes = order.Causes(edits)
     return safe_order(order.step(edit, causes.of(edit), names, desired) for edit in edits)
 
@@ -108,7 +108,7 @@ def _is_safe_when_incomplete(edit: Edit) -> bool:
 
 def _broken_trees(difference: Difference[Key, Spec]) -> frozenset[int]:
     """Return the trees that cannot be repaired in place: the root differs, or a fixed class has the wrong parent."""
-    found = set()
+    broken_devices = set()
     for key, change in difference.changes.items():
         is_misplaced = (
             isinstance(key, ClassKey)
@@ -118,8 +118,8 @@ def _broken_trees(difference: Difference[Key, Spec]) -> frozenset[int]:
             and change.new.parent != change.old.parent
         )
         if is_misplaced or isinstance(key, RootKey):
-            found.add(device_of(key) or 0)
-    return frozenset(found)
+            broken_devices.add(device_of(key) or 0)
+    return frozenset(broken_devices)
 
 
 def _trees_in_debt(difference: Difference[Key, Spec]) -> frozenset[int]:
@@ -140,13 +140,16 @@ def _without_trees(broken: frozenset[int], observed: TcObserved) -> dict[Key, Sp
 
 
 def _edits(
-    found: Difference[Key, Spec], desired: Mapping[Key, Spec], observed: TcObserved, names: describe.Names
+    difference: Difference[Key, Spec],
+    desired: Mapping[Key, Spec],
+    observed: TcObserved,
+    names: describe.Names,
 ) -> list[Edit]:
     roots = [key.ifindex for key in desired if isinstance(key, RootKey)]
     pairs: list[tuple[Key, Spec | None, Spec | None]] = [
-        *((key, _root_before(key, observed), spec) for key, spec in found.creates.items()),
-        *((key, change.old, change.new) for key, change in found.changes.items()),
-        *_deletes(found.deletes),
+        *((key, _root_before(key, observed), spec) for key, spec in difference.creates.items()),
+        *((key, change.old, change.new) for key, change in difference.changes.items()),
+        *_deletes(difference.deletes),
     ]
     blockers = order.blockers(pairs)
     return [

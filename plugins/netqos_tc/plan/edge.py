@@ -98,7 +98,9 @@ def build(
     confirmed, awaited = set[PodUid](), set[tuple[Direction, str]]()
     for minor, addresses in siblings.items():
         unseen = [
-            one for one in directions if observed.edge_matches.isdisjoint((one, text) for text in addresses)
+            direction
+            for direction in directions
+            if observed.edge_matches.isdisjoint((direction, text) for text in addresses)
         ]
         awaited.update((direction, address) for direction in unseen for address in addresses)
         if unseen != directions:
@@ -131,7 +133,7 @@ def without_ifb(desired: DesiredState) -> list[Finding]:
 
 
 def _unusable_name(desired: DesiredState) -> str:
-    names = [one.name for one in desired.uplinks if not handles.NFT_DEVICE_NAME.fullmatch(one.name)]
+    names = [uplink.name for uplink in desired.uplinks if not handles.NFT_DEVICE_NAME.fullmatch(uplink.name)]
     return f"the name of the uplink {names[0]} cannot be used in an nftables chain" if names else ""
 
 
@@ -147,7 +149,7 @@ def _siblings(
     siblings: dict[int, list[str]] = {}
     pod_devices: dict[tuple[PodUid, str], int] = {}
     for minor, addresses in placed.sources.items():
-        uid, found, unrouted = placed.pods[minor].uid, list[str](), list[str]()
+        uid, sibling_addresses, unrouted = placed.pods[minor].uid, list[str](), list[str]()
         for address in addresses:
             device, last = observed.routes.device(address), observed.last_pod_devices.get((uid, address))
             if device is not None and _is_pod_device(device, uplinks, observed):
@@ -157,9 +159,9 @@ def _siblings(
             elif device is None:
                 unrouted.append(address)
             elif bypass.leads_past_the_stack(device, uplinks, observed):
-                found.append(address)
-        if found:
-            siblings[minor] = found + unrouted
+                sibling_addresses.append(address)
+        if sibling_addresses:
+            siblings[minor] = sibling_addresses + unrouted
     return siblings, pod_devices
 
 
@@ -203,29 +205,33 @@ def _traffic(
 ) -> EdgeTraffic:
     hosted = {minor for minor in members if minor in placed.pods}
     # The node may masquerade a pod on ipvlan L3S, so its connections are recorded too, unless it also has a veth.
-    without_veth = {minor for minor, own in placed.sources.items() if all(one in addresses.rx for one in own)}
+    without_veth = {
+        minor for minor, own in placed.sources.items() if all(address in addresses.rx for address in own)
+    }
     workloads = {minor: minor for minor in hosted | without_veth}
     leaves = PerDirection(tx={*addresses.tx.values()}, rx={*addresses.rx.values(), *workloads})
     unlimited_l0 = Member(level=Level.L0, limit_bps=None)
     # A connection that matches an egress rule sends in the rule's class.
     rule_classes = {
-        rule.minor: one.leaf
-        for one in placed.ruled
-        if one.leaf in workloads
-        for rule in one.classes.tx.rule_classes
+        rule.minor: ruled_pod.leaf
+        for ruled_pod in placed.ruled
+        if ruled_pod.leaf in workloads
+        for rule in ruled_pod.classes.tx.rule_classes
     }
     return EdgeTraffic(
         addresses=addresses,
         local_macs=tuple(
-            sorted(one.mac for one in observed.devices.values() if one.kind == "macvlan" and one.mac)
+            sorted(
+                device.mac for device in observed.devices.values() if device.kind == "macvlan" and device.mac
+            )
         ),
         workloads=workloads | rule_classes,
         downloads=next((minor for minor in members if minor not in workloads), 0),
         unshaped=tuple(sorted(minor for minor in hosted if members[minor] == unlimited_l0)),
         chains={
             key: spec
-            for one in placed.ruled
-            for key, spec in one.chains.items()
+            for ruled_pod in placed.ruled
+            for key, spec in ruled_pod.chains.items()
             if key.minor in leaves[key.direction]
         },
     )
@@ -239,8 +245,8 @@ def _devices(desired: DesiredState, observed: TcObserved) -> list[HookedDevice]:
         for index, device in observed.devices.items()
         if device.kind in OVERLAY_KINDS and index not in other_nics
     }
-    tunnels = overlays | {one.index: one.name for one in desired.tunnels}
-    uplinks = {one.index: one.name for one in desired.uplinks if one.index > 0}
+    tunnels = overlays | {tunnel.index: tunnel.name for tunnel in desired.tunnels}
+    uplinks = {uplink.index: uplink.name for uplink in desired.uplinks if uplink.index > 0}
     return [
         HookedDevice(index, name, is_uplink=index in uplinks)
         for index, name in (tunnels | uplinks).items()

@@ -103,7 +103,7 @@ def speed_findings(uplink: DesiredUplink) -> list[Finding]:
 def source_findings(elements: Mapping[Key, Spec], observed: TcObserved) -> list[Finding]:
     """Report bridges on which one workload can spoof another's source address."""
     minors_by_device: dict[int, set[int]] = {}
-    if not any(one.kind == "bridge" for one in observed.devices.values()):
+    if not any(device.kind == "bridge" for device in observed.devices.values()):
         return []
     for key, spec in elements.items():
         if not isinstance(key, ElementKey) or not isinstance(spec, ElementSpec):

@@ -72,7 +72,7 @@ def affected_subjects(key: Key, specs: Iterable[Spec | None], names: Names) -> t
         case ClassKey() | QueueKey() | RulesKey():
             minors = [key.minor]
         case ElementKey() | SetKey():
-            minors = [one.minor for one in specs if isinstance(one, ElementSpec)]
+            minors = [spec.minor for spec in specs if isinstance(spec, ElementSpec)]
         case EdgeKey():
             return _edge_subjects(tuple(specs), names) or (subject(key, names),)
         case RedirectKey() | LimiterKey():
@@ -116,10 +116,10 @@ def _edge_subjects(specs: Sequence[Spec | None], names: Names) -> tuple[str, ...
 
 def _edge_leaves(specs: Iterable[Spec | None]) -> set[tuple[Direction, int]]:
     """Return the leaves that a change of the edge table affects: those of the changed elements, if only they differ."""
-    before, after = (one if isinstance(one, EdgeSpec) else EdgeSpec() for one in specs)
+    before, after = (spec if isinstance(spec, EdgeSpec) else EdgeSpec() for spec in specs)
     is_intact = replace(before, elements=after.elements).on_devices(()) == after.on_devices(())
     elements = before.elements ^ after.elements if is_intact else before.elements | after.elements
-    return {one.leaf for one in elements if one.leaf is not None}
+    return {edge_element.leaf for edge_element in elements if edge_element.leaf is not None}
 
 
 def _device(ifindex: int, names: Names) -> str:
@@ -127,7 +127,7 @@ def _device(ifindex: int, names: Names) -> str:
 
 
 def _workloads(minors: Sequence[int], names: Names) -> tuple[str, ...]:
-    downloads = [DOWNLOADS_SUBJECT for one in minors if one in handles.DOWNLOADS.values()]
+    downloads = [DOWNLOADS_SUBJECT for minor in minors if minor in handles.DOWNLOADS.values()]
     pods = [names.pods[minor] for minor in minors if minor in names.pods]
     pods += [name for minor in minors for name in names.sharing.get(minor, ())]
     return tuple(dict.fromkeys([*(f"pod {name}" for name in pods), *downloads]))

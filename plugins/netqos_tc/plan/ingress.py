@@ -80,7 +80,7 @@ def _locate(
         if not addresses and minor not in edge.members:
             unshaped.append(_Unshaped(pod=pod, reason="it receives on the host network, which is not shaped"))
         at_edge = edge.addresses if pod.uid in edge.confirmed else ()
-        for address in (one for one in addresses if one not in at_edge):
+        for address in (destination for destination in addresses if destination not in at_edge):
             device = observed.routes.device(address) or 0
             reason = _UNCONFIRMED if address in edge.addresses else _why_not_local(device, uplinks, observed)
             if not reason:
@@ -98,10 +98,10 @@ def _locate(
             if reason:
                 unshaped.append(_Unshaped(pod=pod, reason=f"{address} {reason}", device=device))
                 break
-    for found in unshaped:
-        uncertain.pop(found.pod.name, None)
+    for unshaped_pod in unshaped:
+        uncertain.pop(unshaped_pod.pod.name, None)
     return _Reachability(
-        devices={one: tuple(names) for one, names in pods_by_device.items()},
+        devices={ifindex: tuple(names) for ifindex, names in pods_by_device.items()},
         unshaped=tuple(unshaped),
         uncertain=tuple(uncertain.values()),
     )
@@ -109,7 +109,7 @@ def _locate(
 
 def known_ports(addresses: Iterable[str], candidates: frozenset[int], observed: TcObserved) -> frozenset[int]:
     """Narrow the candidate devices to the bridge ports known for these addresses, if any are known."""
-    known = frozenset(observed.ports[one] for one in addresses if one in observed.ports)
+    known = frozenset(observed.ports[address] for address in addresses if address in observed.ports)
     return known & candidates or candidates
 
 
@@ -124,7 +124,7 @@ def obstacle(hook: Hook) -> str:
         return "its clsact qdisc takes its egress filters from a block that other devices may share"
     if handles.REDIRECT_PREFERENCE in hook.preferences:
         return f"a foreign egress filter has the redirect's preference {handles.REDIRECT_PREFERENCE}"
-    later = [one for one in hook.preferences if one > handles.REDIRECT_PREFERENCE]
+    later = [preference for preference in hook.preferences if preference > handles.REDIRECT_PREFERENCE]
     if later:
         return f"redirected packets would skip the egress filter with preference {later[0]}"
     return ""
@@ -206,8 +206,8 @@ def build(  # noqa: PLR0913 - the earlier parts of the layout, and the kernel's 
     total_bps = desired.directions.rx.total_bps
     by_nft = edge.spec.pod_devices if edge.spec is not None else frozenset()
     hooks = {ifindex: hook for ifindex, hook in observed.hooks.items() if ifindex not in by_nft}
-    found = _locate(placed, desired, replace(observed, hooks=hooks), edge)
-    devices = dict.fromkeys(new.unknown, ()) | dict(found.devices)
+    reachability = _locate(placed, desired, replace(observed, hooks=hooks), edge)
+    devices = dict.fromkeys(new.unknown, ()) | dict(reachability.devices)
     has_clsact = {ifindex for ifindex, hook in hooks.items() if hook.has_clsact}
     withheld = new.unfinished.intersection(devices) - has_clsact - by_nft
     parameters = TreeParameters(
@@ -227,8 +227,8 @@ def build(  # noqa: PLR0913 - the earlier parts of the layout, and the kernel's 
         minor: placed.member(minor, Direction.RX) for minor in placed.pods if minor in destinations
     } | dict(edge.members)
     members |= _with_long_queues(desired, placed, members)
-    ruled = [one for one in placed.ruled if one.leaf in members]
-    ruled_pods = [one.classes.rx for one in ruled]
+    ruled = [ruled_pod for ruled_pod in placed.ruled if ruled_pod.leaf in members]
+    ruled_pods = [ruled_pod.classes.rx for ruled_pod in ruled]
     ifb_tree = build_tree(parameters, members, observed.classes_on(handles.IFB_INDEX), ruled_pods)
     beside = other_nics.build(other_links.find(desired, observed), placed, parameters, observed)
     redirects, findings = _redirects(
@@ -247,8 +247,8 @@ def build(  # noqa: PLR0913 - the earlier parts of the layout, and the kernel's 
         chains=chains_of(ruled, Direction.RX),
         findings=(
             *findings,
-            *(_unshaped_finding(one, desired) for one in found.unshaped),
-            *map(_uncertain_finding, found.uncertain),
+            *(_unshaped_finding(unshaped_pod, desired) for unshaped_pod in reachability.unshaped),
+            *map(_uncertain_finding, reachability.uncertain),
             *new.findings(withheld, observed),
         ),
         pods_by_device=devices,
@@ -317,19 +317,23 @@ def _shared_hook_finding(observed: TcObserved, device: int, hook: Hook) -> Findi
     )
 
 
-def _unshaped_finding(one: _Unshaped, desired: DesiredState) -> Finding:
+def _unshaped_finding(unshaped: _Unshaped, desired: DesiredState) -> Finding:
     """Warn if a level, limit or rule is lost. Host traffic counts as L0, so an L0 host-network pod loses nothing."""
-    keeps_level = desired.directions.rx.levels is None or (one.pod.host_network and one.pod.level is Level.L0)
-    has_settings = one.pod.is_held(Direction.RX) or one.pod.shared_bps(Direction.RX) or one.pod.rules.rx
+    keeps_level = desired.directions.rx.levels is None or (
+        unshaped.pod.host_network and unshaped.pod.level is Level.L0
+    )
+    has_settings = (
+        unshaped.pod.is_held(Direction.RX) or unshaped.pod.shared_bps(Direction.RX) or unshaped.pod.rules.rx
+    )
     severity = info if keeps_level and not has_settings else warning
-    return severity(CODE, f"pod {one.pod.name}", f"not enforced: its ingress; {one.reason}")
+    return severity(CODE, f"pod {unshaped.pod.name}", f"not enforced: its ingress; {unshaped.reason}")
 
 
-def _uncertain_finding(one: _Unshaped) -> Finding:
+def _uncertain_finding(uncertain: _Unshaped) -> Finding:
     return info(
         "port-not-known",
-        f"pod {one.pod.name}",
-        f"its ingress may not be shaped: {one.reason}, and the pod's port is not known yet",
+        f"pod {uncertain.pod.name}",
+        f"its ingress may not be shaped: {uncertain.reason}, and the pod's port is not known yet",
         hint="check its verdict with `netqosctl explain`; a port is found by the address in the namespace behind it",
     )
 

@@ -40,7 +40,7 @@ def rule_finding(list_commands: Iterable[str]) -> Finding:
     The subject is the direction, so status shows no egress limit as enforced: koordlet changes the ipsets that select
     pods at any time. Ingress is unaffected, because the rules match a pod's address only as the source.
     """
-    commands = " and ".join(f"`{one}`" for one in sorted(set(list_commands)))
+    commands = " and ".join(f"`{command}`" for command in sorted(set(list_commands)))
     return error(
         CODE,
         Direction.TX.value,

@@ -56,11 +56,11 @@ _RANKS: Final[Mapping[type[Key], int]] = {
 
 def blockers(pairs: Iterable[tuple[Key, Spec | None, Spec | None]]) -> dict[Referenced, tuple[Key, ...]]:
     """Map each referenced object to the changed objects that reference it and must be updated before it is deleted."""
-    found: dict[Referenced, list[Key]] = {}
+    keys_by_referenced: dict[Referenced, list[Key]] = {}
     for key, before, after in pairs:
         for referenced in _references(key, before, after):
-            found.setdefault(referenced, []).append(key)
-    return {referenced: tuple(keys) for referenced, keys in found.items()}
+            keys_by_referenced.setdefault(referenced, []).append(key)
+    return {referenced: tuple(keys) for referenced, keys in keys_by_referenced.items()}
 
 
 def blockers_of(key: Key, references: Mapping[Referenced, tuple[Key, ...]]) -> tuple[Key, ...]:
@@ -125,7 +125,7 @@ def _targets(key: SetKey | ElementKey | RulesKey, after: Spec, roots: Iterable[i
     if isinstance(after, RulesSpec):
         yield from after.sets
     direction, minors = _selected_classes(key, after)
-    trees = [one for one in roots if handles.kind_on(one).direction is direction]
+    trees = [ifindex for ifindex in roots if handles.kind_on(ifindex).direction is direction]
     yield from (ClassKey(ifindex, minor) for ifindex in trees for minor in minors)
 
 
@@ -153,8 +153,8 @@ class Causes:
         """Return the root causes of an edit, at least one."""
         if edit.key not in self._cache:
             needed = (self._edits[key] for key in edit.needs if key in self._edits)
-            inherited = [cause for one in needed for cause in self.of(one)]
-            causes = {one.key: one for one in inherited if edit.after is None or _is_created(one)}
+            inherited = [cause for needed_edit in needed for cause in self.of(needed_edit)]
+            causes = {cause.key: cause for cause in inherited if edit.after is None or _is_created(cause)}
             self._cache[edit.key] = tuple(causes.values()) or (edit,)
         return self._cache[edit.key]
 
@@ -171,7 +171,7 @@ def step(
     edit: Edit, causes: Sequence[Edit], names: describe.Names, desired: Mapping[Key, Spec]
 ) -> Step[Operation]:
     """Wrap an edit in an operation and rank it. `causes` must not be empty."""
-    incident, *awaits = dict.fromkeys(describe.subject(one.key, names) for one in causes)
+    incident, *awaits = dict.fromkeys(describe.subject(cause.key, names) for cause in causes)
     verb = Verb.DELETE if edit.after is None else Verb.CREATE if edit.before is None else Verb.CHANGE
     operation = Operation(
         verb=verb,

@@ -77,23 +77,23 @@ def findings(setters: Sequence[PriorityRewrite], leaves: Mapping[int, str]) -> t
 
     `leaves` labels each leaf class by classid.
     """
-    found = [finding for one in setters for finding in _effects(one, leaves)]
-    found.sort(key=lambda finding: finding.severity.value)
-    more = len(found) - _MAX_FINDINGS
+    setter_findings = [finding for setter in setters for finding in _effects(setter, leaves)]
+    setter_findings.sort(key=lambda finding: finding.severity.value)
+    more = len(setter_findings) - _MAX_FINDINGS
     if more > 0:
         rest = f"{more} more foreign rules and filters set the packet priority"
-        found = [
-            *found[:_MAX_FINDINGS],
+        setter_findings = [
+            *setter_findings[:_MAX_FINDINGS],
             warning(CODE, "others", rest, hint="list them with `nft -a list ruleset`"),
         ]
-    commands = [one.list_command for one in setters if one.is_koordlet]
-    return (koordlet.rule_finding(commands), *found) if commands else tuple(found)
+    commands = [setter.list_command for setter in setters if setter.is_koordlet]
+    return (koordlet.rule_finding(commands), *setter_findings) if commands else tuple(setter_findings)
 
 
 def _effects(setter: PriorityRewrite, leaves: Mapping[int, str]) -> Iterator[Finding]:
     values = sorted(setter.values or ())
-    selected = [one for one in values if one in leaves]
-    roots = [one for one in values if one in {handles.KINDS.tx.root, handles.KINDS.rx.root}]
+    selected = [priority for priority in values if priority in leaves]
+    roots = [priority for priority in values if priority in {handles.KINDS.tx.root, handles.KINDS.rx.root}]
     selected_text = f"puts matching packets in {_listed(selected, leaves)}, whichever workload they belong to"
     if setter.runs_after_netqos and roots:
         yield _finding(error, setter, f"makes packets bypass shaping ({_listed(roots, {})})")
@@ -123,7 +123,7 @@ def _finding(severity: Callable[..., Finding], setter: PriorityRewrite, message:
 
 
 def _listed(values: list[int], leaves: Mapping[int, str]) -> str:
-    shown = [_named(one, leaves) for one in values[:_SHOWN]]
+    shown = [_named(priority, leaves) for priority in values[:_SHOWN]]
     more = [f"and {len(values) - _SHOWN} more"] if len(values) > _SHOWN else []
     return ", ".join((*shown, *more))
 

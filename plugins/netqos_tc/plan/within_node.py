@@ -63,7 +63,7 @@ def build(
         return Limiters()
     uplinks = frozenset(uplink.index for uplink in desired.uplinks)
     devices = {pod.uid: _devices(pod, uplinks, observed) for pod in placed.pods.values()}
-    users = Counter(device for found in devices.values() for device in found or ())
+    users = Counter(device for pod_devices in devices.values() for device in pod_devices or ())
     specs, pods, findings = {}, {}, list[Finding]()
     for pod, direction, limit_bps in _limits(placed):
         own = devices[pod.uid]
@@ -98,17 +98,17 @@ def _bridged(placed: Placement, observed: TcObserved) -> Iterator[str]:
 
 def _devices(pod: DesiredPod, uplinks: frozenset[int], observed: TcObserved) -> frozenset[int] | None:
     """Return the devices that lead into a workload's namespace, or None while its bridge port is unknown."""
-    found = set[int]()
+    pod_ports = set[int]()
     for address in () if pod.host_network else pod.addresses:
         device = _route(address, observed)
         candidates = exits(device, observed.devices, uplinks=uplinks)
         if device not in candidates and not any(
-            observed.ports.get(one) in candidates for one in pod.addresses
+            observed.ports.get(pod_address) in candidates for pod_address in pod.addresses
         ):
             return None
-        found |= known_ports(pod.addresses, candidates, observed)
-    known = (one for one in found - uplinks if one in observed.devices)
-    return frozenset(one for one in known if observed.devices[one].peer_namespace is not None)
+        pod_ports |= known_ports(pod.addresses, candidates, observed)
+    known = (ifindex for ifindex in pod_ports - uplinks if ifindex in observed.devices)
+    return frozenset(ifindex for ifindex in known if observed.devices[ifindex].peer_namespace is not None)
 
 
 def _route(address: str, observed: TcObserved) -> int:

@@ -76,24 +76,24 @@ def run(call: Call) -> int:
     sockets = dict.fromkeys((Path(settings.paths.socket), Path(call.client.path)))
     with quiet_log(), _exclude_daemon(sockets, bind_socket=not dry_run):
         backends, findings = all_backends(settings)
-        results = [_not_loaded(one) for one in findings if one.severity is Severity.ERROR]
+        results = [_not_loaded(finding) for finding in findings if finding.severity is Severity.ERROR]
         results += asyncio.run(_remove_counting(dry_run=dry_run))
         results += asyncio.run(_clean_backends(backends, dry_run=dry_run))
-        if all(one.is_clean for one in results):
+        if all(cleanup.is_clean for cleanup in results):
             results += _delete_state(Path(settings.paths.state), dry_run=dry_run)
     for finding in findings:
         call.screen.note(f"{finding.subject}: {finding.message}", hint=finding.hint)
-    ok = all(one.is_clean for one in results)
+    ok = all(cleanup.is_clean for cleanup in results)
     if call.wants_json:
         call.screen.json(
-            "cleanup", {"dry_run": dry_run, "ok": ok, "backends": [_as_json(one) for one in results]}
+            "cleanup", {"dry_run": dry_run, "ok": ok, "backends": [_as_json(cleanup) for cleanup in results]}
         )
     else:
         if dry_run:
-            changes = count(sum(len(one.operations) for one in results), "change")
+            changes = count(sum(len(cleanup.operations) for cleanup in results), "change")
             call.screen.line(f"dry run: {changes}", "" if ok else ", and some objects would remain")
-        for one in results:
-            _show(call.screen, one, dry_run=dry_run)
+        for cleanup in results:
+            _show(call.screen, cleanup, dry_run=dry_run)
     return DONE if ok else FAILED
 
 
@@ -104,9 +104,9 @@ def _not_loaded(finding: Finding) -> CleanupResult:
 
 
 def _need_rights() -> None:
-    for one in rights(Host()):
-        if one.verdict is Verdict.FAIL:
-            raise Problem(f"the network cannot be configured: {one.text}", hint=one.hint)
+    for check in rights(Host()):
+        if check.verdict is Verdict.FAIL:
+            raise Problem(f"the network cannot be configured: {check.text}", hint=check.hint)
 
 
 @contextmanager
@@ -133,19 +133,19 @@ async def _clean_backends(backends: list[Backend], *, dry_run: bool) -> list[Cle
     """Clean up the backends in order. The published files come last, so that they outlive enforcement."""
     results = []
     for backend in backends:
-        one = CleanupResult(backend=backend.name)
+        cleanup = CleanupResult(backend=backend.name)
         try:
             async with asyncio.timeout(DEADLINE_S) as deadline:
-                await _clean_backend(backend, one, deadline, dry_run=dry_run)
+                await _clean_backend(backend, cleanup, deadline, dry_run=dry_run)
         except TimeoutError:
-            one.problem = f"timed out after {DEADLINE_S:g} s"
+            cleanup.problem = f"timed out after {DEADLINE_S:g} s"
         except NetqosError as problem:
-            one.problem = str(problem)
+            cleanup.problem = str(problem)
         except Exception as problem:  # noqa: BLE001 - isolates the plugin, so that the other backends are cleaned up
-            one.problem = f"{type(problem).__name__}: {problem}"
+            cleanup.problem = f"{type(problem).__name__}: {problem}"
         finally:
             await backend.close()
-        results.append(one)
+        results.append(cleanup)
     return results
 
 
@@ -169,7 +169,9 @@ async def _remove_counting(*, dry_run: bool) -> list[CleanupResult]:
 
 def _delete_state(folder: Path, *, dry_run: bool) -> list[CleanupResult]:
     """Delete the saved state; return no result if there is none."""
-    operations = [Operation(verb=Verb.DELETE, subject=str(one)) for one in documents_in(folder)]
+    operations = [
+        Operation(verb=Verb.DELETE, subject=str(document_path)) for document_path in documents_in(folder)
+    ]
     result = CleanupResult(backend="state", operations=operations)
     if not dry_run:
         try:
@@ -204,9 +206,9 @@ async def _clean_backend(
 def _show(screen: Screen, result: CleanupResult, *, dry_run: bool) -> None:
     summary = _summary(result, dry_run=dry_run)
     screen.prose(Span(result.backend, "head"), ": ", summary, hang=2)
-    for one in result.operations:
-        detail = f"  {one.detail}" if one.detail else ""
-        screen.prose("  ", SIGNS[one.verb.value], f" {one.subject}", Span(detail, "dim"), hang=6)
+    for operation in result.operations:
+        detail = f"  {operation.detail}" if operation.detail else ""
+        screen.prose("  ", SIGNS[operation.verb.value], f" {operation.subject}", Span(detail, "dim"), hang=6)
     for failure in result.failures:
         screen.note(f"{result.backend}: {failure.operation.subject}: {failure.message} ({failure.code})")
     if not result.is_clean:
@@ -231,11 +233,11 @@ def _as_json(result: CleanupResult) -> dict[str, Any]:
         "ok": result.is_clean,
         "problem": result.problem,
         "operations": [
-            {"verb": one.verb.value, "subject": one.subject, "detail": one.detail}
-            for one in result.operations
+            {"verb": operation.verb.value, "subject": operation.subject, "detail": operation.detail}
+            for operation in result.operations
         ],
         "failures": [
-            {"subject": one.operation.subject, "code": one.code, "message": one.message}
-            for one in result.failures
+            {"subject": failure.operation.subject, "code": failure.code, "message": failure.message}
+            for failure in result.failures
         ],
     }

@@ -7,7 +7,7 @@ from netqos.cli.commands.base import DONE, Call
 
 PODS = "netqosctl pods --names 2>/dev/null"
 NAMES = " ".join(command.name for command in COMMANDS)
-COMMON_OPTIONS = tuple(one.name for one in COMMON)
+COMMON_OPTIONS = tuple(option.name for option in COMMON)
 
 
 def run(call: Call) -> int:
@@ -18,22 +18,27 @@ def run(call: Call) -> int:
 
 
 def _options(command: Command) -> tuple[str, ...]:
-    own = tuple(one.name for one in command.arguments if one.name.startswith("--"))
+    own = tuple(argument.name for argument in command.arguments if argument.name.startswith("--"))
     return (*own, *COMMON_OPTIONS, "--help")
 
 
 def _words(command: Command) -> str:
     """List the words that may follow a command: its options and its positional choices."""
-    choices = [word for one in command.arguments if not one.name.startswith("--") for word in one.choices]
+    choices = [
+        word
+        for argument in command.arguments
+        if not argument.name.startswith("--")
+        for word in argument.choices
+    ]
     return " ".join((*_options(command), *choices))
 
 
 def _takes_pod(command: Command) -> bool:
-    return any(one.is_pod for one in command.arguments)
+    return any(argument.is_pod for argument in command.arguments)
 
 
 def _takes_file(command: Command) -> bool:
-    return any(one.is_file for one in command.arguments)
+    return any(argument.is_file for argument in command.arguments)
 
 
 def _bash() -> str:
@@ -93,7 +98,12 @@ def _fish() -> str:
         )
         seen = f"complete -c netqosctl -n '__fish_seen_subcommand_from {command.name}'"
         lines += [f"{seen} -l {option.removeprefix('--')}" for option in _options(command)]
-        choices = [word for one in command.arguments if not one.name.startswith("--") for word in one.choices]
+        choices = [
+            word
+            for argument in command.arguments
+            if not argument.name.startswith("--")
+            for word in argument.choices
+        ]
         if choices:
             lines.append(f"{seen} -a '{' '.join(choices)}'")
         if _takes_pod(command):

@@ -80,7 +80,7 @@ def show(screen: Screen, answer: Json) -> None:
 
 def _show_level(screen: Screen, answer: Json) -> None:
     _section(screen, f"level {answer['pod']['level']} from {answer['pod']['level_source']}")
-    screen.table(CHOICES, [_choice(one) for one in answer["choices"]["level"]], indent=2)
+    screen.table(CHOICES, [_choice(choice) for choice in answer["choices"]["level"]], indent=2)
 
 
 def _show_inputs(screen: Screen, answer: Json) -> None:
@@ -100,7 +100,7 @@ def _show_inputs(screen: Screen, answer: Json) -> None:
         caveat = "" if limit["enforced_by"] else ", not enforced"
         text = f"{rate(limit['bps'])} from {limit['source']}{caveat}" if limit["bps"] else "none"
         _section(screen, f"{direction} limit {text}")
-        screen.table(CHOICES, [_choice(one) for one in answer["choices"][direction]], indent=2)
+        screen.table(CHOICES, [_choice(choice) for choice in answer["choices"][direction]], indent=2)
         if limit["shared_bps"]:
             _show_shared_limit(screen, answer, direction)
     for extra in answer["extras"]:
@@ -128,25 +128,29 @@ def _show_shared_limit(screen: Screen, answer: Json, direction: str) -> None:
 def _tables(screen: Screen, answer: Json) -> None:
     if answer["rules"]:
         _section(screen, "rules")
-        screen.table(RULES, [_rule(one) for one in answer["rules"]], indent=2)
+        screen.table(RULES, [_rule(rule) for rule in answer["rules"]], indent=2)
     _section(screen, "enforcement")
-    screen.table(ENFORCED, [_enforced(one, answer["findings"]) for one in answer["enforcement"]], indent=2)
+    screen.table(
+        ENFORCED,
+        [_enforced(enforcement, answer["findings"]) for enforcement in answer["enforcement"]],
+        indent=2,
+    )
     screen.prose("  ", Span(f"of {answer['scope']}", "dim"), hang=2)
     _show_evidence(screen, answer["pod"])
     if answer["now"]:
         _section(screen, f"level {answer['pod']['level']} now")
-        screen.table(CURRENT, [_current(one) for one in answer["now"]], indent=2)
-        for one in answer["now"]:
+        screen.table(CURRENT, [_current(unit) for unit in answer["now"]], indent=2)
+        for unit in answer["now"]:
             screen.prose(
-                "  ", Span(one["device"], "head"), "  ", one["summary"] or one["reason_text"], hang=4
+                "  ", Span(unit["device"], "head"), "  ", unit["summary"] or unit["reason_text"], hang=4
             )
     if answer["pod"]["counters"]:
         _section(screen, "counters")
-        screen.table(COUNTERS, [_counter(one) for one in answer["pod"]["counters"]], indent=2)
+        screen.table(COUNTERS, [_counter(counter) for counter in answer["pod"]["counters"]], indent=2)
     if answer["paths"]:
         _section(screen, "path on this node")
-        for one in answer["paths"]:
-            _show_path(screen, one)
+        for path in answer["paths"]:
+            _show_path(screen, path)
 
 
 def _show_evidence(screen: Screen, pod: Json) -> None:
@@ -188,34 +192,35 @@ def _choice(choice: Json) -> list[Span | str]:
     return [verdict, choice["source"], choice["value"], choice["reason"]]
 
 
-def _enforced(one: Json, findings: list[Json]) -> list[Span | str]:
+def _enforced(enforcement: Json, findings: list[Json]) -> list[Span | str]:
     verdict = (
-        Span(f"by {', '.join(enforcers(one['by'], findings))}", "good")
-        if one["enforced"]
+        Span(f"by {', '.join(enforcers(enforcement['by'], findings))}", "good")
+        if enforcement["enforced"]
         else Span("no", "warn")
     )
-    return [one["what"], one["direction"], verdict, one["reason"]]
+    return [enforcement["what"], enforcement["direction"], verdict, enforcement["reason"]]
 
 
-def _current(one: Json) -> list[Span | str]:
+def _current(unit: Json) -> list[Span | str]:
     return [
-        one["device"],
-        one["direction"],
-        short(one["mean_rate_bps"]),
-        Span("yes", "warn") if one["mean_backlogged"] else "",
-        short(one["guarantee_bps"]),
-        short(one["ceiling_bps"]),
+        unit["device"],
+        unit["direction"],
+        short(unit["mean_rate_bps"]),
+        Span("yes", "warn") if unit["mean_backlogged"] else "",
+        short(unit["guarantee_bps"]),
+        short(unit["ceiling_bps"]),
     ]
 
 
-def _counter(one: Json) -> list[Span | str]:
+def _counter(counter: Json) -> list[Span | str]:
     return [
-        DIRECTION_NAMES[one["direction"]] + ("" if one["rule"] is None else f" rule {one['rule']}"),
-        size(one["sent_bytes"]),
-        str(one["sent_packets"]),
-        Span(str(one["drops"]), "warn" if one["drops"] else ""),
-        size(one["backlog_bytes"]),
-        one["where"],
+        DIRECTION_NAMES[counter["direction"]]
+        + ("" if counter["rule"] is None else f" rule {counter['rule']}"),
+        size(counter["sent_bytes"]),
+        str(counter["sent_packets"]),
+        Span(str(counter["drops"]), "warn" if counter["drops"] else ""),
+        size(counter["backlog_bytes"]),
+        counter["where"],
     ]
 
 
@@ -240,15 +245,15 @@ def _path_traffic(path: Json) -> Span:
     return Span(f"{amount} since the last query {span(delta['seconds'])} ago", style)
 
 
-def _rule(one: Json) -> list[Span | str]:
-    dscp = "-" if one["dscp"] is None else str(one["dscp"])
+def _rule(rule: Json) -> list[Span | str]:
+    dscp = "-" if rule["dscp"] is None else str(rule["dscp"])
     return [
-        one["direction"],
-        str(one["number"]),
-        " and ".join(one["matches"]) or "everything",
-        one["level"] or "-",
+        rule["direction"],
+        str(rule["number"]),
+        " and ".join(rule["matches"]) or "everything",
+        rule["level"] or "-",
         dscp,
-        short(one["minimum_bps"]),
-        short(one["maximum_bps"]),
-        Span(one["not_enforced"], "warn"),
+        short(rule["minimum_bps"]),
+        short(rule["maximum_bps"]),
+        Span(rule["not_enforced"], "warn"),
     ]

@@ -28,11 +28,11 @@ def run(call: Call) -> int:
         call.screen.json("history", answer)
         return DONE
     with expect_schema():
-        entries = [(one["at_s"], show_step, one) for one in answer["steps"]]
-        entries += [(one["at_s"], show_override_change, one) for one in answer["overrides"]]
-        entries += [(one["at_s"], show_decision, one) for one in answer["decisions"]]
-        for _at_s, show, one in sorted(entries, key=itemgetter(0)):
-            show(call.screen, one)
+        entries = [(step["at_s"], show_step, step) for step in answer["steps"]]
+        entries += [(change["at_s"], show_override_change, change) for change in answer["overrides"]]
+        entries += [(decision["at_s"], show_decision, decision) for decision in answer["decisions"]]
+        for _at_s, show, entry in sorted(entries, key=itemgetter(0)):
+            show(call.screen, entry)
         if not entries and arguments.overrides:
             call.screen.note(f"no override changed in the last {span(arguments.since)}")
         elif not entries:
@@ -64,7 +64,9 @@ def _require_unit(call: Call, query: dict[str, str]) -> None:
     with expect_schema():
         units = _units(call)
     device, requested_direction = query["device"], query.get("direction")
-    if any(device == one and requested_direction in {None, direction} for direction, one in units):
+    if any(
+        device == unit_device and requested_direction in {None, direction} for direction, unit_device in units
+    ):
         return
     message = f"no shaped device {device}" + (
         f" in {DIRECTION_NAMES[requested_direction]}" if requested_direction is not None else ""
@@ -73,14 +75,15 @@ def _require_unit(call: Call, query: dict[str, str]) -> None:
         hint = "netqosctl status says whether network QoS is on and which backend enforces it"
         raise NotFound(f"{message}: the control loop has not run yet", hint=hint)
     raise NotFound(
-        message, hint=f"give one of these: {', '.join(f'{DIRECTION_NAMES[w]} {one}' for w, one in units)}"
+        message,
+        hint=f"give one of these: {', '.join(f'{DIRECTION_NAMES[w]} {unit_device}' for w, unit_device in units)}",
     )
 
 
 def _units(call: Call) -> list[tuple[str, str]]:
     """List (direction, device) of every shaping point in the history, and of the uplinks."""
     known = call.client.get("/v1/history")
-    found = [(one["direction"], one["device"]) for one in (*known["decisions"], *known["steps"])]
+    units = [(entry["direction"], entry["device"]) for entry in (*known["decisions"], *known["steps"])]
     directions = call.client.get("/v1/status")["directions"]
-    found += [("tx", one) for one in directions.get("tx", {}).get("devices", ())]
-    return list(dict.fromkeys(found))
+    units += [("tx", device) for device in directions.get("tx", {}).get("devices", ())]
+    return list(dict.fromkeys(units))

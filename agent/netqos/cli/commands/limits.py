@@ -76,8 +76,8 @@ def show_override(screen: Screen, answer: Json) -> None:
         screen.prose(f"  replaces the earlier override: {answer['replaced']}", hang=4)
     if dropped:
         screen.prose("  ", Span("dropped", "warn"), f" from the earlier override: {dropped}", hang=4)
-    for one in answer["not_enforced"]:
-        screen.prose(Span("not enforced", "warn"), f": {one}", hang=2)
+    for reason in answer["not_enforced"]:
+        screen.prose(Span("not enforced", "warn"), f": {reason}", hang=2)
     if not answer["survives_restart"]:
         screen.note("the override was not saved, so a daemon restart ends it; `netqosctl status` says why")
 
@@ -92,7 +92,7 @@ def limits(call: Call) -> int:
         if call.wants_json:
             call.screen.json("limits", answer)
         elif overrides:
-            call.screen.table(COLUMNS, [override_row(one) for one in overrides])
+            call.screen.table(COLUMNS, [override_row(override) for override in overrides])
         else:
             call.screen.note("there are no overrides")
     return DONE
@@ -100,7 +100,7 @@ def limits(call: Call) -> int:
 
 def _delete(call: Call, overrides: list[Json], name: str) -> int:
     """Delete an override by pod name or UID. The pod may no longer exist."""
-    uids = [str(one["uid"]) for one in overrides if name in {one["pod"], one["uid"]}]
+    uids = [str(override["uid"]) for override in overrides if name in {override["pod"], override["uid"]}]
     if not uids:
         raise NotFound(f"there is no override of {name!r}", hint="netqosctl limits lists them")
     is_saved = True
@@ -125,15 +125,15 @@ def _delete_one(call: Call, uid: str) -> Json:
     return _send_with_author(call, route, lambda query: call.client.delete(target, **query))
 
 
-def override_row(one: Json) -> list[Span | str]:
+def override_row(override: Json) -> list[Span | str]:
     """Return the cells of an override for `COLUMNS`."""
     return [
-        one["pod"] or f"{one['uid']} (gone)",
-        one["level"] or "-",
-        _limit(one["egress_bps"]),
-        _limit(one["ingress_bps"]),
-        span(one["expires_in_s"]),
-        author(one) + (f": {one['reason']}" if one["reason"] else ""),
+        override["pod"] or f"{override['uid']} (gone)",
+        override["level"] or "-",
+        _limit(override["egress_bps"]),
+        _limit(override["ingress_bps"]),
+        span(override["expires_in_s"]),
+        author(override) + (f": {override['reason']}" if override["reason"] else ""),
     ]
 
 

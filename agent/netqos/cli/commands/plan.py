@@ -21,7 +21,7 @@ def show(screen: Screen, answer: Json) -> None:
     """Print every backend's plan, then their findings."""
     for plan in answer["plans"]:
         show_plan(screen, plan)
-    show_findings(screen, [one for plan in answer["plans"] for one in plan["findings"]])
+    show_findings(screen, [finding for plan in answer["plans"] for finding in plan["findings"]])
 
 
 def show_plan(screen: Screen, plan: Json) -> None:
@@ -38,9 +38,9 @@ def show_plan(screen: Screen, plan: Json) -> None:
 
 
 def _show_operations(screen: Screen, operations: list[Json]) -> None:
-    for one in operations:
-        detail = f"  {one['detail']}" if one["detail"] else ""
-        screen.prose("  ", SIGNS[one["verb"]], f" {one['subject']}", Span(detail, "dim"), hang=6)
+    for operation in operations:
+        detail = f"  {operation['detail']}" if operation["detail"] else ""
+        screen.prose("  ", SIGNS[operation["verb"]], f" {operation['subject']}", Span(detail, "dim"), hang=6)
 
 
 def reconcile(call: Call) -> int:
@@ -61,7 +61,8 @@ def show_result(screen: Screen, name: str, result: Json) -> None:
     verdict = Span("ok", "good") if result["ok"] else Span("failed", "bad")
     screen.line(Span(name, "head"), ": ", verdict, f", {count(result['applied'], 'change')} made")
     failures = (
-        (f"{one['verb']} {one['subject']}", f"{one['message']} ({one['code']})") for one in result["failures"]
+        (f"{failure['verb']} {failure['subject']}", f"{failure['message']} ({failure['code']})")
+        for failure in result["failures"]
     )
     for message, operations in merge_subjects(failures).items():
         screen.note(f"{name}: {operations}: {message}")

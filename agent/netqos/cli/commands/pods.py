@@ -28,7 +28,7 @@ def run(call: Call) -> int:
             call.screen.json("pods", call.client.get("/v1/pods"))
         elif call.arguments.names:
             pods = call.client.get("/v1/pods")["pods"]
-            call.screen.lines([full_name(one)] for one in pods if _has_level(one, level))
+            call.screen.lines([full_name(pod)] for pod in pods if _has_level(pod, level))
         elif rows := [_row(pod, rates) for pod, rates in measure(call.client) if _has_level(pod, level)]:
             call.screen.table(COLUMNS, rows)
             call.screen.line(Span("rates are 1s means, in bits per second; ! not enforced", "dim"))
@@ -74,7 +74,7 @@ def _notes(pod: Json) -> list[str]:
         notes.append("override")
     if pod["host_network"]:
         notes.append("host network")
-    if any(one["code"] == "limit-escaped" for one in pod["findings"]):
+    if any(finding["code"] == "limit-escaped" for finding in pod["findings"]):
         notes.append("escapes its limit")
     if pod["findings"]:
         notes.append(count(len(pod["findings"]), "finding"))

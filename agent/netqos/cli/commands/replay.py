@@ -36,10 +36,10 @@ class RecordedLines:
         """Open the file; raises `InputRejected` unless it is a readable regular file."""
         self.cut_off = 0
         try:
-            found = path.stat()
-            if not stat.S_ISREG(found.st_mode):
+            file_status = path.stat()
+            if not stat.S_ISREG(file_status.st_mode):
                 raise InputRejected(f"{path} is not a regular file", hint=HINT)
-            self._size = found.st_size
+            self._size = file_status.st_size
             self._file = path.open("rb")
             self._text = io.TextIOWrapper(self._file, encoding_of(self._file.peek(4)), errors="replace")
         except OSError as problem:

@@ -44,13 +44,16 @@ def run(call: Call) -> int:
     if scenario.unused:
         call.screen.note(f"not simulated: {', '.join(scenario.unused)}", hint=ONE_LINK)
     if call.wants_json:
-        directions = {one.direction.value: _as_json(one) for one in prediction}
+        directions = {
+            direction_prediction.direction.value: _as_json(direction_prediction)
+            for direction_prediction in prediction
+        }
         call.screen.json("simulate", {"directions": directions, "unused": list(scenario.unused)})
     else:
-        for index, one in enumerate(prediction):
+        for index, direction_prediction in enumerate(prediction):
             if index:
                 call.screen.line()
-            _show(call.screen, one)
+            _show(call.screen, direction_prediction)
     return DONE
 
 
@@ -107,15 +110,15 @@ def _workloads(prediction: Prediction, phase: Phase) -> list[list[Span | str]]:
     """Build a row per workload, merging consecutive rows with equal figures."""
     rows: list[list[Span | str]] = []
     names: list[tuple[str, str]] = []
-    for one in prediction.traffic.members:
-        lost_bps = phase.lost_bps[one.name]
-        figures = [rate(phase.workloads_bps[one.name]), rate(one.limit_bps), rate(lost_bps or None)]
-        if rows and rows[-1][1:] == [one.level.name, *figures]:
-            names[-1] = (names[-1][0], one.name)
-            rows[-1][0] = f"{names[-1][0]} to {one.name}, each"
+    for member in prediction.traffic.members:
+        lost_bps = phase.lost_bps[member.name]
+        figures = [rate(phase.workloads_bps[member.name]), rate(member.limit_bps), rate(lost_bps or None)]
+        if rows and rows[-1][1:] == [member.level.name, *figures]:
+            names[-1] = (names[-1][0], member.name)
+            rows[-1][0] = f"{names[-1][0]} to {member.name}, each"
         else:
-            names.append((one.name, one.name))
-            rows.append([one.name, one.level.name, *figures])
+            names.append((member.name, member.name))
+            rows.append([member.name, member.level.name, *figures])
     return rows
 
 
@@ -132,11 +135,11 @@ def _as_json(prediction: Prediction) -> Json:
         },
         "phases": [_phase_json(prediction, phase) for phase in prediction.phases],
         "series": {
-            "at_s": [one.at_s for one in prediction.moments],
+            "at_s": [moment.at_s for moment in prediction.moments],
             "levels": {
                 level.name: {
-                    "rate_bps": [one.levels_bps[level] for one in prediction.moments],
-                    "current_ceiling_bps": [one.ceilings_bps[level] for one in prediction.moments],
+                    "rate_bps": [moment.levels_bps[level] for moment in prediction.moments],
+                    "current_ceiling_bps": [moment.ceilings_bps[level] for moment in prediction.moments],
                 }
                 for level in Level
             },
@@ -158,13 +161,13 @@ def _phase_json(prediction: Prediction, phase: Phase) -> Json:
             for level in Level
         },
         "workloads": {
-            one.name: {
-                "level": one.level.name,
-                "limit_bps": one.limit_bps,
-                "rate_bps": phase.workloads_bps[one.name],
-                "dropped_bps": phase.lost_bps[one.name],
+            member.name: {
+                "level": member.level.name,
+                "limit_bps": member.limit_bps,
+                "rate_bps": phase.workloads_bps[member.name],
+                "dropped_bps": phase.lost_bps[member.name],
             }
-            for one in prediction.traffic.members
+            for member in prediction.traffic.members
         },
         "reasons": list(phase.reasons),
     }

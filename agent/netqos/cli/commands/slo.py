@@ -45,9 +45,12 @@ def run(call: Call) -> int:
         ]
     else:
         results = apply(connection, document, nodes, before, force=bool(arguments.force), dry_run=dry_run)
-    ok = all(one.result != "failed" for one in results)
+    ok = all(outcome.result != "failed" for outcome in results)
     if call.wants_json:
-        listed = [{"name": one.node, "result": one.result, "message": one.message} for one in results]
+        listed = [
+            {"name": outcome.node, "result": outcome.result, "message": outcome.message}
+            for outcome in results
+        ]
         call.screen.json(
             "slo", {"dry_run": dry_run, "ok": ok, "koordinator": koordinator.is_present, "nodes": listed}
         )
@@ -70,13 +73,13 @@ def _read(name: str) -> Mapping[str, object]:
 
 def _kubeconfig(given: str | None) -> Path | None:
     """Find the kubeconfig as kubectl does; None selects the pod's service account."""
-    found = find_kubeconfig(given)
-    if found is None and not is_in_cluster():
+    path = find_kubeconfig(given)
+    if path is None and not is_in_cluster():
         raise Problem(
             "there is no kubeconfig: neither $KUBECONFIG nor ~/.kube/config",
             hint="give one with --kubeconfig",
         )
-    return found
+    return path
 
 
 def _read_cluster(connection: Connection, selector: str) -> tuple[Sequence[str], Mapping[str, Spec]]:
@@ -98,10 +101,12 @@ def _read_cluster(connection: Connection, selector: str) -> tuple[Sequence[str],
 
 
 def _show(screen: Screen, results: Sequence[ApplyOutcome], *, dry_run: bool) -> None:
-    rows = [(one.node, Span(one.result, STYLES[one.result]), one.message) for one in results]
+    rows = [
+        (outcome.node, Span(outcome.result, STYLES[outcome.result]), outcome.message) for outcome in results
+    ]
     if dry_run:
         outcomes = ", ".join(
-            f"{number} {name}" for name, number in Counter(one.result for one in results).items()
+            f"{number} {name}" for name, number in Counter(outcome.result for outcome in results).items()
         )
         screen.prose(f"nothing was written: a dry run for {count(len(results), 'node')} ({outcomes})", hang=2)
     screen.table(COLUMNS, rows)
@@ -115,7 +120,7 @@ def _warn_of_revert(screen: Screen) -> None:
 
 
 def _warn_of_conflicts(screen: Screen, results: Sequence[ApplyOutcome]) -> None:
-    conflicts = [one for one in results if one.message.startswith("409")]
+    conflicts = [outcome for outcome in results if outcome.message.startswith("409")]
     if conflicts:
         screen.note(
             f"{count(len(conflicts), 'NodeSLO')} with fields owned by another manager",

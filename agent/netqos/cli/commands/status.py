@@ -56,8 +56,10 @@ def show(screen: Screen, status: Json) -> None:
     screen.prose(*headline(status), hang=2)
     for line in notes(status):
         screen.prose(*line, hang=10)
-    findings = [one for backend in status["backends"].values() for one in backend["findings"]]
-    ceiling_only = {one["subject"] for one in findings if one["code"] == "not-enforced-guarantees"}
+    findings = [finding for backend in status["backends"].values() for finding in backend["findings"]]
+    ceiling_only = {
+        finding["subject"] for finding in findings if finding["code"] == "not-enforced-guarantees"
+    }
     for direction_key, direction in status["directions"].items():
         screen.line()
         shown = direction | {"enforced_by": enforcers(direction["enforced_by"], findings)}
@@ -80,7 +82,7 @@ def show(screen: Screen, status: Json) -> None:
     screen.line()
     sources = list(_sources(status["sources"]))
     screen.prose("sources   ", *joined(sources or ["none"]), hang=10)
-    backend_states = [_backend(name, one) for name, one in status["backends"].items()]
+    backend_states = [_backend(name, backend) for name, backend in status["backends"].items()]
     screen.prose("backends  ", *joined(backend_states or ["none"]), hang=10)
     if status["backend_reason"]:
         screen.prose("auto      ", status["backend_reason"], hang=10)
@@ -122,15 +124,18 @@ def show_direction(
         screen.prose("  ", Span(label, "warn"), f": {direction['not_enforced']}", hang=4)
     by = ", ".join(direction["enforced_by"])
     rows = [
-        _level(name, one, by, "ceiling only" if has_ceilings else "no", is_observed=is_observed)
-        for name, one in direction["levels"].items()
+        _level(name, level, by, "ceiling only" if has_ceilings else "no", is_observed=is_observed)
+        for name, level in direction["levels"].items()
     ]
     screen.table(LEVELS, rows, indent=2)
     throttled = [
-        one for one in direction["levels"].values() if _is_throttled(one, direction["room_bps"] or 0)
+        level for level in direction["levels"].values() if _is_throttled(level, direction["room_bps"] or 0)
     ]
     if direction["contention"] or throttled:
-        text = [one["summary"] or one["why"] for one in (direction, *throttled)]
+        text = [
+            direction_or_level["summary"] or direction_or_level["why"]
+            for direction_or_level in (direction, *throttled)
+        ]
         screen.prose("  ", Span("; ".join(text), "dim"), hang=2)
 
 

@@ -72,7 +72,7 @@ class Ticks:
 
     def read_until(self, until_s: float) -> list[Json]:
         """Read until the monotonic deadline; return the ticks that changed a ceiling or the contention state."""
-        found = []
+        ticks = []
         self._averages.clear()
         while (now_s := time.monotonic()) < until_s:
             try:
@@ -85,18 +85,18 @@ class Ticks:
                 time.sleep(until_s - now_s)
             for line in lines:
                 with expect_schema():
-                    found += self._add_tick(decode_response(line))
-        return found
+                    ticks += self._add_tick(decode_response(line))
+        return ticks
 
     def rates_bps(self, units: list[Json]) -> dict[str, dict[str, float]]:
         """Sum the rates by direction and level, using each device's latest mean or else the daemon's."""
-        found: dict[str, dict[str, float]] = {"tx": {}, "rx": {}}
-        for one in units:
-            levels = found[one["direction"]]
-            reported = one["mean"]["rates_bps"] if one["mean"] else {}
-            for name, bps in (self._means.get((one["direction"], one["device"])) or reported).items():
+        rates_by_direction: dict[str, dict[str, float]] = {"tx": {}, "rx": {}}
+        for unit in units:
+            levels = rates_by_direction[unit["direction"]]
+            reported = unit["mean"]["rates_bps"] if unit["mean"] else {}
+            for name, bps in (self._means.get((unit["direction"], unit["device"])) or reported).items():
                 levels[name] = levels.get(name, 0) + round(bps)
-        return found
+        return rates_by_direction
 
     def close(self) -> None:
         """Close the stream and discard the means, which would go stale."""
@@ -169,7 +169,7 @@ def _report_unreachable(
         _draw(
             screen,
             terminal,
-            lambda on: [Part(0, "", [one]) for one in prose_lines([text], room=on.columns, hang=0)],
+            lambda on: [Part(0, "", [line]) for line in prose_lines([text], room=on.columns, hang=0)],
         )
     elif not already_reported:
         screen.note(text)
@@ -227,7 +227,7 @@ def _show(
     )
     if call.wants_json:
         rated = select_pods(before, now, sort_by=sort_by, only_throttled=only_throttled)
-        rates = {pod["uid"]: one for pod, one in rated}
+        rates = {pod["uid"]: pod_rates_bps for pod, pod_rates_bps in rated}
         throttling = {pod["uid"]: _throttling(pod) for pod, _ in rated}
         call.screen.json_line(
             "top",
@@ -256,7 +256,9 @@ def _throttling(pod: Json) -> Json:
             "shared_share": pod["limits"][word]["shared_throttled_share"],
             "held_by": pod["limits"][word]["held_by"],
             "held_shares": pod["limits"][word]["held_shares"],
-            "drops": sum(one["drops"] for one in pod["counters"] or () if one["direction"] == key),
+            "drops": sum(
+                counter["drops"] for counter in pod["counters"] or () if counter["direction"] == key
+            ),
         }
         for word, key in (("egress", "tx"), ("ingress", "rx"))
     }

@@ -118,7 +118,8 @@ def _policy(arguments: argparse.Namespace) -> DemoPolicy:
     except Unreadable as problem:
         hint = "name a configuration file of netqosd with --policy"
         problems = tuple(
-            f"{path if one.subject == path.name else one.subject}: {one.message}" for one in problem.findings
+            f"{path if finding.subject == path.name else finding.subject}: {finding.message}"
+            for finding in problem.findings
         )
         raise Rejected("cannot be read", subject=str(path), hint=hint, problems=problems) from None
     return read_policy(text, str(path), arguments.total)

@@ -45,7 +45,7 @@ def pod_name(workload: str, direction: Direction) -> str:
 
 PODS = {
     LOOKUP.name: LOOKUP.level,
-    **{pod_name(one.name, direction): one.level for one in GREEDY for direction in Direction},
+    **{pod_name(workload.name, direction): workload.level for workload in GREEDY for direction in Direction},
 }
 
 

@@ -79,7 +79,7 @@ class DaemonNode:
     def modes(self) -> Mapping[Direction, str]:
         """The mode of each direction, if the backend has modes and works."""
         backends = self._client.get("/v1/status")["backends"].values()
-        working = (one["modes"] for one in backends if one["state"] == "ok")
+        working = (backend["modes"] for backend in backends if backend["state"] == "ok")
         return {Direction(direction): mode for modes in working for direction, mode in modes.items()}
 
     def check(self) -> None:
@@ -117,9 +117,11 @@ def run_daemon(
 def _not_enforced(status: Mapping[str, Any], name: str) -> NetqosError:
     findings = [
         *status["findings"],
-        *(one for backend in status["backends"].values() for one in backend["findings"]),
+        *(finding for backend in status["backends"].values() for finding in backend["findings"]),
     ]
-    reasons = "; ".join(f"{one['subject']}: {one['message']}" for one in findings) or "no reason given"
+    reasons = (
+        "; ".join(f"{finding['subject']}: {finding['message']}" for finding in findings) or "no reason given"
+    )
     root = "; the ebpf backend needs real root, so try sudo" if name == "ebpf" else ""
     return Unsupported(
         f"netqosd runs, but cannot shape here: {reasons}",

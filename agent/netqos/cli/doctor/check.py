@@ -60,11 +60,11 @@ def from_findings(name: str, findings: Iterable[Finding]) -> list[Check]:
     return [
         Check(
             name=name,
-            verdict=_VERDICTS[one.severity],
-            text=one.message if one.subject == name else f"{one.subject}: {one.message}",
-            hint=one.hint,
+            verdict=_VERDICTS[finding.severity],
+            text=finding.message if finding.subject == name else f"{finding.subject}: {finding.message}",
+            hint=finding.hint,
         )
-        for one in findings
+        for finding in findings
     ]
 
 

@@ -20,11 +20,11 @@ def run(call: Call) -> int:
     """Run all checks; exit with 1 if any fails."""
     with quiet_log():
         checks = examine(call, Host())
-    failed = any(one.verdict is Verdict.FAIL for one in checks)
+    failed = any(check.verdict is Verdict.FAIL for check in checks)
     if call.wants_json:
         listed = [
-            {"name": one.name, "verdict": one.verdict.value, "text": one.text, "hint": one.hint}
-            for one in checks
+            {"name": check.name, "verdict": check.verdict.value, "text": check.text, "hint": check.hint}
+            for check in checks
         ]
         call.screen.json("doctor", {"ok": not failed, "checks": listed})
     else:
@@ -37,7 +37,7 @@ def examine(call: Call, where: Host) -> list[Check]:
     checks, settings = daemon.configuration(call.arguments.config)
     checks = [*host.versions(where), *checks]
     daemon.ignore_counting_programs(call.client)
-    found, links = network.uplinks(settings)
+    uplink_checks, links = network.uplinks(settings)
     chosen, names = daemon.backend_choice(settings, links, call.client)
     settings = replace(settings, backends=names)
     uses_ebpf = EBPF in settings.backends
@@ -51,7 +51,7 @@ def examine(call: Call, where: Host) -> list[Check]:
         (firewall.NAME, lambda: firewall.saved_tables(where)),
         ("cgroups", lambda: host.cgroups(where, Path(settings.paths.cgroup))),
         (cni_results.NAME, lambda: cni_results.check(where, settings)),
-        ("uplinks", lambda: found),
+        ("uplinks", lambda: uplink_checks),
         ("backends", lambda: [*chosen, *daemon.backends(settings, links)]),
         ("qdiscs", network.qdiscs),
         ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
@@ -80,12 +80,12 @@ def _run_check(name: str, step: Callable[[], list[Check]]) -> list[Check]:
 
 def show(screen: Screen, checks: list[Check]) -> None:
     """Print each check with its hint, then the totals."""
-    width = max(len(one.name) for one in checks)
-    for one in checks:
-        verdict = Span(f"{one.verdict.value:7}", STYLES[one.verdict])
-        screen.prose(verdict, f" {one.name:{width}}  {one.text}", hang=width + 10)
-        if one.hint:
-            screen.prose(" " * (width + 10), Span(f"-> {one.hint}", "dim"), hang=width + 13)
-    totals = {verdict: sum(one.verdict is verdict for one in checks) for verdict in Verdict}
+    width = max(len(check.name) for check in checks)
+    for check in checks:
+        verdict = Span(f"{check.verdict.value:7}", STYLES[check.verdict])
+        screen.prose(verdict, f" {check.name:{width}}  {check.text}", hang=width + 10)
+        if check.hint:
+            screen.prose(" " * (width + 10), Span(f"-> {check.hint}", "dim"), hang=width + 13)
+    totals = {verdict: sum(check.verdict is verdict for check in checks) for verdict in Verdict}
     screen.line()
     screen.line(", ".join(f"{number} {verdict.value}" for verdict, number in totals.items() if number))

@@ -46,7 +46,7 @@ def configuration(given: str | None) -> tuple[list[Check], Settings]:
     except NoSuchFile:
         raise
     except InputRejected as problem:
-        checks = [fail("configuration", one) for one in problem.problems]
+        checks = [fail("configuration", message) for message in problem.problems]
         hint = f"netqosd --check-config --config {path}"
         settings, message = Settings(), problem.message
         with contextlib.suppress(InputRejected, Rejected):
@@ -64,7 +64,7 @@ def daemon(client: StatusClient) -> list[Check]:
     try:
         status = client.get("/v1/status")
         version, ready = str(status["version"]), status["ready"] is True
-        errors = [one for one in status["findings"] if one["severity"] == "error"]
+        errors = [finding for finding in status["findings"] if finding["severity"] == "error"]
     except Problem as problem:
         return [warn("daemon", problem.message, problem.hint)]
     except (KeyError, TypeError):
@@ -180,11 +180,11 @@ async def _probe(backend: Backend, desired: DesiredState, configured: Collection
     try:
         async with asyncio.timeout(PROBE_DEADLINE_S):
             capabilities = await backend.probe()
-            found = list(capabilities.findings)
+            findings = list(capabilities.findings)
             if capabilities.available and is_relevant:
                 plan = backend.plan(desired, await backend.observe())
                 modes = plan.modes
-                found += plan.findings
+                findings += plan.findings
     except NetqosError as problem:
         return (
             [fail(name, problem.message, problem.hint)]
@@ -197,21 +197,21 @@ async def _probe(backend: Backend, desired: DesiredState, configured: Collection
     finally:
         await backend.close()
     if not capabilities.available and not is_used:
-        reasons = "; ".join(one.message for one in capabilities.findings) or "no reason given"
+        reasons = "; ".join(finding.message for finding in capabilities.findings) or "no reason given"
         return [ok(name, f"unavailable on this host, but not configured ({reasons})")]
     described = _describe_capabilities(name, capabilities, modes)
     if not is_relevant:
         return [ok(name, f"not configured ({described.text})")]
-    return [described, *from_findings(name, dict.fromkeys(found))]
+    return [described, *from_findings(name, dict.fromkeys(findings))]
 
 
 def _describe_capabilities(name: str, capabilities: Capabilities, modes: Mapping[Direction, str]) -> Check:
     if not capabilities.available:
         return fail(name, "unavailable on this host", "the next lines say what is missing")
     features = [
-        f"shapes {one.pod_word}" + (f" in {modes[one]} mode" if one in modes else "")
-        for one in Direction
-        if one in capabilities.enforces
+        f"shapes {direction.pod_word}" + (f" in {modes[direction]} mode" if direction in modes else "")
+        for direction in Direction
+        if direction in capabilities.enforces
     ]
     features += ["limits pods"] * capabilities.limits + ["enforces rules inside a pod"] * capabilities.rules
     features += ["supports borrowing"] * capabilities.lends
@@ -225,13 +225,13 @@ def _sample_state(links: LinkReport) -> DesiredState:
     direction = DesiredDirection(total_bps=ASSUMED_BPS, levels=PerLevel(band, band, band))
     devices = [
         DesiredUplink(
-            name=one.name,
-            index=one.index,
-            mtu=one.mtu,
+            name=uplink.name,
+            index=uplink.index,
+            mtu=uplink.mtu,
             total_bps=PerDirection(tx=ASSUMED_BPS, rx=ASSUMED_BPS),
         )
-        for one in links.uplinks
-        if one.present
+        for uplink in links.uplinks
+        if uplink.present
     ]
     return DesiredState(
         enabled=True,

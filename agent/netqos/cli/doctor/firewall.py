@@ -36,8 +36,8 @@ def _with_includes(host: Host) -> dict[str, str]:
     files: dict[str, str] = {}
     patterns = list(_FILES)
     while patterns:
-        for found in sorted(host.root.glob(os.path.normpath(patterns.pop()).lstrip("/"))):
-            path = f"/{found.relative_to(host.root)}"
+        for matched_path in sorted(host.root.glob(os.path.normpath(patterns.pop()).lstrip("/"))):
+            path = f"/{matched_path.relative_to(host.root)}"
             if path not in files and (text := host.read(path)) is not None:
                 files[path] = text
                 patterns += (

@@ -147,20 +147,20 @@ def _read_kernel_config(host: Host) -> dict[str, str] | None:
         text = gzip.decompress(packed.read_bytes()).decode()
     except (OSError, EOFError, ValueError):
         text = host.read(f"/boot/config-{release}") or ""
-    found = dict(
+    options = dict(
         line.split("=", 1) for line in text.splitlines() if line.startswith("CONFIG_") and "=" in line
     )
-    return found or None
+    return options or None
 
 
 def cgroups(host: Host, root: Path) -> list[Check]:
     """Check the cgroup hierarchy, which is needed to classify workloads."""
-    found = Cgroups(root, proc_root=host.root / "proc")
-    problems = found.findings()
+    host_cgroups = Cgroups(root, proc_root=host.root / "proc")
+    problems = host_cgroups.findings()
     if problems:
         return from_findings("cgroups", problems)
-    critical = f", {len(found.critical())} critical units found"
-    return [ok("cgroups", f"{found.hierarchy.mode.value} at {root}{critical}")]
+    critical = f", {len(host_cgroups.critical())} critical units found"
+    return [ok("cgroups", f"{host_cgroups.hierarchy.mode.value} at {root}{critical}")]
 
 
 def scheduling(path: str) -> list[Check]:

@@ -40,26 +40,28 @@ def uplinks(settings: Settings) -> tuple[list[Check], LinkReport]:
             fail("uplinks", text, "name the devices in node.uplinks"),
             *from_findings("uplinks", report.findings),
         ], report
-    checks = [_check_uplink(one, settings) for one in report.uplinks]
+    checks = [_check_uplink(uplink, settings) for uplink in report.uplinks]
     return [*checks, *from_findings("uplinks", report.findings)], report
 
 
-def _check_uplink(one: UplinkFacts, settings: Settings) -> Check:
-    if not one.present:
+def _check_uplink(uplink: UplinkFacts, settings: Settings) -> Check:
+    if not uplink.present:
         return fail(
-            "uplinks", f"{one.name} does not exist", "correct node.uplinks, or wait until the device appears"
+            "uplinks",
+            f"{uplink.name} does not exist",
+            "correct node.uplinks, or wait until the device appears",
         )
-    if not one.is_up:
-        return fail("uplinks", f"{one.name} is down", f"ip link set {one.name} up")
-    total = one.configured.tx or settings.bandwidth.tx
+    if not uplink.is_up:
+        return fail("uplinks", f"{uplink.name} is down", f"ip link set {uplink.name} up")
+    total = uplink.configured.tx or settings.bandwidth.tx
     if total is not None:
-        return ok("uplinks", f"{one.name} is up, total {rate(total)} by configuration, MTU {one.mtu}")
-    if one.speed_bps is None:
-        text = f"{one.name} is up, its speed is unknown"
+        return ok("uplinks", f"{uplink.name} is up, total {rate(total)} by configuration, MTU {uplink.mtu}")
+    if uplink.speed_bps is None:
+        text = f"{uplink.name} is up, its speed is unknown"
         return warn(
             "uplinks", text, "set node.bandwidth, unless the NodeSLO or the node's annotation gives the total"
         )
-    return ok("uplinks", f"{one.name} is up, {rate(one.speed_bps)}, MTU {one.mtu}")
+    return ok("uplinks", f"{uplink.name} is up, {rate(uplink.speed_bps)}, MTU {uplink.mtu}")
 
 
 def qdiscs() -> list[Check]:
@@ -67,13 +69,13 @@ def qdiscs() -> list[Check]:
     try:
         with closing(NetworkReader()) as reader:
             links = run_blocking(reader.links())
-            found = run_blocking(reader.qdiscs(skip_leaves_of=MANAGED_MAJORS))
+            installed_qdiscs = run_blocking(reader.qdiscs(skip_leaves_of=MANAGED_MAJORS))
     except READ_ERRORS as problem:
         return [unknown("qdiscs", f"cannot query the kernel: {problem}")]
     passed = {
-        str(links[one.device].name): _HTB_GLOB.unpack_from(attributes(one.options)[_TCA_HTB_INIT])[0]
-        for one in found
-        if one.kind == "htb" and one.handle >> 16 in MANAGED_MAJORS and one.device in links
+        str(links[qdisc.device].name): _HTB_GLOB.unpack_from(attributes(qdisc.options)[_TCA_HTB_INIT])[0]
+        for qdisc in installed_qdiscs
+        if qdisc.kind == "htb" and qdisc.handle >> 16 in MANAGED_MAJORS and qdisc.device in links
     }
     return [_direct_packets(passed)]
 
@@ -99,17 +101,17 @@ def neighbours(links: LinkReport, *, sees_redirects: bool = False) -> list[Check
         seen = _scan()
     except OSError as problem:
         return [unknown(name, f"cannot query the kernel: {problem.strerror}")]
-    indexes = [one.index for one in links.uplinks if one.present]
+    indexes = [uplink.index for uplink in links.uplinks if uplink.present]
     limits = cni_limits.detect_cni_limits(seen, indexes)
     bypasses = [
-        one
-        for one in bypass.findings(seen, indexes)
-        if not (sees_redirects and one.code in bypass.REDIRECT_CODES)
+        finding
+        for finding in bypass.findings(seen, indexes)
+        if not (sees_redirects and finding.code in bypass.REDIRECT_CODES)
     ]
-    found = (*cni_limits.findings(seen, limits, indexes), *bypasses)
-    if not found:
+    findings = (*cni_limits.findings(seen, limits, indexes), *bypasses)
+    if not findings:
         return [ok(name, "no foreign limiter, flowtable, redirect or eBPF program interferes")]
-    return from_findings(name, found)
+    return from_findings(name, findings)
 
 
 def _scan() -> ScanResult:

@@ -60,19 +60,19 @@ def run(call: Call) -> int:
     """Install the files. Existing ones that differ are kept, unless --replace covers them."""
     arguments = call.arguments
     entries = list(_entries(call))
-    outcomes = {one: one.outcome(arguments.replace) for one in entries}
+    outcomes = {entry: entry.outcome(arguments.replace) for entry in entries}
     if outcomes[entries[0]] == "kept" and (arguments.bandwidth or arguments.uplink):
         raise InputRejected(
             f"{entries[0].path} exists, so --bandwidth and --uplink would have no effect",
             hint="edit the file, or add --replace config",
         )
-    pending = [one for one in entries if outcomes[one] in {"created", "replaced"}]
+    pending = [entry for entry in entries if outcomes[entry] in {"created", "replaced"}]
     if not arguments.dry_run:
         _require_writable(pending)
-        for one in pending:
-            _write(one, replaces=outcomes[one] == "replaced")
+        for entry in pending:
+            _write(entry, replaces=outcomes[entry] == "replaced")
     if call.wants_json:
-        listed = [{"path": str(one.path), "result": outcome} for one, outcome in outcomes.items()]
+        listed = [{"path": str(entry.path), "result": outcome} for entry, outcome in outcomes.items()]
         call.screen.json("init", {"dry_run": arguments.dry_run, "files": listed})
     else:
         _show(call, outcomes, len(pending))
@@ -125,10 +125,10 @@ def _configuration(call: Call) -> str:
 
 def _require_writable(entries: list[Entry]) -> None:
     """Fail before the first write if any would fail for a reason that can be seen in advance."""
-    for one in entries:
-        folder = next(parent for parent in one.path.parents if os.path.lexists(parent))
-        if one.path.is_dir() and not one.path.is_symlink():
-            raise InputRejected(f"{one.path} is a folder; nothing was written", hint="move it away")
+    for entry in entries:
+        folder = next(parent for parent in entry.path.parents if os.path.lexists(parent))
+        if entry.path.is_dir() and not entry.path.is_symlink():
+            raise InputRejected(f"{entry.path} is a folder; nothing was written", hint="move it away")
         if not folder.is_dir():
             raise InputRejected(f"{folder} is not a folder; nothing was written", hint="move it away")
         if not os.access(folder, os.W_OK):
@@ -147,18 +147,18 @@ def _show(call: Call, outcomes: dict[Entry, str], pending: int) -> None:
     screen = call.screen
     if call.arguments.dry_run:
         screen.line(f"dry run: {count(pending, 'file')} would be written")
-    for one, outcome in outcomes.items():
-        screen.line(Span(f"{outcome:10}", STYLES[outcome]), str(one.path))
+    for entry, outcome in outcomes.items():
+        screen.line(Span(f"{outcome:10}", STYLES[outcome]), str(entry.path))
     config = next(iter(outcomes))
     if outcomes[config] in {"created", "replaced"}:
         screen.line()
         screen.lines([f"  {line}"] for line in config.content.splitlines() if line and "#" not in line)
-    if any(outcome == "kept" and one is not config for one, outcome in outcomes.items()):
+    if any(outcome == "kept" and entry is not config for entry, outcome in outcomes.items()):
         screen.note(
             "files that differ were kept", hint="--replace service replaces all but the configuration"
         )
     if not call.arguments.dry_run:
         screen.line()
-        is_update = any(outcome == "replaced" and one is not config for one, outcome in outcomes.items())
+        is_update = any(outcome == "replaced" and entry is not config for entry, outcome in outcomes.items())
         step = "daemon-reload; systemctl restart netqosd" if is_update else "enable --now netqosd"
         screen.line(f"next: systemctl {step}")

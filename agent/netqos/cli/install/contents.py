@@ -52,7 +52,9 @@ def detect_uplinks(name: str | None) -> Sequence[UplinkFacts]:
     """Return the named device, or else the devices of the default routes, as the daemon would find them."""
     configured = None if name is None else (ConfiguredUplink(name=IfName(name)),)
     with closing(LinkTracker()) as links:
-        uplinks = [one for one in links.read(configured, now_s=time.monotonic()).uplinks if one.present]
+        uplinks = [
+            uplink for uplink in links.read(configured, now_s=time.monotonic()).uplinks if uplink.present
+        ]
     if not uplinks:
         problem = "there is no default route" if name is None else f"there is no device {name!r}"
         raise InputRejected(problem, hint="name a device that `ip link` lists with --uplink")
@@ -61,18 +63,18 @@ def detect_uplinks(name: str | None) -> Sequence[UplinkFacts]:
 
 def configuration(uplinks: Sequence[UplinkFacts], bandwidth: str | None) -> str:
     """Return a valid configuration. Without `bandwidth`, the total is the sum of the uplinks' speeds."""
-    unknown = [one.name for one in uplinks if one.speed_bps is None]
+    unknown = [uplink.name for uplink in uplinks if uplink.speed_bps is None]
     if bandwidth is None and unknown:
         raise InputRejected(
             f"the speed of {', '.join(unknown)} is unknown, so the link capacity is too",
             hint="give the capacity, such as --bandwidth 1G",
         )
-    total_bps = sum(one.speed_bps or 0 for one in uplinks)
+    total_bps = sum(uplink.speed_bps or 0 for uplink in uplinks)
     try:
         if bandwidth is not None:
             total_bps = parse_bandwidth(bandwidth, is_total=True)
         text = CONFIGURATION.format(
-            uplinks=json.dumps([one.name for one in uplinks]), total=format_bandwidth(total_bps)
+            uplinks=json.dumps([uplink.name for uplink in uplinks]), total=format_bandwidth(total_bps)
         )
         parse_and_validate((("netqos.yaml", text),))
     except Rejected:

@@ -85,7 +85,10 @@ def _parse(argv: Sequence[str]) -> tuple[Command, argparse.Namespace]:
         description="Inspect netqos across a cluster, with your own rights.",
         epilog="example: kubectl netqos status",
     )
-    _add_common(parser, tuple(dict.fromkeys(one for command in COMMANDS for one in command.formats)))
+    _add_common(
+        parser,
+        tuple(dict.fromkeys(output_format for command in COMMANDS for output_format in command.formats)),
+    )
     parser.add_argument("--version", action="version", version=f"kubectl-netqos {__version__}")
     # Without this, argparse takes `version --client` for an ambiguous abbreviation.
     parser.add_argument("--client", action="store_true", help=argparse.SUPPRESS)

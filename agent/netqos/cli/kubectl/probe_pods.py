@@ -46,7 +46,9 @@ def next_nodes(node: str, candidates: Iterable[str]) -> list[str]:
 
 def manifest(name: str, agent: Json, program: Program, annotations: Mapping[str, str]) -> Json:
     """Build a pod for an agent's node that passes the `restricted` Pod Security level."""
-    netqosd = next(one for one in sequence(agent, "spec", "containers") if one["name"] == "netqosd")
+    netqosd = next(
+        container for container in sequence(agent, "spec", "containers") if container["name"] == "netqosd"
+    )
     environment = {"NETQOS_PROBE": program.source, **program.environment}
     security = {
         "runAsNonRoot": True,
@@ -131,8 +133,12 @@ class ProbePods:
             status = mapping(pod, "status")
             if status.get("phase") == "Running" and status.get("podIP"):
                 return pod
-            states = (dig(one, "state") for one in sequence(status, "containerStatuses"))
-            why = next((one for state in states for one in mapping(state).values()), status)
+            states = (
+                dig(container_status, "state") for container_status in sequence(status, "containerStatuses")
+            )
+            why = next(
+                (state_details for state in states for state_details in mapping(state).values()), status
+            )
             has_ended = status.get("phase") in {"Failed", "Succeeded"}
             if has_ended or why.get("reason") in _NEVER_STARTS or time.monotonic() > end_s:
                 details = ": ".join(filter(None, (text(why, "reason"), text(why, "message"))))
@@ -180,7 +186,9 @@ def probe_pods(session: Session, program: Program) -> Iterator[ProbePods]:
 def _handling_signals(handler: Any) -> Iterator[None]:
     """Handle the signals that end a command, except those that the caller ignores, as under nohup."""
     before = {
-        one: signal.getsignal(one) for one in _ENDING_SIGNALS if signal.getsignal(one) != signal.SIG_IGN
+        signal_number: signal.getsignal(signal_number)
+        for signal_number in _ENDING_SIGNALS
+        if signal.getsignal(signal_number) != signal.SIG_IGN
     }
     for number in before:
         signal.signal(number, handler)

@@ -40,7 +40,12 @@ def decision_lines(entry: Json, room: int | None) -> list[Line]:
         [f"{margin}1s mean {_mean_rates(mean)}"] if mean else [],
         [margin, Span(entry["summary"] or entry["reason_text"], "dim")],
     ]
-    return [line for one in paragraphs if one for line in prose_lines(one, room=room, hang=INDENT)]
+    return [
+        line
+        for paragraph in paragraphs
+        if paragraph
+        for line in prose_lines(paragraph, room=room, hang=INDENT)
+    ]
 
 
 def _mean_rates(mean: Json) -> str:

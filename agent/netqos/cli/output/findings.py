@@ -50,13 +50,16 @@ def _truncate(findings: Sequence[Json]) -> Iterator[Json]:
     for fields, subjects in merged.items():
         finding = {**dict(fields), "subject": subjects}
         kinds.setdefault((finding["severity"], finding["code"]), []).append(finding)
-    for (_severity, code), found in kinds.items():
-        first = found[0]
-        if effect_of(code).basis is Basis.GUESS and len(found) > 1:
-            yield {**first, "message": f"{first['message']}; --json has {len(found) - 1} more of this kind"}
+    for (_severity, code), same_kind in kinds.items():
+        first = same_kind[0]
+        if effect_of(code).basis is Basis.GUESS and len(same_kind) > 1:
+            yield {
+                **first,
+                "message": f"{first['message']}; --json has {len(same_kind) - 1} more of this kind",
+            }
             continue
-        yield from found[:MAX_PER_CODE]
-        if (more := len(found) - MAX_PER_CODE) > 0:
+        yield from same_kind[:MAX_PER_CODE]
+        if (more := len(same_kind) - MAX_PER_CODE) > 0:
             message = f"of this kind ({code}); --json has them all" if code else "like these"
             yield {**first, "subject": f"{more} more", "message": message, "hint": ""}
 

@@ -25,33 +25,36 @@ class Part:
 def fitted(parts: Sequence[Part], max_lines: int) -> list[Line]:
     """Drop parts until at most `max_lines` remain, including a last line that names what was dropped."""
     order = sorted(range(len(parts)), key=lambda index: parts[index].rank)
-    needed = sum(len(one.lines) for one in parts)
-    names = ["columns"] if any(one.lacks_columns for one in parts) else []
+    needed = sum(len(part.lines) for part in parts)
+    names = ["columns"] if any(part.lacks_columns for part in parts) else []
     while order and needed + bool(names) > max_lines:
         dropped = parts[order.pop()]
         needed -= len(dropped.lines)
         names += [dropped.name] if dropped.name else []
     kept = [parts[index] for index in sorted(order)]
-    partly = {one.name for one in kept}
+    partly = {part.name for part in kept}
     text = ", ".join(f"some {name}" if name in partly else name for name in dict.fromkeys(reversed(names)))
-    lines = [line for one in kept for line in one.lines]
+    lines = [line for part in kept for line in part.lines]
     return [*lines, [Span(f"left out: {text}", "warn")]] if text else lines
 
 
 def line_width(line: Line) -> int:
     """Count a line's columns, ignoring trailing spaces."""
-    return width("".join(one.text for one in _spans(line)).rstrip())
+    return width("".join(span.text for span in _spans(line)).rstrip())
 
 
 def clipped(line: Line, columns: int, mark: str) -> Line:
     """Truncate a line to `columns`, ending it with `mark` if more than spaces was removed."""
-    rest = cut("".join(one.text for one in _spans(line)).rstrip(), columns, mark)
+    rest = cut("".join(span.text for span in _spans(line)).rstrip(), columns, mark)
     kept = []
-    for one in _spans(line):
-        kept.append(Span(rest[: len(one.text)], one.style))
-        rest = rest[len(one.text) :]
+    for span in _spans(line):
+        kept.append(Span(rest[: len(span.text)], span.style))
+        rest = rest[len(span.text) :]
     return kept
 
 
 def _spans(line: Line) -> Iterator[Span]:
-    return (Span(safe(one.text), one.style) if isinstance(one, Span) else Span(safe(one)) for one in line)
+    return (
+        Span(safe(piece.text), piece.style) if isinstance(piece, Span) else Span(safe(piece))
+        for piece in line
+    )

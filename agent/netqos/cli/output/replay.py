@@ -41,8 +41,8 @@ def show(screen: Screen, result: ReplayResult, *, compares: bool, limit: int) ->
     """Print the result. With `compares`, add the other policy's figures and its first `limit` differences."""
     screen.prose(*_source(result), hang=2)
     screen.prose(*_verdict(result), hang=2)
-    for one in result.unequal[:limit]:
-        _show_unequal(screen, one)
+    for mismatch in result.unequal[:limit]:
+        _show_unequal(screen, mismatch)
     for unit, tally in result.recorded.items():
         screen.line()
         _show_unit(screen, unit, tally, result.other.get(unit) if compares else None)
@@ -72,9 +72,9 @@ def _verdict(result: ReplayResult) -> Iterator[Span | str]:
         yield Span("the recording has no decisions to replay", "warn")
 
 
-def _show_unequal(screen: Screen, one: Mismatch) -> None:
-    recorded, again = (_ceilings(decision) for decision in (one.recorded, one.again))
-    screen.prose(f"  line {one.line}: recorded {recorded}, now {again}", hang=4)
+def _show_unequal(screen: Screen, mismatch: Mismatch) -> None:
+    recorded, again = (_ceilings(decision) for decision in (mismatch.recorded, mismatch.again))
+    screen.prose(f"  line {mismatch.line}: recorded {recorded}, now {again}", hang=4)
 
 
 def _ceilings(decision: Decision | None) -> str:
@@ -98,12 +98,12 @@ def _cells(level: Level, tally: UnitStatistics, other: UnitStatistics | None) ->
     index = level.value
     both = [tally] if other is None else [tally, other]
     for figures in (
-        [short(one.mean_bps(level)) for one in both],
-        [short(one.lowest_bps[index]) for one in both],
-        [str(one.changes[index]) for one in both],
+        [short(statistics.mean_bps(level)) for statistics in both],
+        [short(statistics.lowest_bps[index]) for statistics in both],
+        [str(statistics.changes[index]) for statistics in both],
     ):
         yield figures[0]
-        yield from (Span(one, "warn" if one != figures[0] else "") for one in figures[1:])
+        yield from (Span(figure, "warn" if figure != figures[0] else "") for figure in figures[1:])
 
 
 def _show_differences(screen: Screen, result: ReplayResult, limit: int) -> None:
@@ -115,13 +115,13 @@ def _show_differences(screen: Screen, result: ReplayResult, limit: int) -> None:
         "(rates are of that tick alone):",
         hang=2,
     )
-    for one in result.differences[:limit]:
-        decision = one.one.decision
-        when = clock(one.unix_s)
+    for difference in result.differences[:limit]:
+        decision = difference.one.decision
+        when = clock(difference.unix_s)
         unit = f"{DIRECTION_NAMES[decision.unit.direction.value]} {decision.unit.device}"
-        screen.prose(f"  {when}  ", Span(unit, "head"), f"  (line {one.line})", hang=4)
-        screen.prose(f"    recorded  {_describe(one.one)}", hang=14)
-        screen.prose(f"    other     {_describe(one.other)}", hang=14)
+        screen.prose(f"  {when}  ", Span(unit, "head"), f"  (line {difference.line})", hang=4)
+        screen.prose(f"    recorded  {_describe(difference.one)}", hang=14)
+        screen.prose(f"    other     {_describe(difference.other)}", hang=14)
 
 
 def _describe(context: DecisionContext) -> str:
@@ -137,22 +137,26 @@ def as_json(result: ReplayResult, *, compares: bool) -> Json:
         "unix_s": head.unix_s,
         "rounds": result.rounds,
         "decisions": result.decisions,
-        "gaps": [{"why": one.why, "rounds": one.rounds} for one in result.gaps],
+        "gaps": [{"why": gap.why, "rounds": gap.rounds} for gap in result.gaps],
         "equal": not result.unequal_count,
         "unequal_decisions": result.unequal_count,
-        "unequal": [_unequal_json(one) for one in result.unequal],
+        "unequal": [_unequal_json(mismatch) for mismatch in result.unequal],
         "units": [
             _unit_json(unit, tally, result.other.get(unit) if compares else None)
             for unit, tally in result.recorded.items()
         ],
         "differing_ticks": result.differing if compares else None,
-        "differences": [_difference_json(one) for one in result.differences],
+        "differences": [_difference_json(difference) for difference in result.differences],
         "note": COMPARISON_NOTE if compares else "",
     }
 
 
-def _unequal_json(one: Mismatch) -> Json:
-    return {"line": one.line, "recorded": _decision_json(one.recorded), "again": _decision_json(one.again)}
+def _unequal_json(mismatch: Mismatch) -> Json:
+    return {
+        "line": mismatch.line,
+        "recorded": _decision_json(mismatch.recorded),
+        "again": _decision_json(mismatch.again),
+    }
 
 
 def _unit_json(unit: Unit, tally: UnitStatistics, other: UnitStatistics | None) -> Json:
@@ -181,15 +185,15 @@ def _tally_json(tally: UnitStatistics) -> Json:
     }
 
 
-def _difference_json(one: Difference) -> Json:
-    decision = one.one.decision
+def _difference_json(difference: Difference) -> Json:
+    decision = difference.one.decision
     return {
-        "line": one.line,
-        "unix_s": round(one.unix_s, 6),
+        "line": difference.line,
+        "unix_s": round(difference.unix_s, 6),
         "device": decision.unit.device,
         "direction": decision.unit.direction.value,
-        "recorded": _context_json(one.one),
-        "other": _context_json(one.other),
+        "recorded": _context_json(difference.one),
+        "other": _context_json(difference.other),
     }
 
 

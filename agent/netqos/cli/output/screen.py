@@ -135,7 +135,7 @@ class Screen:
 
     def note(self, text: str, *, hint: str = "", problems: Sequence[str] = ()) -> None:
         """Print a message to stderr, with its details and hint."""
-        lines = [f"netqosctl: {text}", *(f"  - {one}" for one in dict.fromkeys(problems))]
+        lines = [f"netqosctl: {text}", *(f"  - {problem}" for problem in dict.fromkeys(problems))]
         for line in [*lines, f"  {hint}"] if hint else lines:
             self.stderr.write(fit_terminal(safe(line), self.stderr) + "\n")
         self.stderr.flush()
@@ -156,15 +156,15 @@ class Screen:
             self._console = Console(file=self.out, highlight=False, soft_wrap=True, force_terminal=True)
         for line in lines:
             parts = [
-                (_text(one), STYLES[one.style]) if isinstance(one, Span) and one.style else _text(one)
-                for one in line
+                (_text(span), STYLES[span.style]) if isinstance(span, Span) and span.style else _text(span)
+                for span in line
             ]
             self._console.print(Text.assemble(*parts))
 
 
 def prose_lines(spans: Line, *, room: int | None, hang: int) -> list[Line]:
     """Lay out a paragraph for `Screen.prose`."""
-    pieces = ((_text(one), one.style if isinstance(one, Span) else "") for one in spans)
+    pieces = ((_text(span), span.style if isinstance(span, Span) else "") for span in spans)
     return [
         [Span(*piece) for piece in line] for line in wrap(pieces, room=room or PIPE_PROSE_WIDTH, hang=hang)
     ]
@@ -253,7 +253,7 @@ def fit_terminal(text: str, out: TextIO) -> str:
     room = _columns(out) if out.isatty() else None
     if room is None:
         return text
-    lines = (line for one in text.split("\n") for line in wrap([(one, "")], room=room, hang=4))
+    lines = (line for paragraph in text.split("\n") for line in wrap([(paragraph, "")], room=room, hang=4))
     return "\n".join("".join(piece for piece, _ in line) for line in lines)
 
 

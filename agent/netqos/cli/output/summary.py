@@ -69,7 +69,7 @@ def room(direction: Json) -> list[Span | str]:
 
 def enforcers(names: Iterable[str], findings: Iterable[Json]) -> list[str]:
     """Name the enforcing backends, and mark each that cannot verify the effect of what it writes."""
-    codes = {one["code"] for one in findings}
+    codes = {finding["code"] for finding in findings}
     return [f"{name} (not verified)" if f"{name}-not-verified" in codes else name for name in names]
 
 

@@ -36,9 +36,9 @@ class Terminal:
         """
         with ExitStack() as undo:
             handlers = {
-                one: self._on_signal
-                for one in EXIT_AND_STOP_SIGNALS
-                if signal.getsignal(one) is signal.SIG_DFL
+                signal_number: self._on_signal
+                for signal_number in EXIT_AND_STOP_SIGNALS
+                if signal.getsignal(signal_number) is signal.SIG_DFL
             }
             for number, handler in (*handlers.items(), (signal.SIGUSR1, signal.default_int_handler)):
                 undo.callback(signal.signal, number, signal.signal(number, handler))

@@ -129,7 +129,7 @@ def _direction(screen: Screen, now: Reading, direction_key: str) -> Iterator[Par
     yield Part(HEADING, "", lines[:1], is_incomplete)
     yield from (Part(LEVEL, "levels", [line]) for line in lines[1:])
     yield from _reasons(
-        screen, [one for one in now.status["loop"]["units"] if one["direction"] == direction_key]
+        screen, [unit for unit in now.status["loop"]["units"] if unit["direction"] == direction_key]
     )
 
 
@@ -149,9 +149,9 @@ def _table(
 
 def _reasons(screen: Screen, units: list[Json]) -> Iterator[Part]:
     """Yield the reasons for the ceilings. The load is omitted, as the table shows it over another period."""
-    for one in units:
-        if one["mean"] and (text := one["summary"].removeprefix(one["mean"]["text"]).lstrip("; ")):
-            name: Line = [Span(one["device"], "head"), "  "] if len(units) > 1 else []
+    for unit in units:
+        if unit["mean"] and (text := unit["summary"].removeprefix(unit["mean"]["text"]).lstrip("; ")):
+            name: Line = [Span(unit["device"], "head"), "  "] if len(units) > 1 else []
             line: Line = ["  ", *name, Span(text, "dim")]
             yield Part(REASON, "reasons", prose_lines(line, room=screen.columns, hang=2))
 
@@ -192,15 +192,15 @@ def bar(rate_bps: float, guarantee_bps: float, total_bps: float, *, shows_blocks
 def select_pods(before: Reading | None, now: Reading, *, sort_by: str, only_throttled: bool) -> list[Rated]:
     """Return the pods to show with their rates, in order."""
     rated = [(pod, pod_rates(before, pod, now.at_s)) for pod in now.pods]
-    rated.sort(key=lambda one: _figures(*one).sort_key(sort_by))
+    rated.sort(key=lambda rated_pod: _figures(*rated_pod).sort_key(sort_by))
     if sort_by == "packets":
         rated.sort(key=lambda entry: -sum(filter(None, packet_rates(before, entry[0], now.at_s).values())))
-    return [one for one in rated if not only_throttled or _figures(*one).throttled]
+    return [rated_pod for rated_pod in rated if not only_throttled or _figures(*rated_pod).throttled]
 
 
 def _figures(pod: Json, rates: dict[str, float | None]) -> Figures:
     throttled = max(held_share(limit) or 0 for limit in pod["limits"].values())
-    drops = sum(one["drops"] for one in pod["counters"] or ())
+    drops = sum(counter["drops"] for counter in pod["counters"] or ())
     return Figures(full_name(pod), rates["tx"], rates["rx"], throttled, drops)
 
 
@@ -233,7 +233,7 @@ def _rates(
     rates: dict[str, float | None] = {"tx": None, "rx": None}
     if before is None or at_s <= before.at_s:
         return rates
-    earlier = next((one for one in before.pods if one["uid"] == pod["uid"]), None)
+    earlier = next((earlier_pod for earlier_pod in before.pods if earlier_pod["uid"] == pod["uid"]), None)
     for direction_key in rates:
         then, sent = _sent(earlier, direction_key, counter), _sent(pod, direction_key, counter)
         if then is not None and sent is not None and sent >= then:
@@ -242,10 +242,10 @@ def _rates(
 
 
 def _sent(pod: Json | None, direction_key: str, counter: str) -> int | None:
-    found = [
+    counts = [
         leaf[counter] for leaf in (pod or {}).get("counters") or () if leaf["direction"] == direction_key
     ]
-    return sum(found) if found else None
+    return sum(counts) if counts else None
 
 
 def limit_cell(limit: Json) -> Span:
@@ -267,7 +267,7 @@ def _marked_limit(value: int | None, *, is_enforced: bool) -> Span:
 
 def _pod(pod: Json, rates: dict[str, float | None], format_limit: Callable[[Json], Span]) -> list[Span | str]:
     counters = pod["counters"] or []
-    drops, backlog = (sum(one[name] for one in counters) for name in ("drops", "backlog_bytes"))
+    drops, backlog = (sum(counter[name] for counter in counters) for name in ("drops", "backlog_bytes"))
     return [
         full_name(pod),
         pod["level"],

@@ -38,8 +38,10 @@ def with_bundle(report: Report, call: Call, host: Host) -> Report:
     parts |= _kernel_objects(host)
     return replace(
         report,
-        findings=[{key: redactor.text(value) for key, value in one.items()} for one in report.findings],
-        overrides=[{**one, "text": redactor.text(one["text"])} for one in report.overrides],
+        findings=[
+            {key: redactor.text(value) for key, value in finding.items()} for finding in report.findings
+        ],
+        overrides=[{**override, "text": redactor.text(override["text"])} for override in report.overrides],
         attachments={title: _bounded(redactor.text(text)) for title, text in parts.items()},
     )
 
@@ -57,12 +59,14 @@ def _configuration(path: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
 def _doctor(call: Call, host: Host) -> str:
     """Run the checks. The errors of an invalid configuration go to stderr, because they quote its values."""
     with quiet_log():
-        found = doctor.examine(call, host)
-    invalid = [one for one in found if (one.name, one.verdict) == ("configuration", Verdict.FAIL)]
-    checks = [one for one in found if one not in invalid]
+        all_checks = doctor.examine(call, host)
+    invalid = [
+        check for check in all_checks if (check.name, check.verdict) == ("configuration", Verdict.FAIL)
+    ]
+    checks = [check for check in all_checks if check not in invalid]
     if invalid:
         *errors, summary = invalid
-        problems = [one.text for one in errors]
+        problems = [error.text for error in errors]
         hint = "these errors can quote secrets, so the report has only their positions"
         call.screen.note(summary.text, problems=problems, hint=hint)
         positions = ", ".join(match[0] for match in map(_POSITION.match, problems) if match)
@@ -81,14 +85,14 @@ def _kernel_objects(host: Host) -> dict[str, str]:
     commands += [("tc", "-s", "class", "show", "dev", device) for device in shaped]
     commands.append(("nft", "list", "table", "inet", "netqos"))
     failed = "the command failed: the program or the object is missing, or the user is not root"
-    found = {" ".join(command): host.run(*command) or failed for command in commands}
+    outputs = {" ".join(command): host.run(*command) or failed for command in commands}
     filters = [
         f"{device} {hook}:\n{text}"
         for device in re.findall(r"^qdisc clsact \S+ dev (\S+)", qdiscs, re.MULTILINE)
         for hook in ("ingress", "egress")
         if (text := host.run("tc", "filter", "show", "dev", device, hook))
     ]
-    return {**found, "tc filter show": "\n".join(filters) or "none"}
+    return {**outputs, "tc filter show": "\n".join(filters) or "none"}
 
 
 def _bounded(text: str) -> str:

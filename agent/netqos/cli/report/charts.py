@@ -48,11 +48,11 @@ def style(axes: Axes, label: str, top: float) -> None:
 def draw(timeline: Timeline, *, is_simulated: bool) -> str:
     """Draw the load with its contention, and below it each level's rate between its guarantee and ceiling."""
     stretches = list(timeline.stretches())
-    means = [one for stretch in stretches for one in stretch]
-    top_bps = max(1, *(max(one.room_bps, sum(one.rates_bps), *one.ceilings_bps) for one in means))
+    means = [mean for stretch in stretches for mean in stretch]
+    top_bps = max(1, *(max(mean.room_bps, sum(mean.rates_bps), *mean.ceilings_bps) for mean in means))
     scale, unit = (1e9, "Gbit/s") if top_bps >= 2e9 else (1e6, "Mbit/s")
-    contended = _periods(stretches, lambda one: one.contention >= 0.5)
-    unenforced = _periods(stretches, lambda one: one.unenforced > 0)
+    contended = _periods(stretches, lambda mean: mean.contention >= 0.5)
+    unenforced = _periods(stretches, lambda mean: mean.unenforced > 0)
     figure = Figure(figsize=(10.5, 6.2), layout="constrained")
     load, *panels = figure.subplots(1 + len(Level), sharex=True, squeeze=False)[:, 0]
 
@@ -60,21 +60,21 @@ def draw(timeline: Timeline, *, is_simulated: bool) -> str:
         axes: Axes, value: Callable[[Mean], int], color: str, width: float, *, dashes: str = "-"
     ) -> None:
         for stretch in stretches:
-            edges = [stretch[0].at_s - stretch[0].window_s, *(one.at_s for one in stretch)]
-            values = [value(one) / scale for one in stretch]
+            edges = [stretch[0].at_s - stretch[0].window_s, *(mean.at_s for mean in stretch)]
+            values = [value(mean) / scale for mean in stretch]
             axes.stairs(values, edges, baseline=None, color=color, linestyle=dashes, linewidth=width)
 
     def plot_level(axes: Axes, level: Level) -> None:
         style(axes, f"{level.name}\n{unit}", 1.1 * top_bps / scale)
         axes.broken_barh(unenforced, (0, 1.1 * top_bps / scale), color=UNENFORCED, linewidth=0)
-        plot(axes, lambda one: one.ceilings_bps[level], GREY, 0.9)
-        plot(axes, lambda one: one.rates_bps[level], COLORS[level], 1.8)
-        plot(axes, lambda one: one.guarantees_bps[level], INK, 0.9, dashes="--")
+        plot(axes, lambda mean: mean.ceilings_bps[level], GREY, 0.9)
+        plot(axes, lambda mean: mean.rates_bps[level], COLORS[level], 1.8)
+        plot(axes, lambda mean: mean.guarantees_bps[level], INK, 0.9, dashes="--")
 
     style(load, f"all levels\n{unit}", 1.1 * top_bps / scale)
     load.broken_barh(contended, (0, 1.1 * top_bps / scale), color=CONTENTION, linewidth=0)
-    plot(load, lambda one: one.room_bps, GREY, 0.9)
-    plot(load, lambda one: sum(one.rates_bps), INK, 1.8)
+    plot(load, lambda mean: mean.room_bps, GREY, 0.9)
+    plot(load, lambda mean: sum(mean.rates_bps), INK, 1.8)
     for level, axes in zip(Level, panels, strict=True):
         plot_level(axes, level)
     _time_axis(panels[-1], means, is_simulated=is_simulated)
@@ -94,21 +94,23 @@ def _periods(stretches: Stretches, holds: Callable[[Mean], bool]) -> list[tuple[
     periods: list[tuple[float, float]] = []
     for stretch in stretches:
         is_open = False
-        for one in stretch:
-            if holds(one):
-                start_s = periods.pop()[0] if is_open else one.at_s - one.window_s
-                periods.append((start_s, one.at_s - start_s))
-            is_open = holds(one)
+        for mean in stretch:
+            if holds(mean):
+                start_s = periods.pop()[0] if is_open else mean.at_s - mean.window_s
+                periods.append((start_s, mean.at_s - start_s))
+            is_open = holds(mean)
     return periods
 
 
 def _time_axis(axes: Axes, means: Sequence[Mean], *, is_simulated: bool) -> None:
-    start_s, end_s = min(one.at_s - one.window_s for one in means), max(one.at_s for one in means)
+    start_s, end_s = min(mean.at_s - mean.window_s for mean in means), max(mean.at_s for mean in means)
     axes.set_xlim(start_s, max(end_s, start_s + 1))
     if is_simulated:
         axes.set_xlabel("seconds")
         return
-    step_s = next((one for one in CLOCK_STEPS_S if (end_s - start_s) / one <= MAX_TICKS), None)
+    step_s = next(
+        (candidate_s for candidate_s in CLOCK_STEPS_S if (end_s - start_s) / candidate_s <= MAX_TICKS), None
+    )
     form = "%m-%d %H:%M" if step_s is None else "%H:%M:%S" if step_s < 60 else "%H:%M"
     axes.xaxis.set_major_locator(MaxNLocator(6) if step_s is None else MultipleLocator(step_s))
     axes.xaxis.set_major_formatter(

@@ -33,7 +33,7 @@ class Timeline:
 
     def peak_bps(self, level: Level) -> int:
         """Return a level's highest mean."""
-        return max(one.rates_bps[level] for one in self.means)
+        return max(mean.rates_bps[level] for mean in self.means)
 
     def stretches(self) -> Iterator[list[Mean]]:
         """Yield each stretch without a gap, with neighbours merged so that about `MAX_POINTS` remain in all."""

@@ -33,7 +33,7 @@ def render(report: Report) -> str:
         "resolution": _resolution,
     }
     template = environment.from_string(files(__package__).joinpath("page.html").read_text("utf-8"))
-    pods = sorted(report.pods, key=lambda one: (-sum(bps or 0 for bps in one.rates_bps.values()), one.name))
+    pods = sorted(report.pods, key=lambda pod: (-sum(bps or 0 for bps in pod.rates_bps.values()), pod.name))
     return template.render(
         report=report, levels=list(Level), pods=pods[:MAX_PODS], findings=summarized(report.findings)
     )
@@ -48,4 +48,4 @@ def _utc(unix_s: float) -> str:
 
 
 def _resolution(timeline: Timeline) -> str:
-    return span(median(one.window_s for stretch in timeline.stretches() for one in stretch))
+    return span(median(mean.window_s for stretch in timeline.stretches() for mean in stretch))

@@ -49,7 +49,9 @@ class Redactor:
         try:
             # BaseLoader builds only strings, lists and maps, so values keep their spelling.
             trees = [
-                self._tree(one, "", is_secret=False) for one in yaml.load_all(text, yaml.BaseLoader) if one
+                self._tree(document, "", is_secret=False)
+                for document in yaml.load_all(text, yaml.BaseLoader)
+                if document
             ]
         except (yaml.YAMLError, RecursionError, OverflowError):
             return "left out: the file cannot be parsed, so its secrets cannot be recognised"

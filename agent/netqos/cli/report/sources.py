@@ -46,9 +46,9 @@ def from_daemon(client: StatusClient, since_s: float) -> Report:
         for point in points:
             means.setdefault(unit_title(point), []).append(_mean_of_point(point))
         unenforced = [
-            notice("warning", DIRECTION_NAMES[key], f"not enforced: {one['not_enforced']}")
-            for key, one in status["directions"].items()
-            if one["not_enforced"]
+            notice("warning", DIRECTION_NAMES[key], f"not enforced: {direction_status['not_enforced']}")
+            for key, direction_status in status["directions"].items()
+            if direction_status["not_enforced"]
         ]
         return Report(
             title=status["node"],
@@ -68,8 +68,8 @@ def from_daemon(client: StatusClient, since_s: float) -> Report:
             findings=[
                 *status["findings"],
                 *unenforced,
-                *(one for backend in status["backends"].values() for one in backend["findings"]),
-                *(one for pod, _ in pods for one in pod["findings"]),
+                *(finding for backend in status["backends"].values() for finding in backend["findings"]),
+                *(finding for pod, _ in pods for finding in pod["findings"]),
             ],
             overrides=client.get("/v1/history", since_s=since, changes="true")["overrides"],
         )
@@ -118,7 +118,7 @@ def from_recording(path: Path) -> Report:
     return Report(
         title=head.node,
         source=f"recording {path.name}, made with netqos {head.netqos}",
-        timelines=sorted(timelines, key=lambda one: one.title),
+        timelines=sorted(timelines, key=lambda timeline: timeline.title),
         pods_note="A recording holds the levels' rates, but not the pods'.",
         findings=gaps,
         no_findings_note="Unknown: a recording does not hold the daemon's findings.",
@@ -129,12 +129,12 @@ def _add_round(log: RateLog, head: Header, recorded: RecordedRound) -> None:
     """Add a round's decisions with Unix times, because the monotonic clock restarts at a reboot."""
     for decision in recorded.decisions:
         unix_s, policy = head.unix_s + decision.at_s - head.at_s, recorded.policies.get(decision.unit)
-        bands = () if policy is None else (policy.total_bps, *(one.guarantee_bps for one in policy.bands))
+        bands = () if policy is None else (policy.total_bps, *(band.guarantee_bps for band in policy.bands))
         rates = (*decision.rates_bps, *decision.ceilings_bps, *(decision.guarantees_bps or ()), *bands)
         if (
             policy is None
             or not (0 < decision.elapsed_s < 3600 and is_valid_timestamp(unix_s))
-            or not all(0 <= one <= MAX_RATE_BPS for one in (*rates, decision.room_bps or 0))
+            or not all(0 <= rate_bps <= MAX_RATE_BPS for rate_bps in (*rates, decision.room_bps or 0))
         ):
             message = "the control loop cannot have produced these values"
             raise Rejected(message, subject=f"line {recorded.line}", hint=DAMAGED_HINT)
@@ -150,11 +150,14 @@ def from_scenario(screen: Screen, name: str) -> Report:
         title=Path(display_name(name)).name,
         source="simulation: a prediction, not a measurement",
         is_simulated=True,
-        timelines=[_timeline(one) for one in predictions if one.moments],
+        timelines=[_timeline(prediction) for prediction in predictions if prediction.moments],
         pods=_workloads(predictions),
         pods_note="Each workload's highest rate in any phase of constant demand.",
         findings=[
-            *(notice(one.severity.value, one.subject, one.message, one.hint) for one in scenario.notices),
+            *(
+                notice(finding.severity.value, finding.subject, finding.message, finding.hint)
+                for finding in scenario.notices
+            ),
             *(notice("info", key, "is not simulated") for key in scenario.unused),
         ],
     )
@@ -163,22 +166,22 @@ def from_scenario(screen: Screen, name: str) -> Report:
 def _timeline(prediction: Prediction) -> Timeline:
     means = [
         Mean(
-            at_s=one.at_s,
+            at_s=moment.at_s,
             window_s=STEP_S,
-            rates_bps=one.levels_bps,
-            ceilings_bps=one.ceilings_bps,
-            guarantees_bps=guarantees_bps(one.decision, prediction.bands, prediction.total_bps),
-            backlog=one.decision.backlogged.map(float),
-            contention=float(one.decision.contention),
-            room_bps=one.decision.room_bps or prediction.total_bps,
+            rates_bps=moment.levels_bps,
+            ceilings_bps=moment.ceilings_bps,
+            guarantees_bps=guarantees_bps(moment.decision, prediction.bands, prediction.total_bps),
+            backlog=moment.decision.backlogged.map(float),
+            contention=float(moment.decision.contention),
+            room_bps=moment.decision.room_bps or prediction.total_bps,
         )
-        for one in prediction.moments
+        for moment in prediction.moments
     ]
     return Timeline(title=prediction.direction.pod_word, means=means)
 
 
 def _workloads(predictions: tuple[Prediction, ...]) -> list[PodRates]:
-    found: dict[str, PodRates] = {}
+    rates_by_workload: dict[str, PodRates] = {}
     keys = [direction.value for direction in Direction]
     for prediction in predictions:
         for member in prediction.traffic.members:
@@ -188,7 +191,7 @@ def _workloads(predictions: tuple[Prediction, ...]) -> list[PodRates]:
                 rates_bps=dict.fromkeys(keys),
                 limits_bps=dict.fromkeys(keys),
             )
-            row, key = found.setdefault(member.name, empty), prediction.direction.value
+            row, key = rates_by_workload.setdefault(member.name, empty), prediction.direction.value
             row.rates_bps[key] = max(phase.workloads_bps[member.name] for phase in prediction.phases)
             row.limits_bps[key] = member.limit_bps
-    return list(found.values())
+    return list(rates_by_workload.values())

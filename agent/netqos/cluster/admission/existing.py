@@ -27,8 +27,8 @@ async def refuse_existing(context: Context, review: Review, resource: Resource) 
     # The request's own version is served, and may be the only one that needs no conversion.
     requested = replace(resource, version=text(review.request, "resource", "version") or resource.version)
     try:
-        found = await context.home.find(requested.path(name, namespace), timeout_s=_READ_S)
+        existing = await context.home.find(requested.path(name, namespace), timeout_s=_READ_S)
     except ApiError:
         return None
     refusal = f'{resource.full_name} "{name}" already exists'
-    return None if found is None else Verdict(refusals=(refusal,), code=HTTPStatus.CONFLICT)
+    return None if existing is None else Verdict(refusals=(refusal,), code=HTTPStatus.CONFLICT)

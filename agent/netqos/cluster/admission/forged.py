@@ -71,6 +71,6 @@ def _senders(context: Context) -> Iterator[tuple[LedgerRef, str]]:
         (view.domains, domain_ledger),
     ):
         for record in store.values():
-            for one in mapping(record.status, "reserved").values():
-                if text(one, "cluster") == context.options.cluster_name:
-                    yield ledger_of(context, record.name), text(one, "sender")
+            for reservation in mapping(record.status, "reserved").values():
+                if text(reservation, "cluster") == context.options.cluster_name:
+                    yield ledger_of(context, record.name), text(reservation, "sender")

@@ -107,15 +107,15 @@ def _in_declaration(workload: Json, kind: WorkloadKind) -> Iterator[str]:
 
 def _template_paths(spec: object) -> Iterator[Path]:
     """Yield the paths of the pod templates in nested maps and lists, in a bounded breadth-first search."""
-    found: list[tuple[Path, object]] = [(("spec",), spec)]
-    for path, value in found:
+    queue: list[tuple[Path, object]] = [(("spec",), spec)]
+    for path, value in queue:
         if sequence(value, "spec", "containers"):
             yield path
         elif len(path) < _MAX_DEPTH:
             children: Iterator[tuple[str | int, object]] = chain(
                 mapping(value).items(), enumerate(sequence(value))
             )
-            found += [((*path, step), child) for step, child in islice(children, _MAX_VISITS - len(found))]
+            queue += [((*path, step), child) for step, child in islice(children, _MAX_VISITS - len(queue))]
 
 
 def _past_expiry(document: Json, now_s: float) -> Iterator[str]:

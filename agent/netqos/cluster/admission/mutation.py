@@ -60,7 +60,9 @@ def with_defaults(pod: Json, defaults: Defaults, namespace: str, settings: Setti
         added[GROUP_ANNOTATION] = lacking.group
     if added:
         pod = _set(pod, ("metadata", "annotations"), mapping(pod, "metadata", "annotations") | added)
-    is_tolerating = any(one.key == PROTECTED_TAINT for one in tolerations_of(mapping(pod, "spec")))
+    is_tolerating = any(
+        toleration.key == PROTECTED_TAINT for toleration in tolerations_of(mapping(pod, "spec"))
+    )
     if defaults.tolerations and not is_tolerating:
         tolerations = [*sequence(pod, "spec", "tolerations"), *map(_toleration, defaults.tolerations)]
         pod = _set(pod, ("spec", "tolerations"), tolerations)
@@ -81,7 +83,7 @@ def with_requests(pod: Json, claim: Claim | None) -> Json:
 
     Other values are removed because they would take a node's bandwidth without being charged to a quota.
     """
-    bps = {} if claim is None else {MBPS[one]: claim.limit_bps[one] for one in Direction}
+    bps = {} if claim is None else {MBPS[direction]: claim.limit_bps[direction] for direction in Direction}
     amounts = {name: str(to_mbps(value)) for name, value in bps.items() if value}
     for key in _CONTAINER_LISTS:
         containers = [
@@ -111,11 +113,15 @@ def with_earlier_additions(pod: Json, stored: Json) -> Json:
     earlier = zip(
         sequence(stored, "spec", "tolerations"), tolerations_of(mapping(stored, "spec")), strict=True
     )
-    lost = [document for document, one in earlier if one.key == PROTECTED_TAINT and one not in present]
+    lost = [
+        document
+        for document, toleration in earlier
+        if toleration.key == PROTECTED_TAINT and toleration not in present
+    ]
     if lost:
         pod = _set(pod, ("spec", "tolerations"), [*tolerations, *lost])
     terms = sequence(stored, *_PREFERRED)
-    if SPREAD_TERM in terms and sequence(pod, *_PREFERRED) == [one for one in terms if one != SPREAD_TERM]:
+    if SPREAD_TERM in terms and sequence(pod, *_PREFERRED) == [term for term in terms if term != SPREAD_TERM]:
         pod = _set(pod, _PREFERRED, terms)
     return pod
 

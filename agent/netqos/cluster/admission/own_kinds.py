@@ -97,11 +97,11 @@ def _judge_spec(review: Review, view: View) -> Verdict:
 def judge_project_deletion(name: str, context: Context) -> Verdict:
     """Warn if namespaces still belong to a project. One `kubectl delete` may remove them next."""
     members = [
-        one.name
-        for one in context.view.namespaces.values()
-        if one.project == name
-        and not one.is_terminating
-        and one.name not in context.options.exempt_namespaces
+        namespace.name
+        for namespace in context.view.namespaces.values()
+        if namespace.project == name
+        and not namespace.is_terminating
+        and namespace.name not in context.options.exempt_namespaces
     ]
     return Verdict(
         warnings=[
@@ -181,7 +181,7 @@ def _invalid(error: str) -> Verdict:
 def _judge_policy(spec: PolicySpec, view: View) -> Verdict:
     issues = list(slo_spec_issues(spec.node_slo, _NODE_SLO))
     notices = () if issues else slo_spec_warnings(spec.node_slo, _NODE_SLO, path_text)
-    warnings = [explain(one.message, one.hint) for one in notices]
+    warnings = [explain(notice.message, notice.hint) for notice in notices]
     warnings += _selection_warnings(spec, view)
     if spec.overcommit <= _LARGEST_FACTOR:
         warnings.append(
@@ -189,19 +189,19 @@ def _judge_policy(spec: PolicySpec, view: View) -> Verdict:
             f"(it is a percentage; write {spec.overcommit * 100} for a factor of {spec.overcommit})"
         )
     return Verdict(
-        refusals=[explain(f"{path_text(one.path)}: {one.message}", one.hint) for one in issues],
+        refusals=[explain(f"{path_text(issue.path)}: {issue.message}", issue.hint) for issue in issues],
         warnings=warnings,
     )
 
 
 def _selection_warnings(spec: PolicySpec | DomainSpec, view: View) -> Iterator[str]:
     """Warn about a selector or a watermark that has no effect. Nodes and agents may still come."""
-    nodes = [one for one in view.nodes.values() if spec.node_selector.matches(one.labels)]
+    nodes = [node for node in view.nodes.values() if spec.node_selector.matches(node.labels)]
     if not nodes:
         yield "spec.nodeSelector matches no node at present (compare it with kubectl get nodes --show-labels)"
     if spec.watermark is None:
         return
-    if nodes and not any(view.loads.get(one.name) for one in nodes):
+    if nodes and not any(view.loads.get(node.name) for node in nodes):
         yield (
             "spec.watermark has no effect yet, because none of the selected nodes reports its load "
             "(enable kubernetes.publishLoad in the agents' configuration)"

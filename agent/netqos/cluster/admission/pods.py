@@ -85,7 +85,9 @@ def judge_pod(new: Json, old: Json | None, scope: Scope) -> Verdict:
     project = scope.project
     if project is not None and project.spec is None and (old is None or _grows(new, old, scope)):
         refusals.append(project.problem)
-    return Verdict(refusals=refusals, warnings=[one.message for one in added if not one.is_refusal])
+    return Verdict(
+        refusals=refusals, warnings=[problem.message for problem in added if not problem.is_refusal]
+    )
 
 
 def judge_template(new: Json, old: Json | None, scope: Scope, *, path: str) -> Verdict:
@@ -151,7 +153,7 @@ def _level_problems(pod: ResolvedPod, project: Membership) -> Iterator[_Problem]
     granted = project.spec.grants.levels
     for level, source, hint, cause in _levels_used(pod):
         if level not in granted:
-            allowed = [one.name.lower() for one in granted]
+            allowed = [granted_level.name.lower() for granted_level in granted]
             yield _Problem(
                 _not_granted(f"{source} level {level.name.lower()}", allowed, hint, project), (level, cause)
             )
@@ -215,9 +217,9 @@ def _grows(new: Json, old: Json, scope: Scope) -> bool:
     """Check whether an update adds a level or a protected node, raises a minimum, or raises or removes a limit."""
     after, before = (claim_of(pod, scope.namespace, scope.settings) for pod in (new, old))
     return any(
-        after.minimum_bps[one] > before.minimum_bps[one]
-        or (before.limit_bps[one] and not 0 < after.limit_bps[one] <= before.limit_bps[one])
-        for one in Direction
+        after.minimum_bps[direction] > before.minimum_bps[direction]
+        or (before.limit_bps[direction] and not 0 < after.limit_bps[direction] <= before.limit_bps[direction])
+        for direction in Direction
     ) or _gains_access(new, old, scope)
 
 

@@ -29,12 +29,12 @@ async def membership(context: Context, namespace: str) -> Membership | None:
     view = context.view
     if view.namespaces.get(namespace) is None:
         try:
-            found = await context.home.find(NAMESPACES.path(namespace), timeout_s=_READ_S)
+            namespace_document = await context.home.find(NAMESPACES.path(namespace), timeout_s=_READ_S)
         except ApiError as problem:
             return _unusable(
                 "", Temporary(f"namespace {namespace} cannot be read: {problem.message} (try again)")
             )
-        label = mapping(found, "metadata", "labels").get(PROJECT_LABEL)
+        label = mapping(namespace_document, "metadata", "labels").get(PROJECT_LABEL)
         if label is not None and not await _caught_up(context, lambda: view.namespaces.get(namespace)):
             return _unusable(
                 label, Temporary(f"the controller has not seen namespace {namespace} yet (try again)")
@@ -61,7 +61,7 @@ async def catch_up_with_limit_ranges(context: Context, namespace: str) -> None:
         documents = await context.home.list(LIMIT_RANGES.path(namespace=namespace), timeout_s=_READ_S)
     except ApiError:
         return
-    defaulted = NO_FIELDS.union(*(parse_limit_range(one).defaulted for one in documents))
+    defaulted = NO_FIELDS.union(*(parse_limit_range(document).defaulted for document in documents))
     await _caught_up(context, lambda: context.view.defaulted_fields(namespace) == defaulted or None)
 
 
@@ -69,10 +69,10 @@ async def _refuse_missing(context: Context, namespace: str, name: str) -> str | 
     """Say why a project is not in the cache, or return None once it has arrived."""
     subject = f"namespace {namespace} belongs to NetworkProject {name}, which"
     try:
-        found = await context.hub.find(PROJECTS.path(name), timeout_s=_READ_S)
+        project_document = await context.hub.find(PROJECTS.path(name), timeout_s=_READ_S)
     except ApiError as problem:
         return Temporary(f"{subject} cannot be read: {problem.message} (try again)")
-    if found is None:
+    if project_document is None:
         place = "" if context.hub is context.home else " on the hub"
         return f"{subject} does not exist{place} (create the project, or correct the namespace's label {PROJECT_LABEL})"
     is_seen = await _caught_up(context, lambda: context.view.projects.get(name))

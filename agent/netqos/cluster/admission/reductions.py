@@ -69,17 +69,23 @@ def _quota_warnings(old: Quota, new: Quota, context: Context) -> Iterator[str]:
     # A shared quota has one ledger. With scope Project, each project has its own.
     ledgers: dict[str, Ledger] = {"": Ledger(old.status)}
     if new.spec.scope == "Project":
-        bound = (one for one in view.projects.values() if one.spec and new.name in one.spec.grants.quotas)
-        ledgers = {one.name: Ledger(one.status) for one in bound}
+        bound = (
+            listed_project
+            for listed_project in view.projects.values()
+            if listed_project.spec and new.name in listed_project.spec.grants.quotas
+        )
+        ledgers = {bound_project.name: Ledger(bound_project.status) for bound_project in bound}
     payers: defaultdict[str, list[Payer]] = defaultdict(list)
     for payer in payers_of(view, new.name, options.exempt_namespaces):
         payers[payer.project if new.spec.scope == "Project" else ""].append(payer)
     for project, ledger in sorted(ledgers.items()):
-        used = add_up(one.amounts for one in payers[project]) + ledger.elsewhere(options.cluster_name)
+        used = add_up(payer.amounts for payer in payers[project]) + ledger.elsewhere(options.cluster_name)
         user = f"that NetworkProject {project} uses" if project else "in use"
         for key, most in lowered.items():
             if used[key] > most:
-                largest = _first({one.ref: one.amounts[key] for one in payers[project]}, format_bandwidth)
+                largest = _first(
+                    {payer.ref: payer.amounts[key] for payer in payers[project]}, format_bandwidth
+                )
                 yield (
                     f"spec.hard.{key}: {format_bandwidth(most)} is below the {format_bandwidth(used[key])} {user}; "
                     f"running pods stay, but nothing may grow{largest}"
@@ -96,7 +102,7 @@ def _domain_warnings(old: Domain, new: Domain, view: View) -> Iterator[str]:
     if most_nodes is not None and most_nodes < len(nodes) and (was_nodes is None or most_nodes < was_nodes):
         yield f"spec.maxNodes: {most_nodes} is below the domain's {len(nodes)} nodes; they stay, but none may be added"
     lowered = _lowered(capacity_of(old) if before else {}, capacity_of(new))
-    for direction in (one for one in Direction if one.pod_word in lowered):
+    for direction in (candidate for candidate in Direction if candidate.pod_word in lowered):
         claims: Counter[Ref] = Counter()
         for node in nodes:
             total_bps = view.total_bps(node)
@@ -134,7 +140,9 @@ def _lacking_grants(old: ProjectSpec | None, new: ProjectSpec) -> Iterator[tuple
 
     def has_level(level: Level, pod: Pod) -> bool:
         claim = pod.claim.with_defaults(new.defaults)
-        return level in claim.levels(Direction.TX) or any(level is each for _, each in claim.rule_levels)
+        return level in claim.levels(Direction.TX) or any(
+            level is rule_level for _, rule_level in claim.rule_levels
+        )
 
     def tolerates(grant: str, pod: Pod) -> bool:
         needed = {needed_grant(toleration) for toleration in pod.constraints.tolerations} - {

@@ -65,10 +65,10 @@ def parse_review(body: bytes, sender: str = "") -> Review:
         document = json.loads(body)
     except (ValueError, RecursionError) as problem:
         raise Rejected(f"the body is not JSON: {problem}", hint=f"send an {KIND}") from None
-    found = (dig(document, "apiVersion"), dig(document, "kind"))
-    if found != (API_VERSION, KIND):
+    version_and_kind = (dig(document, "apiVersion"), dig(document, "kind"))
+    if version_and_kind != (API_VERSION, KIND):
         raise Rejected(
-            f"the body has apiVersion {format_value(found[0])} and kind {format_value(found[1])}; "
+            f"the body has apiVersion {format_value(version_and_kind[0])} and kind {format_value(version_and_kind[1])}; "
             f"allowed: {API_VERSION} {KIND}",
             hint="set admissionReviewVersions: [v1] in the webhook configuration",
         )
@@ -137,5 +137,8 @@ def encode_response(review: Review, verdict: Verdict) -> Json:
 def _listed(messages: Sequence[str]) -> list[str]:
     """Return the first distinct messages on one line each: the API server drops a warning with a line break."""
     distinct = list(dict.fromkeys(messages))
-    lines = ["".join(one if one.isprintable() else " " for one in line) for line in distinct[:MAX_LISTED]]
+    lines = [
+        "".join(character if character.isprintable() else " " for character in line)
+        for line in distinct[:MAX_LISTED]
+    ]
     return [*lines, f"and {len(distinct) - MAX_LISTED} more"] if len(distinct) > MAX_LISTED else lines

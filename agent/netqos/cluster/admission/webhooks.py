@@ -106,7 +106,14 @@ class Webhooks:
             return judge_project_deletion(review.name, self._context)
         if early := self._early_verdict(review):
             return early
-        kind = next((one for one in self._context.view.kinds if review.is_for(one.resource)), None)
+        kind = next(
+            (
+                workload_kind
+                for workload_kind in self._context.view.kinds
+                if review.is_for(workload_kind.resource)
+            ),
+            None,
+        )
         if any(map(review.is_for, OWN_KINDS)):
             verdict = judge_own_kind(review, self._context)
         elif kind is not None or review.is_for(PODS) or review.is_for(HPAS):
@@ -218,7 +225,8 @@ class Webhooks:
         taints = [
             taint
             for taint in self._taints_of(node)
-            if taint.key == PROTECTED_TAINT and not any(one.tolerates(taint) for one in tolerations)
+            if taint.key == PROTECTED_TAINT
+            and not any(toleration.tolerates(taint) for toleration in tolerations)
         ]
         project = await membership(self._context, review.namespace) if taints else None
         return [] if project is None else list(refuse_node(node, taints, project))
@@ -238,8 +246,8 @@ def _judge_contents(review: Review, kind: WorkloadKind | None, scope: Scope) -> 
         if template not in before.values()
     ]
     return Verdict(
-        refusals=[one for verdict in verdicts for one in verdict.refusals],
-        warnings=[one for verdict in verdicts for one in verdict.warnings],
+        refusals=[refusal for verdict in verdicts for refusal in verdict.refusals],
+        warnings=[warning for verdict in verdicts for warning in verdict.warnings],
     )
 
 
@@ -253,7 +261,7 @@ def _adds_pods(review: Review, kind: WorkloadKind | None, scope: Scope) -> bool:
         counts = (
             part.replicas + workload.surge(part.replicas, part.pods_per_replica) for part in workload.parts
         )
-        return [0 if workload.is_stopped else each for each in counts]
+        return [0 if workload.is_stopped else pod_count for pod_count in counts]
 
     counts = zip_longest(maximums(review.new), maximums(review.old), fillvalue=0)
     return any(new > old for new, old in counts)

@@ -66,8 +66,8 @@ def current_report(view: View, node: str, now_s: float) -> NodeLoad | None:
 def utilisation(view: View, area: Area, now_s: float, inflows: Iterable[Inflow] = ()) -> Utilisation | None:
     """Return the utilisation in the worse direction, or None if it is unknown."""
     expected = list(inflows)
-    found = (utilisation_in(view, area, direction, now_s, inflows=expected) for direction in Direction)
-    return max(filter(None, found), key=lambda one: one.percent, default=None)
+    utilisations = (utilisation_in(view, area, direction, now_s, inflows=expected) for direction in Direction)
+    return max(filter(None, utilisations), key=lambda load: load.percent, default=None)
 
 
 def utilisation_in(
@@ -92,7 +92,9 @@ def utilisation_in(
     if not rates_bps:
         return None
     rates_bps += (
-        one.rates_bps[direction] for one in inflows if one.node in area.nodes and one.level in levels
+        inflow.rates_bps[direction]
+        for inflow in inflows
+        if inflow.node in area.nodes and inflow.level in levels
     )
     return Utilisation(
         direction=direction,
@@ -122,9 +124,11 @@ class AreaFinder:
         """Return the nodes with a watermark, then the domains with one."""
         view = self._view
         domains = {
-            one.name: (one.ref, one.spec) for one in view.domains.values() if one.spec and one.spec.watermark
+            domain.name: (domain.ref, domain.spec)
+            for domain in view.domains.values()
+            if domain.spec and domain.spec.watermark
         }
-        specs: list[object] = [domains, {one.name: one.spec for one in view.policies.values()}]
+        specs: list[object] = [domains, {policy.name: policy.spec for policy in view.policies.values()}]
         known = self._memberships if specs == self._specs else {}
         self._specs, self._memberships = specs, {}
         areas: list[Area] = []

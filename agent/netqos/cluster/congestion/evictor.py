@@ -26,7 +26,7 @@ def _refusal(problem: ApiError) -> str:
     if problem.code in {404, 409}:
         return "has been replaced"
     if any(
-        text(one, "reason") == "DisruptionBudget" for one in sequence(problem.status, "details", "causes")
+        text(cause, "reason") == "DisruptionBudget" for cause in sequence(problem.status, "details", "causes")
     ):
         return "is protected by its disruption budget"
     return f"cannot be evicted: {problem.message.rstrip('.')}"
@@ -63,7 +63,7 @@ class Evictor:
         while (relief := plan_relief(situation, area, state.utilisation)).victims:
             first, *later = relief.victims
             # Evicting the first is of no use if a disruption budget keeps one of the others.
-            refused = {one.pod.uid: why for one in later if (why := await self._try_out(one.pod))}
+            refused = {victim.pod.uid: why for victim in later if (why := await self._try_out(victim.pod))}
             if not refused and (why := await self._evict(first, area, state, now_s)):
                 refused = {first.pod.uid: why}
             if not refused:

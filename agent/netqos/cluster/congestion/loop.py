@@ -43,7 +43,14 @@ async def run(context: Context) -> None:
 
 
 def _condition_of(domain: Domain) -> Json:
-    return next((one for one in sequence(domain.status, "conditions") if text(one, "type") == CONDITION), {})
+    return next(
+        (
+            condition
+            for condition in sequence(domain.status, "conditions")
+            if text(condition, "type") == CONDITION
+        ),
+        {},
+    )
 
 
 class Monitor:
@@ -58,11 +65,13 @@ class Monitor:
     async def step(self, now_s: float) -> None:
         """Observe every area once, and act on it. Nothing changes while a watch is down."""
         view = self._context.view
-        if not all(one.is_fresh for one in (view.nodes, view.pods, view.loads, view.policies, view.domains)):
+        if not all(
+            store.is_fresh for store in (view.nodes, view.pods, view.loads, view.policies, view.domains)
+        ):
             return
         areas = self._finder.find()
         known = self._inherit(areas) if self._states is None else self._states
-        states = self._states = {one.ref: Congestion() for one in areas}
+        states = self._states = {area.ref: Congestion() for area in areas}
         for area in areas:
             with skipping(self._context, area.ref, "congestion"):
                 load = utilisation(view, area, now_s)
@@ -99,7 +108,9 @@ class Monitor:
 
     def _inherit(self, areas: Sequence[Area]) -> dict[Ref, Congestion]:
         view = self._context.view
-        refs = {one.ref for one in view.domains.values() if _condition_of(one).get("status") == "True"}
+        refs = {
+            domain.ref for domain in view.domains.values() if _condition_of(domain).get("status") == "True"
+        }
         explained = {name for area in areas if area.ref in refs for name in area.nodes}
         refs |= {node.ref for node in view.nodes.values() if is_tainted(node) and node.name not in explained}
         return dict.fromkeys(refs, Congestion(is_congested=True))

@@ -30,7 +30,7 @@ TAINT = Taint(key=CONGESTED_TAINT, effect="PreferNoSchedule")
 
 def is_tainted(node: Node) -> bool:
     """Return whether a node has the congestion taint."""
-    return any(is_own_taint(one) for one in node.taints)
+    return any(is_own_taint(taint) for taint in node.taints)
 
 
 def is_own_taint(taint: Taint) -> bool:
@@ -80,12 +80,12 @@ def plan_relief(situation: Situation, area: Area, load: Utilisation) -> Relief:
     """Choose the first candidates that suffice together, or none if all that may leave do not."""
     victims, obstacles = [], []
     excess_bps = load.rate_bps - load.capacity_bps * area.watermark.high // 100
-    for one in candidates(situation, area, load.direction):
-        if one.obstacle:
-            obstacles.append(f"{one.pod.namespace}/{one.pod.name} {one.obstacle}")
+    for candidate in candidates(situation, area, load.direction):
+        if candidate.obstacle:
+            obstacles.append(f"{candidate.pod.namespace}/{candidate.pod.name} {candidate.obstacle}")
             continue
-        victims.append(one)
-        excess_bps -= one.rate_bps
+        victims.append(candidate)
+        excess_bps -= candidate.rate_bps
         if excess_bps < 0:
             return Relief(victims=_without_needless(victims, spare_bps=-excess_bps))
     if victims:
@@ -96,11 +96,11 @@ def plan_relief(situation: Situation, area: Area, load: Utilisation) -> Relief:
 def _without_needless(victims: Sequence[Candidate], *, spare_bps: int) -> list[Candidate]:
     """Leave out the quiet pods that came first only because of their level."""
     needed = []
-    for one in reversed(victims):
-        if one.rate_bps < spare_bps:
-            spare_bps -= one.rate_bps
+    for victim in reversed(victims):
+        if victim.rate_bps < spare_bps:
+            spare_bps -= victim.rate_bps
         else:
-            needed.append(one)
+            needed.append(victim)
     return needed[::-1]
 
 
@@ -109,7 +109,7 @@ def candidates(situation: Situation, area: Area, direction: Direction) -> Iterat
 
     A pod's target has room for it beside the earlier candidates.
     """
-    view, found = situation.view, []
+    view, reported = situation.view, []
     for name in area.nodes:
         report = current_report(view, name, situation.now_s)
         for load in report.load.directions[direction].pods if report else ():
@@ -118,26 +118,30 @@ def candidates(situation: Situation, area: Area, direction: Direction) -> Iterat
             if pod is not None and pod.node == name and load.level in area.watermark.levels and load.rate_bps:
                 top = view.top_owner(pod) or pod.owner
                 owner_uid = top.uid if top else ""
-                found.append(
+                reported.append(
                     Candidate(pod=pod, level=load.level, rate_bps=load.rate_bps, owner_uid=owner_uid)
                 )
     rooms = Rooms(view)
     yielding = {level for level in Level if _exceeds_alone(situation, area, direction, level)}
-    for one in sorted(found, key=lambda one: (-one.level.value, -one.rate_bps, one.pod.uid)):
-        obstacle = situation.refusals.get(one.pod.uid) or _obstacle(situation, one)
-        if not obstacle and one.level not in yielding:
-            obstacle = f"is in {one.level.name.lower()}, and a lower level causes the congestion"
-        target = None if obstacle else _target(situation, area, one, rooms)
+    for candidate in sorted(
+        reported, key=lambda candidate: (-candidate.level.value, -candidate.rate_bps, candidate.pod.uid)
+    ):
+        obstacle = situation.refusals.get(candidate.pod.uid) or _obstacle(situation, candidate)
+        if not obstacle and candidate.level not in yielding:
+            obstacle = f"is in {candidate.level.name.lower()}, and a lower level causes the congestion"
+        target = None if obstacle else _target(situation, area, candidate, rooms)
         if target is not None:
             situation = replace(situation, inflows=(*situation.inflows, target))
         elif not obstacle:
             obstacle = "fits on no other node without congesting it"
-        yield replace(one, obstacle=obstacle, target=target)
+        yield replace(candidate, obstacle=obstacle, target=target)
 
 
 def _exceeds_alone(situation: Situation, area: Area, direction: Direction, level: Level) -> bool:
     """Return whether an area would be above `high` even without the traffic of the levels below `level`."""
-    levels = tuple(one for one in area.watermark.levels if one.value <= level.value)
+    levels = tuple(
+        watermark_level for watermark_level in area.watermark.levels if watermark_level.value <= level.value
+    )
     upper = replace(area, watermark=area.watermark.model_copy(update={"levels": levels}))
     load = utilisation_in(situation.view, upper, direction, situation.now_s)
     return load is not None and load.percent > area.watermark.high
@@ -162,10 +166,10 @@ def _obstacle(situation: Situation, candidate: Candidate) -> str:
         "is terminating": pod.is_terminating,
         "has an owner that lost a pod in the last 30 minutes": candidate.owner_uid in situation.paused_owners,
         "tolerates the taint and could return": any(
-            one.tolerates(TAINT) for one in pod.constraints.tolerations
+            toleration.tolerates(TAINT) for toleration in pod.constraints.tolerations
         ),
         "has its node in its template": owner is not None
-        and any(one.constraints.node_name for one in owner.parts),
+        and any(part.constraints.node_name for part in owner.parts),
         "has scheduling constraints that netqos cannot evaluate": pod.has_other_constraints,
     }
     return next((reason for reason, applies in obstacles.items() if applies), "")
@@ -199,8 +203,8 @@ def _target(situation: Situation, area: Area, candidate: Candidate, rooms: Rooms
 
 def _rate_bps(load: DirectionLoad, uid: str) -> int:
     """Return a pod's rate. If a full list lacks the pod, the last entry's rate is an upper bound."""
-    bound = min(one.rate_bps for one in load.pods) if len(load.pods) == MAX_PODS else 0
-    return next((one.rate_bps for one in load.pods if one.uid == uid), bound)
+    bound = min(pod_load.rate_bps for pod_load in load.pods) if len(load.pods) == MAX_PODS else 0
+    return next((pod_load.rate_bps for pod_load in load.pods if pod_load.uid == uid), bound)
 
 
 def _is_eligible(pod: Pod, node: Node) -> bool:

@@ -38,14 +38,14 @@ def advance(
 
 def explain(area: Area, state: Congestion) -> str:
     """Describe an area's state for an Event or a condition."""
-    watermark, found = area.watermark, state.utilisation
-    if found is None:
+    watermark, measured = area.watermark, state.utilisation
+    if measured is None:
         return f"the load of {area.ref} is unknown: no enforcing agent has a current report"
     levels = " and ".join(level.name.lower() for level in watermark.levels)
     load = (
-        f"{found.direction.pod_word} of {levels} on {area.ref} is {format_bandwidth(rounded(found.rate_bps))}, "
-        f"{found.percent:.0f}% of {format_bandwidth(found.capacity_bps)}"
+        f"{measured.direction.pod_word} of {levels} on {area.ref} is {format_bandwidth(rounded(measured.rate_bps))}, "
+        f"{measured.percent:.0f}% of {format_bandwidth(measured.capacity_bps)}"
     )
     if state.is_congested:
         return f"{load}; it was above {watermark.high}% for {format_duration(watermark.for_s)}"
-    return f"{load}, under {watermark.low}%" if found.percent < watermark.low else load
+    return f"{load}, under {watermark.low}%" if measured.percent < watermark.low else load

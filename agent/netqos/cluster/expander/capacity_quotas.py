@@ -34,20 +34,20 @@ async def find_managed(client: Client) -> tuple[Resource, dict[str, Json]] | Non
         resource = Resource(
             group=GROUP, version=text(version, "version"), plural=PLURAL, kind=KIND, is_namespaced=False
         )
-        found = await client.find(resource.path(), query={"labelSelector": f"{MANAGED_BY}={NAME}"})
-        if found is not None:
-            managed = filter(_is_named_after_owner, sequence(found, "items"))
-            return resource, {text(one, "metadata", "name"): one for one in managed}
+        listing = await client.find(resource.path(), query={"labelSelector": f"{MANAGED_BY}={NAME}"})
+        if listing is not None:
+            managed = filter(_is_named_after_owner, sequence(listing, "items"))
+            return resource, {text(quota, "metadata", "name"): quota for quota in managed}
     return None
 
 
 async def read_managed(client: Client) -> dict[str, Json]:
     """Return the controller's CapacityQuotas by name; none if they cannot be read."""
     try:
-        found = await find_managed(client)
+        resource_and_quotas = await find_managed(client)
     except ApiError:
         return {}
-    return {} if found is None else found[1]
+    return {} if resource_and_quotas is None else resource_and_quotas[1]
 
 
 def is_capped(domain: Domain, managed: Mapping[str, Json]) -> bool:
@@ -81,7 +81,7 @@ async def run(context: Context) -> None:
     seen, due_s = None, 0.0
     with Trigger(context.view.domains) as trigger:
         while True:
-            generations = {one.uid: one.generation for one in context.view.domains.values()}
+            generations = {domain.uid: domain.generation for domain in context.view.domains.values()}
             if generations != seen or time.monotonic() >= due_s:
                 await reconcile(context)
                 seen, due_s = generations, time.monotonic() + _RECHECK_S
@@ -90,10 +90,10 @@ async def run(context: Context) -> None:
 
 async def reconcile(context: Context) -> None:
     """Write the desired CapacityQuotas and delete the others. With `--mode warn`, none is desired."""
-    found = await find_managed(context.home)
-    if found is None:
+    resource_and_quotas = await find_managed(context.home)
+    if resource_and_quotas is None:
         return
-    resource, stale = found
+    resource, stale = resource_and_quotas
     for domain in list(context.view.domains.values()) if context.options.is_enforcing else ():
         name = _quota_name(domain.name)
         if domain.spec is None:  # a broken domain keeps its last limit
@@ -108,7 +108,8 @@ async def reconcile(context: Context) -> None:
 def has_condition(status: object, kind: str) -> bool:
     """Return whether a condition of an object's status is true."""
     return any(
-        (text(one, "type"), text(one, "status")) == (kind, "True") for one in sequence(status, "conditions")
+        (text(condition, "type"), text(condition, "status")) == (kind, "True")
+        for condition in sequence(status, "conditions")
     )
 
 

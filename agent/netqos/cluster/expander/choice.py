@@ -67,19 +67,25 @@ def rank(options: Iterable[Option], domains: Sequence[DomainState]) -> tuple[lis
     grouped: dict[tuple[str, ...], list[Option]] = {}
     drops: list[Drop] = []
     for option in options:
-        own = [one for one in domains if option.labels is not None and one.selector.matches(option.labels)]
+        own = [
+            domain
+            for domain in domains
+            if option.labels is not None and domain.selector.matches(option.labels)
+        ]
         if drop := _drop(option, own):
             drops.append(drop)
         else:
-            grouped.setdefault(tuple(one.name for one in own), []).append(option)
-    by_name = {one.name: one for one in domains}
+            grouped.setdefault(tuple(domain.name for domain in own), []).append(option)
+    by_name = {domain.name: domain for domain in domains}
     choices = [_choice(members, [by_name[name] for name in names]) for names, members in grouped.items()]
     return sorted(choices, key=_room, reverse=True), drops
 
 
 def _drop(option: Option, domains: Sequence[DomainState]) -> Drop | None:
     key, pods = option.pods_key, sum(option.claims_bps.values())
-    count = min([option.count, *(one.max_nodes - one.taken(key) for one in domains if one.is_capped)])
+    count = min(
+        [option.count, *(domain.max_nodes - domain.taken(key) for domain in domains if domain.is_capped)]
+    )
     for index, domain in enumerate(domains):
         taken = domain.taken(key)
         fitting, _ = _fill(option, domains[: index + 1])
@@ -101,26 +107,30 @@ def _drop(option: Option, domains: Sequence[DomainState]) -> Drop | None:
 def _fill(option: Option, domains: Sequence[DomainState]) -> tuple[int, PerDirection[int]]:
     """Return how many of an option's pods fit into all the domains, the smallest first, and their claims."""
     free_bps = {
-        each: min((one.free_bps(option.pods_key, each) for one in domains), default=math.inf)
-        for each in Direction
+        direction: min((domain.free_bps(option.pods_key, direction) for domain in domains), default=math.inf)
+        for direction in Direction
     }
-    bounded = [each for each in Direction if free_bps[each] < math.inf]
+    bounded = [direction for direction in Direction if free_bps[direction] < math.inf]
     used_bps, fitting = dict.fromkeys(Direction, 0), 0
-    for claim in sorted(option.claims_bps, key=lambda claim: sum(claim[each] for each in bounded)):
-        most = (int(free_bps[each] - used_bps[each]) // claim[each] for each in bounded if claim[each])
+    for claim in sorted(option.claims_bps, key=lambda claim: sum(claim[direction] for direction in bounded)):
+        most = (
+            int(free_bps[direction] - used_bps[direction]) // claim[direction]
+            for direction in bounded
+            if claim[direction]
+        )
         pods = min([option.claims_bps[claim], *most])
         fitting += pods
-        for each in bounded:
-            used_bps[each] += pods * claim[each]
+        for direction in bounded:
+            used_bps[direction] += pods * claim[direction]
     return fitting, PerDirection(tx=used_bps[Direction.TX], rx=used_bps[Direction.RX])
 
 
 def _choice(options: Sequence[Option], domains: Sequence[DomainState]) -> Choice:
     whole = [option for option in options if _fill(option, domains)[0] == sum(option.claims_bps.values())]
     options = whole or options
-    largest = max(options, key=lambda one: (one.count, one.pods_key))
+    largest = max(options, key=lambda option: (option.count, option.pods_key))
     key = largest.pods_key
-    count = min([largest.count, *(one.max_nodes - one.taken(key) for one in domains)])
+    count = min([largest.count, *(domain.max_nodes - domain.taken(key) for domain in domains)])
     _, claims_bps = _fill(largest, domains)
     return Choice(
         options=options,
@@ -139,12 +149,14 @@ def _room(choice: Choice) -> tuple[float, ...]:
     Those that fit whole come next.
     """
     claims = [claim for option in choice.options for claim in option.claims_bps]
-    claimed = [one for one in Direction if any(claim[one] for claim in claims)]
+    claimed = [direction for direction in Direction if any(claim[direction] for claim in claims)]
     domains, key = choice.domains, choice.key
     return (
-        sum(key in one.reserved for one in domains),
+        sum(key in domain.reserved for domain in domains),
         choice.fits_whole,
-        min((one.free_bps(key, direction) for one in domains for direction in claimed), default=math.inf),
-        min((one.max_nodes - one.taken(key) for one in domains), default=math.inf),
-        -sum(one.taken(key) for one in domains),
+        min(
+            (domain.free_bps(key, direction) for domain in domains for direction in claimed), default=math.inf
+        ),
+        min((domain.max_nodes - domain.taken(key) for domain in domains), default=math.inf),
+        -sum(domain.taken(key) for domain in domains),
     )

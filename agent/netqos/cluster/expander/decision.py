@@ -38,7 +38,7 @@ async def decide(context: Context, options: Sequence[Option]) -> Sequence[Option
     _report(context, answer.drops)
     if not context.options.is_enforcing:
         return options
-    kept = [one.group for one in answer.kept]
+    kept = [option.group for option in answer.kept]
     _LOG.info("scale-up-options", offered=len(options), dropped=len(answer.drops), kept=kept)
     return answer.kept
 
@@ -46,7 +46,9 @@ async def decide(context: Context, options: Sequence[Option]) -> Sequence[Option
 async def _plan_and_reserve(context: Context, options: Sequence[Option], quotas: Mapping[str, Json]) -> Plan:
     """Decide on domains read from the API server, because the other replica may just have reserved in them."""
     while True:
-        domains = {one.name: one for one in map(parse_domain, await context.home.list(DOMAINS.path()))}
+        domains = {
+            domain.name: domain for domain in map(parse_domain, await context.home.list(DOMAINS.path()))
+        }
         answer = plan(options, context.view, domains.values(), quotas, now_s=time.time())
         try:
             for name, entries in answer.entries.items() if context.options.is_enforcing else ():

@@ -40,12 +40,14 @@ def plan(
     """Decide on `domains`, which may be newer than the view's. `quotas` are the controller's CapacityQuotas."""
     rooms = Rooms(view)
     census = Census(view.nodes.values(), rooms, now_s)
-    states = [_state(one, view, rooms, census, quotas=quotas) for one in domains if one.spec is not None]
+    states = [
+        _state(domain, view, rooms, census, quotas=quotas) for domain in domains if domain.spec is not None
+    ]
     choices, drops = rank(options, states)
     if not choices:
         return Plan(kept=(), drops=drops, entries={})
-    templates = [one.labels for one in options if one.labels is not None]
-    offered = [one for one in states if any(map(one.selector.matches, templates))]
+    templates = [option.labels for option in options if option.labels is not None]
+    offered = [state for state in states if any(map(state.selector.matches, templates))]
     return Plan(kept=choices[0].options, drops=drops, entries=_entries(choices[0], offered, census))
 
 
@@ -65,30 +67,30 @@ def _state(
         ),
         max_nodes=math.inf if spec.max_nodes is None else spec.max_nodes,
         nodes=used["nodes"],
-        reserved={key: one.nodes for key, one in expected.items()},
-        reserved_bps={key: one.claims_bps for key, one in expected.items()},
+        reserved={key: scale_up.nodes for key, scale_up in expected.items()},
+        reserved_bps={key: scale_up.claims_bps for key, scale_up in expected.items()},
         is_congested=has_condition(domain.status, "Congested"),
         is_capped=is_capped(domain, quotas),
     )
 
 
 def _entries(choice: Choice, offered: Sequence[DomainState], census: Census) -> dict[str, dict[str, Json]]:
-    key, among = choice.key, [one.name for one in offered]
+    key, among = choice.key, [domain.name for domain in offered]
     earlier: Counter[str] = Counter()
-    for one in offered:
-        earlier |= Counter(one.reserved)  # overlapping domains have entries for the same nodes
+    for domain in offered:
+        earlier |= Counter(domain.reserved)  # overlapping domains have entries for the same nodes
     among_target = census.size(among).nodes + earlier.total() - earlier[key] + choice.count
     return {
-        one.name: {
+        domain.name: {
             key: scale_ups.new_entry(
                 nodes=choice.count,
-                target=one.taken(key) + choice.count,
+                target=domain.taken(key) + choice.count,
                 among=among,
                 among_target=among_target,
                 claims=Counter(egress=choice.claims_bps.tx, ingress=choice.claims_bps.rx),
                 now_s=census.now_s,
             )
         }
-        for one in choice.domains
-        if one.reserved.get(key, 0) < choice.count
+        for domain in choice.domains
+        if domain.reserved.get(key, 0) < choice.count
     }

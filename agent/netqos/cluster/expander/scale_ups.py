@@ -67,7 +67,7 @@ class Census:
             names: Size(
                 nodes=len(members),
                 started=sum(map(self._has_started, members)),
-                newest_s=max(one.created_s for one in members),
+                newest_s=max(member.created_s for member in members),
             )
             for names, members in grouped.items()
         }
@@ -76,9 +76,9 @@ class Census:
         """Measure the nodes that are in any of these domains."""
         sizes = [size for names, size in self._sizes.items() if not names.isdisjoint(domains)]
         return Size(
-            nodes=sum(one.nodes for one in sizes),
-            started=sum(one.started for one in sizes),
-            newest_s=max((one.newest_s for one in sizes), default=0.0),
+            nodes=sum(size.nodes for size in sizes),
+            started=sum(size.started for size in sizes),
+            newest_s=max((size.newest_s for size in sizes), default=0.0),
         )
 
     def _has_started(self, node: Node) -> bool:
@@ -88,13 +88,13 @@ class Census:
 
 def expected(domain: Domain, census: Census) -> dict[str, Expected]:
     """Return what each entry of a domain still waits for, leaving out the finished ones."""
-    found = {key: _rest(entry, domain.name, census) for key, entry in mapping(domain.status, FIELD).items()}
-    return {key: rest for key, rest in found.items() if rest is not None}
+    rests = {key: _rest(entry, domain.name, census) for key, entry in mapping(domain.status, FIELD).items()}
+    return {key: rest for key, rest in rests.items() if rest is not None}
 
 
 def _rest(entry: object, domain: str, census: Census) -> Expected | None:
     nodes, target = count(entry, "nodes") or 0, count(entry, "target") or 0
-    among = [one for one in sequence(entry, "among") if isinstance(one, str)] or [domain]
+    among = [name for name in sequence(entry, "among") if isinstance(name, str)] or [domain]
     among_target = count(entry, "amongTarget") or target
     own, joint = census.size([domain]), census.size(among)
     absent = min(nodes, target - own.nodes, among_target - joint.nodes)
@@ -135,7 +135,7 @@ async def run(context: Context) -> None:
         rooms, trigger = Rooms(view), stack.enter_context(Trigger(view.domains, view.nodes))
         rooms.follow(stack)
         while True:
-            if domains := [one for one in view.domains.values() if mapping(one.status, FIELD)]:
+            if domains := [domain for domain in view.domains.values() if mapping(domain.status, FIELD)]:
                 census = Census(view.nodes.values(), rooms, time.time())
                 for domain in domains:
                     with skipping(context, domain.ref, "scale-ups"):

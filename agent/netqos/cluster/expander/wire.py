@@ -109,17 +109,21 @@ def decode_request(body: bytes, settings: Settings) -> list[Option]:
             template_count += len(part.old_templates) + len(part.templates)
             if max(len(options) + len(part.options), template_count) > MAX_GROUPS:
                 raise Rejected(f"the request has more than {MAX_GROUPS} options or templates")
-            options += (pods.option(one) for one in part.options)
-            templates |= {one.group: one.node for one in (*part.old_templates, *part.templates)}
+            options += (pods.option(option_message) for option_message in part.options)
+            templates |= {
+                template.group: template.node for template in (*part.old_templates, *part.templates)
+            }
         labels = {group: _texts(_metadata(node).labels) for group, node in templates.items()}
     except DecodeError as problem:
         raise Rejected(f"the request is not a {SERVICE} BestOptionsRequest: {problem}") from None
-    return [replace(one, labels=labels.get(one.group)) for one in options]
+    return [replace(option, labels=labels.get(option.group)) for option in options]
 
 
 def encode_response(options: Iterable[Option]) -> bytes:
     """Encode the chosen options. The autoscaler reads only their group ids."""
-    response = _MESSAGES["Response"](options=[{"group": one.group, "count": one.count} for one in options])
+    response = _MESSAGES["Response"](
+        options=[{"group": option.group, "count": option.count} for option in options]
+    )
     return bytes(response.SerializeToString())
 
 
@@ -146,7 +150,10 @@ class _Pods:
 
     def option(self, message: Any) -> Option:
         """Convert an option, without its labels."""
-        pods = [self._pods.get(one) or self._decode(one) for one in chain(message.old_pods, message.pods)]
+        pods = [
+            self._pods.get(encoded_pod) or self._decode(encoded_pod)
+            for encoded_pod in chain(message.old_pods, message.pods)
+        ]
         identities = "\n".join(sorted(identity for identity, _ in pods))
         return Option(
             group=message.group,
@@ -169,4 +176,4 @@ def _metadata(encoded: bytes) -> Any:
 
 
 def _texts(entries: Iterable[Any]) -> dict[str, str]:
-    return {one.key: one.value for one in entries}
+    return {entry.key: entry.value for entry in entries}

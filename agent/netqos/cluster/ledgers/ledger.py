@@ -114,7 +114,9 @@ class Ledger:
 
     def elsewhere(self, cluster: str) -> Amounts:
         """Return the usage and reservations of the other clusters."""
-        reserved = add_up(each.delta for each in self.reserved.values() if each.cluster != cluster)
+        reserved = add_up(
+            reservation.delta for reservation in self.reserved.values() if reservation.cluster != cluster
+        )
         return reserved + add_up(amounts for name, amounts in self.used.items() if name != cluster)
 
     def reserve(
@@ -130,13 +132,13 @@ class Ledger:
             return Temporary(
                 f"{next(iter(limits))} is busy: {len(self.reserved)} reservations wait to be counted; try again"
             )
-        for each in earlier:
-            wanted = wanted.replacing(self.reserved[each])
-        held = add_up(self.reserved[each].delta for each in earlier)
+        for earlier_key in earlier:
+            wanted = wanted.replacing(self.reserved[earlier_key])
+        held = add_up(self.reserved[earlier_key].delta for earlier_key in earlier)
         if refusal := check(limits, asked=wanted.delta - held, used=self.total()):
             return refusal
-        for each in earlier:
-            self.drop(each)
+        for earlier_key in earlier:
+            self.drop(earlier_key)
         self.reserved[key] = wanted
         self._pending += wanted.delta
         return None
@@ -148,8 +150,8 @@ class Ledger:
 
     def drop_sent_by(self, cluster: str, is_forged: Callable[[str], bool]) -> None:
         """Remove a cluster's reservations whose sender `is_forged` selects."""
-        for key, each in list(self.reserved.items()):
-            if each.cluster == cluster and each.sender and is_forged(each.sender):
+        for key, reservation in list(self.reserved.items()):
+            if reservation.cluster == cluster and reservation.sender and is_forged(reservation.sender):
                 self.drop(key)
 
     def drop(self, key: str) -> None:
@@ -172,22 +174,26 @@ class Ledger:
     def keep_only(self, cluster: str) -> None:
         """Remove the entries of all other clusters."""
         self.used = {name: amounts for name, amounts in self.used.items() if name == cluster}
-        for key in [key for key, each in self.reserved.items() if each.cluster != cluster]:
+        for key in [key for key, reservation in self.reserved.items() if reservation.cluster != cluster]:
             self.drop(key)
 
     def set_condition(self, condition: Json, now_s: float) -> None:
         """Add or replace the condition of that type. Its transition time changes only with its status."""
-        old = next((each for each in self.conditions if each.get("type") == condition["type"]), None)
+        old = next(
+            (existing for existing in self.conditions if existing.get("type") == condition["type"]), None
+        )
         is_same = old is not None and old.get("status") == condition["status"]
         since = text(old, "lastTransitionTime") if old and is_same else format_time(now_s)
         new = {**condition, "lastTransitionTime": since}
-        self.conditions = [new if each is old else each for each in self.conditions] + ([] if old else [new])
+        self.conditions = [new if existing is old else existing for existing in self.conditions] + (
+            [] if old else [new]
+        )
 
     def changed_status(self) -> Json | None:
         """Return the status that stores this ledger, or None if it equals the one that was read."""
         reserved = {
-            key: self._status["reserved"][key] if each is self._read.get(key) else _format(each)
-            for key, each in self.reserved.items()
+            key: self._status["reserved"][key] if reservation is self._read.get(key) else _format(reservation)
+            for key, reservation in self.reserved.items()
         }
         fields = {
             "used": {name: format_amounts(amounts) for name, amounts in self.used.items()},
@@ -206,7 +212,7 @@ class Ledger:
         free = MAX_RESERVATIONS - len(self.reserved)
         if not project or free > len(self.reserved):
             return free <= 0
-        return sum(each.project == project for each in self.reserved.values()) >= free
+        return sum(reservation.project == project for reservation in self.reserved.values()) >= free
 
     def _retried_updates(self, key: str, wanted: Reservation) -> list[str]:
         uid, _, version = key.partition("@")
@@ -252,8 +258,8 @@ def version_number(version: str) -> int:
 def add_up(amounts: Iterable[Counter[K]]) -> Counter[K]:
     """Return the sum of counters."""
     total: Counter[K] = Counter()
-    for each in amounts:
-        total.update(each)
+    for addend in amounts:
+        total.update(addend)
     return total
 
 

@@ -148,7 +148,9 @@ class Ledgers:
         job = _Job(edit=edit, deadline_s=deadline_s, result=asyncio.get_running_loop().create_future())
         writer = self._writers.get(ref)
         if writer is None:
-            for unused in [key for key, each in self._writers.items() if not each.is_needed]:
+            for unused in [
+                key for key, ledger_writer in self._writers.items() if not ledger_writer.is_needed
+            ]:
                 del self._writers[unused]
             writer = self._writers[ref] = _Writer(ref, self._compactions, self._count_conflict)
         writer.submit(job)
@@ -184,7 +186,7 @@ class Ledgers:
 
     async def _release(self, growth: Growth, mark: str) -> None:
         await self.edit(
-            growth.ledger, lambda each: each.release(growth.key, mark), time.monotonic() + PATIENCE_S
+            growth.ledger, lambda ledger: ledger.release(growth.key, mark), time.monotonic() + PATIENCE_S
         )
 
     @staticmethod

@@ -22,7 +22,7 @@ def account_limits(installation: Installation) -> list[Json]:
     conditions = [{"name": "by-controller", "expression": f"request.userInfo.username.matches('{accounts}')"}]
 
     def policy(name: str, rules: list[Json], checks: list[str], allowed: str, **more: Any) -> list[Json]:
-        validations = [{"expression": one, "message": f"{NAME} may {allowed}"} for one in checks]
+        validations = [{"expression": check, "message": f"{NAME} may {allowed}"} for check in checks]
         return admission_policy(f"{NAME}-{name}", rules, validations, matchConditions=conditions, **more)
 
     return [
@@ -91,7 +91,7 @@ def _pod_checks() -> list[str]:
 
 
 def _node_checks() -> list[str]:
-    new, old = (f"{one}.spec.?taints.orValue([])" for one in ("object", "oldObject"))
+    new, old = (f"{variable}.spec.?taints.orValue([])" for variable in ("object", "oldObject"))
     is_own = f"taint.key in ['{CONGESTED_TAINT}', '{STARTUP_TAINT}'] && taint.effect == 'PreferNoSchedule'"
     amounts = ("capacity", "allocatable")
     return [
@@ -100,7 +100,7 @@ def _node_checks() -> list[str]:
         f"{new}.all(taint, taint in {old} || {is_own})",
         f"{old}.all(taint, taint in {new} || {is_own} || taint.key == '{STARTUP_TAINT}')",
         _unchanged_but("status", *amounts),
-        *(_unchanged_but(f"status.?{one}.orValue({{}})", MBPS.tx, MBPS.rx) for one in amounts),
+        *(_unchanged_but(f"status.?{field_name}.orValue({{}})", MBPS.tx, MBPS.rx) for field_name in amounts),
     ]
 
 

@@ -55,7 +55,7 @@ def _objects(arguments: argparse.Namespace) -> list[Json]:
         namespace=arguments.namespace,
         webhook_url=arguments.webhook_url,
         exempt_namespaces=arguments.exempt_namespaces,
-        custom_resources=tuple(CustomResource(group=one.group, plural=one.plural) for one in kinds),
+        custom_resources=tuple(CustomResource(group=kind.group, plural=kind.plural) for kind in kinds),
         fails_open=arguments.mode == "warn",
     )
     namespace = [_DEFAULT_NAMESPACE] if installation.namespace == DEFAULT_NAMESPACE else []
@@ -103,7 +103,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--mode", choices=("enforce", "warn"), default="enforce", help="with warn, all webhooks fail open")
     add(
         "--exempt-namespaces",
-        type=lambda value: tuple(_namespace(one.strip()) for one in value.split(",") if one.strip()),
+        type=lambda value: tuple(_namespace(name.strip()) for name in value.split(",") if name.strip()),
         default=EXEMPT_NAMESPACES,
         metavar="A,B",
         help=f"namespaces that the webhooks skip, besides the controller's ({','.join(EXEMPT_NAMESPACES)})",

@@ -32,11 +32,11 @@ def admission_policy(
     spec = {
         "failurePolicy": "Fail",
         "matchConstraints": {
-            "resourceRules": [{"apiVersions": ["*"], **one} for one in rules],
+            "resourceRules": [{"apiVersions": ["*"], **rule} for rule in rules],
             **(match or {}),
         },
         **more,
-        "validations": [{**one, "reason": "Forbidden"} for one in checks],
+        "validations": [{**check, "reason": "Forbidden"} for check in checks],
     }
     binding = {"policyName": name, "validationActions": ["Deny"]}
     return [
@@ -103,7 +103,11 @@ def _membership() -> list[Json]:
 
 
 def _status() -> list[Json]:
-    rule = {"apiGroups": [GROUP], "operations": ["UPDATE"], "resources": [f"{one}/status" for one in PLURALS]}
+    rule = {
+        "apiGroups": [GROUP],
+        "operations": ["UPDATE"],
+        "resources": [f"{plural}/status" for plural in PLURALS],
+    }
     check = {
         "expression": f"authorizer.requestResource.check('{REPORT}').allowed()",
         "message": f"netqos-controller keeps this status; writing it needs the verb {REPORT} on the subresource",

@@ -37,7 +37,10 @@ def controller_rbac(installation: Installation) -> list[Json]:
         _rule("slo.koordinator.sh", ["nodeslos"], f"{_READ} create patch"),
         _rule("admissionregistration.k8s.io", WEBHOOK_PLURALS, f"{_READ} patch", names=[NAME]),
         *_ledger_rules(PLURALS),
-        *(_rule(one.group, [one.plural], workload) for one in installation.custom_resources),
+        *(
+            _rule(custom_resource.group, [custom_resource.plural], workload)
+            for custom_resource in installation.custom_resources
+        ),
     ]
     # RBAC cannot restrict `create` by name.
     own_rules = [
@@ -104,7 +107,7 @@ def hub_role() -> Json:
 
 
 def _ledger_rules(plurals: Sequence[str]) -> list[Json]:
-    statuses = [f"{one}/status" for one in plurals]
+    statuses = [f"{plural}/status" for plural in plurals]
     return [_rule(GROUP, plurals, _READ), _rule(GROUP, statuses, f"get update patch {REPORT}")]
 
 

@@ -75,7 +75,7 @@ async def _remove_gates(client: Client) -> AsyncIterator[str]:
 
 async def _restore_nodes(client: Client) -> AsyncIterator[str]:
     requested = {
-        text(one, "spec", "nodeName") async for one in _unfinished_pods(client) if _requests_bandwidth(one)
+        text(pod, "spec", "nodeName") async for pod in _unfinished_pods(client) if _requests_bandwidth(pod)
     }
     kept = 0
     async for node in _pages(client, NODES):
@@ -86,7 +86,7 @@ async def _restore_nodes(client: Client) -> AsyncIterator[str]:
         if requested & {name, ""}:
             await _set_offer(client, name, str(UNKNOWN_MBPS))
             kept += 1
-        elif any(one in mapping(node, "status", "capacity") for one in _RESOURCES):
+        elif any(resource_name in mapping(node, "status", "capacity") for resource_name in _RESOURCES):
             await _set_offer(client, name, None)
             yield f"removed the bandwidth offer of node {name}"
     if kept:
@@ -144,7 +144,9 @@ def _unfinished_pods(client: Client) -> AsyncIterator[Json]:
 
 def _requests_bandwidth(pod: Json) -> bool:
     containers = (*sequence(pod, "spec", "containers"), *sequence(pod, "spec", "initContainers"))
-    return any(name in mapping(one, "resources", "requests") for one in containers for name in _RESOURCES)
+    return any(
+        name in mapping(container, "resources", "requests") for container in containers for name in _RESOURCES
+    )
 
 
 async def _remove_taints(client: Client, node: Json) -> bool:

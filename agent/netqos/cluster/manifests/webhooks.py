@@ -63,9 +63,9 @@ def webhooks(installation: Installation) -> list[Json]:
         matchConditions=[{"name": "creation-or-apply", "expression": _CREATION_OR_APPLY}],
         reinvocationPolicy="IfNeeded",
     )
-    for one in mutating:
-        if one["failurePolicy"] == "Ignore":
-            one["timeoutSeconds"] = _SHORT_TIMEOUT_S
+    for webhook in mutating:
+        if webhook["failurePolicy"] == "Ignore":
+            webhook["timeoutSeconds"] = _SHORT_TIMEOUT_S
     # Mutating webhooks run before the CRD's schema, whose message about a misspelt quantity names no value.
     quantities = _rule(GROUP, ["networkprojects", "networkquotas"], _WRITES, version="*", scope="Cluster")
     mutating.append(
@@ -93,8 +93,8 @@ def webhooks(installation: Installation) -> list[Json]:
         document(ADMISSION, "MutatingWebhookConfiguration", NAME, webhooks=mutating),
         document(ADMISSION, "ValidatingWebhookConfiguration", NAME, webhooks=validating),
     ]
-    for one in configurations:
-        one["metadata"]["annotations"] = dict(_AKS_OPT_OUT)
+    for configuration in configurations:
+        configuration["metadata"]["annotations"] = dict(_AKS_OPT_OUT)
     return configurations
 
 
@@ -133,12 +133,17 @@ def _workloads(installation: Installation) -> list[Json]:
     core = ["pods", "pods/status", "replicationcontrollers", "replicationcontrollers/scale"]
     return [
         _rule("", core, _WRITES),
-        _rule("apps", [*_SCALABLE, *(f"{one}/scale" for one in _SCALABLE), "daemonsets"], _WRITES),
+        _rule("apps", [*_SCALABLE, *(f"{plural}/scale" for plural in _SCALABLE), "daemonsets"], _WRITES),
         _rule("batch", ["jobs", "cronjobs"], _WRITES),
         _rule("autoscaling", ["horizontalpodautoscalers"], _WRITES, version="v2"),
         *(
-            _rule(one.group, [one.plural, f"{one.plural}/scale"], _WRITES, version="*")
-            for one in installation.custom_resources
+            _rule(
+                custom_resource.group,
+                [custom_resource.plural, f"{custom_resource.plural}/scale"],
+                _WRITES,
+                version="*",
+            )
+            for custom_resource in installation.custom_resources
         ),
     ]
 

@@ -62,7 +62,7 @@ class Claim:
         """Return every level that the pod's traffic can reach. That of a hostNetwork pod can count as the node's."""
         levels = {self.level, Level.L0} if self.host_network else {self.level}
         if self._may_use_rule_levels(direction):
-            levels |= {level for each, level in self.rule_levels if each is direction}
+            levels |= {level for rule_direction, level in self.rule_levels if rule_direction is direction}
         return levels
 
     def minimums_by_level(self, direction: Direction) -> Counter[Level]:
@@ -195,7 +195,9 @@ def _within(minimums: PerDirection[int], limits: PerDirection[int]) -> PerDirect
 
 
 def _is_percentage(candidates: tuple[LimitCandidate, ...]) -> bool:
-    return isinstance(next((one.amount for one in candidates if one.amount is not None), None), Percent)
+    return isinstance(
+        next((candidate.amount for candidate in candidates if candidate.amount is not None), None), Percent
+    )
 
 
 def _resolve(facts: PodFacts, settings: Settings) -> ResolvedPod:

@@ -40,8 +40,8 @@ def _job_survives_eviction(job: object) -> bool:
         if action not in {"Ignore", "Count"}:
             return False  # The rule may match the exit code of the evicted pod.
         if any(
-            text(one, "type") == "DisruptionTarget" and text(one, "status") in {"", "True"}
-            for one in sequence(rule, "onPodConditions")
+            text(condition, "type") == "DisruptionTarget" and text(condition, "status") in {"", "True"}
+            for condition in sequence(rule, "onPodConditions")
         ):
             if action == "Ignore":
                 return True

@@ -154,9 +154,14 @@ class NodeLoad:
 
 def owner_of(document: object) -> Owner | None:
     """Return an object's controller reference, if any."""
-    for one in sequence(document, "metadata", "ownerReferences"):
-        if dig(one, "controller") is True:
-            return _owner(text(one, "apiVersion"), text(one, "kind"), text(one, "name"), text(one, "uid"))
+    for reference in sequence(document, "metadata", "ownerReferences"):
+        if dig(reference, "controller") is True:
+            return _owner(
+                text(reference, "apiVersion"),
+                text(reference, "kind"),
+                text(reference, "name"),
+                text(reference, "uid"),
+            )
     return None
 
 
@@ -199,7 +204,7 @@ def parse_pod(document: object, settings: Settings) -> Pod:
         nominated_node="" if text(spec, "nodeName") else shared_text(document, "status", "nominatedNodeName"),
         priority=priority if isinstance(priority, int) else 0,
         may_preempt=text(spec, "preemptionPolicy") != "Never",
-        gates=tuple(text(one, "name") for one in sequence(spec, "schedulingGates")),
+        gates=tuple(text(gate, "name") for gate in sequence(spec, "schedulingGates")),
         claim=claim_of(document, namespace, settings),
         requested_mbps=requested_mbps,
         requests=requests,
@@ -213,7 +218,7 @@ def parse_pod(document: object, settings: Settings) -> Pod:
         is_static=is_static(annotations),
         is_evictable=allows_eviction(annotations),
         has_other_constraints=_has_other_constraints(spec),
-        addresses=tuple(text(one, "ip") for one in sequence(document, "status", "podIPs")[:2]),
+        addresses=tuple(text(pod_ip, "ip") for pod_ip in sequence(document, "status", "podIPs")[:2]),
     )
 
 
@@ -223,11 +228,11 @@ def _has_other_constraints(spec: object) -> bool:
     return (
         any(sequence(spec, "affinity", kind, required) for kind in ("podAffinity", "podAntiAffinity"))
         or any(
-            dig(one, "whenUnsatisfiable") == "DoNotSchedule"
-            for one in sequence(spec, "topologySpreadConstraints")
+            dig(constraint, "whenUnsatisfiable") == "DoNotSchedule"
+            for constraint in sequence(spec, "topologySpreadConstraints")
         )
-        or any(dig(one, "persistentVolumeClaim") for one in sequence(spec, "volumes"))
-        or any(dig(port, "hostPort") for one in containers for port in sequence(one, "ports"))
+        or any(dig(volume, "persistentVolumeClaim") for volume in sequence(spec, "volumes"))
+        or any(dig(port, "hostPort") for container in containers for port in sequence(container, "ports"))
         or bool(sequence(spec, "resourceClaims"))
     )
 
@@ -235,7 +240,9 @@ def _has_other_constraints(spec: object) -> bool:
 def parse_node(document: object) -> Node:
     """Parse a Node."""
     metadata, status = mapping(document, "metadata"), mapping(document, "status")
-    conditions = {text(one, "type"): text(one, "status") for one in sequence(status, "conditions")}
+    conditions = {
+        text(condition, "type"): text(condition, "status") for condition in sequence(status, "conditions")
+    }
     labels = mapping(metadata, "labels")
     annotated_bps, annotation_error = _annotated_total(dig(metadata, "annotations", BANDWIDTH_KEY))
     return Node(
@@ -299,10 +306,10 @@ def _milli(value: str) -> int:
 
 def _requests(spec: object) -> tuple[Mapping[str, int], PerDirection[int]]:
     relevant = (
-        [mapping(one, "resources", "requests") for one in sequence(spec, "containers")],
+        [mapping(container, "resources", "requests") for container in sequence(spec, "containers")],
         [
-            (mapping(one, "resources", "requests"), dig(one, "restartPolicy") == "Always")
-            for one in sequence(spec, "initContainers")
+            (mapping(container, "resources", "requests"), dig(container, "restartPolicy") == "Always")
+            for container in sequence(spec, "initContainers")
         ],
         mapping(spec, "resources", "requests"),
         mapping(spec, "overhead"),

@@ -60,7 +60,8 @@ class Selector(Section):
     def matches(self, labels: Mapping[str, str]) -> bool:
         """Return whether the labels meet every requirement."""
         return self.match_labels.items() <= labels.items() and all(
-            _holds(one.operator, labels.get(one.key), one.values) for one in self.match_expressions
+            _holds(expression.operator, labels.get(expression.key), expression.values)
+            for expression in self.match_expressions
         )
 
 
@@ -120,14 +121,18 @@ class Constraints:
             and all(labels.get(key) == value for key, value in self.node_selector)
             and (
                 self.terms is None
-                or any(term and all(one.holds(name, labels) for one in term) for term in self.terms)
+                or any(
+                    term and all(requirement.holds(name, labels) for requirement in term)
+                    for term in self.terms
+                )
             )
         )
 
     def admits(self, name: str, labels: Mapping[str, str], taints: Iterable[Taint]) -> bool:
         """Return whether the node is selected and all its NoSchedule and NoExecute taints are tolerated."""
         return self.selects(name, labels) and all(
-            taint.effect == "PreferNoSchedule" or any(one.tolerates(taint) for one in self.tolerations)
+            taint.effect == "PreferNoSchedule"
+            or any(toleration.tolerates(taint) for toleration in self.tolerations)
             for taint in taints
         )
 
@@ -142,7 +147,7 @@ class WorkloadSelector:
     def matches(self, labels: Mapping[str, str]) -> bool:
         """Return whether the labels meet every requirement."""
         return all(labels.get(key) == value for key, value in self.labels) and all(
-            one.holds("", labels) for one in self.expressions
+            expression.holds("", labels) for expression in self.expressions
         )
 
 
@@ -156,8 +161,8 @@ def workload_selector_of(selector: object) -> WorkloadSelector | None:
 def taints_of(node_spec: object) -> tuple[Taint, ...]:
     """Read a Node's taints."""
     return tuple(
-        Taint(key=text(one, "key"), value=text(one, "value"), effect=text(one, "effect"))
-        for one in sequence(node_spec, "taints")
+        Taint(key=text(taint, "key"), value=text(taint, "value"), effect=text(taint, "effect"))
+        for taint in sequence(node_spec, "taints")
     )
 
 
@@ -166,13 +171,13 @@ def tolerations_of(pod_spec: object) -> tuple[Toleration, ...]:
     return tuple(
         _shared(
             Toleration(
-                key=text(one, "key"),
-                operator=text(one, "operator") or "Equal",
-                value=text(one, "value"),
-                effect=text(one, "effect"),
+                key=text(toleration, "key"),
+                operator=text(toleration, "operator") or "Equal",
+                value=text(toleration, "value"),
+                effect=text(toleration, "effect"),
             )
         )
-        for one in sequence(pod_spec, "tolerations")
+        for toleration in sequence(pod_spec, "tolerations")
     )
 
 
@@ -210,11 +215,11 @@ def _constraints(encoded: str) -> Constraints:
 def _term(term: object) -> tuple[_Requirement, ...]:
     return tuple(
         _Requirement(
-            key=text(one, "key"),
-            operator=text(one, "operator"),
-            values=frozenset(map(str, sequence(one, "values"))),
+            key=text(requirement, "key"),
+            operator=text(requirement, "operator"),
+            values=frozenset(map(str, sequence(requirement, "values"))),
             is_on_name=key == "matchFields",
         )
         for key in ("matchExpressions", "matchFields")
-        for one in sequence(term, key)
+        for requirement in sequence(term, key)
     )

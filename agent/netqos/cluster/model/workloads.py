@@ -217,12 +217,12 @@ def workload_kinds(settings: Settings) -> tuple[WorkloadKind, ...]:
     """Return the built-in kinds and those declared in the configuration."""
     declared = (
         WorkloadKind(
-            resource=Resource(one.group, one.version, one.plural, ""),
-            parts=one.parts,
-            surge=one.surge,
-            default_surge=one.default_surge,
+            resource=Resource(custom_kind.group, custom_kind.version, custom_kind.plural, ""),
+            parts=custom_kind.parts,
+            surge=custom_kind.surge,
+            default_surge=custom_kind.default_surge,
         )
-        for one in settings.custom_kinds
+        for custom_kind in settings.custom_kinds
     )
     return (*BUILT_IN_KINDS, *declared)
 

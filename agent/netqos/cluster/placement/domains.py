@@ -31,21 +31,23 @@ def set_capacity_conditions(context: Context, rooms: Rooms, domain: Domain, ledg
     """Set the conditions. Report a missing expander at first, and again while pods do not fit into the domain."""
     desired = conditions.capacity_conditions(domain, context.view.placement, context.options)
     if not desired:
-        ledger.conditions = [one for one in ledger.conditions if one.get("type") not in conditions.TYPES]
-    true = {one.get("type") for one in ledger.conditions if one.get("status") == "True"}
-    for one in desired:
-        ledger.set_condition(one, time.time())
-        is_needed = (one["type"], one["status"]) == (conditions.NEEDS_EXPANDER, "True")
-        if is_needed and (one["type"] not in true or _keeps_pods_waiting(context, rooms, domain)):
-            context.events.emit(domain.ref, one["type"], one["message"], is_warning=True)
+        ledger.conditions = [
+            condition for condition in ledger.conditions if condition.get("type") not in conditions.TYPES
+        ]
+    true = {condition.get("type") for condition in ledger.conditions if condition.get("status") == "True"}
+    for condition in desired:
+        ledger.set_condition(condition, time.time())
+        is_needed = (condition["type"], condition["status"]) == (conditions.NEEDS_EXPANDER, "True")
+        if is_needed and (condition["type"] not in true or _keeps_pods_waiting(context, rooms, domain)):
+            context.events.emit(domain.ref, condition["type"], condition["message"], is_warning=True)
 
 
 def _keeps_pods_waiting(context: Context, rooms: Rooms, domain: Domain) -> bool:
     room_bps = rooms.domain_room(domain.name)
     return any(
-        pod.requested_mbps[each] * MBIT > room_bps[each.pod_word]
-        for each in Direction
-        if each.pod_word in room_bps
+        pod.requested_mbps[direction] * MBIT > room_bps[direction.pod_word]
+        for direction in Direction
+        if direction.pod_word in room_bps
         for pod in context.view.unbound_pods()
     )
 

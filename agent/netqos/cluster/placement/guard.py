@@ -109,7 +109,7 @@ class DomainGuard:
     def _growths(self, node: Node, key: str, new: Claim, old: Claim) -> list[Growth]:
         total_bps = self._view.total_bps(node)
         before, after = (
-            Counter({each.pod_word: counted_bps(claim, each, total_bps) for each in Direction})
+            Counter({direction.pod_word: counted_bps(claim, direction, total_bps) for direction in Direction})
             for claim in (old, new)
         )
         growth = after - before

@@ -53,7 +53,7 @@ async def _has_karpenter(client: Client) -> bool:
     """Find the CRD by discovery, which needs no rights."""
     for version in sequence(await client.find("/apis/karpenter.sh"), "versions"):
         served = await client.find(f"/apis/{text(version, 'groupVersion')}")
-        if any(text(one, "name") == "nodepools" for one in sequence(served, "resources")):
+        if any(text(resource, "name") == "nodepools" for resource in sequence(served, "resources")):
             return True
     return False
 

@@ -25,10 +25,14 @@ class NodeWarnings:
 
     def report(self, nodes: Iterable[Node]) -> None:
         """Check these nodes, and forget the warnings about all others."""
-        found = {(node.name, *warning): node.ref for node in nodes for warning in self._warnings(node)}
-        for name, reason, message in found.keys() - self._reported:
-            self._context.events.emit(found[name, reason, message], reason, message, is_warning=True)
-        self._reported = set(found)
+        refs_by_warning = {
+            (node.name, *warning): node.ref for node in nodes for warning in self._warnings(node)
+        }
+        for name, reason, message in refs_by_warning.keys() - self._reported:
+            self._context.events.emit(
+                refs_by_warning[name, reason, message], reason, message, is_warning=True
+            )
+        self._reported = set(refs_by_warning)
 
     def _warnings(self, node: Node) -> Iterator[tuple[str, str]]:
         mode = self._view.placement.mode

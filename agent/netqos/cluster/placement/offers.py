@@ -153,14 +153,14 @@ class Offers:
         ):
             return False
         requested, offer = self._rooms.requested(node), self._rooms.offer(node)
-        for each in Direction:
-            published = node.allocatable_mbps[each]
+        for direction in Direction:
+            published = node.allocatable_mbps[direction]
             if published is None:
                 return False
-            room, promised = offer[each] - requested[each], published - requested[each]
-            if not room <= promised <= max(0, self._rooms.own_room(node, each)):
+            room, promised = offer[direction] - requested[direction], published - requested[direction]
+            if not room <= promised <= max(0, self._rooms.own_room(node, direction)):
                 return False
-            if any(room < request[each] <= promised for request in self._waiting):
+            if any(room < request[direction] <= promised for request in self._waiting):
                 return False
         return True
 
@@ -170,7 +170,7 @@ class Offers:
 
     def _is_short(self, node: Node) -> bool:
         requested = self._rooms.requested(node)
-        return any((node.allocatable_mbps[each] or 0) < requested[each] for each in Direction)
+        return any((node.allocatable_mbps[direction] or 0) < requested[direction] for direction in Direction)
 
     async def _publish(self, nodes: Iterable[Node]) -> bool:
         """Update nodes, a few at a time. Return whether all are now as desired."""

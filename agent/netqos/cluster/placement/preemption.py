@@ -51,11 +51,11 @@ def _victims(budgets: Sequence[_Budget]) -> list[int] | None:
 
     The scheduler removes all candidates, and then puts back each one, in order, beside which the pod still fits.
     """
-    spare = [sum(one.freed) - one.lacking for one in budgets]
+    spare = [sum(budget.freed) - budget.lacking for budget in budgets]
     if min(spare) < 0:
         return None
     victims = []
-    for index, freed in enumerate(zip(*(one.freed for one in budgets), strict=True)):
+    for index, freed in enumerate(zip(*(budget.freed for budget in budgets), strict=True)):
         left = [before - mbps for before, mbps in zip(spare, freed, strict=True)]
         if min(left) < 0:
             victims.append(index)
@@ -84,12 +84,14 @@ class Preemptions:
     def fits(self, pod: Pod, waiting: Collection[Pod]) -> bool:
         """Return whether a node has room for a pod without preemption, even if the waiting pods go there first."""
         for node in self._nodes(pod):
-            free = {each: max(0, min(self._free(node, each))) for each in Direction}
+            free = {direction: max(0, min(self._free(node, direction))) for direction in Direction}
             if _within([pod], free) and has_resources(self._view, pod, node):
                 ahead = [
-                    one
-                    for one in waiting
-                    if one.priority >= pod.priority and _within([one], free) and _admits(node, one)
+                    waiting_pod
+                    for waiting_pod in waiting
+                    if waiting_pod.priority >= pod.priority
+                    and _within([waiting_pod], free)
+                    and _admits(node, waiting_pod)
                 ]
                 if _within([pod, *ahead], free):
                     return True
@@ -105,35 +107,49 @@ class Preemptions:
 
     def _risk_on(self, node: Node, pod: Pod) -> str | None:
         need = pod.requested_mbps
-        free = {each: self._free(node, each) for each in Direction if need[each]}
-        short = {each: pair for each, pair in free.items() if need[each] > min(pair)}
+        free = {direction: self._free(node, direction) for direction in Direction if need[direction]}
+        short = {direction: pair for direction, pair in free.items() if need[direction] > min(pair)}
         if not short:
             return None
         lower = (
-            one
-            for one in self._view.pods_by_node.get(node.name)
-            if one.priority < pod.priority and any(one.requested_mbps[each] for each in short)
+            other_pod
+            for other_pod in self._view.pods_by_node.get(node.name)
+            if other_pod.priority < pod.priority
+            and any(other_pod.requested_mbps[direction] for direction in short)
         )
         # The scheduler spares the higher priority first, then the older pod.
-        candidates = sorted(lower, key=lambda one: (-one.priority, one.created_s))
+        candidates = sorted(lower, key=lambda other_pod: (-other_pod.priority, other_pod.created_s))
         if not any(
-            offered != room or self._cause(node, each, candidates) for each, (offered, room) in short.items()
+            offered != room or self._cause(node, direction, candidates)
+            for direction, (offered, room) in short.items()
         ):
             return None  # the usual case, which every full node would otherwise pay three searches for
-        requests = {each: [one.requested_mbps[each] for one in candidates] for each in short}
+        requests = {
+            direction: [candidate.requested_mbps[direction] for candidate in candidates]
+            for direction in short
+        }
         # It may see the offer that the node has, or the one that the node is about to get.
         choices = [
             _victims(
-                [_Budget(need[each] - max(0, pair[index]), requests[each]) for each, pair in short.items()]
+                [
+                    _Budget(need[direction] - max(0, pair[index]), requests[direction])
+                    for direction, pair in short.items()
+                ]
             )
             for index in (0, 1)
         ]
         if not any(choices):
             return None
-        right = _victims([one for each in short for one in self._budgets(node, each, need[each], candidates)])
+        right = _victims(
+            [
+                budget
+                for direction in short
+                for budget in self._budgets(node, direction, need[direction], candidates)
+            ]
+        )
         if all(not chosen or chosen == right for chosen in choices):
             return None
-        causes = (self._cause(node, each, candidates) for each in short)
+        causes = (self._cause(node, direction, candidates) for direction in short)
         return next(filter(None, causes), f"the offer of node {node.name} is about to change")
 
     def _budgets(
@@ -141,8 +157,8 @@ class Preemptions:
     ) -> list[_Budget]:
         """Return the true budgets of the node itself and of its domains."""
         rooms, total_bps = self._rooms, self._view.total_bps(node)
-        taken = [rooms.taken_by(one, direction, total_bps) for one in candidates]
-        claimed = [counted_mbps(one.claim, direction, total_bps) for one in candidates]
+        taken = [rooms.taken_by(candidate, direction, total_bps) for candidate in candidates]
+        claimed = [counted_mbps(candidate.claim, direction, total_bps) for candidate in candidates]
         return [
             _Budget(need - rooms.own_room(node, direction), taken),
             _Budget(need - rooms.shared_room(node, direction), claimed),
@@ -155,10 +171,13 @@ class Preemptions:
                 "NetworkDomains (raise the capacity, or remove pods)"
             )
         total_bps = self._view.total_bps(node)
-        for one in candidates:
-            if one.requested_mbps[direction] not in {0, counted_mbps(one.claim, direction, total_bps)}:
+        for candidate in candidates:
+            if candidate.requested_mbps[direction] not in {
+                0,
+                counted_mbps(candidate.claim, direction, total_bps),
+            }:
                 return (
-                    f"pod {one.namespace}/{one.name} on node {node.name} requests {one.requested_mbps[direction]} "
+                    f"pod {candidate.namespace}/{candidate.name} on node {node.name} requests {candidate.requested_mbps[direction]} "
                     f"Mbit/s of {direction.pod_word}, which differs from its claim (recreate that pod, or make room)"
                 )
         return None
@@ -169,7 +188,9 @@ def _admits(node: Node, pod: Pod) -> bool:
 
 
 def _within(pods: Collection[Pod], free_mbps: dict[Direction, int]) -> bool:
-    return all(sum(pod.requested_mbps[each] for pod in pods) <= free_mbps[each] for each in Direction)
+    return all(
+        sum(pod.requested_mbps[direction] for pod in pods) <= free_mbps[direction] for direction in Direction
+    )
 
 
 def releasable(context: Context, preemptions: Preemptions, now_s: float) -> list[Pod]:

@@ -60,7 +60,11 @@ def counted_mbps(claim: Claim, direction: Direction, total_bps: PerDirection[int
 
 def capacity_of(domain: Domain) -> dict[str, int]:
     """Return a domain's capacity in bits per second, for the directions that it bounds."""
-    bounds = {each.pod_word: domain.spec.capacity.of(each) for each in Direction} if domain.spec else {}
+    bounds = (
+        {direction.pod_word: domain.spec.capacity.of(direction) for direction in Direction}
+        if domain.spec
+        else {}
+    )
     return {word: bps for word, bps in bounds.items() if bps is not None}
 
 
@@ -169,7 +173,9 @@ class Rooms:
                     used["ingress"] += links.rx.claimed_bps
                     used["nodes"] += 1
                     if links.tx.held or links.rx.held:
-                        self._held[domain].update({each: links[each].held for each in Direction})
+                        self._held[domain].update(
+                            {direction: links[direction].held for direction in Direction}
+                        )
         return self._used[name]
 
     def room(self, node: Node, direction: Direction, *, without: Pod | None = None) -> int:

@@ -30,8 +30,8 @@ def foreign_conflict(policy_spec: Json, stored_spec: Json) -> str:
         return ""
     managed = dict(_fields(policy_spec))
     stored = list(_fields(stored_spec))
-    own = [one for one in stored if one[0] in managed]
-    foreign = [one for one in stored if one[0] not in managed]
+    own = [field for field in stored if field[0] in managed]
+    foreign = [field for field in stored if field[0] not in managed]
     return _conflict(json.dumps(_spec(own)), json.dumps(_spec(foreign))) if own and foreign else ""
 
 
@@ -57,7 +57,7 @@ def _conflict(own_json: str, foreign_json: str) -> str:
     compatible: list[_Field] = []
     names = []
     # `enable` comes first, because the amounts of a disabled class are harmless.
-    for field in sorted(_fields(foreign), key=lambda one: one[0][-1] != "enable"):
+    for field in sorted(_fields(foreign), key=lambda foreign_field: foreign_field[0][-1] != "enable"):
         if problem([*compatible, field]):
             names.append(path_text(("spec", *field[0])))
         else:
@@ -92,10 +92,12 @@ def _spec(fields: Iterable[_Field]) -> Json:
 def _values(spec: Json) -> dict[str, object]:
     """Return the switches and amounts that the agent takes from a spec, by their name in a message."""
     parsed = parse_spec(spec, (), Issues())
-    values: dict[str, object] = {f"{one.value} link capacity": parsed.total[one] for one in Direction}
+    values: dict[str, object] = {
+        f"{direction.value} link capacity": parsed.total[direction] for direction in Direction
+    }
     for level, policy in parsed.levels.items():
         values[f"{level.name} enable"] = policy.enabled
-        for one in Direction if policy.enabled is not False else ():
-            values[f"{level.name} {one.value} guarantee"] = policy.guarantee[one]
-            values[f"{level.name} {one.value} ceiling"] = policy.ceiling[one]
+        for direction in Direction if policy.enabled is not False else ():
+            values[f"{level.name} {direction.value} guarantee"] = policy.guarantee[direction]
+            values[f"{level.name} {direction.value} ceiling"] = policy.ceiling[direction]
     return {name: value for name, value in values.items() if value is not None}

@@ -55,9 +55,9 @@ def parse_nodeslo(document: Json) -> NodeSlo:
         policy=text(document, "metadata", "annotations", POLICY_ANNOTATION),
         digest=text(document, "metadata", "annotations", DIGEST_ANNOTATION),
         node_uids=frozenset(
-            text(one, "uid")
-            for one in sequence(document, "metadata", "ownerReferences")
-            if text(one, "kind") == "Node"
+            text(reference, "uid")
+            for reference in sequence(document, "metadata", "ownerReferences")
+            if text(reference, "kind") == "Node"
         ),
         spec=mapping(document, "spec"),
         is_koordinators=is_managed(document),
@@ -69,7 +69,7 @@ def policy_error(policy: Policy) -> str:
     if policy.spec is None:
         return policy.error
     issues = slo_spec_issues(policy.spec.node_slo, ("spec", "nodeSLO"))
-    return "; ".join(one.finding(policy.name).message for one in issues)
+    return "; ".join(issue.finding(policy.name).message for issue in issues)
 
 
 def content_of(policy: Policy) -> Content:

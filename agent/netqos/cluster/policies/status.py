@@ -48,7 +48,9 @@ def summarize(failures: Mapping[str, Obstacle]) -> Obstacle | None:
 def status_of(policy: Policy, tally: Tally, obstacle: Obstacle | None, now_s: float) -> Json:
     """Build the status. It equals the present one if nothing changed."""
     state = "False" if obstacle else "True"
-    before = [one for one in sequence(policy.status, "conditions") if text(one, "type") == "Ready"]
+    before = [
+        condition for condition in sequence(policy.status, "conditions") if text(condition, "type") == "Ready"
+    ]
     since = text(before[0], "lastTransitionTime") if before and text(before[0], "status") == state else ""
     effect = f"in effect on {tally.selected} nodes"
     if tally.unwatched:
@@ -69,5 +71,8 @@ def status_of(policy: Policy, tally: Tally, obstacle: Obstacle | None, now_s: fl
         "matchedNodes": tally.matched,
         "selectedNodes": tally.selected,
         "appliedNodes": tally.applied,
-        "conditions": [*(one for one in sequence(policy.status, "conditions") if one not in before), ready],
+        "conditions": [
+            *(condition for condition in sequence(policy.status, "conditions") if condition not in before),
+            ready,
+        ],
     }

@@ -80,7 +80,7 @@ async def run(context: Context) -> None:
         tasks.create_task(slos.run(), name="nodeslos")
         with Trigger(*stores) as trigger:
             while True:
-                is_synced = all(one.is_synced for one in stores)
+                is_synced = all(store.is_synced for store in stores)
                 if is_synced:
                     await writer.reconcile()
                 await trigger.wait(max_s=_RETRY_S if is_synced else 1, min_s=1)
@@ -96,8 +96,8 @@ class _Writer:
 
     async def reconcile(self) -> None:
         policies = list(self._context.view.policies.values())
-        errors = {one.name: error for one in policies if (error := policy_error(one))}
-        contents = {one.name: content_of(one) for one in policies}
+        errors = {policy.name: error for policy in policies if (error := policy_error(policy))}
+        contents = {policy.name: content_of(policy) for policy in policies}
         barrier = self._barrier()
         tallies: defaultdict[str, Tally] = defaultdict(Tally)
         writes = []
@@ -114,7 +114,7 @@ class _Writer:
         self._attempts = {
             node.name: self._attempts[node.name] for node, *_ in writes if node.name in self._attempts
         }
-        await asyncio.gather(*(self._write(*one) for one in writes))
+        await asyncio.gather(*(self._write(*write) for write in writes))
         for policy in policies:
             tally = tallies[policy.name]
             needs_slo = contents[policy.name] is not NO_CONTENT
@@ -125,8 +125,10 @@ class _Writer:
 
     def _count(self, node: Node, policies: list[Policy], tallies: Mapping[str, Tally]) -> Policy | None:
         """Count a node for every policy that matches it, and return the one that wins."""
-        for one in policies:
-            tallies[one.name].matched += one.spec is not None and one.spec.node_selector.matches(node.labels)
+        for policy in policies:
+            tallies[policy.name].matched += policy.spec is not None and policy.spec.node_selector.matches(
+                node.labels
+            )
         winner = self._context.view.policy_of(node)
         if winner is not None:
             tallies[winner.name].selected += 1
@@ -139,7 +141,8 @@ class _Writer:
         if report is None or not report.is_current(time.time()):
             return False
         return any(
-            one.rates_bps and one.total_bps for one in (report.load.directions.tx, report.load.directions.rx)
+            direction_load.rates_bps and direction_load.total_bps
+            for direction_load in (report.load.directions.tx, report.load.directions.rx)
         )
 
     def _barrier(self) -> Obstacle | None:
@@ -153,7 +156,7 @@ class _Writer:
                 message=f"no NodeSLO is written, because Koordinator manages them; move spec.nodeSLO to its ConfigMap "
                 f"{namespace}/{KOORDINATOR_CONFIG}. overcommit and watermark still apply",
             )
-        if mode == "auto" and any(one.is_koordinators for one in self._slos.values()):
+        if mode == "auto" and any(slo.is_koordinators for slo in self._slos.values()):
             return _KOORD_MANAGER
         return _NO_CRD if self._slos.is_absent else None
 

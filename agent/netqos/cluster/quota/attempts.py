@@ -76,7 +76,7 @@ class Attempt:
         wanted, retried = self._identify(ledger, replace(wanted, shared_with=shared_with))
         if refusal := self._check_series(ledger, wanted, retried):
             return refusal
-        rivals = self._unseen(ledger, lambda each: each.shared_with == shared_with)
+        rivals = self._unseen(ledger, lambda reservation: reservation.shared_with == shared_with)
         if set(rivals) - {key, *retried} or is_outdated():
             return OUTDATED
         return ledger.reserve(key, wanted, limits, retried)
@@ -88,8 +88,13 @@ class Attempt:
         creations, and serve this one.
         """
         wanted, retried = self._identify(ledger, wanted)
-        others = set(self._unseen(ledger, lambda each: each.project == wanted.project and bool(each.subject)))
-        held = add_up(ledger.reserved[each].delta for each in others - {key, *retried})
+        others = set(
+            self._unseen(
+                ledger,
+                lambda reservation: reservation.project == wanted.project and bool(reservation.subject),
+            )
+        )
+        held = add_up(ledger.reserved[other_key].delta for other_key in others - {key, *retried})
         if held and wanted.subject:
             room = self._room()
             beyond = Counter({name: held[name] + wanted.delta[name] - bps for name, bps in room.items()})
@@ -105,7 +110,7 @@ class Attempt:
         wanted = replace(wanted, subject=_digest(subject))
         if series := self._series():
             wanted = replace(wanted, series=_digest(series), since_s=time.time())
-        earlier = self._unseen(ledger, lambda each: each.subject == wanted.subject)
+        earlier = self._unseen(ledger, lambda reservation: reservation.subject == wanted.subject)
         earlier.sort(key=lambda key: ledger.reserved[key].until_s)
         return wanted, earlier[: max(0, len(earlier) - possible + 1)]
 
@@ -172,14 +177,14 @@ class Attempt:
         if self.quotas is None:
             return room
         namespaces = members(self.context).get(self.quotas.project, ())
-        pods = [pod for each in namespaces for pod in self.context.view.pods_by_namespace.get(each)]
+        pods = [pod for namespace in namespaces for pod in self.context.view.pods_by_namespace.get(namespace)]
         for direction in Direction:
             word = direction.pod_word
             # Under a lowered quota, controllers replace pods up to the charge that was admitted.
             bounds = [
-                max(each.spec.hard[word], each.ledger.watched().total()[word])
-                for each in self.quotas.bound
-                if each.group == ALL and word in each.spec.hard
+                max(quota.spec.hard[word], quota.ledger.watched().total()[word])
+                for quota in self.quotas.bound
+                if quota.group == ALL and word in quota.spec.hard
             ]
             if bounds:
                 bound = sum(

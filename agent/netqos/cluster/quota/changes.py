@@ -107,7 +107,7 @@ def measure_defaults(context: Context, old: Defaults, quotas: ProjectQuotas) -> 
     charge: Charge = Counter()
     for namespace in members(context).get(quotas.project, ()) if old != quotas.defaults else ():
         before, after = (
-            OwnerTree(context.view, namespace, each, time.time()) for each in (old, quotas.defaults)
+            OwnerTree(context.view, namespace, defaults, time.time()) for defaults in (old, quotas.defaults)
         )
         for top in before.tops():
             if isinstance(top, Workload) and not top.is_stopped and not top.is_terminating:
@@ -133,13 +133,13 @@ def _affected_tops(uid: str, before: OwnerTree, after: OwnerTree) -> tuple[list[
     waiting, seen = [uid], {uid}
     while waiting:
         uid = waiting.pop()
-        for tree, found in zip((before, after), tops, strict=True):
+        for tree, tree_tops in zip((before, after), tops, strict=True):
             record = tree.find(uid)
-            if record is None or (top := tree.top_of(record)).uid in found:
+            if record is None or (top := tree.top_of(record)).uid in tree_tops:
                 continue
-            found[top.uid] = top
+            tree_tops[top.uid] = top
             # An owned pod follows its owner.
-            movable = {each.uid for each in tree.workloads_under(top)}
+            movable = {workload.uid for workload in tree.workloads_under(top)}
             movable |= {pod.uid for pod in tree.pods_under(top) if pod.owner is None}
             waiting += movable - seen
             seen |= movable
@@ -150,8 +150,10 @@ def _is_exceeded(context: Context, quotas: ProjectQuotas) -> bool:
     """Count from the view, because the ledger may not show the result of the previous write yet."""
     cluster = context.options.cluster_name
     return any(
-        excess(each.spec.hard, count_ledger(context, each.ledger) + each.ledger.watched().elsewhere(cluster))
-        for each in quotas.bound
+        excess(
+            quota.spec.hard, count_ledger(context, quota.ledger) + quota.ledger.watched().elsewhere(cluster)
+        )
+        for quota in quotas.bound
     )
 
 

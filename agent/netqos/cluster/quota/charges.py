@@ -23,7 +23,9 @@ ALL = ""
 
 def share(charge: Charge, group: str) -> Amounts:
     """Return the part of a charge that counts for one application group."""
-    return Counter({name: bps for (each, name), bps in charge.items() if each == group and bps > 0})
+    return Counter(
+        {name: bps for (charged_group, name), bps in charge.items() if charged_group == group and bps > 0}
+    )
 
 
 def group_of(claim: Claim, defaults: Defaults | None) -> str:
@@ -67,14 +69,21 @@ def _charge(claim: Claim, group: str) -> Charge:
             amounts[f"{level.name.lower()}.{word}"] = claim.limit_bps[direction]
         for level, bps in claim.minimums_by_level(direction).items():
             amounts[f"{level.name.lower()}.{word}Min"] = bps
-    return Counter({(each, name): bps for each in (ALL, group) for name, bps in amounts.items() if bps > 0})
+    return Counter(
+        {
+            (charged_group, name): bps
+            for charged_group in (ALL, group)
+            for name, bps in amounts.items()
+            if bps > 0
+        }
+    )
 
 
 def total(pods: Pods) -> Charge:
     """Return the sum of the pods' charges."""
     charge: Charge = Counter()
-    for each, count in pods:
-        for resource, bps in each.items():
+    for pod_charge, count in pods:
+        for resource, bps in pod_charge.items():
             charge[resource] += bps * count
     return +charge
 

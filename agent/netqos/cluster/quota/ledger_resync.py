@@ -118,7 +118,7 @@ class LedgerResync:
                     return False
             gauge = self._context.metrics.reservations.labels(ref.resource.kind, ref.name)
             gauge.set(len(ledger.reserved))
-            return all(each.cluster != self._cluster for each in ledger.reserved.values())
+            return all(reservation.cluster != self._cluster for reservation in ledger.reserved.values())
 
         is_settled = all(await asyncio.gather(*map(write, edits)))
         is_young = time.monotonic() - self._start_s < RESERVATION_S

@@ -39,7 +39,7 @@ def check_expiry(new: Record, old: Record | None, quotas: ProjectQuotas, now_s: 
             f"write it as in {format_time(now_s)}"
         )
     lifetimes = [
-        (each.spec.max_lifetime, each.name) for each in quotas.bound_for(groups) if each.spec.max_lifetime
+        (quota.spec.max_lifetime, quota.name) for quota in quotas.bound_for(groups) if quota.spec.max_lifetime
     ]
     if lifetimes and at_s > now_s + min(lifetimes)[0]:
         lifetime_s, name = min(lifetimes)
@@ -53,25 +53,25 @@ def check_expiry(new: Record, old: Record | None, quotas: ProjectQuotas, now_s: 
 def expiries(record: Record, quotas: ProjectQuotas) -> list[Expiry]:
     """Return the expiry under each quota that has one."""
     annotated_s = parse_time(record.expires) if record.expires else None
-    found = []
+    ends = []
     for quota in quotas.bound_for(_groups(record, quotas)):
         lifetime_s = quota.spec.max_lifetime
         at_s = annotated_s if annotated_s is not None or not lifetime_s else record.created_s + lifetime_s
         if at_s is not None:
             deletes = quota.spec.on_expiry == "Delete"
             notice_s = min(_NOTICE_SHARE * max(lifetime_s or 0.0, at_s - record.created_s), _MAX_NOTICE_S)
-            found.append(Expiry(quota=quota.name, at_s=at_s, deletes=deletes, notice_s=notice_s))
-    return found
+            ends.append(Expiry(quota=quota.name, at_s=at_s, deletes=deletes, notice_s=notice_s))
+    return ends
 
 
 def first_deletion(ends: list[Expiry]) -> Expiry | None:
     """Return the earliest expiry that deletes."""
-    return min((each for each in ends if each.deletes), key=lambda each: each.at_s, default=None)
+    return min((expiry for expiry in ends if expiry.deletes), key=lambda expiry: expiry.at_s, default=None)
 
 
 def check_expiry_move(new: Record, old: Record, quotas: ProjectQuotas, now_s: float) -> str | None:
     """Refuse an edit after which a top owner is due for deletion, and earlier than before."""
-    after, before = (first_deletion(expiries(each, quotas)) for each in (new, old))
+    after, before = (first_deletion(expiries(record, quotas)) for record in (new, old))
     if after is None or after.at_s > now_s or after.at_s >= (before.at_s if before else math.inf):
         return None
     keep = f"{EXPIRES_ANNOTATION}={format_time(before.at_s)}" if before and before.at_s > now_s else ""

@@ -50,7 +50,7 @@ def settle_name(context: Context, ledger: Ledger) -> bool:
     own_name, uid = context.options.cluster_name, _own_uid(context)
     for name in {*ledger.observed, own_name}:  # also a former name of this cluster
         entry = dict(mapping(ledger.observed, name))
-        others = [each for each in _rejected(ledger, name) if each != uid]
+        others = [rejected_uid for rejected_uid in _rejected(ledger, name) if rejected_uid != uid]
         entry.pop(_REJECTED, None)
         if rejected := sorted([*others, uid] if refusal and name == own_name else others):
             entry[_REJECTED] = rejected

@@ -66,7 +66,7 @@ class OwnerTree:
 
     def tops(self) -> Iterator[Record]:
         """Yield the top owners, which include the bare pods."""
-        yield from (each for each in self._workloads() if self.top_of(each) is each)
+        yield from (workload for workload in self._workloads() if self.top_of(workload) is workload)
         pods = self._with_written(self._view.pods_by_namespace.get(self._namespace), Pod)
         owned = {pod.uid for workload in self._workloads() for pod in self._pods_of(workload)}
         yield from (pod for pod in pods if pod.uid not in owned)
@@ -75,7 +75,10 @@ class OwnerTree:
         """Return a workload and all workloads below it."""
         if isinstance(top, Pod):
             return []
-        return [top, *(each for child in self._workloads_of(top) for each in self.workloads_under(child))]
+        return [
+            top,
+            *(workload for child in self._workloads_of(top) for workload in self.workloads_under(child)),
+        ]
 
     def pods_under(self, top: Record) -> list[Pod]:
         """Return the pods for which an object is charged."""
@@ -86,8 +89,8 @@ class OwnerTree:
     def total(self) -> Charge:
         """Return the charge of the whole namespace."""
         tops = list(self.tops())
-        bare = total(self._pods(each for each in tops if isinstance(each, Pod) and self._counts(each)))
-        return add_up([bare, *(self.charge(each) for each in tops if isinstance(each, Workload))])
+        bare = total(self._pods(top for top in tops if isinstance(top, Pod) and self._counts(top)))
+        return add_up([bare, *(self.charge(top) for top in tops if isinstance(top, Workload))])
 
     def charge(self, top: Record) -> Charge:
         """Return a top owner's charge. Its terminating pods are free up to its planned charge."""
@@ -221,20 +224,20 @@ class OwnerTree:
                     for pod in pods
                     if pod.owner and pod.owner.uid == parent.uid and pod.namespace == parent.namespace
                 ),
-                *(each for each in self._adopted.get(parent.uid, ()) if isinstance(each, Pod)),
+                *(record for record in self._adopted.get(parent.uid, ()) if isinstance(record, Pod)),
             ]
         return self._pods_by_parent[parent.uid]
 
     def _workloads_of(self, parent: Workload) -> list[Workload]:
         watched = self._with_written(self._view.workload_index.by_owner.get(parent.uid), Workload)
-        owned = [each for each in watched if each.owner and each.owner.uid == parent.uid]
-        adopted = [each for each in self._adopted.get(parent.uid, ()) if isinstance(each, Workload)]
+        owned = [workload for workload in watched if workload.owner and workload.owner.uid == parent.uid]
+        adopted = [record for record in self._adopted.get(parent.uid, ()) if isinstance(record, Workload)]
         # One whose reference is ignored, or that is in or below a cycle of references, is a top owner.
-        return [each for each in (*owned, *adopted) if self.top_of(each) is not each]
+        return [workload for workload in (*owned, *adopted) if self.top_of(workload) is not workload]
 
     def _with_written(self, watched: Iterable[R], kind: type[R]) -> list[R]:
-        written = [each for each in self._written.values() if isinstance(each, kind)]
-        return [each for each in watched if each.uid not in self._written] + written
+        written = [record for record in self._written.values() if isinstance(record, kind)]
+        return [record for record in watched if record.uid not in self._written] + written
 
     def _workloads(self) -> list[Workload]:
         return self._with_written(self._view.workload_index.by_namespace.get(self._namespace), Workload)
@@ -261,10 +264,10 @@ class OwnerTree:
 
     def _adopter(self, orphan: Record) -> Workload | None:
         keys = (None, *orphan.labels.items())
-        candidates = (each for key in keys for each in self._by_selected_label.get(key, ()))
+        candidates = (workload for key in keys for workload in self._by_selected_label.get(key, ()))
         # A ReplicaSet comes before its Deployment, whose selector matches the same pods.
         return min(
-            (each for each in candidates if will_adopt(each, orphan)),
-            key=lambda each: (each.resource == DEPLOYMENTS, each.created_s, each.uid),
+            (candidate for candidate in candidates if will_adopt(candidate, orphan)),
+            key=lambda candidate: (candidate.resource == DEPLOYMENTS, candidate.created_s, candidate.uid),
             default=None,
         )

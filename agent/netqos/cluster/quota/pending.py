@@ -37,9 +37,13 @@ class PendingPods:
         """
         now_s = time.monotonic()
         self._pods = {uid: entry for uid, entry in self._pods.items() if entry[1] > now_s}
-        by_name = {each.name: each for each, _ in self._pods.values() if each.namespace == pod.namespace}
+        by_name = {
+            other_pod.name: other_pod
+            for other_pod, _ in self._pods.values()
+            if other_pod.namespace == pod.namespace
+        }
         by_name.pop(pod.name, None)
-        siblings = [each.name for each in by_name.values() if each.owner == pod.owner]
+        siblings = [other_pod.name for other_pod in by_name.values() if other_pod.owner == pod.owner]
         for name in siblings[: max(0, len(siblings) - missing + 1)] if missing else ():
             del by_name[name]
         return list(by_name.values())

@@ -49,7 +49,7 @@ class ProjectQuotas:
 
     def bound_for(self, groups: Collection[str]) -> list[BoundQuota]:
         """Return the quotas that pods of these application groups are charged to."""
-        return [each for each in self.bound if each.group == ALL or each.group in groups]
+        return [quota for quota in self.bound if quota.group == ALL or quota.group in groups]
 
     def check_usable(self, growth: Charge) -> str | None:
         """Refuse growth that a missing or invalid quota would have to judge."""
@@ -148,13 +148,13 @@ def members(context: Context) -> dict[str, list[str]]:
 
 def _payers(context: Context, ref: LedgerRef) -> list[tuple[str, Defaults, str]]:
     """Return the namespaces that a ledger counts, each with its defaults and the application group."""
-    found = []
+    payers = []
     for name, namespaces in members(context).items():
         quotas = quotas_of(context, context.view.projects.get(name))
-        for group in {each.group for each in quotas.bound if each.ledger == ref} if quotas else ():
+        for group in {quota.group for quota in quotas.bound if quota.ledger == ref} if quotas else ():
             assert quotas is not None
-            found += [(namespace, quotas.defaults, group) for namespace in namespaces]
-    return found
+            payers += [(namespace, quotas.defaults, group) for namespace in namespaces]
+    return payers
 
 
 def count_ledger(context: Context, ref: LedgerRef) -> Amounts:

@@ -38,7 +38,8 @@ def _parse(document: Json) -> _Configuration:
     return _Configuration(
         version=text(document, "metadata", "resourceVersion"),
         bundles=tuple(
-            decode_base64(text(one, "clientConfig", "caBundle")) for one in sequence(document, "webhooks")
+            decode_base64(text(webhook, "clientConfig", "caBundle"))
+            for webhook in sequence(document, "webhooks")
         ),
         is_injected=any(key.startswith("cert-manager.io/inject-ca-from") for key in annotations),
     )
@@ -58,25 +59,29 @@ class Bundles:
     def contain(self, pem: bytes) -> bool:
         """Return whether every webhook is known to trust these certificates."""
         return all(store.is_fresh for store in self.stores) and all(
-            pem in bundle or one.is_injected
+            pem in bundle or configuration.is_injected
             for store in self.stores
-            for one in store.values()
-            for bundle in one.bundles
+            for configuration in store.values()
+            for bundle in configuration.bundles
         )
 
     async def publish(self, pem: bytes) -> None:
         """Set every caBundle that differs. After a conflict, the watch delivers the newer object."""
         encoded = base64.b64encode(pem).decode()
         for resource, informer in self.informers.items():
-            found = informer.store.get(NAME)
-            if found is None or found.is_injected or all(bundle == pem for bundle in found.bundles):
+            configuration = informer.store.get(NAME)
+            if (
+                configuration is None
+                or configuration.is_injected
+                or all(bundle == pem for bundle in configuration.bundles)
+            ):
                 continue
             operations: list[Json] = [
-                {"op": "replace", "path": "/metadata/resourceVersion", "value": found.version}
+                {"op": "replace", "path": "/metadata/resourceVersion", "value": configuration.version}
             ]
             operations += [
                 {"op": "add", "path": f"/webhooks/{index}/clientConfig/caBundle", "value": encoded}
-                for index in range(len(found.bundles))
+                for index in range(len(configuration.bundles))
             ]
             try:
                 await self._client.json_patch(resource.path(NAME), operations)

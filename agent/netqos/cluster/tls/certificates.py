@@ -44,7 +44,9 @@ class Material:
     @property
     def issuer(self) -> x509.Certificate | None:
         """The CA in the bundle that signed the leaf."""
-        return next((one for one in self.authorities if _is_issued_by(self.leaf, one)), None)
+        return next(
+            (authority for authority in self.authorities if _is_issued_by(self.leaf, authority)), None
+        )
 
     def encode(self) -> dict[str, bytes]:
         """Return the Secret's entries."""
@@ -62,7 +64,8 @@ def decode_material(entries: Mapping[str, bytes]) -> Material | None:
         authorities = tuple(x509.load_pem_x509_certificates(entries["ca.crt"]))
         leaf = x509.load_pem_x509_certificate(entries["tls.crt"])
         ca_key, leaf_key = (
-            serialization.load_pem_private_key(entries[one], None) for one in ("ca.key", "tls.key")
+            serialization.load_pem_private_key(entries[entry_name], None)
+            for entry_name in ("ca.key", "tls.key")
         )
     except (KeyError, ValueError, TypeError, UnsupportedAlgorithm):
         return None
@@ -77,7 +80,7 @@ def decode_material(entries: Mapping[str, bytes]) -> Material | None:
 
 def to_pem(certificates: Sequence[x509.Certificate]) -> bytes:
     """Encode certificates as one PEM bundle."""
-    return b"".join(one.public_bytes(serialization.Encoding.PEM) for one in certificates)
+    return b"".join(certificate.public_bytes(serialization.Encoding.PEM) for certificate in certificates)
 
 
 def host_names(namespace: str, webhook_url: str) -> tuple[str, ...]:
@@ -209,7 +212,7 @@ def _issue(
     builder = (
         _builder(_name(NAME), key, now_s, is_ca=False)
         .issuer_name(authority.subject)
-        .add_extension(x509.SubjectAlternativeName([_general_name(one) for one in names]), critical=False)
+        .add_extension(x509.SubjectAlternativeName([_general_name(name) for name in names]), critical=False)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         .add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key()), critical=False

@@ -73,5 +73,5 @@ class DirectoryCertificates:
         recent = {known: read_s for known, read_s in self._read_s.items() if now_s - read_s < _OVERLAP_S}
         self._read_s = {**recent, self._authorities: now_s}
         if authorities:
-            expires = max(one.not_valid_after_utc for one in authorities)
+            expires = max(authority.not_valid_after_utc for authority in authorities)
             self._context.metrics.certificate_expiry.labels("ca").set(expires.timestamp())

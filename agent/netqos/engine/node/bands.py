@@ -205,8 +205,8 @@ def _sum_problems(
 ) -> Iterator[BandProblem]:
     """Report the explicit guarantees that were scaled down. One over its ceiling is a contradiction already."""
     both = (requests.l1, requests.l2)
-    sum_bps = sum(one.explicit_bps for one in both)
-    valid_bps = sum(one.explicit_bps for one in both if one.explicit_bps == one.guarantee_bps)
+    sum_bps = sum(request.explicit_bps for request in both)
+    valid_bps = sum(request.explicit_bps for request in both if request.explicit_bps == request.guarantee_bps)
     for level in (Level.L1, Level.L2):
         requested_bps = requests[level].explicit_bps
         if bands[level].guarantee_bps < requested_bps:

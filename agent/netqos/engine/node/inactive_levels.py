@@ -38,7 +38,9 @@ def inactive_levels(settings: Settings, slo: NodePolicy | None, merged: NodePoli
         if not names:
             continue
         result = "their defaults apply" if merged.enabled else "network QoS is off"
-        place = next((one for (level, _, _), one in settings.places.items() if level in inactive), "policy")
+        place = next(
+            (location for (level, _, _), location in settings.places.items() if level in inactive), "policy"
+        )
         yield warning(
             "levels-not-active",
             str(place) if is_file else "nodeslo",

@@ -38,13 +38,13 @@ def read_slo(text: str, name: str) -> Mapping[str, object]:
     is not silently ignored. Checks that need a link capacity which the file does not give are left to each node.
     """
     root, problems = read_document(text, name)
-    found = [*problems]
+    all_problems = [*problems]
     if root is not None:
-        found += [root.problem(issue) for issue in _slo_issues(root)]
+        all_problems += [root.problem(issue) for issue in _slo_issues(root)]
     spec = root.get("spec") if root is not None else None
     plain = spec.plain() if spec is not None else None
-    if found or not isinstance(plain, dict):
-        details = tuple(str(one) for one in islice(dict.fromkeys(found), MAX_PROBLEMS))
+    if all_problems or not isinstance(plain, dict):
+        details = tuple(str(problem) for problem in islice(dict.fromkeys(all_problems), MAX_PROBLEMS))
         raise Rejected(f"{name} is not a valid NodeSLO", problems=details)
     return plain
 
@@ -103,7 +103,7 @@ def _check_type_meta(tree: Mapping[str, object], issues: Issues) -> None:
 
 def _slo_policy_issues(policy: NodePolicy, path: Path) -> Iterator[Issue]:
     """Yield the policy issues that apply on every node, and an issue for a capacity below the minimum."""
-    small = [one for one in Direction if 0 < (policy.total[one] or 0) < MIN_TOTAL_BPS]
+    small = [direction for direction in Direction if 0 < (policy.total[direction] or 0) < MIN_TOTAL_BPS]
     if small:
         yield Issue(
             code=Code.TOTAL,
@@ -112,7 +112,7 @@ def _slo_policy_issues(policy: NodePolicy, path: Path) -> Iterator[Issue]:
             hint="totals are bits per second, 10G is ten gigabits",
         )
     settings = replace(Settings(policy=policy), bandwidth=policy.total)
-    for one in policy_problems(settings):
-        place = f"{one.problem.level.name} {one.direction.value}"
-        message = f"{place}: {one.problem.message}"
-        yield Issue(code=Code.POLICY, path=path, message=message, hint=one.problem.hint)
+    for policy_problem in policy_problems(settings):
+        place = f"{policy_problem.problem.level.name} {policy_problem.direction.value}"
+        message = f"{place}: {policy_problem.problem.message}"
+        yield Issue(code=Code.POLICY, path=path, message=message, hint=policy_problem.problem.hint)

@@ -125,8 +125,10 @@ def policy_problems(settings: Settings) -> Iterator[PolicyProblem]:
         if total_bps is not None:
             say = _percent if total_bps == PLACEHOLDER_TOTAL_BPS else format_bandwidth
             problems = resolve_bands(policy, direction, total_bps, say=say).problems
-            shared = [one for one in problems if one.is_shared]
-            for problem in [one for one in problems if not one.is_shared] + shared[-1:]:
+            shared = [band_problem for band_problem in problems if band_problem.is_shared]
+            for problem in [band_problem for band_problem in problems if not band_problem.is_shared] + shared[
+                -1:
+            ]:
                 yield PolicyProblem(direction=direction, problem=problem)
 
 

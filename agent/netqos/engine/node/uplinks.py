@@ -28,13 +28,15 @@ from netqos.settings.values import Settings
 def desired_uplinks(node: NodeFacts, totals: Totals) -> tuple[tuple[DesiredUplink, ...], tuple[Finding, ...]]:
     """Return the existing uplinks, sorted by name, and the findings about all uplinks."""
     is_only = len(node.uplinks) == 1
-    facts = sorted(node.uplinks, key=lambda one: one.name)
-    pool = NO_LIMITS if is_only else _pools([one for one in facts if one.present], totals)
+    facts = sorted(node.uplinks, key=lambda uplink: uplink.name)
+    pool = NO_LIMITS if is_only else _pools([uplink for uplink in facts if uplink.present], totals)
     desired = _dissolve_single_pools(
-        [_uplink(one, totals, pool, is_only=is_only) for one in facts if one.present]
+        [_uplink(uplink, totals, pool, is_only=is_only) for uplink in facts if uplink.present]
     )
     findings = [
-        problem for one in facts for problem in _problems(one, desired.get(one.name), totals, is_only=is_only)
+        problem
+        for uplink in facts
+        for problem in _problems(uplink, desired.get(uplink.name), totals, is_only=is_only)
     ]
     uplinks = tuple(desired.values())
     findings += _sharing(uplinks)
@@ -57,13 +59,13 @@ def per_uplink_limit_findings(state: DesiredState) -> Iterator[Finding]:
 
 def _pools(uplinks: Sequence[UplinkFacts], totals: Totals) -> PerDirection[int | None]:
     """Return the capacity left for uplinks without their own total."""
-    own = [totals.own_bps[one.name] for one in uplinks]
+    own = [totals.own_bps[uplink.name] for uplink in uplinks]
 
     def pool(direction: Direction) -> int | None:
         total_bps = totals.bps[direction]
         if total_bps is None or totals.sources[direction] == NIC:
             return None
-        rest_bps = total_bps - sum(one[direction] or 0 for one in own)
+        rest_bps = total_bps - sum(own_bps[direction] or 0 for own_bps in own)
         return rest_bps if rest_bps >= min(MIN_TOTAL_BPS, total_bps) else None
 
     return PerDirection(tx=pool(Direction.TX), rx=pool(Direction.RX))
@@ -90,17 +92,18 @@ def _dissolve_single_pools(uplinks: Sequence[DesiredUplink]) -> dict[IfName, Des
     """Index the uplinks by name, and dissolve a pool that has only one member."""
 
     def is_shared(direction: Direction) -> bool:
-        return sum(one.pool_bps[direction] is not None for one in uplinks) > 1
+        return sum(uplink.pool_bps[direction] is not None for uplink in uplinks) > 1
 
     is_pooled = PerDirection(tx=is_shared(Direction.TX), rx=is_shared(Direction.RX))
     return {
-        one.name: replace(
-            one,
+        uplink.name: replace(
+            uplink,
             pool_bps=PerDirection(
-                tx=one.pool_bps.tx if is_pooled.tx else None, rx=one.pool_bps.rx if is_pooled.rx else None
+                tx=uplink.pool_bps.tx if is_pooled.tx else None,
+                rx=uplink.pool_bps.rx if is_pooled.rx else None,
             ),
         )
-        for one in uplinks
+        for uplink in uplinks
     }
 
 
@@ -125,7 +128,9 @@ def _problems(
         )
         return
     if not facts.is_up:
-        uses_speed = any(_depends_on_speed(facts, desired, totals, one, is_only=is_only) for one in Direction)
+        uses_speed = any(
+            _depends_on_speed(facts, desired, totals, direction, is_only=is_only) for direction in Direction
+        )
         hint = "its last known speed is used until it is up" if uses_speed else "its total is unchanged"
         is_unknown = desired.total_bps == NO_LIMITS
         yield warning("uplink-down", facts.name, "the link is down", hint="" if is_unknown else hint)
@@ -170,7 +175,7 @@ def _unshared_totals(desired: DesiredUplink) -> PerDirection[int | None]:
 
 def _sharing(uplinks: Sequence[DesiredUplink]) -> Iterator[Finding]:
     """Report uplinks that share an egress total. Ingress may be shaped for all uplinks together anyway."""
-    names = [one.name for one in uplinks if one.pool_bps.tx is not None]
+    names = [uplink.name for uplink in uplinks if uplink.pool_bps.tx is not None]
     if names:
         yield info(
             "uplinks-share-total",
@@ -190,8 +195,8 @@ def _no_uplink(node: NodeFacts) -> Finding:
 
 def sum_bps(uplinks: Sequence[DesiredUplink], way: Direction) -> int:
     """Return the combined capacity of the uplinks. An uplink without a total counts as 0."""
-    unshared = [one.total_bps[way] or 0 for one in uplinks if one.pool_bps[way] is None]
-    return sum(unshared) + max((one.pool_bps[way] or 0 for one in uplinks), default=0)
+    unshared = [uplink.total_bps[way] or 0 for uplink in uplinks if uplink.pool_bps[way] is None]
+    return sum(unshared) + max((uplink.pool_bps[way] or 0 for uplink in uplinks), default=0)
 
 
 def scale_to_uplinks(
@@ -262,11 +267,13 @@ def _sum_replaces_total(
 
 def _format_totals(uplinks: Sequence[DesiredUplink], direction: Direction) -> str:
     """Format the uplinks' totals as `up0 50M, up1 and up2 150M`."""
-    sharing = [one for one in uplinks if one.pool_bps[direction] is not None]
-    unshared = [one for one in uplinks if one.pool_bps[direction] is None]
-    words = [f"{one.name} {_amount(one.total_bps[direction])}" for one in unshared]
+    sharing = [uplink for uplink in uplinks if uplink.pool_bps[direction] is not None]
+    unshared = [uplink for uplink in uplinks if uplink.pool_bps[direction] is None]
+    words = [f"{uplink.name} {_amount(uplink.total_bps[direction])}" for uplink in unshared]
     if sharing:
-        words.append(f"{' and '.join(one.name for one in sharing)} {_amount(sharing[0].pool_bps[direction])}")
+        words.append(
+            f"{' and '.join(uplink.name for uplink in sharing)} {_amount(sharing[0].pool_bps[direction])}"
+        )
     return ", ".join(words)
 
 

@@ -139,7 +139,11 @@ def _is_below_limiter(
         return False
     sources = (_CALICO[direction], _ANNOTATIONS[direction][-1])
     winner, _ = choose(
-        [_candidate_input(one, None, last_good) for one in candidates if one.source in sources]
+        [
+            _candidate_input(candidate, None, last_good)
+            for candidate in candidates
+            if candidate.source in sources
+        ]
     )
     return winner is not None and 0 < (winner.result or 0) * _RATE_TOLERANCE < left.rate_bps
 
@@ -165,8 +169,14 @@ def _annotations(
     last_good: LastLimit,
 ) -> tuple[LimitInput, ...]:
     def line(source: str) -> LimitInput:
-        found = next((candidate for candidate in candidates if candidate.source.startswith(source)), None)
-        return absent(source) if found is None else _candidate_input(found, total_bps, last_good)
+        source_candidate = next(
+            (candidate for candidate in candidates if candidate.source.startswith(source)), None
+        )
+        return (
+            absent(source)
+            if source_candidate is None
+            else _candidate_input(source_candidate, total_bps, last_good)
+        )
 
     return tuple(line(source) for source in _ANNOTATIONS[direction])
 
@@ -183,13 +193,15 @@ def _calico(
     candidates: tuple[LimitCandidate, ...], direction: Direction, last_good: LastLimit, left: Delegation
 ) -> LimitInput | None:
     """Return the line for Calico's annotation, or None if the pod has none."""
-    found = next((candidate for candidate in candidates if candidate.source == _CALICO[direction]), None)
-    if found is None:
+    calico_candidate = next(
+        (candidate for candidate in candidates if candidate.source == _CALICO[direction]), None
+    )
+    if calico_candidate is None:
         return None
     return (
-        _delegated(found.source, found.value, left.to_cni)
+        _delegated(calico_candidate.source, calico_candidate.value, left.to_cni)
         if left.limiter
-        else _candidate_input(found, None, last_good)
+        else _candidate_input(calico_candidate, None, last_good)
     )
 
 

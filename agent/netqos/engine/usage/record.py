@@ -106,27 +106,27 @@ def uses(
 ) -> dict[PodUid, Use]:
     """Judge the increases of an interval. While the agent observes, a pod is held by a limit that it exceeds."""
     measured = [(pod, counters) for pod in _pods(desired) if (counters := moved.get((pod.uid, direction)))]
-    found = {pod.uid: Use(pod.level, 8 * sums.sent_bytes / seconds, sums.drops) for pod, sums in measured}
+    pod_uses = {pod.uid: Use(pod.level, 8 * sums.sent_bytes / seconds, sums.drops) for pod, sums in measured}
     bands = desired.directions[direction].levels
-    group_causes = dict.fromkeys(_in_full_levels(found, bands, link) if bands else (), Cause.LEVEL)
+    group_causes = dict.fromkeys(_in_full_levels(pod_uses, bands, link) if bands else (), Cause.LEVEL)
     for limit, pods in desired.shared_limits.items():
         group_causes |= dict.fromkeys(
-            _at_shared_limit(found, limit, pods, direction, link=link), Cause.SHARED_LIMIT
+            _at_shared_limit(pod_uses, limit, pods, direction, link=link), Cause.SHARED_LIMIT
         )
     for pod, counters in measured:
         cause = group_causes.get(pod.uid)
         if cause or pod.limits_bps[direction] or pod.packet_rates[direction]:
-            use = found[pod.uid]._replace(cause=cause)
-            found[pod.uid] = (
+            use = pod_uses[pod.uid]._replace(cause=cause)
+            pod_uses[pod.uid] = (
                 _enforced(use, pod, direction, counters, seconds=seconds)
                 if link.observed_bps is None
                 else _observed(use, pod, direction)
             )
         # A queue that overflows on a full link shows the level, unless a limit or a rule's maximum explains it.
         is_overflowing = link.is_full and counters.drops and counters.backlog_bytes
-        if is_overflowing and found[pod.uid].cause is None and not pod.rules[direction]:
-            found[pod.uid] = found[pod.uid]._replace(cause=Cause.LEVEL, held=1.0)
-    return found
+        if is_overflowing and pod_uses[pod.uid].cause is None and not pod.rules[direction]:
+            pod_uses[pod.uid] = pod_uses[pod.uid]._replace(cause=Cause.LEVEL, held=1.0)
+    return pod_uses
 
 
 def _pods(desired: DesiredState) -> Sequence[DesiredPod]:
@@ -142,12 +142,12 @@ def _pods(desired: DesiredState) -> Sequence[DesiredPod]:
     return (*desired.pods, downloads)
 
 
-def _in_full_levels(found: Mapping[PodUid, Use], bands: PerLevel[Band], link: Link) -> list[PodUid]:
+def _in_full_levels(pod_uses: Mapping[PodUid, Use], bands: PerLevel[Band], link: Link) -> list[PodUid]:
     """Return the busy pods of the levels that would take more."""
     if link.observed_bps is not None:
         return []
     members: dict[Level, dict[PodUid, float]] = defaultdict(dict)
-    for uid, use in found.items():
+    for uid, use in pod_uses.items():
         members[use.level][uid] = use.rate_bps
     rates_bps = {level: max(sum(members[level].values()), link.level_bps[level]) for level in Level}
 
@@ -165,7 +165,7 @@ def _in_full_levels(found: Mapping[PodUid, Use], bands: PerLevel[Band], link: Li
         host_bps = rates_bps[level] - sum(own.values()) if level is Level.L0 else 0
         pods_bps = [bps for uid, bps in own.items() if uid != DOWNLOADS_UID]
         share_bps = busy_rate(pods_bps, host_rates=(host_bps, own.get(DOWNLOADS_UID, 0)))
-        return [uid for uid in own if _is_busy(found[uid], share_bps)]
+        return [uid for uid in own if _is_busy(pod_uses[uid], share_bps)]
 
     return [uid for level in filter(is_full, Level) for uid in busy(level)]
 
@@ -177,7 +177,7 @@ def _is_busy(use: Use, share_bps: float) -> bool:
 
 
 def _at_shared_limit(
-    found: Mapping[PodUid, Use],
+    pod_uses: Mapping[PodUid, Use],
     limit: SharedLimit,
     pods: Sequence[DesiredPod],
     direction: Direction,
@@ -185,7 +185,7 @@ def _at_shared_limit(
     link: Link,
 ) -> list[PodUid]:
     """Return the busy pods under a shared limit, if it is reached. It covers only what the uplinks carry."""
-    rates_bps = {pod.uid: use.rate_bps for pod in pods if (use := found.get(pod.uid)) and use.rate_bps}
+    rates_bps = {pod.uid: use.rate_bps for pod in pods if (use := pod_uses.get(pod.uid)) and use.rate_bps}
     limit_bps, sum_bps = limit.bps[direction] or math.inf, sum(rates_bps.values())
     is_reached = (
         sum_bps >= REACHED * limit_bps

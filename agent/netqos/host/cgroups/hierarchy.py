@@ -101,22 +101,22 @@ def _mounts(path: Path) -> dict[Path, _Mount]:
         text = path.read_text(encoding="utf-8", errors="surrogateescape")
     except OSError:
         return {}
-    found: dict[Path, _Mount] = {}
+    mounts: dict[Path, _Mount] = {}
     for line in text.splitlines():
         head, _, rest = line.partition(" - ")
         fields, fs_fields = head.split(" "), rest.split(" ")
         if len(fields) >= 5 and len(fs_fields) >= 3:
             mount_point = Path(re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), fields[4]))
-            found[mount_point] = _Mount(
+            mounts[mount_point] = _Mount(
                 kind=fs_fields[0], root=fields[3], options=frozenset(fs_fields[2].split(","))
             )
-    return found
+    return mounts
 
 
 def _kind(mounts: dict[Path, _Mount], path: Path) -> str:
     """Return the type of the file system mounted exactly at `path`, following symlinks."""
-    found = mounts.get(path) or mounts.get(_resolved(path))
-    return found.kind if found else ""
+    mount = mounts.get(path) or mounts.get(_resolved(path))
+    return mount.kind if mount else ""
 
 
 def _v1_names(root: Path, mounts: dict[Path, _Mount], option: str) -> list[str]:
@@ -132,16 +132,16 @@ def _is_whole(mounts: dict[Path, _Mount], tree: Path) -> bool:
 
     Inside a cgroup namespace, the same mount shows as `/../..` (cgroup_show_path in kernel/cgroup/cgroup.c).
     """
-    found = mounts.get(tree) or mounts.get(_resolved(tree))
+    mount = mounts.get(tree) or mounts.get(_resolved(tree))
     return not (tree / "cgroup.type").exists() and (
-        found is None or set(PurePosixPath(found.root).parts) <= {"/", ".."}
+        mount is None or set(PurePosixPath(mount.root).parts) <= {"/", ".."}
     )
 
 
 def _begins_at(mounts: dict[Path, _Mount], tree: Path) -> int:
     """Return the depth of the cgroup namespace, which is the number of `..` in the mount's root."""
-    found = mounts.get(tree) or mounts.get(_resolved(tree))
-    return found.root.split("/").count("..") if found is not None else 0
+    mount = mounts.get(tree) or mounts.get(_resolved(tree))
+    return mount.root.split("/").count("..") if mount is not None else 0
 
 
 def _resolved(path: Path) -> Path:

@@ -91,8 +91,8 @@ class Cgroups:
         """Look up many pods with one search for the pod roots. Pods without a cgroup are omitted."""
         roots = self._pod_roots() if wanted else []
         paths = {uid: self._pod_below(roots, uid, qos) for uid, qos in wanted.items()} if roots else {}
-        found = {uid: self.locate(path) for uid, path in paths.items() if path is not None}
-        return {uid: cgroup for uid, cgroup in found.items() if cgroup is not None}
+        cgroups = {uid: self.locate(path) for uid, path in paths.items() if path is not None}
+        return {uid: cgroup for uid, cgroup in cgroups.items() if cgroup is not None}
 
     def own(self) -> CgroupPath | None:
         """Return this process's cgroup, or None if that is the root or a login session.
@@ -154,23 +154,23 @@ class Cgroups:
         subject = str(self._root)
         match self.hierarchy.mode:
             case Mode.NONE:
-                found = warning(
+                finding = warning(
                     "cgroup-missing",
                     subject,
                     "no cgroup file system is mounted here; packets cannot be classified by cgroup",
                     hint="mount the host's /sys/fs/cgroup, or set paths.cgroup",
                 )
-                return (found,)
+                return (finding,)
             case Mode.LEGACY:
                 by_net_cls = "packets are classified by net_cls.classid, unless another program has set it"
-                found = info(
+                finding = info(
                     "cgroup-v1-only",
                     subject,
                     "only cgroup v1 is mounted; "
                     + (by_net_cls if self.tells_packets() else "packets cannot be classified by cgroup"),
                     hint="match workloads by their addresses, or boot with systemd.unified_cgroup_hierarchy=1",
                 )
-                return (found,)
+                return (finding,)
             case Mode.UNIFIED | Mode.HYBRID:
                 return () if self.hierarchy.is_whole else (self._partial_tree_finding,)
 
@@ -196,10 +196,10 @@ class Cgroups:
     def _pod_below(self, roots: list[str], uid: PodUid, qos: KubernetesQos | None) -> CgroupPath | None:
         if "/" in uid or uid.startswith("."):
             return None
-        found = [path for root in roots for path in pod_paths(root, uid, qos) if self.locate(path)]
-        if len(found) < 2:
-            return found[0] if found else None
-        return next((path for path in found if self._is_populated(path)), found[0])
+        existing_paths = [path for root in roots for path in pod_paths(root, uid, qos) if self.locate(path)]
+        if len(existing_paths) < 2:
+            return existing_paths[0] if existing_paths else None
+        return next((path for path in existing_paths if self._is_populated(path)), existing_paths[0])
 
     def _own_pod_cgroup(self) -> CgroupPath | None:
         """Find the pod cgroup that contains this process. One search suffices: it cannot leave its container."""

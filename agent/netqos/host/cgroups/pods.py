@@ -46,10 +46,10 @@ def pod_uid(path: str) -> PodUid | None:
     if not any(is_pods_root(part) for part in parts):
         return None
     for part in parts:
-        found = _POD.fullmatch(part)
-        if found:
+        match = _POD.fullmatch(part)
+        if match:
             # In a slice name - separates the parents, so the systemd driver writes the UID's dashes as _.
-            return PodUid(found[1].replace("_", "-") if found[2] else found[1])
+            return PodUid(match[1].replace("_", "-") if match[2] else match[1])
     return None
 
 

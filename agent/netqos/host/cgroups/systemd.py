@@ -26,11 +26,11 @@ class Units:
         units = {name: _with_suffix(name) for name in names if _NAME.fullmatch(name)}
         # systemd prefixes _ to names that could clash with the kernel's files (cg_escape in cgroup-util.c).
         spellings = {spelling: unit for unit in units.values() for spelling in (unit, f"_{unit}")}
-        found: dict[str, CgroupPath] = {}
+        paths_by_unit: dict[str, CgroupPath] = {}
         for path in self._walk_slices() if units else ():
             if unit := spellings.get(path.rsplit("/", 1)[1]):
-                found.setdefault(unit, CgroupPath(path))
-        return {name: found[unit] for name, unit in units.items() if unit in found}
+                paths_by_unit.setdefault(unit, CgroupPath(path))
+        return {name: paths_by_unit[unit] for name, unit in units.items() if unit in paths_by_unit}
 
     def _walk_slices(self) -> Iterator[str]:
         """Yield the children of all slices breadth-first, without entering services, scopes or pods."""

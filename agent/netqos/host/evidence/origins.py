@@ -57,5 +57,5 @@ def origins(reading: DeviceReading) -> dict[int, Origin]:
             return Origin.OTHER_NIC if nics.isdisjoint(shaped) else Origin.UPLINK
         return Origin.UPLINK if is_tunnel else Origin.UNKNOWN
 
-    found = {index: Origin.POD if index in pods else origin(link) for index, link in links.items()}
-    return {index: value for index, value in found.items() if value is not Origin.UNKNOWN}
+    link_origins = {index: Origin.POD if index in pods else origin(link) for index, link in links.items()}
+    return {index: value for index, value in link_origins.items() if value is not Origin.UNKNOWN}

@@ -38,14 +38,14 @@ class SkippedIngress:
         turns = len(reading.devices) // SAMPLED_PODS + 1
         known = self._surplus_bytes
         self._surplus_bytes = {index: known[index] for index in known.keys() & reading.traffic.keys()}
-        found: dict[PodUid, int] = {}
+        skipped_by_pod: dict[PodUid, int] = {}
         for place, (uid, own) in enumerate(reading.devices.items()):
             if uid in likely or uid in self._skipping or (place + self._turn) % turns == 0:
                 with contextlib.suppress(RequestFailed):  # the pod is gone
                     if skipped_bytes := sum([await self._increase(index, reading) for index in own]):
-                        found[uid] = skipped_bytes
-        self._skipping = found
-        return found
+                        skipped_by_pod[uid] = skipped_bytes
+        self._skipping = skipped_by_pod
+        return skipped_by_pod
 
     async def _increase(self, index: int, reading: DeviceReading) -> int:
         reply = await self._route.get(links.get_peer(reading.links[index]))

@@ -63,7 +63,7 @@ def egress_program(seen: ScanResult, uplink: int) -> str:
 
 def terway_filters(seen: ScanResult) -> tuple[Finding, ...]:
     """Report the filters of terway-qos, which its daemon never removes. They are expected with the terway backend."""
-    found = []
+    filter_findings = []
     for device in seen.devices.values():
         commands = [
             f"tc filter delete dev {shlex.quote(device.name)} {hooked.hook} pref {hooked.filter.preference}"
@@ -76,8 +76,8 @@ def terway_filters(seen: ScanResult) -> tuple[Finding, ...]:
                 "priority, so the tc backend's egress levels and limits miss all pods"
             )
             hint = f"use `backends: [terway]`; or stop terway-qos, and then run `{'; '.join(commands)}`"
-            found.append(warning(TERWAY_FILTER_CODE, device.name, message, hint=hint))
-    return tuple(found)
+            filter_findings.append(warning(TERWAY_FILTER_CODE, device.name, message, hint=hint))
+    return tuple(filter_findings)
 
 
 def _flowtable(flowtable: Flowtable) -> Finding:
@@ -111,14 +111,14 @@ def _redirects(devices: Iterable[Device], seen: ScanResult) -> Iterator[Finding]
 
 def _programs(devices: Iterable[Device], seen: ScanResult) -> Iterator[Finding]:
     """Report each program once, with all its devices."""
-    found: dict[tuple[str, str], list[str]] = {}
+    devices_by_program: dict[tuple[str, str], list[str]] = {}
     for device in devices:
         for hooked in device.hooked:
             if hooked.filter.program and not _program_name(hooked, seen).startswith(_NETQOS_PREFIX):
                 identity = f" ({hooked.filter.program_id})" if hooked.filter.program_id else ""
                 subject = _program_name(hooked, seen) + identity
-                found.setdefault((subject, f"{hooked.by} {hooked.hook}"), []).append(device.name)
-    for (name, attachment), names in found.items():
+                devices_by_program.setdefault((subject, f"{hooked.by} {hooked.hook}"), []).append(device.name)
+    for (name, attachment), names in devices_by_program.items():
         severity = Severity.WARNING if name.startswith(_REDIRECTORS) else Severity.INFO
         yield Finding(
             code="program-may-bypass",

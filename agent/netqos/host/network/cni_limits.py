@@ -26,17 +26,17 @@ _LONGEST_DEVICE_NAME = 15
 
 def detect_cni_limits(seen: ScanResult, uplinks: Collection[int]) -> CniLimiters:
     """Describe the CNI's limiter for each address and direction. `uplinks` are ifindexes."""
-    found: dict[str, PerDirection[CniLimiter]] = {}
+    limiters_by_address: dict[str, PerDirection[CniLimiter]] = {}
     qdiscs: dict[CniLimiter, Qdisc] = {}
     for device in _pod_devices(seen, uplinks):
         tx, rx = _egress_limiter(device, seen), _ingress_limiter(device)
         qdiscs |= tx | rx
         if tx or rx:
             held = PerDirection(tx=next(iter(tx), ""), rx=next(iter(rx), ""))
-            found |= dict.fromkeys(seen.behind.get(device.index, ()), held)
+            limiters_by_address |= dict.fromkeys(seen.behind.get(device.index, ()), held)
     manager = next(_cilium_managers(seen, frozenset(uplinks)), "")
     return CniLimiters(
-        by_address=found,
+        by_address=limiters_by_address,
         of_all=PerDirection(tx=manager, rx=""),
         rates_bps={name: qdisc.rate_bps for name, qdisc in qdiscs.items()},
         bursts_s={name: qdisc.burst_s for name, qdisc in qdiscs.items()},

@@ -141,12 +141,12 @@ class CoexistenceScanner:
         )
         pairs, routed = pod_pairs(links, uplinks), {index for _address, index in routes.hosts()}
         behind = await self._peers.read({index: pairs[index] for index in pairs.keys() - routed})
-        found: dict[int, frozenset[str]] = {}
+        device_addresses: dict[int, frozenset[str]] = {}
         for address, index in bind_addresses(
             pairs, routes=routes, earlier={}, behind=behind, devices=links
         ).items():
-            found[index] = found.get(index, frozenset()) | {address}
-        return found
+            device_addresses[index] = device_addresses.get(index, frozenset()) | {address}
+        return device_addresses
 
     async def _scan(self, uplinks: Collection[int]) -> ScanResult:
         qdiscs: dict[int, list[Qdisc]] = {}
@@ -204,9 +204,9 @@ class CoexistenceScanner:
         kinds = {qdisc.kind for qdisc in qdiscs}
         hooks = tuple(tc.HOOKS) if "clsact" in kinds else ("ingress",) if "ingress" in kinds else ()
         return [
-            AttachedFilter(hook=hook, by="clsact", filter=found)
+            AttachedFilter(hook=hook, by="clsact", filter=tc_filter)
             for hook in hooks
-            for found in await self._reader.filters(device, hook)
+            for tc_filter in await self._reader.filters(device, hook)
         ]
 
 

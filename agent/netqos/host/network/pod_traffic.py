@@ -165,15 +165,15 @@ class PodTraffic:
             for uid, key in keys.items()
             if key in self._saved
         }
-        found = bind(pods, pairs, routed=routed, earlier=earlier, behind={})
-        if len(found) < len(pods):
-            unbound = set(pairs).difference(*found.values())
+        devices_by_pod = bind(pods, pairs, routed=routed, earlier=earlier, behind={})
+        if len(devices_by_pod) < len(pods):
+            unbound = set(pairs).difference(*devices_by_pod.values())
             behind = await self._peers.read({index: pairs[index] for index in unbound})
-            found = bind(pods, pairs, routed=routed, earlier=earlier, behind=behind)
-        self._links, self._devices = links, found
+            devices_by_pod = bind(pods, pairs, routed=routed, earlier=earlier, behind=behind)
+        self._links, self._devices = links, devices_by_pod
         saved = ({} if is_complete else self._saved) | {
             keys[uid]: {links[index].name: index for index in own}
-            for uid, own in found.items()
+            for uid, own in devices_by_pod.items()
             if not any(routed.get(address) in own for address in pods[uid])
         }
         if saved != self._saved:

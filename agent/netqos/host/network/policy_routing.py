@@ -36,7 +36,9 @@ class PolicyRoutes:
         )
         selected = {(4, TABLE_MAIN), (6, TABLE_MAIN), *((rule.version, rule.table) for rule in rules)}
         defaults = {
-            key: found for key, found in by_table.items() if key in selected and default_devices(found)[0]
+            key: table_routes
+            for key, table_routes in by_table.items()
+            if key in selected and default_devices(table_routes)[0]
         }
         return cls(rules=rules, defaults=defaults)
 

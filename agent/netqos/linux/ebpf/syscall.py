@@ -180,7 +180,7 @@ class Map:
     def _call(self, command: int, key: bytes | None, value: ctypes.Array[ctypes.c_char] | None) -> bool:
         """Run a command on one element. Return False if the element does not exist."""
         key_buffer = None if key is None else ctypes.create_string_buffer(key, self._shape.key_bytes)
-        addresses = (0 if one is None else ctypes.addressof(one) for one in (key_buffer, value))
+        addresses = (0 if buffer is None else ctypes.addressof(buffer) for buffer in (key_buffer, value))
         try:
             call(command, "I4xQQ", self._descriptor.fd, *addresses)
         except FileNotFoundError:
@@ -192,4 +192,4 @@ class Map:
 def possible_cpus() -> int:
     """Return the number of values in an element of a per-CPU map."""
     ranges = Path("/sys/devices/system/cpu/possible").read_text(encoding="ascii").strip().split(",")
-    return sum(int(one.split("-")[-1]) - int(one.split("-")[0]) + 1 for one in ranges)
+    return sum(int(cpu_range.split("-")[-1]) - int(cpu_range.split("-")[0]) + 1 for cpu_range in ranges)

@@ -72,10 +72,12 @@ def bind_addresses(
 ) -> dict[str, int]:
     """Return the device of each address by the same rule, for a caller that knows no pods. Devices may be shared."""
     routed = dict(routes.hosts())
-    each = {address: (address,) for address in chain(routed, *behind.values())}
+    addresses_as_pods = {address: (address,) for address in chain(routed, *behind.values())}
     # Unlike a pod, an address can move to another namespace.
     kept = {(address, index) for address, index in earlier.items() if address in behind.get(index, ())}
-    namespaces = _namespaces(pairs, _routes(each, pairs, routed), kept, _claims(each, pairs, behind))
+    namespaces = _namespaces(
+        pairs, _routes(addresses_as_pods, pairs, routed), kept, _claims(addresses_as_pods, pairs, behind)
+    )
     in_namespace = _grouped((namespace, index) for index, namespace in pairs.items())
     return {
         address: index

@@ -59,14 +59,17 @@ class Routes:
     @classmethod
     def of(cls, routes: Iterable[Route]) -> Routes:
         """Build the table. Among routes to the same network, the lowest metric wins."""
-        found: dict[int, dict[int, dict[int, tuple[int, int]]]] = {4: {}, 6: {}}
-        for one in routes:
-            networks = found[one.version].setdefault(one.length, {})
-            existing = networks.get(one.network)
-            if existing is None or one.metric < existing[0]:
-                networks[one.network] = (one.metric, one.device)
+        tables_by_version: dict[int, dict[int, dict[int, tuple[int, int]]]] = {4: {}, 6: {}}
+        for route in routes:
+            networks = tables_by_version[route.version].setdefault(route.length, {})
+            existing = networks.get(route.network)
+            if existing is None or route.metric < existing[0]:
+                networks[route.network] = (route.metric, route.device)
         return cls(
-            {version: tuple(sorted(tables.items(), reverse=True)) for version, tables in found.items()}
+            {
+                version: tuple(sorted(tables.items(), reverse=True))
+                for version, tables in tables_by_version.items()
+            }
         )
 
     def device(self, address: str) -> int | None:
@@ -104,9 +107,9 @@ class Routes:
         version, number = _parse_address(address)
         bits = _BITS[version]
         for length, networks in self.tables.get(version, ()):
-            found = networks.get(number >> (bits - length) << (bits - length))
-            if found is not None:
-                return found[1]
+            metric_and_device = networks.get(number >> (bits - length) << (bits - length))
+            if metric_and_device is not None:
+                return metric_and_device[1]
         return None
 
 

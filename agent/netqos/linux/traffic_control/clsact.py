@@ -55,9 +55,12 @@ class Clsact:
 
     async def filters(self, ifindex: int, hook: str) -> list[tc.Filter]:
         """Return a hook's filters in the order in which they run. An `ingress` qdisc lists its own for both hooks."""
-        found = map(tc.decode_filter, await self._dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook])))
+        dumped_filters = map(
+            tc.decode_filter, await self._dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook]))
+        )
         return sorted(
-            (entry for entry in tc.without_counting(found) if entry.handle), key=lambda entry: entry.chain
+            (entry for entry in tc.without_counting(dumped_filters) if entry.handle),
+            key=lambda entry: entry.chain,
         )
 
     async def attach(
@@ -69,19 +72,25 @@ class Clsact:
         added the qdisc, although the filter that recorded this has been deleted.
         """
         added_qdisc = await self.ensure_qdisc(ifindex, hook) or owns_qdisc
-        filters = [one for one in await self.filters(ifindex, hook) if one.chain == 0]
-        own = [one for one in filters if program_name(one) == name]
+        filters = [tc_filter for tc_filter in await self.filters(ifindex, hook) if tc_filter.chain == 0]
+        own = [tc_filter for tc_filter in filters if program_name(tc_filter) == name]
         # Filters of one preference must have the same kind and protocol. Among them, the newest runs first.
-        taken = {one.preference for one in filters if (one.kind, one.protocol) != ("bpf", tc.ALL_PROTOCOLS)}
-        preference = next(one for one in itertools.count(1) if one not in taken)
-        leader = next((one for one in filters if one.preference == preference), None)
+        taken = {
+            tc_filter.preference
+            for tc_filter in filters
+            if (tc_filter.kind, tc_filter.protocol) != ("bpf", tc.ALL_PROTOCOLS)
+        }
+        preference = next(candidate for candidate in itertools.count(1) if candidate not in taken)
+        leader = next((tc_filter for tc_filter in filters if tc_filter.preference == preference), None)
         if leader is not None and leader in own:
             own.remove(leader)
             flags, handle = netlink.REPLACE, leader.handle
         else:
-            handles = {one.handle for one in filters}
+            handles = {tc_filter.handle for tc_filter in filters}
             flags = netlink.CREATE | netlink.EXCLUSIVE
-            handle = next(one for one in itertools.count(_FIRST_HANDLE) if one not in handles)
+            handle = next(
+                candidate for candidate in itertools.count(_FIRST_HANDLE) if candidate not in handles
+            )
         if leader is None or leader.program_id != program_id:
             options = direct_action(fd, name + (tc.MANAGED_CLSACT_SUFFIX if added_qdisc else ""))
             await self._write(
@@ -100,27 +109,29 @@ class Clsact:
 
     async def detach(self, ifindex: int, hook: str, name: str) -> None:
         """Delete the program's filters, and the qdisc if netqos added it and no other filter uses it."""
-        own = [one for one in await self.filters(ifindex, hook) if program_name(one) == name]
+        own = [
+            tc_filter for tc_filter in await self.filters(ifindex, hook) if program_name(tc_filter) == name
+        ]
         await self._delete(ifindex, hook, own)
-        if any(one.marks_managed_clsact for one in own) and not await self.all_filters(ifindex):
+        if any(own_filter.marks_managed_clsact for own_filter in own) and not await self.all_filters(ifindex):
             await self._write(tc_requests.delete_clsact(ifindex))
 
     async def all_filters(self, ifindex: int) -> list[tc.Filter]:
         """Return the filters of both hooks."""
-        return [one for hook in tc.HOOKS for one in await self.filters(ifindex, hook)]
+        return [tc_filter for hook in tc.HOOKS for tc_filter in await self.filters(ifindex, hook)]
 
     async def _delete(self, ifindex: int, hook: str, filters: Iterable[tc.Filter]) -> None:
-        for one in filters:
-            info = tc_requests.filter_info(one.preference, one.protocol)
+        for tc_filter in filters:
+            info = tc_requests.filter_info(tc_filter.preference, tc_filter.protocol)
             await self._write(
                 tc_requests.request(
                     rtnl.RTM_DELTFILTER,
                     0,
                     ifindex,
-                    handle=one.handle,
+                    handle=tc_filter.handle,
                     parent=tc.HOOKS[hook],
                     info=info,
-                    kind=one.kind,
+                    kind=tc_filter.kind,
                 )
             )
 
@@ -131,7 +142,7 @@ class Clsact:
         except FileExistsError as error:
             if hook == "egress" and (await self.qdiscs()).get(ifindex) == "ingress":
                 raise IngressQdiscInTheWay(error.errno, "the device has an ingress qdisc") from None
-            return any(one.marks_managed_clsact for one in await self.all_filters(ifindex))
+            return any(tc_filter.marks_managed_clsact for tc_filter in await self.all_filters(ifindex))
         return True
 
     async def _dump(self, request: Request) -> list[bytes]:

@@ -42,8 +42,10 @@ def restore_root(ifindex: int, saved: Root | None) -> list[Request]:
         return [delete_root(ifindex)]
     top = Child(parent=ROOT, kind=saved.kind, handle=saved.handle, options=saved.options)
     return [
-        make_qdisc(ifindex, parent=one.parent, handle=one.handle, kind=one.kind, options=_restorable(one))
-        for one in (top, *saved.children)
+        make_qdisc(
+            ifindex, parent=qdisc.parent, handle=qdisc.handle, kind=qdisc.kind, options=_restorable(qdisc)
+        )
+        for qdisc in (top, *saved.children)
     ]
 
 
@@ -54,29 +56,29 @@ def read_qdiscs(messages: Iterable[Message]) -> dict[int, list[Qdisc]]:
 
 def by_device(qdiscs: Iterable[Qdisc]) -> dict[int, list[Qdisc]]:
     """Group qdiscs by ifindex."""
-    found: dict[int, list[Qdisc]] = {}
+    device_qdiscs: dict[int, list[Qdisc]] = {}
     for qdisc in qdiscs:
-        found.setdefault(qdisc.device, []).append(qdisc)
-    return found
+        device_qdiscs.setdefault(qdisc.device, []).append(qdisc)
+    return device_qdiscs
 
 
 def root_of(qdiscs: Iterable[Qdisc]) -> Root | None:
     """Combine one device's qdiscs into its root; return None if the kernel lists no root."""
     listed = list(qdiscs)
-    top = next((one for one in listed if one.parent == ROOT), None)
+    top = next((qdisc for qdisc in listed if qdisc.parent == ROOT), None)
     if top is None:
         return None
-    below = [one for one in listed if one.parent not in {ROOT, CLSACT}]
+    below = [qdisc for qdisc in listed if qdisc.parent not in {ROOT, CLSACT}]
     return Root(
         kind=top.kind,
         handle=top.handle,
         options=top.options,
         children=tuple(
-            Child(parent=one.parent, kind=one.kind, handle=one.handle, options=one.options)
-            for one in below
-            if one.handle
+            Child(parent=qdisc.parent, kind=qdisc.kind, handle=qdisc.handle, options=qdisc.options)
+            for qdisc in below
+            if qdisc.handle
         ),
-        default_kinds=frozenset(one.kind for one in below if not one.handle),
+        default_kinds=frozenset(qdisc.kind for qdisc in below if not qdisc.handle),
     )
 
 

@@ -120,8 +120,13 @@ def to_document(root: Root) -> dict[str, object]:
         "handle": root.handle,
         "options": root.options.hex(),
         "children": [
-            {"parent": one.parent, "kind": one.kind, "handle": one.handle, "options": one.options.hex()}
-            for one in root.children
+            {
+                "parent": child.parent,
+                "kind": child.kind,
+                "handle": child.handle,
+                "options": child.options.hex(),
+            }
+            for child in root.children
         ],
     }
 
@@ -138,7 +143,7 @@ def from_document(document: object) -> Root | None:
                 kind=kind,
                 handle=handle,
                 options=content,
-                children=tuple(one for one in parsed if one is not None),
+                children=tuple(child for child in parsed if child is not None),
             )
         case _:
             return None

@@ -46,10 +46,10 @@ class Exchange:
 
 def run_exchanges(talks: Sequence[Exchange], *, patience_s: float = 3.0) -> None:
     """Run the exchanges, sequentially for each client. A `TimeoutError` names the path that failed."""
-    with _servers([one.path for one in talks]):
+    with _servers([exchange.path for exchange in talks]):
         clients: dict[int, tuple[Endpoint, list[Exchange]]] = {}
-        for one in talks:
-            clients.setdefault(id(one.path.asker), (one.path.asker, []))[1].append(one)
+        for exchange in talks:
+            clients.setdefault(id(exchange.path.asker), (exchange.path.asker, []))[1].append(exchange)
         calls = [place.fork(_run_client, exchanges, patience_s) for place, exchanges in clients.values()]
         for call in calls:
             call.result(timeout_s=30)
@@ -88,8 +88,8 @@ def _servers(paths: Sequence[Path]) -> Iterator[None]:
         for call in calls:
             call.kill()
         for _place, bound in places.values():
-            for one in bound.values():
-                one.close()
+            for server_socket in bound.values():
+                server_socket.close()
 
 
 def _family(path: Path) -> socket.AddressFamily:
@@ -99,26 +99,26 @@ def _family(path: Path) -> socket.AddressFamily:
 def _respond(sockets: Sequence[socket.socket]) -> None:
     """Respond to each request with the number of bytes that its first four bytes specify."""
     while True:
-        for one in select.select(sockets, [], [])[0]:
-            request, client = one.recvfrom(_CHUNK_BYTES)
+        for server_socket in select.select(sockets, [], [])[0]:
+            request, client = server_socket.recvfrom(_CHUNK_BYTES)
             (size,) = _SIZE.unpack_from(request)
-            one.sendto(bytes(size), client)
+            server_socket.sendto(bytes(size), client)
 
 
 def _run_client(talks: Sequence[Exchange], patience_s: float) -> None:
-    for one in talks:
-        with socket.socket(_family(one.path), socket.SOCK_DGRAM) as client:
+    for exchange in talks:
+        with socket.socket(_family(exchange.path), socket.SOCK_DGRAM) as client:
             client.settimeout(patience_s)
-            if one.path.source:
-                client.bind((one.path.source, 0))
-            client.connect((one.path.target, one.path.port))
-            request = _SIZE.pack(one.answer).ljust(one.question, b"\0")
+            if exchange.path.source:
+                client.bind((exchange.path.source, 0))
+            client.connect((exchange.path.target, exchange.path.port))
+            request = _SIZE.pack(exchange.answer).ljust(exchange.question, b"\0")
             try:
-                for _ in range(one.count):
+                for _ in range(exchange.count):
                     client.send(request)
                     client.recv(_CHUNK_BYTES)
             except OSError as problem:
-                raise TimeoutError(f"no response {one.path.name}: {problem}") from problem
+                raise TimeoutError(f"no response {exchange.path.name}: {problem}") from problem
 
 
 def _receive_all(server: socket.socket) -> None:

@@ -87,7 +87,7 @@ class Relay:
     def _wait(self, check: Callable[[], bool]) -> None:
         end_s = time.monotonic() + _START_S
         while not check():
-            if time.monotonic() > end_s or any(one.poll() is not None for one in self._processes):
+            if time.monotonic() > end_s or any(process.poll() is not None for process in self._processes):
                 raise NetqosError("the relay did not start", subject=self._tcp)
             time.sleep(0.01)
 
@@ -123,16 +123,16 @@ async def _connect(address: str) -> Streams:
     return await asyncio.open_connection(host, int(port))
 
 
-async def _join(one: Streams, other: Streams) -> None:
+async def _join(streams: Streams, other: Streams) -> None:
     """Copy in both directions until either side closes."""
     copiers = [
-        asyncio.ensure_future(_copy(one[0], other[1])),
-        asyncio.ensure_future(_copy(other[0], one[1])),
+        asyncio.ensure_future(_copy(streams[0], other[1])),
+        asyncio.ensure_future(_copy(other[0], streams[1])),
     ]
     await asyncio.wait(copiers, return_when=asyncio.FIRST_COMPLETED)
     for copier in copiers:
         copier.cancel()
-    for _, writer in (one, other):
+    for _, writer in (streams, other):
         writer.transport.abort()
 
 

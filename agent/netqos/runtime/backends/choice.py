@@ -98,7 +98,7 @@ async def _prefer_ebpf(reason: str, probe: Probe) -> Choice:
         "backend-fallback",
         f"backend {EBPF}",
         f"auto would choose it, because {reason}, but it cannot run: {describe_errors(ebpf)}",
-        hint=next((found.hint for found in ebpf.findings if found.hint), "run `netqosctl doctor`"),
+        hint=next((finding.hint for finding in ebpf.findings if finding.hint), "run `netqosctl doctor`"),
     )
     return Choice(names=(TC,), reason="ebpf cannot run", findings=(finding,), is_provisional=True)
 

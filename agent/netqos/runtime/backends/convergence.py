@@ -98,8 +98,8 @@ class Convergence:
     def _has_new_uplink(self, desired: DesiredState) -> bool:
         if self.applied is None:
             return False
-        known = {one.index for one in self.applied.uplinks}
-        return any(one.index not in known for one in desired.uplinks)
+        known = {uplink.index for uplink in self.applied.uplinks}
+        return any(uplink.index not in known for uplink in desired.uplinks)
 
     async def _first_plan(self, desired: DesiredState) -> Plan:
         """Plan from the cached observation if possible; otherwise observe first."""
@@ -132,7 +132,8 @@ class Convergence:
         failed = {failure.operation.subject for failure in result.failures}
         self.stats.last_s = self._clock.monotonic()
         self.stats.operations.update(
-            (one.verb.value, "error" if one.subject in failed else "ok") for one in plan.operations
+            (operation.verb.value, "error" if operation.subject in failed else "ok")
+            for operation in plan.operations
         )
         self._log.info("applied", operations=len(plan.operations), failures=len(result.failures))
         for operation in plan.operations:

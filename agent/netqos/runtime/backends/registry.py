@@ -280,7 +280,7 @@ class BackendSet:
 
 
 def _parse_names(document: object) -> tuple[str, ...]:
-    return tuple(one for one in document if isinstance(one, str)) if isinstance(document, list) else ()
+    return tuple(name for name in document if isinstance(name, str)) if isinstance(document, list) else ()
 
 
 class PublishedFiles(FileSet):

@@ -49,7 +49,7 @@ class RetryTracker:
     @property
     def failures(self) -> tuple[Failure, ...]:
         """All unresolved failures."""
-        return tuple(one for failures in self._failures.values() for one in failures)
+        return tuple(failure for failures in self._failures.values() for failure in failures)
 
     def waits(self, operation: Operation, now_s: float) -> bool:
         """Return whether the operation depends on a failed incident whose retry is not due yet."""
@@ -68,9 +68,9 @@ class RetryTracker:
     def settle(self, failures: Iterable[Failure], planned: Collection[str], now_s: float) -> None:
         """Record a pass's failures, and drop earlier ones unless their incident is still in `planned`."""
         failed: dict[str, tuple[Failure, ...]] = {}
-        for one in failures:
-            incident = incident_of(one.operation)
-            failed[incident] = (*failed.get(incident, ()), one)
+        for failure in failures:
+            incident = incident_of(failure.operation)
+            failed[incident] = (*failed.get(incident, ()), failure)
         remaining = {incident: entries for incident, entries in self._failures.items() if incident in planned}
         self._failures = {**remaining, **failed}
         self._timers = {incident: self._timer(incident) for incident in self._failures}
@@ -79,16 +79,16 @@ class RetryTracker:
             self._timers[incident].ran(now_s, ok=False)
 
     def _timer(self, incident: str) -> Pacing:
-        is_vital = any(one.operation.is_vital for one in self._failures[incident])
+        is_vital = any(failure.operation.is_vital for failure in self._failures[incident])
         return self._timers.get(incident) or Pacing(_VITAL_PACE if is_vital else _PACE)
 
 
 def affected_by_backoff(plan: Plan, incident: str) -> tuple[Denied, ...]:
     """Return what is not enforced while an incident's repair is in backoff. Empty means the whole backend."""
-    postponed = [one for one in plan.operations if incident in needed_by(one)]
+    postponed = [operation for operation in plan.operations if incident in needed_by(operation)]
     return (
-        tuple(denied for one in postponed for denied in one.denied)
-        if all(one.concerns for one in postponed)
+        tuple(denied for operation in postponed for denied in operation.denied)
+        if all(operation.concerns for operation in postponed)
         else ()
     )
 
@@ -104,9 +104,9 @@ def findings(
         denied: (incident, why, hint) for incident, entries in postponed.items() for denied in entries
     }
     reasons |= {
-        denied: (one.operation.subject, f"{one.code}: {one.message}", "")
-        for one in failures
-        for denied in one.operation.denied
+        denied: (failure.operation.subject, f"{failure.code}: {failure.message}", "")
+        for failure in failures
+        for denied in failure.operation.denied
     }
     for (code, concern), (subject, reason, advice) in _merge_directions(reasons).items():
         make_finding = warning if concern.startswith("pod ") else error
@@ -120,23 +120,23 @@ def deferred_findings(backend: str, deferred: Sequence[Operation]) -> Iterator[F
         return
     why = "deferred until every source has delivered"
     hint = "`netqosctl plan` lists the deferred changes; `netqosctl status` names the missing sources"
-    harmful = [one for one in deferred if one.concerns]
+    harmful = [operation for operation in deferred if operation.concerns]
     first = (harmful or deferred)[0]
     more = f" and {len(deferred) - 1} more" if len(deferred) > 1 else ""
     message = f"{why}: {first.verb.value} {first.subject}{more}"
     yield (warning if harmful else info)("changes-deferred", f"backend {backend}", message, hint=hint)
-    denied = {one.subject: one.denied for one in reversed(harmful)}
+    denied = {operation.subject: operation.denied for operation in reversed(harmful)}
     yield from findings((), denied, why=f"the change is {why}", hint=hint)
 
 
 def _merge_directions(reasons: Mapping[Denied, Reason]) -> Mapping[Denied, Reason]:
     """Merge an egress and an ingress entry that have the same reason."""
-    found = dict(reasons)
+    merged_reasons = dict(reasons)
     for (code, concern), reason in reasons.items():
         if code == _EGRESS and reasons.get((_INGRESS, concern)) == reason:
-            del found[_EGRESS, concern], found[_INGRESS, concern]
-            found.setdefault((_ALL, concern), reason)
-    return found
+            del merged_reasons[_EGRESS, concern], merged_reasons[_INGRESS, concern]
+            merged_reasons.setdefault((_ALL, concern), reason)
+    return merged_reasons
 
 
 def _scope_prefix(code: str) -> str:

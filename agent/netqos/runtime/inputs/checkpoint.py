@@ -104,8 +104,8 @@ def _read_or_empty(config: Path) -> Documents:
 def _state_folder_candidates(documents: Documents, environ: Mapping[str, str]) -> tuple[Path, ...]:
     """Return the possible state folders: those named in the text, else systemd's, else the default."""
     named = [match[1] for _, text in documents for match in _STATE_KEY.finditer(text)]
-    by_systemd = [one for one in environ.get("STATE_DIRECTORY", "").split(":") if one]
-    return tuple(Path(one) for one in dict.fromkeys(named or by_systemd or [str(PathSettings().state)]))
+    by_systemd = [folder for folder in environ.get("STATE_DIRECTORY", "").split(":") if folder]
+    return tuple(Path(folder) for folder in dict.fromkeys(named or by_systemd or [str(PathSettings().state)]))
 
 
 class CheckpointWriter:
@@ -166,7 +166,7 @@ class CheckpointWriter:
 
     async def end(self) -> None:
         """Wait for writes in progress, then save everything."""
-        if in_progress := [one for one in (self._writing, self._accepting) if one is not None]:
+        if in_progress := [write for write in (self._writing, self._accepting) if write is not None]:
             await asyncio.wait(in_progress)
         self._save_configuration()
         if (last_good := self._parts.reconciler.last_good_to_save()) is not None:

@@ -48,7 +48,7 @@ class HostFacts:
         """Read the host once and update the inputs."""
         settings = inputs.settings.value
         links = await self._links.poll(settings.uplinks, now_s=self._clock.monotonic())
-        uplinks = [one.index for one in links.uplinks]
+        uplinks = [uplink.index for uplink in links.uplinks]
         other_software = await self._scanner.poll(now_s=self._clock.monotonic(), uplinks=uplinks)
         inputs.node.set(self._survey.look(links, self._cgroups, other_software))
         self.own_addresses = self._links.local_addresses()

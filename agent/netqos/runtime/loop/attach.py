@@ -29,14 +29,16 @@ def attach_loop(
     A fast path is bound to the limits that were planned when it was created, so changed policies need a new one. A
     direction whose levels are `deferred` is left out, because the loop would write a part of the new values.
     """
-    outdated = {concern for one in deferred for concern in one.concerns}
+    outdated = {concern for operation in deferred for concern in operation.concerns}
 
     def applied_policies(path: FastPath) -> Mapping[Unit, LoopPolicy]:
-        found = policies(desired, path)
+        unit_policies = policies(desired, path)
         paused = {
-            unit.direction for unit in found if unit.device in outdated or unit.direction.value in outdated
+            unit.direction
+            for unit in unit_policies
+            if unit.device in outdated or unit.direction.value in outdated
         }
-        return {unit: policy for unit, policy in found.items() if unit.direction not in paused}
+        return {unit: policy for unit, policy in unit_policies.items() if unit.direction not in paused}
 
     attached = loop.path
     if attached is not None and applied_policies(attached) == loop.policies:

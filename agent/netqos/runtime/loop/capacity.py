@@ -118,7 +118,9 @@ class CapacityMonitor:
         now_s, settings = self._clock.monotonic(), self._settings.value
         self._take_ticks()
         self._update_policies(desired, settings)
-        self._full = {unit: one for unit, one in self._full.items() if unit in self._policies and loads}
+        self._full = {
+            unit: full_uplink for unit, full_uplink in self._full.items() if unit in self._policies and loads
+        }
         for direction in Direction:
             ticks = (ticks for unit, ticks in self._ticks.items() if unit.direction is direction)
             idle = Window(at_s=now_s, span_s=WINDOW_S, rates_bps=ZEROS, backlog_share=0.0)
@@ -170,7 +172,10 @@ class CapacityMonitor:
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the findings about lowered totals and shortfalls."""
-        full = [full_uplink_finding(one, self._policies[unit].total_bps) for unit, one in self._full.items()]
+        full = [
+            full_uplink_finding(full_uplink, self._policies[unit].total_bps)
+            for unit, full_uplink in self._full.items()
+        ]
         full += (*self._baseline.findings(), *self._plateau_findings())
         if all(item.limit_bps is None and item.shortfall is None for item in self._states.values()):
             return (
@@ -252,7 +257,7 @@ class CapacityMonitor:
         self, unit: Unit, window: Window, policy: PathPolicy, loads: Sequence[UplinkLoad]
     ) -> bool:
         """Update the total if the unit shapes the ingress of all uplinks. Return whether it is or was lowered."""
-        if not loads or unit.direction is not Direction.RX or any(one.name == unit.device for one in loads):
+        if not loads or unit.direction is not Direction.RX or any(load.name == unit.device for load in loads):
             return False
         state = self._states.get(unit) or PathState()
         before = self._full.pop(unit, None)

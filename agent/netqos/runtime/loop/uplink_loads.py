@@ -27,24 +27,24 @@ class UplinkMeter:
 
     async def loads(self, desired: DesiredState, read: ReadTraffic) -> list[UplinkLoad]:
         """Return the loads since the last call; none unless there are several uplinks and all could be measured."""
-        capacities = {one: one.total_bps.rx for one in desired.uplinks if one.total_bps.rx}
+        capacities = {uplink: uplink.total_bps.rx for uplink in desired.uplinks if uplink.total_bps.rx}
         if len(desired.uplinks) < 2 or len(capacities) < len(desired.uplinks):
             return []
         try:
-            traffic = await read(one.index for one in capacities)
+            traffic = await read(uplink.index for uplink in capacities)
         except READ_ERRORS:
             return []
         before, elapsed_s = self._received, self._monotonic() - self._read_s
         self._received = {index: received[0] for index, (received, _sent) in traffic.items()}
         self._read_s += elapsed_s
         measured = before.keys() & self._received.keys()
-        if not 0 < elapsed_s <= _MAX_GAP_S or any(one.index not in measured for one in capacities):
+        if not 0 < elapsed_s <= _MAX_GAP_S or any(uplink.index not in measured for uplink in capacities):
             return []
         return [
             UplinkLoad(
-                name=one.name,
+                name=uplink.name,
                 capacity_bps=capacity_bps,
-                rate_bps=round(max(0, self._received[one.index] - before[one.index]) * 8 / elapsed_s),
+                rate_bps=round(max(0, self._received[uplink.index] - before[uplink.index]) * 8 / elapsed_s),
             )
-            for one, capacity_bps in capacities.items()
+            for uplink, capacity_bps in capacities.items()
         ]

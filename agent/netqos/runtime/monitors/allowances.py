@@ -72,11 +72,11 @@ class AllowanceMonitor(Monitor):
         misses = {device: self._misses.get(device, 0) for device in devices}
         for device, count in misses.items():
             statistics = {} if count % _RETRY_READINGS else await asyncio.to_thread(self._read, device)
-            found = {
+            device_packets = {
                 (device, name): statistics[_counter(name)] for name in _HINTS if _counter(name) in statistics
             }
-            packets |= found
-            misses[device] = 0 if found else count + 1
+            packets |= device_packets
+            misses[device] = 0 if device_packets else count + 1
         self._misses = misses
         return packets
 

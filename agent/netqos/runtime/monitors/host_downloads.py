@@ -91,16 +91,21 @@ class DownloadsMonitor(Monitor):
     def _select(self, view: AgentView) -> _Shortage | None:
         """Prefer a proven shortage, and then the reported one, because each new text is logged."""
         series = view.rates.series(max(view.now_s - HISTORY_S, self._configured_s), Direction.RX)
-        units = [(series[unit], one.policy) for unit, one in view.loop.newest.items() if series.get(unit)]
-        found = [one for means, policy in units for one in _shortages(means, policy)]
-        if any(one.is_proven for one in found):
+        units = [
+            (series[unit], context.policy) for unit, context in view.loop.newest.items() if series.get(unit)
+        ]
+        shortages = [shortage for means, policy in units for shortage in _shortages(means, policy)]
+        if any(shortage.is_proven for shortage in shortages):
             self._proven_s = view.now_s
-        found = [*filter(None, [self._reported]), *sorted(found, key=lambda one: one.level.value)]
-        proven = [one for one in found if one.is_proven]
+        shortages = [
+            *filter(None, [self._reported]),
+            *sorted(shortages, key=lambda shortage: shortage.level.value),
+        ]
+        proven = [shortage for shortage in shortages if shortage.is_proven]
         if proven and view.now_s - self._proven_s <= KEEP_S:
             return proven[0]
         is_ongoing = any(_is_downloading(means[-1], policy) for means, policy in units)
-        return next((one for one in found if is_ongoing and not one.is_proven), None)
+        return next((shortage for shortage in shortages if is_ongoing and not shortage.is_proven), None)
 
 
 def _is_downloading(mean: Mean, policy: LoopPolicy) -> bool:
@@ -112,18 +117,18 @@ def _shortages(means: Sequence[Mean], policy: LoopPolicy) -> Iterator[_Shortage]
     for start in range(len(means) - _MEANS + 1):
         earlier, during, later = means[:start], means[start : start + _MEANS], means[start + _MEANS :]
         load_bps = median(sum(mean.rates_bps) + mean.host_bps + mean.headroom_bps for mean in during)
-        if load_bps < _FULL * policy.total_bps or not all(_is_downloading(one, policy) for one in during):
+        if load_bps < _FULL * policy.total_bps or not all(_is_downloading(mean, policy) for mean in during):
             continue
         quiet = (_quiet_seconds(earlier[::-1], policy), _quiet_seconds(later, policy))
         for level in Level:
             guarantee_bps = policy.bands[level].guarantee_bps
-            rates, clear_bps = [one.rates_bps[level] for one in during], _CLEAR * guarantee_bps
+            rates, clear_bps = [mean.rates_bps[level] for mean in during], _CLEAR * guarantee_bps
             if min(rates) < _ACTIVE * guarantee_bps or max(rates) >= MET_FRACTION * guarantee_bps:
                 continue
-            is_proven = all(_is_queued(level, one) for one in during) or any(
+            is_proven = all(_is_queued(level, mean) for mean in during) or any(
                 _usual_bps(level, seconds) >= max(rates) + clear_bps for seconds in quiet
             )
-            has_begun = bool(earlier) and 2 * max(one.rates_bps[level] for one in earlier[:_OLDEST]) < min(
+            has_begun = bool(earlier) and 2 * max(mean.rates_bps[level] for mean in earlier[:_OLDEST]) < min(
                 rates
             )
             if is_proven or (has_begun and min(rates) >= clear_bps):
@@ -131,21 +136,21 @@ def _shortages(means: Sequence[Mean], policy: LoopPolicy) -> Iterator[_Shortage]
                     level=level,
                     rate_bps=round(median(rates)),
                     guarantee_bps=guarantee_bps,
-                    host_bps=round(median(one.host_bps for one in during)),
+                    host_bps=round(median(mean.host_bps for mean in during)),
                     is_proven=is_proven,
                 )
 
 
 def _quiet_seconds(outwards: Sequence[Mean], policy: LoopPolicy) -> list[Mean]:
     """Return the nearest seconds without downloads. Distant ones are left out, since demand may have changed."""
-    distance = len(list(takewhile(lambda one: _is_downloading(one, policy), outwards)))
+    distance = len(list(takewhile(lambda mean: _is_downloading(mean, policy), outwards)))
     nearest = outwards[distance : distance + _MEANS] if distance <= _MEANS else ()
-    return [one for one in nearest if not _is_downloading(one, policy)]
+    return [mean for mean in nearest if not _is_downloading(mean, policy)]
 
 
 def _usual_bps(level: Level, means: Sequence[Mean]) -> int:
     """Return the rate that a level exceeded most of the time, or 0 if the means are too few to tell."""
-    rates = sorted(one.rates_bps[level] for one in means)
+    rates = sorted(mean.rates_bps[level] for mean in means)
     return rates[len(rates) // 4] if 2 * len(rates) >= _MEANS else 0
 
 

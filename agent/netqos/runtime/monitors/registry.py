@@ -52,8 +52,8 @@ class Monitors:
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the monitors' findings and failures."""
-        found = (finding for monitor in self._by_name.values() for finding in monitor.findings)
-        return (*found, *self._failures.values())
+        monitor_findings = (finding for monitor in self._by_name.values() for finding in monitor.findings)
+        return (*monitor_findings, *self._failures.values())
 
     async def run(self, sources: Sources) -> None:
         """Run every monitor from the first reconcile until cancelled."""

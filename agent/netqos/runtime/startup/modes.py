@@ -53,7 +53,7 @@ def check_config(config: Path) -> Outcome:
         resolve_kubernetes_auto(settings, in_cluster=in_cluster), in_cluster=in_cluster
     )
     findings = (*reading.findings, *config_warnings(settings), *backend_findings, *credential_findings)
-    is_failed = any(one.severity is Severity.ERROR for one in findings)
+    is_failed = any(finding.severity is Severity.ERROR for finding in findings)
     lines = (f"{config}: the configuration is valid", *_lines(findings))
     return FAILED if is_failed else DONE, "\n".join(lines)
 
@@ -86,7 +86,11 @@ async def _dry_run(settings: Settings) -> Outcome:
         plans = await parts.reconciler.preview()
     finally:
         await parts.reconciler.close()
-    findings = [*source_findings, *_input_findings(parts), *(one for plan in plans for one in plan.findings)]
+    findings = [
+        *source_findings,
+        *_input_findings(parts),
+        *(finding for plan in plans for finding in plan.findings),
+    ]
     return _dry_run_result(plans, findings, parts.reconciler.composition)
 
 
@@ -107,25 +111,25 @@ def _scope(composition: Composition) -> str:
     for direction in Direction:
         bps = desired.directions[direction].total_bps
         totals.append(f"{direction.pod_word} {format_bandwidth(bps) if bps else 'unknown'}")
-    uplinks = ", ".join(one.name for one in desired.uplinks) or "none"
+    uplinks = ", ".join(uplink.name for uplink in desired.uplinks) or "none"
     return f"  uplinks: {uplinks}; totals: {', '.join(totals)}; pods and workloads: {len(composition.pods)}"
 
 
 def _summary(plans: Sequence[Plan], findings: Sequence[Finding]) -> str:
     """Count the changes and problems. An error may hide changes, so "nothing to change" requires that there is none."""
-    verbs = Counter(one.verb.value for plan in plans for one in plan.operations)
+    verbs = Counter(operation.verb.value for plan in plans for operation in plan.operations)
     if not verbs:
         return (
             "nothing to change" if _has_no_error(findings) else "cannot determine the changes, see the errors"
         )
-    severities = Counter(one.severity for one in set(findings))
+    severities = Counter(finding.severity for finding in set(findings))
     changes = ", ".join(
         f"{verb} {number} object{'s' if number > 1 else ''}" for verb, number in verbs.items()
     )
     problems = [
-        f"{severities[one]} {one.value}{'s' if severities[one] > 1 else ''}"
-        for one in (Severity.ERROR, Severity.WARNING)
-        if severities[one]
+        f"{severities[severity]} {severity.value}{'s' if severities[severity] > 1 else ''}"
+        for severity in (Severity.ERROR, Severity.WARNING)
+        if severities[severity]
     ]
     return f"dry run: would {changes}; {', '.join(problems) or 'no problems'}"
 
@@ -148,7 +152,7 @@ async def _once(settings: Settings) -> Outcome:
         *parts.state.findings,
         *source_findings,
         *_input_findings(parts),
-        *(one for view in views for one in view.findings),
+        *(finding for view in views for finding in view.findings),
     ]
     is_good = all(result.ok for result in results.values()) and _has_no_error(findings)
     lines = [_result_line(name, result) for name, result in results.items()]
@@ -185,24 +189,24 @@ def _source_findings(kube: KubeSources) -> list[Finding]:
         )
         for subject, detail in missing.items()
     ]
-    return [*errors, *(one for one in kube.findings() if one.subject not in missing)]
+    return [*errors, *(finding for finding in kube.findings() if finding.subject not in missing)]
 
 
 def _input_findings(parts: Components) -> list[Finding]:
     """Return the findings about the inputs, node-wide ones first."""
     composition = parts.reconciler.composition
     pods = composition.pods if composition is not None else ()
-    return [*parts.reconciler.findings(), *(one for pod in pods for one in pod.findings)]
+    return [*parts.reconciler.findings(), *(finding for pod in pods for finding in pod.findings)]
 
 
 def _has_no_error(findings: Iterable[Finding]) -> bool:
-    return not any(one.severity is Severity.ERROR for one in findings)
+    return not any(finding.severity is Severity.ERROR for finding in findings)
 
 
 def _plan_lines(plan: Plan) -> list[str]:
     return [
-        f"{plan.backend}: {one.verb.value} {one.subject}{': ' + one.detail if one.detail else ''}"
-        for one in plan.operations
+        f"{plan.backend}: {operation.verb.value} {operation.subject}{': ' + operation.detail if operation.detail else ''}"
+        for operation in plan.operations
     ]
 
 
@@ -213,7 +217,9 @@ def _result_line(name: str, result: ApplyResult) -> str:
 
 def _lines(findings: Iterable[Finding]) -> list[str]:
     """Format findings, with one line for those that differ only in their subject."""
-    merged = merge_subjects((one.subject, (one.severity, one.message, one.hint)) for one in findings)
+    merged = merge_subjects(
+        (finding.subject, (finding.severity, finding.message, finding.hint)) for finding in findings
+    )
     return [
         f"{severity.value}: {subjects}: {message}" + (f" ({hint})" if hint else "")
         for (severity, message, hint), subjects in merged.items()

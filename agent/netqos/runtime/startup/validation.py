@@ -60,7 +60,10 @@ def _fallback_capacity_warnings(settings: Settings) -> Iterator[Finding]:
     known = set(validate_policy(node))
     for issue in validate_policy(standalone):
         if issue not in known:
-            place = next((str(one) for one in settings.places.values() if one.path == issue.path), "policy")
+            place = next(
+                (str(location) for location in settings.places.values() if location.path == issue.path),
+                "policy",
+            )
             condition = "if node.bandwidth applies (the link speed takes precedence)"
             message = f"{path_text(issue.path)}: {condition}: {issue.message}"
             yield warning(issue.code.value, place, message, hint=issue.hint)
@@ -68,11 +71,16 @@ def _fallback_capacity_warnings(settings: Settings) -> Iterator[Finding]:
 
 def validate_policy(settings: Settings) -> Iterator[Issue]:
     """Yield the engine's objections to the policy, each at the key that set the amount."""
-    for one in policy_problems(settings):
-        level, bound = one.problem.level, one.problem.bound
-        place = settings.places.get((level, one.direction, bound))
-        path = levels_path(level, one.direction, bound) if place is None else place.path
-        yield Issue(code=Code.POLICY, path=path, message=one.problem.message, hint=one.problem.hint)
+    for policy_problem in policy_problems(settings):
+        level, bound = policy_problem.problem.level, policy_problem.problem.bound
+        place = settings.places.get((level, policy_problem.direction, bound))
+        path = levels_path(level, policy_problem.direction, bound) if place is None else place.path
+        yield Issue(
+            code=Code.POLICY,
+            path=path,
+            message=policy_problem.problem.message,
+            hint=policy_problem.problem.hint,
+        )
 
 
 def validate_backends(settings: Settings) -> Iterator[Issue]:
@@ -95,7 +103,9 @@ def validate_backends(settings: Settings) -> Iterator[Issue]:
         if name not in installed:
             yield _not_installed(("backendOptions", name), name, installed)
     named = [name for name in settings.backend_options if name in installed]
-    for name, rejection in refused_options(named, lambda one: make_context(settings, one)).items():
+    for name, rejection in refused_options(
+        named, lambda backend_name: make_context(settings, backend_name)
+    ).items():
         for problem in rejection.problems or (rejection.message,):
             key, separator, message = problem.partition(": ")
             inside, details = (path_of(key), message) if separator and " " not in key else ((), problem)

@@ -68,14 +68,14 @@ class Findings:
     def about(self, pod: PodView, notes: Iterable[Finding] = ()) -> tuple[Finding, ...]:
         """Return everything that affects a pod, for `explain`. `notes` follow the pod's own findings."""
         is_bypassed = leading_verdict(self._view, pod.uid) is TrafficVerdict.BYPASSED
-        found = (
+        pod_findings = (
             *(finding for finding in self._view.findings if is_bypassed and finding.code == SHAPING_BYPASSED),
             *pod.findings,
             *notes,
             *(finding for _name, finding in self.naming(pod)),
             *(finding for finding in self._of_backends if effect_of(finding.code).is_node_wide),
         )
-        return tuple(dict.fromkeys(found))
+        return tuple(dict.fromkeys(pod_findings))
 
     def naming(self, pod: PodView) -> list[tuple[str, Finding]]:
         """Return the entries of `by_subject` whose subject is a pod."""

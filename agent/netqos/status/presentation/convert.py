@@ -51,13 +51,13 @@ def findings(items: Iterable[Finding]) -> list[schema.FindingWire]:
     """Convert findings, keeping their order."""
     return [
         schema.FindingWire(
-            code=one.code,
-            severity=one.severity.value,
-            subject=one.subject,
-            message=one.message,
-            hint=one.hint,
+            code=finding.code,
+            severity=finding.severity.value,
+            subject=finding.subject,
+            message=finding.message,
+            hint=finding.hint,
         )
-        for one in items
+        for finding in items
     ]
 
 
@@ -65,13 +65,13 @@ def result(outcome: ApplyResult) -> schema.ResultWire:
     """Convert the result of applying a plan."""
     failures = [
         schema.FailureWire(
-            verb=one.operation.verb.value,
-            subject=one.operation.subject,
-            detail=one.operation.detail,
-            code=one.code,
-            message=one.message,
+            verb=failure.operation.verb.value,
+            subject=failure.operation.subject,
+            detail=failure.operation.detail,
+            code=failure.code,
+            message=failure.message,
         )
-        for one in outcome.failures
+        for failure in outcome.failures
     ]
     return schema.ResultWire(ok=outcome.ok, applied=outcome.applied, failures=failures)
 
@@ -88,7 +88,8 @@ def plan(backend_plan: Plan) -> schema.BackendPlanWire:
 
 def _operations(items: Iterable[Operation]) -> list[schema.OperationWire]:
     return [
-        schema.OperationWire(verb=one.verb.value, subject=one.subject, detail=one.detail) for one in items
+        schema.OperationWire(verb=operation.verb.value, subject=operation.subject, detail=operation.detail)
+        for operation in items
     ]
 
 
@@ -100,7 +101,7 @@ def override(
     It expires by the wall clock or the boot clock, whichever comes first.
     """
     pods = view.composition.pods if view.composition is not None else ()
-    pod_view = next((one for one in pods if one.uid == active.uid), None)
+    pod_view = next((listed_pod for listed_pod in pods if listed_pod.uid == active.uid), None)
     remaining_s = max(0.0, min(active.expires_wall_s - moment.wall_s, active.expires_boot_s - moment.boot_s))
     return schema.OverrideWire(
         uid=active.uid,
@@ -166,7 +167,9 @@ def pod(
         name=pod_view.name,
         level=level_name(pod_view.level),
         level_source=pod_view.level_source,
-        limits={pod_direction(one): _limit(pod_view, enforcement, one) for one in Direction},
+        limits={
+            pod_direction(direction): _limit(pod_view, enforcement, direction) for direction in Direction
+        },
         evidence={
             pod_direction(direction): _evidence(enforcement.view, pod_view.uid, direction)
             for direction in Direction
@@ -174,8 +177,10 @@ def pod(
         addresses=list(pod_view.addresses),
         cgroup=pod_view.cgroup,
         host_network=pod_view.host_network,
-        overridden=any(one.uid == pod_view.uid for one in enforcement.view.overrides),
-        counters=[_counters(one) for one in counters.get(pod_view.uid, ())] if counters is not None else None,
+        overridden=any(active_override.uid == pod_view.uid for active_override in enforcement.view.overrides),
+        counters=[_counters(leaf) for leaf in counters.get(pod_view.uid, ())]
+        if counters is not None
+        else None,
         findings=findings(pod_view.findings),
     )
 
@@ -183,8 +188,10 @@ def pod(
 def choices(candidates: Iterable[Choice]) -> list[schema.ChoiceWire]:
     """Convert the candidate inputs, keeping their order of precedence."""
     return [
-        schema.ChoiceWire(source=one.source, value=one.value, verdict=one.verdict, reason=one.reason)
-        for one in candidates
+        schema.ChoiceWire(
+            source=choice.source, value=choice.value, verdict=choice.verdict, reason=choice.reason
+        )
+        for choice in candidates
     ]
 
 
@@ -241,7 +248,7 @@ def _rule(number: int, rule: Rule, direction: Direction, not_enforced: str) -> s
     return schema.RuleWire(
         number=number,
         direction=pod_direction(direction),
-        matches=[_format_match(one) for one in rule.matches],
+        matches=[_format_match(match) for match in rule.matches],
         level=level_name(rule.level) if rule.level is not None else None,
         dscp=rule.dscp,
         minimum_bps=rule.minimum_bps,
@@ -322,7 +329,8 @@ def _format_match(match: Match) -> str:
     if isinstance(match, IpMatch):
         return "ip " + (", ".join(match.networks) or "any")
     ranges = ",".join(
-        str(one.low) if one.low == one.high else f"{one.low}-{one.high}" for one in match.ranges
+        str(port_range.low) if port_range.low == port_range.high else f"{port_range.low}-{port_range.high}"
+        for port_range in match.ranges
     )
     protocol = f"{match.protocol.value} " if match.protocol is not None else ""
     return f"{protocol}port {match.expression or ranges}"
@@ -330,7 +338,10 @@ def _format_match(match: Match) -> str:
 
 def uplink_paths(view: AgentView, moment: Moment) -> list[schema.UplinkPathWire]:
     """Convert all capacity estimates, sorted by device and direction."""
-    items = sorted(view.paths.items(), key=lambda one: (one[0].device, one[0].direction.value))
+    items = sorted(
+        view.paths.items(),
+        key=lambda unit_and_path: (unit_and_path[0].device, unit_and_path[0].direction.value),
+    )
     return [_uplink_path(unit, path, moment) for unit, path in items]
 
 
@@ -339,9 +350,9 @@ def capacity_steps(
 ) -> list[schema.PathStepWire]:
     """Convert the capacity adjustments whose shaping point and monotonic time are in scope, oldest first."""
     items = [
-        (unit, one) for unit, path in estimates.items() for one in path.steps if in_scope(unit, one.at_s)
+        (unit, step) for unit, path in estimates.items() for step in path.steps if in_scope(unit, step.at_s)
     ]
-    return [_step(unit, one, moment) for unit, one in sorted(items, key=lambda pair: pair[1].at_s)]
+    return [_step(unit, step, moment) for unit, step in sorted(items, key=lambda pair: pair[1].at_s)]
 
 
 def _uplink_path(unit: Unit, path: PathView, moment: Moment) -> schema.UplinkPathWire:
@@ -354,7 +365,7 @@ def _uplink_path(unit: Unit, path: PathView, moment: Moment) -> schema.UplinkPat
         limit_bps=path.limit_bps,
         measured_bps=path.shortfall.plateau_bps if path.shortfall is not None else None,
         proposed_bps=path.proposed_bps,
-        steps=[_step(unit, one, moment) for one in path.steps],
+        steps=[_step(unit, step, moment) for step in path.steps],
     )
 
 

@@ -43,7 +43,7 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         scope=_scope(view),
         directions=directions(view),
         host_downloads=_host_downloads(view),
-        sources={name: _source(one, moment) for name, one in view.sources.items()},
+        sources={name: _source(source_state, moment) for name, source_state in view.sources.items()},
         backend_reason=view.backend_reason,
         backends={name: _backend(backend, moment, findings) for name, backend in view.backends.items()},
         loop=_loop(view, moment),
@@ -57,14 +57,14 @@ def node(view: AgentView) -> schema.NodeWire:
     desired = view.composition.desired if view.composition is not None else None
     uplinks = [
         schema.UplinkWire(
-            name=one.name,
-            index=one.index,
-            mtu=one.mtu,
+            name=uplink.name,
+            index=uplink.index,
+            mtu=uplink.mtu,
             total_bps={
-                convert.node_direction(direction): one.total_bps[direction] for direction in Direction
+                convert.node_direction(direction): uplink.total_bps[direction] for direction in Direction
             },
         )
-        for one in (desired.uplinks if desired is not None else ())
+        for uplink in (desired.uplinks if desired is not None else ())
     ]
     return schema.NodeWire(
         node=view.node,
@@ -81,7 +81,10 @@ def node(view: AgentView) -> schema.NodeWire:
 def directions(view: AgentView) -> dict[schema.NodeDirection, schema.DirectionWire]:
     """Describe both directions, with empty values where the desired state is not known yet."""
     enforcement = Enforcement(view)
-    return {convert.node_direction(one): _direction(view, one, enforcement.levels(one)) for one in Direction}
+    return {
+        convert.node_direction(direction): _direction(view, direction, enforcement.levels(direction))
+        for direction in Direction
+    }
 
 
 def _host_downloads(view: AgentView) -> schema.HostDownloadsWire:
@@ -96,7 +99,9 @@ def _host_downloads(view: AgentView) -> schema.HostDownloadsWire:
 
 def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schema.DirectionWire:
     composition = view.composition
-    latest = [one for one in view.loop.reasoned() if one.decision.unit.direction is direction]
+    latest = [
+        explained for explained in view.loop.reasoned() if explained.decision.unit.direction is direction
+    ]
     desired = composition.desired.directions[direction] if composition is not None else None
     return schema.DirectionWire(
         total_bps=desired.total_bps if desired is not None else None,
@@ -107,9 +112,9 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
         sustained_bps=view.sustained[direction].highest_bps,
         sustained_s=round(view.sustained[direction].seconds, 1),
         host_bps=view.rates.host.mean_bps(view.now_s) if direction is Direction.RX else None,
-        contention=any(one.decision.contention for one in latest),
+        contention=any(explained.decision.contention for explained in latest),
         why=_per_device(latest, _contention_text),
-        devices=[one.name for one in composition.desired.uplinks] if composition is not None else [],
+        devices=[uplink.name for uplink in composition.desired.uplinks] if composition is not None else [],
         levels={
             convert.level_name(level): _level(view, direction, level, latest, enforced=bool(verdict.by))
             for level in Level
@@ -117,7 +122,10 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
         enforced_by=list(verdict.by),
         not_enforced=verdict.obstacle,
         summary=_per_device(
-            latest, lambda one: summaries.describe_direction(one.why, view.rates.around(one.decision))
+            latest,
+            lambda explained: summaries.describe_direction(
+                explained.why, view.rates.around(explained.decision)
+            ),
         ),
     )
 
@@ -131,7 +139,7 @@ def _level(
     enforced: bool,
 ) -> schema.LevelWire:
     """Describe one level. Rates and current ceilings are summed over the direction's devices."""
-    composition, means = view.composition, [view.rates.around(one.decision) for one in latest]
+    composition, means = view.composition, [view.rates.around(explained.decision) for explained in latest]
     desired = composition.desired.directions[direction] if composition is not None else None
     band = desired.levels[level] if desired is not None and desired.levels is not None else None
     observed_bps = view.observation.links[direction].rates_bps[level] if view.observation else 0
@@ -139,15 +147,21 @@ def _level(
         enabled=band is not None and band.enabled,
         guarantee_bps=band.guarantee_bps if band is not None else 0,
         ceiling_bps=band.ceiling_bps if band is not None else None,
-        current_ceiling_bps=sum(one.decision.ceilings_bps[level] for one in latest) if latest else None,
-        rate_bps=observed_bps or sum(one.decision.rates_bps[level] for one in latest),
-        backlogged=any(one.decision.backlogged[level] for one in latest),
+        current_ceiling_bps=sum(explained.decision.ceilings_bps[level] for explained in latest)
+        if latest
+        else None,
+        rate_bps=observed_bps or sum(explained.decision.rates_bps[level] for explained in latest),
+        backlogged=any(explained.decision.backlogged[level] for explained in latest),
         pods=sum(pod.level is level for pod in composition.pods) if composition is not None else 0,
         enforced=enforced,
-        why=_per_device(latest, lambda one: reason_text.describe_level(level, one.why.levels[level])),
+        why=_per_device(
+            latest, lambda explained: reason_text.describe_level(level, explained.why.levels[level])
+        ),
         mean_rate_bps=observed_bps or sum(mean.rates_bps[level] for mean in means),
         mean_backlogged=any(mean.backlogged[level] for mean in means),
-        summary=_per_device(latest, lambda one: summaries.describe_level(level, one.why.levels[level])),
+        summary=_per_device(
+            latest, lambda explained: summaries.describe_level(level, explained.why.levels[level])
+        ),
     )
 
 
@@ -155,14 +169,14 @@ def _per_device(latest: list[ExplainedDecision], describe: Callable[[ExplainedDe
     """Join the description of each device, prefixed with its name if there are several."""
     if len(latest) == 1:
         return describe(latest[0])
-    return "; ".join(f"{one.decision.unit.device}: {describe(one)}" for one in latest)
+    return "; ".join(f"{explained.decision.unit.device}: {describe(explained)}" for explained in latest)
 
 
-def _contention_text(one: ExplainedDecision) -> str:
-    room = one.why.room
+def _contention_text(explained: ExplainedDecision) -> str:
+    room = explained.why.room
     parts = [
-        reason_text.describe_contention(one.why.contention),
-        reason_text.describe_onset(one.why.contention),
+        reason_text.describe_contention(explained.why.contention),
+        reason_text.describe_onset(explained.why.contention),
     ]
     if room is not None and room.bps < room.total_bps:
         parts.append(reason_text.describe_room(room))
@@ -205,7 +219,7 @@ def _loop(view: AgentView, moment: Moment) -> schema.LoopWire:
         late_max_s=round(figures.late_max_s, 6),
         duration_p99_s=round(figures.took_p99_s, 6),
         last_tick_age_s=moment.age_s(loop.last_tick_s),
-        units=[decisions.decision(one, moment, view.rates) for one in loop.reasoned()],
+        units=[decisions.decision(explained, moment, view.rates) for explained in loop.reasoned()],
     )
 
 
@@ -223,7 +237,7 @@ def explain(
     """
     enforcement = Enforcement(view)
     desired = _desired_pod(view, pod)
-    override = next((one for one in view.overrides if one.uid == pod.uid), None)
+    override = next((candidate for candidate in view.overrides if candidate.uid == pod.uid), None)
     return schema.ExplainWire(
         pod=convert.pod(pod, enforcement, counters),
         summary=held.describe(view, pod),
@@ -239,15 +253,15 @@ def explain(
         enforcement=_enforcement(pod, desired, enforcement),
         scope=_scope(view),
         now=[
-            _level_now(view, pod, one)
-            for one in view.loop.reasoned()
-            if (direction := one.decision.unit.direction) in _directions(pod)
+            _level_now(view, pod, explained)
+            for explained in view.loop.reasoned()
+            if (direction := explained.decision.unit.direction) in _directions(pod)
             and enforcement.level(pod, direction).by
         ],
         paths=[
-            convert.packet_path(one, one.way(), previous, moment.monotonic_s)
-            for one in counters.get(pod.uid, ())
-            if one.way is not None
+            convert.packet_path(leaf, leaf.way(), previous, moment.monotonic_s)
+            for leaf in counters.get(pod.uid, ())
+            if leaf.way is not None
         ],
         findings=convert.findings(enforcement.findings.about(pod, _ingress_gaps(pod, desired, enforcement))),
     )
@@ -255,7 +269,7 @@ def explain(
 
 def _desired_pod(view: AgentView, pod: PodView) -> DesiredPod | None:
     pods = view.composition.desired.pods if view.composition is not None else ()
-    return next((one for one in pods if one.uid == pod.uid), None)
+    return next((desired_pod for desired_pod in pods if desired_pod.uid == pod.uid), None)
 
 
 def _directions(pod: PodView) -> tuple[Direction, ...]:

@@ -60,10 +60,10 @@ def describe_level(level: Level, why: LevelReason) -> str:
     if why.term in INDEPENDENT_TERMS or _is_rewritten(why):
         return reason_text.describe_level(level, why)
     suffix = TERM_SUFFIXES[why.term] if why.wanted_bps >= why.ceiling_bps else ""
-    one, two = (other for other in Level if other is not level)
-    others = f"{_reservation(one, why)} and {_reservation(two, why)}"
+    first_other, two = (other for other in Level if other is not level)
+    others = f"{_reservation(first_other, why)} and {_reservation(two, why)}"
     if others.count(_LENT) == 2:
-        others = f"{one.name} and {two.name} can reclaim their guarantees"
+        others = f"{first_other.name} and {two.name} can reclaim their guarantees"
     return f"{level.name} may use {format_rate(why.ceiling_bps)}{suffix}: {others}"
 
 

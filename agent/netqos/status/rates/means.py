@@ -64,26 +64,26 @@ class Mean:
 def mean_of_tick(decision: Decision) -> Mean:
     """Return the mean of a single tick that no bucket covers. Guarantees and a fixed total are unknown, and 0."""
     values = _values(decision, (0, 0, 0), 0)
-    return _mean(decision.at_s, [decision.elapsed_s, *(one * decision.elapsed_s for one in values)])
+    return _mean(decision.at_s, [decision.elapsed_s, *(reading * decision.elapsed_s for reading in values)])
 
 
 def combine(means: Sequence[Mean]) -> Mean:
     """Merge consecutive means into one."""
     sums = [0.0] * _WIDTH
-    for one in means:
+    for mean in means:
         values = (
             1,
-            *one.rates_bps,
-            *one.ceilings_bps,
-            *one.guarantees_bps,
-            *one.backlog,
-            one.contention,
-            one.room_bps,
-            one.unenforced,
-            one.host_bps,
-            one.headroom_bps,
+            *mean.rates_bps,
+            *mean.ceilings_bps,
+            *mean.guarantees_bps,
+            *mean.backlog,
+            mean.contention,
+            mean.room_bps,
+            mean.unenforced,
+            mean.host_bps,
+            mean.headroom_bps,
         )
-        sums = [total + value * one.window_s for total, value in zip(sums, values, strict=True)]
+        sums = [total + value * mean.window_s for total, value in zip(sums, values, strict=True)]
     return _mean(means[-1].at_s, sums)
 
 
@@ -116,7 +116,7 @@ def _values(
 
 
 def _mean(at_s: float, sums: Sequence[float]) -> Mean:
-    values = [one / (sums[0] or 1.0) for one in sums[1:]]
+    values = [weighted_sum / (sums[0] or 1.0) for weighted_sum in sums[1:]]
     return Mean(
         at_s=at_s,
         window_s=sums[0],
@@ -245,14 +245,14 @@ class RateLog:
         with self._lock:
             self.collect()
             return {
-                unit: list(_series(one, after_s))[::-1]
-                for unit, one in self._units.items()
+                unit: list(_series(buckets, after_s))[::-1]
+                for unit, buckets in self._units.items()
                 if direction in {None, unit.direction}
             }
 
     def _new_unit(self, unit: Unit) -> _Buckets:
         if len(self._units) >= MAX_UNITS:
-            del self._units[min(self._units, key=lambda one: self._units[one].ends_s[-1])]
+            del self._units[min(self._units, key=lambda known_unit: self._units[known_unit].ends_s[-1])]
         buckets = self._units[unit] = _Buckets()
         return buckets
 

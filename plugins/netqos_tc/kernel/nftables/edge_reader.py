@@ -40,10 +40,17 @@ class EdgeReader:
             return None
         sets = await self._dump(nft.dump_maps(nft.EDGE))
         names = frozenset(named.name for named in map(nft.read_set, sets) if named)
-        chains = [nft.read_chain(one, nft.EDGE) for one in await self._dump(nft.dump_chains(nft.EDGE.family))]
+        chains = [
+            nft.read_chain(message, nft.EDGE)
+            for message in await self._dump(nft.dump_chains(nft.EDGE.family))
+        ]
         rules = self.digests.read(await self._dump(nft.dump_rules(table=nft.EDGE)))
         objects = frozenset(map(nft.read_object, await self._dump(nft.dump_objects(nft.EDGE))))
-        elements = [one for name in edge_table.STATIC_SETS for one, _packets in await self._elements(name)]
+        elements = [
+            edge_element
+            for name in edge_table.STATIC_SETS
+            for edge_element, _packets in await self._elements(name)
+        ]
         return EdgeSpec(
             sets=names,
             chains=frozenset(filter(None, chains)),
@@ -54,10 +61,14 @@ class EdgeReader:
 
     async def matches(self) -> frozenset[tuple[Direction, str]]:
         """Return the direction and address of each element of the address maps that has matched a packet."""
-        found = set[tuple[Direction, str]]()
+        matched_addresses = set[tuple[Direction, str]]()
         for name, direction in edge_table.ADDRESS_SETS.items():
-            found.update((direction, one.key) for one, packets in await self._elements(name) if packets)
-        return frozenset(found)
+            matched_addresses.update(
+                (direction, edge_element.key)
+                for edge_element, packets in await self._elements(name)
+                if packets
+            )
+        return frozenset(matched_addresses)
 
     async def _elements(self, name: str) -> list[tuple[EdgeElement, int]]:
         """Return the elements of a set, each with the packets that it has counted."""
@@ -74,7 +85,10 @@ class EdgeReader:
 
 
 def _counted_elements(name: str, message: Message) -> tuple[tuple[EdgeElement, int], ...]:
-    return tuple((_element(name, one), nft.read_element_packets(one)) for one in nft.each_element(message))
+    return tuple(
+        (_element(name, raw_element), nft.read_element_packets(raw_element))
+        for raw_element in nft.each_element(message)
+    )
 
 
 def _element(name: str, element: Mapping[int, bytes]) -> EdgeElement:

@@ -313,14 +313,14 @@ def read_rule(message: Message) -> tuple[RuleSpec, bytes]:
 
 def without_counts(rule: Message) -> Message:
     """Zero a rule's counter, which would otherwise make every packet look like a change of the rule."""
-    body = _RULE_COUNTER.sub(lambda found: found[1] + bytes(8) + found[2] + bytes(8), rule.body)
+    body = _RULE_COUNTER.sub(lambda match: match[1] + bytes(8) + match[2] + bytes(8), rule.body)
     return Message(rule.type, 0, 0, body)
 
 
 def read_rule_packets(rule: Message) -> tuple[str, int] | None:
     """Decode a rule's chain and the packets that it has counted, or return None if it has no counter."""
-    found = _RULE_COUNTER.search(rule.body)
-    return None if found is None else (text(nft_attributes(rule)[RULE_CHAIN]), number(found[3]))
+    match = _RULE_COUNTER.search(rule.body)
+    return None if match is None else (text(nft_attributes(rule)[RULE_CHAIN]), number(match[3]))
 
 
 def read_set(message: Message) -> ForeignNftObject | None:

@@ -77,16 +77,18 @@ class TableReader:
     async def dump(self) -> TableDump:
         """Fetch the whole table without decoding it."""
         sets = await self._dump(nft.dump_maps())
-        names = {one.name for one in _named_sets(sets) if _is_managed_map(one)}
+        names = {named_set.name for named_set in _named_sets(sets) if _is_managed_map(named_set)}
         maps = [which.value for which in table.maps(cgroups=True) if which.value in names]
         return TableDump(
             sets=sets,
-            chains=[one for one in await self._dump(nft.dump_chains()) if nft.is_in_managed_table(one)],
+            chains=[
+                message for message in await self._dump(nft.dump_chains()) if nft.is_in_managed_table(message)
+            ],
             rules=list(map(nft.without_counts, await self._dump(nft.dump_rules()))),
             jumps=await self._dump(nft.dump_elements(handles.RULES_MAP)),
             flowtables=await self._dump(nft.dump_flowtables()),
             objects=await self._dump(nft.dump_objects()),
-            elements=[one for name in maps for one in await self._dump(nft.dump_elements(name))],
+            elements=[message for name in maps for message in await self._dump(nft.dump_elements(name))],
             node_addresses=[
                 message
                 for name in sorted(names & table.NODE_SETS.keys())
@@ -126,13 +128,13 @@ class TableReader:
             return await self._read_pod_rules(key)
         if isinstance(key, SetKey):
             return None if await self._find(nft.get_set(key.name)) is None else SetSpec()
-        found = await self._find(nft.get_element(key))
-        return None if found is None else _elements([found]).get(key)
+        reply = await self._find(nft.get_element(key))
+        return None if reply is None else _elements([reply]).get(key)
 
     async def _read_pod_rules(self, key: RulesKey) -> RulesSpec | None:
         name = chain_name(key)
-        found = await self._find(nft.get_chain(name))
-        chain = None if found is None else nft.read_chain(found)
+        reply = await self._find(nft.get_chain(name))
+        chain = None if reply is None else nft.read_chain(reply)
         if chain is None:
             self.digests.forget([name])
             return None
@@ -158,7 +160,9 @@ class TableReader:
                 raise
             return []
         header = bytes(nft.NFGENMSG_SIZE)
-        return [Message(one.type, 0, 0, header + one.body[nft.NFGENMSG_SIZE :]) for one in messages]
+        return [
+            Message(message.type, 0, 0, header + message.body[nft.NFGENMSG_SIZE :]) for message in messages
+        ]
 
 
 def _named_sets(messages: Iterable[Message]) -> frozenset[ForeignNftObject]:
@@ -178,7 +182,7 @@ def _elements(messages: Iterable[Message]) -> dict[ElementKey, ElementSpec]:
 
 
 def _managed_sets(sets: Iterable[ForeignNftObject]) -> frozenset[SetKey]:
-    return frozenset(SetKey(one.name) for one in sets if _is_managed_set(one))
+    return frozenset(SetKey(named_set.name) for named_set in sets if _is_managed_set(named_set))
 
 
 def _is_managed_set(named: ForeignNftObject) -> bool:
@@ -202,11 +206,11 @@ def _table_spec(
     pod_chains = pod_rules.chains_of(chains)
     pod_chain_names = {chain.name for chain in pod_chains}
     return TableSpec(
-        maps=frozenset(one.name for one in maps),
+        maps=frozenset(managed_map.name for managed_map in maps),
         chains=chains - pod_chains,
         rules=tuple(rule for name in table.CHAIN_NAMES for rule in rules if rule.chain == name),
         dormant=dormant,
-        foreign_objects=frozenset(one for one in sets - maps if not _is_managed_set(one)),
+        foreign_objects=frozenset(named_set for named_set in sets - maps if not _is_managed_set(named_set)),
         chains_with_foreign_rules=frozenset(
             rule.chain
             for rule in rules

@@ -41,15 +41,17 @@ def read(
     """Return each limiter of which some part exists. `targets` gives the target of each device's ingress redirect."""
     tbfs = {qdisc.device: _read_tbf(qdisc) for qdisc in qdiscs if is_limiter(qdisc)}
     own_ifbs = {link.index - handles.LIMITER_IFB_BASE: link for link in ifbs if _is_own_ifb(link)}
-    found = {
-        LimiterKey(one, Direction.RX): spec for one, spec in tbfs.items() if one < handles.LIMITER_IFB_BASE
+    limiter_specs = {
+        LimiterKey(ifindex, Direction.RX): spec
+        for ifindex, spec in tbfs.items()
+        if ifindex < handles.LIMITER_IFB_BASE
     }
     for device in own_ifbs.keys() | targets.keys():
         ifb = own_ifbs.get(device)
         is_connected = ifb is not None and bool(ifb.flags & IFF_UP) and targets.get(device) == ifb.index
         spec = tbfs.get(handles.limiter_device(device, Direction.TX), LimiterSpec())
-        found[LimiterKey(device, Direction.TX)] = replace(spec, is_connected=is_connected)
-    return found
+        limiter_specs[LimiterKey(device, Direction.TX)] = replace(spec, is_connected=is_connected)
+    return limiter_specs
 
 
 class LimiterWriter:
@@ -73,18 +75,20 @@ class LimiterWriter:
     async def delete(self, key: LimiterKey) -> None:
         """Delete a limiter, and the clsact qdisc if netqos created it and nothing else uses it."""
         if key.direction is Direction.RX:
-            found = await self._route.find(tc_requests.get_qdisc_at(key.ifindex, tc.ROOT), *_ABSENT)
-            if found is not None and is_limiter(tc.decode_qdisc(found.body)):
+            reply = await self._route.find(tc_requests.get_qdisc_at(key.ifindex, tc.ROOT), *_ABSENT)
+            if reply is not None and is_limiter(tc.decode_qdisc(reply.body)):
                 await self._send([delete_root(key.ifindex)])
             return
         filters = await self._clsact.all_filters(key.ifindex)
         own = [
-            one
-            for one in await self._clsact.filters(key.ifindex, "ingress")
-            if redirect.is_ingress_redirect(one)
+            tc_filter
+            for tc_filter in await self._clsact.filters(key.ifindex, "ingress")
+            if redirect.is_ingress_redirect(tc_filter)
         ]
         if own:
-            is_last = own[0].marks_managed_clsact and sum(one.sees_packets for one in filters) == len(own)
+            is_last = own[0].marks_managed_clsact and sum(
+                tc_filter.sees_packets for tc_filter in filters
+            ) == len(own)
             await self._send(
                 [
                     tc_requests.delete_clsact(key.ifindex)
@@ -96,10 +100,10 @@ class LimiterWriter:
             await self._send([redirect.delete_link(ifb.index)])
 
     async def _ifb(self, ifindex: int) -> Link | None:
-        found = await self._route.find(
+        reply = await self._route.find(
             links.get_link(handles.limiter_device(ifindex, Direction.TX)), *_ABSENT
         )
-        link = None if found is None else links.decode_link(found.body)
+        link = None if reply is None else links.decode_link(reply.body)
         return link if link is not None and _is_own_ifb(link) else None
 
     async def _make_ifb(self, ifindex: int) -> None:

@@ -152,10 +152,10 @@ def delete_redirect(ifindex: int, hook: str = "egress") -> Request:
 
 def read_redirect(entries: Iterable[Filter]) -> RedirectSpec | None:
     """Decode the filter that has the redirect's preference, or return None if there is none."""
-    filters = [one for one in entries if one.preference == REDIRECT_PREFERENCE and one.sees_packets]
+    filters = [entry for entry in entries if entry.preference == REDIRECT_PREFERENCE and entry.sees_packets]
     if not filters:
         return None
-    cookies = {action.cookie for one in filters for action in one.actions}
+    cookies = {action.cookie for entry in filters for action in entry.actions}
     return replace(
         _read_filter(filters[0]),
         more=len(filters) - 1,
@@ -167,18 +167,20 @@ def read_redirect(entries: Iterable[Filter]) -> RedirectSpec | None:
 def is_ingress_redirect(entry: Filter) -> bool:
     """Check whether a filter has the preference and cookie that `make_ingress_redirect` gives it."""
     cookies = (action.cookie for action in entry.actions)
-    return entry.preference == LIMITER_PREFERENCE and any(one in _COOKIES.values() for one in cookies)
+    return entry.preference == LIMITER_PREFERENCE and any(cookie in _COOKIES.values() for cookie in cookies)
 
 
 def preferences(entries: Iterable[Filter]) -> tuple[int, ...]:
     """Return the preferences of foreign filters, in the order in which they run."""
-    return tuple(sorted({one.preference for one in entries} - {REDIRECT_PREFERENCE}))
+    return tuple(sorted({entry.preference for entry in entries} - {REDIRECT_PREFERENCE}))
 
 
 def edits(entries: Iterable[Filter]) -> tuple[PriorityEdit, ...]:
     """Return the priorities that foreign filters set with skbedit, in the order in which the filters run."""
-    found = {(one.preference, priority) for one in entries for priority in _skbedit_priorities(one)}
-    foreign = (edit for edit in found if edit[0] != REDIRECT_PREFERENCE)
+    priority_edits = {
+        (entry.preference, priority) for entry in entries for priority in _skbedit_priorities(entry)
+    }
+    foreign = (edit for edit in priority_edits if edit[0] != REDIRECT_PREFERENCE)
     return tuple(sorted(foreign, key=lambda edit: (edit[0], edit[1] or -1)))
 
 

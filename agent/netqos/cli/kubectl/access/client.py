@@ -30,7 +30,9 @@ LOCAL_S = 15.0
 _CONTAINER = "netqosd"
 _EXITED = "command terminated with exit code"
 _USAGE_ERROR = 2
-_BY_EXIT_CODE = {each.code: each for each in (Unreachable, NotFound, InputRejected)}
+_BY_EXIT_CODE = {
+    problem_class.code: problem_class for problem_class in (Unreachable, NotFound, InputRejected)
+}
 
 
 class Forbidden(Problem):
@@ -56,7 +58,9 @@ def name_of(document: Json) -> str:
 
 def is_ready(pod: Json) -> bool:
     """Return whether a pod is ready and not terminating."""
-    conditions = {one["type"]: one["status"] for one in sequence(pod, "status", "conditions")}
+    conditions = {
+        condition["type"]: condition["status"] for condition in sequence(pod, "status", "conditions")
+    }
     return conditions.get("Ready") == "True" and not dig(pod, "metadata", "deletionTimestamp")
 
 
@@ -123,14 +127,14 @@ class Kubectl:
 
     def items(self, resource: Resource, namespace: str = "", **query: str) -> list[Json]:
         """List a resource page by page, in all namespaces unless one is given."""
-        found: list[Json] = []
+        documents: list[Json] = []
         query = {**query, "limit": str(PAGE_SIZE)}
         while True:
             page = self.get(f"{resource.path(namespace=namespace)}?{urlencode(query)}")
-            found += sequence(page, "items")
+            documents += sequence(page, "items")
             query["continue"] = text(page, "metadata", "continue")
             if not query["continue"]:
-                return found
+                return documents
 
     def user(self) -> str:
         """Return the user's name, from a SelfSubjectReview."""

@@ -30,7 +30,12 @@ def context_of(kubeconfig: Json, flags: Sequence[str]) -> Context:
     def entry(kind: str, default: str) -> Json:
         name = given.get(kind) or default
         return next(
-            (dict(mapping(one, kind)) for one in sequence(kubeconfig, f"{kind}s") if one["name"] == name), {}
+            (
+                dict(mapping(named_entry, kind))
+                for named_entry in sequence(kubeconfig, f"{kind}s")
+                if named_entry["name"] == name
+            ),
+            {},
         )
 
     context = entry("context", text(kubeconfig, "current-context"))

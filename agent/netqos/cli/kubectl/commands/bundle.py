@@ -91,19 +91,22 @@ class _Bundle:
     def add(self, name: str, read: Callable[[], object]) -> None:
         """Add a text, or any other value as JSON."""
         with self.attempt(name):
-            found = read()
-            if isinstance(found, str):
-                self.files[name] = self.redactor.text(found)
+            content = read()
+            if isinstance(content, str):
+                self.files[name] = self.redactor.text(content)
             else:
-                self.files[name] = json.dumps(self.redact(found), indent=2) + "\n"
+                self.files[name] = json.dumps(self.redact(content), indent=2) + "\n"
 
     def redact(self, value: object) -> object:
         """Remove credentials from each text of a JSON value, and the values of environment variables."""
         if isinstance(value, dict):
-            kept = {key: one for key, one in value.items() if key not in {"managedFields", _LAST_APPLIED}}
+            kept = {key: child for key, child in value.items() if key not in {"managedFields", _LAST_APPLIED}}
             if isinstance(kept.get("env"), list):
-                kept["env"] = [{**one, "value": HIDDEN} if "value" in one else one for one in kept["env"]]
-            return {key: self.redact(one) for key, one in kept.items()}
+                kept["env"] = [
+                    {**variable, "value": HIDDEN} if "value" in variable else variable
+                    for variable in kept["env"]
+                ]
+            return {key: self.redact(child) for key, child in kept.items()}
         if isinstance(value, list):
             return list(map(self.redact, value))
         return self.redactor.text(value) if isinstance(value, str) else value
@@ -167,9 +170,13 @@ def _worst_nodes(summary: Json, agents: dict[str, Json]) -> list[str]:
 
 def _add_configuration(bundle: _Bundle, kubectl: Kubectl) -> None:
     with bundle.attempt("configuration"):
-        for one in kubectl.items(resources.CONFIG_MAPS, kubectl.agent_namespace, labelSelector=AGENT_LABEL):
-            for name, content in mapping(one, "data").items():
-                bundle.files[f"configuration/{name_of(one)}/{name}"] = bundle.redactor.configuration(content)
+        for config_map in kubectl.items(
+            resources.CONFIG_MAPS, kubectl.agent_namespace, labelSelector=AGENT_LABEL
+        ):
+            for name, content in mapping(config_map, "data").items():
+                bundle.files[f"configuration/{name_of(config_map)}/{name}"] = bundle.redactor.configuration(
+                    content
+                )
 
 
 def _add_resources(bundle: _Bundle, kubectl: Kubectl) -> None:
@@ -177,8 +184,8 @@ def _add_resources(bundle: _Bundle, kubectl: Kubectl) -> None:
         selector = _OWN_LABEL if resource in _LABELLED else ""
         read = partial(kubectl.items, resource, kubectl.agent_namespace, labelSelector=selector)
         with bundle.attempt(resource.plural), suppress(NotFound):  # the controller is optional
-            found = read()
-            bundle.add(f"resources/{resource.plural}.json", found.copy)
+            documents = read()
+            bundle.add(f"resources/{resource.plural}.json", documents.copy)
     bundle.add("kubernetes-version.json", partial(kubectl.get, "/version"))
 
 
@@ -187,7 +194,10 @@ def _add_logs(bundle: _Bundle, kubectl: Kubectl, pod: Json, stem: str) -> None:
     path = resources.PODS.path(name_of(pod), kubectl.agent_namespace, "log")
     path += f"?container={container}&tailLines={LOG_LINES}"
     bundle.add(f"{stem}.log", partial(kubectl.raw, "get", path))
-    if any(one.get("restartCount") for one in sequence(pod, "status", "containerStatuses")):
+    if any(
+        container_status.get("restartCount")
+        for container_status in sequence(pod, "status", "containerStatuses")
+    ):
         bundle.add(f"{stem}.previous.log", partial(kubectl.raw, "get", f"{path}&previous=true"))
 
 
@@ -211,7 +221,8 @@ def _add_node(bundle: _Bundle, kubectl: Kubectl, node: str, agent: Json) -> Call
 
     report = sources.from_daemon(client, REPORT_S)
     findings, overrides = (
-        [mapping(bundle.redact(one)) for one in each] for each in (report.findings, report.overrides)
+        [mapping(bundle.redact(entry)) for entry in entries]
+        for entries in (report.findings, report.overrides)
     )
     return partial(page.render, replace(report, findings=findings, overrides=overrides))
 

@@ -54,13 +54,13 @@ def _rows(view: View, quota: Quota, exempt: set[str]) -> list[Json]:
     rows: list[Json] = [
         {
             "quota": quota.name,
-            "project": one.project,
-            "namespace": one.ref.namespace,
-            "kind": one.ref.kind,
-            "name": one.ref.name,
-            "charged": {key: one.amounts[key] for key in limited or ("egress", "ingress")},
+            "project": payer.project,
+            "namespace": payer.ref.namespace,
+            "kind": payer.ref.kind,
+            "name": payer.ref.name,
+            "charged": {key: payer.amounts[key] for key in limited or ("egress", "ingress")},
         }
-        for one in payers_of(view, quota.name, exempt)
+        for payer in payers_of(view, quota.name, exempt)
     ]
     charged = [row for row in rows if any(row["charged"].values())]
     return sorted(charged, key=lambda row: (-sum(row["charged"].values()), row["namespace"], row["name"]))
@@ -90,7 +90,9 @@ def _read_controller(session: Session) -> tuple[Settings, set[str], str]:
     parser.add_argument("--exempt-namespaces", default=",".join(EXEMPT_NAMESPACES))
     parser.add_argument("--cluster-name", default="default")
     containers = sequence(read(resources.DEPLOYMENTS, NAME), "spec", "template", "spec", "containers")
-    flags, _ = parser.parse_known_args([word for one in containers[:1] for word in sequence(one, "args")])
+    flags, _ = parser.parse_known_args(
+        [word for container in containers[:1] for word in sequence(container, "args")]
+    )
     files = mapping(read(resources.CONFIG_MAPS, "netqos"), "data")
     try:
         settings = parse_documents(
@@ -132,8 +134,11 @@ def read_view(kubectl: Kubectl, settings: Settings, namespace: str) -> View:
         listed[resources.NODES] = read(resources.NODES)
     for resource, documents in listed.items():
         store = view.stores()[resource]
-        for one in documents:
-            store.put(key_of(name_of(one), text(one, "metadata", "namespace")), parsers[resource](one))
+        for document in documents:
+            store.put(
+                key_of(name_of(document), text(document, "metadata", "namespace")),
+                parsers[resource](document),
+            )
     return view
 
 

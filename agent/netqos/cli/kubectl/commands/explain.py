@@ -64,8 +64,8 @@ def run(session: Session) -> int:
         return 0
     pods = _pods_of(session, kind)
     results = session.kubectl.on_each(pods, lambda name: _explain(session, pods[name]))
-    errors = {name: one.message for name, one in results.items() if isinstance(one, Problem)}
-    answers = [one for one in results.values() if not isinstance(one, Problem)]
+    errors = {name: outcome.message for name, outcome in results.items() if isinstance(outcome, Problem)}
+    answers = [outcome for outcome in results.values() if not isinstance(outcome, Problem)]
     session.emit({"pods": answers, "unreachable": errors}, _show_each)
     return session.report_unreachable(results)
 
@@ -105,10 +105,10 @@ def _show(screen: Screen, answer: Json) -> None:
 
 
 def _show_each(screen: Screen, answer: Json) -> None:
-    for index, one in enumerate(answer["pods"]):
+    for index, explanation in enumerate(answer["pods"]):
         if index:
             screen.line()
-        _show(screen, one)
+        _show(screen, explanation)
 
 
 COMMAND = Command(

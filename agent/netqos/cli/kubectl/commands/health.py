@@ -38,22 +38,30 @@ SUGGESTIONS = frozenset(
 
 def findings_of(status: Json) -> list[Json]:
     """Return the findings of a node and its backends."""
-    return [*status["findings"], *(one for each in status["backends"].values() for one in each["findings"])]
+    return [
+        *status["findings"],
+        *(finding for backend in status["backends"].values() for finding in backend["findings"]),
+    ]
 
 
 def by_code(findings: Mapping[str, Sequence[Json]]) -> list[Json]:
     """Group the nodes' findings, the most severe and widespread first. Each group has the first text that is known."""
     groups: dict[tuple[str, str], Json] = {}
     for node in sorted(findings):
-        for one in findings[node]:
-            sample = {key: one[key] for key in ("code", "severity", "subject", "message", "hint")}
-            group = groups.setdefault((one["code"], one["severity"]), {**sample, "nodes": []})
+        for finding in findings[node]:
+            sample = {key: finding[key] for key in ("code", "severity", "subject", "message", "hint")}
+            group = groups.setdefault((finding["code"], finding["severity"]), {**sample, "nodes": []})
             if not group["message"]:
                 group.update(sample)
             if node not in group["nodes"][-1:]:
                 group["nodes"].append(node)
     return sorted(
-        groups.values(), key=lambda one: (SEVERITIES.index(one["severity"]), -len(one["nodes"]), one["code"])
+        groups.values(),
+        key=lambda finding_group: (
+            SEVERITIES.index(finding_group["severity"]),
+            -len(finding_group["nodes"]),
+            finding_group["code"],
+        ),
     )
 
 
@@ -81,7 +89,7 @@ def read_controller(kubectl: Kubectl) -> Json:
         deployment
     )
     parts += [] if is_rolled_out else ["rolling out"]
-    parts += [f"version {one}" for one in versions_of([dig(deployment, "spec", "template")])]
+    parts += [f"version {version}" for version in versions_of([dig(deployment, "spec", "template")])]
     return {
         "state": OK if leader and is_rolled_out and ready >= desired else UNHEALTHY,
         "detail": ", ".join(parts),
@@ -105,7 +113,9 @@ def problems(
     answer: Json, agents: Mapping[str, Json], asked: Mapping[str, Json], rollout: str
 ) -> Iterator[str]:
     """Yield each reason why the cluster is not healthy. Warnings, and QoS that is switched off, are none."""
-    with_errors = {node for one in answer["findings"] if one["severity"] == "error" for node in one["nodes"]}
+    with_errors = {
+        node for finding in answer["findings"] if finding["severity"] == "error" for node in finding["nodes"]
+    }
     reasons: dict[str, list[str]] = {"no reply from": [], "the agent is not ready on": [], "errors on": []}
     for row in answer["nodes"]:
         node = row["node"]
@@ -215,10 +225,10 @@ def _show_observations(screen: Screen, answer: Json, observing: int, *, is_detai
     observations = answer["observations"]
 
     def impact(node: str) -> tuple[bool, int, float, str]:
-        found = observations[node]
-        full_s = sum(link["full_s"] or 0 for link in found["links"].values())
-        above = len(found["above_limit"]) + len(found["above_shared_limit"])
-        return bool(found["backends"]), -above, -full_s, node
+        observation = observations[node]
+        full_s = sum(link["full_s"] or 0 for link in observation["links"].values())
+        above = len(observation["above_limit"]) + len(observation["above_shared_limit"])
+        return bool(observation["backends"]), -above, -full_s, node
 
     shown = {node: observations[node] for node in sorted(observations, key=impact)[:MAX_NAMED]}
     show_observations(screen, shown, answer["sustained"], is_detailed=is_detailed)

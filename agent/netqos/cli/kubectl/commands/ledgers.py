@@ -44,16 +44,20 @@ def quota(session: Session) -> int:
     namespace = "" if session.arguments.all_namespaces else session.arguments.namespace
     if namespace:
         labels = mapping(session.kubectl.get(NAMESPACES.path(namespace)), "metadata", "labels")
-        projects = [one for one in projects if name_of(one) == labels.get(PROJECT_LABEL, DEFAULT_PROJECT)]
+        projects = [
+            project for project in projects if name_of(project) == labels.get(PROJECT_LABEL, DEFAULT_PROJECT)
+        ]
     rows: list[Json] = []
     for document in quotas:
         name, parsed = name_of(document), parse_quota(document)
-        holders = [one for one in projects if name in sequence(one, "spec", "grants", "quotas")]
+        holders = [project for project in projects if name in sequence(project, "spec", "grants", "quotas")]
         if namespace and not holders:
             continue
         hard = parsed.spec.hard if parsed.spec else {}
         if parsed.spec and parsed.spec.scope == "Project" and holders:
-            rows += [{"name": name, "project": name_of(one), **_usage(one, hard, "")} for one in holders]
+            rows += [
+                {"name": name, "project": name_of(holder), **_usage(holder, hard, "")} for holder in holders
+            ]
         else:
             scope = "(shared)" if dig(document, "spec", "scope") == "Shared" else "-"
             rows.append({"name": name, "project": scope, **_usage(document, hard, parsed.error)})
@@ -99,10 +103,10 @@ def describe_domain(document: Json) -> Json:
 
 def _named(session: Session, resource: Resource) -> list[Json]:
     """List the objects that the command names, or else all."""
-    found = {name_of(one): one for one in _list(session, resource)}
-    if missing := [name for name in session.arguments.names if name not in found]:
+    documents = {name_of(document): document for document in _list(session, resource)}
+    if missing := [name for name in session.arguments.names if name not in documents]:
         raise NotFound(f"{resource.plural} not found: {', '.join(missing)}", hint="omit the name to list all")
-    return [found[name] for name in dict.fromkeys(session.arguments.names or found)]
+    return [documents[name] for name in dict.fromkeys(session.arguments.names or documents)]
 
 
 def _list(session: Session, resource: Resource) -> list[Json]:
@@ -123,9 +127,9 @@ def _usage(ledger: Json, limits: Mapping[str, int | None], error: str) -> Json:
         free = None if used is None or limit is None else max(0, limit - used)
         resources.append({"resource": name, "used": used, "limit": limit, "free": free})
     conditions = [
-        text(one, "reason") if one["type"] in _NORMALLY_TRUE else one["type"]
-        for one in sequence(ledger, "status", "conditions")
-        if one["status"] == ("False" if one["type"] in _NORMALLY_TRUE else "True")
+        text(condition, "reason") if condition["type"] in _NORMALLY_TRUE else condition["type"]
+        for condition in sequence(ledger, "status", "conditions")
+        if condition["status"] == ("False" if condition["type"] in _NORMALLY_TRUE else "True")
     ]
     state = "Invalid" if error else ",".join(conditions) or ("ok" if total else "not counted")
     return {"state": state, "error": error, "resources": resources}
@@ -143,12 +147,12 @@ def _show(_: Screen, answer: Json, *, session: Session, key: str, heads: tuple[s
     rows = [
         [
             *(row[head] for head in heads),
-            one.get("resource", "-"),
-            *(_amount(one, amount) for amount in _AMOUNTS),
+            resource_usage.get("resource", "-"),
+            *(_amount(resource_usage, amount) for amount in _AMOUNTS),
             Span(row["state"], "" if row["state"] == "ok" else "warn"),
         ]
         for row in answer[key]
-        for one in row["resources"] or [{}]
+        for resource_usage in row["resources"] or [{}]
     ]
     session.table(columns, rows)
     for row in answer[key]:

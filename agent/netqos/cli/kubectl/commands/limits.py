@@ -31,17 +31,23 @@ def run(session: Session) -> int:
     def ask(node: str) -> list[Json]:
         with expect_schema():
             listed = kubectl.ask(agents[node], "limits")["overrides"]
-            return [one for one in listed if (one["pod"] or "").startswith(prefix)]
+            return [override for override in listed if (override["pod"] or "").startswith(prefix)]
 
     results = kubectl.on_each(agents, ask)
     errors = {node: result.message for node, result in results.items() if isinstance(result, Problem)}
-    found = [
-        (node, one) for node, result in results.items() if not isinstance(result, Problem) for one in result
+    node_overrides = [
+        (node, override)
+        for node, result in results.items()
+        if not isinstance(result, Problem)
+        for override in result
     ]
-    found.sort(key=lambda pair: pair[1]["pod"] or "")
-    answer = {"overrides": [{"node": node, **one} for node, one in found], "unreachable": errors}
+    node_overrides.sort(key=lambda pair: pair[1]["pod"] or "")
+    answer = {
+        "overrides": [{"node": node, **override} for node, override in node_overrides],
+        "unreachable": errors,
+    }
     with expect_schema():
-        session.emit(answer, partial(_show, session=session, found=found))
+        session.emit(answer, partial(_show, session=session, found=node_overrides))
     return session.report_unreachable(results)
 
 
@@ -50,9 +56,9 @@ def _show(_: Screen, answer: Json, *, session: Session, found: list[tuple[str, J
         session.note("there are no overrides")
     more = _WIDE if session.is_wide else ()
     rows = []
-    for node, one in found:
-        *cells, set_by = override_row(one)
-        rows.append([*cells, *(node, format_time(one["expires_unix_s"]))[: len(more)], set_by])
+    for node, override in found:
+        *cells, set_by = override_row(override)
+        rows.append([*cells, *(node, format_time(override["expires_unix_s"]))[: len(more)], set_by])
     session.table([*COLUMNS[:-1], *more, COLUMNS[-1]], rows)
 
 

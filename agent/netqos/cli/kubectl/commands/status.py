@@ -126,11 +126,13 @@ def collect(
             for node, result in results.items()
             if isinstance(result, Problem) and result.hint
         },
-        "qos_off": [node for node, one in details.items() if not one["enabled"]],
+        "qos_off": [node for node, node_details in details.items() if not node_details["enabled"]],
         "observations": {
-            node: found["observation"] for node, found in details.items() if found["observation"]
+            node: node_details["observation"]
+            for node, node_details in details.items()
+            if node_details["observation"]
         },
-        "sustained": {node: found["sustained"] for node, found in details.items()},
+        "sustained": {node: node_details["sustained"] for node, node_details in details.items()},
         "versions": versions_of(agents[node] for node in nodes if node in agents),
         "controller": controller.result(),
     }
@@ -154,7 +156,7 @@ def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
         rows, key=lambda node: (-rows[node]["findings"]["error"], -rows[node]["findings"]["warning"], node)
     ):
         row = rows[node]
-        codes = {(one["severity"], one["code"]) for one in _findings_in_lease(row)}
+        codes = {(finding["severity"], finding["code"]) for finding in _findings_in_lease(row)}
         is_unmeasured = all(bps is None for word in DIRECTIONS for bps in row[word]["rates_bps"].values())
         lacks_codes = row["findings"]["warning"] and not codes
         codes |= {("mode", "observe")} if row["mode"] == "observe" else set()
@@ -216,14 +218,14 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
         return None
     row: Json = {"source": "lease", "age_s": max(0, round(now_s - renewed_s)), "mean_over_s": load.window_s}
     for direction in Direction:
-        one = load.directions[direction]
+        direction_load = load.directions[direction]
         row[direction.pod_word] = {
-            "total_bps": one.total_bps,
-            "rates_bps": _by_level(one.rates_bps),
-            "guarantees_bps": _by_level(one.guarantees_bps),
-            "host_bps": one.host_bps,
-            "headroom_bps": one.headroom_bps,
-            "contention": one.is_contended,
+            "total_bps": direction_load.total_bps,
+            "rates_bps": _by_level(direction_load.rates_bps),
+            "guarantees_bps": _by_level(direction_load.guarantees_bps),
+            "host_bps": direction_load.host_bps,
+            "headroom_bps": direction_load.headroom_bps,
+            "contention": direction_load.is_contended,
         }
     return {
         **row,
@@ -242,22 +244,22 @@ def from_agent(status: Json) -> Json:
     """Return a node's row from the output of `netqosctl status --json`."""
     row: Json = {"source": "agent", "age_s": 0, "mean_over_s": 1}
     for word, key in DIRECTIONS.items():
-        one = status["directions"][key]
+        direction_status = status["directions"][key]
         row[word] = {
-            "total_bps": one["total_bps"],
+            "total_bps": direction_status["total_bps"],
             "rates_bps": {
                 name: level_rate_bps(level, is_observed=observes_levels(status, key))
-                for name, level in one["levels"].items()
+                for name, level in direction_status["levels"].items()
             },
             "guarantees_bps": {
                 name: None if level["ceiling_bps"] is None else level["guarantee_bps"]
-                for name, level in one["levels"].items()
+                for name, level in direction_status["levels"].items()
             },
-            "host_bps": one["host_bps"],
-            "headroom_bps": one["headroom_bps"],
-            "contention": bool(one["contention"]),
+            "host_bps": direction_status["host_bps"],
+            "headroom_bps": direction_status["headroom_bps"],
+            "contention": bool(direction_status["contention"]),
         }
-    counts = Counter(one["severity"] for one in health.findings_of(status))
+    counts = Counter(finding["severity"] for finding in health.findings_of(status))
     return {
         **row,
         "mode": status["mode"],
@@ -270,7 +272,7 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     is_wide = session.is_wide
     columns = [Column(head="node", flexible=True)]
     for head in ("egress", "ingress"):
-        columns += [Column(head=each, right=True) for each in (head, "L0", "L1", "L2")]
+        columns += [Column(head=title, right=True) for title in (head, "L0", "L1", "L2")]
     columns += [Column(head="notes"), *(_WIDE_COLUMNS if is_wide else ())]
     means = " or ".join(map(span, sorted({row["mean_over_s"] for row in answer["nodes"] if row["source"]})))
     legend = f"capacity, then {means} means by level, in bit/s; * contention; E errors, W warnings"

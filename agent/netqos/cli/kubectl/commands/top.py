@@ -83,7 +83,11 @@ def run(session: Session) -> int:
                 raise Problem("the agent is too old to measure throttling")
             if arguments.sort_by == "packets" and "packets" not in rates:
                 raise Problem("the agent is too old to report packet rates")
-            return [_row(pods[one["uid"]], one, rates) for one in known["pods"] if one["uid"] in pods]
+            return [
+                _row(pods[known_pod["uid"]], known_pod, rates)
+                for known_pod in known["pods"]
+                if known_pod["uid"] in pods
+            ]
 
     results = kubectl.on_each({text(pod, "spec", "nodeName") for pod in listed} - {""}, measure)
     errors = {node: result.message for node, result in results.items() if isinstance(result, Problem)}
@@ -100,7 +104,7 @@ def run(session: Session) -> int:
 
 def _figures(row: Json) -> Figures:
     both = row["egress"], row["ingress"]
-    drops = [one["dropped_packets"] for one in both if one["dropped_packets"] is not None]
+    drops = [traffic["dropped_packets"] for traffic in both if traffic["dropped_packets"] is not None]
     return Figures(
         name=f"{row['namespace']}/{row['name']}",
         egress=row["egress"]["rate_bps"],

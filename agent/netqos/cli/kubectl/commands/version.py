@@ -20,11 +20,11 @@ CONTROLLER_LABEL = "app.kubernetes.io/name=netqos-controller"
 
 def versions_of(pods: Iterable[Json]) -> dict[str, int]:
     """Count pods by their image's tag, or by its digest if it has no tag."""
-    found: Counter[str] = Counter()
+    pods_by_version: Counter[str] = Counter()
     for pod in pods:
         image, _, digest = text(next(iter(sequence(pod, "spec", "containers")), {}), "image").partition("@")
-        found[image.rpartition("/")[2].partition(":")[2] or digest[:19] or "latest"] += 1
-    return dict(sorted(found.items()))
+        pods_by_version[image.rpartition("/")[2].partition(":")[2] or digest[:19] or "latest"] += 1
+    return dict(sorted(pods_by_version.items()))
 
 
 def describe(versions: dict[str, int]) -> str:

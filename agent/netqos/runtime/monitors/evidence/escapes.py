@@ -47,10 +47,12 @@ class Escapes:
             if escapes.suspects(state, reading):
                 reading = replace(reading, classes=classes_of(pods, classes, direction))
             self._states[direction] = escapes.step(state, reading)
-        found = {direction: state.escapes for direction, state in self._states.items() if state.escapes}
+        escapes_by_direction = {
+            direction: state.escapes for direction, state in self._states.items() if state.escapes
+        }
         self.findings = {
             (pod.uid, direction): escaped[pod.uid].finding(pod.subject, direction)
-            for direction, escaped in found.items()
+            for direction, escaped in escapes_by_direction.items()
             for pod in composition.pods
             if pod.uid in escaped
         }

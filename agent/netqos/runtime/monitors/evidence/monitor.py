@@ -162,7 +162,7 @@ class EvidenceMonitor(Monitor):
 
         Those packets pass no counting program, so the flows that they answer are not recognised either.
         """
-        last, found = self._last or reading, {}
+        last, lost_by_pod = self._last or reading, {}
         carried = {
             direction: max(0, reading.of_uplinks(direction)[0] - last.of_uplinks(direction)[0])
             for direction in _DIRECTIONS
@@ -176,10 +176,10 @@ class EvidenceMonitor(Monitor):
             if uid in last.devices and not any(leaf.is_inside_pod for leaf in leaves.get(uid, ())):
                 sent_bytes = max(0, reading.of_pod(uid, Direction.TX)[0] - last.of_pod(uid, Direction.TX)[0])
                 lost = {Direction.TX: 0 if keeps_egress else sent_bytes, Direction.RX: skipped_bytes}
-                found[uid] = {
+                lost_by_pod[uid] = {
                     direction: min(lost[direction], carried[direction]) for direction in _DIRECTIONS
                 }
-        return found
+        return lost_by_pod
 
     async def _judge(
         self,

@@ -18,10 +18,10 @@ _ADDRESS = re.compile(r"(?:\[(?P<v6>[0-9a-fA-F:.]+)\]|(?P<host>[A-Za-z0-9.-]*))(
 def address(value: str) -> tuple[str, int]:
     """Parse HOST, HOST:PORT, [IPv6]:PORT or :PORT."""
     is_bare_v6 = value.count(":") > 1 and not value.startswith("[")
-    found = _ADDRESS.fullmatch(f"[{value}]" if is_bare_v6 else value)
-    if found is None or not 0 < (port := int(found["port"] or probe.PORT)) < 1 << 16:
+    match = _ADDRESS.fullmatch(f"[{value}]" if is_bare_v6 else value)
+    if match is None or not 0 < (port := int(match["port"] or probe.PORT)) < 1 << 16:
         raise argparse.ArgumentTypeError(f"{value!r} is not an address: use HOST, HOST:PORT or [IPv6]:PORT")
-    return found["v6"] or found["host"], port
+    return match["v6"] or match["host"], port
 
 
 def run(session: Session) -> int:

@@ -42,15 +42,19 @@ _NEXT_STEPS = {
 
 def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direction, str]) -> Json:
     """Return the totals to set, which are only ones that were found, the command for that, and the explanation."""
-    found = {direction: result for direction, result in results.items() if result["limited_by"] == LINK}
+    link_limited = {
+        direction: result for direction, result in results.items() if result["limited_by"] == LINK
+    }
     totals = {
         direction: round_down_bps(result["carried_bps"] * MARGIN_PERCENT // 100)
-        for direction, result in found.items()
+        for direction, result in link_limited.items()
     }
     notes, command = list(_doubts(results)), ""
-    verdicts = dict.fromkeys(filter(None, map(_verdict, found.values())))
+    verdicts = dict.fromkeys(filter(None, map(_verdict, link_limited.values())))
     if not verdicts:
-        notes += [f"The {_subject(list(found))}total fits what the link carried."] if found else []
+        notes += (
+            [f"The {_subject(list(link_limited))}total fits what the link carried."] if link_limited else []
+        )
         totals = {}
     elif len(totals) == len(Direction) and max(totals.values()) <= MAX_DIFFERENCE * min(totals.values()):
         totals = dict.fromkeys(Direction, min(totals.values()))
@@ -66,7 +70,7 @@ def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direct
         notes.insert(0, f"A total under {short(MIN_TOTAL_BPS)} also needs node.allowSmallTotal.")
     return {
         "suggested_bps": {direction.pod_word: totals.get(direction) for direction in Direction},
-        "notes": [BURST_NOTE, *notes] if found or "peer" in _limits(results) else notes,
+        "notes": [BURST_NOTE, *notes] if link_limited or "peer" in _limits(results) else notes,
         "command": command,
     }
 

@@ -105,7 +105,7 @@ def run(session: Session) -> int:
         return 0
     answer = {
         "window_s": arguments.window,
-        "workloads": [_describe(one, arguments.window) for one in advice],
+        "workloads": [_describe(workload_advice, arguments.window) for workload_advice in advice],
         "quotas": freed(view, advice, exempt, time.time()),
     }
     session.emit(answer, partial(_show, session=session))
@@ -178,7 +178,11 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
             "none of the measured workloads still exists"
             + (", outside the system namespaces" if session.arguments.all_namespaces else "")
         )
-    rows = [_row(one, direction.pod_word, session) for one in answer["workloads"] for direction in Direction]
+    rows = [
+        _row(workload, direction.pod_word, session)
+        for workload in answer["workloads"]
+        for direction in Direction
+    ]
     columns = (*_COLUMNS, Column(head="mode")) if session.is_wide else _COLUMNS
     session.table(columns, rows, _LEGEND)
     for quota in () if session.arguments.no_headers else answer["quotas"]:
@@ -199,16 +203,16 @@ def _name(workload: Json, session: Session) -> str:
 
 
 def _row(workload: Json, word: str, session: Session) -> Line:
-    one = workload[word]
-    advice = "no data" if one["advice"] == "too little data" else one["advice"]
-    if burst_bytes := one["suggested_burst_bytes"]:
+    figures = workload[word]
+    advice = "no data" if figures["advice"] == "too little data" else figures["advice"]
+    if burst_bytes := figures["suggested_burst_bytes"]:
         advice += f", burst {size(burst_bytes)}"
     return [
         _name(workload, session),
         word,
-        *(short(one[key] and rounded(one[key])) for key in ("p95_bps", "peak_bps", "burst_bps")),
-        *(short(one[key]) for key in ("limit_bps", "suggested_bps")),
-        Span(f"{advice} *", "warn") if one["throttled"] else advice,
+        *(short(figures[key] and rounded(figures[key])) for key in ("p95_bps", "peak_bps", "burst_bps")),
+        *(short(figures[key]) for key in ("limit_bps", "suggested_bps")),
+        Span(f"{advice} *", "warn") if figures["throttled"] else advice,
         *([workload["mode"] or "-"] if session.is_wide else []),
     ]
 

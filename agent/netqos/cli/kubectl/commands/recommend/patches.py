@@ -29,14 +29,16 @@ _KEPT_FLAGS = ("--kubeconfig=", "--context=", "--cluster=", "--server=")
 
 def script(kubectl: Kubectl, advice: Iterable[Advice], namespace: str, settings: Settings) -> Iterator[str]:
     """Yield a command for each workload that should change, or a comment if no command can change it."""
-    flags = [one for one in kubectl.flags if one.startswith(_KEPT_FLAGS)]
+    flags = [flag for flag in kubectl.flags if flag.startswith(_KEPT_FLAGS)]
 
     @cache
     def documents(resource: Resource) -> dict[str, Json]:
-        return {text(one, "metadata", "uid"): one for one in kubectl.items(resource, namespace)}
+        return {
+            text(document, "metadata", "uid"): document for document in kubectl.items(resource, namespace)
+        }
 
-    for one in (each for each in advice if each.changes):
-        record = one.records[0]
+    for workload_advice in (candidate for candidate in advice if candidate.changes):
+        record = workload_advice.records[0]
         paths: list[Path]
         if isinstance(record, Pod):
             resource, paths = PODS, [()] if record.owner is None else []
@@ -44,12 +46,12 @@ def script(kubectl: Kubectl, advice: Iterable[Advice], namespace: str, settings:
             resource, paths = record.resource, [part.template_path for part in record.parts]
         # The template of a Job cannot be changed, and a merge patch would replace a whole list.
         if len(paths) != 1 or resource == JOBS or any(isinstance(step, int) for step in paths[0]):
-            yield _comment(one, "set that where its pods are defined")
+            yield _comment(workload_advice, "set that where its pods are defined")
             continue
         template = mapping(documents(resource).get(record.uid), *paths[0])
-        annotations = _annotations(template, one, settings)
+        annotations = _annotations(template, workload_advice, settings)
         if annotations is None:
-            yield _comment(one, "edit the JSON annotation that sets its limit")
+            yield _comment(workload_advice, "edit the JSON annotation that sets its limit")
             continue
         patch: Json = {"metadata": {"annotations": annotations}}
         for key in reversed(paths[0]):

@@ -47,12 +47,12 @@ def address(value: str) -> str:
 
 def matcher(value: str) -> str:
     """Turn LABEL=VALUE into a label matcher of PromQL, in which the value stays text. Double quotes are optional."""
-    found = _MATCHER.fullmatch(value)
-    if found is None:
+    match = _MATCHER.fullmatch(value)
+    if match is None:
         raise argparse.ArgumentTypeError(
             f"{value!r} is no label matcher; give one for each flag, such as cluster=prod or cluster=~eu-.*"
         )
-    label, operator, given = found.groups()
+    label, operator, given = match.groups()
     content = json.loads(given, strict=False) if given.startswith('"') else given
     return f"{label}{operator}{json.dumps(content, ensure_ascii=False)}"
 
@@ -97,14 +97,14 @@ class Prometheus:
         body = self._get(f"/api/v1/{route}?{urlencode(parameters)}")
         try:
             answer = json.loads(body)
-            series = [_series(one) for one in answer["data"]["result"]]
+            series = [_series(raw_series) for raw_series in answer["data"]["result"]]
         except (ValueError, LookupError, TypeError):
             raise Problem(f"expected a query result from Prometheus, got {body[:60]!r}", hint=_HINT) from None
         if warnings := sequence(answer, "warnings"):
             raise Problem(
                 f"Prometheus may have left out data: {warnings[0]}", hint="correct that and try again"
             )
-        return [one for one in series if math.isfinite(sum(one.values))]
+        return [time_series for time_series in series if math.isfinite(sum(time_series.values))]
 
 
 def _series(result: Json) -> Series:
@@ -144,18 +144,18 @@ def _get_url(base: str, path: str, *, credentials: Credentials, timeout_s: float
 
 def _find_service(kubectl: Kubectl) -> str:
     try:
-        found = [
-            f"{text(one, 'metadata', 'namespace')}/{name_of(one)}"
+        services = [
+            f"{text(service, 'metadata', 'namespace')}/{name_of(service)}"
             for name in _USUAL_NAMES
-            for one in kubectl.items(_SERVICES, fieldSelector=f"metadata.name={name}")
+            for service in kubectl.items(_SERVICES, fieldSelector=f"metadata.name={name}")
         ]
     except Forbidden:
         raise Forbidden("you may not list Services to find Prometheus", hint=_HINT) from None
-    if not found:
+    if not services:
         raise NotFound(f"no Service is named {' or '.join(_USUAL_NAMES)}", hint=_HINT)
-    if len(found) > 1:
-        raise Problem(f"several Services could be Prometheus: {', '.join(found)}", hint=_HINT)
-    return found[0]
+    if len(services) > 1:
+        raise Problem(f"several Services could be Prometheus: {', '.join(services)}", hint=_HINT)
+    return services[0]
 
 
 def _get_proxied(kubectl: Kubectl, service: tuple[str, str, str], path: str) -> str:

@@ -99,12 +99,12 @@ class Use:
     @property
     def peak_bps(self) -> int | None:
         """The highest rate of any pod."""
-        return round(max(one.peak_bps for one in self.pods)) if self.pods else None
+        return round(max(pod.peak_bps for pod in self.pods)) if self.pods else None
 
     @property
     def p95_bps(self) -> int | None:
         """The highest p95 of a pod, passing over the busiest pods that together ran for under 5% of the time."""
-        spare = (1 - PERCENTILE) * sum(one.samples for one in self.pods)
+        spare = (1 - PERCENTILE) * sum(pod.samples for pod in self.pods)
         for pod in sorted(self.pods, reverse=True):
             spare -= pod.samples
             if spare <= 0:
@@ -128,16 +128,16 @@ class _Measured:
 def combined(uses: Iterable[Use]) -> Use:
     """Combine the use of several owners, such as the Jobs of a CronJob."""
     whole = Use()
-    for one in uses:
-        whole.pods += one.pods
-        whole.periods |= one.periods
-        whole.throttled_s += one.throttled_s
-        whole.limit_bps = max(whole.limit_bps, one.limit_bps)
-        whole.add_bursts(one.bursts_bps.items())
-        whole.held_by |= one.held_by
-        whole.levels |= one.levels
-        whole.modes |= one.modes
-        whole.recent_s = max(whole.recent_s, one.recent_s)
+    for use in uses:
+        whole.pods += use.pods
+        whole.periods |= use.periods
+        whole.throttled_s += use.throttled_s
+        whole.limit_bps = max(whole.limit_bps, use.limit_bps)
+        whole.add_bursts(use.bursts_bps.items())
+        whole.held_by |= use.held_by
+        whole.levels |= use.levels
+        whole.modes |= use.modes
+        whole.recent_s = max(whole.recent_s, use.recent_s)
     return whole
 
 
@@ -245,15 +245,15 @@ def _read_batch(
     """Return the results by uid and direction. A pod has several series if its agent's target labels changed."""
     measured: dict[tuple[str, str], _Measured] = defaultdict(_Measured)
     for series in prometheus.query(p95_query(scope, window_s), time_s=end_s):
-        one = measured[_key(series)]
-        one.p95_bps = max(one.p95_bps, 8 * series.values[0])
+        measurement = measured[_key(series)]
+        measurement.p95_bps = max(measurement.p95_bps, 8 * series.values[0])
     # Asking for the peak of each period also shows when the pod had data, which saves reading the window once more.
     step_s = period_s(window_s)
     ends_s = range(end_s - (window_s // step_s - 1) * step_s, end_s + 1, step_s)
     for series in prometheus.query_range(f"max_over_time({_rates(scope, step_s)})", ends_s):
-        one = measured[_key(series)]
-        one.peak_bps = max(one.peak_bps, 8 * max(series.values))
-        one.periods.update(series.times_s)
+        measurement = measured[_key(series)]
+        measurement.peak_bps = max(measurement.peak_bps, 8 * max(series.values))
+        measurement.periods.update(series.times_s)
     bursts = f"max_over_time(netqos_pod_peak_bits_per_second{{{scope}}}[{step_s}s])"
     for series in prometheus.query_range(bursts, ends_s):
         measured[_key(series)].bursts.append(series)

@@ -46,7 +46,11 @@ class Advice:
     @property
     def changes(self) -> dict[Direction, int]:
         """The suggested limits that differ from today's."""
-        return {key: one.bps for key, one in self.suggestions.items() if one.bps and one.is_change}
+        return {
+            key: suggestion.bps
+            for key, suggestion in self.suggestions.items()
+            if suggestion.bps and suggestion.is_change
+        }
 
 
 def advise(view: View, usage: Usage, settings: Settings, *, window_s: int, now_s: float) -> Iterator[Advice]:
@@ -63,11 +67,14 @@ def advise(view: View, usage: Usage, settings: Settings, *, window_s: int, now_s
             if top := tops.get(owner) or tops.get(_cron_job(owner)):
                 sources[top].append(usage[owner])
         for top in sorted(sources):
-            uses = {one: combined(source[one] for source in sources[top]) for one in Direction}
+            uses = {
+                direction: combined(source[direction] for source in sources[top]) for direction in Direction
+            }
             claims = [claim for record in records[top] for claim in _claims(tree, record)]
             limits = {
-                one: max([uses[one].limit_bps, *(claim.limit_bps[one] for claim in claims)]) or None
-                for one in Direction
+                direction: max([uses[direction].limit_bps, *(claim.limit_bps[direction] for claim in claims)])
+                or None
+                for direction in Direction
             }
             suggestions = {
                 direction: _suggestion(
@@ -92,11 +99,11 @@ def _suggestion(
     """Suggest one direction's limit, and for a service its burst."""
     use, opposite = uses[direction], uses[Direction.RX if direction is Direction.TX else Direction.TX]
     is_service = not _is_batch(claims, use)
-    found = suggest(use, limit_bps, window_s, keeps_bursts=is_service, opposite=opposite)
+    suggestion = suggest(use, limit_bps, window_s, keeps_bursts=is_service, opposite=opposite)
     if not is_service:
-        return found
+        return suggestion
     return bursts.with_burst(
-        found,
+        suggestion,
         use,
         current_bytes=min((claim.burst_bytes[direction] for claim in claims), default=0),
         ruled_out=no_bursts,
@@ -113,17 +120,17 @@ def _is_batch(claims: Collection[Claim], use: Use) -> bool:
 def freed(view: View, advice: Collection[Advice], exempt: Collection[str], now_s: float) -> list[Json]:
     """Return the bandwidth that the changes free in each quota and project. Growth is negative."""
     totals: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
-    for one in advice:
-        namespace = one.owner.namespace
+    for workload_advice in advice:
+        namespace = workload_advice.owner.namespace
         project = _project(view, namespace)
         if project is None or namespace in exempt:
             continue
         tree = _tree(view, namespace, now_s)
         before: Charge = Counter()
         after: Charge = Counter()
-        for record in one.records:
+        for record in workload_advice.records:
             before += tree.own_charge(record)
-            after += tree.own_charge(_changed(record, one.changes))
+            after += tree.own_charge(_changed(record, workload_advice.changes))
         for name in {*project.grants.quotas, *project.grants.groups}:
             if (quota := view.quotas.get(name)) and quota.spec:
                 group = ALL if name in project.grants.quotas else name
@@ -153,7 +160,7 @@ def _index(tree: OwnerTree) -> tuple[dict[Owner, list[Record]], dict[Owner, Owne
         top = _name(record)
         records[top].append(record)
         tops[top] = top
-        tops |= {_name(one): top for one in tree.workloads_under(record)}
+        tops |= {_name(workload): top for workload in tree.workloads_under(record)}
     return records, tops
 
 
@@ -179,8 +186,8 @@ def _changed(record: Record, limits_bps: Mapping[Direction, int]) -> Record:
     """Return the record as it would be with these limits."""
 
     def limited(claim: Claim) -> Claim:
-        tx, rx = (limits_bps.get(one, claim.limit_bps[one]) for one in Direction)
-        sets_tx, sets_rx = (one in limits_bps or claim.sets_limit[one] for one in Direction)
+        tx, rx = (limits_bps.get(direction, claim.limit_bps[direction]) for direction in Direction)
+        sets_tx, sets_rx = (direction in limits_bps or claim.sets_limit[direction] for direction in Direction)
         return replace(
             claim, limit_bps=PerDirection(tx=tx, rx=rx), sets_limit=PerDirection(tx=sets_tx, rx=sets_rx)
         )
