@@ -188,9 +188,9 @@ def measure(argv: Sequence[str]) -> int:
     is_saved = True
     try:
         for name in _chosen(arguments.names):
-            found = _run(name, options)
-            figures += found or []
-            failed += [name] if found is None else []
+            bench_figures = _run(name, options)
+            figures += bench_figures or []
+            failed += [name] if bench_figures is None else []
             is_saved = _save(arguments, figures, options)
     except KeyboardInterrupt:
         failed.append("the rest (interrupted)")
@@ -202,7 +202,7 @@ def measure(argv: Sequence[str]) -> int:
 
 def _chosen(names: Sequence[str]) -> list[str]:
     short = [name for name in BENCHES if name not in LONG]
-    return [one for name in names for one in (short if name == ALL else [name])]
+    return [bench_name for name in names for bench_name in (short if name == ALL else [name])]
 
 
 def _save(arguments: argparse.Namespace, figures: Sequence[Figure], options: Options) -> bool:

@@ -133,7 +133,7 @@ def direct_device(rig: Rig, direction: Direction) -> str:
     """Return the device that shapes a direction: the uplink, or a new IFB to which all pod devices redirect."""
     if direction is Direction.TX:
         return rig.uplink
-    links = {one["ifname"] for one in json.loads(rig.node.run(["ip", "-json", "link"]).stdout)}
+    links = {link["ifname"] for link in json.loads(rig.node.run(["ip", "-json", "link"]).stdout)}
     veths = [pod.link for pod in rig.pods.values() if pod.link in links]  # a macvlan pod has none
     return _add_ifb(rig, veths, hook="egress")
 

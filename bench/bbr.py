@@ -117,7 +117,7 @@ def _run(case: Case) -> Series:
 
 def _document(rig: Rig, case: Case) -> Document:
     levels = {"l1": {"rxMin": "0%"}, "l2": {"rxMin": f"{_L2_PERCENT}%"}}
-    bandwidth = {one.value: str(case.total_bps) for one in Direction}
+    bandwidth = {direction.value: str(case.total_bps) for direction in Direction}
     return {
         "node": {"bandwidth": bandwidth, "hostIngress": "l2" if case.on_host else "off"},
         "policy": {"enable": True, "levels": levels},

@@ -98,13 +98,13 @@ def status_of(daemon: Daemon) -> Document:
     """Return the status, retrying after timeouts on a busy machine."""
     while True:
         with contextlib.suppress(TimeoutError):
-            found: Document = daemon.client.get("/v1/status")
-            return found
+            status: Document = daemon.client.get("/v1/status")
+            return status
 
 
 def path_of(daemon: Daemon, direction: Direction) -> Mapping[str, object]:
     """Return the status entry of a direction's path."""
-    return next((one for one in status_of(daemon)["paths"] if one["direction"] == direction.value), {})
+    return next((path for path in status_of(daemon)["paths"] if path["direction"] == direction.value), {})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -219,8 +219,8 @@ def _restored_after_s(rig: Rig, daemon: Daemon, direction: Direction) -> float:
 
 def _figures(what: str, results: list[_Run], *, auto: bool) -> list[Figure]:
     by_level = ", ".join(
-        f"{level.name} {median([one.worst[name] for one in results]):.1f} "
-        f"(mean {median([one.mean[name] for one in results]):.1f})"
+        f"{level.name} {median([run.worst[name] for run in results]):.1f} "
+        f"(mean {median([run.mean[name] for run in results]):.1f})"
         for name, level in PODS.items()
     )
     figures = [
@@ -228,9 +228,9 @@ def _figures(what: str, results: list[_Run], *, auto: bool) -> list[Figure]:
             bench="bottleneck",
             what=f"{what}: worst second of its share, seconds {_RUN_S - _MEASURED_S:.0f} to {_RUN_S:.0f}",
             unit="%",
-            runs=tuple(min(one.worst.values()) for one in results),
+            runs=tuple(min(run.worst.values()) for run in results),
             target=at_least(95),
-            baseline=tuple(one.static for one in results),
+            baseline=tuple(run.static for run in results),
             baseline_name="static HTB",
             note=by_level,
         ),
@@ -238,13 +238,13 @@ def _figures(what: str, results: list[_Run], *, auto: bool) -> list[Figure]:
             bench="bottleneck",
             what=f"{what}: worst second until {_PROBED_S:.0f} s, including the first upward probe",
             unit="%",
-            runs=tuple(one.tried for one in results),
+            runs=tuple(run.tried for run in results),
         ),
         Figure(
             bench="bottleneck",
             what=f"{what}: all levels within 10 percent of their shares",
             unit="s",
-            runs=tuple(one.settled_s for one in results),
+            runs=tuple(run.settled_s for run in results),
             note="from the start of the traffic",
         ),
     ]
@@ -254,14 +254,14 @@ def _figures(what: str, results: list[_Run], *, auto: bool) -> list[Figure]:
                 bench="bottleneck",
                 what=f"{what}: bottleneck reported",
                 unit="s",
-                runs=tuple(one.reported_s for one in results),
+                runs=tuple(run.reported_s for run in results),
                 target=at_most(10),
             ),
             Figure(
                 bench="bottleneck",
                 what=f"{what}: total restored after the bottleneck ends",
                 unit="s",
-                runs=tuple(one.back_s for one in results),
+                runs=tuple(run.back_s for run in results),
             ),
         ]
     return figures

@@ -104,7 +104,10 @@ def _figures(backend: str, options: Options) -> list[Figure]:
 
 def _document(rig: Rig) -> Document:
     return {
-        "node": {"bandwidth": {one.value: str(_TOTAL_BPS) for one in Direction}, "hostIngress": "l1"},
+        "node": {
+            "bandwidth": {direction.value: str(_TOTAL_BPS) for direction in Direction},
+            "hostIngress": "l1",
+        },
         "policy": {"enable": True},
         "workloads": [
             workload(rig, "web", Level.L0),
@@ -192,4 +195,4 @@ def _keep_open(server: tuple[str, int], count: int, *, report: int, waiting: int
 
 def _kernel_mib() -> float:
     fields = (line.split() for line in Path("/proc/meminfo").read_text(encoding="ascii").splitlines())
-    return sum(int(one[1]) for one in fields if one[0].rstrip(":") in _KERNEL_MEMORY) / 1024
+    return sum(int(columns[1]) for columns in fields if columns[0].rstrip(":") in _KERNEL_MEMORY) / 1024

@@ -96,7 +96,7 @@ def _settling_times_s(shaper: str, link: Link, congestion: str, count: int) -> l
     """Return, per join, the seconds from L0's first data until all levels stay within 10% (inf if never)."""
     case = link.case
     shares = {name: float(case.bands[level].guarantee_bps) for name, level in PODS.items()}
-    found = []
+    times_s = []
     with Rig(pods=tuple(PODS)) as rig, SHAPERS[shaper](rig, case):
         traffic = Traffic(rig)
         for name in ("api", "batch"):
@@ -105,10 +105,10 @@ def _settling_times_s(shaper: str, link: Link, congestion: str, count: int) -> l
         for _ in range(count):
             joining = greedy(traffic, "web", congestion, link.direction)
             with Meter(rig.wire, sources(rig, link.direction), interval_s=_FINE_S) as meter:
-                found.append(_onset(joining, meter, shares))
+                times_s.append(_onset(joining, meter, shares))
             time.sleep(_PAUSE_S)
         traffic.stop()
-    return found
+    return times_s
 
 
 def _onset(joining: TcpFlow, meter: Meter, shares: Mapping[str, float]) -> float:

@@ -83,26 +83,26 @@ def _turns(nodes: _Nodes, pod: str, direction: Direction, options: Options) -> d
     rigs = {"bare": nodes.bare, "released": nodes.released, "unused": nodes.unused, "used": nodes.used}
     if pod == _HOST:
         rigs["crowded"] = nodes.crowded
-    found: dict[str, list[float]] = {name: [] for name in rigs}
+    send_times_ns: dict[str, list[float]] = {name: [] for name in rigs}
     for _ in range(options.runs):
         if pod == _HOST:
             nodes.crowded.place(_HOST).call(_send_on_many_flows, nodes.crowded.wire.address)
         for _ in range(_TURNS):
             for name, rig in rigs.items():
-                found[name].append(rig.place(pod).call(_send_ns, rig, pod, direction))
-    return found
+                send_times_ns[name].append(rig.place(pod).call(_send_ns, rig, pod, direction))
+    return send_times_ns
 
 
 def _figures(what: str, turns: Mapping[str, list[float]]) -> Iterator[Figure]:
     def added(name: str, to: str) -> tuple[float, ...]:
-        return tuple(one - other for one, other in zip(turns[name], turns[to], strict=True))
+        return tuple(turn_ns - other for turn_ns, other in zip(turns[name], turns[to], strict=True))
 
     released_ns = median(turns["released"])
     yield Figure(
         bench="edge-cost",
         what=f"{what}: neither feature in use, more than {_RELEASE}",
         unit="%",
-        runs=tuple(100 * one / released_ns for one in added("unused", "released")),
+        runs=tuple(100 * added_ns / released_ns for added_ns in added("unused", "released")),
         target=at_most(10),
         note=f"{number(released_ns)} ns with {_RELEASE}, {number(median(turns['bare']))} ns without netqos",
     )
@@ -149,8 +149,8 @@ def _rig() -> Iterator[Rig]:
 
 def _document(rig: Rig, host_ingress: str) -> Document:
     """Configure rates so high that no packet waits. The features are in use once a workload needs them."""
-    limits = {one.pod_word: "5G" for one in Direction}
-    node: Document = {"bandwidth": {one.value: "10G" for one in Direction}}
+    limits = {direction.pod_word: "5G" for direction in Direction}
+    node: Document = {"bandwidth": {direction.value: "10G" for direction in Direction}}
     return {
         "node": node | {"hostIngress": host_ingress},
         "policy": {"enable": True},
@@ -174,9 +174,9 @@ def _send_ns(rig: Rig, pod: str, direction: Direction) -> float:
         far = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     with far, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as near:
         os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})
-        for one, address in ((near, rig.place(pod).address), (far, rig.wire.address)):
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            one.bind((address, _PORT))
+        for sock, address in ((near, rig.place(pod).address), (far, rig.wire.address)):
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            sock.bind((address, _PORT))
         near.connect(far.getsockname())
         far.connect(near.getsockname())
         near.send(b"")  # a flow of the host is learned when it sends

@@ -39,7 +39,7 @@ def main() -> None:
     print("| pods | packets/s per pod | mean loss on clsact add | max | mean loss on delete | max |")
     print("|---|---|---|---|---|---|")
     for pods, rate in CASES:
-        added, removed = (_losses(*_run(pods, rate), is_added=one) for one in (True, False))
+        added, removed = (_losses(*_run(pods, rate), is_added=is_added) for is_added in (True, False))
         print(
             f"| {pods} | {rate:g} | {added.mean:.2f} | {added.most} | {removed.mean:.2f} | {removed.most} |"
         )
@@ -57,18 +57,18 @@ def _run(pods: int, rate: float) -> tuple[Sent, list[set[int]], Changes]:
         sender = rig.wire.fork(_send, [rig.addresses(name)[0] for name in names], rate, seconds)
         time.sleep(_GAP_S)
         changes = rig.node.call(_change, [rig.pod(name).link for name in names])
-        return sender.result(), [one.result() for one in receivers], changes
+        return sender.result(), [receiver.result() for receiver in receivers], changes
 
 
 def _losses(sent: Sent, received_by_pod: list[set[int]], changes: Changes, *, is_added: bool) -> Loss:
     """Attribute each missing packet to the change during or near which it was sent."""
-    found = []
+    lost_counts = []
     for received in received_by_pod:
         missing = [at_s for number, at_s in enumerate(sent) if number not in received]
         for kind, start_s, ended_s in changes:
             if kind is is_added:
-                found.append(sum(start_s - 0.005 <= at_s <= ended_s + 0.02 for at_s in missing))
-    return Loss(sum(found) / len(found), max(found))
+                lost_counts.append(sum(start_s - 0.005 <= at_s <= ended_s + 0.02 for at_s in missing))
+    return Loss(sum(lost_counts) / len(lost_counts), max(lost_counts))
 
 
 def _change(names: list[str]) -> Changes:
@@ -78,7 +78,7 @@ def _change(names: list[str]) -> Changes:
         is_added = number % 2 == 0
         request = tc_requests.make_clsact if is_added else tc_requests.delete_clsact
         start_s = time.monotonic()
-        asyncio.run(route.write([request(one) for one in devices]))
+        asyncio.run(route.write([request(ifindex) for ifindex in devices]))
         changes.append((is_added, start_s, time.monotonic()))
         time.sleep(_GAP_S)
     route.close()

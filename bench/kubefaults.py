@@ -61,11 +61,14 @@ def _changes() -> list[_Change]:
     def address(place: int) -> str:
         return f"10.88.{place >> 8}.{place & 255}"
 
-    found = [_Change(f"pod-{place}", address(place + 1), "20M") for place in range(CHANGED)]
+    pod_changes = [_Change(f"pod-{place}", address(place + 1), "20M") for place in range(CHANGED)]
     gone = range(CHANGED, CHANGED + REMOVED)
-    found += [_Change(f"pod-{place}", address(place + 1), None) for place in gone]
+    pod_changes += [_Change(f"pod-{place}", address(place + 1), None) for place in gone]
     indexes = [*gone[: CREATED // 2], *range(1000, 1000 + CREATED // 2)]
-    return [*found, *(_Change(f"new-{place}", address(place + 1), "30M", is_new=True) for place in indexes)]
+    return [
+        *pod_changes,
+        *(_Change(f"new-{place}", address(place + 1), "30M", is_new=True) for place in indexes),
+    ]
 
 
 def outage(node: KubeNode, before: Limits, length_s: float) -> tuple[Limits, int, int]:
@@ -94,24 +97,24 @@ def recovery(
     """Return the seconds until `after` applies, the wrong samples until `settled_s` later, and the sample count."""
     start_s, converged_s, wrong, samples = time.monotonic(), math.inf, 0, 0
     while (now_s := time.monotonic() - start_s) < min(60.0, converged_s + settled_s):
-        found = node.limits()
+        observed_limits = node.limits()
         samples += 1
-        if found == after:
+        if observed_limits == after:
             converged_s = min(converged_s, time.monotonic() - start_s)
-        elif now_s > converged_s or not _is_between(found, before, after):
+        elif now_s > converged_s or not _is_between(observed_limits, before, after):
             wrong += 1
     return converged_s, wrong, samples
 
 
-def _is_between(found: Limits, before: Limits, after: Limits) -> bool:
+def _is_between(observed_limits: Limits, before: Limits, after: Limits) -> bool:
     """Check that each address has its old or new limit. A reused address may briefly have none."""
-    addresses = {*found, *before, *after}
+    addresses = {*observed_limits, *before, *after}
 
     def allowed(address: str) -> set[str | None]:
         then = after.get(address)
         return {before.get(address), then, *([None] if then == "30Mbit" else [])}
 
-    return all(found.get(one) in allowed(one) for one in addresses)
+    return all(observed_limits.get(pod_address) in allowed(pod_address) for pod_address in addresses)
 
 
 def _figure(what: str, unit: str, value: float, maximum: float, *, note: str = "") -> Figure:

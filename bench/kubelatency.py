@@ -143,17 +143,19 @@ def _sample(
     monitor: Monitor, write: Callable[[int], str], before: Callable[[int], None] = lambda _number: None
 ) -> list[float]:
     """Return latencies in milliseconds, timed from before each write. `before` gets 100 ms to settle."""
-    found = []
+    latencies_ms = []
     for number in range(SAMPLES):
         before(number)
         time.sleep(0.1)
         start_s = time.monotonic()
-        found.append(1000 * (monitor.wait(write(number)) - start_s))
-    return found
+        latencies_ms.append(1000 * (monitor.wait(write(number)) - start_s))
+    return latencies_ms
 
 
-def _figures(what: str, found: list[float], maximum: tuple[float | None, float | None]) -> Iterator[Figure]:
-    ordered = sorted(found)
+def _figures(
+    what: str, latencies_ms: list[float], maximum: tuple[float | None, float | None]
+) -> Iterator[Figure]:
+    ordered = sorted(latencies_ms)
     for name, share, limit in (("p50", 0.5, maximum[0]), ("p99", 0.99, maximum[1])):
         value = ordered[math.ceil(share * len(ordered)) - 1]  # the nearest rank
         yield _one(f"{what}: {name}", "ms", value, limit)

@@ -94,11 +94,11 @@ class Sleeper:
 def sleeper() -> Iterator[Sleeper]:
     """Run a `Sleeper` for the duration of the block."""
     with tempfile.TemporaryDirectory() as folder:
-        one = Sleeper(Path(folder) / "late")
+        running_sleeper = Sleeper(Path(folder) / "late")
         try:
-            yield one
+            yield running_sleeper
         finally:
-            one.end()
+            running_sleeper.end()
 
 
 def watched(rig: Rig, seconds: float, sleeps: Sleeper) -> tuple[Buckets, list[float]]:

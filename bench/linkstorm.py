@@ -25,7 +25,7 @@ def link_storm(options: Options) -> list[Figure]:
     """Measure the process's CPU use over 5 s for each kind of link event and for pod churn."""
     idle: list[float] = []
     churned: list[float] = []
-    found: dict[str, list[float]] = {}
+    cpu_by_storm: dict[str, list[float]] = {}
     with Rig(pods=tuple(_PODS)) as rig:
         _add_unrelated_link(rig)
         with running_daemon(rig, _CASE) as daemon:
@@ -36,9 +36,9 @@ def link_storm(options: Options) -> list[Figure]:
                 churned.append(_cpu_during_churn(rig, daemon.pid))
                 for what, begin in _storms(rig).items():
                     say(f"link-storm: {what}")
-                    found.setdefault(what, []).append(_cpu_during_storm(daemon.pid, begin))
+                    cpu_by_storm.setdefault(what, []).append(_cpu_during_storm(daemon.pid, begin))
     return [
-        *(_figure(what, runs, idle) for what, runs in found.items()),
+        *(_figure(what, runs, idle) for what, runs in cpu_by_storm.items()),
         _figure("pod link churn", churned, idle, note="30 veth pairs created and deleted per second"),
     ]
 

@@ -192,13 +192,14 @@ def count(uplink: str, seconds: float) -> Series:
     query = Query(sock, list(requests.values()))
     while time.monotonic() < end_s:
         began_s = time.monotonic()
-        found = {
-            name: htb.read_counters(one).sent_bytes for name, one in zip(requests, query.run(), strict=True)
+        bytes_by_name = {
+            name: htb.read_counters(reply).sent_bytes
+            for name, reply in zip(requests, query.run(), strict=True)
         }
         took_s = time.monotonic() - began_s
         if took_s < _MAX_READING_S:  # a slower reading has no precise timestamp
             at_s.append(began_s + took_s / 2)
-            for name, sent_bytes in found.items():
+            for name, sent_bytes in bytes_by_name.items():
                 counts[name].append(sent_bytes)
         time.sleep(_READ_S)
     return Series(at_s=tuple(at_s), counts={name: tuple(column) for name, column in counts.items()})
@@ -226,7 +227,7 @@ class ChangeReadings:
         summed = near.summed("all", [*map(self.name, self.levels)]).windows("all", width_s=self.width_s)
         rates = {level: near.windows(self.name(level), width_s=self.width_s) for level in self.levels}
         low = min(min(rates[level]) / least[level] for level in self.levels)
-        return low, max(max(summed if one is None else rates[one]) / bps for one, bps in most.items())
+        return low, max(max(summed if level is None else rates[level]) / bps for level, bps in most.items())
 
     def settled_s(self, expected_bps: Mapping[Level, float]) -> float | None:
         """Return the seconds from the change until all levels stay within 10%."""
@@ -262,7 +263,7 @@ def _judge(watched: ChangeReadings, name: str, before: Setting, after: Setting) 
         changed_s - _BEFORE_S / 2,
         changed_s + _AFTER_S,
         least,
-        {one: max(old_max[one], new_max[one]) for one in old_max},
+        {level: max(old_max[level], new_max[level]) for level in old_max},
     )
     return Change(
         name=name,
@@ -319,27 +320,27 @@ def _figures(same: tuple[Change, ...]) -> Iterator[Figure]:
         bench="live-changes",
         what=f"{what}: settled",
         unit="ms",
-        runs=tuple(_ms(one.settled_s) for one in same),
+        runs=tuple(_ms(change.settled_s) for change in same),
         target=at_most(250),
-        baseline=tuple(_ms(one.reached_s) for one in same),
+        baseline=tuple(_ms(change.reached_s) for change in same),
         baseline_name="first in range",
     )
     yield Figure(
         bench="live-changes",
         what=f"{what}: highest 50 ms against its ceiling",
         unit="%",
-        runs=tuple(100 * one.over for one in same),
+        runs=tuple(100 * change.over for change in same),
         target=at_most(102),
-        baseline=tuple(100 * one.calm[1] for one in same),
+        baseline=tuple(100 * change.calm[1] for change in same),
         baseline_name="before the change",
     )
     yield Figure(
         bench="live-changes",
         what=f"{what}: lowest 50 ms against the lower of before and after",
         unit="%",
-        runs=tuple(100 * one.gap for one in same),
+        runs=tuple(100 * change.gap for change in same),
         target=at_least(80),
-        baseline=tuple(100 * one.calm[0] for one in same),
+        baseline=tuple(100 * change.calm[0] for change in same),
         baseline_name="before the change",
     )
 

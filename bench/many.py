@@ -64,21 +64,29 @@ def _run() -> dict[str, float]:
         first_s, start_cpu_s = _start(daemon), cpu_s(daemon.pid)
         kernel_ms, response_ms = _change(rig, daemon)
         changes_cpu_s = cpu_s(daemon.pid) - start_cpu_s
-        found = {
+        measurements = {
             "first start until converged": first_s,
             "CPU of the first start": start_cpu_s,
             "CPU of the daemon for a change in both directions": 1000 * changes_cpu_s / _CHANGES,
-            **{f"limit request to kernel change: p{one}": percentile(kernel_ms, one) for one in (50, 99)},
-            **{f"limit request to response: p{one}": percentile(response_ms, one) for one in (50, 99)},
+            **{
+                f"limit request to kernel change: p{percent}": percentile(kernel_ms, percent)
+                for percent in (50, 99)
+            },
+            **{
+                f"limit request to response: p{percent}": percentile(response_ms, percent)
+                for percent in (50, 99)
+            },
             "RSS, tc alone": resident_mib(daemon.pid),
         }
         daemon.stop()
-        found["second start until converged"] = _start(daemon)
+        measurements["second start until converged"] = _start(daemon)
         backends = daemon.client.get("/v1/status")["backends"].values()
-        done = (one["last_result"] for one in backends)
-        found["second start: writes"] = float(sum(one["applied"] for one in done if one))
+        done = (backend["last_result"] for backend in backends)
+        measurements["second start: writes"] = float(
+            sum(last_result["applied"] for last_result in done if last_result)
+        )
         daemon.kill()
-    return found
+    return measurements
 
 
 def _start(daemon: Daemon) -> float:
@@ -92,7 +100,7 @@ def _start(daemon: Daemon) -> float:
 
 
 def _is_empty(plan: Document) -> bool:
-    return not any(one["operations"] for one in plan["plans"])
+    return not any(backend_plan["operations"] for backend_plan in plan["plans"])
 
 
 def _change(rig: Rig, daemon: Daemon) -> tuple[list[float], list[float]]:
@@ -133,11 +141,11 @@ def _timed(daemon: Daemon, path: str, body: Document) -> float:
 
 def _changed(data: bytes) -> set[int]:
     """Return the devices on which these notifications report a changed workload class."""
-    found, index = set(), 0
+    changed_devices, index = set(), 0
     while index < len(data):
         size, kind = struct.unpack_from("=IH", data, index)
         device, handle = struct.unpack_from("=iI", data, index + 16 + 4)
         if kind == _NEWTCLASS and handle & 0xFFFF >= _FIRST_WORKLOAD:
-            found.add(device)
+            changed_devices.add(device)
         index += (size + 3) & ~3
-    return found
+    return changed_devices

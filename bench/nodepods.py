@@ -63,14 +63,14 @@ def _guarantees(contention: Contention, runs: int) -> Iterator[Figure]:
         say(f"node-pods: guarantees, {label}, {runs} times")
         with contention.load(streams=1) as load:
             load.start(members, [direction])
-            found = [load.series(_MEASURE_S) for _ in range(runs)]
-        least = tuple(min(_worst_percent(series, members, direction).values()) for series in found)
+            run_series = [load.series(_MEASURE_S) for _ in range(runs)]
+        least = tuple(min(_worst_percent(series, members, direction).values()) for series in run_series)
         yield _one(f"{label}: worst second, of the guarantee", "%", least, at_least(98))
-        totals = [summarize(_summed(series, members, direction), "all") for series in found]
+        totals = [summarize(_summed(series, members, direction), "all") for series in run_series]
         total_bps = _TOTAL_BPS[direction]
-        used = tuple(100 * one.mean_bps / total_bps for one in totals)
+        used = tuple(100 * windows.mean_bps / total_bps for windows in totals)
         yield _one(f"{label}: link used", "%", used, at_least(98))
-        best = tuple(100 * one.best_bps / total_bps for one in totals)
+        best = tuple(100 * windows.best_bps / total_bps for windows in totals)
         yield _one(f"{label}: best second, of the total", "%", best, at_most(102))
 
 
@@ -134,11 +134,11 @@ def _settled(series: Series) -> Series:
 
 
 def _delays(what: str, known: Sequence[AddressTimes]) -> Iterator[Figure]:
-    found = [1000 * one.delay_s for one in known]
+    delays_ms = [1000 * address_times.delay_s for address_times in known]
     text = f"{what}: CNI result to shaped"
-    yield _one(f"{text}: p50", "ms", (percentile(found, 50),), None)
-    figure = _one(f"{text}: p95", "ms", (percentile(found, 95),), at_most(500))
-    yield replace(figure, note=f"{len(found)} pods, at most {max(found):.0f} ms")
+    yield _one(f"{text}: p50", "ms", (percentile(delays_ms, 50),), None)
+    figure = _one(f"{text}: p95", "ms", (percentile(delays_ms, 95),), at_most(500))
+    yield replace(figure, note=f"{len(delays_ms)} pods, at most {max(delays_ms):.0f} ms")
 
 
 def _one(what: str, unit: str, runs: tuple[float, ...], target: Target | None) -> Figure:

@@ -37,18 +37,18 @@ class Options:
         Raises `Rejected` if none is left.
         """
         known = list(cases)
-        found = [
+        chosen_cases = [
             case
             for case in known
-            if not self.cases or any(fnmatchcase(str(case), f"*{one}*") for one in self.cases)
+            if not self.cases or any(fnmatchcase(str(case), f"*{pattern}*") for pattern in self.cases)
         ]
-        if not found:
+        if not chosen_cases:
             raise Rejected(
                 f"no case matches {' or '.join(map(repr, self.cases))}",
                 subject="--case",
                 hint=f"give a part of one of these: {'; '.join(map(str, known))}",
             )
-        return found
+        return chosen_cases
 
 
 @cache

@@ -53,7 +53,7 @@ def packet_cost(options: Options) -> list[Figure]:
 def _figure(kind: _Kind, direction: Direction, rigs: tuple[Rig, Rig, Rig], options: Options) -> Figure:
     say(f"packet-cost: {direction.pod_word}, {kind.what}")
     turns = [[_cost_ns(rig, direction, kind) for rig in rigs] for _ in range(_TURNS * options.runs)]
-    bare = median([one for _shaped_ns, one, _static in turns])
+    bare = median([bare_ns for _shaped_ns, bare_ns, _static in turns])
     return Figure(
         bench="packet-cost",
         what=f"{direction.pod_word}, {kind.what}: CPU that {LEAVES} leaves add",

@@ -46,7 +46,9 @@ class Case:
     @property
     def head(self) -> Document:
         """The totals and policy, shared by the configuration file and the scenario."""
-        totals = {one.value: self.total if one is self.way else OTHER_TOTAL for one in Direction}
+        totals = {
+            direction.value: self.total if direction is self.way else OTHER_TOTAL for direction in Direction
+        }
         return {"node": {"bandwidth": totals}, "policy": self._policy()}
 
     @property
@@ -87,13 +89,13 @@ class Case:
     def _classes(self) -> Document:
         direction_name = self.way.pod_word
         names = {"l0": "systemClass", "l1": "lsClass", "l2": "beClass"}
-        found: Document = {}
+        qos_classes: Document = {}
         for level, name in names.items():
             low, high = self.shares.get(level, (None, None))
             bounds = {f"{direction_name}Request": low, f"{direction_name}Limit": high}
             given = {key: percent for key, percent in bounds.items() if percent is not None}
-            found[name] = {"networkQOS": {"enable": level != self.off, **given}}
-        return found
+            qos_classes[name] = {"networkQOS": {"enable": level != self.off, **given}}
+        return qos_classes
 
 
 def pod(name: str, level: str, wants: str = "greedy", *, limit: str = "", count: int = 1) -> Pod:

@@ -55,15 +55,15 @@ def predictions(options: Options) -> list[Figure]:
     figures = []
     for case in CASES:
         say(f"predictions: {case.name}")
-        found = [compared(case) for _ in range(options.runs)]
+        comparisons = [compared(case) for _ in range(options.runs)]
         figures.append(
             Figure(
                 bench="predictions",
                 what=f"{case.way.pod_word}, {case.name.removeprefix('ingress: ')}: largest error",
                 unit="%",
-                runs=tuple(100 * one.off for one in found),
+                runs=tuple(100 * comparison.off for comparison in comparisons),
                 target=at_most(5),
-                note=f"Mbit/s: {found[-1]}",
+                note=f"Mbit/s: {comparisons[-1]}",
             )
         )
     return figures
@@ -85,9 +85,9 @@ def compared(case: Case) -> Compared:
 
 def predicted_bps(case: Case) -> tuple[int, Mapping[Level, float]]:
     """Return the total, and the predicted rate of each level that has pods."""
-    (found,) = predict(read_scenario(text_of(case), case.name))
-    levels_bps = found.phases[-1].levels_bps
-    return found.total_bps, {level: float(levels_bps[level]) for level in Level if pods_of(case, level)}
+    (prediction,) = predict(read_scenario(text_of(case), case.name))
+    levels_bps = prediction.phases[-1].levels_bps
+    return prediction.total_bps, {level: float(levels_bps[level]) for level in Level if pods_of(case, level)}
 
 
 def pods_of(case: Case, level: Level) -> tuple[str, ...]:

@@ -37,7 +37,7 @@ def queries(options: Options) -> list[Figure]:
             unit="ms",
             runs=tuple(percentile(many[name], percent) for many, _ in runs),
             target=at_most(100),
-            baseline=tuple(percentile(one[name], percent) for _, one in runs),
+            baseline=tuple(percentile(single[name], percent) for _, single in runs),
             baseline_name="1 workload",
         )
         for name in ("scrape", "openmetrics", "explain")
@@ -72,12 +72,12 @@ def _run(count: int) -> dict[str, list[float]]:
 
 
 def _milliseconds(request: Callable[[], None], pid: int) -> list[float]:
-    found, used_s = [], 0.0
+    latencies_ms, used_s = [], 0.0
     for _ in range(REQUESTS):
         time.sleep(PAUSE_S)
         start_cpu_s, start_s = cpu_s(pid), time.monotonic()
         request()
-        found.append(1000 * (time.monotonic() - start_s))
+        latencies_ms.append(1000 * (time.monotonic() - start_s))
         used_s += cpu_s(pid) - start_cpu_s
     say(f"queries: {request.__name__} costs the daemon {1000 * used_s / REQUESTS:.0f} ms of CPU")
-    return found
+    return latencies_ms

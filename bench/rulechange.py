@@ -62,7 +62,7 @@ def main() -> None:
     print("| change | CPU time | change | following drift check |")
     print("|---|---|---|---|")
     for name, values in took.items():
-        change_ms, check_ms = (statistics.median(each) for each in zip(*values, strict=True))
+        change_ms, check_ms = (statistics.median(times_ms) for times_ms in zip(*values, strict=True))
         print(f"| {name} | {change_ms + check_ms:.0f} ms | {change_ms:.0f} ms | {check_ms:.0f} ms |")
 
 
@@ -80,22 +80,27 @@ async def _changes(
     parts.inputs.pods.set(all_pods)
     began_s = time.process_time()
     await parts.reconciler.run_pass()
-    found = {"none: startup": [((time.process_time() - began_s) * 1000, 0.0)], "none: drift check": []}
+    times_by_change = {
+        "none: startup": [((time.process_time() - began_s) * 1000, 0.0)],
+        "none: drift check": [],
+    }
     for _ in range(ROUNDS):
-        found["none: drift check"].append(await _one(parts, parts.inputs.pods.value, has_devices=False))
+        times_by_change["none: drift check"].append(
+            await _one(parts, parts.inputs.pods.value, has_devices=False)
+        )
     for name, pods_of in _CHANGES.items():
-        found[name] = []
+        times_by_change[name] = []
         for number in range(ROUNDS):
             profile = cProfile.Profile()
             if name == profiled:
                 profile.enable()
             pods = pods_of(parts.inputs.pods.value, number)
-            found[name].append(await _one(parts, pods, has_devices=has_devices))
+            times_by_change[name].append(await _one(parts, pods, has_devices=has_devices))
             profile.disable()
             if name == profiled and number == ROUNDS - 1:
                 pstats.Stats(profile).sort_stats("tottime").print_stats(45)
     await parts.reconciler.close()
-    return found
+    return times_by_change
 
 
 async def _one(parts: Components, pods: Pods, *, has_devices: bool) -> tuple[float, float]:
@@ -157,16 +162,16 @@ def _add_pod(pods: Pods, _number: int) -> Pods:
 
 
 def _change_limit(pods: Pods, number: int) -> Pods:
-    one = pods[10 + number]
+    pod = pods[10 + number]
     limits: PerDirection[int | None] = PerDirection(tx=(60 + number) * M, rx=(90 + number) * M)
-    return (*pods[: 10 + number], replace(one, direct_limits=limits), *pods[11 + number :])
+    return (*pods[: 10 + number], replace(pod, direct_limits=limits), *pods[11 + number :])
 
 
 def _change_rule(pods: Pods, number: int) -> Pods:
-    one = pods[30 + number]
+    pod = pods[30 + number]
     rule = replace(_rule(0), matches=(PortMatch(ranges=(PortRange(low=9000 + number, high=9000 + number),)),))
-    rules = PerDirection(tx=(rule, *one.direct_rules.tx[1:]), rx=one.direct_rules.rx)
-    return (*pods[: 30 + number], replace(one, direct_rules=rules), *pods[31 + number :])
+    rules = PerDirection(tx=(rule, *pod.direct_rules.tx[1:]), rx=pod.direct_rules.rx)
+    return (*pods[: 30 + number], replace(pod, direct_rules=rules), *pods[31 + number :])
 
 
 _CHANGES: Mapping[str, Callable[[Pods, int], Pods]] = {

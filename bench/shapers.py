@@ -52,8 +52,8 @@ class Case:
             for level in (Level.L1, Level.L2)
         }
         totals = {
-            one.value: self.total_bps if one is self.direction else self.total_bps * 5 // 4
-            for one in Direction
+            direction.value: self.total_bps if direction is self.direction else self.total_bps * 5 // 4
+            for direction in Direction
         }
         return {
             "node": {"bandwidth": {name: str(total) for name, total in totals.items()}},

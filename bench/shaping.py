@@ -116,8 +116,8 @@ def static_nodes() -> Iterator[dict[Direction, Rig]]:
 def _figure(kind: _Kind, rigs: Sequence[Rig], options: Options) -> Figure:
     say(f"shaping-cost: {kind.what}")
     turns = [[kind.carry(rig) for rig in rigs] for _ in range(_TURNS * options.runs)]
-    unit, one = kind.unit
-    medians = [number(median([turn[index] / one for turn in turns])) for index in range(len(rigs))]
+    unit, scale = kind.unit
+    medians = [number(median([turn[index] / scale for turn in turns])) for index in range(len(rigs))]
     with_netqos, without, *static = medians
     return Figure(
         bench="shaping-cost",

@@ -62,7 +62,10 @@ def steady_after_s(
     """
     bins = [series.bins(name, start_s, end_s, width_s=BIN_S, step_s=STEP_S) for name in rates_bps]
     good = [
-        all(abs(one - rate) <= _BAND * rate for one, rate in zip(rates, rates_bps.values(), strict=True))
+        all(
+            abs(measured_bps - rate) <= _BAND * rate
+            for measured_bps, rate in zip(rates, rates_bps.values(), strict=True)
+        )
         for rates in zip(*bins, strict=True)
     ]
     span_bins = max(1, round((for_s - BIN_S) / STEP_S) + 1)

@@ -88,7 +88,7 @@ def _watch(rig: Rig, direction: Direction) -> tuple[float, float]:
         series = meter.stop()
     traffic.stop()
     idle = _worst(series, series.at_s[0], at_s[0])
-    return 100 * min(_worst(series, one, one + _AWAKE_S) for one in at_s), 100 * idle
+    return 100 * min(_worst(series, woken_s, woken_s + _AWAKE_S) for woken_s in at_s), 100 * idle
 
 
 @contextlib.contextmanager
@@ -97,8 +97,8 @@ def _discarding_sockets(sink: Namespace) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for port in range(_PORT, _PORT + _PORTS):
             with sink.entered():
-                one = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-            one.bind(("", port))
+                sock = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+            sock.bind(("", port))
         yield
 
 
@@ -106,7 +106,7 @@ def _worst(series: Series, start_s: float, end_s: float) -> float:
     """Return the lowest ratio of delivered to offered bytes in any 100 ms window."""
     seen = series.between(start_s, end_s)
     arrived, offered = (seen.windows(name, width_s=0.1) for name in ("arrived", "offered"))
-    return min(one / other for one, other in zip(arrived, offered, strict=True) if other > 0)
+    return min(arrived_bps / other for arrived_bps, other in zip(arrived, offered, strict=True) if other > 0)
 
 
 def _wake(pods: Sequence[str], wire: str, *, towards_pod: bool) -> list[float]:
@@ -117,13 +117,13 @@ def _wake(pods: Sequence[str], wire: str, *, towards_pod: bool) -> list[float]:
     """
     sockets = []
     for index, pod in enumerate(pods):
-        one = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        one.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
-        one.setsockopt(socket.IPPROTO_UDP, _UDP_SEGMENT, UDP_PAYLOAD)
-        one.bind(("" if towards_pod else pod, 0))
-        one.connect((pod if towards_pod else wire, _PORT + index % _PORTS))
-        one.setblocking(False)
-        sockets.append(one)
+        sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+        sock.setsockopt(socket.IPPROTO_UDP, _UDP_SEGMENT, UDP_PAYLOAD)
+        sock.bind(("" if towards_pod else pod, 0))
+        sock.connect((pod if towards_pod else wire, _PORT + index % _PORTS))
+        sock.setblocking(False)
+        sockets.append(sock)
     large, small = bytes(UDP_PAYLOAD * 44), bytes(UDP_PAYLOAD * 8)
     starts_s = []
     for _ in range(_WAKES):
@@ -138,6 +138,6 @@ def _wake(pods: Sequence[str], wire: str, *, towards_pod: bool) -> list[float]:
 
 
 def _send_all(sockets: Sequence[socket.socket], data: bytes) -> None:
-    for one in sockets:
+    for sock in sockets:
         with contextlib.suppress(OSError):  # a full queue or an ICMP port-unreachable error
-            one.send(data)
+            sock.send(data)

@@ -18,7 +18,9 @@ from testbed.apiserver.launch import end, start_program
 from testbed.waiting import wait_until
 
 DAY_S = 86_400
-_LABELS = {one.name + ("_total" if one.kind == "counter" else ""): set(one.labels) for one in METRICS}
+_LABELS = {
+    metric.name + ("_total" if metric.kind == "counter" else ""): set(metric.labels) for metric in METRICS
+}
 
 
 def never(_age_s):

@@ -51,7 +51,7 @@ def helm(renderer: Path, namespace: str, values: Mapping[str, object] | None = N
 
 def by_name(documents: Iterable[Document]) -> dict[tuple[str, str], Document]:
     """Index objects by kind and name."""
-    return {(one["kind"], one["metadata"]["name"]): one for one in documents}
+    return {(document["kind"], document["metadata"]["name"]): document for document in documents}
 
 
 def is_hook(document: Document) -> bool:
@@ -83,4 +83,4 @@ _run_once = functools.cache(_run)
 
 
 def _documents(text: str) -> list[Document]:
-    return [one for one in yaml.load_all(text, yaml.CSafeLoader) if one]
+    return [document for document in yaml.load_all(text, yaml.CSafeLoader) if document]

@@ -47,12 +47,12 @@ def at_least(bps: float, *, burst_bytes: float = 0) -> Bounds:
 
 def shares(expected_bps: Mapping[Hashable, float], rel: float = 0.05, *, burst_bytes: float = 0):
     """Expect greedy senders to divide a total. Each may borrow while another is stalled, but their sum may not."""
-    each = {
+    rates_by_name = {
         name: replace(about(bps, rel, burst_bytes=burst_bytes), can_borrow=True)
         for name, bps in expected_bps.items()
     }
     names = tuple(itertools.chain(*map(_names, expected_bps)))
-    return {**each, names: about(sum(expected_bps.values()), rel, burst_bytes=burst_bytes)}
+    return {**rates_by_name, names: about(sum(expected_bps.values()), rel, burst_bytes=burst_bytes)}
 
 
 def assert_rates(

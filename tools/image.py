@@ -159,9 +159,9 @@ def _secrets(folder: Path, env: Mapping[str, str]) -> list[str]:
     """Return buildah options that pass this machine's package index settings as build secrets."""
     settings = {name: env[name] for name in _INDEXES if env.get(name)}
     options = []
-    if found := next((env[name] for name in _CERTIFICATES if env.get(name)), None):
+    if certificate_path := next((env[name] for name in _CERTIFICATES if env.get(name)), None):
         settings |= dict.fromkeys(_CERTIFICATES, "/run/secrets/ca")
-        options.append(f"--secret=id=ca,src={found}")
+        options.append(f"--secret=id=ca,src={certificate_path}")
     text = "".join(f"{name}={shlex.quote(value)}\n" for name, value in settings.items())
     (folder / "env").write_text(text, encoding="utf-8")
     return [*options, f"--secret=id=env,src={folder / 'env'}"]

@@ -69,7 +69,7 @@ def generated_files(renderer: Path) -> Iterator[tuple[Path, str]]:
     standard = by_name(helm(renderer, "netqos-system"))
     for name, values in COMPONENTS.items():
         objects = by_name(helm(renderer, "netqos-system", values))
-        added = [one for key, one in objects.items() if key not in standard and key[1] != UNINSTALL]
+        added = [document for key, document in objects.items() if key not in standard and key[1] != UNINSTALL]
         yield DAEMONSET / "components" / name / "generated.yaml", f"# {NOTICE}\n{to_yaml(added)}"
 
 

@@ -44,7 +44,7 @@ def cluster_expander(options: Options) -> list[Figure]:
         for name, numbers in (("current", NEW), ("old", OLD)):
             # Each call lists the pods under new names of the same length, so that it needs a new reservation.
             renamed = [
-                [one.replace(b"run-0000", b"run-%d%03d" % (numbers[0], run)) for one in pods]
+                [encoded_pod.replace(b"run-0000", b"run-%d%03d" % (numbers[0], run)) for encoded_pod in pods]
                 for run in range(options.runs)
             ]
             figures.append(

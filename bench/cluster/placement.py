@@ -54,7 +54,10 @@ def cluster_placement(options: Options) -> list[Figure]:
         stock.append(_schedule(seed, has_controller=False))
         managed.append(_schedule(seed, has_controller=True))
         limited.append(
-            [_schedule(seed, *DEFAULT_RATE_LIMIT, has_controller=one).rate for one in (True, False)]
+            [
+                _schedule(seed, *DEFAULT_RATE_LIMIT, has_controller=has_controller).rate
+                for has_controller in (True, False)
+            ]
         )
         say(f"cluster-placement: {managed[-1]} beside {stock[-1]}")
 
@@ -63,9 +66,9 @@ def cluster_placement(options: Options) -> list[Figure]:
             bench="cluster-placement",
             what=what,
             unit=unit,
-            runs=tuple(getattr(each, field) for each in managed),
+            runs=tuple(getattr(run, field) for run in managed),
             target=target,
-            baseline=tuple(getattr(each, field) for each in stock),
+            baseline=tuple(getattr(run, field) for run in stock),
             baseline_name="stock scheduler",
         )
 
@@ -78,7 +81,9 @@ def cluster_placement(options: Options) -> list[Figure]:
             bench="cluster-placement",
             what="scheduling rate, relative to the stock scheduler",
             unit="",
-            runs=tuple(one.rate / other.rate for one, other in zip(managed, stock, strict=True)),
+            runs=tuple(
+                managed_run.rate / other.rate for managed_run, other in zip(managed, stock, strict=True)
+            ),
             target=at_least(0.6),
             note=f"{RACKS * NODES_PER_RACK} nodes, {RACKS} racks, {PODS} pods; first to last binding",
         ),
@@ -86,7 +91,7 @@ def cluster_placement(options: Options) -> list[Figure]:
             bench="cluster-placement",
             what="the same, with the scheduler's default limit of 50 requests a second",
             unit="",
-            runs=tuple(one / other for one, other in limited),
+            runs=tuple(managed_rate / other for managed_rate, other in limited),
             target=at_least(0.6),
         ),
     ]

@@ -60,13 +60,13 @@ def cluster_quota(options: Options) -> list[Figure]:
             bench="cluster-quota",
             what="pod creations, relative to ResourceQuota",
             unit="",
-            runs=tuple(one / other for one, other in zip(managed, stock, strict=True)),
+            runs=tuple(managed_rate / other for managed_rate, other in zip(managed, stock, strict=True)),
         ),
         Figure(
             bench="cluster-quota",
             what="the same in a project without a quota",
             unit="",
-            runs=tuple(one / other for one, other in zip(unbound, stock, strict=True)),
+            runs=tuple(unbound_rate / other for unbound_rate, other in zip(unbound, stock, strict=True)),
             note="both webhooks and no ledger: the most that the row above could reach",
         ),
     ]

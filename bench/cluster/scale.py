@@ -51,8 +51,8 @@ def cluster_scale(options: Options) -> list[Figure]:
     nodes = RACKS * NODES_PER_RACK
 
     def figures(key: str, what: str, unit: str, limit: float | None = None) -> list[Figure]:
-        runs, baseline = (tuple(one[key] for one in size) for size in (large, small))
-        growth = tuple(one / other for one, other in zip(runs, baseline, strict=True))
+        runs, baseline = (tuple(measurements[key] for measurements in size) for size in (large, small))
+        growth = tuple(at_full_size / other for at_full_size, other in zip(runs, baseline, strict=True))
         return [
             Figure(
                 bench="cluster-scale",

@@ -72,7 +72,9 @@ class EbpfAdapter(Adapter):
         self._daemon = Daemon(self._rig, {**config(self._rig, policy), **chosen})
         backend = self._daemon.start()["backends"]["ebpf"]
         if backend["state"] != "ok":
-            raise Unsupported("; ".join(one["message"] for one in backend["findings"]), subject=self.name)
+            raise Unsupported(
+                "; ".join(finding["message"] for finding in backend["findings"]), subject=self.name
+            )
         say(f"compare: {self.name}: egress {backend['modes']['tx']}, ingress {backend['modes']['rx']}")
 
     def stop(self) -> None:
@@ -94,11 +96,18 @@ def config(rig: Rig, policy: Policy) -> Document:
         }
         for level in (Level.L1, Level.L2)
     }
-    node: Document = {"bandwidth": {one.value: str(policy.totals_bps[one]) for one in Direction}}
+    node: Document = {
+        "bandwidth": {direction.value: str(policy.totals_bps[direction]) for direction in Direction}
+    }
     if policy.host_ingress is not None:
         node["hostIngress"] = policy.host_ingress.name.lower()
     others = [
-        workload(rig, name, pod.level, limits={one.pod_word: str(bps) for one, bps in pod.limits_bps.items()})
+        workload(
+            rig,
+            name,
+            pod.level,
+            limits={direction.pod_word: str(bps) for direction, bps in pod.limits_bps.items()},
+        )
         for name, pod in policy.other_pods.items()
     ]
     return {

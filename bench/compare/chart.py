@@ -47,7 +47,11 @@ class _Panel:
 
 def draw(result: Result) -> str:
     """Return the SVG document. Enforcers without a recorded run are omitted."""
-    shown = [(one, one.picture) for one in result.contestants if one.picture is not None]
+    shown = [
+        (contestant, contestant.picture)
+        for contestant in result.contestants
+        if contestant.picture is not None
+    ]
     height = _TOP + len(shown) * (_ROW + _GAP) + _BOTTOM
     size = f'width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"'
     parts = [
@@ -57,8 +61,8 @@ def draw(result: Result) -> str:
         f'<rect width="{WIDTH}" height="{height}" rx="8" fill="#ffffff"/>',
         *_head(result),
     ]
-    for row, (one, picture) in enumerate(shown):
-        parts += _row(result.policy, one, picture, top=_TOP + row * (_ROW + _GAP))
+    for row, (contestant, picture) in enumerate(shown):
+        parts += _row(result.policy, contestant, picture, top=_TOP + row * (_ROW + _GAP))
     note = "seconds; Mbit/s at the receiver, every 100 ms; dashed: each level's guarantee; grey: the total"
     parts += [_text(_LEFT, height - 12, note, kind="small"), "</svg>"]
     return "\n".join(parts) + "\n"
@@ -79,8 +83,8 @@ def _head(result: Result) -> Iterator[str]:
         )
 
 
-def _row(policy: Mapping[str, Any], one: Contestant, picture: Picture, *, top: float) -> Iterator[str]:
-    yield _text(24, top + 20, one.name, kind="name")
+def _row(policy: Mapping[str, Any], contestant: Contestant, picture: Picture, *, top: float) -> Iterator[str]:
+    yield _text(24, top + 20, contestant.name, kind="name")
     for direction in Direction:
         side = policy[direction.value]
         names = [source_name(direction, level) for level in Level]

@@ -23,8 +23,8 @@ from netqos.rig.namespaces import reexec_in_user_namespace
 from testbed import features
 
 BUILT_IN: Mapping[str, type[Enforcer]] = {
-    one.name: one
-    for one in (
+    enforcer.name: enforcer
+    for enforcer in (
         *(Nothing, StaticTree, UplinkTree, NaiveTree, PodLimits),
         *(stepper.Adapter, agent.Adapter, agent.EbpfAdapter),
     )
@@ -98,12 +98,12 @@ def _job(arguments: argparse.Namespace) -> Job:
     require_writable((arguments.json, arguments.svg, arguments.markdown))
     added = [load(path) for path in arguments.adapter]
     known = dict(BUILT_IN)
-    for one in added:
-        if one.name in known:
+    for adapter in added:
+        if adapter.name in known:
             raise Rejected(
-                f"the name {one.name!r} is taken", subject="adapter", hint=f"taken: {', '.join(known)}"
+                f"the name {adapter.name!r} is taken", subject="adapter", hint=f"taken: {', '.join(known)}"
             )
-        known[one.name] = one
+        known[adapter.name] = adapter
     # Loading BPF programs needs real root, which a user namespace does not give.
     names = arguments.enforcer or [
         name for name in known if name != "ebpf" or features.find("bpf").is_present
@@ -113,7 +113,7 @@ def _job(arguments: argparse.Namespace) -> Job:
         raise Rejected(
             f"unknown: {', '.join(unknown)}", subject="enforcer", hint=f"known: {', '.join(known)}"
         )
-    chosen = [*names, *(one.name for one in added if one.name not in names)]
+    chosen = [*names, *(adapter.name for adapter in added if adapter.name not in names)]
     return Job(
         enforcers={name: known[name] for name in chosen},
         runs=arguments.runs,
@@ -125,17 +125,17 @@ def _job(arguments: argparse.Namespace) -> Job:
 
 def _cases(named: Sequence[str]) -> tuple[str, ...]:
     """Return the named cases, or else all that can run here. Raises `Unsupported` if a named one cannot."""
-    found = []
+    chosen_cases = []
     for case in CASES:
         if named and case not in named:
             continue
         if case == LEVELS or (lack := edge.lack(case)) is None:
-            found.append(case)
+            chosen_cases.append(case)
         elif named:
             raise Unsupported(lack, subject=f"case {case}", hint="choose another case")
         else:
             say(f"compare: skipping the case {case}: {lack}")
-    return tuple(found)
+    return tuple(chosen_cases)
 
 
 def _parser() -> argparse.ArgumentParser:

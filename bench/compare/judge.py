@@ -68,10 +68,10 @@ def judge(
 
 def compare(before: Result, after: Result) -> Iterator[Comparison]:
     """Compare each enforcer on the measures that both results contain."""
-    for one in after.contestants:
-        earlier = before.contestant(one.name)
+    for contestant in after.contestants:
+        earlier = before.contestant(contestant.name)
         if earlier is not None:
-            yield from compare_runs(one.name, earlier.runs, one.runs)
+            yield from compare_runs(contestant.name, earlier.runs, contestant.runs)
 
 
 def compare_runs(

@@ -20,19 +20,19 @@ _FREED = 0.9
 
 def evaluate(recording: Recording, policy: Policy) -> dict[str, float]:
     """Return one run's values by `MEASURES` key: inf for an event that never happened, absent if not applicable."""
-    found: dict[str, float] = {}
+    measurements: dict[str, float] = {}
     for direction in Direction:
         for key, value in _direction_measures(recording, policy, direction):
-            found[f"{direction.value}.{key}"] = value
+            measurements[f"{direction.value}.{key}"] = value
         for percent in SHORT_PERCENTS:
-            found[f"{direction.value}.short.p{percent:g}"] = 1000 * percentile(
+            measurements[f"{direction.value}.short.p{percent:g}"] = 1000 * percentile(
                 recording.shorts_s[direction], percent
             )
-    found["rx.node"] = _with_node(recording, policy)
+    measurements["rx.node"] = _with_node(recording, policy)
     for percent in PERCENTS:
-        found[f"request.p{percent:g}"] = 1000 * recording.delays.percentile_s(percent)
-    found.update(_costs(recording))
-    return found
+        measurements[f"request.p{percent:g}"] = 1000 * recording.delays.percentile_s(percent)
+    measurements.update(_costs(recording))
+    return measurements
 
 
 def _with_node(recording: Recording, policy: Policy) -> float:
@@ -67,7 +67,9 @@ def _direction_measures(
             yield f"onset.{mark.level.name}", _settled_ms(series, guarantees, start_s, mark.end_s)
         else:
             first_s = min(_SETTLE_S, (mark.end_s - start_s) / 3)
-            final_bps = {one: series.rate_bps(one, mark.end_s - first_s, mark.end_s) for one in guarantees}
+            final_bps = {
+                source: series.rate_bps(source, mark.end_s - first_s, mark.end_s) for source in guarantees
+            }
             yield (
                 "settled",
                 _ms(steady_after_s(series, final_bps, start_s=start_s, end_s=mark.end_s, for_s=first_s)),
@@ -96,9 +98,9 @@ def _guarantees(policy: Policy, direction: Direction) -> dict[str, float]:
 def _rates(series: Series, policy: Policy, direction: Direction) -> Iterator[tuple[str, float]]:
     """Compare the steady phase, in which all levels send, with the guarantees and the total."""
     guarantees = _guarantees(policy, direction)
-    found = {name: summarize(series, name) for name in guarantees}
-    yield "guarantee.worst", 100 * min(found[name].worst_bps / bps for name, bps in guarantees.items())
-    yield "guarantee.mean", 100 * min(found[name].mean_bps / bps for name, bps in guarantees.items())
+    summaries = {name: summarize(series, name) for name in guarantees}
+    yield "guarantee.worst", 100 * min(summaries[name].worst_bps / bps for name, bps in guarantees.items())
+    yield "guarantee.mean", 100 * min(summaries[name].mean_bps / bps for name, bps in guarantees.items())
     total = summarize(series.summed("total", tuple(guarantees)), "total")
     yield "used", 100 * total.mean_bps / policy.totals_bps[direction]
     yield "total.best", 100 * total.best_bps / policy.totals_bps[direction]

@@ -18,9 +18,9 @@ CONDITIONS = ("kernel", "python", "cpus", "congestion", "greedy_s", "watched_s")
 
 def table(result: Result) -> str:
     """Format the medians with one row per measure and one column per enforcer."""
-    head = ["median of the runs", "unit", *(one.name for one in result.contestants)]
+    head = ["median of the runs", "unit", *(contestant.name for contestant in result.contestants)]
     rows = [
-        [measure.title, measure.unit, *(_median(one, measure) for one in result.contestants)]
+        [measure.title, measure.unit, *(_median(contestant, measure) for contestant in result.contestants)]
         for measure in _measured(result)
     ]
     return _aligned([head, *rows]) + "\n\n" + "\n".join(summary(result))
@@ -28,11 +28,15 @@ def table(result: Result) -> str:
 
 def markdown(result: Result, command: str) -> str:
     """Format the table as Markdown, with descriptions of each measure and enforcer."""
-    names = [one.name for one in result.contestants]
-    runs = max((len(one.runs) for one in result.contestants), default=0)
+    names = [contestant.name for contestant in result.contestants]
+    runs = max((len(contestant.runs) for contestant in result.contestants), default=0)
     rows = [["median of the runs", "unit", *names], ["---"] * (2 + len(names))]
     rows += [
-        [measure.title, measure.unit, *(_median(one, measure, spread=True) for one in result.contestants)]
+        [
+            measure.title,
+            measure.unit,
+            *(_median(contestant, measure, spread=True) for contestant in result.contestants),
+        ]
         for measure in _measured(result)
     ]
     parts = [
@@ -43,7 +47,7 @@ def markdown(result: Result, command: str) -> str:
         "How each row was measured:",
         "\n".join(f"- *{_titles(result, how)}*: {how}" for how in _methods(result)),
         "What each column is:",
-        "\n".join(f"- *{one.name}*: {one.how}" for one in result.contestants),
+        "\n".join(f"- *{contestant.name}*: {contestant.how}" for contestant in result.contestants),
     ]
     return "\n\n".join(parts) + "\n"
 
@@ -59,22 +63,22 @@ def summary(result: Result) -> Iterator[str]:
     if agent is not None and stepper is not None:
         watched_ms = 1000 * float(result.about.get("watched_s", math.nan))
         for direction, word in (("tx", "egress"), ("rx", "ingress")):
-            own, other = (one.median(f"{direction}.settled") for one in (agent, stepper))
+            own, other = (contestant.median(f"{direction}.settled") for contestant in (agent, stepper))
             if own is not None and other is not None:
                 yield f"{word}: {_faster(own, other, watched_ms=watched_ms)}"
 
 
-def _against(found: Sequence[Comparison]) -> Iterator[str]:
-    compared = [one for one in found if not one.measure.key.startswith("agent.")]
-    different = [one for one in compared if one.change is not Change.SAME]
-    counts = {change: sum(one.change is change for one in compared) for change in Change}
+def _against(comparisons: Sequence[Comparison]) -> Iterator[str]:
+    compared = [comparison for comparison in comparisons if not comparison.measure.key.startswith("agent.")]
+    different = [comparison for comparison in compared if comparison.change is not Change.SAME]
+    counts = {change: sum(comparison.change is change for comparison in compared) for change in Change}
     yield (
         f"{NETQOS} against {STATIC} in {len(compared)} rows: better in {counts[Change.BETTER]}, worse in "
         f"{counts[Change.WORSE]}, within run-to-run spread in {counts[Change.SAME]}"
     )
-    for one in different:
-        figures = f"{_cell(one.after)} against {_cell(one.before)} {one.measure.unit}"
-        yield f"{one.change.value}: {one.measure.title}: {figures}"
+    for comparison in different:
+        figures = f"{_cell(comparison.after)} against {_cell(comparison.before)} {comparison.measure.unit}"
+        yield f"{comparison.change.value}: {comparison.measure.title}: {figures}"
 
 
 def _faster(agent_ms: float, stepper_ms: float, *, watched_ms: float) -> str:
@@ -103,8 +107,10 @@ def incompatibilities(before: Result, after: Result) -> Iterator[str]:
             yield f"{key} was {then}, then {now}"
     if before.policy != after.policy:
         yield "the policies are not the same"
-    for one, other, word in ((before, after, "before"), (after, before, "after")):
-        alone = [each.name for each in one.contestants if other.contestant(each.name) is None]
+    for side, other, word in ((before, after, "before"), (after, before, "after")):
+        alone = [
+            contestant.name for contestant in side.contestants if other.contestant(contestant.name) is None
+        ]
         if alone:
             yield f"only {word}: {', '.join(alone)}"
     for earlier in before.contestants:
@@ -114,24 +120,24 @@ def incompatibilities(before: Result, after: Result) -> Iterator[str]:
             yield f"{earlier.name}: {counts}; a comparison needs at least {MIN_RUNS} of each"
 
 
-def changes(found: Sequence[Comparison], *, everything: bool) -> str:
+def changes(comparisons: Sequence[Comparison], *, everything: bool) -> str:
     """Format the measures that changed by more than their spread, or all of them with `everything`."""
-    shown = [one for one in found if everything or one.change is not Change.SAME]
+    shown = [comparison for comparison in comparisons if everything or comparison.change is not Change.SAME]
     head = ["enforcer", "measure", "unit", "before", "after", "ratio", ""]
     rows = [
         [
-            one.who,
-            one.measure.title,
-            one.measure.unit,
-            _cell(one.before),
-            _cell(one.after),
-            "" if math.isnan(one.ratio) else number(one.ratio),
-            "" if one.change is Change.SAME else one.change.value,
+            comparison.who,
+            comparison.measure.title,
+            comparison.measure.unit,
+            _cell(comparison.before),
+            _cell(comparison.after),
+            "" if math.isnan(comparison.ratio) else number(comparison.ratio),
+            "" if comparison.change is Change.SAME else comparison.change.value,
         ]
-        for one in shown
+        for comparison in shown
     ]
-    count = sum(one.change is not Change.SAME for one in found)
-    closing = f"{count} of {len(found)} figures moved beyond the spread of their runs"
+    count = sum(comparison.change is not Change.SAME for comparison in comparisons)
+    closing = f"{count} of {len(comparisons)} figures moved beyond the spread of their runs"
     return f"{_aligned([head, *rows])}\n\n{closing}" if rows else closing
 
 
@@ -139,7 +145,7 @@ def _measured(result: Result) -> list[Measure]:
     return [
         measure
         for key, measure in MEASURES.items()
-        if any(one.median(key) is not None for one in result.contestants)
+        if any(contestant.median(key) is not None for contestant in result.contestants)
     ]
 
 
@@ -148,7 +154,7 @@ def _methods(result: Result) -> list[str]:
 
 
 def _titles(result: Result, how: str) -> str:
-    titles = (one.title for one in _measured(result) if one.how == how)
+    titles = (measure.title for measure in _measured(result) if measure.how == how)
     words = (title.removeprefix("egress: ").removeprefix("ingress: ") for title in titles)
     return "; ".join(dict.fromkeys(words))
 
@@ -161,11 +167,11 @@ def _conditions(result: Result, runs: int) -> str:
     return f"Totals: {totals}. {runs} interleaved runs each; a cell is the median (min..max). {about}."
 
 
-def _median(one: Contestant, measure: Measure, *, spread: bool = False) -> str:
-    values = one.values(measure.key)
+def _median(contestant: Contestant, measure: Measure, *, spread: bool = False) -> str:
+    values = contestant.values(measure.key)
     if not values:
         return ""
-    middle = one.median(measure.key)
+    middle = contestant.median(measure.key)
     assert middle is not None
     low, high = _cell(min(values)), _cell(max(values))
     return f"{_cell(middle)} ({low}..{high})" if spread and low != high else _cell(middle)

@@ -45,8 +45,8 @@ class Contestant:
 
     def median(self, key: str) -> float | None:
         """Return a measure's median, or None if no run has it."""
-        found = self.values(key)
-        return median(found) if found else None
+        run_values = self.values(key)
+        return median(run_values) if run_values else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,7 +59,7 @@ class Result:
 
     def contestant(self, name: str) -> Contestant | None:
         """Return the enforcer with this name, or None."""
-        return next((one for one in self.contestants if one.name == name), None)
+        return next((contestant for contestant in self.contestants if contestant.name == name), None)
 
 
 def policy_json(policy: Policy) -> dict[str, Any]:
@@ -93,7 +93,7 @@ def picture_of(recording: Recording) -> Picture:
         bin_s=PICTURE_BIN_S,
         rates_bps={name: series.bins(name, start_s, end_s, width_s=PICTURE_BIN_S) for name in pictured()},
         marks=(
-            *((one.start_s - start_s, f"{words[one.kind]}{one.level.name}") for one in recording.marks),
+            *((mark.start_s - start_s, f"{words[mark.kind]}{mark.level.name}") for mark in recording.marks),
             (recording.node_s[0] - start_s, "+node"),
         ),
     )
@@ -107,10 +107,15 @@ def as_text(result: Result) -> str:
         **result.about,
         "policy": result.policy,
         "measures": {
-            key: {"title": one.title, "unit": one.unit, "less_is_better": one.less_is_better, "how": one.how}
-            for key, one in MEASURES.items()
+            key: {
+                "title": measure.title,
+                "unit": measure.unit,
+                "less_is_better": measure.less_is_better,
+                "how": measure.how,
+            }
+            for key, measure in MEASURES.items()
         },
-        "enforcers": [_contestant_json(one) for one in result.contestants],
+        "enforcers": [_contestant_json(contestant) for contestant in result.contestants],
     }
     return json.dumps(document, indent=1, allow_nan=False) + "\n"
 
@@ -130,7 +135,7 @@ def read(path: Path) -> Result:
     try:
         return Result(
             policy=_policy(document["policy"]),
-            contestants=tuple(_contestant(one) for one in document["enforcers"]),
+            contestants=tuple(_contestant(contestant_json) for contestant_json in document["enforcers"]),
             about={
                 key: value
                 for key, value in document.items()
@@ -141,13 +146,13 @@ def read(path: Path) -> Result:
         raise Rejected(f"is damaged: {type(problem).__name__}: {problem}", subject=str(path)) from problem
 
 
-def _contestant_json(one: Contestant) -> dict[str, Any]:
-    picture = one.picture
+def _contestant_json(contestant: Contestant) -> dict[str, Any]:
+    picture = contestant.picture
     return {
-        "name": one.name,
-        "how": one.how,
-        "medians": {key: _finite(value) for key in MEASURES if (value := one.median(key)) is not None},
-        "runs": [{key: _finite(value) for key, value in run.items()} for run in one.runs],
+        "name": contestant.name,
+        "how": contestant.how,
+        "medians": {key: _finite(value) for key in MEASURES if (value := contestant.median(key)) is not None},
+        "runs": [{key: _finite(value) for key, value in run.items()} for run in contestant.runs],
         "picture": None
         if picture is None
         else {
@@ -158,14 +163,14 @@ def _contestant_json(one: Contestant) -> dict[str, Any]:
     }
 
 
-def _policy(found: Mapping[str, Any]) -> dict[str, Any]:
+def _policy(policy_json: Mapping[str, Any]) -> dict[str, Any]:
     """Validate a policy in the form that `policy_json` writes, dropping other keys."""
     return {
         direction.value: {
-            "total_bps": _bps(found[direction.value]["total_bps"]),
+            "total_bps": _bps(policy_json[direction.value]["total_bps"]),
             "levels": {
                 level.name: {
-                    key: _bps(found[direction.value]["levels"][level.name][key])
+                    key: _bps(policy_json[direction.value]["levels"][level.name][key])
                     for key in ("guarantee_bps", "ceiling_bps")
                 }
                 for level in Level
@@ -175,21 +180,23 @@ def _policy(found: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _contestant(one: Mapping[str, Any]) -> Contestant:
+def _contestant(contestant_json: Mapping[str, Any]) -> Contestant:
     return Contestant(
-        name=str(one["name"]),
-        how=str(one["how"]),
-        runs=tuple({str(key): _number(value) for key, value in run.items()} for run in one["runs"]),
-        picture=None if one["picture"] is None else _picture(one["picture"]),
+        name=str(contestant_json["name"]),
+        how=str(contestant_json["how"]),
+        runs=tuple(
+            {str(key): _number(value) for key, value in run.items()} for run in contestant_json["runs"]
+        ),
+        picture=None if contestant_json["picture"] is None else _picture(contestant_json["picture"]),
     )
 
 
-def _picture(one: Mapping[str, Any]) -> Picture:
-    rates: Mapping[str, Sequence[float]] = one["rates_bps"]
+def _picture(picture_json: Mapping[str, Any]) -> Picture:
+    rates: Mapping[str, Sequence[float]] = picture_json["rates_bps"]
     return Picture(
-        bin_s=_positive(one["bin_s"]),
+        bin_s=_positive(picture_json["bin_s"]),
         rates_bps={name: tuple(_require_finite(rate) for rate in rates[name]) for name in pictured()},
-        marks=tuple((_require_finite(at_s), str(word)) for at_s, word in one["marks"]),
+        marks=tuple((_require_finite(at_s), str(word)) for at_s, word in picture_json["marks"]),
     )
 
 

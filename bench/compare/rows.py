@@ -195,4 +195,4 @@ LEVEL_MEASURES: tuple[Measure, ...] = (
     *_OVERALL,
 )
 
-MEASURES: Mapping[str, Measure] = {one.key: one for one in (*LEVEL_MEASURES, *EDGE_MEASURES)}
+MEASURES: Mapping[str, Measure] = {measure.key: measure for measure in (*LEVEL_MEASURES, *EDGE_MEASURES)}

@@ -118,16 +118,16 @@ def _edge(enforcer: Enforcer, job: Job) -> _Part:
     return _Part(values=values, gap_s=gap_s)
 
 
-def _with_run(one: Contestant, job: Job, *, repeats: int) -> tuple[Contestant, int]:
+def _with_run(contestant: Contestant, job: Job, *, repeats: int) -> tuple[Contestant, int]:
     """Add one run, repeating a part in which the machine stalled. Also return the number of repeats."""
     values: dict[str, float] = {}
-    picture, retries = one.picture, 0
+    picture, retries = contestant.picture, 0
     for measure, is_chosen in ((_levels, LEVELS in job.cases), (_edge, bool(job.edge_cases))):
         if not is_chosen:
             continue
-        while (part := measure(job.enforcers[one.name](), job)).gap_s > _STALL_S and retries < repeats:
-            say(f"compare: {one.name}: the machine stalled for {part.gap_s:.2f} s; repeating")
+        while (part := measure(job.enforcers[contestant.name](), job)).gap_s > _STALL_S and retries < repeats:
+            say(f"compare: {contestant.name}: the machine stalled for {part.gap_s:.2f} s; repeating")
             retries += 1
         values |= part.values
         picture = picture or part.picture
-    return replace(one, runs=(*one.runs, values), picture=picture), retries
+    return replace(contestant, runs=(*contestant.runs, values), picture=picture), retries

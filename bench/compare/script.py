@@ -43,7 +43,9 @@ class Times:
 
     def scaled(self, factor: float) -> Times:
         """Return all durations multiplied by `factor`."""
-        return replace(self, **{one.name: getattr(self, one.name) * factor for one in fields(self)})
+        return replace(
+            self, **{time_field.name: getattr(self, time_field.name) * factor for time_field in fields(self)}
+        )
 
     @property
     def greedy_s(self) -> float:
@@ -141,13 +143,16 @@ def _pod(pods: Mapping[str, Level], level: Level) -> str:
 
 def sources(rig: Rig) -> dict[str, Source]:
     """Return the meter sources: each level's bulk flows, and the host's ingress."""
-    found = {
+    pod_sources = {
         source_name(direction, level): arriving(rig, _pod(pods, level), direction)
         for direction, pods in ((Direction.TX, SENDERS), (Direction.RX, RECEIVERS))
         for level in Level
     }
     framing = udp_framing(UDP_PAYLOAD)
-    return {**found, NODE: Source(address=rig.node.address, framing=framing, at=rig.node, is_target=True)}
+    return {
+        **pod_sources,
+        NODE: Source(address=rig.node.address, framing=framing, at=rig.node, is_target=True),
+    }
 
 
 def short_flows(rig: Rig, traffic: Traffic, policy: Policy, times: Times) -> PerDirection[tuple[float, ...]]:
@@ -164,6 +169,8 @@ def short_flows(rig: Rig, traffic: Traffic, policy: Policy, times: Times) -> Per
         )
         for direction in Direction
     }
-    found = {direction: tuple(call.result(timeout_s=times.short_s + 30)) for direction, call in calls.items()}
+    flow_times = {
+        direction: tuple(call.result(timeout_s=times.short_s + 30)) for direction, call in calls.items()
+    }
     traffic.stop()
-    return PerDirection(tx=found[Direction.TX], rx=found[Direction.RX])
+    return PerDirection(tx=flow_times[Direction.TX], rx=flow_times[Direction.RX])

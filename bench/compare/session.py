@@ -82,17 +82,17 @@ def _cost(enforcer: Enforcer, rig: Rig) -> Iterator[list[Cost]]:
 
     Writes are self-reported if possible. Kernel notifications are only a fallback, because queries trigger them too.
     """
-    found: list[Cost] = []
+    costs: list[Cost] = []
     before = enforcer.reading()
     watch = Watch(rig.node) if before.writes is None else None
     with watch or contextlib.nullcontext():
         start_s, start_cpu_s = time.monotonic(), _cpu_s(enforcer)
-        yield found
+        yield costs
         elapsed_s, end_cpu_s = time.monotonic() - start_s, _cpu_s(enforcer)
         _check_alive(enforcer)
         after, pid = enforcer.reading(), enforcer.pid
         memory = None if pid is None else resident_mib(pid)
-    found.append(
+    costs.append(
         Cost(
             cpu_percent=None if pid is None else 100 * (end_cpu_s - start_cpu_s) / elapsed_s,
             resident_mib=memory,

@@ -151,8 +151,8 @@ _REQUIRED = ("name", "how", "start", "apply", "pid", "reading", "stop")
 
 def _has(instance: object, part: str) -> bool:
     """Check for an attribute without evaluating it, since `pid` may fail before the process starts."""
-    found = inspect.getattr_static(instance, part, None)
-    return found is not None and found != ""
+    attribute = inspect.getattr_static(instance, part, None)
+    return attribute is not None and attribute != ""
 
 
 def load(path: Path) -> type[Enforcer]:
@@ -169,7 +169,7 @@ def load(path: Path) -> type[Enforcer]:
         raise Rejected(f"cannot be used: {type(problem).__name__}: {problem}", subject=str(path)) from problem
     if adapter is None:
         raise Rejected("has no class Adapter", subject=str(path), hint=_EXAMPLE)
-    missing = [one for one in _REQUIRED if not _has(instance, one)]
+    missing = [part for part in _REQUIRED if not _has(instance, part)]
     if missing:
         message = f"its class Adapter lacks {', '.join(missing)}"
         raise Rejected(
@@ -185,8 +185,8 @@ def _adapter(spec: ModuleSpec, loader: Loader) -> type[Enforcer] | None:
     """Execute the file and return its `Adapter`, or None if that is not a class."""
     module = importlib.util.module_from_spec(spec)
     loader.exec_module(module)
-    found: Any = getattr(module, "Adapter", None)
-    return found if isinstance(found, type) else None
+    adapter_class: Any = getattr(module, "Adapter", None)
+    return adapter_class if isinstance(adapter_class, type) else None
 
 
 def _require_texts(adapter: type[Enforcer], path: Path) -> None:

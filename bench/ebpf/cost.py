@@ -43,9 +43,13 @@ def ebpf_program(options: Options) -> list[Figure]:
         datapath = Datapath.open(None, object_file=programs.compiled("whole_path.bpf.c", folder))
     with datapath:
         _fill(datapath)
-        figures = [_program(datapath, one, cpus[:count], options) for one in Direction for count in counts]
+        figures = [
+            _program(datapath, direction, cpus[:count], options)
+            for direction in Direction
+            for count in counts
+        ]
         ports = [PortMatch(ranges=(PortRange(low=n, high=n),)) for n in range(17, 1, -1)]
-        rules = [SlotRule(matches=(IpMatch(networks=("10.9.0.0/16",)), one)) for one in ports]
+        rules = [SlotRule(matches=(IpMatch(networks=("10.9.0.0/16",)), port_match)) for port_match in ports]
         datapath.set_rules(FIRST_SLOT, Direction.TX, rules)
         figures.append(_program(datapath, Direction.TX, cpus[:1], options, extra="16 rules"))
         return [*figures, _read_time(datapath, options)]
@@ -126,7 +130,7 @@ def ebpf_packet_cost(options: Options) -> list[Figure]:
         daemon = Daemon(with_tc, setting.document(with_tc, node.pins, "tc") | {"backendOptions": {}})
         daemon.start(timeout_s=START_S)
         try:
-            return [_added(one, (node.rig, with_tc, bare), setting, options) for one in Direction]
+            return [_added(direction, (node.rig, with_tc, bare), setting, options) for direction in Direction]
         finally:
             daemon.kill()
 

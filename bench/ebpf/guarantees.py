@@ -84,9 +84,9 @@ def ebpf_guarantee(options: Options) -> list[Figure]:
 def guarantee(node: Node, case: Case, options: Options) -> Figure:
     node.configure(case.setting)
     runs = [_percents(case, _contend(node.rig, case)) for _ in range(options.runs)]
-    worst = tuple(min(one.worst_bps for one in run) for run in runs)
-    mean = min(one.mean_bps for run in runs for one in run)
-    best = max(one.best_bps for run in runs for one in run)
+    worst = tuple(min(windows.worst_bps for windows in run) for run in runs)
+    mean = min(windows.mean_bps for run in runs for windows in run)
+    best = max(windows.best_bps for run in runs for windows in run)
     note = f"lowest mean {number(mean)}, best second {number(best)}"
     say(f"{case}: {number(min(worst))}, {note}")
     return Figure(
@@ -101,20 +101,20 @@ def guarantee(node: Node, case: Case, options: Options) -> Figure:
 
 def _percents(case: Case, series: Series) -> list[Windows]:
     """Return each flow's rates as percentages of its level's guarantee."""
-    found = []
+    flow_percents = []
     for pod, direction in product(case.pods, case.directions):
         rates, scale = (
             summarize(series, f"{pod} {direction.value}"),
             100 / case.setting.guarantee_bps(PODS[pod]),
         )
-        found.append(
+        flow_percents.append(
             Windows(
                 mean_bps=rates.mean_bps * scale,
                 worst_bps=rates.worst_bps * scale,
                 best_bps=rates.best_bps * scale,
             )
         )
-    return found
+    return flow_percents
 
 
 @contextlib.contextmanager

@@ -45,7 +45,7 @@ def limits(rig: Rig, setting: Setting, options: Options) -> list[Figure]:
                     bench="ebpf-limits",
                     what=f"{what}: error of the mean",
                     unit="%",
-                    runs=tuple(100 * abs(one.mean_bps / limit_bps - 1) for one in rates),
+                    runs=tuple(100 * abs(windows.mean_bps / limit_bps - 1) for windows in rates),
                     target=at_most(5 if setting.egress is Mode.POLICE else 2),
                     note=f"first run: mean {mean}%, seconds {worst} to {best}%",
                 )

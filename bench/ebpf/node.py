@@ -56,7 +56,8 @@ class Setting:
             for level in (Level.L1, Level.L2)
         }
         limits = {
-            name: {one.pod_word: str(rate) for one in Direction} for name, rate in self.limits_bps.items()
+            name: {direction.pod_word: str(rate) for direction in Direction}
+            for name, rate in self.limits_bps.items()
         }
         options = {
             "pinPath": str(pins),
@@ -64,7 +65,7 @@ class Setting:
             "ingress": "auto" if self.ingress is Mode.HOLD else self.ingress.value,
         }
         return {
-            "node": {"bandwidth": {one.value: str(self.total_bps) for one in Direction}},
+            "node": {"bandwidth": {direction.value: str(self.total_bps) for direction in Direction}},
             "policy": {"enable": True, "levels": levels},
             "workloads": [workload(rig, name, PODS[name], limits=limits.get(name, {})) for name in rig.pods],
             "backends": [backend],
@@ -80,10 +81,10 @@ class Node:
         self.daemon = Daemon(rig, setting.document(rig, pins))
 
     def datapath(self) -> Datapath:
-        found = Datapath.existing(self.pins)
-        if found is None:
+        existing_datapath = Datapath.existing(self.pins)
+        if existing_datapath is None:
             raise Unsupported(f"the ebpf backend pinned no maps; the log ends with\n{self.daemon.log_end()}")
-        return found
+        return existing_datapath
 
     def configure(self, setting: Setting) -> None:
         """Change the configuration, and wait until the maps have it."""
@@ -94,8 +95,10 @@ class Node:
 
 
 def _has(datapath: Datapath, setting: Setting) -> bool:
-    policies = {(direction, one.mode, one.total_bps) for (_, direction), one in datapath.policies().items()}
-    limits = [one.limit_bps.rx for one in datapath.slots().values() if one.limit_bps.rx]
+    policies = {
+        (direction, policy.mode, policy.total_bps) for (_, direction), policy in datapath.policies().items()
+    }
+    limits = [slot.limit_bps.rx for slot in datapath.slots().values() if slot.limit_bps.rx]
     desired = {(direction, setting.mode(direction), setting.total_bps) for direction in Direction}
     return policies == desired and sorted(limits) == sorted(setting.limits_bps.values())
 

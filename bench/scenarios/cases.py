@@ -55,14 +55,14 @@ def scenarios(options: Options) -> list[Figure]:
 
 def figures(results: Mapping[Case, Sequence[Violation]]) -> list[Figure]:
     """Count the scenarios that fail each check, and name their seeds."""
-    found = []
+    case_figures = []
     for group in dict.fromkeys(case.group for case in results):
         own = {case.seed: violations for case, violations in results.items() if case.group == group}
         for check in Check:
             faulty = _seeds(own, check, is_stalled=False)
             stalled = [seed for seed in _seeds(own, check, is_stalled=True) if seed not in faulty]
             notes = {"seeds": faulty, "stalled": stalled}
-            found.append(
+            case_figures.append(
                 Figure(
                     bench="scenarios",
                     what=f"{group}, {check.value}: scenarios with a fault",
@@ -72,7 +72,7 @@ def figures(results: Mapping[Case, Sequence[Violation]]) -> list[Figure]:
                     note="; ".join(f"{title} {', '.join(seeds)}" for title, seeds in notes.items() if seeds),
                 )
             )
-    return found
+    return case_figures
 
 
 def _seeds(results: Mapping[int, Sequence[Violation]], check: Check, *, is_stalled: bool) -> list[str]:

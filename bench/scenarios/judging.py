@@ -88,12 +88,18 @@ def judge(scenario: Scenario, *, shaped: Run, unshaped: Run, tolerance: float) -
 
     def violations(stalls: Sequence[Stall]) -> dict[tuple[Check, str], Violation]:
         run = replace(shaped, stalls=stalls)
-        found = (*_rates(scenario, run, tolerance), *_delays(scenario, run, replace(unshaped, stalls=())))
-        return {(violation.check, violation.subject): violation for violation in found}
+        all_violations = (
+            *_rates(scenario, run, tolerance),
+            *_delays(scenario, run, replace(unshaped, stalls=())),
+        )
+        return {(violation.check, violation.subject): violation for violation in all_violations}
 
     undisturbed = violations(shaped.stalls)
     return [
-        *(undisturbed.get(key, replace(found, is_stalled=True)) for key, found in violations(()).items()),
+        *(
+            undisturbed.get(key, replace(violation, is_stalled=True))
+            for key, violation in violations(()).items()
+        ),
         *(
             Violation(check=Check.WARNING, subject=subject, detail=message)
             for subject, message in shaped.warnings.items()

@@ -60,7 +60,11 @@ def curve(delays: Delays, start_s: float) -> Curve:
     """Return each bin's p95 at its middle. A bin in which no request was sent has no point."""
     edges_s = [index * _BIN_S - _BEFORE_S for index in range(round((_BEFORE_S + _AFTER_S) / _BIN_S))]
     bins = {at_s: delays.between(start_s + at_s, start_s + at_s + _BIN_S) for at_s in edges_s}
-    return [(at_s + _BIN_S / 2, 1000 * one.percentile_s(95)) for at_s, one in bins.items() if one.seconds]
+    return [
+        (at_s + _BIN_S / 2, 1000 * bin_delays.percentile_s(95))
+        for at_s, bin_delays in bins.items()
+        if bin_delays.seconds
+    ]
 
 
 def draw(curves: Mapping[str, Curve]) -> str:

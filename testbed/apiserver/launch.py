@@ -71,14 +71,14 @@ class Ports:
 
     def __init__(self) -> None:
         self._sockets = [socket.socket() for _ in range(3)]
-        for one in self._sockets:
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            one.bind(("127.0.0.1", 0))
-        self.api, self.etcd, self.etcd_peer = (one.getsockname()[1] for one in self._sockets)
+        for sock in self._sockets:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            sock.bind(("127.0.0.1", 0))
+        self.api, self.etcd, self.etcd_peer = (sock.getsockname()[1] for sock in self._sockets)
 
     def release(self) -> None:
-        for one in self._sockets:
-            one.close()
+        for sock in self._sockets:
+            sock.close()
 
 
 def end(processes: Sequence[subprocess.Popen[bytes]], number: int) -> None:
@@ -177,8 +177,8 @@ class Launched:
             "--shutdown-watch-termination-grace-period=1s",
             without_watch_cache(),
         ]
-        given = {one.partition("=")[0] for one in flags}
-        return [str(program), *(one for one in defaults if one.partition("=")[0] not in given), *flags]
+        given = {flag.partition("=")[0] for flag in flags}
+        return [str(program), *(flag for flag in defaults if flag.partition("=")[0] not in given), *flags]
 
     def _advance_revision(self) -> None:
         """Write to etcd, so that every resource version from before this start is older than the watch cache."""

@@ -105,7 +105,9 @@ class ApiServer:
     @property
     def is_running(self) -> bool:
         """Return whether all its processes are alive."""
-        return self._launched is not None and all(one.poll() is None for one in self._launched.processes)
+        return self._launched is not None and all(
+            process.poll() is None for process in self._launched.processes
+        )
 
     @property
     def access(self) -> Access:

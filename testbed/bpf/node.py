@@ -38,8 +38,8 @@ def add_fq(rig, device):
 
 def counted(datapath, number, direction=Direction.TX):
     """Return the packets that a slot passed or dropped."""
-    found = datapath.counters().get((number, direction))
-    return found.packets + found.drops if found else 0
+    counters = datapath.counters().get((number, direction))
+    return counters.packets + counters.drops if counters else 0
 
 
 def deliver(sender, receiver, count=20, *, address=None, payload=1000):

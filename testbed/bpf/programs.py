@@ -35,12 +35,16 @@ def compiled(source, folder):
 
 def slot(level=Level.L1, limit_bps=None, *, minimum_bps=None, **more):
     """Build a slot with the same settings in both directions."""
-    level, limit, minimum = (PerDirection(tx=one, rx=one) for one in (level, limit_bps, minimum_bps))
+    level, limit, minimum = (
+        PerDirection(tx=setting, rx=setting) for setting in (level, limit_bps, minimum_bps)
+    )
     return Slot(owner="pod", level=level, limit_bps=limit, minimum_bps=minimum, **more)
 
 
 def bands(total_bps, percents=(50, 30, 20)):
-    return PerLevel(*(Band(guarantee_bps=total_bps * one // 100, ceiling_bps=total_bps) for one in percents))
+    return PerLevel(
+        *(Band(guarantee_bps=total_bps * percent // 100, ceiling_bps=total_bps) for percent in percents)
+    )
 
 
 def checksum(data):

@@ -44,7 +44,7 @@ class StandIns(Programs):
     """The programs of stand_ins.bpf.c."""
 
     def redirect_between(self, rig, pod):
-        indexes = (ifindex(rig.node, one) for one in (rig.uplink, pod.link))
+        indexes = (ifindex(rig.node, device) for device in (rig.uplink, pod.link))
         syscall.Map(self.descriptors["cni"]).set(bytes(4), struct.pack("=II", *indexes))
 
     @property

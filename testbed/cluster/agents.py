@@ -17,12 +17,12 @@ def agent_token(objects: Objects, node: str) -> str:
     """Create a pod of the DaemonSet's account on an existing Node, and return the token that it would be given."""
     files = ("components/publish-load/generated.yaml", "base/serviceaccount.yaml", "base/rbac.yaml")
     for file in files:
-        for one in yaml.safe_load_all((DAEMONSET / file).read_text(encoding="utf-8")):
-            if one["kind"] == "ServiceAccount":
-                one["metadata"]["namespace"] = NAMESPACE
-            for subject in one.get("subjects", ()):
+        for document in yaml.safe_load_all((DAEMONSET / file).read_text(encoding="utf-8")):
+            if document["kind"] == "ServiceAccount":
+                document["metadata"]["namespace"] = NAMESPACE
+            for subject in document.get("subjects", ()):
                 subject["namespace"] = NAMESPACE
-            objects.plane.apply([one])
+            objects.plane.apply([document])
     body = pod(
         objects.unique("netqos"), nodeName=node, serviceAccountName="netqos", terminationGracePeriodSeconds=0
     )

@@ -51,10 +51,10 @@ def fields(message: bytes) -> Iterator[tuple[int, int | bytes]]:
 def encode_request(options: Options, nodes: Mapping[str, bytes], numbers: tuple[int, int] = NEW) -> bytes:
     def option(group: str, count: int, pods: Sequence[bytes]) -> bytes:
         head = field(1, group.encode()) + field(2, count) + field(3, b"debug text")
-        return field(1, head + b"".join(field(numbers[0], one) for one in pods))
+        return field(1, head + b"".join(field(numbers[0], pod) for pod in pods))
 
     entries = (field(numbers[1], field(1, group.encode()) + field(2, node)) for group, node in nodes.items())
-    return b"".join([*(option(*one) for one in options), *entries])
+    return b"".join([*(option(*option_fields) for option_fields in options), *entries])
 
 
 def encoded(plane: Plane, path: str) -> bytes:

@@ -21,8 +21,8 @@ from testbed.cluster.plane import NAMESPACE, Plane
 from testbed.waiting import eventually, wait_until
 
 WEBHOOKS = [
-    f"/apis/admissionregistration.k8s.io/v1/{one}webhookconfigurations/{NAME}"
-    for one in ("mutating", "validating")
+    f"/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations/{NAME}"
+    for kind in ("mutating", "validating")
 ]
 LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/{NAME}"
 
@@ -45,7 +45,7 @@ class Replica:
             f"--listen=127.0.0.1:{self.port}",
             f"--metrics-listen=127.0.0.1:{self.metrics_port}",
             f"--webhook-url={self.url}",
-            *(one.replace("{expander}", f"127.0.0.1:{self.expander_port}") for one in flags),
+            *(flag.replace("{expander}", f"127.0.0.1:{self.expander_port}") for flag in flags),
         ]
         self._command = [sys.executable, "-m", "netqos.cluster", *self.arguments]
         self.process = None
@@ -97,14 +97,14 @@ class Controllers:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for one in self.replicas:
-            one.close()
+        for replica in self.replicas:
+            replica.close()
         self._balancer.close()
 
     @property
     def is_default(self) -> bool:
         """Whether two replicas run as `start()` without arguments leaves them."""
-        return self._is_default and all(one.is_running for one in self.replicas)
+        return self._is_default and all(replica.is_running for replica in self.replicas)
 
     @property
     def url(self) -> str:
@@ -136,11 +136,11 @@ class Controllers:
     def revive(self) -> None:
         """Start the replicas that are not running, and wait until all are ready."""
         self.route_to(*(replica for replica in self.replicas if replica.is_running))
-        for one in self.replicas:
-            if not one.is_running:
-                one.start()
-        for one in self.replicas:
-            one.wait_ready()
+        for replica in self.replicas:
+            if not replica.is_running:
+                replica.start()
+        for replica in self.replicas:
+            replica.wait_ready()
         self.route_to(*self.replicas)
 
     def route_to(self, *replicas: Replica) -> None:
@@ -149,8 +149,8 @@ class Controllers:
 
     def kill(self, *replicas: Replica) -> None:
         """Send SIGKILL to these replicas, by default to all. The webhook configurations stay."""
-        for one in replicas or self.replicas:
-            one.stop(signal.SIGKILL)
+        for replica in replicas or self.replicas:
+            replica.stop(signal.SIGKILL)
 
     def stop(self) -> None:
         """Remove the webhook configurations, the replicas and their Lease."""
@@ -159,8 +159,8 @@ class Controllers:
             with contextlib.suppress(ApiError):
                 self.plane.api.delete(path)
         self.kill()
-        for one in self.replicas:
-            one.close()
+        for replica in self.replicas:
+            replica.close()
         self.replicas = []
         with contextlib.suppress(ApiError):
             self.plane.api.delete(LEASE)
@@ -173,5 +173,5 @@ class Controllers:
         try:
             self.plane.api.create(pods_path(_PROBE_NAMESPACE), pod, dryRun="All")
         except ApiError as problem:
-            return not any(one in str(problem) for one in ("x509", "EOF", "connection re"))
+            return not any(symptom in str(problem) for symptom in ("x509", "EOF", "connection re"))
         return True

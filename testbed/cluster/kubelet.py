@@ -12,7 +12,10 @@ from testbed.apiserver.kube import pods_path
 
 _RUNNING = {
     "phase": "Running",
-    "conditions": [{"type": one, "status": "True"} for one in ("PodScheduled", "ContainersReady", "Ready")],
+    "conditions": [
+        {"type": condition_type, "status": "True"}
+        for condition_type in ("PodScheduled", "ContainersReady", "Ready")
+    ],
 }
 
 

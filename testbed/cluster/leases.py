@@ -12,8 +12,8 @@ def lease(node: str, renewed_s: float) -> dict[str, object]:
     rates = PerLevel(1_234_567_890, 456_789_000, 8_000_000_000)
     pods = tuple(PodLoad(uid=f"{number:036}", level=Level.L2, rate_bps=10**9) for number in range(5))
     tx, rx = (
-        DirectionLoad(total_bps=10**10, rates_bps=rates, is_contended=each, pods=pods)
-        for each in (True, False)
+        DirectionLoad(total_bps=10**10, rates_bps=rates, is_contended=is_contended, pods=pods)
+        for is_contended in (True, False)
     )
     load = Load(
         period_s=300,

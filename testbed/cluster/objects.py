@@ -64,7 +64,7 @@ def deployments_path(namespace: str, name: str = "") -> str:
 def condition(document: Document, kind: str) -> Document:
     """Return a status condition, or an empty one."""
     conditions = document.get("status", {}).get("conditions") or []  # a new CRD has null
-    return next((one for one in conditions if one["type"] == kind), {})
+    return next((candidate for candidate in conditions if candidate["type"] == kind), {})
 
 
 class Objects:
@@ -85,7 +85,7 @@ class Objects:
                     path = f"{prefix}/namespaces/{namespace}/{plural}"
                     self.api.delete_collection(path, gracePeriodSeconds=0, propagationPolicy="Background")
         # Projects first, since a bound quota cannot be deleted.
-        for path in sorted(self._paths, key=lambda one: one.startswith(QUOTAS)):
+        for path in sorted(self._paths, key=lambda object_path: object_path.startswith(QUOTAS)):
             with contextlib.suppress(ApiError):
                 self.api.delete(path)
         for user in self._users:

@@ -19,7 +19,7 @@ def metric(replica, name, **labels):
     """Return the sum of a metric's samples that have these labels, or None if there is none."""
     # Tests poll this, and parsing every line is slow.
     lines = [
-        one for one in replica.get("/metrics")[1].splitlines() if name in one and not one.startswith("#")
+        line for line in replica.get("/metrics")[1].splitlines() if name in line and not line.startswith("#")
     ]
     values = [
         sample.value
@@ -31,7 +31,9 @@ def metric(replica, name, **labels):
 
 
 def leaders(controllers):
-    return [one for one in controllers.replicas if one.is_running and metric(one, "leader") == 1]
+    return [
+        replica for replica in controllers.replicas if replica.is_running and metric(replica, "leader") == 1
+    ]
 
 
 def is_admitted(api, namespace):
@@ -48,7 +50,9 @@ def project_namespace(objects, controllers):
     objects.project(project)
     namespace = objects.namespace(project)
     wait_until(
-        lambda: all(metric(one, "objects", resource="networkprojects") for one in controllers.replicas)
+        lambda: all(
+            metric(replica, "objects", resource="networkprojects") for replica in controllers.replicas
+        )
     )
     wait_until(lambda: is_admitted(objects.api, namespace))
     return namespace
@@ -69,17 +73,17 @@ def reviews(api, namespace, *, threads=2, between=lambda: None):
                 outcomes[repr(problem)] += 1
 
     senders = [threading.Thread(target=send) for _ in range(threads)]
-    for one in senders:
-        one.start()
+    for sender in senders:
+        sender.start()
     try:
         yield outcomes
     finally:
         stop.set()
-        for one in senders:
-            one.join()
+        for sender in senders:
+            sender.join()
 
 
 def events(api, reason, namespace=NAMESPACE):
     """Return the messages of the Events with a reason, by default those on the leader's Lease."""
-    found = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector=f"reason={reason}")
-    return [event["message"] for event in found["items"]]
+    response = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector=f"reason={reason}")
+    return [event["message"] for event in response["items"]]

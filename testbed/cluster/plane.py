@@ -23,7 +23,7 @@ from testbed.conda.programs import program
 from testbed.waiting import DEADLINE_S, wait_until
 
 NAMESPACE = "netqos-system"
-POLICIES, PROJECTS, QUOTAS, DOMAINS = (f"/apis/{GROUP}/{VERSION}/{one}" for one in PLURALS)
+POLICIES, PROJECTS, QUOTAS, DOMAINS = (f"/apis/{GROUP}/{VERSION}/{plural}" for plural in PLURALS)
 WORKLOAD_CONTROLLERS = ("deployment", "replicaset")
 
 # Without a node controller, nothing would lift a new Node's not-ready taint.
@@ -72,14 +72,16 @@ class Plane:
     def install(self) -> None:
         """Apply the shipped objects, except the webhook configurations, and the NodeSLO CRD."""
         self.apply([{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}])
-        self.apply(one for one in cluster_objects(Installation()) if "Webhook" not in one["kind"])
+        self.apply(
+            document for document in cluster_objects(Installation()) if "Webhook" not in document["kind"]
+        )
         install_crd(self.api)
         for path in (POLICIES, PROJECTS, QUOTAS, DOMAINS):
             wait_until(lambda path=path: is_served(self.api, path))
 
     def apply(self, documents: Iterable[Document]) -> None:
-        for one in documents:
-            self.api.apply(self.api.path_of(one), one)
+        for document in documents:
+            self.api.apply(self.api.path_of(document), document)
 
     def find(self, path: str) -> Document | None:
         """Return an object, or None if it does not exist."""
@@ -123,7 +125,7 @@ class Plane:
 
     def hub_kubeconfig(self, cluster: str) -> Path:
         """Make this server a hub, and return a value for `--hub-kubeconfig` that has the shipped hub role."""
-        self.apply(one for one in hub_objects() if one["metadata"]["name"] == HUB_ROLE)
+        self.apply(document for document in hub_objects() if document["metadata"]["name"] == HUB_ROLE)
         return self.account_kubeconfig(f"cluster-{cluster}", role=HUB_ROLE)
 
     def start_scheduler(self, *flags: str) -> None:

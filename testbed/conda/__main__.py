@@ -23,7 +23,7 @@ def main(arguments: list[str]) -> int:
         case ["lock"]:
             lock()
         case ["install", prefix, *packages]:  # the child process of programs.installed
-            install([Package(*one.split()) for one in packages], Path(prefix))
+            install([Package(*package_line.split()) for package_line in packages], Path(prefix))
         case _:
             print(USAGE, file=sys.stderr)
             return 2

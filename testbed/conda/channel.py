@@ -30,14 +30,14 @@ async def resolve(specs: Sequence[str], cache: Path) -> list[Package]:
         platforms=[PLATFORM, "noarch"],
         virtual_packages=system,
     )
-    return [Package(f"{one.subdir}/{one.file_name}", one.sha256.hex()) for one in records]
+    return [Package(f"{record.subdir}/{record.file_name}", record.sha256.hex()) for record in records]
 
 
 async def install(packages: Sequence[Package], prefix: Path) -> None:
     """Download the packages, verify their hashes and link them into `prefix`. No package script is run."""
     with tempfile.TemporaryDirectory(dir=prefix) as downloads:
         await rattler.install(
-            [_record(one) for one in packages],
+            [_record(package) for package in packages],
             prefix,
             cache_dir=Path(downloads),
             execute_link_scripts=False,

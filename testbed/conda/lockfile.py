@@ -44,5 +44,7 @@ def read_lock(path: Path = LOCK) -> dict[str, list[Package]]:
 
 def write_lock(environments: Mapping[str, Sequence[Package]], path: Path = LOCK) -> None:
     """Write one line per package, sorted so that an update gives a small diff."""
-    lines = [f"{name} {one.file} {one.sha256}\n" for name in environments for one in environments[name]]
+    lines = [
+        f"{name} {package.file} {package.sha256}\n" for name in environments for package in environments[name]
+    ]
     path.write_text(_HEADER + "".join(sorted(lines)), encoding="utf-8")

@@ -59,7 +59,7 @@ def client_folder(env: Mapping[str, str] = os.environ) -> Path:
 
 def installed(name: str, packages: Sequence[Package], env: Mapping[str, str] = os.environ) -> Path:
     """Return the prefix of an environment. Of concurrent callers, one installs it and the others wait."""
-    digest = hashlib.sha256("".join(one.sha256 for one in packages).encode()).hexdigest()[:16]
+    digest = hashlib.sha256("".join(package.sha256 for package in packages).encode()).hexdigest()[:16]
     prefix = cache_folder(env).absolute() / "conda" / f"{name}-{digest}"
     if not (prefix / _COMPLETE).exists():
         prefix.parent.mkdir(parents=True, exist_ok=True)

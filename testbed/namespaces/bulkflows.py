@@ -63,12 +63,12 @@ class BulkFlows:
         Selective ACKs count too. Bytes in order stand still for a round trip after each loss and then jump, which
         moves up to a tenth of a second's traffic from one window of a measurement to the next.
         """
-        found = collections.Counter()
+        bytes_by_port = collections.Counter()
         for port, sender, header_bytes in self._counted:
             info = sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
             mss, sacked_segments, acked_bytes = _TCP_INFO.unpack(info)
-            found[port] += (acked_bytes + sacked_segments * mss) * (1 + header_bytes / mss)
-        return found
+            bytes_by_port[port] += (acked_bytes + sacked_segments * mss) * (1 + header_bytes / mss)
+        return bytes_by_port
 
     def start(self):
         """Send on all connections."""

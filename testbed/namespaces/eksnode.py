@@ -50,11 +50,15 @@ def route_over_second_nic(rig, pod):
 
 def enforced(explained):
     """Return the (what, direction) pairs that `explain` shows as enforced."""
-    return {(one["what"], one["direction"]) for one in explained["enforcement"] if one["enforced"]}
+    return {
+        (enforcement["what"], enforcement["direction"])
+        for enforcement in explained["enforcement"]
+        if enforcement["enforced"]
+    }
 
 
 def backend_codes(status):
-    return {one["code"] for backend in status["backends"].values() for one in backend["findings"]}
+    return {finding["code"] for backend in status["backends"].values() for finding in backend["findings"]}
 
 
 def explain_until(daemon, pod, accept):

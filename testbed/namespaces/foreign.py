@@ -121,9 +121,11 @@ def _add_filter(index: int, hook: str, program: int, name: str) -> None:
 def seen(rig: Rig) -> frozenset[str]:
     """List every network object that a plan could change, one per line, without counters."""
     listed = rig.node.run(["sh", "-c", LIST]).stdout
-    found = {re.sub(r" refcnt \d+", "", line.strip()) for line in listed.splitlines()}
+    object_lines = {re.sub(r" refcnt \d+", "", line.strip()) for line in listed.splitlines()}
     with rig.node.entered():
         for index, device in socket.if_nameindex():
-            found |= {f"{device} tcx {hook} {bpf.attached(index, hook)}" for hook in ("ingress", "egress")}
+            object_lines |= {
+                f"{device} tcx {hook} {bpf.attached(index, hook)}" for hook in ("ingress", "egress")
+            }
     ruleset = without_flows(rig.node.run(["nft", "-s", "list", "ruleset"]).stdout)
-    return frozenset(found | {table for table in re.split(r"(?m)^(?=table )", ruleset) if table})
+    return frozenset(object_lines | {table for table in re.split(r"(?m)^(?=table )", ruleset) if table})

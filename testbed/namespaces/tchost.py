@@ -40,7 +40,7 @@ def only(state: DesiredState, direction: Direction) -> DesiredState:
     other = Direction.RX if direction is Direction.TX else Direction.TX
     changed = {other.value: UNSHAPED}
     pods = tuple(
-        replace(one, limits_bps=replace(one.limits_bps, **{other.value: None})) for one in state.pods
+        replace(pod, limits_bps=replace(pod.limits_bps, **{other.value: None})) for pod in state.pods
     )
     return replace(state, directions=replace(state.directions, **changed), pods=pods)
 

@@ -90,24 +90,33 @@ class ShapedNode:
     def classes(self, direction: Direction = Direction.TX) -> dict[int, HtbClass]:
         ifindex = self.ifindex if direction is Direction.TX else handles.IFB_INDEX
         with ThreadPoolExecutor(1) as pool:  # callers are synchronous code, inside a running loop or not
-            return {one.minor: one for one in pool.submit(asyncio.run, self.reader.classes(ifindex)).result()}
+            return {
+                htb_class.minor: htb_class
+                for htb_class in pool.submit(asyncio.run, self.reader.classes(ifindex)).result()
+            }
 
     def packets(self, direction: Direction = Direction.TX) -> dict[int, int]:
         """Return the packets sent by each class, omitting idle classes. The host's leaves include their thin flows."""
-        counts = {minor: one.counters.sent_packets for minor, one in self.classes(direction).items()}
+        counts = {
+            minor: htb_class.counters.sent_packets for minor, htb_class in self.classes(direction).items()
+        }
         for leaf, thin in handles.THIN_LEAVES.items():
             counts[leaf] = counts.get(leaf, 0) + counts.pop(thin, 0)
         return {minor: count for minor, count in counts.items() if count}
 
     def sent_bytes(self, direction: Direction = Direction.TX) -> dict[int, int]:
         """Return the bytes sent by each class."""
-        return {minor: one.counters.sent_bytes for minor, one in self.classes(direction).items()}
+        return {minor: htb_class.counters.sent_bytes for minor, htb_class in self.classes(direction).items()}
 
     async def minor(self, name: str) -> int:
         """Return the minor of a pod's leaf."""
         owner = owner_of(states.pod_uid(f"ns/{name}"))
-        found = {one.minor for one in (await self.backend.observe()).elements.values() if one.owner == owner}
-        (minor,) = found
+        minors = {
+            element_spec.minor
+            for element_spec in (await self.backend.observe()).elements.values()
+            if element_spec.owner == owner
+        }
+        (minor,) = minors
         return minor
 
     def root(self) -> Counters:

@@ -35,17 +35,19 @@ class Hierarchy:
 
 def hierarchies() -> tuple[Hierarchy, ...]:
     """Return the hierarchies mounted at or below /sys/fs/cgroup; see proc_pid_mountinfo(5)."""
-    found = []
+    mounted_hierarchies = []
     for line in Path("/proc/self/mountinfo").read_text(encoding="utf-8").splitlines():
         words, _, rest = line.partition(" - ")
         place, (kind, _, options) = Path(words.split()[4]), rest.split()
         if kind in {"cgroup", "cgroup2"} and place.is_relative_to(ROOT):
             named = (
-                [one for one in options.split(",") if one not in {"rw", "xattr"}] if kind == "cgroup" else []
+                [option for option in options.split(",") if option not in {"rw", "xattr"}]
+                if kind == "cgroup"
+                else []
             )
             folder = "" if place == ROOT else str(place.relative_to(ROOT))
-            found.append(Hierarchy(folder=folder, options=",".join(named)))
-    return tuple(found)
+            mounted_hierarchies.append(Hierarchy(folder=folder, options=",".join(named)))
+    return tuple(mounted_hierarchies)
 
 
 class Branch:
@@ -58,35 +60,37 @@ class Branch:
 
     def make(self) -> None:
         """Create the cgroups. After an OSError, call `remove` to delete those already created."""
-        for one in self.hierarchies:
-            _make(one.path / self.name)
+        for hierarchy in self.hierarchies:
+            _make(hierarchy.path / self.name)
 
     def folders(self, inner: str = "") -> list[Path]:
         """Create a cgroup below the branch, such as `system.slice/kubelet.service`; return its directories."""
-        found = [one.path / self.name / inner for one in self.hierarchies]
-        for folder in found:
+        branch_folders = [hierarchy.path / self.name / inner for hierarchy in self.hierarchies]
+        for folder in branch_folders:
             folder.mkdir(parents=True, exist_ok=True)
-        return found
+        return branch_folders
 
     def drop(self, inner: str) -> None:
         """Remove a cgroup below the branch, killing its processes."""
-        for one in self.hierarchies:
-            remove_cgroup(one.path / self.name / inner)
+        for hierarchy in self.hierarchies:
+            remove_cgroup(hierarchy.path / self.name / inner)
 
     def joining(self, inner: str = "") -> str:
         """Return shell commands that move the shell into a cgroup. Follow them with `exec "$@"`."""
-        return "".join(f"echo 0 > {shlex.quote(str(one))}/cgroup.procs; " for one in self.folders(inner))
+        return "".join(
+            f"echo 0 > {shlex.quote(str(folder))}/cgroup.procs; " for folder in self.folders(inner)
+        )
 
     def remove(self) -> None:
         """Kill the remaining processes and remove the branch."""
-        for one in self.hierarchies:
-            remove_cgroup(one.path / self.name)
+        for hierarchy in self.hierarchies:
+            remove_cgroup(hierarchy.path / self.name)
 
 
 def sweep_branches() -> None:
     """Remove branches whose owner is gone."""
-    for one in hierarchies():
-        for folder in find_orphans(one.path):
+    for hierarchy in hierarchies():
+        for folder in find_orphans(hierarchy.path):
             remove_cgroup(folder)
 
 

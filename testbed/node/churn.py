@@ -99,8 +99,8 @@ class AddressWatcher:
     def _watch_kernel(self, monitor: subprocess.Popen[bytes], pattern: str) -> None:
         assert monitor.stdout is not None
         for line in monitor.stdout:
-            if found := re.search(pattern, line.decode(errors="replace")):
-                self._kernel_times.setdefault(found[1], time.time())
+            if match := re.search(pattern, line.decode(errors="replace")):
+                self._kernel_times.setdefault(match[1], time.time())
 
     def _watch_results(self) -> None:
         while not self._stopping.wait(0.5):  # a file lasts as long as its pod
@@ -137,4 +137,4 @@ def churn(scene: Scene, *, pods: int, seconds: float) -> int:
 
 def _pending(scene: Scene) -> int:
     listed = scene.kube.api.get(pods_path(scene.kube.namespace))["items"]
-    return sum(one["status"].get("phase") == "Pending" for one in listed)
+    return sum(pod["status"].get("phase") == "Pending" for pod in listed)

@@ -70,18 +70,18 @@ class Cluster:
 
     def apply(self, documents: Iterable[Document]) -> None:
         """Apply manifests server-side without waiting."""
-        ordered = sorted(documents, key=lambda one: _apply_order(one["kind"]))
-        for one in ordered:
-            path = self.node.api.path_of(one)
-            wait_until(partial(self.node.api.apply, path, one), path, 10)
+        ordered = sorted(documents, key=lambda document: _apply_order(document["kind"]))
+        for document in ordered:
+            path = self.node.api.path_of(document)
+            wait_until(partial(self.node.api.apply, path, document), path, 10)
 
     def wait_rolled_out(self) -> float:
         """Wait until the DaemonSet's pod is updated and ready; return the seconds waited."""
 
         def is_done() -> bool:
-            found = self.node.api.get(DAEMONSET)
-            status = found.get("status", {})
-            is_seen = status.get("observedGeneration") == found["metadata"]["generation"]
+            daemonset = self.node.api.get(DAEMONSET)
+            status = daemonset.get("status", {})
+            is_seen = status.get("observedGeneration") == daemonset["metadata"]["generation"]
             counts = [status.get(key, 0) for key in ("desiredNumberScheduled", "updatedNumberScheduled")]
             return is_seen and counts == [1, 1] and status.get("numberReady") == 1
 
@@ -93,10 +93,10 @@ class Cluster:
             "labelSelector": "app.kubernetes.io/name=netqos",
             "fieldSelector": f"spec.nodeName={self.node.name}",
         }
-        found = self.node.api.get(pods_path(NAMESPACE), **query)["items"]
-        if len(found) != 1:
-            raise LookupError(f"{len(found)} pods of netqos")
-        pod: Document = found[0]
+        netqos_pods = self.node.api.get(pods_path(NAMESPACE), **query)["items"]
+        if len(netqos_pods) != 1:
+            raise LookupError(f"{len(netqos_pods)} pods of netqos")
+        pod: Document = netqos_pods[0]
         return pod
 
     def container(self) -> str:
@@ -121,10 +121,10 @@ class Cluster:
         """Return the uplink's classids and parents, except those of the daemon's pod, which an update replaces."""
         meta = self.pod()["metadata"]
         counters = self.ask("explain", f"{meta['namespace']}/{meta['name']}")["pod"]["counters"]
-        own = {one["where"].split()[1] for one in counters}
+        own = {leaf["where"].split()[1] for leaf in counters}
         shown = self.node.node.run(["tc", "class", "show", "dev", self.node.uplink]).stdout
-        found = re.findall(r"^class htb (\S+) (root|parent \S+)", shown, re.MULTILINE)
-        return {f"{name} {place}" for name, place in found if name not in own}
+        listed_classes = re.findall(r"^class htb (\S+) (root|parent \S+)", shown, re.MULTILINE)
+        return {f"{name} {place}" for name, place in listed_classes if name not in own}
 
     def run(self, *command: str) -> str:
         """Run a program in the container, like `kubectl exec`, and return its output."""
@@ -175,9 +175,9 @@ class Cluster:
     def uninstall(self, chart: Iterable[Document]) -> None:
         """Emulate `helm uninstall`: run the cleanup hook, then delete everything except the CRD."""
         documents = list(chart)
-        cleaners = [one for one in documents if is_for_cleanup(one)]
+        cleaners = [document for document in documents if is_for_cleanup(document)]
         self.apply(cleaners)
-        (job,) = [self.node.api.path_of(one) for one in cleaners if one["kind"] == "Job"]
+        (job,) = [self.node.api.path_of(cleaner) for cleaner in cleaners if cleaner["kind"] == "Job"]
         wait_until(
             lambda: self.node.api.get(job)["status"].get("succeeded"), "the cleanup Job succeeds", CLEANUP_S
         )
@@ -190,9 +190,9 @@ class Cluster:
 
     def remove(self, documents: Iterable[Document]) -> None:
         """Delete the manifests' objects, except CRDs and namespaces, and wait until the pods are gone."""
-        for one in documents:
-            if one["kind"] not in {"CustomResourceDefinition", "Namespace"}:
-                self._delete(self.node.api.path_of(one))
+        for document in documents:
+            if document["kind"] not in {"CustomResourceDefinition", "Namespace"}:
+                self._delete(self.node.api.path_of(document))
         wait_until(self._has_no_pod, "netqos's pods are gone", GONE_S)
 
     def remove_empty_folders(self) -> None:
@@ -210,7 +210,7 @@ class Cluster:
         return not self.node.api.get(pods_path(NAMESPACE))["items"]
 
     def _has_no_pod_cgroup(self) -> bool:
-        return not any("/pod" in one for one in self.node.machine.cgroups())
+        return not any("/pod" in cgroup for cgroup in self.node.machine.cgroups())
 
     def _add_kubernetes_service(self) -> None:
         """Make the `kubernetes` Service reachable from pods, as kube-proxy would."""

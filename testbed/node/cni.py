@@ -46,8 +46,8 @@ class Network:
 
 
 NETWORKS: Mapping[str, Network] = {
-    one.name: one
-    for one in (
+    network.name: network
+    for network in (
         Network(name="bridge", kind="bridge", subnet="10.88.0.0/24"),
         Network(name="bridge-masquerade", kind="bridge", subnet="10.88.0.0/24", masquerade=True),
         Network(

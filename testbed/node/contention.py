@@ -63,4 +63,4 @@ class Contention:
         return {**sent, **{(name, RX): guarantees[level, RX] for name, level in RECEIVERS.items()}}
 
     def _levels(self) -> Mapping[str, str]:
-        return {one["name"]: one["level"] for one in self.agent.client.get("/v1/pods")["pods"]}
+        return {pod["name"]: pod["level"] for pod in self.agent.client.get("/v1/pods")["pods"]}

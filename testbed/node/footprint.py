@@ -41,12 +41,12 @@ class Footprint:
 
     def differences(self, later: Footprint) -> list[str]:
         """Return the lines added (+) and removed (-) in `later`."""
-        found = []
+        diff_lines = []
         for field in fields(self):
             before, after = set(getattr(self, field.name)), set(getattr(later, field.name))
-            found += [f"- {field.name}: {one}" for one in sorted(before - after)]
-            found += [f"+ {field.name}: {one}" for one in sorted(after - before)]
-        return found
+            diff_lines += [f"- {field.name}: {line}" for line in sorted(before - after)]
+            diff_lines += [f"+ {field.name}: {line}" for line in sorted(after - before)]
+        return diff_lines
 
 
 def footprint(node: RealNode) -> Footprint:
@@ -54,26 +54,30 @@ def footprint(node: RealNode) -> Footprint:
     return Footprint(
         qdiscs=_lines(node, "tc", "qdisc", "show"),
         rules=_rules(node.node.run(["nft", "--stateless", "list", "ruleset"]).stdout),
-        links=tuple(sorted(_link(one) for one in json.loads(node.node.run(["ip", "-j", "link"]).stdout))),
-        files=tuple(sorted(one for folder in FOLDERS for one in _files(node.machine.path(folder), folder))),
+        links=tuple(sorted(_link(link) for link in json.loads(node.node.run(["ip", "-j", "link"]).stdout))),
+        files=tuple(
+            sorted(file_path for folder in FOLDERS for file_path in _files(node.machine.path(folder), folder))
+        ),
         cgroups=tuple(
-            one for one in node.machine.cgroups() if not one.partition(":")[2].startswith(f"/{_SHELL}")
+            cgroup
+            for cgroup in node.machine.cgroups()
+            if not cgroup.partition(":")[2].startswith(f"/{_SHELL}")
         ),
     )
 
 
 def wait_as_before(node: RealNode, before: Footprint) -> None:
     """Wait until the node matches the snapshot; raise AssertionError with the differences otherwise."""
-    found: list[str] = []
+    differences: list[str] = []
 
     def is_as_before() -> bool:
-        found[:] = before.differences(footprint(node))
-        return not found
+        differences[:] = before.differences(footprint(node))
+        return not differences
 
     try:
         wait_until(is_as_before, "the node is as it was", SETTLED_S, pause_s=0.2)
     except NetqosError:
-        raise AssertionError("left behind (+) or missing (-):\n" + "\n".join(found)) from None
+        raise AssertionError("left behind (+) or missing (-):\n" + "\n".join(differences)) from None
 
 
 _SHELL = SHELL_UNIT.partition("/")[0]
@@ -85,14 +89,14 @@ def _lines(node: RealNode, *command: str) -> tuple[str, ...]:
 
 def _rules(text: str) -> tuple[str, ...]:
     """Prefix each line of a ruleset with its table and chain, because lines repeat."""
-    found, place = [], ["", ""]
+    prefixed_lines, place = [], ["", ""]
     for line in text.splitlines():
         words = line.strip()
         opened = re.match(r"(?:table|chain|map|set) (.*) \{", words)
         if opened is not None:
             place = [words, ""] if words.startswith("table") else [place[0], words]
-        found.append(" ".join([*place, words]))
-    return tuple(sorted(found))
+        prefixed_lines.append(" ".join([*place, words]))
+    return tuple(sorted(prefixed_lines))
 
 
 def _link(link: dict[str, object]) -> str:
@@ -101,8 +105,9 @@ def _link(link: dict[str, object]) -> str:
 
 def _files(place: Path, name: str) -> list[str]:
     return [
-        f"{name}/{(Path(folder) / one).relative_to(place)}"
+        f"{name}/{(Path(folder) / entry_name).relative_to(place)}"
         for folder, folders, files in os.walk(place)
-        for one in (*folders, *files)
-        if f"{folder}/{one}".partition(_CNI)[1] == "" or (one in files and one not in _IPAM_FILES)
+        for entry_name in (*folders, *files)
+        if f"{folder}/{entry_name}".partition(_CNI)[1] == ""
+        or (entry_name in files and entry_name not in _IPAM_FILES)
     ]

@@ -57,21 +57,21 @@ def mount(*words: str) -> None:
 
 def mount_cgroups(hierarchies: Sequence[dict[str, str]]) -> None:
     """Mount the host's hierarchies as seen from this cgroup namespace."""
-    if any(one["folder"] for one in hierarchies):
+    if any(hierarchy["folder"] for hierarchy in hierarchies):
         mount("-t", "tmpfs", "-o", "mode=755", "tmpfs", CGROUPS)
-    for one in hierarchies:
-        place = Path(CGROUPS, one["folder"])
+    for hierarchy in hierarchies:
+        place = Path(CGROUPS, hierarchy["folder"])
         place.mkdir(exist_ok=True)
-        if one["options"]:
-            mount("-t", "cgroup", "-o", one["options"], "cgroup", str(place))
+        if hierarchy["options"]:
+            mount("-t", "cgroup", "-o", hierarchy["options"], "cgroup", str(place))
         else:
             mount("-t", "cgroup2", "cgroup2", str(place))
 
 
 def join_init(hierarchies: Sequence[dict[str, str]]) -> None:
     """Leave the root cgroup: v2 delegates controllers only from cgroups without processes."""
-    for one in hierarchies:
-        place = Path(CGROUPS, one["folder"])
+    for hierarchy in hierarchies:
+        place = Path(CGROUPS, hierarchy["folder"])
         (place / "init.scope/cgroup.procs").write_text("0", encoding="ascii")
         offered = place / "cgroup.controllers"
         if offered.exists():

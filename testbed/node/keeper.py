@@ -122,7 +122,7 @@ def _pid() -> int | None:
     with contextlib.suppress(OSError, ValueError):
         pid = int(LOCK.read_text(encoding="ascii"))
         words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-        if words[1:4] == [one.encode() for one in _COMMAND]:
+        if words[1:4] == [word.encode() for word in _COMMAND]:
             return pid
     return None
 

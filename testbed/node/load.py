@@ -42,9 +42,9 @@ class Load:
     ) -> None:
         """Stop all flows and iperf3 servers."""
         self._traffic.stop()
-        for one in self._listeners:
-            one.kill()
-            one.wait()
+        for listener in self._listeners:
+            listener.kill()
+            listener.wait()
 
     def start(self, names: Iterable[str], directions: Iterable[Direction] = (TX, RX)) -> None:
         """Start a saturating flow for each pod and direction."""

@@ -52,7 +52,8 @@ class Machine:
             "folder": str(self.folder),
             "hostname": self._hostname,
             "hierarchies": [
-                {"folder": one.folder, "options": one.options} for one in self._branch.hierarchies
+                {"folder": hierarchy.folder, "options": hierarchy.options}
+                for hierarchy in self._branch.hierarchies
             ],
         }
         enter = f'{self._branch.joining()} exec "$@"'
@@ -99,7 +100,7 @@ class Machine:
             env={**tool_environment(), **(env or {})},
             start_new_session=True,
         )
-        self._started = [one for one in self._started if one.poll() is None] + [nsenter]
+        self._started = [process for process in self._started if process.poll() is None] + [nsenter]
         return Process(nsenter)
 
     def path(self, inner: str) -> Path:
@@ -120,19 +121,19 @@ class Machine:
         """Return the machine's cgroups, each prefixed with its hierarchy."""
         assert self._branch is not None
         return sorted(
-            f"{one.folder}:/{Path(place).relative_to(one.path / self._branch.name)}"
-            for one in self._branch.hierarchies
-            for place, _, _ in os.walk(one.path / self._branch.name)
+            f"{hierarchy.folder}:/{Path(place).relative_to(hierarchy.path / self._branch.name)}"
+            for hierarchy in self._branch.hierarchies
+            for place, _, _ in os.walk(hierarchy.path / self._branch.name)
         )
 
     def stop(self) -> None:
         """Kill the machine's processes and remove its cgroups. Safe to call if it never started."""
         if self._keeper is not None:
             self._keeper.kill()
-            for one in self._started:
-                one.send_signal(signal.SIGCONT)
-            for one in (self._keeper, *self._started):
-                one.wait()
+            for process in self._started:
+                process.send_signal(signal.SIGCONT)
+            for process in (self._keeper, *self._started):
+                process.wait()
             self._keeper = None
         if self._branch is not None:
             self._branch.remove()
@@ -204,9 +205,9 @@ def only_child(parent: subprocess.Popen[bytes]) -> int:
     end_s = time.monotonic() + START_S
     while time.monotonic() < end_s:
         with contextlib.suppress(OSError):
-            found = children.read_text(encoding="ascii").split()
-            if found:
-                return int(found[0])
+            child_pids = children.read_text(encoding="ascii").split()
+            if child_pids:
+                return int(child_pids[0])
         if parent.poll() is not None:
             break
         time.sleep(0.01)

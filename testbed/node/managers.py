@@ -52,13 +52,13 @@ class Managers:
 
     def start(self) -> None:
         """Start both services and wait until they are healthy."""
-        for one in self._services:
-            one.start()
+        for service in self._services:
+            service.start()
 
     def stop(self) -> None:
         """Stop both services."""
-        for one in self._services:
-            one.process.stop()
+        for service in self._services:
+            service.process.stop()
 
 
 def _is_healthy(machine: Machine, port: int) -> bool:

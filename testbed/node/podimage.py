@@ -38,10 +38,10 @@ def write_image(path: Path, files: Mapping[str, bytes] | None = None) -> None:
 def _programs() -> Iterator[tuple[str, bytes]]:
     search = "/usr/bin:/bin:/usr/sbin:/sbin"
     for name in ("busybox", "iperf3"):
-        found = shutil.which(name, path=search)
-        assert found is not None, f"{name} is not installed"
-        yield f"bin/{name}", Path(found).read_bytes()
-        for library in _libraries(found):
+        program_path = shutil.which(name, path=search)
+        assert program_path is not None, f"{name} is not installed"
+        yield f"bin/{name}", Path(program_path).read_bytes()
+        for library in _libraries(program_path):
             yield library.lstrip("/"), Path(library).read_bytes()
 
 

@@ -133,7 +133,7 @@ class Pods:
     def close(self) -> None:
         """Delete all pods in the namespace and wait until they are gone."""
         listed = self._kube.api.get(pods_path(self._kube.namespace))["items"]
-        self.delete(*(one["metadata"]["name"] for one in listed))
+        self.delete(*(listed_pod["metadata"]["name"] for listed_pod in listed))
 
     def _get(self, name: str) -> Document:
         return self._kube.api.get(pods_path(self._kube.namespace, name))
@@ -151,8 +151,10 @@ class Pods:
         ctr = self._node.containerd.ctr
         for identity in ctr("containers", "ls", "-q", f"{kind}sandbox,{pod}{uid}").split():
             linux = json.loads(ctr("containers", "info", identity))["Spec"]["linux"]
-            (path,) = [one["path"] for one in linux["namespaces"] if one["type"] == "network"]
-            found = self._node.machine.path(path)
-            if found.exists():
-                return found
+            (path,) = [
+                namespace["path"] for namespace in linux["namespaces"] if namespace["type"] == "network"
+            ]
+            netns_path = self._node.machine.path(path)
+            if netns_path.exists():
+                return netns_path
         raise LookupError(f"no sandbox of pod {uid}")

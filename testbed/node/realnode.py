@@ -129,7 +129,7 @@ class RealNode:
         def is_ready() -> bool:
             conditions = self.api.get(f"{NODES}/{NAME}").get("status", {}).get("conditions", [])
             return {"type": "Ready", "status": "True"} in [
-                {key: one[key] for key in ("type", "status")} for one in conditions
+                {key: condition[key] for key in ("type", "status")} for condition in conditions
             ]
 
         wait_until(is_ready, "the node is Ready", READY_S)
@@ -137,8 +137,8 @@ class RealNode:
 
 def connect(wire: Namespace, node: Namespace) -> None:
     """Connect the node's uplink to the wire, and route the pod network through it."""
-    for one in (wire, node):
-        one.set_sysctls({"net/ipv6/conf/all/accept_dad": 0, "net/ipv6/conf/default/accept_dad": 0})
+    for namespace in (wire, node):
+        namespace.set_sysctls({"net/ipv6/conf/all/accept_dad": 0, "net/ipv6/conf/default/accept_dad": 0})
     node.set_sysctls({"net/ipv4/ip_forward": 1})
     create_veth(End(node, UPLINK, NODE_MAC), End(wire, WIRE_DEVICE, WIRE_MAC))
     pod_route = f"route add {PODS} via {node.address}"

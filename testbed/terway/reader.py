@@ -29,8 +29,8 @@ def read_global(content: bytes) -> dict[str, GlobalConfig]:
     text = content.decode()
 
     def value(key: str) -> int:
-        found = re.search(rf"{key}(?:=?|\s+)([0-9]+)", text)
-        return int(found.group(1)) if found else 0
+        match = re.search(rf"{key}(?:=?|\s+)([0-9]+)", text)
+        return int(match.group(1)) if match else 0
 
     return {
         direction: GlobalConfig(

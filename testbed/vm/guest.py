@@ -58,7 +58,7 @@ def _pack(kernel: Kernel, job: str, folder: Path) -> None:
         shutil.copy(module, root / "modules" / f"{place:02}-{module.name}")
     (root / "kernel").write_text(str(kernel.folder.resolve()), encoding="utf-8")
     (root / "job").write_text(job, encoding="utf-8")
-    names = "\n".join(str(one.relative_to(root)) for one in sorted(root.rglob("*")))
+    names = "\n".join(str(path.relative_to(root)) for path in sorted(root.rglob("*")))
     archive = ["busybox", "cpio", "-o", "-H", "newc", "-F", "../initramfs"]
     subprocess.run(archive, input=names, cwd=root, text=True, check=True, capture_output=True)
 

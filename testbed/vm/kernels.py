@@ -34,7 +34,10 @@ class Kernel:
         shown = run(
             "modprobe", "-d", str(self.folder), "-S", self.folder.name, "--show-depends", "-a", *names
         )
-        return [Path(one) for one in dict.fromkeys(re.findall(r"^insmod (.+\.ko\S*)", shown, re.MULTILINE))]
+        return [
+            Path(module_file)
+            for module_file in dict.fromkeys(re.findall(r"^insmod (.+\.ko\S*)", shown, re.MULTILINE))
+        ]
 
 
 def fetched(name: str) -> Kernel:

@@ -23,7 +23,7 @@ def _map(keys: Sequence[str], forms: Mapping[str, dict]) -> dict:
 
 
 def _optional(forms: Mapping[str, dict]) -> dict:
-    return {key: or_null(one) for key, one in forms.items()}
+    return {key: or_null(form) for key, form in forms.items()}
 
 
 def _one_of(words: Sequence[str]) -> dict:

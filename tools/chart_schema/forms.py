@@ -42,8 +42,14 @@ _SCALES = {
     r"| ?[bB].*|[eE]\+?0+": Fraction(1),
     **{suffix: Fraction(1000) ** power for power, suffix in enumerate("num", start=-3)},
     **{rf"[eE]\+?0*{power}": Fraction(10) ** power for power in range(1, 16)},
-    **{f"{one}| ?(?i:{one}b).*": Fraction(1000) ** power for power, one in enumerate("kMGTPE", start=1)},
-    **{f"{one}i| ?(?i:{one}ib).*": Fraction(1024) ** power for power, one in enumerate("KMGTPE", start=1)},
+    **{
+        f"{prefix}| ?(?i:{prefix}b).*": Fraction(1000) ** power
+        for power, prefix in enumerate("kMGTPE", start=1)
+    },
+    **{
+        f"{prefix}i| ?(?i:{prefix}ib).*": Fraction(1024) ** power
+        for power, prefix in enumerate("KMGTPE", start=1)
+    },
 }
 _PLAIN_QUANTITY = r"\+?(\d+\.?\d*|\.\d+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?\d+)?"
 _QUANTITY = _PLAIN_QUANTITY + (r"|\d+(\.\d+)? ?((?i:([kmgtp]i?)?bits?(/s|/sec|ps)?)|([kKMGTP]i?)?b(ps|/s))")
@@ -200,6 +206,6 @@ def _duration(shortest_s: float, longest_s: float) -> dict:
     shortest, longest = Fraction(str(shortest_s)), Fraction(str(longest_s))
     first_parts = {rf"{unit}\d.*": scale for unit, scale in _DURATION_SCALES.items()}
     ranges = (within(shortest, longest, _DURATION_SCALES), within(Fraction(0), longest, first_parts))
-    schema = text(scalars._DURATION.pattern, anyOf=[{"allOf": one} for one in ranges])
+    schema = text(scalars._DURATION.pattern, anyOf=[{"allOf": constraints} for constraints in ranges])
     low, high = map(scalars.format_duration, (shortest_s, longest_s))
     return explained(schema, f"a duration from {low} to {high}, with its unit")

@@ -107,7 +107,7 @@ class _Generator:
         return self._section(kind) if isinstance(kind, type) and issubclass(kind, Section) else {}
 
     def _annotated(self, kind: Any, *validators: Any) -> dict:
-        validator = {type(one): one for one in validators}
+        validator = {type(given_validator): given_validator for given_validator in validators}
         if PlainValidator in validator:
             return self._form(getclosurevars(validator[PlainValidator].func).nonlocals["parse"])
         schema = self.schema_of(kind)
@@ -129,14 +129,17 @@ class _Generator:
 
     def _section(self, section: type[Section]) -> dict:
         fields = section.model_fields.values()
-        required = [one.alias for one in fields if one.is_required()]
-        properties = {one.alias: self.schema_of(one.rebuild_annotation()) for one in fields}
+        required = [field.alias for field in fields if field.is_required()]
+        properties = {field.alias: self.schema_of(field.rebuild_annotation()) for field in fields}
         if section is Config:
             properties["backends"] |= {"uniqueItems": True, "allOf": backends.names()}
             properties["backendOptions"] |= backends.options()
-        properties = {key: one if key in required else or_null(one) for key, one in properties.items()}
+        properties = {
+            key: field_schema if key in required else or_null(field_schema)
+            for key, field_schema in properties.items()
+        }
         if section in {LevelsSection, SharedLimitsSection}:
-            properties |= {name.upper(): one for name, one in properties.items()}
+            properties |= {name.upper(): field_schema for name, field_schema in properties.items()}
         schema = {"type": "object", "additionalProperties": False, "properties": properties}
         return schema | ({"required": required} if required else {}) | _RELATIONS.get(section, {})
 
@@ -158,7 +161,7 @@ def _dump(value: object, indent: str) -> str:
         len(indent) > 2 and "additionalProperties" not in json.dumps(value) and "if" in value
     ):
         return json.dumps(value)
-    lines = (f"{indent}  {json.dumps(key)}: {_dump(one, indent + '  ')}" for key, one in value.items())
+    lines = (f"{indent}  {json.dumps(key)}: {_dump(member, indent + '  ')}" for key, member in value.items())
     return "{\n" + ",\n".join(lines) + f"\n{indent}}}"
 
 

@@ -20,7 +20,9 @@ def draw(placements: Sequence[Placement], path: Path) -> None:
     panels = figure.subplots(1, len(placements), sharex=True, sharey=True)
     for axes, placement in zip(panels, placements, strict=True):
         _draw_panel(axes, placement)
-    widest = max(max(sum(claims), capacity) for one in placements for _, claims, capacity in one.rows())
+    widest = max(
+        max(sum(claims), capacity) for placement in placements for _, claims, capacity in placement.rows()
+    )
     panels[0].set_xlim(0, widest * 1.27)
     panels[0].invert_yaxis()
     legend = {"capacity": _CAPACITY, "one pod's claim": _WITHIN, "claims over capacity": _OVER}

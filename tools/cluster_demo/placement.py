@@ -70,16 +70,18 @@ def _place(plane: Plane, title: str, step: int) -> Placement:
             mbps_of[plane.api.create(pods_path(namespace), body)["metadata"]["name"]] = mbps
         # The builders go first. While a rack fills, a pod can be unschedulable until the offers have caught up.
         eventually(
-            lambda: all("nodeName" in one["spec"] for one in objects.pods(namespace)), 45, pause_s=0.25
+            lambda: all("nodeName" in listed_pod["spec"] for listed_pod in objects.pods(namespace)),
+            45,
+            pause_s=0.25,
         )
     wait_for("the scheduler", lambda: all(map(_is_settled, objects.pods(namespace))))
-    placement = Placement(title, {one: [] for one in RACK_OF}, [])
-    for one in objects.pods(namespace):
-        if node := one["spec"].get("nodeName"):
-            placement.claims[node].append(mbps_of[one["metadata"]["name"]])
+    placement = Placement(title, {node_name: [] for node_name in RACK_OF}, [])
+    for listed_pod in objects.pods(namespace):
+        if node := listed_pod["spec"].get("nodeName"):
+            placement.claims[node].append(mbps_of[listed_pod["metadata"]["name"]])
         else:
             placement.pending.append(
-                f"{one['metadata']['name']}: {condition(one, 'PodScheduled')['message']}"
+                f"{listed_pod['metadata']['name']}: {condition(listed_pod, 'PodScheduled')['message']}"
             )
     objects.close()
     for label, claims, capacity in placement.rows():
@@ -88,8 +90,11 @@ def _place(plane: Plane, title: str, step: int) -> Placement:
     return placement
 
 
-def _is_settled(one: Document) -> bool:
-    return "nodeName" in one["spec"] or condition(one, "PodScheduled").get("reason") == "Unschedulable"
+def _is_settled(listed_pod: Document) -> bool:
+    return (
+        "nodeName" in listed_pod["spec"]
+        or condition(listed_pod, "PodScheduled").get("reason") == "Unschedulable"
+    )
 
 
 def _bar(claimed: int, capacity: int) -> str:

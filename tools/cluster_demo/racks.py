@@ -18,14 +18,21 @@ class Placement:
     pending: list[str]
 
     def of_rack(self, rack: str) -> list[int]:
-        return [one for node, claims in self.claims.items() if RACK_OF[node] == rack for one in claims]
+        return [
+            claim_mbps
+            for node, claims in self.claims.items()
+            if RACK_OF[node] == rack
+            for claim_mbps in claims
+        ]
 
     def rows(self) -> list[tuple[str, list[int], int]]:
         """Return each rack, followed by its nodes, as (label, claims, capacity)."""
         rows = []
         for rack, capacity in RACK_MBPS.items():
             rows.append((f"rack {rack}", self.of_rack(rack), capacity))
-            rows += [(f"node {one}", self.claims[one], NODE_MBPS) for one in RACK_OF if RACK_OF[one] == rack]
+            rows += [
+                (f"node {node}", self.claims[node], NODE_MBPS) for node in RACK_OF if RACK_OF[node] == rack
+            ]
         return rows
 
     def overloaded(self, kind: str) -> int:

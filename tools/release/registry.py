@@ -21,8 +21,8 @@ _ADDRESS = re.compile(r"([A-Za-z0-9][A-Za-z0-9.-]*)(:[0-9]+)?(/[a-z0-9]+([._-]+[
 def parse_address(text: str) -> str:
     """Parse `HOST[:PORT][/PATH]`. A bare word is rejected, because container runtimes read it as a Docker Hub user."""
     address = text.removeprefix("oci://").rstrip("/")
-    found = _ADDRESS.fullmatch(address)
-    if found is None or not ("." in found[1] or found[2] or found[1] == "localhost"):
+    match = _ADDRESS.fullmatch(address)
+    if match is None or not ("." in match[1] or match[2] or match[1] == "localhost"):
         raise argparse.ArgumentTypeError(
             f"{text!r} is not HOST[:PORT][/PATH], such as registry.example.com/team"
         )
