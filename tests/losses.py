@@ -28,5 +28,5 @@ def assert_no_loss(pod: NamespaceHandle, wire: NamespaceHandle) -> Iterator[None
 
 def not_explained(lost_at_s: Iterable[float], stalls: Sequence[Stall]) -> list[float]:
     """Return the send times outside long stalls. A queue overflows if its CPU stalls while the sender's CPU runs."""
-    full = [(one.start_s + QUEUE_S, one.end_s + QUEUE_S) for one in stalls if one.seconds > QUEUE_S]
+    full = [(stall.start_s + QUEUE_S, stall.end_s + QUEUE_S) for stall in stalls if stall.seconds > QUEUE_S]
     return [at_s for at_s in lost_at_s if not any(start_s <= at_s <= end_s for start_s, end_s in full)]

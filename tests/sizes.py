@@ -73,7 +73,7 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[Non
         else:
             item.add_marker("extended")
             file = f"{item.path.parent.name}-{item.path.stem}"
-            group = next((one for one in _GROUP_FIXTURES if one in fixtures), file)
+            group = next((fixture for fixture in _GROUP_FIXTURES if fixture in fixtures), file)
         # The tests of a group run on one worker, and so share their servers and their module's fixtures.
         if not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(group))

@@ -34,17 +34,19 @@ class Step:
 
     def missing(self, output: str) -> list[str]:
         """Return the patterns that do not match."""
-        return [one for one in self.expects if re.search(one, output) is None]
+        return [pattern for pattern in self.expects if re.search(pattern, output) is None]
 
 
 def steps(text: str) -> list[Step]:
     """Return the steps of a Markdown page."""
-    return [_step(found["command"], _EXPECT.findall(found["after"])) for found in _BLOCK.finditer(text)]
+    return [_step(block["command"], _EXPECT.findall(block["after"])) for block in _BLOCK.finditer(text)]
 
 
 def _step(command: str, expected: Sequence[tuple[str, str, str]]) -> Step:
     within_s = max((int(seconds or 0) for _, seconds, _ in expected), default=0)
-    return Step(command, tuple(one for *_, one in expected), within_s, any(fails for fails, *_ in expected))
+    return Step(
+        command, tuple(pattern for *_, pattern in expected), within_s, any(fails for fails, *_ in expected)
+    )
 
 
 class Shell:

@@ -114,9 +114,9 @@ def test_a_week_of_use_gives_limits_and_commands_that_apply_them(
     code, out, err = recommend("-n", shop, "-o", "json")
     assert (code, err) == (0, "")
     answer = json.loads(out)
-    workloads = {one["name"]: one for one in answer["workloads"]}
+    workloads = {workload["name"]: workload for workload in answer["workloads"]}
     keys = ("limit_bps", "suggested_bps", "advice", "throttled")
-    assert {name: tuple(one["egress"][key] for key in keys) for name, one in workloads.items()} == {
+    assert {name: tuple(workload["egress"][key] for key in keys) for name, workload in workloads.items()} == {
         "web": (100 * M, 24 * M, "lower", False),
         "capped": (10 * M, 15 * M, "raise", True),
         "once-capped": (100 * M, 100 * M, "keep", True),
@@ -177,9 +177,10 @@ def test_a_rate_that_something_else_held_down_gives_no_advice(recommend, objects
         history.pod(shop, name, ("Deployment", name), egress=steady(mbps * M), held=held, days=(0.1, None))
     workloads = json.loads(recommend("-n", shop, "--window=1h", "-o", "json")[1])["workloads"]
     egress = {workload["name"]: workload["egress"] for workload in workloads}
-    assert {name: (found["advice"], found["suggested_bps"]) for name, found in egress.items()} == {
-        name: expected for name, (_, _, expected) in cases.items()
-    }
+    assert {
+        name: (recommendation["advice"], recommendation["suggested_bps"])
+        for name, recommendation in egress.items()
+    } == {name: expected for name, (_, _, expected) in cases.items()}
     _, script, notes = recommend("-n", shop, "--window=1h", "-o", "patch")
     assert len(script.splitlines()) == 4
     for name, cause in (("shared", "shared limit"), ("packets", "packet rate"), ("level", "level")):
@@ -303,9 +304,12 @@ def test_batches_give_the_same_use_and_the_window_bounds_it(history, monkeypatch
         history.pod("batched", f"p{number}", ("Job", f"j{number % 2}"), egress=spikes, days=(2, None))
     prometheus = Prometheus(Kubectl(flags=(), agent_namespace="", timeout_s=60), history.url)
     monkeypatch.setattr(usage, "BATCH_RATES", 1)
-    uses = [one[Direction.TX] for one in read_usage(prometheus, "batched", DAY_S).values()]
-    found = [(len(use.pods), use.p95_bps, use.peak_bps, use.observed_s(DAY_S)) for use in uses]
-    assert found == [(3, M, 9 * M, DAY_S)] * 2
+    uses = [
+        use_by_direction[Direction.TX]
+        for use_by_direction in read_usage(prometheus, "batched", DAY_S).values()
+    ]
+    use_summaries = [(len(use.pods), use.p95_bps, use.peak_bps, use.observed_s(DAY_S)) for use in uses]
+    assert use_summaries == [(3, M, 9 * M, DAY_S)] * 2
 
 
 def test_a_namespace_stays_text_in_promql(history, monkeypatch):

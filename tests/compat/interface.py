@@ -36,15 +36,15 @@ def commands():
 
 def cluster_objects():
     """Yield the fields and short names of the custom resources, and the webhooks' routes."""
-    for one in yaml.load_all(_output("netqos-controller", "manifests"), yaml.CSafeLoader):
-        for webhook in one.get("webhooks", ()):
+    for document in yaml.load_all(_output("netqos-controller", "manifests"), yaml.CSafeLoader):
+        for webhook in document.get("webhooks", ()):
             yield f"webhook {webhook['clientConfig']['service']['path']}"
-        if one["kind"] == "CustomResourceDefinition":
-            names = one["spec"]["names"]
+        if document["kind"] == "CustomResourceDefinition":
+            names = document["spec"]["names"]
             yield from (
                 f"resource {names['kind']} as {name}" for name in (names["plural"], *names["shortNames"])
             )
-            for version in one["spec"]["versions"]:
+            for version in document["spec"]["versions"]:
                 keys = _keys(version["schema"]["openAPIV3Schema"], {})
                 yield from (f"resource {names['kind']} {version['name']} {key}" for key in keys)
 
@@ -62,7 +62,7 @@ def status_api(docs):
         for method, operation in operations.items():
             route = f"route {method.upper()} {path}"
             yield from (f"{route} -> {status}" for status in operation["responses"])
-            yield from (f"{route} ?{one['name']}" for one in operation.get("parameters", ()))
+            yield from (f"{route} ?{parameter['name']}" for parameter in operation.get("parameters", ()))
     for name, schema in document["components"]["schemas"].items():
         yield from (f"json {name}.{key}" for key in schema.get("properties", ()))
 

@@ -56,7 +56,7 @@ BEFORE_SPLITTING = RELEASES[:5]
 
 def each_of(releases):
     """Run a test once for each of these releases, as its argument `released`."""
-    return pytest.mark.parametrize("released", releases, ids=lambda one: one.commit)
+    return pytest.mark.parametrize("released", releases, ids=lambda release: release.commit)
 
 
 def configuration(rig, **more):

@@ -56,7 +56,7 @@ def test_json_output_invents_no_field_and_kubectl_netqos_reads_it(netqosctl, rel
 
 def test_every_command_that_asks_the_daemon_is_checked():
     checked = {line.split()[0] for line in LINES} | CHECKED_WITH_THE_REAL_DAEMONS
-    assert {one.name for one in COMMANDS} - WITHOUT_A_DAEMON == checked
+    assert {command.name for command in COMMANDS} - WITHOUT_A_DAEMON == checked
 
 
 def test_a_missing_field_reads_as_its_default_or_as_empty():

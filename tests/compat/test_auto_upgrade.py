@@ -34,7 +34,7 @@ def start_released(tmp_path):
         daemon.start(env=environment)
         wait_until(lambda: daemon.runs("tc"))
         assert "backend_reason" not in daemon.status()
-        wait_until(lambda: all(found["severity"] != "error" for found in daemon.problems().values()))
+        wait_until(lambda: all(finding["severity"] != "error" for finding in daemon.problems().values()))
 
     return start
 

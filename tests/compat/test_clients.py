@@ -65,5 +65,5 @@ def test_every_command_works_with_a_released_daemon(released, tmp_path, capsys):
         kubectl_netqos = partial(clients.kubectl_netqos, socket, capsys, uid="workload:web", env=env)
         check_kubectl_netqos(kubectl_netqos, released)
         assert daemon.client.get("/v1/overrides")["overrides"] == []
-        assert [one.verdict.value for one in doctor.daemon(StatusClient(str(socket)))] == ["ok", "warn"]
+        assert [check.verdict.value for check in doctor.daemon(StatusClient(str(socket)))] == ["ok", "warn"]
         assert daemon.stop() == 0

@@ -69,7 +69,7 @@ def create_objects(objects):
 def stored(api):
     """Return what must survive: the specs, the ledgers, the NodeSLO and the certificates."""
     documents = {path: api.get(path) for path in (*STORED, f"{NODESLOS}/n1")}
-    kept = {path: {"spec": one["spec"]} for path, one in documents.items()}
+    kept = {path: {"spec": document["spec"]} for path, document in documents.items()}
     for path in (PROJECT, SHARED, DOMAIN):
         status = documents[path]["status"]
         kept[path] |= {key: status.get(key) for key in ("used", "reserved", "total")}

@@ -33,8 +33,8 @@ def footprint(rig, bpffs):
 
 def is_settled(daemon):
     backend = daemon.client.get("/v1/status")["backends"]["ebpf"]
-    codes = {one["code"] for one in backend["findings"]}
-    is_planned = any(one["operations"] for one in daemon.client.get("/v1/plan")["plans"])
+    codes = {finding["code"] for finding in backend["findings"]}
+    is_planned = any(plan["operations"] for plan in daemon.client.get("/v1/plan")["plans"])
     return backend["state"] == "ok" and "ebpf-other-layout" not in codes and not is_planned
 
 
@@ -46,13 +46,17 @@ def wait_until_settled(daemon):
 def maps_and_slots(bpffs):
     """Return the kernel's ids of the pinned maps, and each address's slot."""
     with Datapath.existing(bpffs / "netqos") as datapath:
-        ids = {name: one.id for name, one in datapath.descriptors.items() if one.kind == "map"}
+        ids = {
+            name: descriptor.id
+            for name, descriptor in datapath.descriptors.items()
+            if descriptor.kind == "map"
+        }
         return ids | datapath.addresses.items()
 
 
 def assert_limited(rig):
     framing = udp_framing(FLOOD.payload)
-    sources = {one.value: arriving(rig, "batch", one, framing=framing) for one in Direction}
+    sources = {direction.value: arriving(rig, "batch", direction, framing=framing) for direction in Direction}
     with Traffic(rig) as traffic, Meter(rig.wire, sources) as meter:
         for towards_pod in (False, True):
             traffic.udp("batch", FLOOD, towards_pod=towards_pod).start()

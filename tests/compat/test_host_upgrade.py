@@ -51,7 +51,7 @@ def test_the_hosts_connections_survive_and_come_under_their_limit(
         with Traffic(rig) as traffic, Session(rig.place("host"), rig.wire):
             flows = {name: traffic.download(name) for name in (*UNLIMITED, "job")}
             with Meter(
-                rig.node, {name: Source(source_port=one.port) for name, one in flows.items()}
+                rig.node, {name: Source(source_port=flow.port) for name, flow in flows.items()}
             ) as meter:
                 for flow in flows.values():
                     flow.start(rate_bps=DOWNLOAD_BPS)

@@ -19,7 +19,7 @@ WITHDRAWN = set((Path(__file__).parent / "withdrawn.txt").read_text().split())
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # pydantic cannot put some defaults into a JSON schema
 def test_commands_routes_keys_metrics_findings_resources_and_chart_values_remain():
-    offered = {line for one in RELEASES for line in one.interface if not line.startswith("python ")}
+    offered = {line for release in RELEASES for line in release.interface if not line.startswith("python ")}
     assert offered - interface.without_python(ROOT) == set()
 
 

@@ -177,7 +177,7 @@ def test_the_state_folder_is_read_whole(rig, left_by_release):
     }
     assert pods["api"]["limits"]["egress"]["bps"] == 40 * M
     assert (levels["L2"]["guarantee_bps"], levels["L2"]["ceiling_bps"]) == (40 * M, 140 * M)
-    assert [one["reason"] for one in overrides] == ["fixture"]
+    assert [override["reason"] for override in overrides] == ["fixture"]
     assert list(daemon.paths.state.rglob("*.set-aside")) == []
 
 
@@ -226,4 +226,4 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(relea
         assert_only_the_leaves_began_to_split(before, kernel_objects(rig))
     else:
         assert kernel_objects(rig) == before
-    assert [one["uid"] for one in overrides] == ["workload:batch"]
+    assert [override["uid"] for override in overrides] == ["workload:batch"]

@@ -41,7 +41,11 @@ class BrokenBackend(FakeBackend):
             desired = replace(desired, complete=True)
         plan = super().plan(desired, observed)
         if self.fault == "leaves things":
-            kept = [one for one in plan.operations if not one.subject.startswith("root") or desired.uplinks]
+            kept = [
+                operation
+                for operation in plan.operations
+                if not operation.subject.startswith("root") or desired.uplinks
+            ]
             return replace(plan, operations=tuple(kept))
         if self.fault == "remembers plans":
             return replace(plan, operations=plan.operations[: len(plan.operations) - self.plans])

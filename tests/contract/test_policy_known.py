@@ -33,7 +33,7 @@ async def test_a_new_total_is_written_or_reported(host: TerwayHost, is_policy_kn
     await backend.close()
     assert (b"hw_tx_bps_max 50000000\n" in host.global_file.read_bytes()) is is_policy_known
     assert len(reader.read_pods(host.pod_file.read_bytes())) == 4
-    assert f"file {host.pod_file}" in {one.subject for one in deferred}
-    assert {direction for one in deferred for direction in one.concerns} == (
+    assert f"file {host.pod_file}" in {operation.subject for operation in deferred}
+    assert {direction for operation in deferred for direction in operation.concerns} == (
         set() if is_policy_known else {"tx", "rx"}
     )

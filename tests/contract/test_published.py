@@ -89,7 +89,7 @@ async def test_switching_off_and_on_again(host: FolderHarness) -> None:
     files = create(host.context())
     await converge(files, states.node())
     plan = await converge(files, states.switched_off(states.node()))
-    assert [(one.verb, PurePath(one.subject).name) for one in plan.operations] == [
+    assert [(operation.verb, PurePath(operation.subject).name) for operation in plan.operations] == [
         (Verb.CHANGE, "pods"),
         (Verb.DELETE, "node"),
     ]

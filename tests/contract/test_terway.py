@@ -145,7 +145,9 @@ class TestFiles:
         assert not await backend.is_untouched()
         plan = backend.plan(states.node(), await backend.observe())
         assert not plan
-        assert [one.code for one in plan.findings if "foreign" in one.code] == ["terway-foreign-limits"]
+        assert [finding.code for finding in plan.findings if "foreign" in finding.code] == [
+            "terway-foreign-limits"
+        ]
         await converge(backend, NOTHING)
         assert read(host.folder / "node.json") == b"{}"
 
@@ -157,7 +159,7 @@ class TestSwitchingOff:
         try:
             backend = await settled(host, states.node())
             plan = await converge(backend, NOTHING)
-            assert [one.verb for one in plan.operations] == [Verb.DELETE] * 3
+            assert [operation.verb for operation in plan.operations] == [Verb.DELETE] * 3
             assert set(reader.read_global(read(host.global_file)).values()) == {reader.NO_LIMITS}
             assert reader.read_pods(read(host.pod_file)) == {}
             await expect_settled(backend, NOTHING)
@@ -221,7 +223,7 @@ class TestCeilingAdjustment:
         assert b"l1_tx_bps_max 50000000" in read(host.global_file), "the writer leaves it to the reconciler"
         assert not await backend.is_untouched()
         plan = await converge(backend, states.node())
-        assert [one.verb for one in plan.operations] == [Verb.CHANGE]
+        assert [operation.verb for operation in plan.operations] == [Verb.CHANGE]
         assert plan.disturbs_loop
         assert read(host.global_file) == before
         await backend.close()
@@ -247,7 +249,7 @@ class TestCeilingAdjustment:
         low = states.direction(1000 * M, (500 * M, 300 * M, 200 * M), (1000 * M, 400 * M, 300 * M))
         backend = await settled(host, states.node(tx=low))
         plan = await converge(backend, states.node())
-        assert [one.subject for one in plan.operations] == ["saved policy"]
+        assert [operation.subject for operation in plan.operations] == ["saved policy"]
         writer = writer_of(backend)
         writer.turn()
         assert reader.read_global(read(host.global_file))["tx"].l1_max == 100 * M
@@ -273,7 +275,7 @@ class TestCeilingAdjustment:
 async def test_a_pod_that_changes_level_keeps_its_entry(host: TerwayHost) -> None:
     backend = await settled(host, states.node())
     plan = await converge(backend, states.with_pods(states.node(), states.pod("prod/db", Level.L2)))
-    assert [one.verb for one in plan.operations] == [Verb.CHANGE]
+    assert [operation.verb for operation in plan.operations] == [Verb.CHANGE]
     assert not plan.disturbs_loop
     entries = reader.read_pods(read(host.pod_file))
     assert entries[states.pod("prod/db").uid]["prio"] == 2

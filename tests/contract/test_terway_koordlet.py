@@ -42,7 +42,9 @@ async def errors(backend):
     """Repair the files, and return the errors that are reported afterwards."""
     await converge(backend, STATE)
     return [
-        one for one in backend.plan(STATE, await backend.observe()).findings if one.severity is Severity.ERROR
+        finding
+        for finding in backend.plan(STATE, await backend.observe()).findings
+        if finding.severity is Severity.ERROR
     ]
 
 
@@ -65,13 +67,15 @@ async def test_a_file_in_koordlets_format_is_an_error_until_koordlet_has_stopped
 
 async def test_repeated_deletion_is_an_error_and_a_single_one_is_not(host):
     backend = await started(host)
-    found = []
+    errors_per_round = []
     for pause_s in (0, HOLD_S, 30):
         host.now_s += pause_s
         host.global_file.unlink()
         host.pod_file.unlink()
-        found.append([(one.code, "TerwayQoS" in one.message) for one in await errors(backend)])
-    assert found == [[], [], [("koordlet-terway-conflict", True)]]
+        errors_per_round.append(
+            [(finding.code, "TerwayQoS" in finding.message) for finding in await errors(backend)]
+        )
+    assert errors_per_round == [[], [], [("koordlet-terway-conflict", True)]]
 
 
 async def test_files_left_by_a_koordlet_that_has_stopped_are_taken_over(host):

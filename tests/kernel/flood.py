@@ -18,11 +18,16 @@ def assert_flood(
     rig: Rig, pod: str, expected: Mapping[Direction, Bounds], *, offered_bps: int = 10_000_000
 ) -> None:
     """Flood the given directions at once, and assert the rates at the receivers."""
-    sources = {one.value: arriving(rig, pod, one, framing=udp_framing(_PAYLOAD)) for one in expected}
+    sources = {
+        direction.value: arriving(rig, pod, direction, framing=udp_framing(_PAYLOAD))
+        for direction in expected
+    }
     datagrams = Datagrams(rate_bps=offered_bps, payload=_PAYLOAD, segments=1)
     with Traffic(rig) as traffic, Meter(rig.wire, sources) as meter:
         for direction in expected:
             traffic.udp(pod, datagrams, towards_pod=direction is Direction.RX).start()
         # Traffic must pass, and use up the limiter's burst.
-        wait_until(lambda: all(max(one, default=0) > 100_000 for one in meter.series().counts.values()))
-        assert_rates(meter, {one.value: bounds for one, bounds in expected.items()}, settle_s=0, windows=2)
+        wait_until(lambda: all(max(counts, default=0) > 100_000 for counts in meter.series().counts.values()))
+        assert_rates(
+            meter, {direction.value: bounds for direction, bounds in expected.items()}, settle_s=0, windows=2
+        )

@@ -53,7 +53,7 @@ def total_bps(daemon: Daemon, direction: Direction) -> int:
 
 
 def findings(daemon: Daemon) -> dict[str, Any]:
-    return {one["code"]: one for one in status_of(daemon)["findings"]}
+    return {finding["code"]: finding for finding in status_of(daemon)["findings"]}
 
 
 def assert_guarantees(meter: Meter, carried_bps: float, *, pause_s: float = 0) -> None:
@@ -170,10 +170,10 @@ def test_losses_are_counted_by_workload_and_direction_and_cleaned_up() -> None:
         with Traffic(rig) as traffic, Meter(rig.wire, {"web": arriving(rig, "web", Direction.TX)}):
             traffic.tcp("web", streams=4).start()
             time.sleep(1.5)
-        found = counter.read()
-        assert found[Direction.TX].keys() == {rig.pod("web").address}
-        assert found[Direction.TX][rig.pod("web").address] > 0
-        assert sum(found[Direction.RX].values()) < 0.1 * sum(found[Direction.TX].values())
+        losses = counter.read()
+        assert losses[Direction.TX].keys() == {rig.pod("web").address}
+        assert losses[Direction.TX][rig.pod("web").address] > 0
+        assert sum(losses[Direction.RX].values()) < 0.1 * sum(losses[Direction.TX].values())
         assert devices.dropped(rig.hop, Direction.TX) > 0
         nft.close()
         assert TABLE not in rig.node.run(["nft", "list", "tables"]).stdout

@@ -42,7 +42,7 @@ def test_the_classifier_follows_cap_bpf_over_a_restart() -> None:
             status = daemon.start()
             daemon.stop()
 
-            assert {one["code"] for one in status["backends"]["tc"]["findings"]} & {
+            assert {finding["code"] for finding in status["backends"]["tc"]["findings"]} & {
                 "no-program",
                 "no-fail-open",
             } == reported
@@ -68,7 +68,7 @@ async def test_a_kernel_that_refuses_cls_bpf_gets_u32_and_a_finding(monkeypatch)
         assert (await node.repair()).ok
 
         observed = await node.backend.observe()
-        (redirect,) = (one for one in observed.specs.values() if isinstance(one, RedirectSpec))
+        (redirect,) = (spec for spec in observed.specs.values() if isinstance(spec, RedirectSpec))
         assert (redirect.uses_bpf_classifier, redirect.owns_hook) == (False, True)
         plan = node.backend.plan(node.desired, observed)
-        assert (plan.operations, [one.code for one in plan.findings]) == ((), ["no-program"])
+        assert (plan.operations, [finding.code for finding in plan.findings]) == ((), ["no-program"])

@@ -54,7 +54,7 @@ def index(rig: Rig, device: str) -> int:
 
 
 def codes(node: ShapedNode) -> list[str]:
-    return sorted(one.code for one in bypass.findings(scan(node.rig), [node.ifindex]))
+    return sorted(finding.code for finding in bypass.findings(scan(node.rig), [node.ifindex]))
 
 
 async def shape(node: ShapedNode) -> None:

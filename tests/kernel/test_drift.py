@@ -67,9 +67,9 @@ async def test_each_kind_of_drift_is_detected_and_repaired_minimally(host: Uplin
     plan = await converge(backend, DESIRED)
     allowed = [pattern.format(**names) for pattern in drift.repairs]
     unexpected = [
-        one.subject
-        for one in plan.operations
-        if not any(re.fullmatch(pattern, one.subject) for pattern in allowed)
+        operation.subject
+        for operation in plan.operations
+        if not any(re.fullmatch(pattern, operation.subject) for pattern in allowed)
     ]
     assert unexpected == []
     assert host.comparable((await backend.observe()).ours) == host.comparable(before)
@@ -130,9 +130,9 @@ async def test_cgroup_elements_follow_the_support_for_cgroup_matches(
 
 
 def table_of(actual: TcObserved) -> TableSpec:
-    found = actual.specs[TableKey()]
-    assert isinstance(found, TableSpec)
-    return found
+    table = actual.specs[TableKey()]
+    assert isinstance(table, TableSpec)
+    return table
 
 
 async def test_an_event_storm_is_no_drift_and_lost_events_force_a_full_read(
@@ -181,7 +181,9 @@ def test_drift_is_repaired_while_the_uplink_flaps() -> None:
         daemon.start()
 
         def is_down() -> bool:
-            return "uplink-down" in {one["code"] for one in daemon.client.get("/v1/status")["findings"]}
+            return "uplink-down" in {
+                finding["code"] for finding in daemon.client.get("/v1/status")["findings"]
+            }
 
         flapping = rig.node.fork(flaps, rig.uplink, seconds=2.5)
         assert eventually(is_down, 2)

@@ -50,11 +50,11 @@ def test_foreign_objects_survive_start_change_kill_stop_and_cleanup(rig: Rig) ->
     daemon = Daemon(rig, document(rig))
     daemon.start()
     assert "htb 4e51:" in str(foreign.seen(rig))
-    reported = {one["code"] for one in daemon.client.get("/v1/status")["findings"]}
+    reported = {finding["code"] for finding in daemon.client.get("/v1/status")["findings"]}
     assert {"limited-by-cni", "program-may-bypass", "xdp-may-bypass"} & reported == {"limited-by-cni"}
     assert lost(rig, before) == {f"qdisc noqueue 0: dev {rig.uplink} root"}
     doctor = json.loads(run(rig, "ctl", "doctor", "--json", "--config", str(daemon.paths.config)).stdout)
-    texts = " ".join(one["text"] for one in doctor["checks"] if one["name"] == "neighbours")
+    texts = " ".join(check["text"] for check in doctor["checks"] if check["name"] == "neighbours")
     assert all(words in texts for words in ("a CNI limits", "XDP program", "eBPF program"))
     batch = workload(rig, "batch", Level.L2, limits={"egress": "5M", "ingress": "6M"})
     daemon.configure(document(rig, workloads=[batch], node={"bandwidth": {"tx": "100M", "rx": "90M"}}))
@@ -109,5 +109,5 @@ def test_switching_backends_removes_only_managed_objects(rig: Rig) -> None:
     assert lost(rig, before)
     daemon.configure(document(rig, backends=["terway"], **more))
     assert eventually(lambda: not lost(rig, before))
-    assert eventually(lambda: all("table inet netqos_meter" in one for one in foreign.seen(rig) - before))
+    assert eventually(lambda: all("table inet netqos_meter" in line for line in foreign.seen(rig) - before))
     daemon.stop()

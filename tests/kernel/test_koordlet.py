@@ -39,7 +39,9 @@ def daemon(rig: Rig) -> Iterator[Daemon]:
 
 def conflicts(daemon: Daemon) -> list[dict[str, Any]]:
     return [
-        one for one in daemon.client.get("/v1/status")["backends"]["tc"]["findings"] if one["code"] == CODE
+        finding
+        for finding in daemon.client.get("/v1/status")["backends"]["tc"]["findings"]
+        if finding["code"] == CODE
     ]
 
 
@@ -62,9 +64,9 @@ def test_classify_rules_raise_an_error_until_they_are_deleted(rig: Rig, daemon: 
         )
 
     wait_until(lambda: conflicts(daemon), timeout_s=30)
-    (found,) = conflicts(daemon)
-    assert (found["severity"], found["subject"]) == ("error", "tx")
-    assert "TCNetworkQoS" in found["message"]
+    (finding,) = conflicts(daemon)
+    assert (finding["severity"], finding["subject"]) == ("error", "tx")
+    assert "TCNetworkQoS" in finding["message"]
     assert enforcers(daemon) == ([], ["tc"])
     assert_flood(rig, "batch", {Direction.TX: at_least(1.5e6), Direction.RX: about(2e6)})
 
@@ -76,13 +78,13 @@ def test_koordlets_root_qdisc_raises_the_error_and_stays(rig: Rig, daemon: Daemo
     rig.node.run(f"tc qdisc add dev {rig.uplink} root handle 1: htb default 2".split())
     daemon.start()
 
-    (found,) = conflicts(daemon)
-    assert (found["severity"], found["subject"]) == ("error", rig.uplink)
-    assert "TCNetworkQoS" in found["message"]
+    (finding,) = conflicts(daemon)
+    assert (finding["severity"], finding["subject"]) == ("error", rig.uplink)
+    assert "TCNetworkQoS" in finding["message"]
     assert enforcers(daemon) == ([], ["tc"])
     assert "htb 1: root" in rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
 
-    rig.node.run(found["hint"].split("`")[1].split())
+    rig.node.run(finding["hint"].split("`")[1].split())
     wait_until(lambda: not conflicts(daemon) and enforcers(daemon) == (["tc"], ["tc"]))
 
 
@@ -90,7 +92,7 @@ async def test_another_htb_is_not_blamed_on_koordlet() -> None:
     with shaped_node("web") as node:
         node.tc("qdisc", "add", "dev", "up0", "root", "handle", "1:", "htb", "default", "10")
         plan = node.backend.plan(node.node(node.pod("web")), await node.backend.observe())
-        assert [one.code for one in plan.findings] == ["foreign-root-qdisc"]
+        assert [finding.code for finding in plan.findings] == ["foreign-root-qdisc"]
 
 
 @pytest.mark.parametrize(
@@ -113,10 +115,10 @@ async def test_other_legacy_rules_are_reported_where_packets_reach_them(program:
         with node.rig.node.entered():
             assert not await node.backend.is_untouched()
 
-        (found,) = node.backend.plan(node.desired, await node.backend.observe()).findings
-        assert found.code == "class-set-by-others"
-        assert found.subject == f"rule 2 of chain inner in table mangle of {program}"
-        node.rig.node.run(found.hint.split("`")[3].split())
+        (finding,) = node.backend.plan(node.desired, await node.backend.observe()).findings
+        assert finding.code == "class-set-by-others"
+        assert finding.subject == f"rule 2 of chain inner in table mangle of {program}"
+        node.rig.node.run(finding.hint.split("`")[3].split())
         assert not await node.backend.is_untouched()
         assert not node.backend.plan(node.desired, await node.backend.observe()).findings
 

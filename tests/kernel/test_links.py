@@ -68,9 +68,11 @@ class Node:
 
         def is_settled() -> bool:
             links = json.loads(self.namespace.run(["ip", "-json", "address", "show", "type", "veth"]).stdout)
-            addresses = [one for link in links for one in link["addr_info"] if one["scope"] == "global"]
+            addresses = [
+                address for link in links for address in link["addr_info"] if address["scope"] == "global"
+            ]
             is_up = all(link["operstate"] == "UP" for link in links)
-            return is_up and not any(one.get("tentative") for one in addresses)
+            return is_up and not any(address.get("tentative") for address in addresses)
 
         wait_until(is_settled)
         self.ip("link set lo up")  # takes the RTNL lock, which the work holds until it has sent its event
@@ -102,12 +104,16 @@ def named(*names: str) -> tuple[ConfiguredUplink, ...]:
 
 
 def names(report: LinkReport) -> list[str]:
-    return [one.name for one in report.uplinks]
+    return [uplink.name for uplink in report.uplinks]
 
 
 def codes(report: LinkReport) -> set[tuple[str, str]]:
     """Return the findings, except the one about /sys, which belongs to the test's own namespace."""
-    return {(one.code, one.subject) for one in report.findings if one.code != "sysfs-of-another-namespace"}
+    return {
+        (finding.code, finding.subject)
+        for finding in report.findings
+        if finding.code != "sysfs-of-another-namespace"
+    }
 
 
 @pytest.mark.parametrize(
@@ -210,13 +216,13 @@ def test_a_configured_device_may_appear_late_and_be_recreated(
     own: PerDirection[int | None] = PerDirection(tx=3_000_000_000, rx=None)
     expected = (ConfiguredUplink(name=IfName("wan0"), bandwidth=own), *named("up1"))
     report = node.read(expected)
-    assert [(one.name, one.present) for one in report.uplinks] == [("up1", True), ("wan0", False)]
+    assert [(uplink.name, uplink.present) for uplink in report.uplinks] == [("up1", True), ("wan0", False)]
     node.ip("link add wan0 type veth peer name farw\nlink set wan0 up\nlink set farw up")
     report = node.read(expected)
-    first = next(one for one in report.uplinks if one.name == "wan0")
+    first = next(uplink for uplink in report.uplinks if uplink.name == "wan0")
     assert (first.present, first.configured) == (True, own)
     node.ip("link del wan0\nlink add wan0 type veth peer name farw")
-    second = next(one for one in node.read(expected).uplinks if one.name == "wan0")
+    second = next(uplink for uplink in node.read(expected).uplinks if uplink.name == "wan0")
     assert second.index != first.index
     assert not second.is_up
 
@@ -310,9 +316,11 @@ def test_a_bond_is_one_uplink_and_its_members_are_reported(make_node: Callable[[
     )
     report = node.read()
     assert names(report) == ["bond0"]
-    assert "(up0)" in next(one.message for one in report.findings if one.code == "uplink-is-bond")
+    assert "(up0)" in next(finding.message for finding in report.findings if finding.code == "uplink-is-bond")
     node.ip("link set up1 down\nlink set up1 master bond0")
-    assert "(up0, up1)" in next(one.message for one in node.read().findings if one.code == "uplink-is-bond")
+    assert "(up0, up1)" in next(
+        finding.message for finding in node.read().findings if finding.code == "uplink-is-bond"
+    )
     assert names(node.read(named("bond0", "up1"))) == ["bond0"]
 
 
@@ -337,13 +345,13 @@ def test_local_addresses_are_tracked(make_node: Callable[[str], Node]) -> None:
 
 def test_sysfs_of_another_namespace_is_reported(make_node: Callable[[str], Node]) -> None:
     report = make_node(PAIR + "route add default via 198.18.0.1").read()
-    assert "sysfs-of-another-namespace" in {one.code for one in report.findings}
+    assert "sysfs-of-another-namespace" in {finding.code for finding in report.findings}
 
 
 def _codes_here() -> set[str]:
     links = LinkTracker()
     try:
-        return {one.code for one in links.read(named("up0"), now_s=0.0).findings}
+        return {finding.code for finding in links.read(named("up0"), now_s=0.0).findings}
     finally:
         links.close()
 
@@ -357,15 +365,20 @@ def test_sysfs_of_the_same_namespace_is_accepted(make_node: Callable[[str], Node
 def _as_pyroute2_sees_it() -> tuple[set[tuple[int, int, int]], set[str]]:
     """Return (family, metric, device) of the main table's default routes, and the addresses."""
     with IPRoute() as netlink:
-        routes = [one for one in netlink.get_default_routes() if one.get_attr("RTA_TABLE") == 254]
+        routes = [route for route in netlink.get_default_routes() if route.get_attr("RTA_TABLE") == 254]
         pairs = {
-            (one["family"], one.get_attr("RTA_PRIORITY") or 0, hop)
-            for one in routes
-            for hop in [one.get_attr("RTA_OIF"), *(hop["oif"] for hop in one.get_attr("RTA_MULTIPATH") or ())]
+            (route["family"], route.get_attr("RTA_PRIORITY") or 0, hop)
+            for route in routes
+            for hop in [
+                route.get_attr("RTA_OIF"),
+                *(hop["oif"] for hop in route.get_attr("RTA_MULTIPATH") or ()),
+            ]
             if hop is not None
         }
-        found = [one.get_attr("IFA_LOCAL") or one.get_attr("IFA_ADDRESS") for one in netlink.get_addr()]
-        return pairs, set(found)
+        addresses = [
+            message.get_attr("IFA_LOCAL") or message.get_attr("IFA_ADDRESS") for message in netlink.get_addr()
+        ]
+        return pairs, set(addresses)
 
 
 async def test_decoding_agrees_with_pyroute2(make_node: Callable[[str], Node]) -> None:

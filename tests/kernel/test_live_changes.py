@@ -43,19 +43,19 @@ class Tree:
         self, before: DirectionPolicy, after: DirectionPolicy, levels: frozenset[Level]
     ) -> list[str]:
         """List the values that lie outside the range between the policies before and after a change."""
-        found = []
+        violations = []
         if sum(self.rates_bps.values()) > self.total_bps:
-            found.append("guarantees add up to more than the total")
+            violations.append("guarantees add up to more than the total")
         if self.total_bps > max(before.total_bps, after.total_bps):
-            found.append("the total is above both")
+            violations.append("the total is above both")
         for level in levels:
-            least = min(one.expected_bps(ALL)[level] for one in (before, after))
-            most = max(one.most_bps().get(level, one.total_bps) for one in (before, after))
+            least = min(policy.expected_bps(ALL)[level] for policy in (before, after))
+            most = max(policy.most_bps().get(level, policy.total_bps) for policy in (before, after))
             if self.rates_bps[level] < 0.99 * least:
-                found.append(f"{level.name} is guaranteed less than before and after")
+                violations.append(f"{level.name} is guaranteed less than before and after")
             if self.ceilings_bps[level] > most:
-                found.append(f"{level.name} may use more than before and after")
-        return found
+                violations.append(f"{level.name} may use more than before and after")
+        return violations
 
 
 def watch(seconds: float, devices: Sequence[int]) -> list[list[Tree]]:
@@ -77,13 +77,14 @@ def read(sock: socket.socket, device: int) -> Tree:
     """Read the total and the levels. The reads are not atomic."""
     minors = (handles.TOTAL, *handles.LEVELS.values())
     total, *levels = (
-        htb.read_class(one).spec for one in Query(sock, [htb.get_class(device, one) for one in minors]).run()
+        htb.read_class(message).spec
+        for message in Query(sock, [htb.get_class(device, minor) for minor in minors]).run()
     )
     named = dict(zip(Level, levels, strict=True))
     return Tree(
         bits_per_s(total.ceil),
-        {level: bits_per_s(one.rate) for level, one in named.items()},
-        {level: bits_per_s(one.ceil) for level, one in named.items()},
+        {level: bits_per_s(spec.rate) for level, spec in named.items()},
+        {level: bits_per_s(spec.ceil) for level, spec in named.items()},
     )
 
 
@@ -97,12 +98,12 @@ def bounds(direction, levels, before, after):
     """Keep each level from the lower of its rates to the higher of its ceilings, and the sum within the total."""
     policies = (before.promise(direction), after.promise(direction))
     names = {level: f"{pod} {direction.value}" for pod, level in PODS.items() if level in levels}
-    total_bps = max(one.total_bps for one in policies)
+    total_bps = max(policy.total_bps for policy in policies)
     expected = {tuple(names.values()): at_most(1.05 * total_bps)}
     for level, name in names.items():
         expected[name] = Bounds(
-            low_bps=0.95 * min(one.expected_bps(levels)[level] for one in policies),
-            high_bps=1.05 * max(one.most_bps().get(level, total_bps) for one in policies),
+            low_bps=0.95 * min(policy.expected_bps(levels)[level] for policy in policies),
+            high_bps=1.05 * max(policy.most_bps().get(level, total_bps) for policy in policies),
             burst_bytes=8 * UDP_PAYLOAD,
         )
     return expected
@@ -113,8 +114,8 @@ def change_and_revert(rig, daemon, setting, *, under_traffic):
     with rig.node.entered():
         devices = (socket.if_nametoindex(rig.uplink), handles.IFB_INDEX)
     watching = rig.node.fork(watch, 2 * _STEP_S, devices)
-    for one in (setting, START):
-        daemon.configure(one.document(rig))
+    for next_setting in (setting, START):
+        daemon.configure(next_setting.document(rig))
         time.sleep(_STEP_S)
     for direction, trees in zip(Direction, watching.result(), strict=True):
         before, after = START.promise(direction), setting.promise(direction)
@@ -157,5 +158,7 @@ def test_a_change_and_its_reversal_are_safe_at_every_moment(node, name: str) -> 
 def is_applied(tree: Tree, policy: DirectionPolicy) -> bool:
     """Check the total, and the guarantees and ceilings of L1 and L2."""
     expected = [policy.percent(share) for share in (*policy.guarantees, *policy.ceilings)]
-    has = [one[level] for one in (tree.rates_bps, tree.ceilings_bps) for level in (Level.L1, Level.L2)]
+    has = [
+        by_level[level] for by_level in (tree.rates_bps, tree.ceilings_bps) for level in (Level.L1, Level.L2)
+    ]
     return [tree.total_bps, *has] == pytest.approx([policy.total_bps, *expected], rel=0.01)

@@ -118,7 +118,7 @@ def test_a_vpn_tunnel_is_shaped_at_the_device_of_the_overridden_default_route(ma
 
 def exits(report, source, iif):
     rules = matching_rules(report.routing, version=4, source=ipaddress.ip_address(source), iif=iif)
-    return [out.device for one in rules for out in one.exits]
+    return [out.device for rule in rules for out in rule.exits]
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,9 @@ def test_an_exit_is_shaped_by_the_uplink_below_it(make_node):
     part = "link add link up0 up0.7 type macvlan\nlink set up0.7 up\nroute add default dev up0.7"
     report = make_node(PAIR + part).read(named("up*"))
     assert names(report) == ["up0", "up1"]
-    assert [(out.device, out.uplinks) for one in report.routing for out in one.exits] == [("up0.7", ("up0",))]
+    assert [(out.device, out.uplinks) for rule in report.routing for out in rule.exits] == [
+        ("up0.7", ("up0",))
+    ]
 
 
 def test_a_pattern_follows_devices_and_skips_those_of_pods(make_node):
@@ -184,17 +186,21 @@ def test_a_pattern_follows_devices_and_skips_those_of_pods(make_node):
 
 
 def test_a_name_comes_before_a_pattern_and_each_match_has_the_patterns_bandwidth(make_node):
-    each, own = PerDirection(tx=10**9, rx=None), PerDirection(tx=10**8, rx=None)
+    pattern_bandwidth, own = PerDirection(tx=10**9, rx=None), PerDirection(tx=10**8, rx=None)
     expected = (
-        ConfiguredUplink(name=IfName("up[0-9]"), bandwidth=each),
+        ConfiguredUplink(name=IfName("up[0-9]"), bandwidth=pattern_bandwidth),
         ConfiguredUplink(name=IfName("up1"), bandwidth=own),
     )
     report = make_node(PAIR + veth("up2")).read(expected)
-    assert {one.name: one.configured for one in report.uplinks} == {"up0": each, "up1": own, "up2": each}
-    assert "uplinks-stacked" not in {one.code for one in report.findings}
+    assert {uplink.name: uplink.configured for uplink in report.uplinks} == {
+        "up0": pattern_bandwidth,
+        "up1": own,
+        "up2": pattern_bandwidth,
+    }
+    assert "uplinks-stacked" not in {finding.code for finding in report.findings}
 
 
 def test_a_pattern_is_missing_only_when_no_entry_matches(make_node):
     node = make_node(PAIR)
     assert names(node.read(named("eth*", "up?"))) == ["up0", "up1"]
-    assert [(one.name, one.present) for one in node.read(named("eth*")).uplinks] == [("eth*", False)]
+    assert [(uplink.name, uplink.present) for uplink in node.read(named("eth*")).uplinks] == [("eth*", False)]

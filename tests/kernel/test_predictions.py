@@ -21,7 +21,7 @@ SMALL = (
 
 
 @pytest.mark.serial
-@pytest.mark.parametrize("small", SMALL, ids=lambda one: one.name)
+@pytest.mark.parametrize("small", SMALL, ids=lambda small_case: small_case.name)
 def test_kernel_matches_the_prediction(small: Case) -> None:
     _, predicted = predicted_bps(small)
     expected = shares({pods_of(small, level): bps for level, bps in predicted.items()}, burst_bytes=GSO_BYTES)
@@ -30,8 +30,8 @@ def test_kernel_matches_the_prediction(small: Case) -> None:
 
 
 def test_every_scenario_in_the_table_is_valid() -> None:
-    assert len(CASES) == len({one.name for one in CASES}) == 30
-    for one in CASES:
-        (found,) = predict(read_scenario(text_of(one), one.name))
-        assert found.direction is one.way
-        assert sum(found.phases[-1].levels_bps) <= found.total_bps * 1.001
+    assert len(CASES) == len({listed_case.name for listed_case in CASES}) == 30
+    for listed_case in CASES:
+        (prediction,) = predict(read_scenario(text_of(listed_case), listed_case.name))
+        assert prediction.direction is listed_case.way
+        assert sum(prediction.phases[-1].levels_bps) <= prediction.total_bps * 1.001

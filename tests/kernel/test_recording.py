@@ -67,9 +67,9 @@ def wait_for(file: Path, key: str, count: int) -> None:
 
 def replayed(capsys: pytest.CaptureFixture[str], *words: str) -> dict[str, Any]:
     code = main(["replay", "--json", *words])
-    found: dict[str, Any] = json.loads(capsys.readouterr().out)
-    assert (code, found["equal"], found["unequal"]) == (0, True, [])
-    return found
+    replay: dict[str, Any] = json.loads(capsys.readouterr().out)
+    assert (code, replay["equal"], replay["unequal"]) == (0, True, [])
+    return replay
 
 
 def test_recording_of_real_traffic_replays_identically(
@@ -86,19 +86,19 @@ def test_recording_of_real_traffic_replays_identically(
         traffic.tcp("api", towards_pod=True).start()
         time.sleep(1)
         traffic.stop()
-    found = replayed(capsys, str(file))
-    assert {(one["device"], one["direction"]) for one in found["units"]} == {
+    replay = replayed(capsys, str(file))
+    assert {(unit["device"], unit["direction"]) for unit in replay["units"]} == {
         (rig.uplink, "tx"),
         ("netqos-ifb", "rx"),
     }
-    assert found["decisions"] > 60
-    assert all(one["recorded"]["contention_s"] > 0.5 for one in found["units"])
+    assert replay["decisions"] > 60
+    assert all(unit["recorded"]["contention_s"] > 0.5 for unit in replay["units"])
     changed = replayed(capsys, str(file), "--policy", str(other))
     lowest = {
-        one["direction"]: [
-            one[which]["levels"]["L0"]["lowest_ceiling_bps"] // 1_000_000 for which in ("recorded", "other")
+        unit["direction"]: [
+            unit[which]["levels"]["L0"]["lowest_ceiling_bps"] // 1_000_000 for which in ("recorded", "other")
         ]
-        for one in changed["units"]
+        for unit in changed["units"]
     }
     assert 55 <= lowest["tx"][0] <= 57
     assert 69 <= lowest["tx"][1] <= 73
@@ -126,8 +126,8 @@ def test_a_changed_policy_and_a_killed_daemon_are_in_the_recording(
         wait_for(file, "policies", 3)
         time.sleep(0.5)
         traffic.stop()
-    found = replayed(capsys, str(file))
-    assert [one["why"] for one in found["gaps"]] == ["the daemon was not there"]
+    replay = replayed(capsys, str(file))
+    assert [gap["why"] for gap in replay["gaps"]] == ["the daemon was not there"]
     lines = [json.loads(line) for line in file.read_text(encoding="ascii").splitlines()]
     assert sum("recording" in line for line in lines) == 2
-    assert found["units"][0]["recorded"]["decisions"] > 20
+    assert replay["units"][0]["recorded"]["decisions"] > 20

@@ -55,7 +55,7 @@ def sent_bytes(rig: Rig, pod: str) -> int:
     def read() -> int:
         lines = Folder("/proc/thread-self/net/dev").read_text(encoding="ascii").splitlines()[2:]
         fields = [line.replace(":", " ").split() for line in lines]
-        return sum(int(one[9]) for one in fields if one[0] != "lo")
+        return sum(int(row[9]) for row in fields if row[0] != "lo")
 
     return rig.pod(pod).call(read)
 
@@ -66,7 +66,7 @@ def test_every_path_carries_the_predicted_bytes(rig: Rig) -> None:
     exchanges = [Exchange(path=path, count=20, question=1000, answer=500) for path in paths]
     before = sent_bytes(rig, "web")
     run_exchanges(exchanges)
-    expected = sum(one.pod_bytes(Direction.TX) for one in exchanges)
+    expected = sum(exchange.pod_bytes(Direction.TX) for exchange in exchanges)
     assert sent_bytes(rig, "web") - before == pytest.approx(expected, rel=0.02)
 
 
@@ -83,8 +83,8 @@ def test_a_pod_on_the_hosts_network_runs_in_its_own_cgroup() -> None:
     try:
         with Rig(host_pods=("proxy",)) as rig:
             proxy = rig.place("proxy")
-            found = proxy.call(lambda: Folder("/proc/self/cgroup").read_text(encoding="utf-8"))
-            assert f"0::{rig.host_pods['proxy'].path}" in found
+            cgroups = proxy.call(lambda: Folder("/proc/self/cgroup").read_text(encoding="utf-8"))
+            assert f"0::{rig.host_pods['proxy'].path}" in cgroups
             run_exchanges(
                 [Exchange(path=path, count=2, question=100, answer=50) for path in outward(rig, "proxy")]
             )

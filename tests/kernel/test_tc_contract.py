@@ -17,7 +17,7 @@ pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-soc
 
 
 def at_uplink(state: DesiredState) -> DesiredState:
-    return replace(state, uplinks=tuple(replace(one, index=UPLINK.index) for one in state.uplinks))
+    return replace(state, uplinks=tuple(replace(uplink, index=UPLINK.index) for uplink in state.uplinks))
 
 
 class TestTcBackend(BackendContract):

@@ -59,8 +59,8 @@ def parents(rig: Rig) -> dict[str, str]:
 def findings(daemon: Daemon) -> dict[str, str]:
     """Return the code and severity of every node and backend finding."""
     status = daemon.client.get("/v1/status")
-    found = [*status["findings"], *status["backends"]["tc"]["findings"]]
-    return {one["code"]: one["severity"] for one in found}
+    all_findings = [*status["findings"], *status["backends"]["tc"]["findings"]]
+    return {finding["code"]: finding["severity"] for finding in all_findings}
 
 
 def repairs(daemon: Daemon) -> int:
@@ -98,7 +98,7 @@ def test_repeated_root_deletion_never_leaves_a_partial_tree(rig: Rig, daemon: Da
     assert parents(rig) == {}
     assert "keeps changing it" in daemon.client.get("/v1/status")["directions"]["tx"]["not_enforced"]
     explained = daemon.client.get("/v1/explain?pod=web")["enforcement"]
-    reported = {one["direction"]: one["reason"] for one in explained if one["what"] == "level"}
+    reported = {entry["direction"]: entry["reason"] for entry in explained if entry["what"] == "level"}
     assert "keeps changing it" in reported["egress"]
     assert reported["ingress"] == ""
 
@@ -116,8 +116,8 @@ def test_a_pod_whose_class_keeps_drifting_gets_a_finding(rig: Rig, daemon: Daemo
         tc(rig, f"class change dev up0 parent 4e51:10 classid {leaf} htb rate 1mbit ceil 1mbit")
 
     def reported() -> list[str]:
-        found = daemon.client.get("/v1/explain?pod=web")["findings"]
-        return [one["message"] for one in found if one["code"] == "not-enforced-egress"]
+        pod_findings = daemon.client.get("/v1/explain?pod=web")["findings"]
+        return [finding["message"] for finding in pod_findings if finding["code"] == "not-enforced-egress"]
 
     assert eventually(reported)
     assert "keeps changing it" in reported()[0]
@@ -130,7 +130,7 @@ def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
     def levels() -> dict[str, list[bool]]:
         directions = daemon.client.get("/v1/status")["directions"]
         return {
-            direction: [one["enforced"] for one in reported["levels"].values()]
+            direction: [level["enforced"] for level in reported["levels"].values()]
             for direction, reported in directions.items()
         }
 
@@ -149,7 +149,7 @@ def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
     for reported in status["directions"].values():
         assert "table inet netqos: " in reported["not_enforced"]
     reported = daemon.client.get("/v1/explain?pod=web")
-    assert [one["enforced"] for one in reported["enforcement"]] == [False, False]
+    assert [entry["enforced"] for entry in reported["enforcement"]] == [False, False]
     assert "not-enforced-egress" not in findings(daemon)
     assert "flags dormant" in rig.node.run(["nft", "list", "table", "inet", "netqos"]).stdout
 
@@ -167,7 +167,7 @@ def test_a_foreign_rule_that_sets_a_managed_class_is_in_status_while_it_exists(
     )
     assert promptly(daemon, lambda: findings(daemon).get("class-set-by-others") == "error", 3)
     explained = daemon.client.get("/v1/explain?pod=batch")["findings"]
-    assert [one["code"] for one in explained] == ["class-set-by-others"]
+    assert [finding["code"] for finding in explained] == ["class-set-by-others"]
     rig.node.run(["nft", "flush", "chain", "ip", "qos", "late"])
     assert promptly(daemon, lambda: "class-set-by-others" not in findings(daemon), 3)
     assert repairs(daemon) == 0
@@ -315,4 +315,4 @@ def test_a_port_that_cannot_be_redirected_is_reported_until_it_can() -> None:
 def refused(daemon: Daemon, name: str) -> set[tuple[str, str]]:
     """Return a pod's settings that are not enforced, with their direction."""
     explained = daemon.client.get(f"/v1/explain?pod={name}")["enforcement"]
-    return {(one["what"], one["direction"]) for one in explained if one["reason"]}
+    return {(entry["what"], entry["direction"]) for entry in explained if entry["reason"]}

@@ -81,7 +81,7 @@ def watched(*pods: str, network: str = "routed") -> Iterator[Watched]:
 
 
 def reported(findings: tuple[Finding, ...]) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in findings]
+    return [(finding.code, finding.subject) for finding in findings]
 
 
 def pods(node: ShapedNode) -> tuple[DesiredPod, DesiredPod]:
@@ -124,10 +124,10 @@ def burst(address: str, count: int, *, segments: int = 1) -> None:
 
 async def test_a_healthy_node_has_no_findings() -> None:
     """Covers single and GSO packets in both families, from pods, to pods and from the node."""
-    with watched("web", "bulk") as one:
-        node, wire = one.node, one.node.rig.wire
+    with watched("web", "bulk") as watched_node:
+        node, wire = watched_node.node, watched_node.node.rig.wire
         await node.apply_state(node.both(*pods(node)))
-        await one.poll()
+        await watched_node.poll()
         for _ in range(3):
             node.rig.pod("web").call(burst, wire.address, 1500)
             node.rig.pod("bulk").call(burst, wire.address, 60, segments=20)
@@ -135,17 +135,17 @@ async def test_a_healthy_node_has_no_findings() -> None:
             node.rig.node.call(burst, wire.address, 200)
             wire.call(burst, node.rig.pod("web").address, 1200)
             wire.call(burst, node.rig.pod("bulk").address, 60, segments=20)
-            assert await one.poll() == ()
+            assert await watched_node.poll() == ()
         shown = node.tc("-s", "class", "show", "dev", "up0", "classid", "4e51:1")
         assert int(shown.split("Sent ")[1].split()[0]) > 9_000_000
 
 
 @pytest.mark.parametrize("network", ["routed", "bridge"])
 async def test_packets_redirected_past_the_ip_stack_are_reported(network: str) -> None:
-    with watched("web", "bulk", network=network) as one:
-        node, wire = one.node, one.node.rig.wire
+    with watched("web", "bulk", network=network) as watched_node:
+        node, wire = watched_node.node, watched_node.node.rig.wire
         await node.apply_state(node.both(*pods(node)))
-        await one.poll()
+        await watched_node.poll()
         web = node.rig.pod("web")
         device = web.link
         where = ("dev", device, "ingress", "protocol", "ip", "prio", "1")
@@ -155,49 +155,49 @@ async def test_packets_redirected_past_the_ip_stack_are_reported(network: str) -
         )
         for _ in range(2):
             web.call(send, wire.address, 100)
-            assert reported(await one.poll()) == []
+            assert reported(await watched_node.poll()) == []
         web.call(send, wire.address, 100)
-        assert reported(await one.poll()) == [("unclassed-past-the-stack", "up0")]
+        assert reported(await watched_node.poll()) == [("unclassed-past-the-stack", "up0")]
 
 
 async def test_a_forged_source_is_reported() -> None:
-    with watched("web", "bulk") as one:
-        node, wire = one.node, one.node.rig.wire
+    with watched("web", "bulk") as watched_node:
+        node, wire = watched_node.node, watched_node.node.rig.wire
         disable_rp_filter(node)
         await node.apply_state(node.both(*pods(node)))
-        await one.poll()
+        await watched_node.poll()
         victim, forger = node.rig.pod("web"), node.rig.pod("bulk")
         take_over(forger, "eth0", victim.address)
         findings: tuple[Finding, ...] = ()
         for _ in range(3):
             forger.call(forge, victim.address, wire.address)
-            findings = await one.poll()
+            findings = await watched_node.poll()
         assert reported(findings) == [("claimed-unclassed", "pod ns/web")]
         assert "another device" in findings[0].message
 
 
 async def test_a_priority_overwritten_by_a_later_rule_is_reported() -> None:
-    with watched("web") as one:
-        node, wire = one.node, one.node.rig.wire
+    with watched("web") as watched_node:
+        node, wire = watched_node.node, watched_node.node.rig.wire
         await node.apply_state(node.node(node.pod("web", Level.L0)))
         node.nft(
             "add table inet other; add chain inet other late { type filter hook postrouting priority 50; };"
             "add rule inet other late meta priority set 0:0\n"
         )
-        await one.poll()
+        await watched_node.poll()
         findings: tuple[Finding, ...] = ()
         for _ in range(3):
             node.rig.pod("web").call(send, wire.address, 100)
             node.rig.pod("web").call(send, wire.address6, 100)
-            findings = await one.poll()
-        assert [one.code for one in findings] == ["claimed-unclassed"]
+            findings = await watched_node.poll()
+        assert [finding.code for finding in findings] == ["claimed-unclassed"]
         assert findings[0].message.startswith("at least 100 packets")
 
 
 async def test_unclassified_ingress_is_reported() -> None:
     """A foreign rule overwrites the priority before the redirect to the IFB."""
-    with watched("web") as one:
-        node, wire = one.node, one.node.rig.wire
+    with watched("web") as watched_node:
+        node, wire = watched_node.node, watched_node.node.rig.wire
         await node.apply_state(node.both(node.pod("web", Level.L0)))
         node.nft(
             "add table inet other; add chain inet other late { type filter hook postrouting priority 50; };"
@@ -207,59 +207,59 @@ async def test_unclassified_ingress_is_reported() -> None:
         for _ in range(INGRESS_CYCLE_POLLS + INGRESS_WATCHED_POLLS):
             wire.call(send, web.address, 30)
             wire.call(send, web.address6, 30)
-            codes |= {found.code for found in await one.poll()}
+            codes |= {finding.code for finding in await watched_node.poll()}
         assert "claimed-unclassed-ingress" in codes
 
 
 async def test_a_deleted_element_is_reported_while_it_is_missing() -> None:
-    with watched("web") as one:
-        node, wire = one.node, one.node.rig.wire
+    with watched("web") as watched_node:
+        node, wire = watched_node.node, watched_node.node.rig.wire
         await node.apply_state(node.node(node.pod("web", Level.L0)))
         web, before = node.rig.pod("web"), await node.backend.observe()
-        await one.poll(before)
+        await watched_node.poll(before)
         node.nft(f"delete element inet netqos tx4 {{ {web.address} }}\n")
         for _ in range(3):
             web.call(send, wire.address, 100)
             web.call(send, wire.address6, 100)
-            await one.poll(before)
-        (found,) = one.evidence.findings()
-        assert found.message.startswith("at least 100 packets")
+            await watched_node.poll(before)
+        (finding,) = watched_node.evidence.findings()
+        assert finding.message.startswith("at least 100 packets")
         await node.repair()
-        one.clock.now_s += SHOWN_S
+        watched_node.clock.now_s += SHOWN_S
         web.call(send, wire.address, 100)
-        assert await one.poll() == ()
+        assert await watched_node.poll() == ()
 
 
 async def test_packets_that_bypass_the_qdisc_are_reported() -> None:
-    with watched("web") as one:
-        node, wire = one.node, one.node.rig.wire
+    with watched("web") as watched_node:
+        node, wire = watched_node.node, watched_node.node.rig.wire
         await node.apply_state(node.node(node.pod("web", Level.L0)))
-        await one.poll()
-        found = []
+        await watched_node.poll()
+        reports = []
         for _ in range(3):
             node.rig.pod("web").call(burst, wire.address, 1500)
             node.rig.node.call(flood_past_the_queue, "up0", 200)
-            found.append(reported(await one.poll()))
-        assert found[0] == []
-        assert found[-1] == [("counters-disagree", "up0")]
-        assert "more than headers explain" in one.evidence.findings()[0].message
+            reports.append(reported(await watched_node.poll()))
+        assert reports[0] == []
+        assert reports[-1] == [("counters-disagree", "up0")]
+        assert "more than headers explain" in watched_node.evidence.findings()[0].message
 
 
 @pytest.mark.parametrize("is_known", [True, False], ids=["known", "not-known"])
 async def test_traffic_while_there_was_no_tree_is_not_reported(*, is_known: bool) -> None:
     """Each tree carries more than its predecessor, so the counters do not reveal that it was recreated."""
-    with watched("web") as one:
-        node, wire = one.node, one.node.rig.wire
-        shaped, found = node.node(node.pod("web", Level.L0)), set[tuple[str, str]]()
+    with watched("web") as watched_node:
+        node, wire = watched_node.node, watched_node.node.rig.wire
+        shaped, reports = node.node(node.pod("web", Level.L0)), set[tuple[str, str]]()
         for round_ in range(4):
             await node.apply_state(NOTHING)
             node.rig.pod("web").call(burst, wire.address, 3000)
             plan = await node.apply_state(shaped)
             if is_known:
-                one.evidence.reset(rebuilt_devices(plan.operations))
+                watched_node.evidence.reset(rebuilt_devices(plan.operations))
             node.rig.pod("web").call(burst, wire.address, 100 * (round_ + 1))
-            found |= set(reported(await one.poll()))
-        assert found == (set() if is_known else {("counters-disagree", "up0")})
+            reports |= set(reported(await watched_node.poll()))
+        assert reports == (set() if is_known else {("counters-disagree", "up0")})
 
 
 def fill_ingress_window(node: ShapedNode, sender: str, receiver: str) -> None:
@@ -275,28 +275,28 @@ def fill_ingress_window(node: ShapedNode, sender: str, receiver: str) -> None:
 
 async def test_more_ingress_than_the_uplinks_received_is_reported() -> None:
     """The wire has a second link to the node that is not an uplink, with an unknown sender on it."""
-    with watched("web", "other") as one:
-        node = one.node
+    with watched("web", "other") as watched_node:
+        node = watched_node.node
         await node.apply_state(node.both(node.pod("web", Level.L0)))
-        await one.poll()
+        await watched_node.poll()
         findings: tuple[Finding, ...] = ()
         for _ in range(2):
             fill_ingress_window(node, "other", "web")
-            findings = await one.poll()
+            findings = await watched_node.poll()
         assert reported(findings) == [("counters-disagree", handles.IFB_NAME)]
         assert "less than headers explain" in findings[0].message
 
 
 async def test_the_diagnostic_table_survives_a_flush_and_ends_with_its_owner() -> None:
-    with watched("web") as one:
-        node = one.node
+    with watched("web") as watched_node:
+        node = watched_node.node
         await node.apply_state(node.node(node.pod("web", Level.L0)))
-        await one.poll()
+        await watched_node.poll()
         assert "watch" not in node.rig.node.run(["nft", "list", "tables"]).stdout
         node.rig.node.call(send_unclassified, "up0", 20)
-        await one.poll()
+        await watched_node.poll()
         node.nft("flush ruleset")
         tables = node.rig.node.run(["nft", "list", "tables"]).stdout
         assert tables.startswith("table netdev netqos_watch_")
-        one.evidence.stop()
+        watched_node.evidence.stop()
         assert node.rig.node.run(["nft", "list", "tables"]).stdout == ""

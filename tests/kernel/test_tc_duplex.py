@@ -36,7 +36,7 @@ async def test_a_low_limit_queues_three_frames_of_a_gso_packet_and_counts_the_re
         sender, receiver = (web, wire) if direction is Direction.TX else (wire, web)
         sender.call(send_one_gso_packet, receiver.address, 40)
         (leaves,) = (await node.backend.counters()).values()
-        assert [one.drops for one in leaves if one.direction is direction] == [37]
+        assert [leaf.drops for leaf in leaves if leaf.direction is direction] == [37]
 
 
 async def test_the_leaf_qdisc_follows_the_limit_and_the_total_and_is_read_back():

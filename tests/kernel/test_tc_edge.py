@@ -66,7 +66,7 @@ class EdgeNode:
     def pair(self, place, kind=socket.SOCK_DGRAM, *, version=4, port=0, addresses=None):
         """Return a socket in `place` and its peer on the wire, connected to each other."""
         here, there = addresses or (
-            one.address if version == 4 else one.address6 for one in (place, self.rig.wire)
+            endpoint.address if version == 4 else endpoint.address6 for endpoint in (place, self.rig.wire)
         )
         local, remote = self.bound(place, kind, here), self.bound(self.rig.wire, kind, there, port)
         if kind == socket.SOCK_DGRAM:
@@ -83,11 +83,11 @@ class EdgeNode:
         uid = name if name == DOWNLOADS_UID else states.pod_uid(f"ns/{name}")
         await self.backend.observe()
         leaves = (await self.backend.counters())[uid]
-        return sum(one.sent_packets for one in leaves if (one.direction, one.rule) == (direction, rule))
+        return sum(leaf.sent_packets for leaf in leaves if (leaf.direction, leaf.rule) == (direction, rule))
 
     async def codes(self):
         plan = self.backend.plan(self.node.desired, await self.backend.observe())
-        return {(one.code, one.subject) for one in plan.findings}
+        return {(finding.code, finding.subject) for finding in plan.findings}
 
     def run(self, command):
         return self.rig.node.run(command.split()).stdout
@@ -161,7 +161,9 @@ async def test_a_macvlan_pod_counts_as_enforced_once_its_packets_have_passed(edg
     edge.web.run(f"ip route add {edge.rig.wire.address} via 10.7.0.1 dev eth0 onlink".split())
     edge.node.nft(MASQUERADE)
     await edge.apply()
-    local, remote = (edge.bound(one, socket.SOCK_DGRAM, one.address) for one in (edge.web, edge.rig.wire))
+    local, remote = (
+        edge.bound(place, socket.SOCK_DGRAM, place.address) for place in (edge.web, edge.rig.wire)
+    )
     local.connect(remote.getsockname())
     local.send(b".")
     sender = remote.recvfrom(1)[1]
@@ -174,7 +176,7 @@ async def test_a_macvlan_pod_counts_as_enforced_once_its_packets_have_passed(edg
 async def test_traffic_between_macvlan_pods_is_not_shaped(edge):
     other = edge.rig.add_pod("other")
     await edge.node.apply_state(edge.node.both(edge.node.pod("web"), edge.node.pod("other")))
-    local, remote = (edge.bound(one, socket.SOCK_DGRAM, one.address) for one in (edge.web, other))
+    local, remote = (edge.bound(place, socket.SOCK_DGRAM, place.address) for place in (edge.web, other))
     local.connect(remote.getsockname())
     remote.connect(local.getsockname())
     talk(local, remote)
@@ -185,7 +187,7 @@ async def test_traffic_between_macvlan_pods_is_not_shaped(edge):
 
 async def test_rules_apply_at_the_edge(edge):
     ports = PortMatch(
-        ranges=tuple(PortRange(low=one, high=one) for one in range(RULE_PORT, RULE_PORT + 20, 2))
+        ranges=tuple(PortRange(low=port, high=port) for port in range(RULE_PORT, RULE_PORT + 20, 2))
     )
     rule = (Rule(matches=(ports, IpMatch(networks=("0.0.0.0/0", "::/0"))), maximum_bps=10 * M, dscp=10),)
     await edge.apply(level=Level.L0, rules=PerDirection(tx=rule, rx=rule))
@@ -287,7 +289,9 @@ async def test_drift_is_repaired_and_cleanup_removes_the_table(edge):
     for drift in (*DRIFTS, forged):
         edge.node.nft(drift)
         plan = edge.backend.plan(edge.node.desired, await edge.backend.observe())
-        assert [(one.subject, one.is_repair) for one in plan.operations] == [(f"table {TABLE}", True)], drift
+        assert [(operation.subject, operation.is_repair) for operation in plan.operations] == [
+            (f"table {TABLE}", True)
+        ], drift
         assert (await edge.backend.apply(plan)).ok, drift
         assert (await edge.backend.observe()).specs[EdgeKey()] == intact, drift
 
@@ -302,9 +306,9 @@ async def test_drift_is_repaired_and_cleanup_removes_the_table(edge):
     try:
         assert (await restarted.probe()).host_ingress
         assert not [
-            one
-            for one in restarted.plan(edge.node.desired, await restarted.observe()).operations
-            if "table" in one.subject
+            operation
+            for operation in restarted.plan(edge.node.desired, await restarted.observe()).operations
+            if "table" in operation.subject
         ]
     finally:
         await restarted.close()

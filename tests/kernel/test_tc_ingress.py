@@ -72,7 +72,7 @@ def pod(
 
 def codes(plan: Plan) -> list[str]:
     """Return the findings, except those that every bridge has."""
-    return [one.code for one in plan.findings if one.code != "source-not-verified"]
+    return [finding.code for finding in plan.findings if finding.code != "source-not-verified"]
 
 
 def leftovers(node: ShapedNode) -> tuple[str, ...]:
@@ -85,7 +85,9 @@ def leftovers(node: ShapedNode) -> tuple[str, ...]:
         without_flows(run(["nft", "list", "ruleset"]).stdout),
     ]
     names = re.findall(r"^\d+: ([^:@]+)", shown[0], re.MULTILINE)
-    return *shown, *(run(["tc", "filter", "show", "dev", one, "egress"], check=False).stdout for one in names)
+    return *shown, *(
+        run(["tc", "filter", "show", "dev", device, "egress"], check=False).stdout for device in names
+    )
 
 
 @pytest.mark.parametrize("network", ["routed", "routed-masquerade", "bridge", "bridge-masquerade"])
@@ -123,9 +125,9 @@ async def test_with_the_bpf_classifier_local_traffic_skips_the_ifb(network: str)
         node.rig.wire.call(send, node.rig.pod("web").address6, 100)
         node.rig.node.call(send, node.rig.pod("web").address, 300)
         node.rig.pod("bulk").call(send, node.rig.pod("web").address6, 500)
-        found = Counter(node.packets(RX)) - before
-        assert 200 <= found[web] < 230
-        assert found[LOCAL] == 0
+        packets = Counter(node.packets(RX)) - before
+        assert 200 <= packets[web] < 230
+        assert packets[LOCAL] == 0
 
 
 @pytest.mark.kernel("cls-bpf")
@@ -157,7 +159,7 @@ async def test_a_dangling_redirect_is_deleted_if_the_ifb_cannot_be_created() -> 
         plan = node.backend.plan(expected, await node.backend.observe())
         node.rig.node.run(["ip", "link", "add", handles.IFB_NAME, "type", "veth", "peer", "name", "other"])
         result = await node.backend.apply(plan)
-        assert {"EEXIST"} < {one.code for one in result.failures}
+        assert {"EEXIST"} < {failure.code for failure in result.failures}
         assert "mirred" not in node.tc("filter", "show", "dev", node.rig.pod("web").link, "egress")
         node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
         await node.repair()
@@ -174,12 +176,14 @@ async def test_u32_and_bpf_redirects_replace_each_other() -> None:
         await node.apply_state(expected)
         await require_bpf_classifier(node)
         plan = await node.apply_state(expected)
-        assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}
+        assert {operation.subject.split(" at ")[0] for operation in plan.operations} == {"redirect"}
         specs = (await node.backend.observe()).specs
-        assert {one.uses_bpf_classifier for one in specs.values() if isinstance(one, RedirectSpec)} == {True}
+        assert {spec.uses_bpf_classifier for spec in specs.values() if isinstance(spec, RedirectSpec)} == {
+            True
+        }
         other = make_backend(node.rig.node, node.state)
         plan = await converge(other, expected)
-        assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}
+        assert {operation.subject.split(" at ")[0] for operation in plan.operations} == {"redirect"}
         other.close_sync()
         await node.apply_state(expected)
         assert await node.backend.is_untouched()
@@ -226,12 +230,12 @@ async def test_exactly_the_traffic_for_pods_is_counted() -> None:
         )
         path = node.backend.fast_path()
         assert path is not None
-        (before,) = (one for one in path.sample() if one.unit.direction is RX)
+        (before,) = (sample for sample in path.sample() if sample.unit.direction is RX)
         assert (before.unit, path.current_room(before.unit)) == (Unit(RX, IfName(handles.IFB_NAME)), 20 * M)
         node.rig.wire.call(overflow, node.rig.pod("bulk").address, 10_000)
         node.rig.wire.call(send, node.rig.node.address, 2000, size=1000)
         node.rig.pod("bulk").call(send, node.rig.pod("web").address, 3000, size=1000)
-        (after,) = (one for one in path.sample() if one.unit.direction is RX)
+        (after,) = (sample for sample in path.sample() if sample.unit.direction is RX)
         path.close()
     assert after.device_bytes is not None
     assert before.device_bytes is not None
@@ -297,9 +301,9 @@ async def test_a_partly_applied_plan_is_completed_by_the_next_backend() -> None:
                 await node.backend.apply(replace(plan, operations=plan.operations[:step]))
                 following = make_backend(node.rig.node, node.state)
                 await converge(following, goal)
-                found = await following.observe()
-                assert Counter(map(type, found.ours)) == end
-                assert not following.plan(goal, found)
+                observed = await following.observe()
+                assert Counter(map(type, observed.ours)) == end
+                assert not following.plan(goal, observed)
                 following.close_sync()
             await node.apply_state(goal)
         await node.apply_state(NOTHING)
@@ -346,11 +350,11 @@ def numbered(address: str, count: int, gap_s: float) -> None:
 def taken(sink: socket.socket) -> list[int]:
     """Return the numbers that arrived."""
     sink.settimeout(0.3)
-    found = []
+    numbers = []
     with contextlib.suppress(TimeoutError):
         while True:
-            found.append(int.from_bytes(sink.recv(2048)[:4], "big"))
-    return found
+            numbers.append(int.from_bytes(sink.recv(2048)[:4], "big"))
+    return numbers
 
 
 @pytest.mark.parametrize("network", ["routed", "bridge"])
@@ -378,7 +382,7 @@ async def test_redirects_are_repaired_whenever_the_ifb_is_deleted() -> None:
         node.rig.node.run(["ip", "route", "add", "10.99.0.0/24", "dev", node.rig.pod("web").link])
         node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
         plan = await node.apply_state(expected)
-        assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
+        assert "redirect" in {operation.subject.split(" at ")[0] for operation in plan.operations}
         assert node.backend._kernel is not None
         await node.backend.observe()
         refresh = node.backend._kernel.monitor.refresh
@@ -391,7 +395,7 @@ async def test_redirects_are_repaired_whenever_the_ifb_is_deleted() -> None:
         with mock.patch.object(node.backend._kernel.monitor, "refresh", refresh_too_early):
             observed = await node.backend.observe()
         plan = node.backend.plan(expected, observed)
-        assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
+        assert "redirect" in {operation.subject.split(" at ")[0] for operation in plan.operations}
 
 
 async def test_a_recreated_device_is_no_drift_and_a_vanished_one_no_failure() -> None:
@@ -404,12 +408,16 @@ async def test_a_recreated_device_is_no_drift_and_a_vanished_one_no_failure() ->
         node.rig.node.run(["ip", "link", "set", veth, "up"])
         node.rig.node.run(["ip", "route", "add", address, "dev", veth])
         plan = node.backend.plan(expected, await node.backend.observe())
-        assert [(one.is_repair, one.concerns) for one in plan.operations] == [(False, ("pod ns/new",))]
+        assert [(operation.is_repair, operation.concerns) for operation in plan.operations] == [
+            (False, ("pod ns/new",))
+        ]
         node.rig.node.run(["ip", "link", "del", veth])
         assert (await node.backend.apply(plan)).ok
         node.tc("qdisc", "del", "dev", node.rig.pod("web").link, "clsact")
         plan = node.backend.plan(expected, await node.backend.observe())
-        assert [(one.is_repair, one.concerns) for one in plan.operations] == [(True, ("pod ns/web",))]
+        assert [(operation.is_repair, operation.concerns) for operation in plan.operations] == [
+            (True, ("pod ns/web",))
+        ]
 
 
 @pytest.mark.parametrize("leaving", [["del", handles.IFB_NAME], ["set", handles.IFB_NAME, "name", "foo0"]])
@@ -417,7 +425,11 @@ async def test_a_foreign_device_in_the_ifbs_place_is_left_alone(leaving: list[st
     with shaped_node("web") as node:
         node.rig.node.run(["ip", "link", "add", handles.IFB_NAME, "type", "veth", "peer", "name", "other"])
         plan = await node.apply_state(desired(node, pod(node, "web")))
-        (finding,) = [one for one in plan.findings if one.code == "not-enforced-ingress"]
+        (finding,) = [
+            listed_finding
+            for listed_finding in plan.findings
+            if listed_finding.code == "not-enforced-ingress"
+        ]
         assert finding.subject == "rx"
         assert handles.IFB_NAME in finding.message
         assert f"htb {handles.text(handles.ROOT)}" in node.tc("qdisc", "show", "dev", "up0")
@@ -450,9 +462,13 @@ async def test_a_foreign_filter_in_the_redirects_place_stays_and_is_reported(
             node.tc("filter", "show", "dev", veth, "egress"),
         )
         plan = await node.apply_state(desired(node, pod(node, "web"), pod(node, "bulk")))
-        found = {one.subject: one.message for one in plan.findings if one.code == "not-enforced-ingress"}
-        assert set(found) == {veth, "pod ns/web"}
-        assert expected_text in found[veth]
+        messages = {
+            finding.subject: finding.message
+            for finding in plan.findings
+            if finding.code == "not-enforced-ingress"
+        }
+        assert set(messages) == {veth, "pod ns/web"}
+        assert expected_text in messages[veth]
         assert await node.backend.is_untouched()
         await node.apply_state(NOTHING)
         assert listed == (
@@ -483,7 +499,7 @@ async def test_a_pod_whose_bridge_port_cannot_be_redirected_is_reported() -> Non
 
 
 def denied(plan: Plan) -> set[str]:
-    return {one.subject for one in plan.findings if one.code == "not-enforced-ingress"}
+    return {finding.subject for finding in plan.findings if finding.code == "not-enforced-ingress"}
 
 
 @pytest.mark.serial
@@ -531,9 +547,9 @@ async def test_each_kind_of_drift_is_detected_and_repaired_minimally(drifted: Sh
     plan = await node.apply_state(expected)
     allowed = [pattern.format(**names) for pattern in RX_DRIFTS[name].repairs]
     unexpected = [
-        one.subject
-        for one in plan.operations
-        if not any(re.fullmatch(pattern, one.subject) for pattern in allowed)
+        operation.subject
+        for operation in plan.operations
+        if not any(re.fullmatch(pattern, operation.subject) for pattern in allowed)
     ]
     assert plan.operations
     assert not unexpected

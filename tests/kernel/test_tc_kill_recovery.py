@@ -198,13 +198,13 @@ async def test_a_kill_while_writing_rules_allows_both_completion_and_cleanup(
     host: UplinkHost,
 ) -> None:
     """The rules use sets. No set may outlive its rules, and no rule its class."""
-    lists = PortMatch(ranges=tuple(PortRange(low=one, high=one) for one in range(80, 90, 2)))
+    lists = PortMatch(ranges=tuple(PortRange(low=port, high=port) for port in range(80, 90, 2)))
     some = PerDirection(
         tx=(Rule(matches=(lists,), maximum_bps=8 * M), Rule(matches=(), dscp=10)),
         rx=(Rule(matches=(lists,), maximum_bps=9 * M),),
     )
     plain = DESIRED
-    ruled = replace(plain, pods=tuple(replace(one, rules=some) for one in plain.pods))
+    ruled = replace(plain, pods=tuple(replace(pod, rules=some) for pod in plain.pods))
     await apply_state(host, plain)
     before, after = seen(host), 0
     while await kill_within(host, ruled, after):
@@ -218,9 +218,9 @@ async def test_a_kill_while_writing_rules_allows_both_completion_and_cleanup(
     await apply_state(host, NOTHING)
 
 
-def reported(one: tuple[list[str], str]) -> tuple[list[str], list[str]]:
+def reported(kernel_state: tuple[list[str], str]) -> tuple[list[str], list[str]]:
     """Leave out the leaves' minors, which change when a pod gets its first rule class."""
-    qdiscs, ruleset = one
+    qdiscs, ruleset = kernel_state
     return sorted(re.sub(r"\b[0-9a-f]+:[0-9a-f]*", "", line) for line in qdiscs), sorted(
         re.sub(r"4e5[12]:[0-9a-f]+", "", line) for line in ruleset.splitlines()
     )

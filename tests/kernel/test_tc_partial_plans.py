@@ -44,14 +44,15 @@ def parents(host: UplinkHost) -> dict[str, str]:
     """Return the uplink's classes with their parents."""
     listed = tc(host, "class show dev up0")
     return {
-        one: parent or "root" for one, parent in re.findall(r"class htb (\S+) (?:parent (\S+)|root)", listed)
+        classid: parent or "root"
+        for classid, parent in re.findall(r"class htb (\S+) (?:parent (\S+)|root)", listed)
     }
 
 
 async def apply_part(backend: TcBackend, keeps: Callable[[Key], bool]) -> ApplyResult:
     """Apply a plan with some operations deferred."""
     plan = backend.plan(DESIRED, await backend.observe())
-    part = tuple(one for one in plan.operations if keeps(key_of(one)))
+    part = tuple(operation for operation in plan.operations if keeps(key_of(operation)))
     assert 0 < len(part) < len(plan.operations)
     return await backend.apply(replace(plan, operations=part))
 
@@ -62,7 +63,7 @@ def key_of(operation: Operation) -> Key:
 
 
 def failed(result: ApplyResult) -> dict[Key, str]:
-    return {key_of(one.operation): one.code for one in result.failures}
+    return {key_of(failure.operation): failure.code for failure in result.failures}
 
 
 def test_htb_turns_a_class_with_a_missing_parent_into_a_root_class(host: UplinkHost) -> None:
@@ -76,13 +77,15 @@ async def test_no_leaf_is_created_while_its_level_is_deferred(host: UplinkHost) 
     backend = host.backend()
     await converge(backend, DESIRED)
     before = parents(host)
-    (leaf,) = [one for one, parent in before.items() if parent == "4e51:12"]
+    (leaf,) = [classid for classid, parent in before.items() if parent == "4e51:12"]
     tc(host, f"class del dev up0 classid {leaf}")
     tc(host, "class del dev up0 classid 4e51:12")
     result = await apply_part(backend, lambda key: key != L2)
     assert set(failed(result).values()) == {SKIPPED}
     assert "class 4e51:12 on up0, which does not exist" in result.failures[0].message
-    assert parents(host) == {one: parent for one, parent in before.items() if one not in ("4e51:12", leaf)}
+    assert parents(host) == {
+        classid: parent for classid, parent in before.items() if classid not in ("4e51:12", leaf)
+    }
     await converge(backend, DESIRED)
     assert parents(host) == before
 
@@ -122,8 +125,10 @@ async def test_a_pod_keeps_its_leaf_while_the_new_one_is_deferred(host: UplinkHo
     elements = (await backend.observe()).elements
     moved = replace(DESIRED, pods=(replace(BATCH, level=Level.L0),))
     plan = backend.plan(moved, await backend.observe())
-    new = next(key_of(one) for one in plan.operations if one.detail.startswith("ns/batch: rate"))
-    part = tuple(one for one in plan.operations if key_of(one) != new)
+    new = next(
+        key_of(operation) for operation in plan.operations if operation.detail.startswith("ns/batch: rate")
+    )
+    part = tuple(operation for operation in plan.operations if key_of(operation) != new)
     result = await backend.apply(replace(plan, operations=part))
     assert set(failed(result).values()) == {SKIPPED}
     assert parents(host) == before
@@ -142,8 +147,10 @@ async def test_a_set_and_a_parent_class_stay_while_their_users_removal_is_deferr
     (chain,) = (key for key in before if isinstance(key, RulesKey))
     (looked_up,) = (key for key in before if isinstance(key, SetKey))
     plan = backend.plan(DESIRED, await backend.observe())
-    held = next(one.incident for one in plan.operations if key_of(one) == chain)
-    part = tuple(one for one in plan.operations if held not in {one.incident, *one.awaits})
+    held = next(operation.incident for operation in plan.operations if key_of(operation) == chain)
+    part = tuple(
+        operation for operation in plan.operations if held not in {operation.incident, *operation.awaits}
+    )
     assert (await backend.apply(replace(plan, operations=part))).ok
     left = (await backend.observe()).specs
     assert {chain, looked_up} <= left.keys()
@@ -158,6 +165,6 @@ PORTS = tuple(PortRange(low=port, high=port) for port in range(80, 98, 2))
 def leaf_of(specs: Mapping[Key, Spec]) -> ClassKey:
     """Return the leaf of the only pod on the uplink."""
     (minor,) = {
-        one.minor for one in specs.values() if isinstance(one, ElementSpec) and is_pod_minor(one.minor)
+        spec.minor for spec in specs.values() if isinstance(spec, ElementSpec) and is_pod_minor(spec.minor)
     }
     return ClassKey(UPLINK_INDEX, minor)

@@ -41,11 +41,11 @@ async def reported(node: ShapedNode) -> list[Finding]:
     await node.backend.is_untouched()
     plan = node.backend.plan(node.desired, await node.backend.observe())
     assert not plan
-    return [one for one in plan.findings if one.code == CODE]
+    return [finding for finding in plan.findings if finding.code == CODE]
 
 
-def severities(found: list[Finding]) -> list[str]:
-    return [one.severity.value for one in found]
+def severities(findings: list[Finding]) -> list[str]:
+    return [finding.severity.value for finding in findings]
 
 
 CASES = {
@@ -104,14 +104,14 @@ async def test_a_rule_is_reported_if_it_can_change_a_class(
     node.nft(BASE.format(table=table, hook=hook) + f"add rule {table} x {rule}\n")
     try:
         assert severity is None or not await node.backend.is_untouched()
-        found = await reported(node)
-        assert severities(found) == ([severity] if severity else [])
-        for one in found:
-            assert one.subject.endswith(f" of chain x in table {table}")
-            assert hook.split()[0] in one.message
+        findings = await reported(node)
+        assert severities(findings) == ([severity] if severity else [])
+        for finding in findings:
+            assert finding.subject.endswith(f" of chain x in table {table}")
+            assert hook.split()[0] in finding.message
             if severity == "error" and "{web}" in text:
-                assert f"{web} of ns/web, L0" in one.message
-            remove = one.hint.split("`")[3]
+                assert f"{web} of ns/web, L0" in finding.message
+            remove = finding.hint.split("`")[3]
             node.rig.node.run(remove.split())
             assert await reported(node) == []
     finally:
@@ -128,8 +128,8 @@ async def test_a_regular_chain_is_reported_at_the_hooks_of_its_callers(node: Sha
         node.nft(f"{begin}add rule ip shaper deep meta priority set {web}\n{base}")
         assert await reported(node) == [], "no rule jumps there"
         node.nft("add rule ip shaper x ip protocol vmap { udp : goto mid }\n")
-        (found,) = await reported(node)
-        assert "postrouting, priority 0" in found.message
+        (finding,) = await reported(node)
+        assert "postrouting, priority 0" in finding.message
         node.nft("add table ip shaper { flags dormant; }\n")
         assert await reported(node) == []
     finally:
@@ -143,9 +143,9 @@ async def test_an_iptables_target_is_reported(node: ShapedNode) -> None:
     rule = ["POSTROUTING", "-p", "udp", "-j", "CLASSIFY", "--set-class", web]
     try:
         node.rig.node.run(["iptables-nft", "-t", "mangle", "-A", *rule])
-        (found,) = await reported(node)
-        assert found.severity.value == "error"
-        assert f"{web} of ns/web, L0" in found.message
+        (finding,) = await reported(node)
+        assert finding.severity.value == "error"
+        assert f"{web} of ns/web, L0" in finding.message
         node.rig.node.run(["iptables-nft", "-t", "mangle", "-D", *rule])
         assert await reported(node) == []
     finally:
@@ -160,9 +160,9 @@ async def test_an_egress_filter_is_reported(node: ShapedNode) -> None:
     try:
         node.tc("qdisc", "add", "dev", "up0", "clsact")
         tc(*f"add dev up0 egress pref 7 u32 match u32 0 0 action skbedit priority {web}".split())
-        (found,) = await reported(node)
-        assert (found.severity.value, found.subject) == ("error", "filter 7 at the egress of up0")
-        tc(*found.hint.split("`")[3].split()[2:])
+        (finding,) = await reported(node)
+        assert (finding.severity.value, finding.subject) == ("error", "filter 7 at the egress of up0")
+        tc(*finding.hint.split("`")[3].split()[2:])
         assert await reported(node) == []
     finally:
         node.tc("qdisc", "del", "dev", "up0", "clsact")

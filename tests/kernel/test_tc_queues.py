@@ -25,7 +25,7 @@ async def test_a_kernel_without_fq_codel_uses_bfifo_with_a_finding() -> None:
         await node.backend.probe()
         plan = await node.apply_state(node.both(node.pod("web", Level.L0)))
         has = "fq_codel" in node.tc("qdisc", "show", "dev", "up0")
-        assert ("no-fq-codel" in {one.code for one in plan.findings}) is not has
+        assert ("no-fq-codel" in {finding.code for finding in plan.findings}) is not has
         assert not await node.apply_state(node.desired)
 
 

@@ -59,24 +59,24 @@ def pyroute2_classes(host: UplinkHost) -> dict[int, dict[str, int]]:
     """Read the HTB classes with pyroute2's own decoder. Bursts are in ticks."""
 
     def read() -> dict[int, dict[str, int]]:
-        found = {}
+        classes = {}
         with IPRoute() as route:
-            both = (one for ifindex in TREES for one in route.get_classes(index=ifindex))
-            for one in (
-                one for one in both if one.get_attr("TCA_KIND") == "htb"
+            both = (tc_class for ifindex in TREES for tc_class in route.get_classes(index=ifindex))
+            for htb_class in (
+                tc_class for tc_class in both if tc_class.get_attr("TCA_KIND") == "htb"
             ):  # a tbf leaf has a class too
-                options = one.get_nested("TCA_OPTIONS")
+                options = htb_class.get_nested("TCA_OPTIONS")
                 parms = options.get_attr("TCA_HTB_PARMS")
-                found[one["handle"]] = {
+                classes[htb_class["handle"]] = {
                     "rate": options.get_attr("TCA_HTB_RATE64") or parms["rate"],
                     "ceil": options.get_attr("TCA_HTB_CEIL64") or parms["ceil"],
                     "prio": parms["prio"],
                     "quantum": parms["quantum"],
                     "buffer": parms["buffer"],
                     "cbuffer": parms["cbuffer"],
-                    "parent": one["parent"],
+                    "parent": htb_class["parent"],
                 }
-        return found
+        return classes
 
     return host.namespace.call(read)
 
@@ -86,7 +86,7 @@ async def test_every_number_reads_back_and_pyroute2s_decoder_agrees(host: Uplink
     backend = host.backend()
     desired = node(total_bps)
     plan = await converge(backend, desired)
-    edits = [one.payload for one in plan.operations]
+    edits = [operation.payload for operation in plan.operations]
     expected = {edit.key: edit.after for edit in edits if isinstance(edit, Edit)}
     observed = (await backend.observe()).ours
     assert observed == expected
@@ -277,7 +277,9 @@ async def test_drift_is_detected_and_repaired(host: UplinkHost, what: str) -> No
     observed = await backend.observe()
     before = host.comparable(observed.ours)
     owner = owner_of(states.pod_uid("prod/web"))
-    (minor,) = {one.minor for one in observed.elements.values() if one.owner == owner}
+    (minor,) = {
+        element_spec.minor for element_spec in observed.elements.values() if element_spec.owner == owner
+    }
     assert await backend.is_untouched()
     host.namespace.run(["sh", "-ec", DRIFTS[what].replace("{leaf}", f"{minor:x}")])
     assert not await backend.is_untouched()
@@ -373,12 +375,16 @@ async def test_a_foreign_object_in_the_tree_is_an_error_at_once(host: UplinkHost
     host.namespace.run(["sh", "-ec", DRIFTS["foreign class and filter"]])
     for desired in (states.incomplete(DESIRED), DESIRED):
         plan = backend.plan(desired, await backend.observe())
-        (finding,) = [one for one in plan.findings if one.code == "foreign-in-our-tree"]
+        (finding,) = [
+            listed_finding for listed_finding in plan.findings if listed_finding.code == "foreign-in-our-tree"
+        ]
         assert (finding.severity, finding.subject) == (Severity.ERROR, "up0")
         assert finding.message.startswith("class 4e51:99 on up0, filter 50 on up0:")
     await converge(backend, DESIRED)
     plan = backend.plan(DESIRED, await backend.observe())
-    assert not [one for one in plan.findings if one.code == "foreign-in-our-tree"]
+    assert not [
+        listed_finding for listed_finding in plan.findings if listed_finding.code == "foreign-in-our-tree"
+    ]
 
 
 async def test_a_reused_address_belongs_to_its_new_pod_while_a_source_is_missing(host: UplinkHost) -> None:
@@ -397,7 +403,9 @@ async def test_a_reused_address_belongs_to_its_new_pod_while_a_source_is_missing
         assert not again.plan(early, observed)
         minors = {key.minor for key in set(observed.classes) - before}
         mapped = {
-            (one.owner, one.minor) for key, one in observed.elements.items() if key.value == "10.88.0.50"
+            (element_spec.owner, element_spec.minor)
+            for key, element_spec in observed.elements.items()
+            if key.value == "10.88.0.50"
         }
         assert mapped == {(owner_of(young.uid), minor) for minor in minors}
         assert before < set(observed.classes)
@@ -416,11 +424,11 @@ async def test_a_pod_with_a_class_and_no_element_keeps_its_classid(
     desired = states.node((*states.PODS, young), uplinks=(UPLINK,))
     desired = desired if is_complete else states.incomplete(desired)
     plan = backend.plan(desired, await backend.observe())
-    assert [one for one in plan.operations if one.subject.startswith("class ")]
+    assert [operation for operation in plan.operations if operation.subject.startswith("class ")]
     host.namespace.run(["nft", "delete", "table", "inet", "netqos"])
     assert not (await backend.apply(plan)).ok
     again = backend.plan(desired, await backend.observe())
-    assert not [one for one in again.operations if one.subject.startswith("class ")]
+    assert not [operation for operation in again.operations if operation.subject.startswith("class ")]
     assert (await backend.apply(again)).ok
     assert not backend.plan(desired, await backend.observe())
 

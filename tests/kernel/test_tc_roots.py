@@ -46,7 +46,7 @@ def qdiscs(host: UplinkHost) -> list[str]:
 
 def roots(host: UplinkHost) -> dict[str, object]:
     """Return the saved root qdisc documents."""
-    return {name: one for name, one in host.state.documents.items() if name.startswith("root-")}
+    return {name: document for name, document in host.state.documents.items() if name.startswith("root-")}
 
 
 async def there_and_back(host: UplinkHost, options: dict[str, object] | None = None) -> None:
@@ -74,7 +74,9 @@ async def test_a_foreign_classful_root_is_left_alone_with_a_finding(host: Uplink
     backend = host.backend()
     plan = backend.plan(DESIRED, await backend.observe())
     assert not plan
-    (finding,) = [one for one in plan.findings if one.code == "foreign-root-qdisc"]
+    (finding,) = [
+        listed_finding for listed_finding in plan.findings if listed_finding.code == "foreign-root-qdisc"
+    ]
     assert "htb 7:" in finding.message
     assert "takeover: [htb]" in finding.hint
     assert qdiscs(host) == before
@@ -116,7 +118,7 @@ async def test_the_original_root_is_saved_first_and_never_overwritten(
     tc(host, f"qdisc add dev up0 {TBF}")
     first = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
     plan = first.plan(DESIRED, await first.observe())
-    root = next(one for one in plan.operations if one.subject == "root qdisc of up0")
+    root = next(operation for operation in plan.operations if operation.subject == "root qdisc of up0")
     assert "instead of tbf 77:" in root.detail
     assert (await first.apply(plan)).ok
     kept = roots(host)
@@ -189,13 +191,19 @@ async def test_a_managed_root_with_another_default_class_is_recreated_once_synce
     )
     backend = host.backend()
     waiting = backend.plan(states.incomplete(DESIRED), await backend.observe())
-    assert [one.code for one in waiting.findings if one.code == "wrong-default-class"]
-    assert not [one for one in waiting.operations if "up0" in one.subject]
+    assert [finding.code for finding in waiting.findings if finding.code == "wrong-default-class"]
+    assert not [operation for operation in waiting.operations if "up0" in operation.subject]
     plan = await converge(backend, DESIRED)
-    assert [one.verb for one in plan.operations if one.subject == "root qdisc of up0"] == [Verb.CHANGE]
+    assert [operation.verb for operation in plan.operations if operation.subject == "root qdisc of up0"] == [
+        Verb.CHANGE
+    ]
     observed = await backend.observe()
     assert not backend.plan(DESIRED, observed)
-    assert not [one for one in backend.plan(DESIRED, observed).findings if one.code == "wrong-default-class"]
+    assert not [
+        finding
+        for finding in backend.plan(DESIRED, observed).findings
+        if finding.code == "wrong-default-class"
+    ]
 
 
 async def test_a_former_uplink_is_restored(host: UplinkHost) -> None:
@@ -261,7 +269,7 @@ async def test_mq_with_a_foreign_leaf_is_left_alone(multiqueue: UplinkHost) -> N
     backend = multiqueue.backend()
     plan = backend.plan(DESIRED, await backend.observe())
     assert not plan
-    assert [one.code for one in plan.findings if one.subject == "up0"] == ["foreign-root-qdisc"]
+    assert [finding.code for finding in plan.findings if finding.subject == "up0"] == ["foreign-root-qdisc"]
 
 
 async def test_an_emptied_state_directory_is_filled_again(host: UplinkHost) -> None:

@@ -39,7 +39,10 @@ ANYTHING = (IpMatch(),)
 
 
 def ports(*listed: int | tuple[int, int], protocol: Protocol | None = None) -> PortMatch:
-    pairs = [one if isinstance(one, tuple) else (one, one) for one in listed]
+    pairs = [
+        port_or_range if isinstance(port_or_range, tuple) else (port_or_range, port_or_range)
+        for port_or_range in listed
+    ]
     return PortMatch(ranges=tuple(PortRange(low=low, high=high) for low, high in pairs), protocol=protocol)
 
 
@@ -99,8 +102,8 @@ def start(node: ShapedNode, name: str, direction: Direction, remote: int, *, rat
     source, address = ends(node, name, direction)
     own = 4000 + remote % 1000
     port, own_port = (remote, own) if direction is TX else (own, remote)
-    one = Stream(address=address, port=port, own_port=own_port, rate_bps=rate_bps, seconds=30)
-    source.fork(one.run)
+    stream = Stream(address=address, port=port, own_port=own_port, rate_bps=rate_bps, seconds=30)
+    source.fork(stream.run)
 
 
 def burst(node: ShapedNode, name: str, direction: Direction, *, remote: int, count: int) -> None:
@@ -123,13 +126,13 @@ def few(address: str, remote: int, direction: Direction, count: int) -> None:
 async def leaves(node: ShapedNode) -> dict[str, int]:
     """Return leaf minors by name: `web` for the pod's own leaf, `web tx 0` for its first rule's."""
     named = names_of((await node.backend.observe()).specs)
-    names = {str(one.uid): one.name.partition("/")[2] for one in node.desired.pods}
-    found = {}
+    names = {str(pod.uid): pod.name.partition("/")[2] for pod in node.desired.pods}
+    minors = {}
     for name, minor in named.items():
         owner, _, part = name.partition(" ")
         if owner in names:
-            found[" ".join([names[owner], *part.split()])] = minor
-    return found
+            minors[" ".join([names[owner], *part.split()])] = minor
+    return minors
 
 
 async def sent(node: ShapedNode, direction: Direction) -> dict[str, int]:
@@ -245,9 +248,9 @@ async def test_the_first_match_wins_and_pods_with_the_same_port_are_independent(
             *(("db", 5001, 5), ("db", 7000, 15)),
         ):
             burst(node, name, direction, remote=port, count=count)
-        found = await sent(node, direction)
+        packets = await sent(node, direction)
     direction_name = direction.value
-    assert found == {
+    assert packets == {
         f"web {direction_name} 0": 10,
         f"web {direction_name} 1": 20,
         f"web {direction_name} 2": 30,
@@ -307,8 +310,8 @@ async def test_a_tunnelled_packet_is_matched_once_by_its_inner_header() -> None:
         assert remote is not None
         for port, count in ((5001, 20), (5002, 30)):
             node.rig.pod("web").call(few, remote.address, port, TX, count)
-        found = await sent(node, TX)
-    assert found == {"web tx 1": 20, "web": 30}
+        packets = await sent(node, TX)
+    assert packets == {"web tx 1": 20, "web": 30}
 
 
 @contextlib.contextmanager
@@ -436,7 +439,7 @@ async def test_a_change_of_one_pod_writes_only_its_chain() -> None:
         more = replace(web, rules=replace(BOTH, tx=(*BOTH.tx, Rule(matches=(ports(5009),), dscp=20))))
         plan = await node.apply_state(node.both(more, db))
         chain = keys.chain_name(RulesKey(TX, await node.minor("web")))
-        assert [one.subject for one in plan.operations] == [f"chain {chain}"]
+        assert [operation.subject for operation in plan.operations] == [f"chain {chain}"]
 
 
 @pytest.mark.parametrize("drift", DRIFTS)
@@ -448,7 +451,7 @@ async def test_a_foreign_change_before_the_read_back_is_detected(drift: str) -> 
         more = replace(web, rules=replace(BOTH, tx=(*BOTH.tx, Rule(matches=(ports(5009),), dscp=20))))
         plan = node.backend.plan(node.both(more, db), await node.backend.observe())
         assert (await node.backend.apply(plan)).ok
-        leaf = next(int(one.subject[7:-2], 16) for one in plan.operations)
+        leaf = next(int(operation.subject[7:-2], 16) for operation in plan.operations)
         chain = keys.chain_name(RulesKey(TX, leaf))
         node.nft(DRIFTS[drift].format(chain=chain, leaf=handles.text(handles.class_id(leaf))))
         fresh = make_backend(node.rig.node)
@@ -463,7 +466,7 @@ async def test_everything_is_deleted_with_the_pod() -> None:
         await node.apply_state(node.both(db))
         before = (await node.backend.observe()).specs
         await node.apply_state(node.both(db, ruled(node, "web", Level.L1, BOTH)))
-        assert any(isinstance(one, RulesSpec) for one in (await node.backend.observe()).specs.values())
+        assert any(isinstance(spec, RulesSpec) for spec in (await node.backend.observe()).specs.values())
         await node.apply_state(node.both(db))
         assert (await node.backend.observe()).specs == before
 
@@ -500,7 +503,7 @@ async def test_long_lists_become_shared_sets(direction: Direction) -> None:
         restarted.close_sync()
         await node.apply_state(node.both(pods[0], replace(pods[1], rules=on(direction))))
         assert sets(node) == 3
-        await node.apply_state(node.both(*(replace(one, rules=on(direction)) for one in pods)))
+        await node.apply_state(node.both(*(replace(pod, rules=on(direction)) for pod in pods)))
         assert sets(node) == 0
         await node.apply_state(NOTHING)
         assert (await node.backend.observe()).specs == before

@@ -104,7 +104,7 @@ async def test_moving_between_levels_under_load_loses_nothing() -> None:
         probe.result()
         left = {minor for minor in node.classes() if handles.is_pod_minor(minor)}
         assert left == {await node.minor("web"), await node.minor("bulk")}
-    assert all(one != other for one, other in itertools.pairwise(minors))
+    assert all(minor != other for minor, other in itertools.pairwise(minors))
     assert sorted(got) == list(range(1500))  # a higher level overtakes packets still queued in the old leaf
 
 
@@ -191,7 +191,7 @@ async def test_the_first_packet_after_idle_ticks_is_counted_at_once() -> None:
 
 
 def without_ceiling(classes: Mapping[int, HtbClass]) -> dict[int, ClassSpec]:
-    specs = {minor: one.spec for minor, one in classes.items()}
+    specs = {minor: htb_class.spec for minor, htb_class in classes.items()}
     specs[handles.L0] = replace(specs[handles.L0], ceil=0, buffer=0, cbuffer=0)
     return specs
 

@@ -32,7 +32,7 @@ WIREGUARD_BYTES = 60 + 4
 
 
 def codes(plan):
-    return {one.code for one in plan.findings}
+    return {finding.code for finding in plan.findings}
 
 
 @pytest.mark.serial
@@ -41,7 +41,7 @@ def test_limits_hold_through_a_process_and_status_says_that_the_egress_level_doe
     with Rig(pods=("batch",), network=IPV4) as rig:
         limited = workload(rig, "batch", Level.L2, limits={"egress": "4M", "ingress": "3M"})
         remote = towards_remote_pod(rig)
-        sources = {one: arriving(remote, "batch", one, framing=UDP) for one in Direction}
+        sources = {direction: arriving(remote, "batch", direction, framing=UDP) for direction in Direction}
         with (
             running(rig, document(rig, {}, workloads=[limited])) as daemon,
             process_tunnel(rig),
@@ -51,7 +51,7 @@ def test_limits_hold_through_a_process_and_status_says_that_the_egress_level_doe
 
             def not_enforced():
                 rows = daemon.client.get("/v1/explain/workload:batch")["enforcement"]
-                return [(one["what"], one["direction"]) for one in rows if not one["enforced"]]
+                return [(row["what"], row["direction"]) for row in rows if not row["enforced"]]
 
             route_pods(rig)
             wait_until(lambda: not_enforced() == [("level", "egress")])

@@ -44,8 +44,8 @@ def disable_rp_filter(node: ShapedNode) -> None:
 
 
 def grown(node: ShapedNode, before: Counter[int], direction: Direction = Direction.TX) -> Counter[int]:
-    found = Counter(node.packets(direction)) - before
-    return Counter({minor: count for minor, count in found.items() if minor not in handles.INNER})
+    packets = Counter(node.packets(direction)) - before
+    return Counter({minor: count for minor, count in packets.items() if minor not in handles.INNER})
 
 
 @pytest.mark.parametrize("network", ["routed", "routed-masquerade"])
@@ -58,9 +58,9 @@ async def test_a_forged_source_is_unknown(network: str) -> None:
         web, before = await node.minor("web"), Counter(node.packets())
         forger.call(forge, victim.address, node.rig.wire.address)
         forger.call(forge, victim.address6, node.rig.wire.address6)
-        found = grown(node, before)
-        assert found[web] < 10  # ICMP errors for the forged packets
-        assert found[UNKNOWN] >= 2 * COUNT
+        packets = grown(node, before)
+        assert packets[web] < 10  # ICMP errors for the forged packets
+        assert packets[UNKNOWN] >= 2 * COUNT
         node.rig.pod("web").call(send, node.rig.wire.address, COUNT)
         assert grown(node, before)[web] >= COUNT
 
@@ -69,7 +69,9 @@ async def test_behind_one_bridge_a_forged_source_is_trusted_and_that_is_reported
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node:
         disable_rp_filter(node)
         plan = await node.apply_state(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
-        assert [(one.code, one.subject) for one in plan.findings] == [("source-not-verified", "cni0")]
+        assert [(finding.code, finding.subject) for finding in plan.findings] == [
+            ("source-not-verified", "cni0")
+        ]
         web, before = await node.minor("web"), Counter(node.packets())
         take_over(node.rig.pod("bulk"), "eth0", node.rig.pod("web").address)
         node.rig.pod("bulk").call(forge, node.rig.pod("web").address, node.rig.wire.address)
@@ -83,9 +85,9 @@ async def test_an_external_packet_with_a_pods_source_stays_in_the_ingress_levels
         take_over(node.rig.wire, "lo", node.rig.pod("web").address)
         before = Counter(node.packets(RX))
         node.rig.wire.call(forge, node.rig.pod("web").address, node.rig.pod("bulk").address)
-        found = grown(node, before, RX)
-        assert found[await node.minor("bulk")] >= COUNT
-        assert found[LOCAL] < COUNT // 2
+        packets = grown(node, before, RX)
+        assert packets[await node.minor("bulk")] >= COUNT
+        assert packets[LOCAL] < COUNT // 2
 
 
 @pytest.mark.kernel("vxlan", "bridge")
@@ -98,10 +100,10 @@ async def test_an_unknown_pod_in_a_tunnel_is_not_the_host() -> None:
         before = Counter(node.packets())
         node.rig.pod("other").call(send, remote.address, COUNT)
         node.rig.pod("web").call(send, remote.address, COUNT)
-        found = grown(node, before)
-        assert found[await node.minor("web")] >= COUNT
-        assert found[UNKNOWN] >= COUNT
-        assert found[HOST] < COUNT
+        packets = grown(node, before)
+        assert packets[await node.minor("web")] >= COUNT
+        assert packets[UNKNOWN] >= COUNT
+        assert packets[HOST] < COUNT
 
 
 @pytest.mark.parametrize("stolen", [0, handles.L0, handles.UNKNOWN, None])
@@ -119,9 +121,9 @@ async def test_an_ingress_classid_set_by_a_process_has_no_effect(
         node.rig.node.call(send, node.rig.pod("bulk").address, COUNT, priority=priority)
         node.rig.pod("web").call(send, node.rig.pod("bulk").address6, COUNT, priority=priority)
         assert grown(node, out)[HOST] >= COUNT
-        found = grown(node, into, RX)
-        assert found.pop(LOCAL) >= 2 * COUNT
-        assert sum(found.values()) < 10
+        packets = grown(node, into, RX)
+        assert packets.pop(LOCAL) >= 2 * COUNT
+        assert sum(packets.values()) < 10
         shown = node.tc("qdisc", "show", "dev", handles.IFB_NAME, "root")
         assert "direct_packets_stat 0" in shown
 

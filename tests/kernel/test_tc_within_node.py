@@ -48,11 +48,11 @@ def ifb_of(node):
 
 
 def codes(plan):
-    return [one.code for one in plan.findings]
+    return [finding.code for finding in plan.findings]
 
 
 def settings(rig, *, within_node, **limits):
-    workloads = [workload(rig, name, Level.L2, limits=one) for name, one in limits.items()]
+    workloads = [workload(rig, name, Level.L2, limits=pod_limits) for name, pod_limits in limits.items()]
     return document(rig, {}, workloads=workloads, limits={"withinNode": within_node})
 
 
@@ -143,7 +143,7 @@ async def test_a_limit_covers_a_transparent_proxy_on_the_node(direction):
         batch(rig.node, ["rule add fwmark 1 lookup 100", "route add local default dev lo table 100"])
         stack.callback(rig.node.fork(proxy).kill)
         stack.callback(rig.wire.fork(exchange, "", 5201, is_sender=direction is RX).kill)
-        wait_until(lambda: all(one.run(["ss", "-Hltn"]).stdout for one in (rig.node, rig.wire)))
+        wait_until(lambda: all(place.run(["ss", "-Hltn"]).stdout for place in (rig.node, rig.wire)))
         stack.callback(web.fork(exchange, rig.wire.address, 5201, is_sender=direction is TX).kill)
         # The wire sees the node's address only if the connection goes through the proxy.
         wait_until(lambda: rig.wire.run(["ss", "-Htn", "dst", rig.node.address]).stdout)
@@ -162,7 +162,7 @@ async def test_local_traffic_counts_towards_no_level_and_its_drops_are_the_pods(
         web.call(send, peer.address, 50, size=1400)
         node.rig.node.call(send, web.address, 50, size=1400)
         counters = (await node.backend.counters())[states.pod_uid("ns/web")]
-        assert {one.direction for one in counters if one.drops} == {TX, RX}
+        assert {counter.direction for counter in counters if counter.drops} == {TX, RX}
         assert all(minor not in node.packets(direction) for direction in Direction)
 
 

@@ -90,7 +90,7 @@ class TestTerwayBackendWithNft(BackendContract):
                 assert time.monotonic() < deadline_s
                 await asyncio.sleep(0.01)
             plan = await converge(backend, self.first)
-            assert [one.subject for one in plan.operations] == ["nft table netqos_meter"]
+            assert [operation.subject for operation in plan.operations] == ["nft table netqos_meter"]
             assert await backend.is_untouched()
             await expect_settled(backend, self.first)
             await backend.close()
@@ -170,7 +170,9 @@ async def test_traffic_to_and_from_the_node_is_counted_by_level_and_direction(
     while not path.sample():
         assert time.monotonic() < deadline_s
         await asyncio.sleep(0.01)
-    (sample,) = [one for one in path.sample() if one.unit == Unit(Direction.TX, IfName("up0"))]
+    (sample,) = [
+        unit_sample for unit_sample in path.sample() if unit_sample.unit == Unit(Direction.TX, IfName("up0"))
+    ]
     assert sample.level_bytes == counts.tx
 
     await converge(backend, NOTHING)

@@ -30,9 +30,9 @@ LEVELS = {"high": Level.L0, "low": Level.L2}
 
 def class_bytes(rig: Rig, number: int) -> int:
     shown = rig.node.run(["tc", "-s", "class", "show", "dev", rig.uplink]).stdout
-    found = re.search(rf"class htb {static_class(number)} .*?Sent (\d+) bytes", shown, re.DOTALL)
-    assert found is not None
-    return int(found[1])
+    match = re.search(rf"class htb {static_class(number)} .*?Sent (\d+) bytes", shown, re.DOTALL)
+    assert match is not None
+    return int(match[1])
 
 
 @pytest.mark.serial
@@ -69,7 +69,9 @@ def test_a_flow_uses_ipv6_and_either_direction() -> None:
         ) as meter:
             up.start()
             down.start()
-            wait_until(lambda: all(max(one, default=0) > 1_000_000 for one in meter.series().counts.values()))
+            wait_until(
+                lambda: all(max(counts, default=0) > 1_000_000 for counts in meter.series().counts.values())
+            )
             up.check()
             down.check()
         traffic.stop()

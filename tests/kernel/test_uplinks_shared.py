@@ -59,7 +59,7 @@ def test_shares_follow_traffic_and_guarantees_hold_across_uplinks(rig: Rig, stac
         name: flow(rig, pod, port, second=second)
         for port, (name, (pod, second)) in enumerate(places.items(), 5301)
     }
-    sources = {name: Source(port=one.port) for name, one in flows.items()}
+    sources = {name: Source(port=flow.port) for name, flow in flows.items()}
     with shared(rig), Meter(rig.wire, sources) as meter, StallWitness() as witness:
         for stops, starts, parts in (
             (None, "first", {"first": 0.95}),  # the idle uplink keeps 5%
@@ -85,7 +85,7 @@ def test_shares_survive_a_restart_and_a_kill(rig: Rig) -> None:
             rig.node.run(["tc", "class", "show", "dev", device, "classid", "4e51:1"]).stdout
             for device in rig.uplinks
         ]
-        return [one.split("ceil ")[1].split()[0] for one in lines]
+        return [line.split("ceil ")[1].split()[0] for line in lines]
 
     with shared(rig) as daemon:
         batch = flow(rig, "batch", 5305, second=True)
@@ -98,7 +98,7 @@ def test_shares_survive_a_restart_and_a_kill(rig: Rig) -> None:
         wait_until(lambda: totals() == ["50Mbit", "50Mbit"], 5)
         status = daemon.client.get("/v1/status")
         assert status["backends"]["tc"]["repairs"] == 0
-        assert {one["code"] for one in status["findings"]} == {"uplinks-share-total"}
+        assert {finding["code"] for finding in status["findings"]} == {"uplinks-share-total"}
 
 
 @pytest.mark.guarantee
@@ -112,8 +112,8 @@ def test_ingress_on_two_uplinks_is_shaped_to_one_total(rig: Rig, stack) -> None:
     ]
     sources = {str(port): Source(port=port, at=rig.pod(pod)) for port, (pod, _) in enumerate(places, 5301)}
     with shared(rig), Meter(rig.wire, sources) as meter:
-        for one in flows:
-            stack.callback(one.stop)
-            one.start()
+        for flow in flows:
+            stack.callback(flow.stop)
+            flow.start()
         expected = shares({"5301": 0.7 * 150e6, ("5302", "5303"): 0.3 * 150e6}, burst_bytes=GSO_BYTES)
         assert_rates(meter, expected, settle_s=0.8, windows=2)

@@ -44,10 +44,10 @@ class Node:
         return {pod["name"]: pod for pod in self.daemon.client.get("/v1/pods")["pods"]}
 
     def sources(self) -> dict[str, str]:
-        return {name: one["state"] for name, one in self.status()["sources"].items()}
+        return {name: source["state"] for name, source in self.status()["sources"].items()}
 
     def codes(self) -> set[str]:
-        return {one["code"] for one in self.status()["findings"]}
+        return {finding["code"] for finding in self.status()["findings"]}
 
     def classes(self) -> str:
         """List the classes without leaf qdisc handles and without L0, whose ceiling the loop adjusts."""
@@ -74,4 +74,4 @@ def following(kube: Kube, proxy: FaultProxy) -> Iterator[Node]:
 def fresh(node: Node) -> bool:
     """Return whether every source is fresh, and a pass has applied their first lists, which happens later."""
     status = node.status()
-    return status["ready"] and {one["state"] for one in status["sources"].values()} == {"fresh"}
+    return status["ready"] and {source["state"] for source in status["sources"].values()} == {"fresh"}

@@ -50,5 +50,7 @@ def test_a_proxys_answers_keep_the_nodeslo_and_a_deleted_crd_ends_it(
     remove_crd(bare_kube.api)
     proxy.clear()
     wait_until(
-        lambda: followed.slo is None and "nodeslo-kind-missing" in [each.code for each in followed.findings]
+        lambda: (
+            followed.slo is None and "nodeslo-kind-missing" in [finding.code for finding in followed.findings]
+        )
     )

@@ -18,12 +18,12 @@ ANNOTATIONS = {"qos.projectcalico.org/egressBandwidth": "2M", "qos.projectcalico
 
 
 def limits(node: Node) -> tuple[int | None, int | None]:
-    found = node.pods()["web"]["limits"]
-    return found["egress"]["bps"], found["ingress"]["bps"]
+    pod_limits = node.pods()["web"]["limits"]
+    return pod_limits["egress"]["bps"], pod_limits["ingress"]["bps"]
 
 
 def pod_codes(node: Node) -> list[str]:
-    codes = (one["code"] for one in node.pods()["web"]["findings"])
+    codes = (finding["code"] for finding in node.pods()["web"]["findings"])
     return sorted(code for code in codes if code.startswith(("calico", "limited")))
 
 
@@ -62,7 +62,7 @@ def test_limits_that_calico_installed_first_are_left_to_it(node: Node, kube: Kub
 
     assert limits(node) == (None, None)
     choices = node.daemon.client.get(f"/v1/explain?pod={kube.namespace}/web")["choices"]["egress"]
-    (calico,) = (one for one in choices if "projectcalico" in one["source"])
+    (calico,) = (choice for choice in choices if "projectcalico" in choice["source"])
     assert (calico["verdict"], "tbf 2M on bwcali" in calico["reason"]) == ("shadowed", True)
     assert pod_codes(node) == ["limited-by-cni", "limited-by-cni"]
     assert "calico-limiter-blocked" not in node.codes()

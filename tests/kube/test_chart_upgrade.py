@@ -58,14 +58,14 @@ def notes(renderer, apiserver, values, *, flag="--set"):
     ],
 )
 def test_notes_say_that_levels_are_off_only_if_they_are(renderer, apiserver, values, is_off):
-    found = notes(renderer, apiserver, values)
-    assert "netqosctl status" in found
-    assert ("is off" in found) == is_off
+    notes_text = notes(renderer, apiserver, values)
+    assert "netqosctl status" in notes_text
+    assert ("is off" in notes_text) == is_off
 
 
 def test_notes_say_that_labelled_nodes_enforce_in_observe_mode(renderer, apiserver):
-    found = notes(renderer, apiserver, "config.node.mode=observe")
-    (claim,) = (sentence for sentence in re.split(r"[.:]\s", found) if "observe" in sentence)
+    notes_text = notes(renderer, apiserver, "config.node.mode=observe")
+    (claim,) = (sentence for sentence in re.split(r"[.:]\s", notes_text) if "observe" in sentence)
     assert f"{MODE_LABEL}=enforce" in claim
 
 
@@ -76,11 +76,11 @@ def test_notes_say_that_labelled_nodes_enforce_in_observe_mode(renderer, apiserv
 def test_notes_name_both_readings_of_a_low_packet_rate(renderer, apiserver, tmp_path, *, written, expected):
     values = tmp_path / "values.yaml"
     values.write_text(f"config:\n  policy:\n    levels:\n      l2:\n        rxPodPacketRate: {written}\n")
-    found = notes(renderer, apiserver, values, flag="--values")
-    assert re.findall(r"\nrxPodPacketRate is (\d+) packets .* \1\.000 for (?:\1)000", found) == expected
+    notes_text = notes(renderer, apiserver, values, flag="--values")
+    assert re.findall(r"\nrxPodPacketRate is (\d+) packets .* \1\.000 for (?:\1)000", notes_text) == expected
 
 
 @pytest.mark.parametrize("values", ["", ",controller.mode=warn,controller.exemptNamespaces={monitoring}"])
 def test_notes_mention_warn_mode_and_a_judged_kube_system(renderer, apiserver, values):
-    found = notes(renderer, apiserver, f"controller.enabled=true{values}")
-    assert ["warn mode" in found, "kube-system is not exempt" in found] == [bool(values)] * 2
+    notes_text = notes(renderer, apiserver, f"controller.enabled=true{values}")
+    assert ["warn mode" in notes_text, "kube-system is not exempt" in notes_text] == [bool(values)] * 2

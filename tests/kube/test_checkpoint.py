@@ -43,7 +43,7 @@ def ceilings(classes: str) -> list[str]:
 def published(node: Node) -> set[str]:
     path = node.daemon.paths.net / "pods"
     written = json.loads(path.read_text()) if path.exists() else {}
-    return {one["pod"] for one in written.values()}
+    return {entry["pod"] for entry in written.values()}
 
 
 def stop_during_outage(node: Node, kube: Kube, end: End) -> str:
@@ -79,7 +79,7 @@ def test_checkpointed_pods_are_listed_explained_limited_and_stale_until_the_firs
     assert (status["ready"], set(status["waited_for"])) == (False, {"pods", "nodeslo", "node"})
     name = f"{kube.namespace}/web"
     explained = node.daemon.client.get(f"/v1/explain?pod={name}")
-    used = [one["source"] for one in explained["choices"]["egress"] if one["verdict"] == "used"]
+    used = [choice["source"] for choice in explained["choices"]["egress"] if choice["verdict"] == "used"]
     assert used == [f"annotation {EGRESS}"]
     uid = node.pods()["web"]["uid"]
     node.daemon.client.put(f"/v1/overrides/{uid}", {"egress": "7M", "ttl": "10m"})

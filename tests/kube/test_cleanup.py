@@ -31,8 +31,8 @@ class Installed:
         self.manifest = objects["DaemonSet", "netqos"]
         kube.api.apply(self.path, self.manifest)
         for kind in ("ServiceAccount", "Role", "RoleBinding"):
-            one = objects[kind, "netqos-cleanup"]
-            kube.api.apply(kube.api.path_of(one), one)
+            manifest = objects[kind, "netqos-cleanup"]
+            kube.api.apply(kube.api.path_of(manifest), manifest)
         folder.mkdir()
         (folder / "token").write_text(kube.request_token("netqos-cleanup"), encoding="ascii")
         shutil.copy(server.access.ca_file, folder / "ca.crt")
@@ -67,10 +67,10 @@ class Installed:
 
     def wait_for_patch(self, generation: int) -> Document:
         end_s = time.monotonic() + DEADLINE_S
-        while (found := self.daemonset())["metadata"]["generation"] == generation:
+        while (current_daemonset := self.daemonset())["metadata"]["generation"] == generation:
             assert time.monotonic() < end_s, "the hook changes nothing"
             time.sleep(0.05)
-        return found
+        return current_daemonset
 
 
 @pytest.fixture
@@ -202,7 +202,7 @@ def test_job_runs_wherever_the_daemon_does_and_terminates(renderer: Path) -> Non
 
 
 def test_job_dependencies_outlive_a_helm_timeout(renderer: Path) -> None:
-    assert [one["kind"] for one in helm(renderer, "ns") if is_hook(one)] == ["Job"]
+    assert [manifest["kind"] for manifest in helm(renderer, "ns") if is_hook(manifest)] == ["Job"]
 
 
 def test_update_clears_the_fields_left_by_a_cleanup(renderer: Path) -> None:

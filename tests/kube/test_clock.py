@@ -72,7 +72,7 @@ def clock(node: Node, kube: Kube) -> WallClock:
 
 
 def watches(node: Node) -> int:
-    return sum(one.is_watch for one in node.proxy.requests)
+    return sum(request.is_watch for request in node.proxy.requests)
 
 
 def check_jumps_cause_no_new_requests_and_changes_still_arrive(

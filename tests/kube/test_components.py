@@ -22,7 +22,7 @@ OWN_NODE = DAEMONSET / "components" / "publish-status" / "own-node.yaml"
 def container_of(objects: dict[tuple[str, str], Document]) -> Document:
     """Return the daemon's container, with its environment indexed by name."""
     (container,) = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["containers"]
-    return {**container, "env": {one["name"]: one for one in container["env"]}}
+    return {**container, "env": {variable["name"]: variable for variable in container["env"]}}
 
 
 @pytest.mark.parametrize(
@@ -46,14 +46,14 @@ def test_component_matches_the_chart_value(  # noqa: PLR0917 - fixtures and one 
     assert container_of(made) == container_of(chart)
     assert made != by_name(kustomize(renderer, "plain"))
     for kind in ("ClusterRole", "DaemonSet"):
-        one = made[kind, "netqos"]
-        one["metadata"].pop("namespace", None)
-        one = (
-            {**one, "metadata": {**one["metadata"], "namespace": kube.namespace}}
+        manifest = made[kind, "netqos"]
+        manifest["metadata"].pop("namespace", None)
+        manifest = (
+            {**manifest, "metadata": {**manifest["metadata"], "namespace": kube.namespace}}
             if kind == "DaemonSet"
-            else one
+            else manifest
         )
-        kube.api.apply(kube.api.path_of(one), one, dryRun="All", fieldValidation="Strict")
+        kube.api.apply(kube.api.path_of(manifest), manifest, dryRun="All", fieldValidation="Strict")
 
 
 def test_probes_use_the_local_metrics_address(renderer: Path) -> None:
@@ -67,13 +67,13 @@ def test_probes_use_the_local_metrics_address(renderer: Path) -> None:
 def policy(kube: Kube, renderer: Path) -> Iterator[None]:
     """Install the chart's copy of the policy."""
     chart = helm(renderer, "netqos-system", {"config": {"kubernetes": {"publishStatus": True}}})
-    made = [one for one in chart if one["kind"].startswith("ValidatingAdmissionPolicy")]
+    made = [manifest for manifest in chart if manifest["kind"].startswith("ValidatingAdmissionPolicy")]
     assert made[0]["spec"] == next(yaml.safe_load_all(OWN_NODE.read_text(encoding="utf-8")))["spec"]
-    for one in made:
-        kube.api.apply(kube.api.path_of(one), one, fieldValidation="Strict")
+    for manifest in made:
+        kube.api.apply(kube.api.path_of(manifest), manifest, fieldValidation="Strict")
     yield
-    for one in reversed(made):
-        kube.api.delete(kube.api.path_of(one))
+    for manifest in reversed(made):
+        kube.api.delete(kube.api.path_of(manifest))
 
 
 def test_admission_policy_limits_the_daemon_to_its_own_nodes_annotation(kube: Kube, policy: None) -> None:
@@ -130,7 +130,7 @@ def eventually_refused(api: Api, node: str, body: Document) -> None:
 )
 def test_the_cni_results_are_mounted_read_only_where_the_daemon_reads_them(renderer, values, expected):
     (daemonset,) = (
-        found for found in helm(renderer, "netqos-system", values) if found["kind"] == "DaemonSet"
+        manifest for manifest in helm(renderer, "netqos-system", values) if manifest["kind"] == "DaemonSet"
     )
     pod = daemonset["spec"]["template"]["spec"]
     mounts = [mount for mount in pod["containers"][0]["volumeMounts"] if mount["name"] == "cni-results"]

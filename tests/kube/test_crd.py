@@ -101,5 +101,5 @@ def test_a_change_and_a_deletion_are_watched(kube: Kube) -> None:
     kube.delete_slo()
     selector = f"metadata.name={kube.node}"
     watch = kube.api.watch(NODESLOS, timeout_s=2, fieldSelector=selector, resourceVersion=version)
-    reported = [(one["type"], one["object"]["spec"]["networkQOSStrategy"]["enable"]) for one in watch]
+    reported = [(event["type"], event["object"]["spec"]["networkQOSStrategy"]["enable"]) for event in watch]
     assert reported == [("MODIFIED", False), ("DELETED", False)]

@@ -50,10 +50,10 @@ class Cluster:
 
     def crd(self):
         """Return the CRD without the parts that the server's own controllers change, or None."""
-        for found in self.api.get(CRDS)["items"]:
-            meta = found["metadata"]
+        for definition in self.api.get(CRDS)["items"]:
+            meta = definition["metadata"]
             keys = ("uid", "generation", "labels", "annotations", "deletionTimestamp")
-            return {"spec": found["spec"], **{key: meta.get(key) for key in keys}}
+            return {"spec": definition["spec"], **{key: meta.get(key) for key in keys}}
         return None
 
     def create_slo(self):
@@ -64,7 +64,7 @@ class Cluster:
     def slo_specs(self):
         # After a change of the CRD, a list returns 429 until the new watch cache is filled.
         wait_until(lambda: is_served(self.api))
-        return [one["spec"] for one in self.api.get(NODESLOS)["items"]]
+        return [slo["spec"] for slo in self.api.get(NODESLOS)["items"]]
 
     def daemonsets(self):
         return self.api.get("/apis/apps/v1/daemonsets")["items"]
@@ -75,12 +75,18 @@ class Cluster:
             for plural, selector in itertools.product(
                 plurals, ("app.kubernetes.io/part-of=netqos", "owner=helm")
             ):
-                for one in self.api.get(f"{prefix}/{plural}", labelSelector=selector)["items"]:
-                    meta = one["metadata"]
+                for resource in self.api.get(f"{prefix}/{plural}", labelSelector=selector)["items"]:
+                    meta = resource["metadata"]
                     inside = f"/namespaces/{meta['namespace']}" if "namespace" in meta else ""
                     self.api.delete(f"{prefix}{inside}/{plural}/{meta['name']}")
-        for one in self.api.get(f"{CORE}/namespaces", fieldSelector="status.phase=Terminating")["items"]:
-            self.api.call("PUT", f"{CORE}/namespaces/{one['metadata']['name']}/finalize", {**one, "spec": {}})
+        for namespace in self.api.get(f"{CORE}/namespaces", fieldSelector="status.phase=Terminating")[
+            "items"
+        ]:
+            self.api.call(
+                "PUT",
+                f"{CORE}/namespaces/{namespace['metadata']['name']}/finalize",
+                {**namespace, "spec": {}},
+            )
 
 
 @pytest.fixture
@@ -235,7 +241,7 @@ def test_the_documented_steps_from_0_2_0_and_back_grant_and_drop_ebpfs_rights(cl
     def state():
         values = json.loads(cluster.run(helm, "get", "values", "netqos", NETQOS[0], "--output=json"))
         container = cluster.daemonsets()[0]["spec"]["template"]["spec"]["containers"][0]
-        has_mount = any(one["name"] == "bpffs" for one in container["volumeMounts"])
+        has_mount = any(mount["name"] == "bpffs" for mount in container["volumeMounts"])
         assert has_mount == ("PERFMON" in container["securityContext"]["capabilities"]["add"])
         return values.get("config", {}).get("backends"), has_mount
 

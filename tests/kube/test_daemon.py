@@ -41,7 +41,7 @@ def test_pods_nodeslo_and_node_of_the_api_server_are_enforced(node: Node, kube: 
     wait_until(lambda: node.status()["directions"]["tx"]["total_source"] == "annotation")
     assert node.status()["directions"]["tx"]["total_bps"] == 100 * M
     written = json.loads((node.daemon.paths.net / "pods").read_text())
-    assert {one["pod"] for one in written.values()} == {
+    assert {entry["pod"] for entry in written.values()} == {
         f"{kube.namespace}/web",
         f"{kube.namespace}-system/dns",
     }
@@ -65,7 +65,8 @@ def test_outage_preserves_shaping_across_a_restart(node: Node, kube: Kube) -> No
     node.proxy.reset()
     wait_until(
         lambda: (
-            {"pods", "nodeslo", "node"} <= {name for name, one in node.sources().items() if one == "stale"}
+            {"pods", "nodeslo", "node"}
+            <= {name for name, state in node.sources().items() if state == "stale"}
         )
     )
     assert node.classes() == before
@@ -91,9 +92,9 @@ def test_rejected_annotation_is_reported_once_and_affects_no_other_pod(node: Nod
     wait_until(lambda: "ceil 11Mbit" in node.classes())
     path = f"{EVENTS}/{kube.namespace}/events"
     wait_until(lambda: len(kube.api.get(path)["items"]) == 2)
-    found = kube.api.get(path)["items"]
-    assert {one["regarding"]["name"] for one in found} == {"bad"}
-    assert any("12Mbps" in one["note"] for one in found)
+    events = kube.api.get(path)["items"]
+    assert {event["regarding"]["name"] for event in events} == {"bad"}
+    assert any("12Mbps" in event["note"] for event in events)
     node.daemon.stop()
     node.daemon.start()
     kube.annotate_pod("good", {EGRESS: "13M"})
@@ -108,6 +109,6 @@ def test_failed_event_is_retried(node: Node, kube: Kube) -> None:
     node.daemon.start()
     path = f"{EVENTS}/{kube.namespace}/events"
     # The proxy records a request only after the server has stored the Event.
-    wait_until(lambda: sum(one.method == "POST" for one in node.proxy.requests) >= 3)
+    wait_until(lambda: sum(request.method == "POST" for request in node.proxy.requests) >= 3)
     assert len(kube.api.get(path)["items"]) == 1
-    assert [one.status for one in node.proxy.requests if one.method == "POST"] == [503, 503, 201]
+    assert [request.status for request in node.proxy.requests if request.method == "POST"] == [503, 503, 201]

@@ -28,7 +28,7 @@ def names(node: Node, kube: Kube) -> Iterator[NameServer]:
 
 
 def are_stale(node: Node) -> bool:
-    return {"pods", "nodeslo", "node"} <= {name for name, one in node.sources().items() if one == "stale"}
+    return {"pods", "nodeslo", "node"} <= {name for name, state in node.sources().items() if state == "stale"}
 
 
 @pytest.mark.parametrize("mode", [SERVFAIL, SILENT])

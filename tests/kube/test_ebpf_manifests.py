@@ -12,7 +12,7 @@ CHOSEN = {"backends": ["ebpf"]}
 
 def grants(documents):
     pod = by_name(documents)["DaemonSet", "netqos"]["spec"]["template"]["spec"]
-    paths = {one["hostPath"]["path"] for one in pod["volumes"] if "hostPath" in one}
+    paths = {volume["hostPath"]["path"] for volume in pod["volumes"] if "hostPath" in volume}
     added = pod["containers"][0]["securityContext"]["capabilities"]["add"]
     return set(added) - {"NET_ADMIN", "BPF"}, paths & {"/sys/fs/bpf", "/run/netns"}
 
@@ -56,8 +56,8 @@ def test_the_overlay_selects_the_backend(renderer):
 def test_only_pod_namespaces_add_sys_admin(renderer):
     options = {"backendOptions": {"ebpf": {"podNamespaces": "/run/netns"}}}
     assert grants(helm(renderer, "ns", {"config": options, "ebpf": False})) == WITHHELD
-    found = grants(helm(renderer, "ns", {"config": options}))
-    assert found == ({"PERFMON", "SYS_ADMIN"}, {"/sys/fs/bpf", "/run/netns"})
+    granted = grants(helm(renderer, "ns", {"config": options}))
+    assert granted == ({"PERFMON", "SYS_ADMIN"}, {"/sys/fs/bpf", "/run/netns"})
 
 
 def test_memlock_adds_sys_resource(renderer):

@@ -100,7 +100,7 @@ def test_sources_catch_up_after_an_outage_without_a_relist(
         change(kube)
         threading.Event().wait(3)
         assert is_unchanged(followed)
-        assert {one.code for one in followed.findings} == {"source-away"}
+        assert {finding.code for finding in followed.findings} == {"source-away"}
         proxy.restore()
     else:
         change(kube)
@@ -123,7 +123,7 @@ def test_repeated_resets_cause_no_relist(
     monkeypatch.setattr(Reflector, "failed", record)
 
     def is_watching(requests: int) -> bool:
-        return any(one.path == PODS and one.is_watch for one in proxy.requests[requests:])
+        return any(request.path == PODS and request.is_watch for request in proxy.requests[requests:])
 
     followed.until(partial(is_watching, 0))
     for _ in range(14):
@@ -141,8 +141,8 @@ def test_repeated_resets_cause_no_relist(
 
 def pod_lists(proxy: FaultProxy) -> list[Request]:
     """Return the pod list requests, excluding those that only fetch the resource version."""
-    requested = (one for one in proxy.requests if one.path == PODS and not one.is_watch)
-    return [one for one in requested if one.query.get("limit") != "1"]
+    requested = (request for request in proxy.requests if request.path == PODS and not request.is_watch)
+    return [request for request in requested if request.query.get("limit") != "1"]
 
 
 NO_LIST = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure"}
@@ -181,7 +181,10 @@ def test_bad_responses_change_only_the_source_state(
     cases = {name: follow_apart() for name in names}
 
     def requests() -> dict[str, int]:
-        return {name: sum(one.path == PODS for one in proxy.requests) for name, (_, proxy) in cases.items()}
+        return {
+            name: sum(request.path == PODS for request in proxy.requests)
+            for name, (_, proxy) in cases.items()
+        }
 
     for name, (followed, proxy) in cases.items():
         if isinstance(REPLIES[name], HalfBody | CutBody):  # a watch has no end, and so no half: force a list
@@ -212,7 +215,7 @@ def test_non_list_response_is_not_read_as_an_empty_node(
     proxy.reset()
     followed.until(lambda: set(followed.freshness().values()) == {"stale"})
     assert is_unchanged(followed)
-    assert {one.code for one in followed.findings} == {"source-away"}
+    assert {finding.code for finding in followed.findings} == {"source-away"}
     change(kube)
     proxy.clear()
     followed.until(lambda: has_caught_up(followed))
@@ -244,9 +247,9 @@ def test_repeated_410_causes_no_request_storm(followed: Followed, proxy: FaultPr
     proxy.reset()
     followed.until(lambda: followed.freshness()["pods"] == "stale")
     threading.Event().wait(1)
-    requested = sum(1 for one in proxy.requests if one.path == PODS)
+    requested = sum(1 for request in proxy.requests if request.path == PODS)
     threading.Event().wait(3)
-    assert sum(1 for one in proxy.requests if one.path == PODS) - requested < 12
+    assert sum(1 for request in proxy.requests if request.path == PODS) - requested < 12
     assert is_unchanged(followed)
 
 
@@ -269,8 +272,10 @@ def test_a_black_hole_and_stalled_responses_are_detected(follow_apart: FollowApa
     blackholed.until(lambda: set(blackholed.freshness().values()) == {"stale"}, 40)
     assert is_unchanged(blackholed)
     hole.restore()
-    eventually(lambda: all(has_caught_up(one) for one, _ in stalled.values()), end_s - time.monotonic())
-    assert [name for name, (one, _) in stalled.items() if not has_caught_up(one)] == []
+    eventually(
+        lambda: all(has_caught_up(follower) for follower, _ in stalled.values()), end_s - time.monotonic()
+    )
+    assert [name for name, (follower, _) in stalled.items() if not has_caught_up(follower)] == []
     blackholed.until(lambda: has_caught_up(blackholed), 40)
 
 
@@ -316,7 +321,7 @@ def test_failed_first_list_leaves_the_source_incomplete(
     followed.until(lambda: followed.freshness() == {"pods": "waiting", "nodeslo": "fresh", "node": "fresh"})
     followed.until(lambda: "403: no right" in followed.states["pods"].detail)
     assert (followed.complete, followed.pods) == (False, {})
-    assert [one.subject for one in followed.findings] == ["source pods"]
+    assert [finding.subject for finding in followed.findings] == ["source pods"]
     proxy.clear()
     followed.ready()
     assert list(followed.pods) == ["web"]
@@ -447,11 +452,15 @@ def test_an_idle_node_makes_few_requests_and_follows_bookmarks(
     began = len(proxy.requests)
     threading.Event().wait(10)
     requested = proxy.requests[began:]
-    assert all(one.is_watch for one in requested)
+    assert all(request.is_watch for request in requested)
     assert 3 <= len(requested) <= 12
     assert all(state.freshness is Freshness.FRESH for state in followed.states.values())
     followed.until(lambda: _versions(proxy)[-1] > _versions(proxy)[0])
 
 
 def _versions(proxy: FaultProxy) -> list[int]:
-    return [int(one.query["resourceVersion"]) for one in proxy.requests if one.path == PODS and one.is_watch]
+    return [
+        int(request.query["resourceVersion"])
+        for request in proxy.requests
+        if request.path == PODS and request.is_watch
+    ]

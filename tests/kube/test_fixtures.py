@@ -112,7 +112,7 @@ def test_an_expired_token_is_refused(kube: Kube, apiserver: ApiServer) -> None:
     key, now = apiserver.folder / "sa.key", int(time.time())
     again = resign(token, key, exp=now + 300)
     expired = resign(token, key, exp=now - 120, iat=now - 1000, nbf=now - 1000)
-    assert [refusal(kube.api, one) for one in (again, expired)] == [403, 401]
+    assert [refusal(kube.api, signed_token) for signed_token in (again, expired)] == [403, 401]
 
 
 def refusal(api: Api, token: str) -> int:
@@ -168,7 +168,7 @@ def test_proxy_injects_responses(kube: Kube, apiserver: ApiServer, make_proxy: M
             api.get(pods_path(kube.namespace))
         assert raised.value.status == 503
         assert api.get(pods_path(kube.namespace))["kind"] == "PodList"
-    assert [one.status for one in proxy.requests] == [200, 503, 200]
+    assert [request.status for request in proxy.requests] == [200, 503, 200]
 
 
 def test_killed_playground_server_leaves_no_folder(apiserver_programs: Programs) -> None:

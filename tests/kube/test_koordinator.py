@@ -37,7 +37,7 @@ def test_apply_warns_that_the_change_will_be_reverted(ctl, options):  # noqa: F8
     assert (code, json.loads(out)["koordinator"]) == (0, True)
     assert "koord-manager" in err
     assert "slo-controller-config" in err
-    stored = [one["metadata"]["name"] for one in ctl.kube.api.get(NODESLOS)["items"]]
+    stored = [slo["metadata"]["name"] for slo in ctl.kube.api.get(NODESLOS)["items"]]
     assert (f"{ctl.kube.node}-1" in stored) == (not options)
     assert all(name.startswith("node-") for name in stored)
 
@@ -45,8 +45,8 @@ def test_apply_warns_that_the_change_will_be_reverted(ctl, options):  # noqa: F8
 def test_a_strategy_that_would_be_pruned_is_reported_and_nothing_is_written(ctl):  # noqa: F811
     code, out, err = ctl.apply(PROPOSAL, "--json")
     nodes = json.loads(out)["nodes"]
-    assert (code, [one["result"] for one in nodes]) == (1, ["failed"] * 3)
-    assert all("prunes spec.networkQOSStrategy" in one["message"] for one in nodes)
+    assert (code, [node["result"] for node in nodes]) == (1, ["failed"] * 3)
+    assert all("prunes spec.networkQOSStrategy" in node["message"] for node in nodes)
     assert "resourceQOSStrategy" in err
     assert ctl.spec(f"{ctl.kube.node}-1") is None
 

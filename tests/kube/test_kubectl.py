@@ -43,12 +43,14 @@ NETQOSD = {"containers": [{"name": "netqosd", "image": "none"}]}
 def _controller_crds(apiserver):
     """Install the controller's CRDs on the session's server for this module."""
     names = [apiserver.admin.create(CRDS, crd)["metadata"]["name"] for crd in crds()]
-    wait_until(lambda: all(is_served(apiserver.admin, one.path()) for one in (QUOTAS, PROJECTS, DOMAINS)))
+    wait_until(
+        lambda: all(is_served(apiserver.admin, resource.path()) for resource in (QUOTAS, PROJECTS, DOMAINS))
+    )
     yield
     for name in names:
         apiserver.admin.delete(f"{CRDS}/{name}")
     wait_until(
-        lambda: not any(one["metadata"]["name"] in names for one in apiserver.admin.get(CRDS)["items"])
+        lambda: not any(crd["metadata"]["name"] in names for crd in apiserver.admin.get(CRDS)["items"])
     )
 
 
@@ -240,7 +242,10 @@ def test_pending_pod_names_only_a_domain_that_blocks_it(netqos, kube, *, case, o
     unbound = {"nodeName": "", "nodeSelector": {"case": case}, "tolerations": [{"operator": "Exists"}]}
     kube.create_pod("big", phase=None, spec={**unbound, "containers": asking("500")})
     answer = json.loads(netqos("explain", "big", "-n", kube.namespace, "-o", "json")[1])
-    assert (answer["fitting_nodes"], [one["domain"] for one in answer["full_domains"]]) == (fitting, domains)
+    assert (answer["fitting_nodes"], [full_domain["domain"] for full_domain in answer["full_domains"]]) == (
+        fitting,
+        domains,
+    )
 
 
 def test_pending_pod_names_the_new_node_that_it_waits_for(netqos, kube):
@@ -345,7 +350,7 @@ def test_explain_takes_a_workload_only_with_a_namespace(netqos, kube):
     for name, app in (("web-1", "web"), ("web-2", "web"), ("other", "other")):
         kube.create_pod(name, phase=None, labels={"app": app}, spec={"nodeName": ""})
     answer = json.loads(netqos("explain", "deploy/web", "-n", kube.namespace, "-o", "json")[1])
-    assert [one["pending"].partition("/")[2] for one in answer["pods"]] == ["web-1", "web-2"]
+    assert [pod["pending"].partition("/")[2] for pod in answer["pods"]] == ["web-1", "web-2"]
     assert "no pod web in namespace deploy" in netqos("explain", "deploy/web")[2]
     code, _, err = netqos(
         "limit", f"{kube.namespace}/{kube.create_pod('bound')['metadata']['name']}", "--egress=1M"
@@ -384,7 +389,9 @@ def test_a_bundle_has_no_secret_and_lists_what_is_missing(netqos, kube, tmp_path
     code, out, _ = netqos("bundle", f"--file={file}", "-o", "json")
     assert (code, f"nodes/{kube.node}" in json.loads(out)["missing"]) == (0, True)
     with tarfile.open(file) as archive:
-        files = {one.name.partition("/")[2]: archive.extractfile(one).read().decode() for one in archive}
+        files = {
+            member.name.partition("/")[2]: archive.extractfile(member).read().decode() for member in archive
+        }
     assert {"status.json", "resources/pods.json", "configuration/netqos/netqos.yaml"} <= set(files)
     assert [name for name, text in files.items() if "hunter" in text or "secrets" in name] == []
     assert (file.stat().st_mode & 0o777, netqos("bundle", f"--file={file}", "-o", "json")[0]) == (0o600, 5)

@@ -24,9 +24,9 @@ PADDING = {"example.org/padding": "x" * 100_000}
 
 
 def peak_mib(daemon: Daemon) -> float:
-    found = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{daemon.pid}/status").read_text(encoding="ascii"))
-    assert found is not None
-    return int(found[1]) / 1024
+    match = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{daemon.pid}/status").read_text(encoding="ascii"))
+    assert match is not None
+    return int(match[1]) / 1024
 
 
 @pytest.fixture(autouse=True)

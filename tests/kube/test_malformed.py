@@ -79,8 +79,8 @@ BATCHES: dict[str, list[dict[str, str]]] = {
 def rejected(node: Node) -> Counter[str]:
     """Return the non-zero counters of rejected inputs, by reason."""
     with node.rig.node.entered(), urllib.request.urlopen("http://127.0.0.1:9469/metrics") as answer:
-        found = COUNT.findall(answer.read().decode())
-    return Counter({reason: int(count) for reason, count in found if int(count)})
+        counts = COUNT.findall(answer.read().decode())
+    return Counter({reason: int(count) for reason, count in counts if int(count)})
 
 
 def wait_until_reported(node: Node, code: str, before: int) -> None:
@@ -101,7 +101,9 @@ def test_invalid_annotation_is_reported_and_counted_once(node: Node, kube: Kube,
     start(node)
     wait_until(lambda: "ceil 11Mbit" in node.classes())
     # The throttled share is absent until its first measurement, which would otherwise show as a change.
-    wait_until(lambda: None not in [one["throttled_share"] for one in node.pods()["good"]["limits"].values()])
+    wait_until(
+        lambda: None not in [limit["throttled_share"] for limit in node.pods()["good"]["limits"].values()]
+    )
     wait_until(lambda: "no device" in node.pods()["good"]["evidence"]["egress"]["detail"])
     good, before = node.pods()["good"], node.classes()
     for number, (name, texts) in enumerate(given.items()):
@@ -109,24 +111,25 @@ def test_invalid_annotation_is_reported_and_counted_once(node: Node, kube: Kube,
         annotations = {INGRESS: "13M", **{key: text for key, text in texts.items() if key != LABEL}}
         kube.create_pod(name, ips=[f"10.88.1.{number + 1}"], annotations=annotations, labels=labels)
     wait_until(
-        lambda: len(node.pods()) == len(given) + 1 and all(one["addresses"] for one in node.pods().values())
+        lambda: len(node.pods()) == len(given) + 1 and all(pod["addresses"] for pod in node.pods().values())
     )
     pods = node.pods()
-    found = {
-        name: sorted({one["code"] for one in pods[name]["findings"]} - {"not-enforced"}) for name in given
+    codes_by_pod = {
+        name: sorted({finding["code"] for finding in pods[name]["findings"]} - {"not-enforced"})
+        for name in given
     }
-    silent = [given[name] for name, codes in found.items() if len(codes) != 1]
+    silent = [given[name] for name, codes in codes_by_pod.items() if len(codes) != 1]
     assert silent == []
     assert all(pods[name]["level"] == "L2" for name in given)
     assert {pods[name]["limits"]["ingress"]["bps"] for name in given} == {13_000_000}
-    expected = Counter(codes[0] for codes in found.values())
+    expected = Counter(codes[0] for codes in codes_by_pod.values())
     wait_until(lambda: rejected(node) == expected)
     path = f"{EVENTS}/{kube.namespace}/events"
     wait_until(lambda: len(kube.api.get(path)["items"]) >= len(given))
     for name in given:
         kube.label_pod(name, {"again": "1"})
     time.sleep(1)
-    events = Counter(one["regarding"]["name"] for one in kube.api.get(path)["items"])
+    events = Counter(event["regarding"]["name"] for event in kube.api.get(path)["items"])
     assert events == Counter(dict.fromkeys(given, 1))
     assert rejected(node) == expected
     assert node.pods()["good"] == good
@@ -159,10 +162,10 @@ SLOS: list[tuple[Document, str]] = [
 ]
 
 
-def merged(one: Any, other: Any) -> Any:
-    if not isinstance(one, dict) or not isinstance(other, dict):
+def merged(base: Any, other: Any) -> Any:
+    if not isinstance(base, dict) or not isinstance(other, dict):
         return other
-    return {**one, **{key: merged(one.get(key), value) for key, value in other.items()}}
+    return {**base, **{key: merged(base.get(key), value) for key, value in other.items()}}
 
 
 def test_invalid_nodeslo_is_reported_and_its_valid_parts_apply(node: Node, kube: Kube) -> None:
@@ -197,8 +200,8 @@ def test_invalid_class_keeps_its_share_of_a_total_lowered_in_the_same_edit(node:
     kube.create_slo({"systemStrategy": {"totalNetworkBandwidth": "160M"}, **be(egressRequest=80)})
 
     def guarantee_bps() -> int:
-        found: int = node.status()["directions"]["tx"]["levels"]["L2"]["guarantee_bps"]
-        return found
+        l2_guarantee_bps: int = node.status()["directions"]["tx"]["levels"]["L2"]["guarantee_bps"]
+        return l2_guarantee_bps
 
     wait_until(lambda: guarantee_bps() == 128_000_000)
     lowered = {"systemStrategy": {"totalNetworkBandwidth": "60M"}, **be(egressRequest="x")}

@@ -77,7 +77,7 @@ ALL = [*(f"kustomize/{name}" for name in OVERLAYS), *(f"helm/{name}" for name in
 
 
 def without_cleanup(documents: list[Document]) -> list[Document]:
-    return [one for one in documents if not is_for_cleanup(one)]
+    return [document for document in documents if not is_for_cleanup(document)]
 
 
 @pytest.fixture(scope="module")
@@ -103,11 +103,11 @@ def openshift(apiserver: ApiServer) -> None:
 def test_server_accepts_every_object(name: str, rendered: Rendered, kube: Kube, openshift: None) -> None:
     for namespace in set(OVERLAYS.values()):
         kube.create_namespace(namespace)
-    for one in rendered(name):
-        path = kube.api.path_of(one)
+    for manifest in rendered(name):
+        path = kube.api.path_of(manifest)
         # `fieldValidation` rejects unknown keys, which the server would otherwise drop silently.
-        taken = kube.api.apply(path, one, dryRun="All", fieldValidation="Strict")
-        assert taken["kind"] == one["kind"]
+        taken = kube.api.apply(path, manifest, dryRun="All", fieldValidation="Strict")
+        assert taken["kind"] == manifest["kind"]
 
 
 @pytest.mark.parametrize("name", ALL)
@@ -185,10 +185,10 @@ def test_the_terway_folder_is_mounted_once(
     values: dict[str, Any], folders: list[str], renderer: Path
 ) -> None:
     pod = by_name(helm(renderer, "netqos-system", values))["DaemonSet", "netqos"]["spec"]["template"]["spec"]
-    mounts = {one["name"]: one["mountPath"] for one in pod["containers"][0]["volumeMounts"]}
-    volumes = [one for one in pod["volumes"] if "/ter" in mounts[one["name"]]]
-    assert [(one["hostPath"]["path"], mounts[one["name"]]) for one in volumes] == [
-        (one, one) for one in folders
+    mounts = {mount["name"]: mount["mountPath"] for mount in pod["containers"][0]["volumeMounts"]}
+    volumes = [volume for volume in pod["volumes"] if "/ter" in mounts[volume["name"]]]
+    assert [(volume["hostPath"]["path"], mounts[volume["name"]]) for volume in volumes] == [
+        (folder, folder) for folder in folders
     ]
 
 
@@ -196,7 +196,9 @@ def test_the_terway_folder_is_mounted_once(
 def test_the_component_existing_crd_removes_only_the_crd(
     overlay: str, renderer: Path, tmp_path: Path
 ) -> None:
-    expected = {key: one for key, one in by_name(kustomize(renderer, overlay)).items() if key != CRD}
+    expected = {
+        key: manifest for key, manifest in by_name(kustomize(renderer, overlay)).items() if key != CRD
+    }
     assert by_name(with_component(renderer, overlay, "existing-crd", tmp_path)) == expected
 
 
@@ -238,8 +240,8 @@ def test_the_server_grants_the_role_and_no_more(rendered: Rendered, kube: Kube) 
         (pod,) = daemon.get("/api/v1/pods", fieldSelector=f"spec.nodeName={kube.node}")["items"]
         assert pod["metadata"]["name"] == "web"
         for path in (NODES, NODESLOS):
-            (one,) = daemon.get(path, fieldSelector=f"metadata.name={kube.node}")["items"]
-            assert one["metadata"]["name"] == kube.node
+            (resource,) = daemon.get(path, fieldSelector=f"metadata.name={kube.node}")["items"]
+            assert resource["metadata"]["name"] == kube.node
         assert daemon.create(f"/apis/events.k8s.io/v1/namespaces/{kube.namespace}/events", event(pod))
         for method, path in FORBIDDEN:
             with pytest.raises(ApiError) as raised:
@@ -291,8 +293,8 @@ def event(pod: Document) -> Document:
 def test_metrics_are_on_the_pods_address_and_the_port_of_the_probes(name: str, rendered: Rendered) -> None:
     pod = by_name(rendered(name))["DaemonSet", "netqos"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
-    variables = {one["name"]: one for one in container["env"]}
-    order = [one["name"] for one in container["env"]]
+    variables = {variable["name"]: variable for variable in container["env"]}
+    order = [variable["name"] for variable in container["env"]]
     assert order.index("POD_IP") < order.index(METRICS_LISTEN)
     assert variables["POD_IP"]["valueFrom"] == {"fieldRef": {"fieldPath": "status.podIP"}}
     (port,) = container["ports"]
@@ -307,9 +309,9 @@ def test_netqosd_accepts_the_configuration(variant: str, rendered: Rendered, tmp
     objects = by_name(rendered(f"helm/{variant}"))
     data = objects["ConfigMap", "netqos"]["data"]
     (volume,) = [
-        one
-        for one in objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["volumes"]
-        if one["name"] == "config"
+        listed_volume
+        for listed_volume in objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["volumes"]
+        if listed_volume["name"] == "config"
     ]
     items = volume["configMap"].get("items") or [{"key": key, "path": key} for key in data]
     for item in items:
@@ -348,6 +350,8 @@ def test_containerfile_base_image_is_configurable() -> None:
     stages = [line.split()[1] for line in lines if line.startswith("FROM ")]
     assert stages == ["${BASE}", "${BASE}"]
     sources = [word for line in lines if line.startswith("COPY ") for word in line.split()[1:-1]]
-    assert [one for one in sources if not one.startswith(("-", "/")) and not (ROOT / one).exists()] == []
+    assert [
+        source for source in sources if not source.startswith(("-", "/")) and not (ROOT / source).exists()
+    ] == []
     (entry,) = [line.removeprefix("ENTRYPOINT ") for line in lines if line.startswith("ENTRYPOINT")]
     assert json.loads(entry) == ["netqosd"]

@@ -20,10 +20,14 @@ PODS = {
 def test_each_misspelt_key_gets_one_event_and_unrelated_keys_none(node, kube):
     def events():
         items = kube.api.get(f"{EVENTS}/{kube.namespace}/events")["items"]
-        return sorted((one["regarding"]["name"], one["reason"], one["note"]) for one in items)
+        return sorted((event["regarding"]["name"], event["reason"], event["note"]) for event in items)
 
     def messages(name):
-        return [one["message"] for one in node.pods()[name]["findings"] if one["code"] == "unknown-key"]
+        return [
+            finding["message"]
+            for finding in node.pods()[name]["findings"]
+            if finding["code"] == "unknown-key"
+        ]
 
     unrelated = {"koordinator.sh/memoryQOS": "{}", "example.com/egress-bandwidth": "10M"}
     kube.create_pod("unrelated", ips=["10.88.0.20"], annotations=unrelated, labels={CLASS: "LS"})
@@ -42,10 +46,10 @@ def test_each_misspelt_key_gets_one_event_and_unrelated_keys_none(node, kube):
     # Neither an update of the pod nor a restart repeats an Event; a corrected key ends the finding.
     kube.annotate_pod("case", {"example.com/touched": "yes"})
     node.daemon.stop()
-    posts = sum(one.method == "POST" for one in node.proxy.requests)
+    posts = sum(request.method == "POST" for request in node.proxy.requests)
     node.daemon.start()
     wait_until(lambda: fresh(node))
-    wait_until(lambda: sum(one.method == "POST" for one in node.proxy.requests) >= posts + len(PODS))
+    wait_until(lambda: sum(request.method == "POST" for request in node.proxy.requests) >= posts + len(PODS))
     kube.annotate_pod("typo", {"koordinator.sh/egress-bandwith": None, EGRESS: "10M"})
     wait_until(lambda: messages("typo") == [] and "ceil 10Mbit" in node.classes())
     assert events() == first

@@ -29,7 +29,7 @@ def objects(node, sections):
     run = node.rig.node.run
     folders = [
         node.daemon.paths.net,
-        *(Path(each["pinPath"]) for each in sections.get("backendOptions", {}).values()),
+        *(Path(options["pinPath"]) for options in sections.get("backendOptions", {}).values()),
     ]
     return (
         run(["tc", "qdisc", "show"]).stdout,

@@ -46,9 +46,15 @@ def test_the_binding_lets_a_node_read_its_nodeslo_and_create_events(start_apiser
     }
 
     def forbidden():
-        own = [one for one in server.requests() if one["user"]["username"] == f"system:node:{kube.node}"]
+        own = [
+            request
+            for request in server.requests()
+            if request["user"]["username"] == f"system:node:{kube.node}"
+        ]
         return [
-            one["objectRef"]["resource"] for one in own if one.get("responseStatus", {}).get("code") == 403
+            request["objectRef"]["resource"]
+            for request in own
+            if request.get("responseStatus", {}).get("code") == 403
         ]
 
     def l2_ceiling_bps():

@@ -64,7 +64,7 @@ def ceilings(node: Node) -> tuple[int, ...]:
 def metric(node: Node, name: str, **labels: str) -> float:
     lines = node.rig.node.run([sys.executable, "-c", SCRAPE]).stdout.splitlines()
     wanted = [f"{name}{{", *(f'{key}="{value}"' for key, value in labels.items())]
-    (line,) = [one for one in lines if all(part in one for part in wanted)]
+    (line,) = [listed_line for listed_line in lines if all(part in listed_line for part in wanted)]
     return float(line.split()[-1])
 
 
@@ -87,7 +87,7 @@ def test_a_lowered_ceiling_applies(node: Node, are_pods_persisted: bool) -> None
     shown = node.status()
     assert shown["directions"]["tx"]["enforced_by"] == ["tc"]
     assert (shown["backends"]["tc"]["pending"]["deferred"] == 0) is are_pods_persisted
-    assert {one["verb"] for one in tc_plan(node)["deferred"]} <= {"delete", "change"}
+    assert {operation["verb"] for operation in tc_plan(node)["deferred"]} <= {"delete", "change"}
     assert not shown["ready"]
 
 
@@ -133,12 +133,17 @@ def test_without_saved_values_the_levels_wait_and_every_view_says_so(node: Node)
     assert (egress["enforced_by"], egress["levels"]["L2"]["enforced"]) == ([], False)
     assert "deferred" in egress["not_enforced"]
     assert backend["state"] == "degraded"
-    assert ("changes-deferred", "warning") in {(one["code"], one["severity"]) for one in backend["findings"]}
+    assert ("changes-deferred", "warning") in {
+        (finding["code"], finding["severity"]) for finding in backend["findings"]
+    }
     explained = node.daemon.client.get("/v1/explain?pod=job")["enforcement"]
-    (level,) = [one for one in explained if one["direction"] == "egress"]
+    (level,) = [entry for entry in explained if entry["direction"] == "egress"]
     assert (level["enforced"], level["reason"]) == (False, egress["not_enforced"])
     deferred = tc_plan(node)["deferred"]
-    assert any("4e51:12 on up0" in one["subject"] and "80M -> 20M" in one["detail"] for one in deferred)
+    assert any(
+        "4e51:12 on up0" in operation["subject"] and "80M -> 20M" in operation["detail"]
+        for operation in deferred
+    )
     printed = subprocess.run(netqosctl(node.daemon, ["plan"]), capture_output=True, text=True, check=True)
     assert f"tc: {len(deferred)} changes deferred" in printed.stdout
     assert metric(node, "netqos_backend_pending_changes", backend="tc", reason="deferred") == len(deferred)

@@ -22,8 +22,8 @@ def test_setting_replacing_ending_and_expiry_are_recorded(node, kube, capsys):
         return capsys.readouterr().out
 
     def events():
-        found = kube.api.get(f"{EVENTS}/{kube.namespace}/events")["items"]
-        return sorted(found, key=lambda one: one["eventTime"])
+        stored_events = kube.api.get(f"{EVENTS}/{kube.namespace}/events")["items"]
+        return sorted(stored_events, key=lambda event: event["eventTime"])
 
     ctl("limit", pod, "--egress", "10M", "--user", "a\nb", code=5)
     ctl("limit", pod, "--egress", "10M", "--user", "alice", "--reason", "noisy")
@@ -42,7 +42,7 @@ def test_setting_replacing_ending_and_expiry_are_recorded(node, kube, capsys):
         ("expired", "dave", "brief"),
     ]
     history = json.loads(ctl("history", "--json"))["overrides"]
-    assert [(one["action"], one["self_reported_user"], one["reason"]) for one in history] == expected
+    assert [(entry["action"], entry["self_reported_user"], entry["reason"]) for entry in history] == expected
     assert ctl("history").count(f"{pod}  override") == 5
     for event, (action, user, reason) in zip(events(), expected, strict=True):
         assert (event["reason"], event["regarding"]["name"]) == (f"Override{action.title()}", "web")
@@ -51,9 +51,9 @@ def test_setting_replacing_ending_and_expiry_are_recorded(node, kube, capsys):
     def logged():
         lines = map(json.loads, node.daemon.log_end(1000).splitlines())
         return [
-            (one["event"], one["pod"], one["self_reported_user"], one["reason"])
-            for one in lines
-            if "author_uid" in one
+            (record["event"], record["pod"], record["self_reported_user"], record["reason"])
+            for record in lines
+            if "author_uid" in record
         ]
 
     wait_until(lambda: logged() == [(f"override-{action}", pod, *rest) for action, *rest in expected])

@@ -65,10 +65,10 @@ def test_rules_are_enforced_updated_and_removed_with_their_annotation(node: Node
     wait_until(lambda: has("4Mbit"))
     assert_limited(rig, 4_000_000)
     rig.pod("web").call(send, rig.wire.address, 5003, 0, 20)
-    found = counted(explained())
-    assert found["tx", 0] > 100
-    assert found["tx", None] >= 20
-    assert {one["what"]: one["enforced"] for one in explained()["enforcement"]}["rules"] is True
+    packets = counted(explained())
+    assert packets["tx", 0] > 100
+    assert packets["tx", None] >= 20
+    assert {entry["what"]: entry["enforced"] for entry in explained()["enforcement"]}["rules"] is True
     both = {**rules, "egress": [{"matchs": port(5001), "actions": most("8M")}], "ingress": rules["egress"]}
     kube.annotate_pod("web", {QOS_CONFIG: json.dumps(both)})
     wait_until(lambda: has("8Mbit"))

@@ -57,10 +57,10 @@ def cluster(server: ApiServer, request: pytest.FixtureRequest) -> Kube:
 
 def install(server: ApiServer, objects: list[Document]) -> str:
     """Create the service account and its RBAC objects from the manifests, and return its token."""
-    found = by_name(objects)
+    manifests = by_name(objects)
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
-    for one in (namespace, *(found[kind, "netqos"] for kind in KINDS)):
-        server.admin.apply(server.admin.path_of(one), one)
+    for manifest in (namespace, *(manifests[kind, "netqos"] for kind in KINDS)):
+        server.admin.apply(server.admin.path_of(manifest), manifest)
     answer = server.admin.create(f"{ACCOUNT}/netqos/token", {"spec": {"expirationSeconds": 3600}})
     return str(answer["status"]["token"])
 
@@ -80,19 +80,19 @@ def audited(server: ApiServer, token: str) -> list[Document]:
     """Return the completed requests made with a token. The audit event for a request's arrival has no response."""
     credential = [f"JTI={claims_of(token)['jti']}"]
     return [
-        one
-        for one in server.requests()
-        if one["user"].get("extra", {}).get("authentication.kubernetes.io/credential-id") == credential
-        and "responseStatus" in one
+        event
+        for event in server.requests()
+        if event["user"].get("extra", {}).get("authentication.kubernetes.io/credential-id") == credential
+        and "responseStatus" in event
     ]
 
 
 def refused(events: list[Document]) -> list[Document]:
-    return [one for one in events if one["responseStatus"]["code"] in {401, 403}]
+    return [event for event in events if event["responseStatus"]["code"] in {401, 403}]
 
 
 def used(events: list[Document]) -> set[Right]:
-    refs = [(one["objectRef"], one["verb"]) for one in events]
+    refs = [(event["objectRef"], event["verb"]) for event in events]
     return {(ref.get("apiGroup", ""), ref["resource"], verb) for ref, verb in refs}
 
 
@@ -150,7 +150,11 @@ class Scene:
         wait_until(lambda: len(self.lists()) >= before + 3)
 
     def lists(self) -> list[str]:
-        return [one.path for one in self.proxy.requests if one.method == "GET" and not one.is_watch]
+        return [
+            request.path
+            for request in self.proxy.requests
+            if request.method == "GET" and not request.is_watch
+        ]
 
 
 def strategy(limit: str) -> Document:
@@ -197,7 +201,7 @@ def test_publishing_the_status_uses_one_more_permission(
     events = audited(server, scene.token)
     assert refused(events) == []
     assert used(events) == granted(publishing)
-    assert {one["objectRef"]["name"] for one in events if one["verb"] == "patch"} == {scene.kube.node}
+    assert {event["objectRef"]["name"] for event in events if event["verb"] == "patch"} == {scene.kube.node}
 
 
 def test_component_enables_status_publishing_in_the_daemons_configuration(
@@ -208,7 +212,7 @@ def test_component_enables_status_publishing_in_the_daemons_configuration(
     assert data["netqos.yaml"] == (DAEMONSET / "base" / "netqos.yaml").read_text(encoding="utf-8")
     assert yaml.safe_load(data["publish-status.yaml"]) == {"kubernetes": {"publishStatus": True}}
     volumes = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["volumes"]
-    assert {one["name"] for one in volumes} == {
+    assert {volume["name"] for volume in volumes} == {
         "config",
         "net",
         "run",
@@ -218,10 +222,10 @@ def test_component_enables_status_publishing_in_the_daemons_configuration(
         "bpffs",
         "cni-results",
     }
-    (config,) = [one["configMap"] for one in volumes if one["name"] == "config"]
+    (config,) = [volume["configMap"] for volume in volumes if volume["name"] == "config"]
     assert config["name"] == "netqos"
     assert config["optional"]  # the items also name the files of components that are not in use
-    assert {(one["key"], one["path"]) for one in config["items"] if one["key"] in data} == {
+    assert {(entry["key"], entry["path"]) for entry in config["items"] if entry["key"] in data} == {
         ("netqos.yaml", "netqos.yaml"),
         ("publish-status.yaml", "conf.d/publish-status.yaml"),
     }

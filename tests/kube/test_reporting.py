@@ -54,7 +54,7 @@ def test_event_counts_as_sent_only_if_the_response_is_that_event(node: Node, kub
     kube.create_pod("bad", ips=["10.88.0.1"], annotations={EGRESS: "12Mbps"})
     node.proxy.answer(Body(content=b'{"kind": "Status", "status": "Success"}'), method="POST")
     node.daemon.start()
-    wait_until(lambda: any(one.method == "POST" for one in node.proxy.requests))
+    wait_until(lambda: any(request.method == "POST" for request in node.proxy.requests))
     node.proxy.clear()
     wait_until(lambda: len(kube.api.get(f"{EVENTS}/{kube.namespace}/events")["items"]) == 1)
 

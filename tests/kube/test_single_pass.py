@@ -19,7 +19,7 @@ Outcome = tuple[int, list[str]]
 def run(node: Node, *modes: str) -> list[Outcome]:
     """Run the modes concurrently, and return the exit code and output of each."""
     commands = [[*node.daemon.command, mode] for mode in modes]
-    processes = [node.rig.node.popen(one, stdout=subprocess.PIPE, own_sysfs=True) for one in commands]
+    processes = [node.rig.node.popen(command, stdout=subprocess.PIPE, own_sysfs=True) for command in commands]
     printed = [process.communicate(timeout=40)[0].decode().splitlines() for process in processes]
     return [(process.returncode, lines) for process, lines in zip(processes, printed, strict=True)]
 

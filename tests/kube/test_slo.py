@@ -46,7 +46,7 @@ class Ctl:
 
     def results(self, text: str, *options: str, nodes: str | None = None) -> tuple[int, dict[str, str]]:
         code, out, _ = self.apply(text, "--json", *options, nodes=nodes)
-        return code, {one["name"]: one["result"] for one in json.loads(out)["nodes"]}
+        return code, {node["name"]: node["result"] for node in json.loads(out)["nodes"]}
 
     def spec(self, node: str) -> dict[str, Any] | None:
         try:
@@ -75,43 +75,43 @@ OTHER = FILE.replace("egressLimit: 50", "egressLimit: 60")
 
 
 def test_selected_nodes_receive_and_apply_the_policy(ctl: Ctl, follow: Follow, apiserver: ApiServer) -> None:
-    one, two, three = (f"{ctl.kube.node}-{number}" for number in (1, 2, 3))
-    followed = follow(apiserver, one).ready()
+    first_node, two, three = (f"{ctl.kube.node}-{number}" for number in (1, 2, 3))
+    followed = follow(apiserver, first_node).ready()
     selector = f"test={ctl.kube.node},number!=3"
-    assert ctl.results(FILE, "--dry-run", nodes=selector) == (0, {one: "created", two: "created"})
-    assert ctl.spec(one) is None
-    assert ctl.results(FILE, nodes=selector) == (0, {one: "created", two: "created"})
-    assert (ctl.spec(one), ctl.spec(three)) == (ctl.spec(two), None)
+    assert ctl.results(FILE, "--dry-run", nodes=selector) == (0, {first_node: "created", two: "created"})
+    assert ctl.spec(first_node) is None
+    assert ctl.results(FILE, nodes=selector) == (0, {first_node: "created", two: "created"})
+    assert (ctl.spec(first_node), ctl.spec(three)) == (ctl.spec(two), None)
     followed.until(lambda: followed.slo is not None)
     assert followed.slo is not None
     assert followed.slo.levels[Level.L2].ceiling.tx == Percent(50)
     assert followed.findings == ()
-    assert ctl.results(FILE) == (0, {one: "unchanged", two: "unchanged", three: "created"})
-    assert ctl.results(OTHER, "--dry-run") == (0, dict.fromkeys((one, two, three), "changed"))
-    assert ctl.results(OTHER) == (0, dict.fromkeys((one, two, three), "changed"))
+    assert ctl.results(FILE) == (0, {first_node: "unchanged", two: "unchanged", three: "created"})
+    assert ctl.results(OTHER, "--dry-run") == (0, dict.fromkeys((first_node, two, three), "changed"))
+    assert ctl.results(OTHER) == (0, dict.fromkeys((first_node, two, three), "changed"))
     followed.until(
         lambda: followed.slo is not None and followed.slo.levels[Level.L2].ceiling.tx == Percent(60)
     )
 
 
 def test_values_of_another_writer_are_taken_over_only_by_force(ctl: Ctl) -> None:
-    one = f"{ctl.kube.node}-1"
+    node_name = f"{ctl.kube.node}-1"
     theirs = {"cpuQOS": {"enable": True}, "networkQOS": {"enable": True, "egressLimit": 30}}
-    ctl.kube.create_slo({"resourceQOSStrategy": {"beClass": theirs}}, node=one)
+    ctl.kube.create_slo({"resourceQOSStrategy": {"beClass": theirs}}, node=node_name)
     code, out, err = ctl.apply(FILE, nodes="number=1")
     assert (code, "failed" in out, "409" in out, "--force" in err) == (1, True, True, True)
-    assert ctl.spec(one) == {"resourceQOSStrategy": {"beClass": theirs}}
-    assert ctl.results(FILE, "--force", nodes="number=1") == (0, {one: "changed"})
-    spec = ctl.spec(one)
+    assert ctl.spec(node_name) == {"resourceQOSStrategy": {"beClass": theirs}}
+    assert ctl.results(FILE, "--force", nodes="number=1") == (0, {node_name: "changed"})
+    spec = ctl.spec(node_name)
     assert spec is not None
     assert spec["resourceQOSStrategy"]["beClass"]["cpuQOS"] == {"enable": True}
     assert spec["resourceQOSStrategy"]["beClass"]["networkQOS"]["egressLimit"] == 50
 
 
 def test_an_exported_object_is_applied_from_standard_input(ctl, apiserver, monkeypatch, capsys):
-    one, two = (f"{ctl.kube.node}-{number}" for number in (1, 2))
+    first_node, two = (f"{ctl.kube.node}-{number}" for number in (1, 2))
     spec = {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "50M"}}}}
-    exported = yaml.safe_dump(ctl.kube.create_slo(spec, node=one)).replace("50M", "50 Mbit/s")
+    exported = yaml.safe_dump(ctl.kube.create_slo(spec, node=first_node)).replace("50M", "50 Mbit/s")
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(exported.encode())))
     where = ["--nodes", f"test={ctl.kube.node},number=2", "--kubeconfig", str(apiserver.access.kubeconfig)]
     assert main(["slo", "apply", "-", *where]) == 0

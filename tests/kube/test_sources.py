@@ -105,7 +105,7 @@ def test_a_mirror_pod_is_static_and_one_on_the_hosts_network_keeps_its_address(
     kube.create_pod("static", ips=["10.88.0.1"], annotations=mirror)
     kube.create_pod("host", ips=["192.0.2.1"], spec={"hostNetwork": True})
     kube.create_pod("host-too", ips=["192.0.2.1"], spec={"hostNetwork": True})
-    followed.until(lambda: len(followed.pods) == 3 and all(one.addresses for one in followed.pods.values()))
+    followed.until(lambda: len(followed.pods) == 3 and all(pod.addresses for pod in followed.pods.values()))
     assert {name: pod.system_critical for name, pod in followed.pods.items()} == {
         "static": True,
         "host": False,
@@ -113,7 +113,10 @@ def test_a_mirror_pod_is_static_and_one_on_the_hosts_network_keeps_its_address(
     }
     assert followed.pods["host"].addresses == followed.pods["host-too"].addresses == ("192.0.2.1",)
     assert not [
-        one for pod in followed.pods.values() for one in pod.findings if one.code == "address-conflict"
+        finding
+        for pod in followed.pods.values()
+        for finding in pod.findings
+        if finding.code == "address-conflict"
     ]
 
 
@@ -136,7 +139,7 @@ def test_two_pods_with_one_address(followed: Followed, kube: Kube) -> None:
         lambda: bool(followed.pods.get("new") and followed.pods["new"].addresses == ("10.88.0.1",))
     )
     assert followed.pods["old"].addresses == ()
-    assert [one.code for one in followed.pods["old"].findings] == ["address-conflict"]
+    assert [finding.code for finding in followed.pods["old"].findings] == ["address-conflict"]
 
 
 def test_pods_of_other_nodes_are_ignored(followed: Followed, kube: Kube) -> None:
@@ -207,7 +210,7 @@ def test_a_crd_installed_later_without_network_fields_gives_no_policy(
     """An old CRD silently prunes unknown fields. The resulting NodeSLO has no policy, which is not an error."""
     kube = bare_kube
     followed = follow(bare_apiserver, kube.node, pace=ReflectorTiming(absent_s=0.2)).ready()
-    assert [one.code for one in followed.findings] == ["nodeslo-kind-missing"]
+    assert [finding.code for finding in followed.findings] == ["nodeslo-kind-missing"]
     old = yaml.safe_load(CRD_FILE.read_text(encoding="utf-8"))
     old["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"] = {
         "type": "object",

@@ -34,8 +34,12 @@ def rename(node: Node, name: str) -> None:
 
 
 def finding(node: Node) -> dict[str, str]:
-    found = [one for one in node.status()["findings"] if one["code"] == "node-unknown"]
-    return found[0] if found else {}
+    findings = [
+        listed_finding
+        for listed_finding in node.status()["findings"]
+        if listed_finding["code"] == "node-unknown"
+    ]
+    return findings[0] if findings else {}
 
 
 def test_a_wrong_node_name_removes_nothing_and_a_similar_name_is_suggested(node: Node, kube: Kube) -> None:
@@ -105,7 +109,9 @@ def test_names_that_differ_in_case_or_domain_are_suggested(
 ) -> None:
     Kube(apiserver.admin, "near").create_node(registered)
     followed = follow(apiserver, configured)
-    followed.until(lambda: any(f" {registered}:" in one.hint for one in followed.findings))
+    followed.until(
+        lambda: any(f" {registered}:" in listed_finding.hint for listed_finding in followed.findings)
+    )
 
 
 @pytest.fixture
@@ -134,7 +140,7 @@ def test_a_new_release_without_permissions_is_not_ready(node: Node, kube: Kube, 
     before = enforce(node, kube)
     node.proxy.answer(status(403))
     node.daemon.start()
-    wait_until(lambda: sum(one.startswith("403") for one in node.status()["waited_for"].values()) == 3)
+    wait_until(lambda: sum(reason.startswith("403") for reason in node.status()["waited_for"].values()) == 3)
     assert "source-away" in node.codes()
     answer = readyz(node, probed)
     assert answer.startswith("503 ")

@@ -31,16 +31,18 @@ def get(server, target, headers=()):
 
 def pods_read_from_etcd(server):
     lines = [
-        one
-        for one in get(server, "/metrics").data.decode().splitlines()
-        if "list_fetched_objects_total{" in one
+        line
+        for line in get(server, "/metrics").data.decode().splitlines()
+        if "list_fetched_objects_total{" in line
     ]
-    samples = [one for family in text_string_to_metric_families("\n".join(lines)) for one in family.samples]
+    samples = [
+        sample for family in text_string_to_metric_families("\n".join(lines)) for sample in family.samples
+    ]
     assert samples
     return sum(
-        one.value
-        for one in samples
-        if one.name.startswith("apiserver_storage_") and one.labels["resource"].strip("/") == "pods"
+        sample.value
+        for sample in samples
+        if sample.name.startswith("apiserver_storage_") and sample.labels["resource"].strip("/") == "pods"
     )
 
 
@@ -97,7 +99,7 @@ def test_a_stale_list_does_not_remove_a_live_pod(apiserver, kube, *, make_proxy,
         followed.sources.save(at_end=True)
 
     def pod_lists():
-        return [one for one in proxy.requests if one.path == PODS and not one.is_watch]
+        return [request for request in proxy.requests if request.path == PODS and not request.is_watch]
 
     listed = len(pod_lists())
     # The watch would repair the damage, so it stays silent from here on.
@@ -124,7 +126,7 @@ def test_the_credentials_of_a_kubelet_may_ask_for_the_store_version(
     proxy = make_proxy(apiserver)
     checkpoints_in(tmp_path).save((), {})
     follow(apiserver, kube.node, proxy=proxy, checkpoints=checkpoints_in(tmp_path)).ready(60)
-    requested = next(one for one in proxy.requests if one.path.endswith("/pods"))
+    requested = next(request for request in proxy.requests if request.path.endswith("/pods"))
     assert requested.query["limit"] == "1"
     headers = {
         "Impersonate-User": f"system:node:{kube.node}",

@@ -28,7 +28,8 @@ def scrape_config(monitor, port: int):
         "honor_labels": endpoint.get("honorLabels", False),
         "static_configs": [{"targets": [f"127.0.0.1:{port}"], "labels": labels}],
         "relabel_configs": [
-            {_KEYS.get(key, key): value for key, value in one.items()} for one in endpoint["relabelings"]
+            {_KEYS.get(key, key): value for key, value in relabeling.items()}
+            for relabeling in endpoint["relabelings"]
         ],
     }
 
@@ -43,7 +44,9 @@ class Prometheus:
         settings = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [str(RULES_FILE)],
-            "scrape_configs": [scrape_config(one, ports[one["metadata"]["name"]]) for one in MONITORS],
+            "scrape_configs": [
+                scrape_config(monitor, ports[monitor["metadata"]["name"]]) for monitor in MONITORS
+            ],
         }
         config.write_text(json.dumps(settings), encoding="utf-8")
         flags = [f"--config.file={config}", f"--storage.tsdb.path={rig.folder / 'tsdb'}"]

@@ -70,7 +70,7 @@ def demo(controller):
         start_s = time.time()
         controller.review()
         play(
-            build_scenario(seconds=20, sides={one: policy.sides[one] for one in Direction}),
+            build_scenario(seconds=20, sides={direction: policy.sides[direction] for direction in Direction}),
             rig,
             node,
             lambda _: None,
@@ -83,7 +83,11 @@ def with_data(demo, expression):
     for name, value in VARIABLES.items():
         expression = expression.replace(name, value)
     series = demo.prometheus.over(expression, *demo.span)
-    return [one["metric"] for one in series if any(math.isfinite(float(value)) for _, value in one["values"])]
+    return [
+        time_series["metric"]
+        for time_series in series
+        if any(math.isfinite(float(value)) for _, value in time_series["values"])
+    ]
 
 
 def test_every_dashboard_query_has_data_with_the_labels_of_its_legend(demo):
@@ -91,7 +95,7 @@ def test_every_dashboard_query_has_data_with_the_labels_of_its_legend(demo):
         legend = set(re.findall(r"{{(\w+)}}", target["legendFormat"])) - EMPTY_IN_THE_DEMO
         return any(legend <= set(labels) for labels in with_data(demo, target["expr"]))
 
-    targets = [one for panel in DASHBOARD["panels"] for one in panel.get("targets", ())]
+    targets = [target for panel in DASHBOARD["panels"] for target in panel.get("targets", ())]
     assert len(targets) > 20
     # Shared limits need namespaces, which the demo lacks; test_dashboard.py has them.
     [without_data] = [target["expr"] for target in targets if not works(target)]
@@ -99,15 +103,15 @@ def test_every_dashboard_query_has_data_with_the_labels_of_its_legend(demo):
 
 
 def test_every_recording_rule_has_data(demo):
-    assert [one for one in RECORDS if not with_data(demo, one)] == []
+    assert [record for record in RECORDS if not with_data(demo, record)] == []
 
 
 def test_dashboard_variables_list_nodes_and_directions(demo):
-    found = {}
+    label_values = {}
     for variable in DASHBOARD["templating"]["list"][1:]:
         metric, label = re.fullmatch(r"label_values\((\w+), (\w+)\)", variable["query"]).groups()
-        found[variable["name"]] = demo.prometheus.get(f"label/{label}/values", **{"match[]": metric})
-    assert found == {"instance": [NODE], "direction": ["rx", "tx"]}
+        label_values[variable["name"]] = demo.prometheus.get(f"label/{label}/values", **{"match[]": metric})
+    assert label_values == {"instance": [NODE], "direction": ["rx", "tx"]}
 
 
 def test_rates_and_pod_labels_are_those_of_the_demo(demo):
@@ -120,17 +124,17 @@ def test_rates_and_pod_labels_are_those_of_the_demo(demo):
 def test_alerts_stay_silent(demo):
     """The demo is shorter than any `for`, so pending alerts count too. It does fill the link and a limit on purpose."""
     active = {
-        (one["metric"]["alertname"], one["metric"]["alertstate"])
-        for one in demo.prometheus.over("ALERTS", *demo.span)
+        (alert["metric"]["alertname"], alert["metric"]["alertstate"])
+        for alert in demo.prometheus.over("ALERTS", *demo.span)
     }
     assert active <= {("NetqosLongContention", "pending"), ("NetqosPodThrottled", "pending")}
-    rules = [one for group in demo.prometheus.get("rules")["groups"] for one in group["rules"]]
-    assert {one["health"] for one in rules} == {"ok"}
+    rules = [rule for group in demo.prometheus.get("rules")["groups"] for rule in group["rules"]]
+    assert {rule["health"] for rule in rules} == {"ok"}
 
 
 def test_the_faults_use_series_that_the_programs_export(demo):
     missing = []
-    for series in (one for fault in FAULTS for one in fault["series"]):
+    for series in (fault_series for fault in FAULTS for fault_series in fault["series"]):
         if series.startswith("kube_"):
             continue  # exported by kube-state-metrics
         if series.startswith("netqos_finding{"):

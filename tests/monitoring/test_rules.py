@@ -18,14 +18,14 @@ EVERYTHING = {"podMonitor": True, "rules": True, "dashboard": True, "throttlingA
 def run_promtool(promtool, folder, series, **checks):
     inputs = [{"series": name, "values": values} for name, values in series.items()]
     test = {"interval": "1m", "input_series": inputs, **checks}
-    order = [one["name"] for one in RULES["groups"]]
+    order = [group["name"] for group in RULES["groups"]]
     file = folder / "test.json"
     file.write_text(json.dumps({"rule_files": [str(RULES_FILE)], "group_eval_order": order, "tests": [test]}))
     done = subprocess.run([promtool, "test", "rules", file], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("fault", FAULTS, ids=[f"{one['alert']}-{one['fires']}" for one in FAULTS])
+@pytest.mark.parametrize("fault", FAULTS, ids=[f"{fault['alert']}-{fault['fires']}" for fault in FAULTS])
 def test_alert_fires_on_its_fault(fault, promtool, tmp_path):
     name, rule = fault["alert"], ALERTS[fault["alert"]]
     alert = {
@@ -66,7 +66,7 @@ def test_utilization_counts_the_headroom_as_used(promtool, tmp_path):
 
 
 def test_every_alert_has_a_fault_and_a_runbook():
-    assert {one["alert"] for one in FAULTS} == set(ALERTS)
+    assert {fault["alert"] for fault in FAULTS} == set(ALERTS)
     for name, rule in ALERTS.items():
         assert rule["annotations"]["runbook_url"] == f"docs/alerts.md#{name.lower()}"
         assert name.lower() in headings(ROOT / "docs" / "alerts.md")
@@ -76,7 +76,9 @@ def test_chart_wraps_the_plain_files(renderer):
     values = {"monitoring": EVERYTHING | {"labels": {"release": "metrics"}}, "controller": {"enabled": True}}
     objects = by_name(helm(renderer, "qos", values))
     rules, dashboard = objects["PrometheusRule", "netqos"], objects["ConfigMap", "netqos-dashboard"]
-    (down,) = (one for one in rules["spec"]["groups"][-1]["rules"] if one["alert"] == "NetqosControllerDown")
+    (down,) = (
+        rule for rule in rules["spec"]["groups"][-1]["rules"] if rule["alert"] == "NetqosControllerDown"
+    )
     assert down["expr"] == "absent(netqos_controller_leader == 1)"
     down["expr"] = ALERTS["NetqosControllerDown"]["expr"]
     assert rules["spec"] == RULES
@@ -90,7 +92,7 @@ def test_chart_wraps_the_plain_files(renderer):
         assert monitor["metadata"]["labels"]["release"] == rules["metadata"]["labels"]["release"] == "metrics"
         assert plain["spec"]["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
         (endpoint,) = plain["spec"]["podMetricsEndpoints"]
-        assert endpoint["port"] in [one["name"] for one in pod["spec"]["containers"][0]["ports"]]
+        assert endpoint["port"] in [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
 
 
 def test_chart_sets_the_runbook_address_and_omits_disabled_alerts(renderer):
@@ -98,8 +100,10 @@ def test_chart_sets_the_runbook_address_and_omits_disabled_alerts(renderer):
     monitoring = EVERYTHING | {"runbookUrl": page, "disabledAlerts": ["NetqosLongContention"]}
     del monitoring["throttlingAlert"]
     objects = by_name(helm(renderer, "qos", {"monitoring": monitoring}))
-    rules = [one for group in objects["PrometheusRule", "netqos"]["spec"]["groups"] for one in group["rules"]]
-    assert {one["alert"]: one["annotations"]["runbook_url"] for one in rules if "alert" in one} == {
+    rules = [
+        rule for group in objects["PrometheusRule", "netqos"]["spec"]["groups"] for rule in group["rules"]
+    ]
+    assert {rule["alert"]: rule["annotations"]["runbook_url"] for rule in rules if "alert" in rule} == {
         name: f"{page}#{name.lower()}"
         for name in ALERTS
         if name not in {"NetqosLongContention", "NetqosPodThrottled"}

@@ -68,24 +68,26 @@ class FileReader:
         if not text:
             self.node = None
             return
-        found = self._parsed("node", text)
-        if set(found) != NODE_KEYS or not all(type(one) is int and one >= 0 for one in found.values()):
+        fields = self._parsed("node", text)
+        if set(fields) != NODE_KEYS or not all(
+            type(number) is int and number >= 0 for number in fields.values()
+        ):
             self.problems.append(f"node: {text}")
             return
         for direction in ("tx", "rx"):
-            total = found[f"hw_{direction}_bps_max"]
-            minimums = [found[f"l{level}_{direction}_bps_min"] for level in (1, 2)]
-            maximums = [found[f"l{level}_{direction}_bps_max"] for level in (1, 2)]
+            total = fields[f"hw_{direction}_bps_max"]
+            minimums = [fields[f"l{level}_{direction}_bps_min"] for level in (1, 2)]
+            maximums = [fields[f"l{level}_{direction}_bps_max"] for level in (1, 2)]
             if sum(minimums) > total or any(low > high for low, high in zip(minimums, maximums, strict=True)):
                 self.problems.append(f"node, {direction}: {text}")
-        self.node = found
+        self.node = fields
 
     def _load_pods(self, text: str) -> None:
-        found = self._parsed("pods", text) if text else {}
-        for uid, pod in found.items():
+        pods = self._parsed("pods", text) if text else {}
+        for uid, pod in pods.items():
             if set(pod) != _POD_KEYS or pod["podUID"] != uid or pod["priority"] not in {0, 1, 2}:
                 self.problems.append(f"pod {uid}: {pod}")
-        self.pods = found
+        self.pods = pods
 
     def _parsed(self, name: str, text: str) -> dict[str, Any]:
         try:

@@ -32,7 +32,7 @@ def test_guarantees_hold_after_pods_churn(scene: Scene) -> None:
     assert len(known) > PODS_AT_ONCE
     assert sum(math.isfinite(pod.delay_s) for pod in known) >= 0.95 * len(known)
     status = agent.client.get("/v1/status")
-    assert [one for one in status["findings"] if one["severity"] == "error"] == []
+    assert [finding for finding in status["findings"] if finding["severity"] == "error"] == []
     scene.pods.close()
     wait_until(lambda: classified_addresses(scene) == [], "no pod address is left in the map", 30)
     wait_until(lambda: agent.client.get("/v1/pods")["pods"] == [], "no pod is listed", 30)

@@ -22,7 +22,7 @@ def test_pod_stays_reachable_when_ifb_is_deleted_and_daemon_is_frozen(deployed, 
         return pod.address in host.run(["nft", "list", "table", "inet", "netqos"]).stdout
 
     wait_until(lambda: has_ifb() and is_pod_classified(), 60)
-    assert "no-program" not in {one["code"] for one in deployed.client.get("/v1/status")["findings"]}
+    assert "no-program" not in {finding["code"] for finding in deployed.client.get("/v1/status")["findings"]}
     daemon = deployed.pid()
     os.kill(daemon, signal.SIGSTOP)
     try:

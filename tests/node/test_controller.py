@@ -70,9 +70,10 @@ def test_the_charts_controller_serves_and_no_kubelet_restart_fails_a_pod(own_clu
         return api.get(f"{NODES}/{node.name}")["status"]["allocatable"].get(MBPS.tx)
 
     def states(*names):
-        found = [api.get(pods_path(kube.namespace, name))["status"] for name in names]
+        pod_statuses = [api.get(pods_path(kube.namespace, name))["status"] for name in names]
         return [
-            (one["phase"], [status["containerID"] for status in one["containerStatuses"]]) for one in found
+            (pod_status["phase"], [status["containerID"] for status in pod_status["containerStatuses"]])
+            for pod_status in pod_statuses
         ]
 
     def restart_kubelet(witness):

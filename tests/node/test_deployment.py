@@ -93,7 +93,7 @@ def test_applying_the_chart_over_the_overlay_changes_nothing(deployed: Cluster, 
         return [meta.get(key) for key in ("uid", "generation", "labels", "annotations")]
 
     before = metadata()
-    deployed.apply(one for one in helm(renderer, NAMESPACE) if not is_for_cleanup(one))
+    deployed.apply(manifest for manifest in helm(renderer, NAMESPACE) if not is_for_cleanup(manifest))
     assert metadata() == before
 
 
@@ -123,20 +123,20 @@ def test_update_from_the_previous_image_loses_no_packets_and_keeps_every_class(
         roll_out(deployed, f"netqos:{__version__}")
     assert deployed.classes() == before
     assert {
-        one["name"]: one["level"] for one in deployed.ask("pods")["pods"] if one["name"] in LEVELS
+        pod["name"]: pod["level"] for pod in deployed.ask("pods")["pods"] if pod["name"] in LEVELS
     } == LEVELS
 
 
 def kernel_state(deployed: Cluster) -> list[str]:
     """Return the HTB qdiscs, the HTB classes and the address-to-class map."""
     node = deployed.node
-    commands = [["tc", "class", "show", "dev", one] for one in (node.uplink, "netqos-ifb")]
-    classes = "".join(node.node.run(one).stdout for one in commands)
+    commands = [["tc", "class", "show", "dev", device] for device in (node.uplink, "netqos-ifb")]
+    classes = "".join(node.node.run(command).stdout for command in commands)
     qdiscs = node.node.run(["tc", "qdisc", "show"]).stdout
-    found = re.findall(
+    htb_objects = re.findall(
         r"^(?:qdisc htb|class htb) \S+ (?:dev \S+ )?(?:root|parent \S+)", qdiscs + classes, re.MULTILINE
     )
-    return [*found, *node.node.run(["nft", "list", "map", "inet", "netqos", "tx4"]).stdout.splitlines()]
+    return [*htb_objects, *node.node.run(["nft", "list", "map", "inet", "netqos", "tx4"]).stdout.splitlines()]
 
 
 @contextmanager
@@ -175,14 +175,14 @@ def test_cleanup_removes_everything_after_the_daemonset_is_deleted(deployed: Clu
 def managed_objects(deployed: Cluster) -> list[str]:
     """Return the qdiscs, nft tables and links that netqos manages."""
     commands = (["tc", "qdisc", "show"], ["nft", "list", "tables"], ["ip", "-brief", "link"])
-    lines = [line for one in commands for line in deployed.node.node.run(one).stdout.splitlines()]
+    lines = [line for command in commands for line in deployed.node.node.run(command).stdout.splitlines()]
     return [line for line in lines if "4e5" in line or "netqos" in line]
 
 
 @pytest.mark.timeout(240)
 def test_documented_kustomize_removal_restores_the_node(deployed: Cluster, renderer: Path) -> None:
     plain = kustomize(renderer, "plain")
-    (settings,) = (one for one in kustomize(renderer, "plain") if one["kind"] == "ConfigMap")
+    (settings,) = (manifest for manifest in kustomize(renderer, "plain") if manifest["kind"] == "ConfigMap")
     settings["data"]["netqos.yaml"] += "\nonExit: restore\n"
     deployed.apply([settings])
     wait_until(

@@ -23,7 +23,7 @@ EBPF = {"backends": ["ebpf"]}
 
 
 def chart(renderer, **values):
-    return [one for one in helm(renderer, NAMESPACE, values) if not is_for_cleanup(one)]
+    return [manifest for manifest in helm(renderer, NAMESPACE, values) if not is_for_cleanup(manifest)]
 
 
 def deploy(cluster, documents, backend):
@@ -32,7 +32,10 @@ def deploy(cluster, documents, backend):
     def has_taken_over():
         with contextlib.suppress(NotReachable):
             backends = cluster.client.get("/v1/status")["backends"]
-            return {name: one["state"] for name, one in backends.items()} == {backend: "ok", "files": "ok"}
+            return {name: backend_status["state"] for name, backend_status in backends.items()} == {
+                backend: "ok",
+                "files": "ok",
+            }
         return False
 
     cluster.deploy(documents)
@@ -46,14 +49,14 @@ def pins(cluster):
 
 
 def findings(cluster):
-    found = cluster.client.get("/v1/status")["backends"]["ebpf"]["findings"]
-    return [one["code"] for one in found if one["code"].startswith("ebpf-")]
+    backend_findings = cluster.client.get("/v1/status")["backends"]["ebpf"]["findings"]
+    return [finding["code"] for finding in backend_findings if finding["code"].startswith("ebpf-")]
 
 
 def expect_limits(cluster, pods):
     """Check that the pod's limits are reported as enforced by ebpf, and hold in both directions."""
     limits = cluster.ask("explain", pods["limited"].full_name)["pod"]["limits"]
-    assert [one["enforced_by"] for one in limits.values()] == [["ebpf"], ["ebpf"]]
+    assert [limit["enforced_by"] for limit in limits.values()] == [["ebpf"], ["ebpf"]]
     for direction in Direction:
         with Load(pods) as load:
             load.start(["limited"], [direction])
@@ -84,7 +87,7 @@ def test_a_node_switches_from_tc_to_ebpf_is_updated_and_switches_back(deployed, 
         expect_limits(deployed, limited)
 
         before, container = pins(deployed), deployed.container()
-        assert any(one.endswith("nq_slots") for one in before)
+        assert any(pin.endswith("nq_slots") for pin in before)
         deploy(deployed, kustomize(renderer, "ebpf"), "ebpf")
         assert deployed.container() != container
         assert pins(deployed) == before
@@ -94,7 +97,10 @@ def test_a_node_switches_from_tc_to_ebpf_is_updated_and_switches_back(deployed, 
     with numbered_packets(limited["quiet"].inside, limited.wire) as back:
         deploy(deployed, chart(renderer, ebpf=True), "tc")
     # The kernel stops a device for some tens of milliseconds to change a qdisc. A packet is sent every millisecond.
-    assert max(forth.lost[one] + back.lost[one] for one in Direction) < 500, (forth.missing, back.missing)
+    assert max(forth.lost[direction] + back.lost[direction] for direction in Direction) < 500, (
+        forth.missing,
+        back.missing,
+    )
 
 
 def the_ingress_program_moves_into_the_pods_with_pod_namespaces(deployed, limited, renderer):

@@ -23,12 +23,12 @@ def test_reader_never_sees_an_invalid_file(scene: Scene) -> None:
         wait_until(lambda: reader.node, "the node file exists", 30)
         assert reader.node is not None
         assert reader.node["hw_tx_bps_max"] * 8 == 60 * M
-        one = scene.pods.start("one", annotations={CLASS: "l0", EGRESS: "8M"})
+        l0_pod = scene.pods.start("one", annotations={CLASS: "l0", EGRESS: "8M"})
         two = scene.pods.start("two")
-        wait_until(lambda: set(reader.pods) == {one.uid, two.uid}, "both pods are published", 30)
-        assert [reader.pods[pod.uid]["priority"] for pod in (one, two)] == [0, 2]
-        assert reader.pods[one.uid]["pod"] == one.full_name
-        assert reader.pods[one.uid]["qos-config"]["egress"] == [
+        wait_until(lambda: set(reader.pods) == {l0_pod.uid, two.uid}, "both pods are published", 30)
+        assert [reader.pods[pod.uid]["priority"] for pod in (l0_pod, two)] == [0, 2]
+        assert reader.pods[l0_pod.uid]["pod"] == l0_pod.full_name
+        assert reader.pods[l0_pod.uid]["qos-config"]["egress"] == [
             {"matchs": [{"type": "ip"}], "actions": [{"action": "bandwidth_max", "value": M}]}
         ]
         wait_until(lambda: reader.missing_cgroups() == [], "the published cgroups exist", 30)

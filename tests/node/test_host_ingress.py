@@ -108,10 +108,10 @@ def test_a_pull_is_shaped_and_completes_despite_failures(scene, registry, backen
         # Once no workload names the runtime, its pulls are critical again. Nothing repairs the IFB this time.
         agent.configure(configuration(backend))
         agent.client.wait_until(
-            "/v1/node", lambda found: "containerd.service" in str(found["critical_cgroups"])
+            "/v1/node", lambda node_view: "containerd.service" in str(node_view["critical_cgroups"])
         )
         wait_until(
-            lambda: not any(one["operations"] for one in agent.client.get("/v1/plan")["plans"]),
+            lambda: not any(plan["operations"] for plan in agent.client.get("/v1/plan")["plans"]),
             "no change is left",
             30,
         )

@@ -39,5 +39,5 @@ def test_level_and_limit_apply_to_egress(scene: Scene) -> None:
         load.expect({("online", TX): 56 * M, ("proxy", TX): 4 * M})
         scene.kube.annotate_pod("proxy", {CLASS: "l0", EGRESS: None})
         # Both pods share L0: the former L2 pod exceeds L2's guarantee, and together they fill the link.
-        each = {"proxy tx": at_least(15 * M), "online tx": at_least(5 * M)}
-        load.expect_bounds({**each, tuple(each): about(60 * M)})
+        pod_bounds = {"proxy tx": at_least(15 * M), "online tx": at_least(5 * M)}
+        load.expect_bounds({**pod_bounds, tuple(pod_bounds): about(60 * M)})

@@ -58,15 +58,15 @@ class Archive:
         names: set[str] = set()
         for number in range(len(self._layers)):
             with self.layer(number) as layer:
-                for one in layer:
-                    folder, _, name = one.name.rpartition("/")
+                for member in layer:
+                    folder, _, name = member.name.rpartition("/")
                     if name.startswith(".wh."):
                         deleted = f"{folder}/{name.removeprefix('.wh.')}".lstrip("/")
                         names = {
                             seen for seen in names if seen != deleted and not seen.startswith(f"{deleted}/")
                         }
-                    elif not one.isdir():
-                        names.add(one.name)
+                    elif not member.isdir():
+                        names.add(member.name)
         return names
 
     def read(self, name: str) -> bytes:
@@ -97,7 +97,7 @@ def read_sbom(image: Archive) -> dict[str, Any]:
 def test_size_over_the_base_is_bounded(image: Archive) -> None:
     assert len(image.layers) == 2
     with image.layer(-1) as layer:
-        size = sum(one.size for one in layer)
+        size = sum(member.size for member in layer)
     assert 20 * MIB < size <= MAX_SIZE
 
 
@@ -118,24 +118,28 @@ def test_every_module_has_hash_based_bytecode(image: Archive) -> None:
 
 
 def test_sbom_matches_the_installed_packages(image: Archive) -> None:
-    listed = {one["purl"].partition("?")[0] for one in read_sbom(image)["components"]}
+    listed = {component["purl"].partition("?")[0] for component in read_sbom(image)["components"]}
     status = image.read("var/lib/dpkg/status").decode()
     entries = [dict(re.findall(r"^(\S+): (.*)$", text, re.MULTILINE)) for text in status.split("\n\n")]
-    debian = {f"pkg:deb/debian/{one['Package']}@{quote(one['Version'], safe='')}" for one in entries if one}
+    debian = {
+        f"pkg:deb/debian/{entry['Package']}@{quote(entry['Version'], safe='')}" for entry in entries if entry
+    }
     installed = {
-        f"pkg:pypi/{found[1].lower().replace('_', '-')}@{found[2]}"
+        f"pkg:pypi/{match[1].lower().replace('_', '-')}@{match[2]}"
         for name in image.files
-        if (found := re.search(r"/([^/]+)-([^/-]+)\.dist-info/METADATA$", name))
+        if (match := re.search(r"/([^/]+)-([^/-]+)\.dist-info/METADATA$", name))
     }
     assert listed == debian | (installed - {f"pkg:pypi/netqos@{__version__}"})
 
 
 def test_python_packages_match_the_lock_file(image: Archive) -> None:
     lock = (ROOT / "requirements.lock").read_text(encoding="utf-8")
-    for one in read_sbom(image)["components"]:
-        if one["purl"].startswith("pkg:pypi/"):
-            assert f"\n{one['name']}=={one['version']} " in f"\n{lock}"
-            accepted = [entry["value"].replace("sha256:", "--hash=sha256:") for entry in one["properties"]]
+    for component in read_sbom(image)["components"]:
+        if component["purl"].startswith("pkg:pypi/"):
+            assert f"\n{component['name']}=={component['version']} " in f"\n{lock}"
+            accepted = [
+                entry["value"].replace("sha256:", "--hash=sha256:") for entry in component["properties"]
+            ]
             assert accepted
             assert all(entry in lock for entry in accepted)
 
@@ -165,7 +169,7 @@ getattr(image, sys.argv[1])(Path(sys.argv[2]))
 def test_killed_build_leaves_nothing_behind(image: Archive, tmp_path: Path, step: str, at: str) -> None:
     before = temporary_files()
     builder = subprocess.Popen([sys.executable, "-c", _BUILDER, step, tmp_path / "never.tar"], cwd=ROOT)
-    wait_until(lambda: any(at in one for one in commands(builder.pid)), "the build is running", 60)
+    wait_until(lambda: any(at in command for command in commands(builder.pid)), "the build is running", 60)
     children = descendants(builder.pid)
     builder.kill()
     builder.wait()
@@ -179,15 +183,15 @@ def temporary_files() -> set[Path]:
     """Return the files that build tools create in the default temporary directories."""
     names = ("mmdebstrap*", "buildah*", "storage*", "container_images_*")
     places = (Path(tempfile.gettempdir()), Path("/var/tmp"))
-    return {found for place in places for name in names for found in place.glob(name)}
+    return {path for place in places for name in names for path in place.glob(name)}
 
 
 def commands(ancestor: int) -> list[str]:
-    found = []
+    command_lines = []
     for pid in descendants(ancestor):
         with contextlib.suppress(OSError):
-            found.append(Path(f"/proc/{pid}/cmdline").read_text(encoding="utf-8", errors="replace"))
-    return found
+            command_lines.append(Path(f"/proc/{pid}/cmdline").read_text(encoding="utf-8", errors="replace"))
+    return command_lines
 
 
 @pytest.mark.timeout(900)

@@ -38,16 +38,18 @@ class NodeCli:
 
     def keepers(self) -> set[int]:
         """Return the PIDs of this node's keeper processes."""
-        found = {int(entry.name) for entry in Path("/proc").glob("[0-9]*") if self._is_keeper(entry)}
-        self._seen |= found
-        return found
+        pids = {int(entry.name) for entry in Path("/proc").glob("[0-9]*") if self._is_keeper(entry)}
+        self._seen |= pids
+        return pids
 
     def daemons(self) -> list[int]:
         """Return the PIDs of this node's netqosd processes."""
-        found = [int(entry.name) for entry in Path("/proc").glob("[0-9]*") if _is_daemon(entry)]
+        daemon_pids = [int(entry.name) for entry in Path("/proc").glob("[0-9]*") if _is_daemon(entry)]
         # A forked child has the same command line until it calls exec.
         return [
-            pid for pid in found if self.keepers() & (above := _ancestors(pid)) and above.isdisjoint(found)
+            pid
+            for pid in daemon_pids
+            if self.keepers() & (above := _ancestors(pid)) and above.isdisjoint(daemon_pids)
         ]
 
     def _is_keeper(self, entry: Path) -> bool:
@@ -64,7 +66,7 @@ class NodeCli:
 
         def is_starting() -> bool:
             return any(
-                f"-{pid}-" in one.name for pid in self.keepers() for one in Path("/run/netns").iterdir()
+                f"-{pid}-" in netns.name for pid in self.keepers() for netns in Path("/run/netns").iterdir()
             )
 
         wait_until(is_starting, "the node is starting", 30)
@@ -72,7 +74,7 @@ class NodeCli:
     def assert_nothing_is_left(self) -> None:
         assert self.keepers() == set()
         assert self._seen
-        assert [one for pid in self._seen for one in leftovers(pid)] == []
+        assert [leftover for pid in self._seen for leftover in leftovers(pid)] == []
 
 
 def _is_daemon(entry: Path) -> bool:
@@ -83,15 +85,15 @@ def _is_daemon(entry: Path) -> bool:
 
 
 def _ancestors(pid: int) -> set[int]:
-    found: set[int] = set()
+    ancestors: set[int] = set()
     while pid > 1:
         try:
             status = Path(f"/proc/{pid}/stat").read_text(encoding="ascii")
         except OSError:
             break
         pid = int(status.rpartition(")")[2].split()[1])
-        found.add(pid)
-    return found
+        ancestors.add(pid)
+    return ancestors
 
 
 @pytest.fixture
@@ -145,7 +147,7 @@ def assert_restarts_netqosd(cli: NodeCli) -> None:
 
 def test_concurrent_starts_share_one_node_and_a_killed_node_can_be_restarted(cli: NodeCli) -> None:
     both = [cli.spawn(), cli.spawn()]
-    assert [finish(one)[0] for one in both] == [0, 0]
+    assert [finish(process)[0] for process in both] == [0, 0]
     (keeper,) = cli.keepers()
     os.kill(keeper, signal.SIGKILL)
     assert finish(cli.spawn("env"))[0] == 1

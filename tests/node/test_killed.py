@@ -58,17 +58,21 @@ def test_killed_owner_leaves_no_processes_and_sweep_removes_the_rest(node_progra
 
 
 def leftovers(owner: int) -> list[Path]:
-    places = [Path("/run/netns"), Path(tempfile.gettempdir()), *(one.path for one in hierarchies())]
-    return [found for place in places for found in find_orphans(place) if f"-{owner}-" in found.name]
+    places = [
+        Path("/run/netns"),
+        Path(tempfile.gettempdir()),
+        *(hierarchy.path for hierarchy in hierarchies()),
+    ]
+    return [orphan for place in places for orphan in find_orphans(place) if f"-{owner}-" in orphan.name]
 
 
 def descendants(ancestor: int) -> set[int]:
     """Return the live descendants of a process, in any namespace."""
     parents = dict(running())
-    found = {ancestor}
-    while more := {pid for pid, parent in parents.items() if parent in found} - found:
-        found |= more
-    return found - {ancestor}
+    pids = {ancestor}
+    while more := {pid for pid, parent in parents.items() if parent in pids} - pids:
+        pids |= more
+    return pids - {ancestor}
 
 
 def running() -> Iterator[tuple[int, int]]:
@@ -89,4 +93,6 @@ def mounts() -> list[str]:
     """Return the mount points, except namespaces and temporary directories, which other tests create concurrently."""
     lines = Path("/proc/self/mountinfo").read_text(encoding="utf-8").splitlines()
     places = [line.split()[4] for line in lines]
-    return sorted(one for one in places if "/netns" not in one and not one.startswith(tempfile.gettempdir()))
+    return sorted(
+        place for place in places if "/netns" not in place and not place.startswith(tempfile.gettempdir())
+    )

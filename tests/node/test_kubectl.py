@@ -41,15 +41,15 @@ def test_the_commands_reach_the_agents(node_programs, image_archive, renderer, t
         second_node(node, node_programs) as second,
         ThreadPoolExecutor() as pool,
     ):
-        imports = [pool.submit(one.import_image, image_archive) for one in (node.containerd, second)]
+        imports = [pool.submit(runtime.import_image, image_archive) for runtime in (node.containerd, second)]
         cluster = Cluster(node, ("endpoint", "endpointslice"))
         cluster.enable_levels()
         kube = Kube(node.api, "shop", node=node.name)
         cluster.wait_for_account(kube.namespace)
         pods = Pods(node, kube)
         pods.create("bulk", labels=BULK)
-        for one in imports:
-            one.result()
+        for future in imports:
+            future.result()
         wait_until(lambda: node.api.get(f"{NODES}/{SECOND}"), "the second node has registered", 60)
         cluster.apply(kustomize(renderer, "plain"))
         bulk = pods.wait_running("bulk")
@@ -120,7 +120,10 @@ def recommend_finds_prometheus_and_queries_it(node, bulk, netqos, folder):
 
 
 def verdicts(result):
-    return {(one["step"], one["direction"]): one["verdict"] for one in result["measurements"]}
+    return {
+        (measurement["step"], measurement["direction"]): measurement["verdict"]
+        for measurement in result["measurements"]
+    }
 
 
 def check_passes_between_two_nodes(netqos):

@@ -38,7 +38,7 @@ def contention(shared: Contention) -> Iterator[Contention]:
 
 
 def levels(agent: Agent) -> Mapping[str, str]:
-    return {one["name"]: one["level"] for one in agent.client.get("/v1/pods")["pods"]}
+    return {pod["name"]: pod["level"] for pod in agent.client.get("/v1/pods")["pods"]}
 
 
 def test_every_source_of_a_level(contention: Contention) -> None:
@@ -94,7 +94,7 @@ def test_policy_edits_in_both_formats_apply_under_traffic(contention: Contention
 
 
 def is_reported(agent: Agent, value: str) -> bool:
-    return any(value in one["message"] for one in agent.client.get("/v1/status")["findings"])
+    return any(value in finding["message"] for finding in agent.client.get("/v1/status")["findings"])
 
 
 def test_deleted_pod_frees_its_bandwidth(contention: Contention) -> None:

@@ -36,7 +36,7 @@ def memory_cgroup(pid: int) -> Path:
     lines = [
         line.split(":", 2) for line in Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8").splitlines()
     ]
-    places = {one.options: one.path for one in hierarchies()}
+    places = {hierarchy.options: hierarchy.path for hierarchy in hierarchies()}
     for controllers in ("memory", ""):
         for _, named, path in lines:
             if named == controllers and controllers in places:
@@ -91,8 +91,11 @@ def test_daemon_survives_a_restart_of_node_services(deployed: Cluster, pods: Pod
 
 def limit_of(deployed: Cluster, pod: str) -> int:
     """Return a pod's egress limit in bits per second, or 0 if it has none."""
-    found = {f"{one['namespace']}/{one['name']}": one for one in deployed.client.get("/v1/pods")["pods"]}
-    limit = found.get(pod, {}).get("limits", {}).get("egress")
+    pods = {
+        f"{listed_pod['namespace']}/{listed_pod['name']}": listed_pod
+        for listed_pod in deployed.client.get("/v1/pods")["pods"]
+    }
+    limit = pods.get(pod, {}).get("limits", {}).get("egress")
     return int(limit["bps"]) if limit else 0
 
 

@@ -44,8 +44,8 @@ class Stage:
 
     def limit(self, direction: Direction) -> tuple[int | None, str | None]:
         """Return the limit and its source as the daemon reports them."""
-        (found,) = self.agent.client.get("/v1/pods")["pods"]
-        limit = found["limits"][direction.pod_word]
+        (pod,) = self.agent.client.get("/v1/pods")["pods"]
+        limit = pod["limits"][direction.pod_word]
         return limit["bps"], limit["source"]
 
 
@@ -81,7 +81,7 @@ def test_annotation_limit_is_set_changed_rejected_and_removed(stage: Stage) -> N
         )
         expect(5)
         choices = stage.agent.ask("explain", stage.pod.full_name)["choices"]["egress"]
-        assert [one["value"] for one in choices if one["verdict"] == "rejected"] == ["12Mbps"]
+        assert [choice["value"] for choice in choices if choice["verdict"] == "rejected"] == ["12Mbps"]
         stage.annotate(egress=None)
         expect(60)
     wait_until(lambda: "12Mbps" in str(events(stage)), "an Event reports the invalid value", 30)
@@ -96,7 +96,7 @@ def test_annotation_limit_is_set_changed_rejected_and_removed(stage: Stage) -> N
 
 def events(stage: Stage) -> list[str]:
     path = f"/apis/events.k8s.io/v1/namespaces/{stage.pod.namespace}/events"
-    return [one.get("note", "") for one in stage.scene.kube.api.get(path)["items"]]
+    return [event.get("note", "") for event in stage.scene.kube.api.get(path)["items"]]
 
 
 def test_operator_override_is_set_and_deleted(stage: Stage) -> None:
@@ -116,4 +116,4 @@ def test_operator_override_is_set_and_deleted(stage: Stage) -> None:
         ctl("limits", "--delete", name)
         expect(45)
     status = stage.scene.kube.api.get(f"/api/v1/namespaces/{stage.pod.namespace}/pods/web")["status"]
-    assert [one["restartCount"] for one in status["containerStatuses"]] == [0]
+    assert [container["restartCount"] for container in status["containerStatuses"]] == [0]

@@ -70,9 +70,9 @@ def readme_commands(host, node):
 
 def kernel_objects(node):
     """Take a snapshot. The kernel turns a pod device's txqlen of 0 into 1000 with its first qdisc, for good."""
-    found = footprint(node)
-    links = (re.sub(r"^(ifname=veth.*txqlen=)None", r"\g<1>1000", link) for link in found.links)
-    return replace(found, links=tuple(links), files=(), cgroups=())
+    node_footprint = footprint(node)
+    links = (re.sub(r"^(ifname=veth.*txqlen=)None", r"\g<1>1000", link) for link in node_footprint.links)
+    return replace(node_footprint, links=tuple(links), files=(), cgroups=())
 
 
 def start_bulk_pod(site):

@@ -40,24 +40,24 @@ def markers(tmp_path_factory):
 
 
 def test_every_test_file_is_collected(markers):
-    folders = [one for one in ROOT.iterdir() if one.is_dir() and not one.name.startswith(".")]
-    files = {str(one.relative_to(ROOT)) for folder in folders for one in folder.rglob("test_*.py")}
+    folders = [entry for entry in ROOT.iterdir() if entry.is_dir() and not entry.name.startswith(".")]
+    files = {str(path.relative_to(ROOT)) for folder in folders for path in folder.rglob("test_*.py")}
     assert files - {name.partition("::")[0] for name in markers} == {_RUN_BY_ANOTHER_TEST}
 
 
 def test_a_folder_name_does_not_take_unit_tests_out_of_the_default_run(markers):
     mirrored = ("tests/unit/netqos_tc/kernel/", "tests/unit/cluster/model/", "tests/unit/bench/")
     for start in mirrored:
-        found = [names for name, names in markers.items() if name.startswith(start)]
-        assert found, start
-        assert all({"kernel", "extended"}.isdisjoint(names) for names in found), start
+        marker_sets = [names for name, names in markers.items() if name.startswith(start)]
+        assert marker_sets, start
+        assert all({"kernel", "extended"}.isdisjoint(names) for names in marker_sets), start
 
 
 @pytest.mark.parametrize("path", MAIN_PATHS)
 def test_the_default_run_has_a_real_test_of_each_main_path(markers, path):
-    found = [names for name, names in markers.items() if name.startswith(MAIN_PATHS[path])]
-    assert found, f"{MAIN_PATHS[path]} does not exist: update tests/sizes.py"
-    assert all({"extended", "node"}.isdisjoint(names) and "real_processes" in names for names in found)
+    marker_sets = [names for name, names in markers.items() if name.startswith(MAIN_PATHS[path])]
+    assert marker_sets, f"{MAIN_PATHS[path]} does not exist: update tests/sizes.py"
+    assert all({"extended", "node"}.isdisjoint(names) and "real_processes" in names for names in marker_sets)
 
 
 @each_of(RELEASES)

@@ -90,9 +90,9 @@ def severities(tree: ast.Module) -> Iterator[tuple[str, str]]:
 
 def described() -> dict[str, set[str]]:
     rows = ROW.findall(PAGE.read_text(encoding="utf-8"))
-    found = {code: set(words.split(", ")) for code, words in rows}
-    assert len(found) == len(rows)
-    return found
+    severities_by_code = {code: set(words.split(", ")) for code, words in rows}
+    assert len(severities_by_code) == len(rows)
+    return severities_by_code
 
 
 def test_every_finding_is_described_and_no_other() -> None:
@@ -108,5 +108,8 @@ def test_findings_have_the_severities_that_are_described() -> None:
     told = described()
     assert all(words <= SEVERITIES for words in told.values())
     assert [
-        one for tree in makers() for one in severities(tree) if one[1] not in told.get(one[0], set())
+        code_and_severity
+        for tree in makers()
+        for code_and_severity in severities(tree)
+        if code_and_severity[1] not in told.get(code_and_severity[0], set())
     ] == []

@@ -12,7 +12,7 @@ from netqos.cli.demo.command import parser as demo_parser
 from netqos.cli.install.man import pages
 
 
-@pytest.mark.parametrize("name", [one.name for one in COMMANDS])
+@pytest.mark.parametrize("name", [command.name for command in COMMANDS])
 def test_help_has_a_valid_example_and_fits_eighty_columns(name, capsys, monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
     with pytest.raises(SystemExit):
@@ -50,8 +50,11 @@ def test_the_pages_render_without_warnings(require_kernel):
         text[name] = done.stdout
     words = [
         word
-        for one in COMMANDS
-        for word in (f"netqosctl {one.name}", *(a.name for a in one.arguments if a.name.startswith("--")))
+        for command in COMMANDS
+        for word in (
+            f"netqosctl {command.name}",
+            *(a.name for a in command.arguments if a.name.startswith("--")),
+        )
     ]
     assert [word for word in (*words, "--seconds", "EXAMPLES") if word not in text["netqosctl.8"]] == []
     assert "--check-config" in text["netqosd.8"]

@@ -16,8 +16,8 @@ DECISIONS = ROOT / "docs" / "decisions"
 
 def headings(page: Path) -> set[str]:
     """Return the anchors of a page's headings."""
-    found = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", one.lower()).replace(" ", "-") for one in found}
+    titles = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
 def targets(name: str) -> list[tuple[Path, str]]:

@@ -80,7 +80,7 @@ def test_exposure_matches_the_documentation(unit: Path) -> None:
         timeout=60,
     )
     assert done.returncode == 0, done.stdout
-    kept = {one["json_field"]: one["set"] for one in json.loads(done.stdout)}
+    kept = {check["json_field"]: check["set"] for check in json.loads(done.stdout)}
     assert kept["CapabilityBoundingSet_CAP_SYS_PTRACE"]
     assert kept["CapabilityBoundingSet_CAP_SYS_ADMIN"]
     assert not kept["CapabilityBoundingSet_CAP_NET_ADMIN"]
@@ -104,7 +104,7 @@ def test_unit_allows_loading_the_ingress_classifier(unit: Path) -> None:
     """The capability is not enough: `bpf` is one of the @privileged system calls, which the unit denies."""
     command = ["systemd-analyze", "security", "--offline=true", "--json=short", str(unit)]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
-    checks = {one["json_field"]: one for one in json.loads(done.stdout)}
+    checks = {check["json_field"]: check for check in json.loads(done.stdout)}
     assert "CAP_BPF" in values("Service")["CapabilityBoundingSet"].split()
     assert "bpf is allowed" in checks["SystemCallFilter_privileged"]["description"]
 

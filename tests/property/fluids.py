@@ -97,7 +97,9 @@ def traffic_of(
         for index in range(draw(st.integers(1, 2))):
             name = f"{level.name}-{index}"
             limit = draw(
-                st.none() | st.none() | permille(20, 1000).map(lambda one: policy.total_bps * one // 1000)
+                st.none()
+                | st.none()
+                | permille(20, 1000).map(lambda thousandths: policy.total_bps * thousandths // 1000)
             )
             members.append(Member(name=name, level=level, limit_bps=limit))
             demands[name] = tuple(
@@ -111,8 +113,8 @@ def mishaps() -> st.SearchStrategy[list[TickFault]]:
     """Draw faults for the first ticks, as caused by a loaded machine, a suspended process or a device reset."""
     late = st.sampled_from([0.0, 0.0, 0.004, 0.03, 0.25, 6.0])
     jump = st.sampled_from([0.0, 0.0, 0.0, -3.0, -0.01, 0.5, 3600.0])
-    one = st.builds(TickFault, late_s=late, is_lost=st.booleans(), jump_s=jump, resets=st.booleans())
-    return st.lists(st.just(TickFault()) | one, max_size=25)
+    faults = st.builds(TickFault, late_s=late, is_lost=st.booleans(), jump_s=jump, resets=st.booleans())
+    return st.lists(st.just(TickFault()) | faults, max_size=25)
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +139,7 @@ class Course:
 
 def lacking(mine: Course, other: Course, level: Level, *, within_s: float) -> float:
     """Return the most bytes by which a level fell behind the `other` run within any period of `within_s`."""
-    ahead = [one[level] - two[level] for one, two in zip(mine.sent, other.sent, strict=True)]
+    ahead = [own_sent[level] - two[level] for own_sent, two in zip(mine.sent, other.sent, strict=True)]
     worst, low = 0.0, 0
     for high in range(len(ahead)):
         while mine.at_s[high] - mine.at_s[low] > within_s + 1e-6:

@@ -82,7 +82,7 @@ def run(
 def window_at(moment: Moment, applied: AppliedTotal, policy: PathPolicy, at_s: float) -> Window:
     """Compute the window that a unit shows under the applied total."""
     demands = moment.demands
-    wants = demands.map(lambda one: one.most_bps)
+    wants = demands.map(lambda demand: demand.most_bps)
     total_bps = applied.total_bps
     bands = policy.guarantees_at(total_bps).map(lambda bps: Band(guarantee_bps=bps, ceiling_bps=total_bps))
     bands = reserve_guarantees(bands, applied.reserved, total_bps=total_bps)
@@ -95,14 +95,16 @@ def window_at(moment: Moment, applied: AppliedTotal, policy: PathPolicy, at_s: f
         rates = _pushed_aside(given, demands)
     elif is_narrow:
         rates = _shared(moment.path_bps, most, demands)
-    at_limit = demands.map(lambda one: one.queue_bps is not None and one.wants_bps > one.queue_bps)
+    at_limit = demands.map(
+        lambda demand: demand.queue_bps is not None and demand.wants_bps > demand.queue_bps
+    )
     cut = PerLevel(
         *(
             got < want and (not is_narrow or demand.pushes)
             for got, want, demand in zip(given, wants, demands, strict=True)
         )
     )
-    held = PerLevel(*(one or other for one, other in zip(at_limit, cut, strict=True)))
+    held = PerLevel(*(is_at_limit or other for is_at_limit, other in zip(at_limit, cut, strict=True)))
     noisy = PerLevel(*(round(rate * noise) for rate, noise in zip(rates, moment.noise, strict=True)))
     return Window(
         at_s=at_s,
@@ -126,7 +128,9 @@ def _losses(moment: Moment, rates: PerLevel[int], *, is_narrow: bool, held: PerL
     ]
     reports = [round(count * share) for count, share in zip(packets, shares, strict=True)]
     return Losses(
-        reports=PerLevel(*reports), packets=PerLevel(*packets), workloads=sum(one > 0 for one in reports)
+        reports=PerLevel(*reports),
+        packets=PerLevel(*packets),
+        workloads=sum(report_count > 0 for report_count in reports),
     )
 
 
@@ -143,10 +147,10 @@ def _shared(path_bps: int, wants: PerLevel[int], demands: PerLevel[Demand]) -> P
     left, open_levels = path_bps, {level for level in Level if wants[level] > 0}
     got = dict.fromkeys(Level, 0)
     while open_levels:
-        each = left / sum(demands[level].flows for level in open_levels)
-        satisfied = {level for level in open_levels if wants[level] <= each * demands[level].flows}
+        per_flow_bps = left / sum(demands[level].flows for level in open_levels)
+        satisfied = {level for level in open_levels if wants[level] <= per_flow_bps * demands[level].flows}
         for level in satisfied or open_levels:
-            got[level] = wants[level] if satisfied else int(each * demands[level].flows)
+            got[level] = wants[level] if satisfied else int(per_flow_bps * demands[level].flows)
         if not satisfied:
             break
         left -= sum(got[level] for level in satisfied)

@@ -31,7 +31,9 @@ def bands(draw: st.DrawFn, total_bps: int) -> PerLevel[Band]:
 
 def between(low: int, high: int) -> st.SearchStrategy[int]:
     """Generate any number, or a multiple of 1/1000 of the range: Hypothesis alone favours small values."""
-    return st.integers(low, high) | st.integers(0, 1000).map(lambda one: low + (high - low) * one // 1000)
+    return st.integers(low, high) | st.integers(0, 1000).map(
+        lambda thousandths: low + (high - low) * thousandths // 1000
+    )
 
 
 @st.composite

@@ -30,7 +30,8 @@ def specs(total_bps, extra=None):
     upstream = st.builds(
         lambda classes, name, values: {
             "resourceQOSStrategy": {
-                key: {"networkQOS": one} for key, one in {**classes, name: {**values, "enable": True}}.items()
+                key: {"networkQOS": class_qos}
+                for key, class_qos in {**classes, name: {**values, "enable": True}}.items()
             }
         },
         amounts(names, qos),

@@ -29,7 +29,7 @@ def greedy(path_bps: int, *, shows_loss: bool = True, flows: tuple[int, int, int
 
 def wanting(l0: int, l1: int, l2: int, *, remote_loss: float = 0.0) -> Moment:
     """Return levels with fixed demands in Mbit/s, each losing `remote_loss` elsewhere."""
-    demands = (Demand(wants_bps=one * M, remote_loss=remote_loss) for one in (l0, l1, l2))
+    demands = (Demand(wants_bps=mbps * M, remote_loss=remote_loss) for mbps in (l0, l1, l2))
     return Moment(demands=PerLevel(*demands), path_bps=WIDE)
 
 
@@ -66,7 +66,9 @@ def last_limit(seen: list[Seen]) -> int | None:
 def reported_after_s(seen: list[Seen]) -> float | None:
     """Return the seconds until a shortfall is reported or a limit is confirmed."""
     reported = (
-        place for place, one in enumerate(seen, start=1) if one.state.shortfall or one.state.limit_bps
+        place
+        for place, observed in enumerate(seen, start=1)
+        if observed.state.shortfall or observed.state.limit_bps
     )
     return next((place / WINDOWS_A_SECOND for place in reported), None)
 
@@ -85,8 +87,8 @@ def steady(draw: st.DrawFn) -> Moment:
     over = max(1.0, sum(wants) / (0.97 * TOTAL))
     losses = st.sampled_from([0.0, 0.0, 1e-3, 1e-2, 0.1])
     demands = [
-        Demand(wants_bps=int(one / over), flows=draw(st.integers(1, 64)), remote_loss=draw(losses))
-        for one in wants
+        Demand(wants_bps=int(wanted_bps / over), flows=draw(st.integers(1, 64)), remote_loss=draw(losses))
+        for wanted_bps in wants
     ]
     return Moment(demands=PerLevel(*demands), path_bps=WIDE)
 
@@ -135,8 +137,15 @@ def test_a_workload_at_its_own_limit_is_not_a_bottleneck(
 @FEW
 @given(st.lists(st.integers(0, 1100), min_size=10, max_size=200), NOISES)
 def test_varying_demand_is_not_a_plateau(totals: list[int], noises: list[float]) -> None:
-    moments = [one for each in totals for one in noisy(wanting(each // 2, each // 3, each // 6), 2, noises)]
-    assert all(one.state.limit_bps is None and one.state.shortfall is None for one in run(moments, AUTO))
+    moments = [
+        moment
+        for total_mbps in totals
+        for moment in noisy(wanting(total_mbps // 2, total_mbps // 3, total_mbps // 6), 2, noises)
+    ]
+    assert all(
+        observed.state.limit_bps is None and observed.state.shortfall is None
+        for observed in run(moments, AUTO)
+    )
 
 
 @FEW
@@ -214,7 +223,7 @@ def test_without_auto_the_total_stays_above_the_floor(moment: Moment, noises: li
 def test_the_applied_total_stays_in_range_and_moves_in_bounded_steps(
     moments: list[Moment], noises: list[float], policy: PathPolicy
 ) -> None:
-    seen = run([one for each in moments for one in noisy(each, 60, noises)], policy)
+    seen = run([noisy_moment for moment in moments for noisy_moment in noisy(moment, 60, noises)], policy)
     applied = [observed.applied_bps for observed in seen]
     assert policy.floor_bps <= min(applied)
     assert max(applied) <= TOTAL
@@ -368,7 +377,9 @@ def test_a_service_that_starts_after_a_batch_job_skips_the_backoff(trickle: int,
 @pytest.mark.parametrize("remote_loss", [0.0, 0.01])
 @pytest.mark.parametrize("windows", [2, 4, 6, 9, 14, 30])
 def test_an_intermittent_service_does_not_keep_the_total_low(windows: int, remote_loss: float) -> None:
-    on, off = (with_l0(greedy(WIDE), Demand(wants_bps=one * M, remote_loss=remote_loss)) for one in (550, 5))
+    on, off = (
+        with_l0(greedy(WIDE), Demand(wants_bps=mbps * M, remote_loss=remote_loss)) for mbps in (550, 5)
+    )
     moments = ([on] * windows + [off] * windows) * (3 * MINUTE // windows)
     seen = run(moments, AUTO, PathState(limit_bps=760 * M))
     assert all(observed.state.limit_bps is None for observed in seen[2 * MINUTE :])

@@ -35,8 +35,10 @@ def amounts() -> st.SearchStrategy[Amount | None]:
     return st.none() | percent | st.integers(0, 2_000).map(lambda mbit: mbit * M)
 
 
-def per_direction(one: st.SearchStrategy[Amount | None]) -> st.SearchStrategy[PerDirection[Amount | None]]:
-    return st.builds(lambda tx, rx: PerDirection(tx=tx, rx=rx), one, one)
+def per_direction(
+    amount_strategy: st.SearchStrategy[Amount | None],
+) -> st.SearchStrategy[PerDirection[Amount | None]]:
+    return st.builds(lambda tx, rx: PerDirection(tx=tx, rx=rx), amount_strategy, amount_strategy)
 
 
 @st.composite

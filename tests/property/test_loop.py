@@ -97,7 +97,7 @@ def steady(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
 
 
 def between(low: int, high: int) -> st.SearchStrategy[int]:
-    return fluids.permille(0, 1000).map(lambda one: low + (high - low) * one // 1000)
+    return fluids.permille(0, 1000).map(lambda thousandths: low + (high - low) * thousandths // 1000)
 
 
 @st.composite
@@ -202,7 +202,9 @@ def test_l0_may_use_what_others_left_in_any_of_four_ticks(policy: LoopPolicy, da
 
     for index, decision in enumerate(decisions):
         last = decisions[max(0, index - 3) : index + 1]
-        needed = sum(min(kept(one, level) for one in last) for level in (Level.L1, Level.L2))
+        needed = sum(
+            min(kept(recent_decision, level) for recent_decision in last) for level in (Level.L1, Level.L2)
+        )
         assert decision.ceilings_bps.l0 >= min(bands.l0.ceiling_bps, policy.total_bps - needed)
 
 
@@ -220,9 +222,11 @@ def around_a_threshold(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
         if level is not mover
     }
     beside = sum(rate or 0 for rate in others.values())
-    middles = [round(total * one) - beside for one in (0.85, 0.90, 0.95, 1.0)]
+    middles = [round(total * fraction) - beside for fraction in (0.85, 0.90, 0.95, 1.0)]
     middles += [bands[mover].guarantee_bps, bands[mover].guarantee_bps * 98 // 100, bands[mover].ceiling_bps]
-    middle = draw(st.sampled_from([one for one in middles if one > total // 20] or [total // 2]))
+    middle = draw(
+        st.sampled_from([rate_bps for rate_bps in middles if rate_bps > total // 20] or [total // 2])
+    )
     every = draw(st.sampled_from([0.04, 0.1, 0.22, 0.5, 1.0]))
     swing = Demand(kind=Kind.UDP, rate_bps=total // 50, every_s=every, on_s=every / 2)
     demands: dict[str, tuple[Demand, ...]] = {}

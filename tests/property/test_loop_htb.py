@@ -220,8 +220,8 @@ def test_uplinks_of_one_total_give_each_level_what_one_link_would(
     )
     traffics = data.draw(spread(shared, 2))
     units = [
-        FluidUnit(unit, shared, one, step_s=fluids.STEP_S)
-        for unit, one in zip((TX, TX1), traffics, strict=True)
+        FluidUnit(unit, shared, traffic, step_s=fluids.STEP_S)
+        for unit, traffic in zip((TX, TX1), traffics, strict=True)
     ]
     loop = FluidLoop(units, dict.fromkeys((TX, TX1), shared), tells_levels=True)
     middle: list[PerLevel[float]] = []
@@ -231,10 +231,10 @@ def test_uplinks_of_one_total_give_each_level_what_one_link_would(
         assert sum(parts) <= shared.total_bps
         if not middle and tick.at_s >= 1.5:
             middle, began_s = [unit.sent for unit in units], tick.at_s
-    needs = PerLevel(*(sum(wanted(one, level, shared) for one in traffics) for level in Level))
+    needs = PerLevel(*(sum(wanted(traffic, level, shared) for traffic in traffics) for level in Level))
     allocated = shares_bps(total_bps=shared.total_bps, bands=shared.bands, needs=needs)
     slack_bps = shared.total_bps * (FLOOR_PERCENT / 100 + 2 / STEPS)
-    reserve_bps = sum(HEADROOM * rate for one in traffics for rate in steady_bps(one))
+    reserve_bps = sum(HEADROOM * rate for traffic in traffics for rate in steady_bps(traffic))
     for level in Level:
         sent = sum(unit.sent[level] - before[level] for unit, before in zip(units, middle, strict=True))
         rate_bps = sent * 8 / (units[0].now_s - began_s)

@@ -29,19 +29,19 @@ def trees(draw: st.DrawFn) -> Tree:
 def test_applying_the_difference_makes_observed_equal_desired(
     desired: dict[int, int], observed: dict[int, int]
 ) -> None:
-    found = diff(desired, observed)
-    changed = {key: value for key, value in observed.items() if key not in found.deletes}
-    changed |= {key: change.new for key, change in found.changes.items()} | dict(found.creates)
+    difference = diff(desired, observed)
+    changed = {key: value for key, value in observed.items() if key not in difference.deletes}
+    changed |= {key: change.new for key, change in difference.changes.items()} | dict(difference.creates)
     assert changed == desired
     assert not diff(desired, changed)
-    assert set(found.creates).isdisjoint(observed)
+    assert set(difference.creates).isdisjoint(observed)
 
 
-def steps_of(found: Difference[tuple[int, ...], int]) -> list[Step[tuple[Verb, tuple[int, ...], int]]]:
+def steps_of(difference: Difference[tuple[int, ...], int]) -> list[Step[tuple[Verb, tuple[int, ...], int]]]:
     return [
         *(
             Step(verb=Verb.CREATE, rank=len(key), what=(Verb.CREATE, key, value))
-            for key, value in found.creates.items()
+            for key, value in difference.creates.items()
         ),
         *(
             Step(
@@ -50,11 +50,11 @@ def steps_of(found: Difference[tuple[int, ...], int]) -> list[Step[tuple[Verb, t
                 widens=change.new > change.old,
                 what=(Verb.CHANGE, key, change.new),
             )
-            for key, change in found.changes.items()
+            for key, change in difference.changes.items()
         ),
         *(
             Step(verb=Verb.DELETE, rank=len(key), what=(Verb.DELETE, key, value))
-            for key, value in found.deletes.items()
+            for key, value in difference.deletes.items()
         ),
     ]
 

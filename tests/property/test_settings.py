@@ -136,7 +136,9 @@ def test_parsing_any_annotations_never_raises(annotations: dict[str, str], label
     for limit in limits:
         is_refused = limit.finding is not None and limit.finding.code != "bandwidth-without-unit"
         assert (limit.amount is None) == is_refused
-    assert all((one.level is None) == (one.finding is not None) for one in inputs.levels)
+    assert all(
+        (level_input.level is None) == (level_input.finding is not None) for level_input in inputs.levels
+    )
     assert {finding.code for finding in inputs.findings} <= CODES
     is_rejected = inputs.rules.tx is None or inputs.rules.rx is None
     assert inputs.findings or not is_rejected
@@ -243,8 +245,8 @@ def _in_bytes(rule: Rule) -> Rule:
 
 def _without_expressions(rule: Rule) -> Rule:
     matches = [
-        PortMatch(ranges=one.ranges, protocol=one.protocol) if isinstance(one, PortMatch) else one
-        for one in rule.matches
+        PortMatch(ranges=match.ranges, protocol=match.protocol) if isinstance(match, PortMatch) else match
+        for match in rule.matches
     ]
     return Rule(
         matches=tuple(matches),
@@ -260,10 +262,12 @@ def test_the_normal_form_preserves_the_rules_and_the_limit(found: list[Rule], li
     nothing: PerDirection[tuple[Rule, ...]] = PerDirection(tx=tuple(found), rx=())
     form = json.loads(json.dumps(normal_form(nothing, PerDirection(tx=limit_bps, rx=None))))
     parsed = parse_rules(form)
-    whole_pod = [one for one in found if one.matches == (IpMatch(),) and one.maximum_bps is not None]
+    whole_pod = [rule for rule in found if rule.matches == (IpMatch(),) and rule.maximum_bps is not None]
     if whole_pod:
         return
     assert parsed.issues == ()
     assert parsed.rules.tx is not None
-    assert [_without_expressions(one) for one in parsed.rules.tx] == [_in_bytes(one) for one in found]
+    assert [_without_expressions(parsed_rule) for parsed_rule in parsed.rules.tx] == [
+        _in_bytes(rule) for rule in found
+    ]
     assert (parsed.limits.tx.bps if parsed.limits.tx else None) == (limit_bps // 8 if limit_bps else None)

@@ -38,7 +38,10 @@ def totals_and_bands(draw: st.DrawFn) -> tuple[int, PerLevel[Band]]:
     ceilings = [draw(st.integers(max(least, total // 4), total)) for least in (total - m1 - m2, m1, m2)]
     guarantees = (total - m1 - m2, m1, m2)
     return total, PerLevel(
-        *(Band(guarantee_bps=one, ceiling_bps=two) for one, two in zip(guarantees, ceilings, strict=True))
+        *(
+            Band(guarantee_bps=guarantee_bps, ceiling_bps=two)
+            for guarantee_bps, two in zip(guarantees, ceilings, strict=True)
+        )
     )
 
 
@@ -153,7 +156,10 @@ def coarse_totals_and_bands(draw: st.DrawFn) -> tuple[int, PerLevel[Band]]:
     guarantees = (total - m1 - m2, m1, m2)
     ceilings = [draw(st.integers(max(least, total // 4), total)) for least in guarantees]
     return total, PerLevel(
-        *(Band(guarantee_bps=one, ceiling_bps=two) for one, two in zip(guarantees, ceilings, strict=True))
+        *(
+            Band(guarantee_bps=guarantee_bps, ceiling_bps=two)
+            for guarantee_bps, two in zip(guarantees, ceilings, strict=True)
+        )
     )
 
 
@@ -183,7 +189,7 @@ def test_a_rebounding_need_is_held() -> None:
     """L2's extra share on the third uplink just clears its backlog. Without the hold, shares move every six ticks."""
     policy_values = bands((93_491_299, 0, 6_508_701), (93_491_299, 89_619_604, 89_619_604))
     demands = (PerLevel(0, 0, 0), PerLevel(100 * M, 0, 100 * M), PerLevel(0, 100 * M, 1_942_348))
-    uplinks = [Uplink(f"up{index}", one) for index, one in enumerate(demands)]
+    uplinks = [Uplink(f"up{index}", demand) for index, demand in enumerate(demands)]
     shares = run(uplinks, shared_policy((100 * M, policy_values)), 125)
     assert sum(before != after for before, after in pairwise(shares[25:])) <= 4
 
@@ -218,13 +224,13 @@ def test_traffic_that_changes_uplinks_gets_its_share_within_ten_ticks(
     first, second = Uplink("up0", demand), Uplink("up1", PerLevel(0, 0, 0))
     policy = shared_policy(policy_values)
     sharing = NO_SHARING
-    policies = {one.unit: policy for one in (first, second)}
+    policies = {uplink.unit: policy for uplink in (first, second)}
     for tick in range(40):
         if tick == 30 - NEED_HISTORY_TICKS - 5:
             first.demand, second.demand = second.demand, first.demand
         sharing, _ = update_shares(sharing, [first.sample, second.sample], policies)
-        for one in (first, second):
-            one.send(sharing.shares[one.unit].total_bps, sharing.shares[one.unit].bands, exact=True)
+        for uplink in (first, second):
+            uplink.send(sharing.shares[uplink.unit].total_bps, sharing.shares[uplink.unit].bands, exact=True)
         if tick >= 30:
             got = sharing.shares[second.unit].total_bps
             assert got >= total * (100 - FLOOR_PERCENT) // 100 - total // STEPS

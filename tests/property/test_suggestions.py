@@ -40,8 +40,8 @@ UNITS = st.sampled_from(
 
 
 def suggestions(message):
-    found = re.search(r"did you mean (.*?)\?(?:\)|$)", message)
-    return re.split(r" or |, ", re.sub(r" in (bits|bytes)", "", found[1])) if found else []
+    match = re.search(r"did you mean (.*?)\?(?:\)|$)", message)
+    return re.split(r" or |, ", re.sub(r" in (bits|bytes)", "", match[1])) if match else []
 
 
 @given(NUMBERS, UNITS)

@@ -60,7 +60,9 @@ def pod_specs(renderer, *chart, architecture="riscv64"):
     assert "NetqosAgentDown" in done.stdout, done.stderr
     documents = yaml.load_all(done.stdout[done.stdout.index("---") :], yaml.CSafeLoader)
     specs = [
-        one["spec"]["template"]["spec"] for one in documents if one and "template" in one.get("spec", {})
+        document["spec"]["template"]["spec"]
+        for document in documents
+        if document and "template" in document.get("spec", {})
     ]
     assert {spec["nodeSelector"].get("kubernetes.io/arch") for spec in specs} == {architecture}
     return specs
@@ -87,7 +89,7 @@ def test_published_chart_names_the_published_image(renderer, tmp_path, chart):
         assert done.returncode == 0, done.stderr
         address = f"oci://{host}/{chart or 'team/charts/netqos'}"
         assert done.stdout.splitlines()[-1].split() == [*readme_install(address), "--plain-http"]
-        (image,) = {one["containers"][0]["image"] for one in pod_specs(renderer, address, "--plain-http")}
+        (image,) = {spec["containers"][0]["image"] for spec in pod_specs(renderer, address, "--plain-http")}
         digest = re.fullmatch(rf"{host}/team/netqos:{VERSION}@(sha256:\w+)", image)[1]
         accept = {"Accept": "application/vnd.docker.distribution.manifest.v2+json"}
         with urlopen(Request(f"http://{host}/v2/team/netqos/manifests/{digest}", headers=accept)) as response:
@@ -105,7 +107,9 @@ def test_without_a_registry_the_chart_names_the_archives_image(renderer, tmp_pat
     assert sorted(done.stdout.splitlines()) == sorted(map(str, dist.iterdir()))
     checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=dist)
     assert (checked.returncode, checked.stdout.count(": OK")) == (0, 4)
-    (image,) = {one["containers"][0]["image"] for one in pod_specs(renderer, dist / f"netqos-{VERSION}.tgz")}
+    (image,) = {
+        spec["containers"][0]["image"] for spec in pod_specs(renderer, dist / f"netqos-{VERSION}.tgz")
+    }
     with tarfile.open(dist / f"netqos-{VERSION}-image.tar") as archive:
         assert json.load(archive.extractfile("manifest.json"))[0]["RepoTags"] == [
             f"docker.io/library/{image}"
@@ -122,8 +126,8 @@ def test_two_architectures_are_published_under_one_digest(renderer, tmp_path):
         spec, *_ = pod_specs(renderer, f"oci://{host}/charts/netqos", "--plain-http", architecture=None)
         address = "docker://" + spec["containers"][0]["image"].replace(f":{VERSION}@", "@")
         for name in ("amd64", "arm64"):
-            found = run("skopeo", f"--override-arch={name}", "inspect", "--tls-verify=false", address)
-            assert json.loads(found.stdout)["Architecture"] == name
+            inspected = run("skopeo", f"--override-arch={name}", "inspect", "--tls-verify=false", address)
+            assert json.loads(inspected.stdout)["Architecture"] == name
             assert (tmp_path / f"dist/netqos-{VERSION}-{name}-sbom.cdx.json").read_bytes() == SBOM
 
 

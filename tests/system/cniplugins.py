@@ -21,8 +21,8 @@ def subinterfaces(rig, names, *, plugin, mode):
                 for name in names
                 for family in FAMILIES
             ]
-            batch(rig.wire, [f"route add {one}" for one in routes])
-            stack.callback(batch, rig.wire, [f"route del {one}" for one in routes])
+            batch(rig.wire, [f"route add {route}" for route in routes])
+            stack.callback(batch, rig.wire, [f"route del {route}" for route in routes])
         # An earlier block may have used these addresses with other MAC addresses.
         batch(rig.wire, ["neigh flush dev wire0"])
         yield

@@ -82,7 +82,7 @@ class EdgeDaemon(Daemon):
         """Return the entries of `explain` for a workload's level and limits that are not enforced."""
         entries = self.client.get(f"/v1/explain/workload:{name}")["enforcement"]
         assert entries
-        return [one for one in entries if not one["enforced"]]
+        return [entry for entry in entries if not entry["enforced"]]
 
 
 @contextlib.contextmanager

@@ -42,8 +42,8 @@ def _fill_set(node, name):
 
     def add(count):
         elements = ", ".join(
-            f"192.0.2.1 . 192.0.2.2 . {one} . {other} timeout 1h{value}"
-            for one, other in itertools.islice(connections, count)
+            f"192.0.2.1 . 192.0.2.2 . {port} . {other} timeout 1h{value}"
+            for port, other in itertools.islice(connections, count)
         )
         command = f"add element netdev netqos_edge {name} {{ {elements} }}"
         return node.run(["nft", "-f", "-"], text=command, check=False, timeout_s=120)

@@ -50,7 +50,9 @@ class Case:
 
 
 CASES = {
-    name: Case(network=one) for name, one in NETWORKS.items() if name not in {"macvlan", "ipvlan", "bond"}
+    name: Case(network=network)
+    for name, network in NETWORKS.items()
+    if name not in {"macvlan", "ipvlan", "bond"}
 }
 """test_edge_shaping.py covers macvlan and ipvlan, and the ingress rates of host-network pods. `vlan-on-bond` is shaped
 at its bond."""
@@ -66,29 +68,29 @@ class Node:
     daemon: Daemon
 
     def explain(self, pod: str) -> Document:
-        found: Document = self.daemon.client.get(f"/v1/explain/workload:{pod}")
-        return found
+        explanation: Document = self.daemon.client.get(f"/v1/explain/workload:{pod}")
+        return explanation
 
     def verdict(self, pod: str, direction: Direction) -> Document:
         """Return the entry of `explain` that says whether the pod's level is enforced."""
         entries: list[Document] = self.explain(pod)["enforcement"]
         return next(
-            one for one in entries if (one["what"], one["direction"]) == ("level", direction.pod_word)
+            entry for entry in entries if (entry["what"], entry["direction"]) == ("level", direction.pod_word)
         )
 
     def leaves(self, pod: str, direction: Direction) -> dict[str, str]:
         """Return the pod's leaf class on each device."""
         counters = self.explain(pod)["pod"]["counters"]
-        places = [one["where"].split() for one in counters if one["direction"] == direction.value]
+        places = [counter["where"].split() for counter in counters if counter["direction"] == direction.value]
         return {device: handle for _, handle, _, device in places}
 
     def carried(self, talks: Sequence[Exchange], device: str, direction: Direction) -> Iterator[int]:
         """Yield the bytes that a device's tree must count: uplink frames for egress, pod frames for ingress."""
-        for one in talks:
+        for talk in talks:
             if direction is Direction.RX:
-                yield one.pod_bytes(direction)
-            elif one.path.uplink == device:
-                yield one.uplink_bytes(direction)
+                yield talk.pod_bytes(direction)
+            elif talk.path.uplink == device:
+                yield talk.uplink_bytes(direction)
 
     def devices(self, direction: Direction) -> list[str]:
         """Return the devices that have an HTB tree for a direction."""
@@ -124,7 +126,7 @@ class Node:
 
 def document(rig: Rig) -> Document:
     """Build a configuration whose values all differ by direction. Each uplink gets the full capacity."""
-    bandwidth = {one.value: f"{bps // M}M" for one, bps in TOTAL_BPS.items()}
+    bandwidth = {direction.value: f"{bps // M}M" for direction, bps in TOTAL_BPS.items()}
     return {
         "node": {"uplinks": [{"name": name, "bandwidth": bandwidth} for name in rig.uplinks]},
         "policy": {"enable": True, "levels": LEVELS},

@@ -28,10 +28,10 @@ SHORTEST = ("--runs", "1", "--scale", "0.05")
 def adapter(tmp_path: Path) -> Path:
     """Write the example adapter from docs/comparison.md to a file."""
     text = (ROOT / "docs/comparison.md").read_text(encoding="utf-8")
-    found = re.search(r"```python\n(.*?)```", text, re.DOTALL)
-    assert found
+    match = re.search(r"```python\n(.*?)```", text, re.DOTALL)
+    assert match
     path = tmp_path / "strict.py"
-    path.write_text(found[1], encoding="utf-8")
+    path.write_text(match[1], encoding="utf-8")
     return path
 
 
@@ -47,7 +47,7 @@ def bench(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
 
 
 def runs_of(path: Path) -> dict[str, list[dict[str, float]]]:
-    return {one["name"]: one["runs"] for one in json.loads(path.read_text())["enforcers"]}
+    return {enforcer["name"]: enforcer["runs"] for enforcer in json.loads(path.read_text())["enforcers"]}
 
 
 @pytest.mark.timeout(240)

@@ -18,7 +18,7 @@ M = 1_000_000
 
 
 def findings(status: dict[str, Any]) -> list[tuple[str, str]]:
-    return [(one["code"], one["subject"]) for one in status["backends"]["tc"]["findings"]]
+    return [(finding["code"], finding["subject"]) for finding in status["backends"]["tc"]["findings"]]
 
 
 def send_direct_packets(device: str) -> None:
@@ -50,7 +50,7 @@ def test_foreign_priority_rewrite_is_reported_and_explain_shows_path_counters() 
             traffic.udp("web", Datagrams(rate_bps=2 * M, payload=500, segments=1)).start()
             daemon.client.wait_until(
                 "/v1/explain/workload:web",
-                lambda found: found["paths"][0]["moved"]["sent_packets"] > 10,
+                lambda response: response["paths"][0]["moved"]["sent_packets"] > 10,
             )
             assert findings(daemon.client.get("/v1/status")) == []
             rig.node.run(
@@ -59,14 +59,14 @@ def test_foreign_priority_rewrite_is_reported_and_explain_shows_path_counters() 
                 "add chain inet other late { type filter hook postrouting priority 50; }\n"
                 "add rule inet other late meta priority set 0:0\n",
             )
-            status = daemon.client.wait_until("/v1/status", lambda found: len(findings(found)) == 2)
+            status = daemon.client.wait_until("/v1/status", lambda response: len(findings(response)) == 2)
             assert findings(status) == [
                 ("class-set-by-others", "rule 2 of chain late in table inet other"),
                 ("claimed-unclassed", "pod web"),
             ]
             rig.node.call(send_direct_packets, rig.uplink)
             daemon.client.wait_until(
-                "/v1/status", lambda found: ("direct-packets", rig.uplink) in findings(found)
+                "/v1/status", lambda response: ("direct-packets", rig.uplink) in findings(response)
             )
         finally:
             traffic.stop()

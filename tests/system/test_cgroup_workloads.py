@@ -41,7 +41,7 @@ def tree() -> Iterator[Path]:
     except OSError as problem:
         pytest.skip(f"cannot create a cgroup: {problem}")
     yield top
-    for folder in sorted(top.rglob("*"), key=lambda one: -len(one.parts)):
+    for folder in sorted(top.rglob("*"), key=lambda path: -len(path.parts)):
         if folder.is_dir():
             remove_cgroup(folder)
     remove_cgroup(top)
@@ -146,13 +146,13 @@ def test_a_host_service_is_enforced_in_both_directions(rig: Rig, tree: Path) -> 
     with run_daemon(
         rig, [{"name": "web", "match": {"unit": UNIT}, "level": "l2", "limits": limits}]
     ) as daemon:
-        daemon.client.wait_until("/v1/status", lambda found: len(found["loop"]["units"]) == 2)
+        daemon.client.wait_until("/v1/status", lambda response: len(response["loop"]["units"]) == 2)
         explained = daemon.client.get("/v1/explain/workload:web")
-        enforced_by = {(one["what"], one["direction"]): one["by"] for one in explained["enforcement"]}
+        enforced_by = {(entry["what"], entry["direction"]): entry["by"] for entry in explained["enforcement"]}
         assert enforced_by == {
             ("level", "egress"): ["tc"],
             ("limit", "egress"): ["tc"],
             ("level", "ingress"): ["tc"],
             ("limit", "ingress"): ["tc"],
         }
-        assert [one["direction"] for one in explained["now"]] == ["egress", "ingress"]
+        assert [entry["direction"] for entry in explained["now"]] == ["egress", "ingress"]

@@ -28,8 +28,10 @@ def scrape(rig):
         ) as response,
     ):
         families = text_string_to_metric_families(response.read().decode())
-    samples = [one for family in families for one in family.samples if one.labels.get("direction") == "tx"]
-    return {one.name: one.value for one in samples if one.name.startswith("netqos_pod_")}
+    samples = [
+        sample for family in families for sample in family.samples if sample.labels.get("direction") == "tx"
+    ]
+    return {sample.name: sample.value for sample in samples if sample.name.startswith("netqos_pod_")}
 
 
 def overload(rig):

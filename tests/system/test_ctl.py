@@ -62,7 +62,7 @@ def traces(rig: Rig, daemon: Daemon) -> tuple[str, list[str], list[Path]]:
 
 
 def is_throttling_measured(pods, name):
-    (pod,) = (one for one in pods if one["name"] == name)
+    (pod,) = (listed_pod for listed_pod in pods if listed_pod["name"] == name)
     return all(limit["throttled_share"] is not None for limit in pod["limits"].values())
 
 
@@ -105,18 +105,20 @@ def test_status_pods_and_explain_report_the_applied_state(rig: Rig, daemon: Daem
         "packet_rate_enforced": False,
     }
     explained = answer(daemon, rig, "explain", "web")
-    verdicts = {(one["what"], one["direction"]): one["enforced"] for one in explained["enforcement"]}
+    verdicts = {(entry["what"], entry["direction"]): entry["enforced"] for entry in explained["enforcement"]}
     assert verdicts == {
         ("level", "egress"): True,
         ("limit", "egress"): True,
         ("level", "ingress"): True,
         ("limit", "ingress"): True,
     }
-    assert {one["direction"]: one["where"].split()[-1] for one in explained["pod"]["counters"]} == {
+    assert {
+        counter["direction"]: counter["where"].split()[-1] for counter in explained["pod"]["counters"]
+    } == {
         "tx": "up0",
         "rx": "netqos-ifb",
     }
-    assert {(one["device"], one["direction"]) for one in explained["now"]} == {
+    assert {(entry["device"], entry["direction"]) for entry in explained["now"]} == {
         ("up0", "egress"),
         ("netqos-ifb", "ingress"),
     }
@@ -130,7 +132,9 @@ def test_a_limit_is_set_listed_and_removed(rig: Rig, daemon: Daemon) -> None:
     classes = rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
     assert "ceil 30Mbit" in classes
     listed = answer(daemon, rig, "limits")["overrides"]
-    assert [(one["pod"], one["egress_bps"], one["reason"]) for one in listed] == [("batch", 30 * M, "test")]
+    assert [(override["pod"], override["egress_bps"], override["reason"]) for override in listed] == [
+        ("batch", 30 * M, "test")
+    ]
     assert ctl(daemon, rig, "limits", "--delete", "batch").returncode == 0
     assert "ceil 30Mbit" not in rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
     assert ctl(daemon, rig, "limits", "--delete", "batch").returncode == 4
@@ -172,9 +176,9 @@ def test_cleanup_refuses_while_a_daemon_runs_then_restores_the_node(rig: Rig, da
 def test_doctor_reports_obstacles(rig: Rig, daemon: Daemon) -> None:
     config = ("--config", str(daemon.paths.config))
     checks = answer(daemon, rig, "doctor", *config)["checks"]
-    verdicts = {(one["name"], one["verdict"]) for one in checks}
+    verdicts = {(check["name"], check["verdict"]) for check in checks}
     assert {("configuration", "ok"), ("daemon", "ok"), ("rights", "ok"), ("backend tc", "ok")} <= verdicts
-    assert [one["text"] for one in checks if one["name"] == "direct packets"] == [
+    assert [check["text"] for check in checks if check["name"] == "direct packets"] == [
         "no packets passed unshaped"
     ]
     daemon.stop()
@@ -185,10 +189,10 @@ def test_doctor_reports_obstacles(rig: Rig, daemon: Daemon) -> None:
         ["nft", "add table inet x; add chain inet x y { type filter hook postrouting priority -150; }"]
     )
     rig.node.run(["nft", "add rule inet x y meta priority set 1:2"])
-    found = ctl(daemon, rig, "doctor", *config)
-    assert found.returncode == 1
-    words = " ".join(found.stdout.split())
+    doctor_run = ctl(daemon, rig, "doctor", *config)
+    assert doctor_run.returncode == 1
+    words = " ".join(doctor_run.stdout.split())
     assert "the root qdisc tbf" in words
     assert "of chain y in table inet x" in words
     assert "postrouting, priority -150" in words
-    assert "a CNI limits" not in found.stdout, "the uplink is no pod's"
+    assert "a CNI limits" not in doctor_run.stdout, "the uplink is no pod's"

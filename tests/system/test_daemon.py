@@ -58,13 +58,13 @@ IFB = "netqos-ifb"
 
 def classes(rig: Rig, *devices: str) -> str:
     """List the classes without leaf qdisc handles and without L0, whose ceiling the loop adjusts."""
-    found = [
+    lines = [
         line
         for device in devices or (rig.uplink, IFB)
         for line in rig.node.run(["tc", "class", "show", "dev", device], check=False).stdout.splitlines()
         if not line.startswith(("class htb 4e51:10 ", "class htb 4e52:10 ", "class tbf ", "class fq_codel "))
     ]
-    return "\n".join(sorted(re.sub(r"leaf \S+ ", "", line) for line in found))
+    return "\n".join(sorted(re.sub(r"leaf \S+ ", "", line) for line in lines))
 
 
 def table(rig: Rig) -> str:
@@ -74,8 +74,8 @@ def table(rig: Rig) -> str:
 def files(daemon: Daemon) -> dict[str, tuple[int, int]]:
     """Return the inode and mtime of every file that the daemon writes."""
     wait_until((daemon.paths.state / "last-good.json").exists)  # saved after the daemon has become ready
-    found = [*daemon.paths.net.iterdir(), *daemon.paths.state.rglob("*.json")]
-    return {str(path): (path.stat().st_ino, path.stat().st_mtime_ns) for path in found}
+    paths = [*daemon.paths.net.iterdir(), *daemon.paths.state.rglob("*.json")]
+    return {str(path): (path.stat().st_ino, path.stat().st_mtime_ns) for path in paths}
 
 
 def netqosd(rig: Rig, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -121,7 +121,7 @@ def test_host_ingress_traffic_is_reserved_across_a_restart(rig: Rig, daemon: Dae
     before_bps = int(rate) * {"K": 1000, "M": M}[prefix]
     assert daemon.start()["backends"]["tc"]["applied_age_s"] is None, "the start changed a kernel object"
     # Only the first decision precedes the first measurement. Later ones follow the flood, which varies.
-    history = daemon.client.wait_until("/v1/history?direction=rx", lambda found: found["decisions"])
+    history = daemon.client.wait_until("/v1/history?direction=rx", lambda response: response["decisions"])
     assert history["decisions"][0]["room_bps"] == pytest.approx(before_bps, abs=1000)
     assert eventually(lambda: 70 * M < room_bps() < 110 * M)
     flood.stop()
@@ -189,7 +189,9 @@ def test_override_is_applied_before_the_response_and_survives_a_restart(rig: Rig
     daemon.kill()
     daemon.start()
     assert applied() == (True, False, False, True)
-    assert [one["uid"] for one in daemon.client.get("/v1/overrides")["overrides"]] == ["workload:web"]
+    assert [override["uid"] for override in daemon.client.get("/v1/overrides")["overrides"]] == [
+        "workload:web"
+    ]
     daemon.client.request("DELETE", "/v1/overrides/workload:web")
     assert applied() == (False,) * 4
 
@@ -224,7 +226,8 @@ def test_an_edited_file_takes_effect_and_a_broken_one_changes_nothing(rig: Rig, 
     replace_text(daemon.paths.config, "node: {bandwidth: {tx: [")
     assert eventually(
         lambda: any(
-            one["code"] == "configuration-invalid" for one in daemon.client.get("/v1/status")["findings"]
+            finding["code"] == "configuration-invalid"
+            for finding in daemon.client.get("/v1/status")["findings"]
         )
     )
     assert classes(rig) == before
@@ -239,7 +242,7 @@ def test_invalid_backend_settings_keep_the_running_backends(
 ) -> None:
     before = classes(rig)
     daemon.configure(document(rig, **mistake))
-    assert eventually(lambda: "configuration-invalid" in {one["code"] for one in _findings(daemon)})
+    assert eventually(lambda: "configuration-invalid" in {finding["code"] for finding in _findings(daemon)})
     rig.node.run(["tc", "qdisc", "del", "dev", "up0", "root"])
     assert eventually(lambda: classes(rig) == before)
     daemon.configure(document(rig))
@@ -253,7 +256,7 @@ def test_invalid_file_at_startup_falls_back_to_the_last_good_configuration(rig: 
     daemon.paths.config.write_text(good.replace('"enable": true', '"enable": perhaps'))
     daemon.start()
     assert classes(rig) == before
-    codes = {one["code"] for one in daemon.client.get("/v1/status")["findings"]}
+    codes = {finding["code"] for finding in daemon.client.get("/v1/status")["findings"]}
     assert {"configuration-invalid", "configuration-remembered"} <= codes
 
 
@@ -311,17 +314,17 @@ def test_restore_on_exit_restores_the_original_state(rig: Rig) -> None:
 def test_shaping_resumes_when_a_missing_uplink_returns(rig: Rig, daemon: Daemon) -> None:
     before = classes(rig)
     rig.node.run(["ip", "link", "set", "up0", "down"])
-    assert eventually(lambda: "uplink-down" in {one["code"] for one in _findings(daemon)})
+    assert eventually(lambda: "uplink-down" in {finding["code"] for finding in _findings(daemon)})
     rig.node.run(["ip", "link", "set", "up0", "name", "gone0"])
-    assert eventually(lambda: "uplink-missing" in {one["code"] for one in _findings(daemon)})
+    assert eventually(lambda: "uplink-missing" in {finding["code"] for finding in _findings(daemon)})
     rig.node.run(["ip", "link", "set", "gone0", "name", "up0"])
     rig.node.run(["ip", "link", "set", "up0", "up"])
     assert eventually(lambda: classes(rig) == before and not _findings(daemon, severity="error"))
 
 
 def _findings(daemon: Daemon, severity: str = "") -> list[dict[str, str]]:
-    found: list[dict[str, str]] = daemon.client.get("/v1/status")["findings"]
-    return [one for one in found if not severity or one["severity"] == severity]
+    findings: list[dict[str, str]] = daemon.client.get("/v1/status")["findings"]
+    return [finding for finding in findings if not severity or finding["severity"] == severity]
 
 
 def test_dry_run_prints_the_plan_and_changes_nothing(rig: Rig) -> None:

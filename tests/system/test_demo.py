@@ -72,10 +72,10 @@ def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -
         "L0 joins",
     ]
     samples = [
-        (phase["title"], direction, level, one)
+        (phase["title"], direction, level, figures)
         for phase in result["phases"]
         for direction, side in phase["directions"].items()
-        for level, one in side["levels"].items()
+        for level, figures in side["levels"].items()
     ]
     for direction in ("tx", "rx"):
         levels = [level for _, of, level, _ in samples if of == direction]
@@ -86,16 +86,18 @@ def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -
     ]
     # How much TCP borrows in 1.5 s varies, so a share needs less than the demo asks for.
     missed = [
-        (*where, one)
-        for *where, one in samples
-        if one["broken"] not in {None, verdict.STALLED}
-        and not (one["broken"] == verdict.UNDER_SHARE and one["mean_bps"] > 0.8 * one["share_bps"])
+        (*where, figures)
+        for *where, figures in samples
+        if figures["broken"] not in {None, verdict.STALLED}
+        and not (
+            figures["broken"] == verdict.UNDER_SHARE and figures["mean_bps"] > 0.8 * figures["share_bps"]
+        )
     ]
     assert missed == []
     assert "netqosd" in talk
     assert len(list(ET.fromstring(picture.read_text(encoding="utf-8")).iter(f"{SVG}polyline"))) == 6
     assert leftovers(demo.pid) == []
-    stalled = {title for title, _, _, one in samples if one["broken"] == verdict.STALLED}
+    stalled = {title for title, _, _, figures in samples if figures["broken"] == verdict.STALLED}
     if 2 * len(stalled) > len(result["phases"]):
         pytest.skip(f"{STALLED} in every run of most phases")
     comparison = result["comparison"]

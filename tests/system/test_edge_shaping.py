@@ -129,7 +129,7 @@ def test_ingress_limits_of_host_network_workloads_hold(daemon):
                 flow.start()
             assert_settled_rates(meter, expected)
     for name in HOST_WORKLOADS:
-        assert [one for one in daemon.unenforced(name) if one["what"] == "limit"] == []
+        assert [entry for entry in daemon.unenforced(name) if entry["what"] == "limit"] == []
 
 
 @on("ebpf")

@@ -88,8 +88,8 @@ def proxied_node(backend, host_pods=()):
 
 
 def escapes(daemon, pod):
-    found = daemon.client.get(f"/v1/explain/workload:{pod}")["findings"]
-    return [one for one in found if one["code"] == "limit-escaped"]
+    findings = daemon.client.get(f"/v1/explain/workload:{pod}")["findings"]
+    return [finding for finding in findings if finding["code"] == "limit-escaped"]
 
 
 def test_the_proxied_pod_is_reported_and_the_flooding_one_is_not():
@@ -105,7 +105,7 @@ def test_the_proxied_pod_is_reported_and_the_flooding_one_is_not():
             assert 1.2 < float(rate) < 25
             assert limit == "1"
             assert escapes(daemon, "flooding") == escapes(daemon, "local") == []
-            pods = {one["name"]: one["limits"]["egress"] for one in daemon.client.get("/v1/pods")["pods"]}
+            pods = {pod["name"]: pod["limits"]["egress"] for pod in daemon.client.get("/v1/pods")["pods"]}
             assert {name: bool(limit["enforced_by"]) for name, limit in pods.items() if limit["bps"]} == {
                 "proxied": False,
                 "flooding": True,

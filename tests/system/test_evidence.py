@@ -63,16 +63,18 @@ class Agent(Daemon):
 
     def warnings(self):
         status = self.client.get("/v1/status")
-        found = [
+        findings = [
             *status["findings"],
-            *(each for backend in status["backends"].values() for each in backend["findings"]),
+            *(finding for backend in status["backends"].values() for finding in backend["findings"]),
         ]
         return [
-            each for each in found if each["severity"] != "info" and each["code"] != "not-enforced-guarantees"
+            finding
+            for finding in findings
+            if finding["severity"] != "info" and finding["code"] != "not-enforced-guarantees"
         ]
 
     def bypass(self):
-        (finding,) = (each for each in self.warnings() if each["code"] == "shaping-bypassed")
+        (finding,) = (warning for warning in self.warnings() if warning["code"] == "shaping-bypassed")
         return finding
 
     def shown(self, *arguments):
@@ -171,7 +173,10 @@ def test_a_bypass_is_one_warning_and_ends_with_its_cause():
         chat(rig.pod("free"), rig.wire, rig.wire.address)
         chat(rig.pod("limited"), rig.wire, rig.wire.address6)
         agent.expect(free=BYPASSED, limited=BYPASSED)
-        assert [each["code"] for each in agent.warnings()] == ["shaping-bypassed", "class-set-by-others"]
+        assert [warning["code"] for warning in agent.warnings()] == [
+            "shaping-bypassed",
+            "class-set-by-others",
+        ]
         assert (agent.bypass()["subject"], "`backends`" in agent.bypass()["hint"]) == ("2 pods", True)
         assert [limit["enforced_by"] for limit in agent.pod("limited")["limits"].values()] == [[], []]
         assert "ingress bypassed" in agent.shown("explain", "free")
@@ -214,7 +219,7 @@ def test_without_bpf_agreement_is_verified_and_a_bypass_still_warns():
         erase_classes(rig)
         agent.expect(free=UNCHECKED)
         assert "CAP_BPF" in agent.pod("free")["evidence"]["egress"]["detail"]
-        wait_until(lambda: "claimed-unclassed" in [each["code"] for each in agent.warnings()])
+        wait_until(lambda: "claimed-unclassed" in [warning["code"] for warning in agent.warnings()])
 
 
 def test_a_pod_keeps_its_device_across_a_restart_when_a_neighbour_takes_its_address():
@@ -256,7 +261,7 @@ def test_ingress_past_the_host_side_device_is_not_shown_as_enforced(tmp_path):
         chat(rig.pod("limited"), rig.wire, rig.wire.address)
         agent.expect(limited=["verified", "bypassed" if bpf.counts_peer_redirects() else "no-traffic-yet"])
         assert [limit["enforced_by"] for limit in agent.pod("limited")["limits"].values()] == [["ebpf"], []]
-        assert any("podNamespaces" in each["hint"] for each in agent.warnings())
+        assert any("podNamespaces" in warning["hint"] for warning in agent.warnings())
         agent.stop()
         agent.settings["backendOptions"]["ebpf"]["podNamespaces"] = str(rig.folder / "netns")
         agent.configure(agent.settings)
@@ -272,5 +277,5 @@ def test_what_fq_codel_drops_is_no_bypass():
         chat(rig.pod("limited"), rig.wire, rig.wire.address, 5e6)
         chat(rig.pod("limited"), rig.node, rig.node.address, 2e6)
         wait_until(lambda: is_counted(rig, "limited"))
-        wait_until(lambda: any(each["sent_bytes"] > 1e6 for each in agent.pod("limited")["counters"]))
+        wait_until(lambda: any(counter["sent_bytes"] > 1e6 for counter in agent.pod("limited")["counters"]))
         agent.expect(limited=VERIFIED)

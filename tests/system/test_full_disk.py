@@ -47,9 +47,13 @@ def make_room(daemon: Daemon) -> None:
 
 def errors(daemon: Daemon) -> set[tuple[str, str]]:
     status = daemon.client.get("/v1/status")
-    found = [*status["findings"], *status["backends"]["tc"]["findings"]]
+    findings = [*status["findings"], *status["backends"]["tc"]["findings"]]
     prefix = f"{daemon.paths.state}/"
-    return {(one["code"], one["subject"].removeprefix(prefix)) for one in found if one["severity"] == "error"}
+    return {
+        (finding["code"], finding["subject"].removeprefix(prefix))
+        for finding in findings
+        if finding["severity"] == "error"
+    }
 
 
 def ctl(daemon: Daemon, *words: str) -> subprocess.CompletedProcess[str]:
@@ -61,7 +65,7 @@ def root_qdisc(rig: Rig) -> list[str]:
 
 
 def overrides(daemon: Daemon) -> list[int]:
-    return [one["egress_bps"] for one in daemon.client.get("/v1/overrides")["overrides"]]
+    return [override["egress_bps"] for override in daemon.client.get("/v1/overrides")["overrides"]]
 
 
 @contextlib.contextmanager

@@ -26,13 +26,15 @@ def test_a_level_that_another_process_keeps_throttling_is_reported():
         def is_reported():
             rig.node.run(THROTTLE.split())
             findings = daemon.client.get("/v1/status")["findings"]
-            return [one["subject"] for one in findings if one["code"] == "guarantee-missed"] == ["egress L2"]
+            return [finding["subject"] for finding in findings if finding["code"] == "guarantee-missed"] == [
+                "egress L2"
+            ]
 
         flood = UdpFlood(rig.pods["batch"], (rig.wire.address, 9), Datagrams(rate_bps=10_000_000, segments=1))
         flood.start()
         assert eventually(is_reported, 150, pause_s=0.1)
         flood.stop()
-        assert any(one["unenforced"] for one in daemon.client.get("/v1/rates")["points"])
+        assert any(point["unenforced"] for point in daemon.client.get("/v1/rates")["points"])
 
 
 @pytest.mark.kernel("bpf", "fq")

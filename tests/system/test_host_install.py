@@ -49,8 +49,8 @@ def blocks(name):
 
 def block(containing):
     scripts = blocks("docs/install/systemd.md") + blocks("docs/install/remove.md")
-    (found,) = (script for script in scripts if containing in script)
-    return found
+    (matching_script,) = (script for script in scripts if containing in script)
+    return matching_script
 
 
 def shell(machine, script, folder="/"):

@@ -56,8 +56,10 @@ RULE = {"matchs": [{"type": "port", "expr": "80"}], "actions": [{"action": "dscp
 def probed(*kinds):
     """Return what the probe reports without each kind, and not with it."""
     command = ["unshare", "--net", sys.executable, "-c", PROBE, "nothing", *kinds]
-    found = json.loads(subprocess.check_output(command, env=os.environ | environment_without("nothing")))
-    return {kind: set(found[kind]) - set(found["nothing"]) for kind in kinds}
+    codes_by_kind = json.loads(
+        subprocess.check_output(command, env=os.environ | environment_without("nothing"))
+    )
+    return {kind: set(codes_by_kind[kind]) - set(codes_by_kind["nothing"]) for kind in kinds}
 
 
 def test_each_probe_gives_both_answers():

@@ -67,7 +67,7 @@ def enforced(
         for direction in DIRECTIONS
         if case.is_enforced(direction) and (also_on_host or not case.on_host)
     ]
-    pairs = [one for one in pairs if one.id != without]
+    pairs = [pair for pair in pairs if pair.id != without]
     return pytest.mark.parametrize(("node", "direction"), pairs, indirect=["node"], scope="module")
 
 
@@ -92,12 +92,12 @@ def test_every_pod_is_counted_in_its_own_class_and_level(node: Node, direction: 
         for place, pod in enumerate(PODS)
     }
     before = node.quiet(direction)
-    run_exchanges([one for own in talks.values() for one in own])
+    run_exchanges([talk for own in talks.values() for talk in own])
     counted = deltas(before, node.sent(direction))
     expected = Counter[tuple[str, str]]()
     for pod, level in PODS.items():
         for device, leaf in node.leaves(pod, direction).items():
-            sent = sum(one for one in node.carried(talks[pod], device, direction))
+            sent = sum(carried_bytes for carried_bytes in node.carried(talks[pod], device, direction))
             expected[device, leaf] += sent
             expected[device, f"{MAJORS[direction]}:{LEVEL_MINORS[level]}"] += sent
     assert expected.total() > 0
@@ -141,8 +141,8 @@ def test_node_local_traffic_is_neither_counted_nor_shaped(node: Node, direction:
     """A busy machine can slow any transfer down, but no shaped one reaches twice the total."""
     longest_s = LOCAL_BYTES * 8 / TOTAL_BPS[direction] / 2
     before = node.quiet(direction)
-    for one, other in itertools.pairwise([*PODS, next(iter(PODS))]):
-        for path in between(node.rig, one, other):
+    for first_pod, other in itertools.pairwise([*PODS, next(iter(PODS))]):
+        for path in between(node.rig, first_pod, other):
             assert eventually(lambda path=path: transfer(path, LOCAL_BYTES) < longest_s), path.name
     counted = deltas(before, node.sent(direction))
     for pod in PODS:
@@ -169,9 +169,9 @@ def disagreements(node: Node) -> list[Document]:
     """Return the findings that report a mismatch between kernel counters and the classifier."""
     reported: list[Document] = node.daemon.client.get("/v1/status")["backends"]["tc"]["findings"]
     return [
-        one
-        for one in reported
-        if one["code"]
+        finding
+        for finding in reported
+        if finding["code"]
         in {"claimed-unclassed", "claimed-unclassed-ingress", "unclassed-past-the-stack", "counters-disagree"}
     ]
 
@@ -205,12 +205,14 @@ def test_bypassing_traffic_is_reported_and_never_gets_l0(node: Node) -> None:
     ]
     run_exchanges(talks)
     counted = deltas(before, node.quiet(Direction.TX))
-    sent = sum(one.pod_bytes(Direction.TX) for one in talks)
+    sent = sum(talk.pod_bytes(Direction.TX) for talk in talks)
     assert counted["up0", f"4e51:{UNKNOWN}"] == pytest.approx(sent, rel=0.02)
     assert counted["up0", "4e51:10"] < 0.02 * sent
     for pod in PODS:
         reported = node.explain(pod)["findings"]
-        assert [(one["code"], one["subject"]) for one in reported] == [("not-enforced-bypass", f"pod {pod}")]
+        assert [(finding["code"], finding["subject"]) for finding in reported] == [
+            ("not-enforced-bypass", f"pod {pod}")
+        ]
         assert "198.18.0.1" in reported[0]["message"]
         assert [node.verdict(pod, direction)["enforced"] for direction in DIRECTIONS] == [False, False]
 
@@ -223,5 +225,5 @@ def test_toggling_bridge_netfilter_raises_and_clears_the_bypass_finding(node: No
             node.rig.node.set_sysctls({f"net/bridge/bridge-nf-call-{family}tables": value})
         node.daemon.client.wait_until(
             "/v1/explain/workload:web",
-            lambda reported, codes=codes: [one["code"] for one in reported["findings"]] == codes,
+            lambda reported, codes=codes: [finding["code"] for finding in reported["findings"]] == codes,
         )

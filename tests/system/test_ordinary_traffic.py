@@ -142,7 +142,9 @@ def test_forwarded_udp_that_takes_a_guarantee_is_reported_and_costs_no_later_dow
         sink = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
 
     def findings():
-        return {(found["code"], found["subject"]) for found in daemon.client.get("/v1/status")["findings"]}
+        return {
+            (finding["code"], finding["subject"]) for finding in daemon.client.get("/v1/status")["findings"]
+        }
 
     with sink, BulkFlows() as flows:
         sink.bind(("", NODE_PORT))

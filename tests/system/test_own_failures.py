@@ -39,7 +39,9 @@ def with_bug(rig, method):
 def subjects(daemon, code):
     daemon.check()
     return [
-        found["subject"] for found in daemon.client.get("/v1/status")["findings"] if found["code"] == code
+        finding["subject"]
+        for finding in daemon.client.get("/v1/status")["findings"]
+        if finding["code"] == code
     ]
 
 

@@ -33,9 +33,13 @@ def backend(daemon: Daemon, name: str) -> dict:
 
 
 def plan_codes(daemon: Daemon, name: str) -> set[str]:
-    (plan,) = [one for one in daemon.client.get("/v1/plan")["plans"] if one["backend"] == name]
+    (plan,) = [
+        backend_plan
+        for backend_plan in daemon.client.get("/v1/plan")["plans"]
+        if backend_plan["backend"] == name
+    ]
     assert plan["operations"]
-    return {one["code"] for one in plan["findings"]}
+    return {finding["code"] for finding in plan["findings"]}
 
 
 def test_a_repair_in_backoff_is_pending(rig: Rig, daemon: Daemon) -> None:

@@ -32,7 +32,7 @@ def running(rig, total, **classes):
     policy = {
         "systemStrategy": {"totalNetworkBandwidth": total},
         "resourceQOSStrategy": {
-            name: {"networkQOS": {"enable": True, **one}} for name, one in classes.items()
+            name: {"networkQOS": {"enable": True, **class_qos}} for name, class_qos in classes.items()
         },
     }
     return daemons.running(

@@ -41,7 +41,7 @@ def wait_for_policy(pid: int, policy: int) -> bool:
     """Wait until all threads of a process have this scheduling policy. Return False on timeout."""
     end_s = time.monotonic() + DEADLINE_S
     while time.monotonic() < end_s:
-        tasks = [int(one.name) for one in Path(f"/proc/{pid}/task").iterdir()]
+        tasks = [int(task_folder.name) for task_folder in Path(f"/proc/{pid}/task").iterdir()]
         with contextlib.suppress(ProcessLookupError):  # a thread has exited
             if {os.sched_getscheduler(task) for task in tasks} == {policy}:
                 return True

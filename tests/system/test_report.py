@@ -58,7 +58,8 @@ def test_a_bundle_has_the_nodes_state_but_no_credentials(tmp_path):
             traffic.tcp("batch").start()
             wait_until(
                 lambda: (
-                    sum(one["rates_bps"]["L2"] > 5e6 for one in daemon.client.get("/v1/rates")["points"]) > 2
+                    sum(point["rates_bps"]["L2"] > 5e6 for point in daemon.client.get("/v1/rates")["points"])
+                    > 2
                 )
             )
             replace_text(daemon.paths.config, f"# SECRET-of-comment\n{daemon.paths.config.read_text()}")
@@ -71,7 +72,10 @@ def test_a_bundle_has_the_nodes_state_but_no_credentials(tmp_path):
                 "table inet netqos",
                 "backend tc",
             )
-            assert ([one for one in expected if one not in page], "SECRET" in page) == ([], False)
+            assert ([fragment for fragment in expected if fragment not in page], "SECRET" in page) == (
+                [],
+                False,
+            )
 
             daemon.stop()
             daemon.paths.config.write_text("node: {bandwidth: SECRET-misplaced")

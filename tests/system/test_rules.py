@@ -58,7 +58,10 @@ def explained(daemon: Daemon) -> dict[str, Any]:
 
 
 def counted(answer: dict[str, Any]) -> dict[tuple[str, int | None], int]:
-    return {(one["direction"], one["rule"]): one["sent_packets"] for one in answer["pod"]["counters"]}
+    return {
+        (counter["direction"], counter["rule"]): counter["sent_packets"]
+        for counter in answer["pod"]["counters"]
+    }
 
 
 def test_rules_are_enforced_counted_and_explained() -> None:
@@ -72,20 +75,23 @@ def test_rules_are_enforced_counted_and_explained() -> None:
             wire.call(send, pod.address, 9, 5002, 30)
             wire.call(send, pod.address, 9, 5003, 40)
             answer = explained(daemon)
-            found = counted(answer)
-            assert (found.pop(("tx", 0)), found.pop(("rx", 0))) == (10, 30)
-            assert found.keys() == {("tx", None), ("rx", None)}
-            assert found["tx", None] >= 20  # plus ICMP port-unreachable replies
-            assert found["rx", None] >= 40
-            reasons = {(one["direction"], one["number"]): one["not_enforced"] for one in answer["rules"]}
+            packets = counted(answer)
+            assert (packets.pop(("tx", 0)), packets.pop(("rx", 0))) == (10, 30)
+            assert packets.keys() == {("tx", None), ("rx", None)}
+            assert packets["tx", None] >= 20  # plus ICMP port-unreachable replies
+            assert packets["rx", None] >= 40
+            reasons = {
+                (listed_rule["direction"], listed_rule["number"]): listed_rule["not_enforced"]
+                for listed_rule in answer["rules"]
+            }
             assert "limit" in reasons.pop(("egress", 0))
             assert reasons == {("egress", 1): "", ("ingress", 0): ""}
-            assert {one["what"]: one["enforced"] for one in answer["enforcement"]} == {
+            assert {entry["what"]: entry["enforced"] for entry in answer["enforcement"]} == {
                 "level": True,
                 "limit": True,
                 "rules": True,
             }
-            assert [one["code"] for one in answer["findings"]] == ["not-enforced"]
+            assert [finding["code"] for finding in answer["findings"]] == ["not-enforced"]
             assert answer["findings"][0] in daemon.client.get("/v1/status")["findings"]
         finally:
             daemon.stop()
@@ -95,6 +101,8 @@ def test_rule_level_is_reported_as_not_enforced_when_qos_is_off() -> None:
     with Rig(pods=("web",)) as rig:
         off = {**configuration(rig, {"egress": EGRESS}), "policy": {"enable": False}}
         with running(rig, off) as daemon:
-            with_level, without_level = [one["not_enforced"] for one in explained(daemon)["rules"]]
+            with_level, without_level = [
+                listed_rule["not_enforced"] for listed_rule in explained(daemon)["rules"]
+            ]
     assert "QoS is off" in with_level
     assert without_level == ""

@@ -43,11 +43,11 @@ def download(rig):
 
 
 def is_shaped_on_up1(explained):
-    return any(one["where"].endswith(" up1") for one in explained["pod"]["counters"])
+    return any(counter["where"].endswith(" up1") for counter in explained["pod"]["counters"])
 
 
 def codes(explained):
-    return {one["code"] for one in explained["findings"]}
+    return {finding["code"] for finding in explained["findings"]}
 
 
 @pytest.mark.parametrize("uplinks", [None, ["up*"]], ids=["discovered", "pattern"])
@@ -56,7 +56,9 @@ def test_a_nic_that_appears_later_limits_the_pod_in_both_directions(rig, uplinks
     with running(rig, config(rig, uplinks)) as daemon:
         add_second_nic(rig)
         route_over_second_nic(rig, "b")
-        explain_until(daemon, "b", lambda one: is_shaped_on_up1(one) and enforced(one) == BOTH)
+        explain_until(
+            daemon, "b", lambda explanation: is_shaped_on_up1(explanation) and enforced(explanation) == BOTH
+        )
         assert_limited(upload(rig), EGRESS_BPS)
         assert_limited(download(rig), INGRESS_BPS)
 
@@ -65,17 +67,19 @@ def test_a_nic_that_appears_later_limits_the_pod_in_both_directions(rig, uplinks
 def test_a_pod_routed_past_the_configured_uplinks_is_not_shown_as_enforced(rig):
     add_second_nic(rig)
     with running(rig, config(rig, ["up0"])) as daemon:
-        explain_until(daemon, "b", lambda one: enforced(one) == BOTH)
+        explain_until(daemon, "b", lambda explanation: enforced(explanation) == BOTH)
         route_over_second_nic(rig, "b")
         assert "not-enforced-egress" in codes(
-            explain_until(daemon, "b", lambda one: enforced(one) == INGRESS)
+            explain_until(daemon, "b", lambda explanation: enforced(explanation) == INGRESS)
         )
         assert enforced(daemon.client.get("/v1/explain/workload:a")) == BOTH
-        daemon.client.wait_until("/v1/status", lambda one: "not-enforced-egress" in backend_codes(one))
+        daemon.client.wait_until(
+            "/v1/status", lambda response: "not-enforced-egress" in backend_codes(response)
+        )
         assert_not_limited(upload(rig), EGRESS_BPS)
         assert_limited(download(rig), INGRESS_BPS)
         rig.node.run(["ip", "rule", "del", "pref", "1536"])
-        explain_until(daemon, "b", lambda one: enforced(one) == BOTH)
+        explain_until(daemon, "b", lambda explanation: enforced(explanation) == BOTH)
 
 
 def test_a_pod_routed_over_an_uplink_with_a_foreign_qdisc_is_not_shown_as_enforced(rig):
@@ -83,7 +87,7 @@ def test_a_pod_routed_over_an_uplink_with_a_foreign_qdisc_is_not_shown_as_enforc
     route_over_second_nic(rig, "b")
     rig.node.run(["tc", "qdisc", "add", "dev", "up1", "root", "handle", "1:", "htb"])
     with running(rig, config(rig, None)) as daemon:
-        explain_until(daemon, "a", lambda one: enforced(one) == BOTH)
+        explain_until(daemon, "a", lambda explanation: enforced(explanation) == BOTH)
         assert enforced(daemon.client.get("/v1/explain/workload:b")) == INGRESS
 
 
@@ -91,7 +95,7 @@ def test_an_uplink_without_a_total_enforces_the_limit_but_not_the_level(rig):
     add_second_nic(rig)
     route_over_second_nic(rig, "b")
     with running(rig, config(rig, [{"name": "up0", "bandwidth": {"tx": "200M"}}, "up1"])) as daemon:
-        explain_until(daemon, "a", lambda one: enforced(one) == BOTH)
+        explain_until(daemon, "a", lambda explanation: enforced(explanation) == BOTH)
         explained = daemon.client.get("/v1/explain/workload:b")
         assert enforced(explained) == BOTH - {("level", "egress")}
         assert "not-enforced-level-egress" in codes(explained)

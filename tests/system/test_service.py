@@ -221,9 +221,9 @@ def test_the_ebpf_backend_runs_in_the_unit_and_keeps_its_pins_across_a_crash(mac
     machine.systemctl("start", "netqosd")
     wait_until(lambda: backend()["state"] == "ok")
     assert machine.show("CapabilityBoundingSet").split() == ["cap_net_admin", "cap_perfmon", "cap_bpf"]
-    assert [one for one in backend()["findings"] if one["code"].startswith("ebpf-")] == []
+    assert [finding for finding in backend()["findings"] if finding["code"].startswith("ebpf-")] == []
     before = pins()
-    assert any(one.endswith("nq_slots") for one in before)
+    assert any(pin.endswith("nq_slots") for pin in before)
 
     machine.systemctl("kill", "--signal=KILL", "netqosd")
     wait_until(lambda: machine.show("NRestarts") == "1" and machine.show("SubState") == "running")

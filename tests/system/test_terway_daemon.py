@@ -59,8 +59,8 @@ def limits(rig: Rig) -> dict[str, reader.GlobalConfig]:
 
 
 def files(rig: Rig) -> dict[str, tuple[int, int]]:
-    found: list[Path] = [*(rig.folder / "qos").iterdir()]
-    return {path.name: (path.stat().st_ino, path.stat().st_mtime_ns) for path in found}
+    paths: list[Path] = [*(rig.folder / "qos").iterdir()]
+    return {path.name: (path.stat().st_ino, path.stat().st_mtime_ns) for path in paths}
 
 
 def file_names(rig: Rig) -> set[str]:
@@ -101,7 +101,7 @@ def test_terway_qos_accepts_the_files(rig: Rig, daemon: Daemon) -> None:
     assert {"terway-ceiling-lowered", "terway-pod-without-cgroup", "terway-not-verified"} <= codes
     assert "by terway (not verified)" in run_tool(netqosctl(daemon, ["status"])).stdout
     explained = daemon.client.get("/v1/explain?pod=batch")
-    assert {one["enforced"] for one in explained["enforcement"]} == {False}, "the workload has no cgroup"
+    assert {entry["enforced"] for entry in explained["enforcement"]} == {False}, "the workload has no cgroup"
 
 
 def test_ceilings_move_to_the_level_that_uses_them(rig: Rig, daemon: Daemon) -> None:
@@ -120,7 +120,7 @@ def test_views_show_the_written_ceilings_and_the_reason(rig: Rig, daemon: Daemon
     assert eventually(lambda: daemon.client.get("/v1/explain?pod=batch")["now"])
     assert eventually(lambda: daemon.client.get("/v1/status")["loop"]["units"])
     levels = daemon.client.get("/v1/status")["directions"]["tx"]["levels"]
-    assert [one["current_ceiling_bps"] for one in levels.values()] == [200 * M, 140 * M, 60 * M]
+    assert [level["current_ceiling_bps"] for level in levels.values()] == [200 * M, 140 * M, 60 * M]
     for words in (["status"], ["top", "--count", "1"], ["explain", "batch"]):
         shown = subprocess.check_output(daemons.netqosctl(daemon, words), text=True)
         assert "L2 may use 60M instead of 200M: terway-qos" in " ".join(shown.split())
@@ -157,9 +157,10 @@ def test_koordlet_deleting_the_files_is_an_error_that_names_its_gate(rig: Rig, d
     def is_reported() -> bool:
         for name in ("global_bps_config", "pod.json"):
             (rig.folder / "qos" / name).unlink(missing_ok=True)
-        found = daemon.client.get("/v1/status")["backends"]["terway"]["findings"]
+        findings = daemon.client.get("/v1/status")["backends"]["terway"]["findings"]
         return any(
-            one["code"] == "koordlet-terway-conflict" and "TerwayQoS" in one["message"] for one in found
+            finding["code"] == "koordlet-terway-conflict" and "TerwayQoS" in finding["message"]
+            for finding in findings
         )
 
     assert eventually(is_reported)

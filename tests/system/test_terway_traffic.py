@@ -47,22 +47,24 @@ def node(*, line_bps=82 * M, masquerade=False, **batch):
 
 def problems(daemon, code):
     return {
-        found["subject"]: found
-        for found in findings_of(daemon.client.get("/v1/status"))
-        if found["code"] == code
+        finding["subject"]: finding
+        for finding in findings_of(daemon.client.get("/v1/status"))
+        if finding["code"] == code
     }
 
 
 def other_agents(rig, daemon):
     doctor = daemons.netqosctl(daemon, ["doctor", "--json", "--config", str(daemon.paths.config)])
     checks = json.loads(rig.node.run(doctor, check=False, timeout_s=daemons.DEADLINE_S).stdout)["checks"]
-    (found,) = (check for check in checks if check["name"] == "other agents")
-    return found
+    (agents_check,) = (check for check in checks if check["name"] == "other agents")
+    return agents_check
 
 
 def escaped_limits(daemon):
     pods = daemon.client.get("/v1/pods")["pods"]
-    return [pod["name"] for pod in pods if any(found["code"] == "limit-escaped" for found in pod["findings"])]
+    return [
+        pod["name"] for pod in pods if any(finding["code"] == "limit-escaped" for finding in pod["findings"])
+    ]
 
 
 @pytest.mark.serial

@@ -65,9 +65,9 @@ def test_only_the_pods_at_their_limit_are_throttled(backend):
 
         rows = re.findall(r"^(\w+) +L2 .* \d+% (in|out) ", top(daemon, "--sort-by=name"), re.MULTILINE)
         assert rows == [("download", "in"), ("flood", "out")]
-        found = json.loads(top(daemon, "--json"))["throttling"]
-        assert found.keys() == {"workload:download", "workload:flood"}
-        assert found["workload:flood"]["tx"]["drops"] > 0
+        throttling = json.loads(top(daemon, "--json"))["throttling"]
+        assert throttling.keys() == {"workload:download", "workload:flood"}
+        assert throttling["workload:flood"]["tx"]["drops"] > 0
         daemon.stop()
 
 

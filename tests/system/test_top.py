@@ -91,5 +91,5 @@ def test_top_shows_decisions_across_a_daemon_restart() -> None:
         history = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
         traffic.stop()
         daemon.stop()
-    assert any(one["reason_text"].startswith("contention") for one in history["decisions"])
-    assert {one["direction"] for one in history["decisions"]} == {"tx"}
+    assert any(decision["reason_text"].startswith("contention") for decision in history["decisions"])
+    assert {decision["direction"] for decision in history["decisions"]} == {"tx"}

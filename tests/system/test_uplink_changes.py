@@ -54,15 +54,15 @@ def ip(rig: Rig, *commands: str) -> None:
 
 def trees(rig: Rig) -> dict[str, str]:
     """Return the root class's ceiling for each device that has an egress tree."""
-    found = {}
+    ceilings = {}
     for line in rig.node.run(["tc", "qdisc", "show"]).stdout.splitlines():
         if line.startswith("qdisc htb 4e51: dev "):
             device = line.split()[4]
             shown = rig.node.run(
                 ["tc", "class", "show", "dev", device, "classid", "4e51:1"], check=False
             ).stdout
-            found[device] = shown.split("ceil ")[1].split()[0] if "ceil " in shown else "?"
-    return found
+            ceilings[device] = shown.split("ceil ")[1].split()[0] if "ceil " in shown else "?"
+    return ceilings
 
 
 def becomes(check: Callable[[], object], expected: object) -> bool:
@@ -77,7 +77,7 @@ def becomes(check: Callable[[], object], expected: object) -> bool:
 
 
 def findings(daemon: Daemon) -> set[str]:
-    return {one["code"] for one in daemon.client.get("/v1/status")["findings"]}
+    return {finding["code"] for finding in daemon.client.get("/v1/status")["findings"]}
 
 
 def devices(daemon: Daemon) -> list[str]:
@@ -95,7 +95,7 @@ def test_tree_follows_the_default_route(rig: Rig, start: Callable[..., Daemon]) 
         seen.append(devices(daemon))
     assert trees(rig) == {"up1": "200Mbit"}
     assert becomes(lambda: devices(daemon), ["up1"])
-    assert [one for one in seen if len(one) > 1] == []
+    assert [active_devices for active_devices in seen if len(active_devices) > 1] == []
     ip(rig, f"route replace default nexthop via {FIRST} nexthop via {SECOND}")
     assert becomes(lambda: trees(rig), {"up0": "100Mbit", "up1": "100Mbit"})
     assert "uplinks-share-total" in findings(daemon)
@@ -189,7 +189,7 @@ def test_an_uplink_that_is_recreated_often_causes_no_backoff_or_log_flood(rig, s
         assert becomes(lambda: trees(rig), {"up1": "200Mbit"})
         assert becomes(lambda: "uplink-missing" in findings(daemon), expected=False)
     lines = daemon.paths.log.read_text(encoding="utf-8").splitlines()
-    assert [one for one in lines if "repair-backoff" in one or '"code": "skipped"' in one] == []
+    assert [line for line in lines if "repair-backoff" in line or '"code": "skipped"' in line] == []
 
 
 def test_uplink_removed_from_the_configuration_is_restored(rig: Rig, start: Callable[..., Daemon]) -> None:

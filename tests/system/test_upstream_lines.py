@@ -21,7 +21,7 @@ M = 1_000_000
 
 
 def findings(daemon):
-    return {one["code"]: one for one in daemon.client.get("/v1/status")["findings"]}
+    return {finding["code"]: finding for finding in daemon.client.get("/v1/status")["findings"]}
 
 
 def total_bps(daemon):
@@ -83,6 +83,10 @@ def test_a_slow_line_that_loses_nothing_is_reported():
         for pod in pods:
             traffic.tcp(pod, towards_pod=True, streams=2).start()
         wait_until(lambda: "total-not-reached" in findings(daemon), timeout_s=90)
-        (path,) = (one for one in daemon.client.get("/v1/status")["paths"] if one["direction"] == "rx")
+        (path,) = (
+            listed_path
+            for listed_path in daemon.client.get("/v1/status")["paths"]
+            if listed_path["direction"] == "rx"
+        )
         assert path["measured_bps"] < 85 * M
         assert "(dropped 0," in rig.wire.run(["tc", "-s", "qdisc", "show", "dev", "wire0"]).stdout

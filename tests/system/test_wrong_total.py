@@ -161,10 +161,10 @@ def test_an_observing_agent_shows_the_highest_rate_and_the_time_at_the_baseline(
         batch_job(Job(2, is_upload=True), [rig.pod("batch")], rig.wire),
     ):
         wait_until(lambda: status(daemon)["directions"]["tx"]["sustained_s"] > 6)
-        found = (
+        pattern = (
             r"egress never full; highest sustained rate (\S+) Mbit/s, for \S+; at the baseline for (\S+)s "
         )
-        rate, seconds = map(float, re.search(found, status_text(daemon)).groups())
+        rate, seconds = map(float, re.search(pattern, status_text(daemon)).groups())
         assert (rate * M, seconds > 6) == (pytest.approx(LINE_BPS, rel=0.05), True)
 
 
@@ -191,8 +191,8 @@ def test_ingress_that_skips_the_pods_devices_is_not_measured(host_routing):
 @pytest.mark.parametrize("case", [Case(50 * M, is_busy=True), Case(1000 * M)], ids=str)
 def test_measure_finds_the_rate_of_the_whole_uplink(case):
     def check():
-        found = [(result["limited_by"], result["carried_bps"]) for result in measured(case).values()]
-        assert found == [("link", pytest.approx(case.line_bps, rel=0.05))] * 2
+        measurements = [(result["limited_by"], result["carried_bps"]) for result in measured(case).values()]
+        assert measurements == [("link", pytest.approx(case.line_bps, rel=0.05))] * 2
 
     assert_unless_stalled(check)
 

@@ -31,7 +31,10 @@ LIMIT = {"a": about(10 * M)}
 
 def recorded(**mbps):
     """Return a series with one window per second."""
-    counts = {name: (0, *itertools.accumulate(one * M / 8 for one in each)) for name, each in mbps.items()}
+    counts = {
+        name: (0, *itertools.accumulate(rate_mbps * M / 8 for rate_mbps in rates_mbps))
+        for name, rates_mbps in mbps.items()
+    }
     return Series(at_s=tuple(range(len(counts["a"]))), counts=counts)
 
 

@@ -53,8 +53,8 @@ def test_a_quota_that_needs_a_limit_in_the_default_level_is_reported(own_control
         api.create(pods_path(namespace), pod("job"))
 
     def reported():
-        found = api.get("/api/v1/namespaces/default/events")["items"]
-        reasons = {event["involvedObject"]["name"]: event["reason"] for event in found}
+        listed_events = api.get("/api/v1/namespaces/default/events")["items"]
+        reasons = {event["involvedObject"]["name"]: event["reason"] for event in listed_events}
         return {name: reasons[name] for name in (*admitted, affected.namespace) if name in reasons}
 
     quotas.becomes(reported, {affected.namespace: "DefaultLevelNeedsLimit"})

@@ -22,7 +22,9 @@ from tests.cluster.admission.calls import refusal
 from tests.cluster.admission.operations import CONTENTS, KINDS, manifest, requests_on
 
 BINDINGS = [
-    each for each in cluster_objects(Installation()) if each["kind"] == "ValidatingAdmissionPolicyBinding"
+    document
+    for document in cluster_objects(Installation())
+    if document["kind"] == "ValidatingAdmissionPolicyBinding"
 ]
 
 
@@ -115,7 +117,7 @@ def check_coverage(api, requests, answers):
         "/".join(path.partition("/namespaces/")[2].split("/")[1::2]) for _, path, *_ in requests.values()
     }
     for resource in KINDS.values():
-        served = {each["name"] for each in api.get(resource.root)["resources"]}
+        served = {api_resource["name"] for api_resource in api.get(resource.root)["resources"]}
         assert {name for name in served if name.split("/")[0] == resource.plural} <= covered
     writes = {name[-1] for name, (method, *_) in requests.items() if method != "GET"}
     assert writes <= {name[-1] for name, (code, _) in answers.items() if code == 200}
@@ -135,12 +137,12 @@ def test_an_operation_that_asks_for_nothing_new_is_answered_as_without_the_contr
     wait_until(lambda: MBPS.tx in str(api.create(pods, limited, dryRun="All")))
     for content in ("forbidden", "oversized"):
         assert "denied" in refusal(api.create, pods, manifest("Pod", "probe", content), dryRun="All")
-    found = differences(before, send(api, requests))
+    changed_answers = differences(before, send(api, requests))
 
     # A pod from after the install also has the mutating webhook's additions.
     for place in ("plain", "roomy"):
         api.delete(pods_path(namespaces[place], "pod-limited"))
         api.create(pods_path(namespaces[place]), manifest("Pod", "pod-limited", "limited"))
         again = {name: request for name, request in requests.items() if name[:3] == (place, "Pod", "limited")}
-        found += differences(before, send(api, again))
-    assert not found, found
+        changed_answers += differences(before, send(api, again))
+    assert not changed_answers, changed_answers

@@ -36,7 +36,11 @@ def test_six_heavy_pods_land_on_six_nodes(controllers, objects, plane):
     plane.start_scheduler()
 
     def placed():
-        return [one["spec"].get("nodeName") for namespace in namespaces for one in objects.pods(namespace)]
+        return [
+            listed_pod["spec"].get("nodeName")
+            for namespace in namespaces
+            for listed_pod in objects.pods(namespace)
+        ]
 
     wait_until(lambda: all(placed()))
     assert sorted(placed()) == sorted(nodes)

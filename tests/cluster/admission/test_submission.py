@@ -22,8 +22,8 @@ def workloads(**fields):
     selected = {"selector": {"matchLabels": {"app": "web"}}, "template": running}
     specs = {
         **{
-            f"/apis/apps/v1/namespaces/{{}}/{one}s": selected
-            for one in ("deployment", "replicaset", "daemonset")
+            f"/apis/apps/v1/namespaces/{{}}/{kind}s": selected
+            for kind in ("deployment", "replicaset", "daemonset")
         },
         "/apis/apps/v1/namespaces/{}/statefulsets": {**selected, "serviceName": "web"},
         "/api/v1/namespaces/{}/replicationcontrollers": {"template": running},

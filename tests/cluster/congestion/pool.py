@@ -40,16 +40,18 @@ class Pool:
 
     def running(self, app):
         return [
-            one
-            for one in self.objects.pods(self.namespace)
-            if one["metadata"]["labels"]["app"] == app
-            and one["status"]["phase"] == "Running"
-            and "deletionTimestamp" not in one["metadata"]
+            listed_pod
+            for listed_pod in self.objects.pods(self.namespace)
+            if listed_pod["metadata"]["labels"]["app"] == app
+            and listed_pod["status"]["phase"] == "Running"
+            and "deletionTimestamp" not in listed_pod["metadata"]
         ]
 
     def is_untouched(self, pod):
         meta = pod["metadata"]
-        return [one["metadata"]["uid"] for one in self.running(meta["labels"]["app"])] == [meta["uid"]]
+        return [running_pod["metadata"]["uid"] for running_pod in self.running(meta["labels"]["app"])] == [
+            meta["uid"]
+        ]
 
     def report(self, node, mbps, pods=(), *, age_s=0):
         """Write a node's Lease as its agent would: a total of 100M, and (pod, Mbit/s) pairs in l2."""
@@ -74,8 +76,8 @@ class Pool:
 
     def events(self, name, reason):
         """Return the messages of an object's Events with this reason."""
-        found = self.api.get("/api/v1/events", fieldSelector=f"involvedObject.name={name},reason={reason}")
-        return [one["message"] for one in found["items"]]
+        response = self.api.get("/api/v1/events", fieldSelector=f"involvedObject.name={name},reason={reason}")
+        return [event["message"] for event in response["items"]]
 
     def await_event(self, name, reason, part=""):
-        wait_until(lambda: any(part in one for one in self.events(name, reason)))
+        wait_until(lambda: any(part in message for message in self.events(name, reason)))

@@ -23,7 +23,9 @@ from tests.cluster.congestion.pool import M, Pool
 TOTAL_BPS = 20 * M
 SLO = {
     "systemStrategy": {"totalNetworkBandwidth": "20M"},
-    "resourceQOSStrategy": {one: {"networkQOS": {"enable": True}} for one in ("lsClass", "beClass")},
+    "resourceQOSStrategy": {
+        qos_class: {"networkQOS": {"enable": True}} for qos_class in ("lsClass", "beClass")
+    },
 }
 
 
@@ -77,10 +79,10 @@ def test_one_pod_leaves_a_congested_node_and_no_second_follows(controllers, obje
     with contextlib.ExitStack() as stack:
         hot = Machine(stack, pool, "a")
         web, small, batch = pool.deploy("web", "l1"), pool.deploy("small"), pool.deploy("batch")
-        others = {one.name: one for one in (Machine(stack, pool, "b"), Machine(stack, pool, "c"))}
-        for one in (hot, *others.values()):
-            wait_until(lambda one=one: one.egress() and one.egress().rates_bps, DEADLINE_S)
-            assert one.egress().total_bps == TOTAL_BPS
+        others = {machine.name: machine for machine in (Machine(stack, pool, "b"), Machine(stack, pool, "c"))}
+        for machine in (hot, *others.values()):
+            wait_until(lambda machine=machine: machine.egress() and machine.egress().rates_bps, DEADLINE_S)
+            assert machine.egress().total_bps == TOTAL_BPS
         owner = hot.lease()["metadata"]["ownerReferences"][0]
         assert owner["uid"] == plane.api.get(f"{NODES}/{hot.name}")["metadata"]["uid"]
 
@@ -96,9 +98,9 @@ def test_one_pod_leaves_a_congested_node_and_no_second_follows(controllers, obje
         target.run(replacement, 8 * M)
 
         pool.await_event(hot.name, "CongestionEnded", "under 70%")
-        wait_until(lambda: any(one.rate_bps > 6 * M for one in target.egress().pods), DEADLINE_S)
-        assert [one.uid for one in target.egress().pods] == [replacement["metadata"]["uid"]]
-        assert [pool.is_untouched(one) for one in (web, small, replacement)] == [True] * 3
+        wait_until(lambda: any(pod_load.rate_bps > 6 * M for pod_load in target.egress().pods), DEADLINE_S)
+        assert [pod_load.uid for pod_load in target.egress().pods] == [replacement["metadata"]["uid"]]
+        assert [pool.is_untouched(kept_pod) for kept_pod in (web, small, replacement)] == [True] * 3
         assert not any(map(pool.is_tainted, (hot.name, *others)))
         assert len(pool.events(hot.name, "PodEvicted")) == 1
 
@@ -109,7 +111,7 @@ def test_a_refused_write_is_a_finding(objects):
         daemon = Machine(stack, Pool(objects, "refused"), "a", loadNamespace="default").daemon
         daemon.client.wait_until(
             "/v1/status",
-            lambda status: "load-not-published" in {one["code"] for one in status["findings"]},
+            lambda status: "load-not-published" in {finding["code"] for finding in status["findings"]},
         )
 
 

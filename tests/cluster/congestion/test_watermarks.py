@@ -103,9 +103,9 @@ def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(
     pool.report(first, 50, [(web, 10), (batch, 30)])
 
     pool.await_event(pool.name, "PodEvicted", batch["metadata"]["name"])
-    assert [pool.is_tainted(one) for one in (first, second, far)] == [True, True, False]
+    assert [pool.is_tainted(node_name) for node_name in (first, second, far)] == [True, True, False]
     wait_until(lambda: condition(pool.api.get(f"{DOMAINS}/{pool.name}"), "Congested")["status"] == "True")
-    wait_until(lambda: [one["spec"]["nodeName"] for one in pool.running("batch")] == [far])
+    wait_until(lambda: [running_pod["spec"]["nodeName"] for running_pod in pool.running("batch")] == [far])
     pause(
         6
     )  # three times `for`: the report still shows the evicted pod's traffic, and must not cost another pod
@@ -115,7 +115,9 @@ def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(
     pool.api.patch(f"{NODES}/{far}", {"spec": {"unschedulable": True}})
     pool.api.patch(f"/apis/apps/v1/namespaces/{pool.namespace}/deployments/batch", {"spec": {"replicas": 2}})
     wait_until(lambda: len(pool.running("batch")) == 2)
-    (sibling,) = (one for one in pool.running("batch") if one["spec"]["nodeName"] != far)
+    (sibling,) = (
+        running_pod for running_pod in pool.running("batch") if running_pod["spec"]["nodeName"] != far
+    )
     controllers.kill(*leaders(controllers))
     pool.api.patch(f"{NODES}/{far}", {"spec": {"unschedulable": False}})
     for node in (first, second):

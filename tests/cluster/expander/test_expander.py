@@ -39,7 +39,7 @@ class Zones:
         return self.plane.api.get(f"{DOMAINS}/{zone}").get("status", {})
 
     def reserved(self, zone):
-        return sorted(one["nodes"] for one in self.status(zone).get("scaleUps", {}).values())
+        return sorted(scale_up["nodes"] for scale_up in self.status(zone).get("scaleUps", {}).values())
 
     def pending(self, **fields):
         name = self.objects.unique("pod")
@@ -70,7 +70,10 @@ def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane
     # A reservation holds across replicas, is made once for a set of pods, and ends when the nodes appear.
     zone, first, second = zones.add(maxNodes=3), zones.pending(), zones.pending()
     assert zones.ask({zone: 3}, first) == []
-    assert [zones.ask({zone: 2}, first, replica=one) for one in (0, 1)] == [[zone], [zone]]
+    assert [zones.ask({zone: 2}, first, replica=replica_index) for replica_index in (0, 1)] == [
+        [zone],
+        [zone],
+    ]
     assert zones.reserved(zone) == [2]
     assert zones.ask({zone: 1}, second, replica=1) == []
     zones.grow(zone, total=2)
@@ -155,4 +158,6 @@ def test_only_the_controllers_own_capacity_quotas_are_repaired_and_deleted(own_c
 
     limit(zone, None)
     wait_until(lambda: not plane.find(path))
-    assert [plane.find(f"{CAPACITY_QUOTAS}/{one['metadata']['name']}") for one in foreign] == foreign
+    assert [
+        plane.find(f"{CAPACITY_QUOTAS}/{foreign_quota['metadata']['name']}") for foreign_quota in foreign
+    ] == foreign

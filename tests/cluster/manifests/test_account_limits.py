@@ -67,7 +67,9 @@ def test_the_controller_changes_only_its_gate_on_a_pod(controller, objects):
 
 
 def test_the_controller_changes_only_its_taints_and_resources_on_a_node(controller, objects):
-    protected, starting = ({"key": one, "effect": "NoSchedule"} for one in (PROTECTED_TAINT, STARTUP_TAINT))
+    protected, starting = (
+        {"key": taint_key, "effect": "NoSchedule"} for taint_key in (PROTECTED_TAINT, STARTUP_TAINT)
+    )
     congested = {"key": CONGESTED_TAINT, "effect": "PreferNoSchedule"}
     objects.node("limited", taints=[protected, starting])
     path = f"{NODES}/limited"

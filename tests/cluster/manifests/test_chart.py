@@ -53,10 +53,12 @@ def test_the_chart_has_no_controller_by_default_or_with_the_values_of_an_older_r
 def test_a_component_adds_the_objects_of_its_chart_value(renderer, tmp_path, component):
     plain = by_name(kustomize(renderer, "plain"))
     built = by_name(with_component(renderer, "plain", component, tmp_path))
-    default, chart = (by_name(helm(renderer, NAMESPACE, one)) for one in ({}, COMPONENTS[component]))
-    added = {key: one for key, one in chart.items() if key not in default and key[1] != UNINSTALL}
+    default, chart = (
+        by_name(helm(renderer, NAMESPACE, chart_values)) for chart_values in ({}, COMPONENTS[component])
+    )
+    added = {key: document for key, document in chart.items() if key not in default and key[1] != UNINSTALL}
     assert added
-    assert {key: one for key, one in built.items() if key not in plain} == added
+    assert {key: document for key, document in built.items() if key not in plain} == added
     if component == "controller":
         assert by_name(cluster_objects(Installation())).items() <= added.items()
 
@@ -65,8 +67,8 @@ def test_components_keep_each_others_configuration(renderer, tmp_path):
     components = ("publish-load", "kubelet", "publish-status")
     built = by_name(with_component(renderer, "plain", components, tmp_path))
     volumes = built["DaemonSet", "netqos"]["spec"]["template"]["spec"]["volumes"]
-    (mounted,) = (one["configMap"]["items"] for one in volumes if one["name"] == "config")
-    assert {one["key"] for one in mounted} >= set(built["ConfigMap", "netqos"]["data"])
+    (mounted,) = (volume["configMap"]["items"] for volume in volumes if volume["name"] == "config")
+    assert {mounted_file["key"] for mounted_file in mounted} >= set(built["ConfigMap", "netqos"]["data"])
 
 
 def test_the_command_follows_its_flags_as_the_chart_follows_its_values(renderer, tmp_path):
@@ -108,8 +110,8 @@ def test_a_hub_needs_a_cluster_name(renderer):
 
 def test_the_server_accepts_every_object_and_the_pods_are_restricted(renderer, plane, objects):
     rendered = by_name(helm(renderer, NAMESPACE, EVERYTHING))
-    for one in rendered.values():
-        plane.api.apply(plane.api.path_of(one), one, dryRun="All", fieldValidation="Strict")
+    for document in rendered.values():
+        plane.api.apply(plane.api.path_of(document), document, dryRun="All", fieldValidation="Strict")
     namespace = objects.namespace()
     label = {"pod-security.kubernetes.io/enforce": "restricted"}
     plane.api.patch(f"/api/v1/namespaces/{namespace}", {"metadata": {"labels": label}})

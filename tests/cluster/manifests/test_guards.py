@@ -47,12 +47,12 @@ def test_schemas_judge_projects_and_quotas_as_the_controller_does(own_controller
     """A hub may have no webhook, so the schema alone must refuse these."""
     quota, project = (QUOTAS, "NetworkQuota", parse_quota), (PROJECTS, "NetworkProject", parse_project)
     cases = [
-        *((*quota, {"hard": {"egress": one}}) for one in BANDWIDTHS),
-        *((*quota, {"maxLifetime": one}) for one in LIFETIMES),
+        *((*quota, {"hard": {"egress": bandwidth}}) for bandwidth in BANDWIDTHS),
+        *((*quota, {"maxLifetime": lifetime}) for lifetime in LIFETIMES),
         *(
-            (*project, {"grants": {}, "defaults": {key: one}})
+            (*project, {"grants": {}, "defaults": {key: bandwidth}})
             for key in ("egress", "ingress")
-            for one in BANDWIDTHS
+            for bandwidth in BANDWIDTHS
         ),
     ]
     for path, kind, parse, spec in cases:

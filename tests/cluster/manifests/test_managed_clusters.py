@@ -53,8 +53,8 @@ def test_only_webhooks_that_can_reserve_or_fail_closed_keep_a_request_waiting(fa
     configurations = webhooks(Installation(fails_open=fails_open))
     timeouts = {
         hook["name"].removesuffix(f".{GROUP}"): hook["timeoutSeconds"]
-        for one in configurations
-        for hook in one["webhooks"]
+        for configuration in configurations
+        for hook in configuration["webhooks"]
     }
     assert timeouts == {
         "projects.mutate": 3 if fails_open else 10,
@@ -64,5 +64,5 @@ def test_only_webhooks_that_can_reserve_or_fail_closed_keep_a_request_waiting(fa
 
 
 def test_aks_is_told_to_leave_the_selectors_alone():
-    for one in webhooks(Installation()):
-        assert one["metadata"]["annotations"] == {"admissions.enforcer/disabled": "true"}
+    for configuration in webhooks(Installation()):
+        assert configuration["metadata"]["annotations"] == {"admissions.enforcer/disabled": "true"}

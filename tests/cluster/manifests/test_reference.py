@@ -15,10 +15,10 @@ from testbed.environment import ROOT
 PAGE = (ROOT / "docs/cluster/reference.md").read_text(encoding="utf-8")
 WORDS = {word for code in re.findall(r"`([^`]+)`", PAGE) for word in re.findall(r"[\w-]+", code)}
 SPECS = {
-    one["spec"]["names"]["kind"]: one["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"][
+    crd["spec"]["names"]["kind"]: crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"][
         "spec"
     ]
-    for one in crds()
+    for crd in crds()
 }
 MODELS = {
     "NodeNetworkPolicy": PolicySpec,
@@ -34,8 +34,8 @@ def schema_fields(schema):
 
 def model_fields(annotation):
     """Return the nested field names of a model or an optional model."""
-    for one in typing.get_args(annotation) if typing.get_origin(annotation) is not tuple else ():
-        if fields := model_fields(one):
+    for type_argument in typing.get_args(annotation) if typing.get_origin(annotation) is not tuple else ():
+        if fields := model_fields(type_argument):
             return fields
     if isinstance(annotation, type) and issubclass(annotation, BaseModel):
         return {
@@ -58,9 +58,12 @@ def test_crd_model_and_page_have_the_same_fields(kind):
 
 def test_every_flag_and_metric_is_on_the_page():
     flags = set(re.findall(r"\[(--[\w-]+)", build_parser().format_usage()))
-    families = [one for one in Metrics().registry.collect() if one.name.startswith("netqos_controller_")]
+    families = [
+        family for family in Metrics().registry.collect() if family.name.startswith("netqos_controller_")
+    ]
     metrics = {
-        one.name.removeprefix("netqos_controller_") + "_total" * (one.type == "counter") for one in families
+        family.name.removeprefix("netqos_controller_") + "_total" * (family.type == "counter")
+        for family in families
     }
     assert flags
     assert metrics

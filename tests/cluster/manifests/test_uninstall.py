@@ -38,7 +38,7 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
 
     early = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (early.returncode, "stop every netqos-controller" in early.stderr) == (1, True), early.stderr
-    assert [plane.find(one) for one in WEBHOOKS] == [None, None]
+    assert [plane.find(webhook_path) for webhook_path in WEBHOOKS] == [None, None]
 
     own_controllers.replicas[0].stop()
     protected = {"key": PROTECTED_TAINT, "value": "fast", "effect": "NoSchedule"}
@@ -65,7 +65,10 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
     assert (
         set(empty["status"]["capacity"]) == set(empty["status"]["allocatable"]) == {"cpu", "memory", "pods"}
     )
-    assert [one["metadata"]["name"] for one in plane.api.get(quotas)["items"]] == ["copy", "netqos-foreign"]
+    assert [listed_quota["metadata"]["name"] for listed_quota in plane.api.get(quotas)["items"]] == [
+        "copy",
+        "netqos-foreign",
+    ]
 
 
 def test_gated_pods_are_released_and_keep_foreign_gates(own_controllers, objects, plane):
@@ -75,7 +78,8 @@ def test_gated_pods_are_released_and_keep_foreign_gates(own_controllers, objects
     plane.api.create(pods, pod("queued", schedulingGates=[foreign, {"name": GATE}]))
     assert main(["uninstall", f"--kubeconfig={plane.account_kubeconfig(UNINSTALL)}"]) == 0
     gates = {
-        one["metadata"]["name"]: one["spec"].get("schedulingGates") for one in plane.api.get(pods)["items"]
+        listed_pod["metadata"]["name"]: listed_pod["spec"].get("schedulingGates")
+        for listed_pod in plane.api.get(pods)["items"]
     }
     assert gates == {"gated": None, "queued": [foreign]}
 

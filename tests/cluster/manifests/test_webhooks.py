@@ -61,7 +61,12 @@ def test_a_controller_that_is_down_blocks_only_relevant_changes_in_projects(
 
 
 def test_no_webhook_matches_leases_nodes_or_a_wildcard():
-    rules = [rule for one in webhooks(Installation()) for hook in one["webhooks"] for rule in hook["rules"]]
+    rules = [
+        rule
+        for configuration in webhooks(Installation())
+        for hook in configuration["webhooks"]
+        for rule in hook["rules"]
+    ]
     names = {name for rule in rules for name in (*rule["apiGroups"], *rule["resources"])}
     assert "pods" in names
     assert [name for name in names if "*" in name or name.startswith(("leases", "nodes"))] == []

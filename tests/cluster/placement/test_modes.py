@@ -45,7 +45,10 @@ def test_auto_follows_the_clusters_autoscaler(own_controllers, objects, plane, i
         assert any("placement-mode" in line and why in line for line in replica.log().splitlines())
         becomes(lambda: offer(api, node), offered)
         becomes(
-            lambda: {one: condition(api.get(f"{DOMAINS}/{name}"), one).get("reason") for one in reasons},
+            lambda: {
+                condition_type: condition(api.get(f"{DOMAINS}/{name}"), condition_type).get("reason")
+                for condition_type in reasons
+            },
             reasons,
         )
 
@@ -63,8 +66,8 @@ def test_auto_follows_the_clusters_autoscaler(own_controllers, objects, plane, i
         False,
         False,
     )
-    for each in ("waiting", "new"):
-        api.create(f"{pods}/{each}/binding", {"metadata": {"name": each}, "target": {"name": node}})
+    for pod_name in ("waiting", "new"):
+        api.create(f"{pods}/{pod_name}/binding", {"metadata": {"name": pod_name}, "target": {"name": node}})
     refusal(api.create, pods, pod("typo", egress="fast"))
     objects.node(f"{name}-new", taints=[{"key": STARTUP_TAINT, "effect": "NoSchedule"}])
     becomes(lambda: api.get(f"{NODES}/{name}-new")["spec"].get("taints"), None)
@@ -85,7 +88,7 @@ def test_a_new_node_waits_for_its_agent_and_an_uninstall_releases_the_rest(
     becomes(lambda: offer(api, node), 0)
 
     def outcomes():
-        return sorted(str(outcome(one)) for one in objects.pods(pool.namespace))
+        return sorted(str(outcome(listed_pod)) for listed_pod in objects.pods(pool.namespace))
 
     becomes(
         lambda: MBPS.tx in str(api.create(pods_path(pool.namespace), pod("a", egress="1M"), dryRun="All")),

@@ -53,7 +53,7 @@ def test_two_racks_with_room_for_six_take_six_each(plane, objects):
         expected = {**dict.fromkeys(racks, 6), "insufficient": 4}
         becomes(lambda: Counter(map(outcome, objects.pods(namespace))), expected)
         becomes(lambda: [settled(api, f"{DOMAINS}/{name}") for name in racks], ["600M", "600M"])
-        placed = Counter(each["spec"].get("nodeName") for each in objects.pods(namespace))
+        placed = Counter(listed_pod["spec"].get("nodeName") for listed_pod in objects.pods(namespace))
         becomes(lambda: [offer(api, node) for node in nodes], [100 * placed[node] for node in nodes])
         api.delete_collection(pods_path(namespace), fieldSelector="spec.nodeName=")
         api.delete_collection(pods_path(namespace), gracePeriodSeconds=0)
@@ -73,10 +73,12 @@ def test_preemption_in_a_full_rack_takes_no_more_victims_than_needed(plane, obje
     api.create(pods, pod("vip", egress="200M", priorityClassName=name))
 
     def names(is_chosen):
-        return sorted(each["metadata"]["name"] for each in objects.pods(namespace) if is_chosen(each))
+        return sorted(
+            listed_pod["metadata"]["name"] for listed_pod in objects.pods(namespace) if is_chosen(listed_pod)
+        )
 
     def leaving():
-        return names(lambda each: "deletionTimestamp" in each["metadata"])
+        return names(lambda listed_pod: "deletionTimestamp" in listed_pod["metadata"])
 
     becomes(lambda: len(leaving()), 2)
     # The scheduler nominates in a separate write. Until then, a victim's room is offered to the waiting pods.
@@ -84,13 +86,13 @@ def test_preemption_in_a_full_rack_takes_no_more_victims_than_needed(plane, obje
     for victim, left in zip(leaving(), ("300M", "400M"), strict=True):
         api.delete(f"{pods}/{victim}", gracePeriodSeconds=0)
         becomes(lambda: settled(api, f"{DOMAINS}/{name}"), left)
-    becomes(lambda: "vip" in names(lambda each: each["spec"].get("nodeName")), True)
+    becomes(lambda: "vip" in names(lambda listed_pod: listed_pod["spec"].get("nodeName")), True)
     assert leaving() == []
-    assert names(lambda each: not each["spec"].get("nodeName")) == ["waiting0", "waiting1"]
+    assert names(lambda listed_pod: not listed_pod["spec"].get("nodeName")) == ["waiting0", "waiting1"]
     refused = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector="involvedObject.name=vip")[
         "items"
     ]
-    assert [each["message"] for each in refused if "has no room" in each["message"]] == []
+    assert [event["message"] for event in refused if "has no room" in event["message"]] == []
 
 
 def test_an_offer_follows_claims_and_never_falls_under_the_requests(plane, objects):

@@ -58,8 +58,8 @@ class Rack:
         return outcome(document) or condition(document, "PodScheduled").get("reason")
 
     def victims(self):
-        found = (each["metadata"] for each in self.objects.pods(self.namespace))
-        return [each["name"] for each in found if "deletionTimestamp" in each]
+        pod_metadata = (listed_pod["metadata"] for listed_pod in self.objects.pods(self.namespace))
+        return [meta["name"] for meta in pod_metadata if "deletionTimestamp" in meta]
 
     def wait_deferred(self, name, cause):
         """Wait until the leader has judged a pod and kept its gate."""
@@ -67,7 +67,7 @@ class Rack:
 
         def is_reported():
             events = self.api.get(f"/api/v1/namespaces/{self.namespace}/events", fieldSelector=selector)
-            return any(cause in each["message"] for each in events["items"])
+            return any(cause in event["message"] for event in events["items"])
 
         becomes(lambda: (self.victims(), is_reported()), ([], True))
         assert self.state(name) == "SchedulingGated"

@@ -71,7 +71,10 @@ def test_an_offer_covers_the_pods_that_wait_for_their_volumes(start_plane):
         controllers.kill()
         before = api.get(NODES)["metadata"]["resourceVersion"]
         plane.start_scheduler(NOMINATIONS)
-        becomes(lambda: [each["status"].get("nominatedNodeName") for each in objects.pods(namespace)], nodes)
+        becomes(
+            lambda: [listed_pod["status"].get("nominatedNodeName") for listed_pod in objects.pods(namespace)],
+            nodes,
+        )
         controllers.revive()
         becomes(lambda: offer(api, spare), 0)
 

@@ -35,11 +35,12 @@ class Observed:
             return self._plane.api.get(f"{POLICIES}/{policy}")
 
         def summary():
-            found = read()
+            stored_policy = read()
             numbers = (
-                found.get("status", {}).get(f"{one}Nodes") for one in ("matched", "selected", "applied")
+                stored_policy.get("status", {}).get(f"{stage}Nodes")
+                for stage in ("matched", "selected", "applied")
             )
-            return condition(found, "Ready").get("reason"), tuple(numbers)
+            return condition(stored_policy, "Ready").get("reason"), tuple(numbers)
 
         assert eventually(lambda: summary() == (reason, counts), pause_s=0.1), read().get("status")
         return condition(read(), "Ready")["message"]
@@ -82,7 +83,7 @@ def test_a_value_set_by_hand_stays_and_is_reported(controllers, objects, observe
     observed.expect_status("web", "Applied", (2, 2, 2))
     objects.api.patch(f"{NODESLOS}/edited", {"spec": slo("1G")}, fieldManager="kubectl-edit")
     message = observed.expect_status("web", "Conflict", (2, 2, 1))
-    assert all(one in message for one in ("edited", "kubectl-edit", "totalNetworkBandwidth"))
+    assert all(part in message for part in ("edited", "kubectl-edit", "totalNetworkBandwidth"))
     assert observed.spec("edited") == slo("1G")
     objects.api.delete(f"{NODESLOS}/edited")
     observed.expect_spec("edited", slo("10G"))
@@ -188,7 +189,7 @@ def test_foreign_fields_that_contradict_a_policy_are_a_conflict_until_removed(
 
     message = observed.expect_status(name, "Conflict", (2, 2, 1))
     assert condition(objects.api.get(f"{POLICIES}/{name}"), "Ready")["status"] == "False"
-    assert all(one in message for one in (name, "lsClass.networkQOS.egressRequest", "remove"))
+    assert all(part in message for part in (name, "lsClass.networkQOS.egressRequest", "remove"))
     assert "cpuQOS" not in message
 
     removal = {"resourceQOSStrategy": {"lsClass": {"networkQOS": None}}}

@@ -24,7 +24,9 @@ from testbed.apiserver.client import ApiError
 from testbed.cluster.objects import deployment, pod, template
 from testbed.cluster.quotas import EGRESS
 
-KINDS = {one.kind: one for one in (DEPLOYMENTS, STATEFUL_SETS, REPLICA_SETS, CRON_JOBS, JOBS, PODS)}
+KINDS = {
+    resource.kind: resource for resource in (DEPLOYMENTS, STATEFUL_SETS, REPLICA_SETS, CRON_JOBS, JOBS, PODS)
+}
 LIMITS = (50, 100, 200)
 SURGE_ONLY = {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
 
@@ -85,7 +87,7 @@ def owned_by(parent):
 
 
 def owner_uid(document):
-    return next((one["uid"] for one in document["metadata"].get("ownerReferences", ())), "")
+    return next((owner["uid"] for owner in document["metadata"].get("ownerReferences", ())), "")
 
 
 def is_live(document):
@@ -122,9 +124,9 @@ class Sequence:
 
     def objects(self, *kinds):
         return [
-            {**one, "kind": kind, "apiVersion": KINDS[kind].api_version}
+            {**document, "kind": kind, "apiVersion": KINDS[kind].api_version}
             for kind in kinds or KINDS
-            for one in self.api.get(KINDS[kind].path(namespace=self.namespace))["items"]
+            for document in self.api.get(KINDS[kind].path(namespace=self.namespace))["items"]
         ]
 
     def claimed(self):
@@ -135,11 +137,11 @@ class Sequence:
     def at_rest(self):
         """Return the objects that lack pods or have wrong ones, and the charge that is right once there are none."""
         objects = self.objects()
-        uids = {one["metadata"]["uid"] for one in objects}
+        uids = {document["metadata"]["uid"] for document in objects}
         stuck = [
-            one["metadata"]["name"]
-            for one in objects
-            if not is_live(one) or owner_uid(one) not in {"", *uids}
+            document["metadata"]["name"]
+            for document in objects
+            if not is_live(document) or owner_uid(document) not in {"", *uids}
         ]
         charge = 0
         maxima = {
@@ -148,15 +150,22 @@ class Sequence:
             ]
             for hpa in self.api.get(HPAS.path(namespace=self.namespace))["items"]
         }
-        for one in objects:
-            limits = [mbps_of(each) for each in self._family(one, objects) if each["kind"] == "Pod"]
-            if one["kind"] != "CronJob" and limits != [mbps_of(one)] * count_of(one):
-                stuck.append(one["metadata"]["name"])
-            count = count_of(one)
-            if count and one["kind"] in {"Deployment", "StatefulSet"}:
-                count = max(count, maxima.get((one["apiVersion"], one["kind"], one["metadata"]["name"]), 0))
-            surge = one["kind"] == "Deployment" and count > 0
-            charge += 0 if owner_uid(one) else max(sum(limits), (count + surge) * self._held_by(one))
+        for document in objects:
+            limits = [
+                mbps_of(member) for member in self._family(document, objects) if member["kind"] == "Pod"
+            ]
+            if document["kind"] != "CronJob" and limits != [mbps_of(document)] * count_of(document):
+                stuck.append(document["metadata"]["name"])
+            count = count_of(document)
+            if count and document["kind"] in {"Deployment", "StatefulSet"}:
+                count = max(
+                    count,
+                    maxima.get((document["apiVersion"], document["kind"], document["metadata"]["name"]), 0),
+                )
+            surge = document["kind"] == "Deployment" and count > 0
+            charge += (
+                0 if owner_uid(document) else max(sum(limits), (count + surge) * self._held_by(document))
+            )
         return stuck, charge
 
     def act(self):
@@ -205,43 +214,45 @@ class Sequence:
 
     def _held_by(self, document):
         containers = document["spec"].get("containers", ()) if self.is_autoscaled else ()
-        requests = (each.get("resources", {}).get("requests", {}) for each in containers)
-        return max(mbps_of(document), sum(int(each.get(MBPS.tx, 0)) for each in requests))
+        requests = (container.get("resources", {}).get("requests", {}) for container in containers)
+        return max(
+            mbps_of(document), sum(int(container_requests.get(MBPS.tx, 0)) for container_requests in requests)
+        )
 
     def _scale(self):
-        for one in self._pick("Deployment", "StatefulSet"):
+        for workload in self._pick("Deployment", "StatefulSet"):
             count = self._random.randint(0, 4)
-            self._patch(one, {"spec": {"replicas": count}}, must_pass=count <= count_of(one))
+            self._patch(workload, {"spec": {"replicas": count}}, must_pass=count <= count_of(workload))
 
     def _edit(self):
-        for one in self._pick("Deployment", "StatefulSet"):
-            self._set_limit(one, self._random.choice(LIMITS))
+        for workload in self._pick("Deployment", "StatefulSet"):
+            self._set_limit(workload, self._random.choice(LIMITS))
 
     def _undo(self):
-        for one in self._pick("Deployment", "StatefulSet"):
-            self._set_limit(one, self._earlier.get(one["metadata"]["name"], mbps_of(one)))
+        for workload in self._pick("Deployment", "StatefulSet"):
+            self._set_limit(workload, self._earlier.get(workload["metadata"]["name"], mbps_of(workload)))
 
     def _restart(self):
-        for one in self._pick("Deployment", "StatefulSet"):
+        for workload in self._pick("Deployment", "StatefulSet"):
             restarted = {"metadata": {"annotations": {"restartedAt": next(self._names)}}}
-            self._patch(one, {"spec": {"template": restarted}}, must_pass=True)
+            self._patch(workload, {"spec": {"template": restarted}}, must_pass=True)
 
     def _drain(self):
-        for one in self.objects("Pod"):
-            if owner_uid(one) and self._random.random() < 0.8:
-                self._remove(one)
+        for listed_pod in self.objects("Pod"):
+            if owner_uid(listed_pod) and self._random.random() < 0.8:
+                self._remove(listed_pod)
 
     def _orphan(self):
         self.rest()
-        for one in self._pick("Deployment", "StatefulSet", "CronJob"):
-            self._remove(one, propagationPolicy="Orphan")
+        for workload in self._pick("Deployment", "StatefulSet", "CronJob"):
+            self._remove(workload, propagationPolicy="Orphan")
             self.rest()
-            if one["kind"] == "StatefulSet":  # without a surge or an HPA, it adds nothing to its pods
+            if workload["kind"] == "StatefulSet":  # without a surge or an HPA, it adds nothing to its pods
                 with self._allowing(404):
-                    self.api.delete(HPAS.path(one["metadata"]["name"], self.namespace))
-                self.api.create(STATEFUL_SETS.path(namespace=self.namespace), backup(one))
+                    self.api.delete(HPAS.path(workload["metadata"]["name"], self.namespace))
+                self.api.create(STATEFUL_SETS.path(namespace=self.namespace), backup(workload))
             else:
-                self._backups.append(backup(one))
+                self._backups.append(backup(workload))
 
     def _adopt(self):
         if self._backups:
@@ -249,66 +260,72 @@ class Sequence:
 
     def _restore(self):
         self.rest()
-        for one in self._pick("Deployment", "StatefulSet"):
-            family = [backup(each) for each in self._family(one, self.objects())]
-            self._remove(one)
+        for workload in self._pick("Deployment", "StatefulSet"):
+            family = [backup(member) for member in self._family(workload, self.objects())]
+            self._remove(workload)
             self.rest()
-            for each in self._random.sample(family, len(family)):
-                self._try_create(each)
+            for member_backup in self._random.sample(family, len(family)):
+                self._try_create(member_backup)
 
     def _retry(self):
-        for one in self._pick("Pod", "StatefulSet"):
+        for document in self._pick("Pod", "StatefulSet"):
             for _ in range(3):
-                self._try_create(backup(one))
+                self._try_create(backup(document))
 
     def _delete(self):
-        for one in self._pick("Deployment", "StatefulSet", "ReplicaSet", "CronJob", "Job", is_top=False):
-            self._remove(one)
+        for workload in self._pick("Deployment", "StatefulSet", "ReplicaSet", "CronJob", "Job", is_top=False):
+            self._remove(workload)
 
     def _run_job(self):
-        for one in self._pick("CronJob"):
-            meta = {"name": next(self._names), **owned_by(one)["metadata"]}
-            self._try_create({"kind": "Job", "metadata": meta, "spec": one["spec"]["jobTemplate"]["spec"]})
+        for picked_cron_job in self._pick("CronJob"):
+            meta = {"name": next(self._names), **owned_by(picked_cron_job)["metadata"]}
+            self._try_create(
+                {"kind": "Job", "metadata": meta, "spec": picked_cron_job["spec"]["jobTemplate"]["spec"]}
+            )
 
     def _suspend(self):
-        for one in self._pick("CronJob"):
-            is_suspended = one["spec"].get("suspend", False)
-            self._patch(one, {"spec": {"suspend": not is_suspended}}, must_pass=not is_suspended)
+        for picked_cron_job in self._pick("CronJob"):
+            is_suspended = picked_cron_job["spec"].get("suspend", False)
+            self._patch(picked_cron_job, {"spec": {"suspend": not is_suspended}}, must_pass=not is_suspended)
 
     def _take_pod(self):
-        for one in self._pick("Pod", is_top=False):
-            if "pod-template-hash" in one["metadata"].get("labels", {}):
-                self._patch(one, {"metadata": {"ownerReferences": None, "labels": {"app": "taken"}}})
+        for picked_pod in self._pick("Pod", is_top=False):
+            if "pod-template-hash" in picked_pod["metadata"].get("labels", {}):
+                self._patch(picked_pod, {"metadata": {"ownerReferences": None, "labels": {"app": "taken"}}})
 
-    def _set_limit(self, one, mbps):
-        self._earlier[one["metadata"]["name"]] = mbps_of(one)
-        self._patch(one, limited(mbps), must_pass=mbps <= mbps_of(one))
+    def _set_limit(self, workload, mbps):
+        self._earlier[workload["metadata"]["name"]] = mbps_of(workload)
+        self._patch(workload, limited(mbps), must_pass=mbps <= mbps_of(workload))
 
     def _pick(self, *kinds, is_top=True):
-        found = [one for one in self.objects(*kinds) if is_live(one) and not (is_top and owner_uid(one))]
+        candidates = [
+            document
+            for document in self.objects(*kinds)
+            if is_live(document) and not (is_top and owner_uid(document))
+        ]
         index = self._random.random()
-        picked = [found[int(index * len(found))]] if found else []
-        self.log[-1] += "".join(f" {one['metadata']['name']}" for one in picked)
+        picked = [candidates[int(index * len(candidates))]] if candidates else []
+        self.log[-1] += "".join(f" {document['metadata']['name']}" for document in picked)
         return picked
 
     def _family(self, parent, objects):
-        children = [one for one in objects if owner_uid(one) == parent["metadata"]["uid"]]
-        return [parent, *(each for child in children for each in self._family(child, objects))]
+        children = [document for document in objects if owner_uid(document) == parent["metadata"]["uid"]]
+        return [parent, *(descendant for child in children for descendant in self._family(child, objects))]
 
-    def _path(self, one):
-        return KINDS[one["kind"]].path(one["metadata"]["name"], self.namespace)
+    def _path(self, document):
+        return KINDS[document["kind"]].path(document["metadata"]["name"], self.namespace)
 
     def _try_create(self, body):
         with self._allowing(403, 409):
             self.api.create(KINDS[body["kind"]].path(namespace=self.namespace), body)
 
-    def _patch(self, one, patch, *, must_pass=False):
+    def _patch(self, document, patch, *, must_pass=False):
         with self._allowing(404, 404 if must_pass else 403):
-            self.api.patch(self._path(one), patch)
+            self.api.patch(self._path(document), patch)
 
-    def _remove(self, one, propagationPolicy="Background"):  # noqa: N803 the API's name
+    def _remove(self, document, propagationPolicy="Background"):  # noqa: N803 the API's name
         with self._allowing(404):
-            self.api.delete(self._path(one), propagationPolicy=propagationPolicy)
+            self.api.delete(self._path(document), propagationPolicy=propagationPolicy)
 
     @contextlib.contextmanager
     def _allowing(self, *statuses):

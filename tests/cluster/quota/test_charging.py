@@ -190,11 +190,11 @@ def test_jobs_and_daemon_sets_are_charged_their_pods(objects, controllers):
     lowest = {"spec": {"template": {"metadata": {"labels": {"koordinator.sh/qosClass": "BE"}}}}}
     assert "l2.egress: asked 200M" in refusal(api.patch, f"{daemons}/d", lowest)
     series = f'netqos_controller_quota_used_bits_per_second{{project="",quota="{team.quota}",resource="egress"}} 2e+08'
-    becomes(lambda: any(series in each.get("/metrics")[1] for each in controllers.replicas), True)
+    becomes(lambda: any(series in replica.get("/metrics")[1] for replica in controllers.replicas), True)
 
 
 @pytest.mark.parametrize(
-    "resource", [STATEFUL_SETS, REPLICA_SETS, REPLICATION_CONTROLLERS], ids=lambda one: one.kind
+    "resource", [STATEFUL_SETS, REPLICA_SETS, REPLICATION_CONTROLLERS], ids=lambda resource: resource.kind
 )
 def test_a_kind_without_surge_is_charged_its_replicas(objects, resource):
     team, body = tenant(objects, {"egress": "300M"}), deployment("web", 2, egress="100M")
@@ -242,7 +242,7 @@ def test_an_expired_workload_is_reported_or_deleted(objects):
 
     def events(team):
         items = api.get(f"/api/v1/namespaces/{team.namespace}/events")["items"]
-        return sorted((each["reason"], each["involvedObject"]["name"]) for each in items)
+        return sorted((event["reason"], event["involvedObject"]["name"]) for event in items)
 
     becomes(lambda: events(kept), [("Expired", "old")])
     becomes(

@@ -112,7 +112,7 @@ def test_a_replica_starts_while_a_conversion_webhook_is_down(training, own_contr
         api.patch(team.ledger, {"spec": {"maxLifetime": "6s", "onExpiry": "Delete"}})
         wait_until(lambda: events(api, "ExpiredDeleted", team.namespace))
         api.patch(team.ledger, {"spec": {"maxLifetime": None}})
-        assert [each["metadata"]["name"] for each in api.get(team.pods)["items"]] == ["worker-1"]
+        assert [listed_pod["metadata"]["name"] for listed_pod in api.get(team.pods)["items"]] == ["worker-1"]
 
     team.wait_charged("400M")
     api.create(training.jobs, training.job("second", 0))

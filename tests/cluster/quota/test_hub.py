@@ -38,7 +38,7 @@ def test_a_name_stays_with_the_first_cluster_until_it_is_handed_over(own_control
         own_controllers.start(
             f"--hub-kubeconfig={hub.hub_kubeconfig('west')}", "--cluster-name=west", replicas=1
         )
-        becomes(lambda: [ready(hub.api, each) for each in ledgers], ["ClusterNameReused"] * 2)
+        becomes(lambda: [ready(hub.api, ledger_path) for ledger_path in ledgers], ["ClusterNameReused"] * 2)
         message = refusal(objects.api.create, pods_path(namespace), pod("second", egress="100M"))
         assert '"west" belongs to another cluster' in message
         becomes(
@@ -62,7 +62,9 @@ def test_a_name_stays_with_the_first_cluster_until_it_is_handed_over(own_control
     release = json.dumps({"status": {"observed": {"west": None}}})
     for name in hub.kubectl("get", "networkprojects,networkquotas", "-o", "name").stdout.split():
         hub.kubectl("patch", name, "--subresource=status", "--type=merge", "-p", release)
-    becomes(lambda: [ready(hub.api, each) for each in (*ledgers, f"{QUOTAS}/new")], ["Valid"] * 3)
+    becomes(
+        lambda: [ready(hub.api, ledger_path) for ledger_path in (*ledgers, f"{QUOTAS}/new")], ["Valid"] * 3
+    )
     team.wait_charged("40M")
     objects.api.create(pods_path(namespace), pod("second", egress="100M"))
     team.wait_charged("140M")

@@ -31,9 +31,9 @@ def test_an_unchanged_bare_pod_applies_again(plane, objects):
         body = pod(name, egress="100M", affinity=affinity, tolerations=[{"key": "gpu", "operator": "Exists"}])
         for _ in range(2):
             plane.kubectl("apply", "-n", namespace, "-f", "-", *flags, stdin=json.dumps(body))
-    for one in objects.pods(namespace):
-        (terms,) = one["spec"]["affinity"]["podAntiAffinity"].values()
-        keys = [each["key"] for each in one["spec"]["tolerations"]]
+    for listed_pod in objects.pods(namespace):
+        (terms,) = listed_pod["spec"]["affinity"]["podAntiAffinity"].values()
+        keys = [toleration["key"] for toleration in listed_pod["spec"]["tolerations"]]
         assert (len(terms), keys.count(PROTECTED_TAINT)) == (2, 1)
 
 
@@ -45,7 +45,8 @@ def test_an_undo_that_would_expire_a_deployment_is_refused_with_a_hint_that_work
 
     def replica_sets():
         return [
-            one["metadata"]["name"] for one in api.get(REPLICA_SETS.path(namespace=team.namespace))["items"]
+            listed_replica_set["metadata"]["name"]
+            for listed_replica_set in api.get(REPLICA_SETS.path(namespace=team.namespace))["items"]
         ]
 
     api.create(deployments_path(team.namespace), deployment("web", 1, egress="100M"))
@@ -80,7 +81,10 @@ def test_a_template_is_judged_after_a_limit_range_and_a_job_within_its_cron_job(
     api.create(CRON_JOBS.path(namespace=team.namespace), workload("CronJob", "nightly", 3, 100))
     team.wait_charged("500M", "l1.egress")
     plane.kubectl("create", "job", "now", "--from=cronjob/nightly", "-n", team.namespace)
-    becomes(lambda: [one["status"]["qosClass"] for one in objects.pods(team.namespace)], ["Burstable"] * 4)
+    becomes(
+        lambda: [listed_pod["status"]["qosClass"] for listed_pod in objects.pods(team.namespace)],
+        ["Burstable"] * 4,
+    )
     team.wait_charged("500M", "l1.egress")
 
 

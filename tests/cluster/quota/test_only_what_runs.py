@@ -56,7 +56,7 @@ def test_a_job_is_charged_for_the_pods_that_remain(objects, plane, spec):
     plane.start_manager("job")
     api.create(jobs_path(team), job("batch", parallelism=10, **spec))
     becomes(lambda: len(objects.pods(team.namespace)), 10)
-    last, *others = (each["metadata"]["name"] for each in objects.pods(team.namespace))
+    last, *others = (listed_pod["metadata"]["name"] for listed_pod in objects.pods(team.namespace))
     for name in others:
         api.patch(f"{team.pods}/{name}/status", {"status": {"phase": "Succeeded"}})
     team.wait_charged("100M")

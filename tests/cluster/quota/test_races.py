@@ -64,7 +64,10 @@ def test_a_refusal_by_a_shared_quota_leaves_nothing_in_the_projects(controllers,
 
 def _ready_generation(api, path):
     return min(
-        (each["observedGeneration"] for each in api.get(path).get("status", {}).get("conditions", [])),
+        (
+            status_condition["observedGeneration"]
+            for status_condition in api.get(path).get("status", {}).get("conditions", [])
+        ),
         default=0,
     )
 
@@ -136,7 +139,7 @@ def _resync(controllers, team, leader):
 
 def _change_leader(controllers, team, leader):
     """Freeze the leader until the other replica leads. It then wakes with a stale view and writes in flight."""
-    other = next(each for each in controllers.replicas if each is not leader)
+    other = next(replica for replica in controllers.replicas if replica is not leader)
     leader.process.send_signal(signal.SIGSTOP)
     try:
         becomes(lambda: metric(other, "leader"), 1)

@@ -20,10 +20,14 @@ def test_a_rollout_and_a_replacement_proceed_at_a_full_quota(plane, objects):
     node = objects.node(objects.unique("node"))["metadata"]["name"]
 
     def live():
-        return [each for each in objects.pods(team.namespace) if "deletionTimestamp" not in each["metadata"]]
+        return [
+            listed_pod
+            for listed_pod in objects.pods(team.namespace)
+            if "deletionTimestamp" not in listed_pod["metadata"]
+        ]
 
     def images():
-        return [each["spec"]["containers"][0]["image"] for each in live()]
+        return [live_pod["spec"]["containers"][0]["image"] for live_pod in live()]
 
     api.create(
         deployments_path(team.namespace),
@@ -48,7 +52,7 @@ def test_a_rollout_and_a_replacement_proceed_at_a_full_quota(plane, objects):
     # Even a quota that was lowered under its usage lets a replacement through.
     api.patch(team.ledger, {"spec": {"hard": {"egress": "100M"}}})
     api.delete(f"{team.pods}/{first['name']}")
-    becomes(lambda: sum(each["metadata"]["uid"] != first["uid"] for each in live()), 3)
+    becomes(lambda: sum(live_pod["metadata"]["uid"] != first["uid"] for live_pod in live()), 3)
     team.wait_charged("400M")
 
 
@@ -60,7 +64,9 @@ def test_relabelled_pods_do_not_multiply(plane, objects):
         deployments_path(team.namespace), deployment("web", 2, strategy={"type": "Recreate"}, egress="100M")
     )
     becomes(lambda: len(objects.pods(team.namespace)), 2)
-    first, second = (f"{team.pods}/{each['metadata']['name']}" for each in objects.pods(team.namespace))
+    first, second = (
+        f"{team.pods}/{listed_pod['metadata']['name']}" for listed_pod in objects.pods(team.namespace)
+    )
     stray = {"metadata": {"labels": {"app": "stray"}}}
     api.patch(first, stray)
     becomes(lambda: len(objects.pods(team.namespace)), 3)

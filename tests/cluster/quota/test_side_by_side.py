@@ -35,4 +35,4 @@ def test_an_old_and_a_new_replica_admit_exactly_the_quota(released, own_controll
         team.wait_charged("1300M")
         objects.api.delete_collection(team.pods)
         team.wait_charged("300M")
-    assert ["review-refused" in one.log() for one in (old, new)] == [True, True]
+    assert ["review-refused" in replica.log() for replica in (old, new)] == [True, True]

@@ -83,7 +83,9 @@ def test_no_request_fails_while_the_leaf_and_the_ca_rotate(own_controllers, obje
         rotate("ca")
         current = await_new_leaf(current, is_from_new_ca=True)
         wait_until(
-            lambda: [x509.load_pem_x509_certificates(one) for one in bundles(plane)] == [[current.issuer]],
+            lambda: (
+                [x509.load_pem_x509_certificates(bundle) for bundle in bundles(plane)] == [[current.issuer]]
+            ),
         )
         count = outcomes["ok"]
         wait_until(lambda: outcomes["ok"] > count + 5)

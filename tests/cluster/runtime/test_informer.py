@@ -26,7 +26,7 @@ async def until(check):
 @contextlib.asynccontextmanager
 async def following(kubeconfig, resource, namespace):
     async with Client(kubeconfig) as client:
-        informer = Informer(client, resource, lambda one: one["data"]["value"], namespace=namespace)
+        informer = Informer(client, resource, lambda document: document["data"]["value"], namespace=namespace)
         informer.on_skip = lambda *_: None  # Rendering the traceback would hold the event loop at each list.
         task = asyncio.create_task(informer.run())
         try:

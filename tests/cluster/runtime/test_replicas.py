@@ -28,7 +28,7 @@ def test_the_loops_follow_the_lease_and_every_replica_serves(own_controllers, ob
     namespace = project_namespace(objects, controllers)
     wait_until(lambda: leaders(controllers))
     (first,) = leaders(controllers)
-    (second,) = (one for one in controllers.replicas if one is not first)
+    (second,) = (replica for replica in controllers.replicas if replica is not first)
 
     first.process.send_signal(signal.SIGSTOP)
     try:

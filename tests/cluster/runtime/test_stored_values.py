@@ -39,7 +39,9 @@ def test_the_loops_go_on_beside_extreme_objects(own_controllers, objects):
     wait_until(lambda: MBPS.tx in api.get(f"{NODES}/{name}")["status"]["allocatable"])
     wait_until(lambda: '"Expired"' in replica.log())
     keys = {
-        "koordinator.sh/networkQOS": json.dumps({f"{one:x}": 1 for one in range(7000)}, separators=(",", ":"))
+        "koordinator.sh/networkQOS": json.dumps(
+            {f"{number:x}": 1 for number in range(7000)}, separators=(",", ":")
+        )
     }
     api.patch(pods_path(namespace, "time-1"), annotated(keys))
     assert (

@@ -33,7 +33,7 @@ _WRITES = {
 
 
 def at_uplink(state):
-    return replace(state, uplinks=tuple(replace(one, index=UPLINK_INDEX) for one in state.uplinks))
+    return replace(state, uplinks=tuple(replace(uplink, index=UPLINK_INDEX) for uplink in state.uplinks))
 
 
 NODE = at_uplink(states.node())

@@ -46,15 +46,15 @@ class Shaped:
 
     def codes(self):
         """Return the findings, except the one that depends on whether this kernel has fq."""
-        found = {(one.code, one.subject) for one in self.plan.findings}
-        return found - {("not-enforced-guarantees", direction.value) for direction in Direction}
+        reported = {(finding.code, finding.subject) for finding in self.plan.findings}
+        return reported - {("not-enforced-guarantees", direction.value) for direction in Direction}
 
     def passed_bytes(self, name, direction):
-        found = self.datapath.counters().get((self._slots[states.pod_uid(name)], direction))
-        return found.bytes if found else 0
+        counters = self.datapath.counters().get((self._slots[states.pod_uid(name)], direction))
+        return counters.bytes if counters else 0
 
     def level_bytes(self, direction):
-        return [one.bytes for one in self.datapath.level_counters(0, direction)]
+        return [counters.bytes for counters in self.datapath.level_counters(0, direction)]
 
 
 @contextlib.contextmanager

@@ -35,8 +35,8 @@ def echo(client, server):
         listener = socket.socket(type=socket.SOCK_DGRAM)
     with listener, client.entered(), socket.socket(type=socket.SOCK_DGRAM) as caller:
         listener.bind((server.address, 0))
-        for one in (listener, caller):
-            one.settimeout(20)
+        for sock in (listener, caller):
+            sock.settimeout(20)
         for _ in range(20):
             caller.sendto(bytes(1000), listener.getsockname())
             data, sender = listener.recvfrom(2000)
@@ -105,7 +105,7 @@ def test_chained_after_a_cni_with_a_bridge_and_masquerading(cilium_object):
         cni.attach(rig.node, "from_container", (rig.pod("batch").link, "ingress"), "clsact")
         with shaped(rig, node(rig, [pod(rig, "batch", Level.L2)])) as backend:
             assert echo(rig.pod("batch"), rig.wire) == rig.node.address
-            assert [backend.level_bytes(one)[2] for one in Direction] == near(SENT, SENT)
+            assert [backend.level_bytes(direction)[2] for direction in Direction] == near(SENT, SENT)
 
 
 @pytest.mark.serial

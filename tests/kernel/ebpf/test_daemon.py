@@ -73,7 +73,7 @@ def backend(daemon):
 
 
 def states(status):
-    return {name: one["state"] for name, one in status["backends"].items()}
+    return {name: backend["state"] for name, backend in status["backends"].items()}
 
 
 def runs_only(daemon, name):
@@ -92,7 +92,7 @@ def attachments(rig, root):
 
 def footprint(rig, root):
     commands = (["tc", "qdisc", "show"], ["nft", "list", "ruleset"], ["ip", "-brief", "link"])
-    qdiscs, ruleset, links = (rig.node.run(one).stdout for one in commands)
+    qdiscs, ruleset, links = (rig.node.run(command).stdout for command in commands)
     # Only the names: the kernel updates a new link's operational state up to a second late.
     names = [line.split()[0] for line in links.splitlines()]
     return [qdiscs, ruleset, names], sorted(root.parent.rglob("*"))
@@ -117,21 +117,23 @@ def test_status_and_doctor_show_the_mode_and_police_promises_no_guarantee(rig, r
     assert status["backends"]["ebpf"]["modes"] == {"tx": egress, "rx": "police"}
     assert status["directions"]["tx"]["enforced_by"] == (["ebpf"] if egress == "edt" else [])
     assert "guarantees are not enforced" in status["directions"]["rx"]["not_enforced"]
-    assert [one["code"] for one in status["findings"]] == []
-    batch = next(one for one in daemon.client.get("/v1/pods")["pods"] if one["name"] == "batch")
-    assert [one["enforced_by"] for one in batch["limits"].values()] == [["ebpf"], ["ebpf"]]
+    assert [finding["code"] for finding in status["findings"]] == []
+    batch = next(pod for pod in daemon.client.get("/v1/pods")["pods"] if pod["name"] == "batch")
+    assert [limit["enforced_by"] for limit in batch["limits"].values()] == [["ebpf"], ["ebpf"]]
     shown = rig.node.run(netqosctl(daemon, ["status"])).stdout
     assert f"(egress {egress}, ingress police)" in shown
     assert shown.count("ceiling only") == (3 if egress == "edt" else 6)
     _code, checks = doctor(rig, daemon)
-    assert any(f"egress in {egress} mode" in one["text"] for one in checks if one["name"] == "backend ebpf")
+    assert any(
+        f"egress in {egress} mode" in check["text"] for check in checks if check["name"] == "backend ebpf"
+    )
 
 
 def assert_doctor_passes(rig, daemon, *, used, unused):
     wait_until(lambda: daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == [used])
     code, checks = doctor(rig, daemon)
-    assert (code, [one for one in checks if one["verdict"] == "fail"]) == (0, [])
-    (check,) = (one for one in checks if one["name"] == f"backend {unused}")
+    assert (code, [listed_check for listed_check in checks if listed_check["verdict"] == "fail"]) == (0, [])
+    (check,) = (listed_check for listed_check in checks if listed_check["name"] == f"backend {unused}")
     assert check["verdict"] == "ok"
     assert "police" not in check["text"]
 
@@ -145,7 +147,7 @@ def test_an_obstacle_to_tc_fails_doctor_unless_ebpf_is_configured(rig, root, tmp
     settings = config(rig, root, used)
     settings["backendOptions"]["terway"] = {"folder": str(tmp_path)}
     code, checks = doctor(rig, Daemon(rig, settings))
-    failed = {one["name"] for one in checks if one["verdict"] == "fail"}
+    failed = {check["name"] for check in checks if check["verdict"] == "fail"}
     assert failed - {"backend terway"} == ({"backend tc"} if fails else set())  # terway depends on the host
     assert code == bool(failed)
 
@@ -167,8 +169,8 @@ def test_the_live_ceiling_of_l0_and_the_counters_come_from_the_kernel(rig, root)
 
         def egress():
             pods = daemon.client.get("/v1/pods?counters=true")["pods"]
-            counters = next(one["counters"] for one in pods if one["name"] == "batch")
-            return next(one for one in counters if one["direction"] == "tx")
+            counters = next(pod["counters"] for pod in pods if pod["name"] == "batch")
+            return next(counter for counter in counters if counter["direction"] == "tx")
 
         wait_until(lambda: egress()["drops"] > 0 and egress()["sent_bytes"] > 0)
     assert backend(daemon)["repairs"] == 0
@@ -184,7 +186,7 @@ def test_limits_hold_through_a_restart_that_attaches_nothing(rig, root, attach):
     daemon = started(rig, config(rig, root, attach=attach))
     before = attachments(rig, root)
     framing = udp_framing(FLOOD.payload)
-    sources = {one.value: arriving(rig, "batch", one, framing=framing) for one in Direction}
+    sources = {direction.value: arriving(rig, "batch", direction, framing=framing) for direction in Direction}
 
     def restart():
         daemon.kill()
@@ -350,11 +352,11 @@ def ingress(daemon, pod):
     """Return whether `explain` reports the pod's ingress limit as enforced, and the steps of its ingress path."""
     answer = daemon.client.get(f"/v1/explain?pod={pod}")
     verdicts = {
-        one["enforced"]
-        for one in answer["enforcement"]
-        if one["direction"] == "ingress" and one["what"] == "limit"
+        entry["enforced"]
+        for entry in answer["enforcement"]
+        if entry["direction"] == "ingress" and entry["what"] == "limit"
     }
-    steps = [step for one in answer["paths"] if one["direction"] == "ingress" for step in one["steps"]]
+    steps = [step for path in answer["paths"] if path["direction"] == "ingress" for step in path["steps"]]
     return verdicts == {True}, " -> ".join(steps)
 
 

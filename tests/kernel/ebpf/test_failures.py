@@ -49,14 +49,17 @@ class Node:
         """Return a probed backend and its findings by code."""
         backend = EbpfBackend(replace(self._context, options={"pinPath": str(self.root), **options}))
         self._stack.callback(backend.close_sync)
-        return backend, {one.code: one for one in (await backend.probe()).findings}
+        return backend, {finding.code: finding for finding in (await backend.probe()).findings}
 
     def flows(self):
         return start_echo(self.rig.pod("web"), self.rig.wire.address, count=3).result().lost == 0
 
     async def is_counted_once(self, backend):
         async def packets():
-            return {one.direction: one.sent_packets for one in (await backend.counters())[self.web.uid]}
+            return {
+                counter.direction: counter.sent_packets
+                for counter in (await backend.counters())[self.web.uid]
+            }
 
         before = await packets()
         assert self.flows()
@@ -78,7 +81,7 @@ def node(stack):
 
 
 def codes(plan):
-    return {(one.code, one.subject) for one in plan.findings}
+    return {(finding.code, finding.subject) for finding in plan.findings}
 
 
 @pytest.mark.parametrize("network", ["routed-masquerade", "bridge", "vxlan-masquerade"])
@@ -210,7 +213,7 @@ async def test_more_pods_than_slots_leave_the_existing_ones_enforced(node):
     await converge(backend, node.desired)
     crowd = [states.pod(f"a/p{n}", addresses=(f"10.99.{n >> 8}.{n & 255}",)) for n in range(CAPACITY)]
     plan = await converge(backend, states.with_pods(node.desired, *crowd))
-    assert len([one for one in plan.findings if one.code == "not-enforced-no-slot"]) == 1
+    assert len([finding for finding in plan.findings if finding.code == "not-enforced-no-slot"]) == 1
     assert await node.is_counted_once(backend)
 
 
@@ -223,7 +226,7 @@ async def test_an_older_layout_enforces_until_the_sources_have_delivered(node, a
     backend, _ = await node.start(attach=attach)
     plan = await converge(backend, states.incomplete(node.desired))
     assert ("ebpf-other-layout", "backend ebpf") in codes(plan)
-    assert not any(isinstance(one.payload.key, HookKey) for one in plan.operations)
+    assert not any(isinstance(operation.payload.key, HookKey) for operation in plan.operations)
     assert node.flows()
     await converge(backend, node.desired)
     await expect_settled(backend, node.desired)
@@ -246,7 +249,9 @@ async def test_programs_inside_pods_are_removed_with_their_option(node):
     backend, _ = await node.start(podNamespaces="/run/netns")
     plan = await converge(backend, node.desired)
     assert Program.IN_POD in {
-        one.payload.key.program for one in plan.operations if isinstance(one.payload.key, HookKey)
+        operation.payload.key.program
+        for operation in plan.operations
+        if isinstance(operation.payload.key, HookKey)
     }
     await expect_settled(backend, node.desired)
     assert await node.is_counted_once(backend)
@@ -260,8 +265,8 @@ async def test_a_foreign_program_that_runs_first_is_reported(node):
     with ForeignProgram("tcx", "ingress", node.uplink):
         backend, _ = await node.start(attach="clsact")
         await converge(backend, node.desired)
-        found = codes(backend.plan(node.desired, await backend.observe()))
-        assert ("not-enforced", "rx") in found
+        reported = codes(backend.plan(node.desired, await backend.observe()))
+        assert ("not-enforced", "rx") in reported
         backend, _ = await node.start()
         await converge(backend, node.desired)
         assert ("not-enforced", "rx") not in codes(backend.plan(node.desired, await backend.observe()))

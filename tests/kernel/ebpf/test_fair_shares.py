@@ -51,11 +51,11 @@ class Node:
             yield
 
     def passed(self, direction):
-        found = self.datapath.counters(max(self.slots.values()))
+        counters = self.datapath.counters(max(self.slots.values()))
         return {
-            pod: found[number, direction].bytes
+            pod: counters[number, direction].bytes
             for pod, number in self.slots.items()
-            if (number, direction) in found
+            if (number, direction) in counters
         }
 
     def assert_delays(self, exchanges, *, percent, below_s):
@@ -64,8 +64,8 @@ class Node:
         def check():
             with contextlib.ExitStack() as stack:
                 flows = [
-                    stack.enter_context(thin_flow(self.rig.wire, service, service.address, one))
-                    for one in exchanges
+                    stack.enter_context(thin_flow(self.rig.wire, service, service.address, exchange))
+                    for exchange in exchanges
                 ]
                 calls = [ask(3) for ask in flows]
                 assert max(call.result().percentile_s(percent) for call in calls) < below_s

@@ -41,7 +41,9 @@ async def test_every_queue_gets_fq_and_the_earlier_qdiscs_come_back_after_a_rest
         await expect_settled(backend, NODE)
         host.tc("qdisc replace dev up0 parent 4e53:3 pfifo_fast")
         assert not await backend.is_untouched()
-        assert [one.subject for one in (await converge(backend, NODE)).operations] == ["fq on up0"]
+        assert [operation.subject for operation in (await converge(backend, NODE)).operations] == [
+            "fq on up0"
+        ]
         assert sum("qdisc mq 4e53: root" in line for line in queues(host)) == 1
         assert sum("limit 20000p flow_limit 10000p" in line for line in queues(host)) == 4
         await converge(await started(host), NOTHING)
@@ -136,11 +138,11 @@ async def test_a_pods_device_has_fq_only_while_the_pod_is_limited_or_in_l2():
 def reconcile_as_cilium(host):
     """Do what Cilium's bandwidth manager does to a device, and return whether it replaced the qdiscs."""
     root, *leaves = sorted(
-        json.loads(host.tc("-json qdisc show dev up0")), key=lambda one: not one.get("root")
+        json.loads(host.tc("-json qdisc show dev up0")), key=lambda qdisc: not qdisc.get("root")
     )
     wanted = {"buckets": 32768, "horizon": 2_000_000}
-    leaves = [one for one in leaves if one["kind"] != "clsact"]
-    if root["kind"] == "mq" and all(wanted.items() <= one["options"].items() for one in leaves):
+    leaves = [leaf for leaf in leaves if leaf["kind"] != "clsact"]
+    if root["kind"] == "mq" and all(wanted.items() <= leaf["options"].items() for leaf in leaves):
         return False
     host.tc("qdisc replace dev up0 root handle 8001: pfifo")
     host.tc("qdisc replace dev up0 root handle 8002: mq")

@@ -23,8 +23,8 @@ def exchange(sender, receiver, address, port):
     with server, sender.entered(), socket.socket(type=socket.SOCK_DGRAM) as client:
         server.bind((receiver.address, port))
         client.connect((address, port))
-        for one in (server, client):
-            one.settimeout(20)
+        for sock in (server, client):
+            sock.settimeout(20)
         for _ in range(10):
             client.send(bytes(1000))
             server.sendto(*server.recvfrom(2000))
@@ -53,25 +53,25 @@ def test_each_path_is_charged_once_and_local_traffic_never():
         first.run(["ip", "addr", "add", f"{TRANSLATED}/32", "dev", "eth0"])
         nat(first, "postrouting", f"udp dport 7004 snat to {TRANSLATED}")
         pods = [pod(rig, name, Level.L2) for name in rig.pods]
-        with shaped(rig, node(rig, pods)) as found:
+        with shaped(rig, node(rig, pods)) as shaper:
 
             def frames():
                 return [
-                    found.passed_bytes(name, one) // FRAME_BYTES
+                    shaper.passed_bytes(name, direction) // FRAME_BYTES
                     for name in ("first", "second")
-                    for one in Direction
+                    for direction in Direction
                 ]
 
             exchange(first, second, second.address, 7000)
             exchange(rig.node, first, first.address, 7001)
             assert frames() == [0, 0, 0, 0]
-            assert found.datapath.host_ingress_bytes(0) < 5 * FRAME_BYTES
-            assert not any(is_seen for _, is_seen in found.datapath.siblings().values())
+            assert shaper.datapath.host_ingress_bytes(0) < 5 * FRAME_BYTES
+            assert not any(is_seen for _, is_seen in shaper.datapath.siblings().values())
             exchange(rig.wire, first, first.address, 7002)
             assert frames() == [10, 10, 0, 0]
             exchange(rig.wire, first, rig.node.address, 7003)
             assert frames() == [20, 20, 0, 0]
             exchange(first, rig.wire, rig.wire.address, 7004)
             assert frames() == [30, 30, 0, 0]
-            assert found.passed_bytes("veth", RX) < FRAME_BYTES
-            assert found.level_bytes(RX)[2] // FRAME_BYTES == 30
+            assert shaper.passed_bytes("veth", RX) < FRAME_BYTES
+            assert shaper.level_bytes(RX)[2] // FRAME_BYTES == 30

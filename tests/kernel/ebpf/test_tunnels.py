@@ -40,10 +40,13 @@ def test_limits_hold_through_a_process_and_status_says_that_levels_do_not():
         daemon.start()
 
         def codes():
-            return {one["code"] for one in daemon.client.get("/v1/status")["backends"]["ebpf"]["findings"]}
+            return {
+                finding["code"] for finding in daemon.client.get("/v1/status")["backends"]["ebpf"]["findings"]
+            }
 
         sources = {
-            one: arriving(remote, "batch", one, framing=udp_framing(FLOOD.payload)) for one in Direction
+            direction: arriving(remote, "batch", direction, framing=udp_framing(FLOOD.payload))
+            for direction in Direction
         }
         with process_tunnel(rig), Traffic(remote) as traffic, Meter(rig.wire, sources) as meter:
             route_pods(rig)
@@ -66,7 +69,10 @@ def test_limits_and_levels_hold_through_wireguard(direction):
             pod(rig, "batch", Level.L2),
         ]
         desired = node(rig, pods, tx=levels, rx=levels)
-        uplink = replace(desired.uplinks[0], total_bps=desired.directions.map(lambda one: one.total_bps))
+        uplink = replace(
+            desired.uplinks[0],
+            total_bps=desired.directions.map(lambda direction_policy: direction_policy.total_bps),
+        )
         desired = replace(desired, uplinks=(uplink,), tunnels=(tunnel_of(rig, "wireguard"),))
         remote = towards_remote_pod(rig)
         sources = {name: arriving(remote, name, direction, framing=framing) for name in rig.pods}

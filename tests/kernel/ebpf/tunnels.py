@@ -42,7 +42,8 @@ def route_pods(rig):
 def add_wireguard(rig):
     def configure(private_key, peer_key, peer_address):
         private, public = (
-            base64.b64encode(one) for one in (private_key.private_bytes_raw(), peer_key.public_bytes_raw())
+            base64.b64encode(raw_key)
+            for raw_key in (private_key.private_bytes_raw(), peer_key.public_bytes_raw())
         )
         peer = {"endpoint_addr": peer_address, "endpoint_port": PORT, "allowed_ips": ["0.0.0.0/0"]}
         WireGuard().set(TUNNEL, private_key=private, listen_port=PORT, peer={"public_key": public, **peer})

@@ -16,8 +16,8 @@ def both(value):
 
 
 def undelayed(path, number=POD, direction=TX):
-    found = path.counters()[number, direction]
-    return found.packets - found.delayed
+    counters = path.counters()[number, direction]
+    return counters.packets - counters.delayed
 
 
 @pytest.mark.parametrize("direction", Direction)

@@ -54,7 +54,9 @@ def test_limit_survives_kill_and_nothing_is_attached_again(rig, root, kind):
     with Datapath.existing(root) as reader:
         assert reader.counters()[WEB, TX].drops >= 20
         before = state(reader)
-    assert [(one.kind, one.is_first, one.is_current) for one in before[0]] == [(kind, True, True)] * 4
+    assert [(attachment.kind, attachment.is_first, attachment.is_current) for attachment in before[0]] == [
+        (kind, True, True)
+    ] * 4
     with Datapath.open(root, use_tcx=kind == "tcx") as restarted:
         attach_all(rig, restarted)
         assert state(restarted) == before
@@ -67,9 +69,9 @@ def test_upgrade_swaps_the_programs_and_keeps_the_counters(rig, root, kind, whol
     deliver(rig.pod("web"), rig.wire)
     links = {path: path.stat().st_ino for path in root.glob("v1/links/*")}
     with Datapath.open(root, use_tcx=kind == "tcx") as new:
-        assert [one.is_current for one in attached(rig, new)] == [False] * 4
+        assert [attachment.is_current for attachment in attached(rig, new)] == [False] * 4
         attach_all(rig, new)
-        assert [one.is_current for one in attached(rig, new)] == [True] * 4
+        assert [attachment.is_current for attachment in attached(rig, new)] == [True] * 4
         deliver(rig.pod("web"), rig.wire)
         assert 40 <= counted(new, WEB) < 50
     assert {path: path.stat().st_ino for path in root.glob("v1/links/*")} == links
@@ -91,14 +93,17 @@ def test_changing_the_kind_of_hook_leaves_one_program(rig, root):
     for use_tcx, expected in ((False, "clsact"), (True, "tcx"), (False, "clsact")):
         with Datapath.open(root, use_tcx=use_tcx) as datapath:
             attach_all(rig, datapath)
-            assert [one.kind for one in attached(rig, datapath)] == [expected] * 4
+            assert [attachment.kind for attachment in attached(rig, datapath)] == [expected] * 4
 
 
 def test_deleted_device(rig, root, datapath):
     attach_all(rig, datapath)
     veth = ifindex(rig.node, rig.pod("web").link)
     rig.remove_pod("web")
-    assert {one.program for one in attached(rig, datapath)} == {Program.FROM_WIRE, Program.TO_WIRE}
+    assert {attachment.program for attachment in attached(rig, datapath)} == {
+        Program.FROM_WIRE,
+        Program.TO_WIRE,
+    }
     datapath.hooks.prune()
     assert not list(root.glob("v1/links/*_pod-*"))
     with pytest.raises(errors.DeviceGone):
@@ -109,9 +114,11 @@ def test_deleted_device(rig, root, datapath):
 def test_program_that_was_overtaken_moves_to_the_front(rig, datapath, cni, kind):
     attach_all(rig, datapath)
     cni.attach(rig.node, "cni_accept", (rig.uplink, "egress"), kind, first=True)
-    assert [one.program for one in attached(rig, datapath) if not one.is_first] == [Program.TO_WIRE]
+    assert [attachment.program for attachment in attached(rig, datapath) if not attachment.is_first] == [
+        Program.TO_WIRE
+    ]
     attach_all(rig, datapath)
-    assert [one.is_first for one in attached(rig, datapath)] == [True] * 4
+    assert [attachment.is_first for attachment in attached(rig, datapath)] == [True] * 4
     deliver(rig.pod("web"), rig.wire)
     assert 20 <= counted(datapath, WEB) < 30
     datapath.hooks.detach(ifindex(rig.node, rig.uplink), Program.TO_WIRE, rig.node.path)
@@ -127,7 +134,9 @@ def test_foreign_filter_of_another_kind_at_priority_1_is_reported_and_kept(rig, 
     with Datapath.open(root, use_tcx=False) as datapath:
         for _ in range(2):
             attach_all(rig, datapath)
-            assert [one.program for one in attached(rig, datapath) if not one.is_first] == [Program.TO_WIRE]
+            assert [
+                attachment.program for attachment in attached(rig, datapath) if not attachment.is_first
+            ] == [Program.TO_WIRE]
     rig.node.call(remove, root)
     assert tc(rig, "filter show dev up0 egress") == before
 

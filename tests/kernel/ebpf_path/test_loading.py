@@ -54,8 +54,12 @@ def test_committed_object_is_built_from_the_sources(tmp_path, committed):
 
 def test_python_and_c_agree_on_the_maps():
     with Datapath.open(None) as datapath:
-        found = {name: MapShape.of(one) for name, one in datapath.descriptors.items() if one.kind == "map"}
-        assert found == layout.MAPS
+        shapes = {
+            name: MapShape.of(descriptor)
+            for name, descriptor in datapath.descriptors.items()
+            if descriptor.kind == "map"
+        }
+        assert shapes == layout.MAPS
         assert not datapath.is_pinned()
 
 
@@ -116,7 +120,7 @@ def test_deleted_pin_is_noticed_and_the_other_maps_are_kept(root):
         assert Datapath.existing(root) is None
         with Datapath.open(root) as second:
             changed = {name for name, _ in ids(second).items() - ids(first).items()}
-            assert changed == {"nq_devices", *(one.value for one in Program)}
+            assert changed == {"nq_devices", *(program.value for program in Program)}
             assert second.slots() == {FIRST_SLOT: slot()}
             assert not first.is_pinned()
 
@@ -295,4 +299,4 @@ def test_older_layout_keeps_running_until_it_is_replaced(rig, root, kind):
             deliver(rig.pod("web"), rig.wire)
             assert counted(new, number) >= 20
             assert counted(old, number) == before
-    assert [one.name for one in root.iterdir()] == ["v1"]
+    assert [entry.name for entry in root.iterdir()] == ["v1"]

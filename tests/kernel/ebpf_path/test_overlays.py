@@ -37,7 +37,7 @@ def test_data_is_charged_unchanged_and_acks_are_held(path, wrap, addresses):
     path.set_rules(FIRST_SLOT, TX, [SlotRule(matches=(), dscp=10)])
     data = wrap(frame(*addresses))
     assert run(path, "netqos_to_wire", data).data == data
-    assert {key: one.bytes for key, one in path.counters().items()} == {(FIRST_SLOT, TX): len(data)}
+    assert {key: counters.bytes for key, counters in path.counters().items()} == {(FIRST_SLOT, TX): len(data)}
 
     path.set_policy(0, RX, Policy(mode=Mode.HOLD))
     path.set_slot(FIRST_SLOT, slot(limit_bps=M))

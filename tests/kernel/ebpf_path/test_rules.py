@@ -59,10 +59,10 @@ def random_match(chance):
 def satisfies(match, remote, protocol, number):
     if isinstance(match, PortMatch):
         return protocol in NUMBERS[match.protocol] and any(
-            one.low <= number <= one.high for one in match.ranges
+            port_range.low <= number <= port_range.high for port_range in match.ranges
         )
     return not match.networks or any(
-        ipaddress.ip_address(remote) in ipaddress.ip_network(one) for one in match.networks
+        ipaddress.ip_address(remote) in ipaddress.ip_network(network) for network in match.networks
     )
 
 
@@ -83,9 +83,11 @@ def test_first_matching_rule_applies(path, direction):
             order = 1 if direction is TX else -1
             addresses = ("fd77::1" if ":" in remote else "192.0.2.1", remote)[::order]
             matching = (
-                one for one in rules if all(satisfies(each, remote, protocol, number) for each in one.matches)
+                rule
+                for rule in rules
+                if all(satisfies(match, remote, protocol, number) for match in rule.matches)
             )
-            expected = next((one.dscp for one in matching), 0)
+            expected = next((rule.dscp for rule in matching), 0)
             data = frame(*addresses, protocol=protocol, ports=(7, number)[::order])
             assert dscp_after(path, data, direction) == expected, (rules, remote, protocol, number)
             seen.add(expected)
@@ -125,7 +127,10 @@ def test_ack_is_held_by_the_ingress_rule_of_its_connection(path):
     run(path, "wire_to_pod", frame(protocol=TCP, ports=(80, 7), payload=1200), repeat=90)
     assert run(path, "pod_to_wire", frame(protocol=TCP, ports=(7, 80), payload=0)).tstamp
     assert not run(path, "pod_to_wire", frame(protocol=TCP, ports=(7, 81), payload=0)).tstamp
-    assert {key: one.packets for key, one in path.counters().items()} == {(RULE, RX): 90, (POD, TX): 2}
+    assert {key: counters.packets for key, counters in path.counters().items()} == {
+        (RULE, RX): 90,
+        (POD, TX): 2,
+    }
 
 
 def entries(path):

@@ -87,13 +87,13 @@ def test_police_admits_its_horizon_and_writes_no_timestamp(path, direction):
     path.set_slot(POD, slot(limit_bps=10 * M))
     start_ns = time.monotonic_ns()
     assert send(path, direction=direction, repeat=5000).tstamp == 0
-    elapsed_s, found = seconds_since(start_ns), path.counters()[POD, direction]
-    assert 500 <= found.packets <= 502 + 1000 * elapsed_s
-    drops = 5000 - found.packets
-    assert found == Counters(
-        bytes=1250 * found.packets, packets=found.packets, drops=drops, dropped_bytes=1250 * drops
+    elapsed_s, counters = seconds_since(start_ns), path.counters()[POD, direction]
+    assert 500 <= counters.packets <= 502 + 1000 * elapsed_s
+    drops = 5000 - counters.packets
+    assert counters == Counters(
+        bytes=1250 * counters.packets, packets=counters.packets, drops=drops, dropped_bytes=1250 * drops
     )
-    assert path.level_counters(0, direction) == PerLevel(Counters(), found, Counters())
+    assert path.level_counters(0, direction) == PerLevel(Counters(), counters, Counters())
 
 
 def test_without_a_policy_packets_are_only_counted(path):
@@ -217,9 +217,9 @@ def test_flood_leaves_room_for_the_other_pods_of_its_level(path):
     assert path.counters()[POD, TX].drops
     assert send(path, OTHER, frame(payload=20))[:2] == (PASS, 0)
     send(path, OTHER, repeat=200)
-    found = path.counters()[OTHER, TX]
-    assert found.drops == 0
-    assert found.delayed > 190
+    counters = path.counters()[OTHER, TX]
+    assert counters.drops == 0
+    assert counters.delayed > 190
 
 
 def test_domains_have_separate_levels(path):

@@ -46,8 +46,8 @@ def datapath(root):
 
 
 def passed_bytes(datapath, number, direction):
-    found = datapath.counters().get((number, direction))
-    return found.bytes if found else 0
+    counters = datapath.counters().get((number, direction))
+    return counters.bytes if counters else 0
 
 
 @pytest.mark.parametrize(

@@ -80,7 +80,9 @@ def receive(path, addresses=V4, *, port=1, repeat=1, wrap=bytes, program="netqos
 
 def offered(path):
     """Return the packets that each slot has received or dropped."""
-    return {key[0]: one.packets + one.drops for key, one in path.counters().items() if key[1] is RX}
+    return {
+        key[0]: counters.packets + counters.drops for key, counters in path.counters().items() if key[1] is RX
+    }
 
 
 def flows(path):
@@ -91,7 +93,7 @@ def age(path, seconds):
     """Move the times of every connection into the past."""
     for key, value in flows(path).items():
         *times, number = FLOW.unpack(value)
-        flows(path).set(key, FLOW.pack(*(one - int(seconds * SECOND) for one in times), number))
+        flows(path).set(key, FLOW.pack(*(time_ns - int(seconds * SECOND) for time_ns in times), number))
 
 
 @pytest.mark.parametrize("addresses", [V4, V6])
@@ -227,7 +229,7 @@ def test_a_sibling_is_charged_once_and_seen(host, addresses, direction):
         send(host, addresses)
     else:
         run(host, "wire_to_pod", frame(*reversed(addresses)), ingress_ifindex=LOOPBACK)
-    assert {key: one.packets for key, one in host.counters().items()} == {(WORKLOAD, direction): 1}
+    assert {key: counters.packets for key, counters in host.counters().items()} == {(WORKLOAD, direction): 1}
     assert host.siblings() == {addresses[0]: (WORKLOAD, True)}
 
 

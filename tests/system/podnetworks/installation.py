@@ -69,12 +69,16 @@ class Installation(Daemon):
 
     def runs(self, backend):
         """Check that `backend` is the only one, and has applied everything."""
-        states = {name: found["state"] for name, found in self.status()["backends"].items()}
+        states = {name: backend_status["state"] for name, backend_status in self.status()["backends"].items()}
         return states == {backend: "ok", "files": "ok"}
 
     def problems(self):
         """Return the warnings and errors of the node and its backends by code."""
-        return {found["code"]: found for found in findings_of(self.status()) if found["severity"] != "info"}
+        return {
+            finding["code"]: finding
+            for finding in findings_of(self.status())
+            if finding["severity"] != "info"
+        }
 
     def verdicts(self, names):
         return {side["verdict"] for pod in self._pods(names) for side in pod["evidence"].values()}

@@ -94,9 +94,9 @@ def test_a_workload_that_carries_a_tunnel_is_named_and_in_l0_is_not_charged(back
 
         def findings():
             return [
-                found
-                for found in daemon.status()["findings"]
-                if found["subject"] == TUNNEL and "twice" in found["message"]
+                finding
+                for finding in daemon.status()["findings"]
+                if finding["subject"] == TUNNEL and "twice" in finding["message"]
             ]
 
         def charged_levels():
@@ -130,5 +130,7 @@ def test_on_netkit_egress_is_shaped_and_ingress_needs_the_pods_namespaces(tmp_pa
                 assert_rates(streams.counters, expected, within_s=15, windows=1, window_s=1)
                 verdicts = {"verified"} if enters_pods else {"verified", "bypassed"}
                 wait_until(lambda: daemon.verdicts(["web"]) == verdicts)
-                hints = {code: "podNamespaces" in found["hint"] for code, found in daemon.problems().items()}
+                hints = {
+                    code: "podNamespaces" in finding["hint"] for code, finding in daemon.problems().items()
+                }
                 assert hints == ({} if enters_pods else {"shaping-bypassed": True})

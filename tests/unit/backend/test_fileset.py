@@ -100,7 +100,9 @@ def lists(host: FolderHarness) -> Lists:
 
 
 def short(plan: Plan) -> list[tuple[Verb, str, str]]:
-    return [(one.verb, PurePath(one.subject).name, one.detail) for one in plan.operations]
+    return [
+        (operation.verb, PurePath(operation.subject).name, operation.detail) for operation in plan.operations
+    ]
 
 
 async def test_operation_details_are_readable(lists: Lists) -> None:
@@ -185,7 +187,7 @@ async def test_a_foreign_object_at_one_path_blocks_no_other_file(lists: Lists, h
     plan = lists.plan(states.node(), observed)
     result = await lists.apply(plan)
     assert result.applied == 1
-    assert [(one.code, one.operation.subject) for one in result.failures] == [
+    assert [(failure.code, failure.operation.subject) for failure in result.failures] == [
         ("rejected", f"file {lists.all}")
     ]
     assert "remove it" in result.failures[0].message
@@ -196,7 +198,7 @@ async def test_a_foreign_object_at_one_path_blocks_no_other_file(lists: Lists, h
 async def test_a_failure_carries_the_name_of_the_error(lists: Lists, host: FolderHarness) -> None:
     host.fail_next(1)
     result = await lists.apply(lists.plan(states.node(), await lists.observe()))
-    assert [(one.code, one.message) for one in result.failures] == [
+    assert [(failure.code, failure.message) for failure in result.failures] == [
         ("ENOSPC", "cannot write it (free space)")
     ]
 
@@ -285,8 +287,8 @@ def test_an_operation_carries_what_it_writes(lists: Lists) -> None:
         detail="1 entry, 13 bytes",
         payload=FileChange(path=lists.all, content=content),
     )
-    found = ObservedState(ours={lists.all: FileSpec(content=content)})
-    assert not lists.plan(states.node((states.pod("a/b"),)), found)
+    observed = ObservedState(ours={lists.all: FileSpec(content=content)})
+    assert not lists.plan(states.node((states.pod("a/b"),)), observed)
 
 
 def test_no_descriptor_is_left_over_many_passes(host: FolderHarness) -> None:

@@ -50,29 +50,34 @@ def test_difference_below_the_resolution_is_no_change() -> None:
 def result(**runs: list[dict[str, float]]) -> Result:
     return Result(
         policy={},
-        contestants=tuple(Contestant(name=name, how="", runs=tuple(found)) for name, found in runs.items()),
+        contestants=tuple(
+            Contestant(name=name, how="", runs=tuple(own_runs)) for name, own_runs in runs.items()
+        ),
     )
 
 
 def test_only_shared_measures_are_compared() -> None:
     before = result(netqos=[{"tx.used": 98.0, "agent.cpu": 2.0}] * 3, gone=[{"tx.used": 1.0}])
     after = result(netqos=[{"tx.used": 99.5, "request.p50": 1.0}] * 3, fresh=[{"tx.used": 1.0}])
-    found = list(compare(before, after))
-    assert [(one.who, one.measure.key, one.before, one.after, one.change) for one in found] == [
-        ("netqos", "tx.used", 98.0, 99.5, Change.MOVED)
-    ]
-    assert found[0].ratio == pytest.approx(99.5 / 98)
+    comparisons = list(compare(before, after))
+    assert [
+        (comparison.who, comparison.measure.key, comparison.before, comparison.after, comparison.change)
+        for comparison in comparisons
+    ] == [("netqos", "tx.used", 98.0, 99.5, Change.MOVED)]
+    assert comparisons[0].ratio == pytest.approx(99.5 / 98)
 
 
 def test_two_runs_are_too_few_to_compare() -> None:
     before, after = ([{"tx.used": value}] * 2 for value in (98.0, 99.5))
-    assert [one.change for one in compare(result(netqos=before), result(netqos=after))] == [Change.SAME]
+    assert [comparison.change for comparison in compare(result(netqos=before), result(netqos=after))] == [
+        Change.SAME
+    ]
 
 
 def test_undefined_ratio_is_nan() -> None:
     key = "tx.onset.L0"
     before = result(a=[{key: 0.0}], b=[{key: math.inf}], c=[{key: math.inf}])
     after = result(a=[{key: 50.0}], b=[{key: 50.0}], c=[{key: math.inf}])
-    ratios = [one.ratio for one in compare(before, after)]
+    ratios = [comparison.ratio for comparison in compare(before, after)]
     assert [math.isnan(ratio) for ratio in ratios] == [True, True, False]
     assert ratios[2] == 1

@@ -15,8 +15,8 @@ ALL_COSTS = Cost(cpu_percent=2.0, resident_mib=51.0, late_p99_ms=0.3, writes_a_s
 
 
 def test_ideal_run_meets_every_guarantee_immediately() -> None:
-    found = evaluate(recording(cost=ALL_COSTS), POLICY)
-    assert {key: round(value, 6) for key, value in found.items() if math.isfinite(value)} == {
+    figures = evaluate(recording(cost=ALL_COSTS), POLICY)
+    assert {key: round(value, 6) for key, value in figures.items() if math.isfinite(value)} == {
         **{f"{direction}.onset.{level}": 0 for direction in DIRECTIONS for level in LEVELS},
         **{f"{direction}.release.{level}": 0 for direction in DIRECTIONS for level in LEVELS},
         **{f"{direction}.settled": 0 for direction in DIRECTIONS},
@@ -35,14 +35,18 @@ def test_ideal_run_meets_every_guarantee_immediately() -> None:
         "agent.late": 0.3,
         "agent.writes": 7,
     }
-    assert found["rx.short.p99"] == math.inf
-    assert set(found) == {one.key for one in LEVEL_MEASURES}
+    assert figures["rx.short.p99"] == math.inf
+    assert set(figures) == {measure.key for measure in LEVEL_MEASURES}
 
 
 def test_agent_costs_are_absent_without_an_agent() -> None:
-    found = evaluate(recording(), POLICY)
-    assert {one.key for one in LEVEL_MEASURES} - set(found) == {"agent.cpu", "agent.rss", "agent.late"}
-    assert found["agent.writes"] == 0
+    figures = evaluate(recording(), POLICY)
+    assert {measure.key for measure in LEVEL_MEASURES} - set(figures) == {
+        "agent.cpu",
+        "agent.rss",
+        "agent.late",
+    }
+    assert figures["agent.writes"] == 0
 
 
 def late_by(seconds: float, direction: Direction, level: Level, at_s: float) -> float:
@@ -57,10 +61,10 @@ def late_by(seconds: float, direction: Direction, level: Level, at_s: float) -> 
 
 
 def test_delay_affects_only_its_direction() -> None:
-    found = evaluate(recording(lambda direction, level, at_s: late_by(0.4, direction, level, at_s)), POLICY)
+    figures = evaluate(recording(lambda direction, level, at_s: late_by(0.4, direction, level, at_s)), POLICY)
     onsets = {
         key: round(value)
-        for key, value in found.items()
+        for key, value in figures.items()
         if "onset" in key or "release" in key or "settled" in key
     }
     tx = {key: value for key, value in onsets.items() if key.startswith("tx")}
@@ -75,12 +79,12 @@ def test_never_settling_is_infinite() -> None:
         """L0 never gets more than half of its share."""
         return steady(direction, level, at_s) * (0.5 if level is Level.L0 else 1)
 
-    found = evaluate(recording(naive), POLICY)
-    assert found["tx.onset.L1"] == math.inf
-    assert found["tx.release.L1"] == math.inf
-    assert found["tx.guarantee.worst"] == pytest.approx(50)
-    assert found["rx.used"] == pytest.approx(75)
-    assert found["tx.settled"] == pytest.approx(0)
+    figures = evaluate(recording(naive), POLICY)
+    assert figures["tx.onset.L1"] == math.inf
+    assert figures["tx.release.L1"] == math.inf
+    assert figures["tx.guarantee.worst"] == pytest.approx(50)
+    assert figures["rx.used"] == pytest.approx(75)
+    assert figures["tx.settled"] == pytest.approx(0)
 
 
 def test_a_level_above_its_ceiling_shows() -> None:
@@ -91,6 +95,6 @@ def test_a_level_above_its_ceiling_shows() -> None:
             else steady(direction, level, at_s)
         )
 
-    found = evaluate(recording(greedy), POLICY)
-    assert found["tx.ceiling.best"] == pytest.approx(100 / 0.7)
-    assert found["rx.ceiling.best"] == pytest.approx(100)
+    figures = evaluate(recording(greedy), POLICY)
+    assert figures["tx.ceiling.best"] == pytest.approx(100 / 0.7)
+    assert figures["rx.ceiling.best"] == pytest.approx(100)

@@ -34,7 +34,7 @@ def test_unwritable_path_is_reported(tmp_path: Path, name: str) -> None:
         require_writable((None, tmp_path / name))
     with pytest.raises(NetqosError, match="cannot be written: "):
         write(tmp_path / name, "text")
-    assert sorted(one.name for one in tmp_path.iterdir()) == ["file", "round"]
+    assert sorted(entry.name for entry in tmp_path.iterdir()) == ["file", "round"]
 
 
 def test_unsearchable_folder_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -42,13 +42,13 @@ RESULT = Result(
 def test_result_round_trips_through_its_file(tmp_path: Path) -> None:
     path = tmp_path / "result.json"
     path.write_text(as_text(RESULT))
-    found = read(path)
-    assert (found.policy, dict(found.about)) == (RESULT.policy, dict(RESULT.about))
-    for one, other in zip(found.contestants, RESULT.contestants, strict=True):
-        assert (one.name, one.how) == (other.name, other.how)
-        assert [pytest.approx(run) for run in other.runs] == list(one.runs)
-    assert found.contestants[1].median("rx.settled") == math.inf
-    assert [one for one in compare(found, found) if one.change.value != "same"] == []
+    loaded = read(path)
+    assert (loaded.policy, dict(loaded.about)) == (RESULT.policy, dict(RESULT.about))
+    for loaded_contestant, other in zip(loaded.contestants, RESULT.contestants, strict=True):
+        assert (loaded_contestant.name, loaded_contestant.how) == (other.name, other.how)
+        assert [pytest.approx(run) for run in other.runs] == list(loaded_contestant.runs)
+    assert loaded.contestants[1].median("rx.settled") == math.inf
+    assert [comparison for comparison in compare(loaded, loaded) if comparison.change.value != "same"] == []
 
 
 def test_file_has_medians_and_measure_descriptions() -> None:
@@ -130,11 +130,11 @@ def test_markdown_describes_each_method() -> None:
 
 def test_changes_are_listed_and_counted() -> None:
     after = Result(policy={}, contestants=(contestant("static HTB", tx_used=97.9, request_p99=40.0),))
-    found = list(compare(RESULT, after))
-    shown = changes(found, everything=False).splitlines()
+    comparisons = list(compare(RESULT, after))
+    shown = changes(comparisons, everything=False).splitlines()
     assert shown[2].split()[-5:] == ["ms", "20", "40", "2", "WORSE"]
-    assert shown[-1] == f"1 of {len(found)} figures moved beyond the spread of their runs"
-    assert len(changes(found, everything=True).splitlines()) == len(found) + 4
+    assert shown[-1] == f"1 of {len(comparisons)} figures moved beyond the spread of their runs"
+    assert len(changes(comparisons, everything=True).splitlines()) == len(comparisons) + 4
     assert changes([], everything=True) == "0 of 0 figures moved beyond the spread of their runs"
 
 

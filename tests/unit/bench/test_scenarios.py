@@ -31,8 +31,8 @@ def shares(*transfers, shared_limit_bps=None, **more):
     scenario = Scenario(
         total_bps=100 * M, shared_limit_bps=shared_limit_bps, services=(WEB,), steady=transfers
     )
-    found = fair_shares(scenario, Phase.BEFORE, transfers[0].direction, **more)
-    return [round(found[transfer.name] / M, 3) for transfer in transfers]
+    shares_bps = fair_shares(scenario, Phase.BEFORE, transfers[0].direction, **more)
+    return [round(shares_bps[transfer.name] / M, 3) for transfer in transfers]
 
 
 @pytest.mark.parametrize(
@@ -105,13 +105,13 @@ def measured(scenario, *, mbps=None, delay_ms=None, **more):
 
 def violations(kind=up, *, tolerance=0.1, unshaped_ms=None, **shaped):
     scenario = Scenario(total_bps=100 * M, services=(WEB,), steady=(kind("a"),), temporary=(kind("b"),))
-    found = judge(
+    judged_violations = judge(
         scenario,
         shaped=measured(scenario, **shaped),
         unshaped=measured(scenario, delay_ms=unshaped_ms),
         tolerance=tolerance,
     )
-    return [(violation.check, violation.subject, violation.is_stalled) for violation in found]
+    return [(violation.check, violation.subject, violation.is_stalled) for violation in judged_violations]
 
 
 UNFAIR = {Phase.DURING: {"a egress": 60, "b egress": 40}}
@@ -139,16 +139,18 @@ def test_a_delay_is_compared_with_the_same_load_without_netqos():
 
 
 def test_rates_and_delays_must_recover():
-    found = violations(
+    reported = violations(
         down, mbps={Phase.AFTER: {"a ingress": 86}}, delay_ms={Phase.AFTER: 4}, unshaped_ms={Phase.BEFORE: 20}
     )
-    assert found == [(Check.RECOVERY, "a ingress", False), (Check.RECOVERY, "web", False)]
+    assert reported == [(Check.RECOVERY, "a ingress", False), (Check.RECOVERY, "web", False)]
 
 
 @pytest.mark.parametrize(("stall_end_s", "is_stalled"), [(6.1, False), (8.1, True)])
 def test_a_stall_excuses_a_violation_unless_the_rest_of_the_window_shows_it_too(stall_end_s, is_stalled):
-    found = violations(mbps=UNFAIR, delay_ms={Phase.DURING: 9}, stalls=[Stall(start_s=6, end_s=stall_end_s)])
-    assert [violation[2] for violation in found] == [is_stalled] * 3
+    reported = violations(
+        mbps=UNFAIR, delay_ms={Phase.DURING: 9}, stalls=[Stall(start_s=6, end_s=stall_end_s)]
+    )
+    assert [violation[2] for violation in reported] == [is_stalled] * 3
 
 
 def test_a_warning_is_a_fault():

@@ -49,4 +49,6 @@ def test_three_greedy_levels_end_an_eighth_above_the_total() -> None:
 )
 def test_ceilings_stay_within_the_configured_bounds(ceilings: PerLevel[int], average: float) -> None:
     fresh = stepped(ceilings, average)
-    assert all(low <= one <= high for low, one, high in zip((450, 300, 150), fresh, MOST, strict=True))
+    assert all(
+        low <= ceiling <= high for low, ceiling, high in zip((450, 300, 150), fresh, MOST, strict=True)
+    )

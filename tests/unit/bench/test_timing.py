@@ -7,7 +7,7 @@ from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
 from tests.unit.bench.runs import MARKS, series, steady
 
-BACK, GONE = ((one.start_s, one.end_s) for one in MARKS[2:4])
+BACK, GONE = ((mark.start_s, mark.end_s) for mark in MARKS[2:4])
 
 
 def test_arrivals_and_departures_are_between_readings() -> None:
@@ -27,11 +27,13 @@ def test_rate_that_drops_again_is_not_held() -> None:
     def dip(direction: Direction, level: Level, at_s: float) -> float:
         return 100.0 * (0 if 104.0 <= at_s < 104.05 else 1)
 
-    one = series(dip)
+    dipping_series = series(dip)
     names = ["tx L0", "tx L1"]
-    assert held_after_s(one, names, least_bps=190.0, start_s=103.0, end_s=106.0) == pytest.approx(1.05)
-    assert held_after_s(one, names, least_bps=190.0, start_s=104.5, end_s=106.0) == 0
-    assert held_after_s(one, names, least_bps=210.0, start_s=103.0, end_s=106.0) is None
+    assert held_after_s(dipping_series, names, least_bps=190.0, start_s=103.0, end_s=106.0) == pytest.approx(
+        1.05
+    )
+    assert held_after_s(dipping_series, names, least_bps=190.0, start_s=104.5, end_s=106.0) == 0
+    assert held_after_s(dipping_series, names, least_bps=210.0, start_s=103.0, end_s=106.0) is None
 
 
 def test_restart_does_not_delay_the_departure() -> None:
@@ -48,12 +50,12 @@ def test_steady_needs_nine_tenths_of_bins_in_range() -> None:
         return 150.0 if is_out else 105.0
 
     expected = {"tx L0": 100.0, "rx L2": 100.0}
-    found = [
+    delays_s = [
         steady_after_s(series(wavering), expected, start_s=101.0, end_s=107.0, for_s=for_s)
         for for_s in (0.3, 1.0, 2.0, 4.5)
     ]
     # One bad 50 ms step affects two of the 19 bins in a second; 200 ms affect five.
-    assert found == [pytest.approx(1.0), pytest.approx(1.7), pytest.approx(1.7), None]
+    assert delays_s == [pytest.approx(1.0), pytest.approx(1.7), pytest.approx(1.7), None]
 
 
 def test_the_longest_gap_between_readings() -> None:

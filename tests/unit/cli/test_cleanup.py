@@ -36,7 +36,8 @@ class Failing(FakeBackend):
 
     async def apply(self, plan: Plan) -> ApplyResult:
         failures = tuple(
-            Failure(operation=one, code="EPERM", message="not permitted") for one in plan.operations
+            Failure(operation=operation, code="EPERM", message="not permitted")
+            for operation in plan.operations
         )
         return ApplyResult(failures=failures)
 
@@ -88,8 +89,8 @@ def run_cleanup(
     config.write_text(json.dumps({"paths": paths}), encoding="utf-8")
 
     def run(backends: list[Backend], *words: str) -> tuple[int, str, str]:
-        found = warning("backend-ambiguous", "backend one", "is declared twice")
-        monkeypatch.setattr(cleanup, "all_backends", lambda _settings: (backends, [found]))
+        finding = warning("backend-ambiguous", "backend one", "is declared twice")
+        monkeypatch.setattr(cleanup, "all_backends", lambda _settings: (backends, [finding]))
         code = main(["--socket", str(tmp_path / "other"), "cleanup", "--config", str(config), *words])
         captured = capsys.readouterr()
         return code, captured.out, captured.err
@@ -98,24 +99,24 @@ def run_cleanup(
 
 
 def test_everything_is_removed_and_a_second_run_finds_nothing(run_cleanup: Cleanup) -> None:
-    one = filled(FakeBackend(name="one"))
-    code, out, err = run_cleanup([one, FakeBackend(name="two")])
+    backend = filled(FakeBackend(name="one"))
+    code, out, err = run_cleanup([backend, FakeBackend(name="two")])
     assert code == 0
     assert out.splitlines()[0].startswith("one: ")
     assert out.splitlines()[-1] == "two: nothing to remove"
     assert "is declared twice" in err
-    assert one.is_closed
-    assert run_cleanup([FakeBackend(one.kernel, name="one")])[1] == "one: nothing to remove\n"
+    assert backend.is_closed
+    assert run_cleanup([FakeBackend(backend.kernel, name="one")])[1] == "one: nothing to remove\n"
 
 
 def test_a_dry_run_changes_nothing(run_cleanup: Cleanup) -> None:
-    one = filled(FakeBackend(name="one"))
-    before = asyncio.run(one.observe())
-    code, out, _ = run_cleanup([one], "--dry-run", "--json")
+    backend = filled(FakeBackend(name="one"))
+    before = asyncio.run(backend.observe())
+    code, out, _ = run_cleanup([backend], "--dry-run", "--json")
     answer = json.loads(out)
     assert (code, answer["dry_run"], answer["ok"]) == (0, True, True)
     assert {operation["verb"] for operation in answer["backends"][0]["operations"]} == {"delete"}
-    assert asyncio.run(FakeBackend(one.kernel).observe()) == before
+    assert asyncio.run(FakeBackend(backend.kernel).observe()) == before
 
 
 def test_saved_state_is_deleted_and_foreign_files_stay(run_cleanup: Cleanup, tmp_path: Path) -> None:
@@ -133,7 +134,7 @@ def test_saved_state_is_deleted_and_foreign_files_stay(run_cleanup: Cleanup, tmp
         5,
     )
     assert run_cleanup([])[0] == 0
-    assert sorted(one.name for one in folder.rglob("*")) == ["heard.txt", "notes.json"]
+    assert sorted(path.name for path in folder.rglob("*")) == ["heard.txt", "notes.json"]
 
 
 def test_saved_state_stays_if_a_backend_fails(run_cleanup: Cleanup, tmp_path: Path) -> None:
@@ -169,15 +170,15 @@ def test_a_hanging_backend_times_out(run_cleanup: Cleanup, monkeypatch: pytest.M
 
 
 def test_cleanup_refuses_while_a_daemon_runs(run_cleanup: Cleanup, tmp_path: Path) -> None:
-    one = filled(FakeBackend(name="one"))
-    before = asyncio.run(one.observe())
+    backend = filled(FakeBackend(name="one"))
+    before = asyncio.run(backend.observe())
     with running() as path:
         (tmp_path / "s").symlink_to(path)
-        code, out, err = run_cleanup([one])
+        code, out, err = run_cleanup([backend])
         assert (code, out) == (1, "")
         assert "stop it first" in err
-        assert run_cleanup([one], "--dry-run")[0] == 1
-    assert asyncio.run(one.observe()) == before
+        assert run_cleanup([backend], "--dry-run")[0] == 1
+    assert asyncio.run(backend.observe()) == before
 
 
 def test_in_a_cluster_the_hint_names_helm(
@@ -200,8 +201,8 @@ def test_an_invalid_configuration_falls_back_to_the_last_good_one(
     AgentCheckpoints(state).configuration.save(((str(config), config.read_text(encoding="utf-8")),))
     save_config_path(state, config)
     config.unlink() if broken is None else config.write_text(broken, encoding="utf-8")
-    one = filled(FakeBackend(name="one"))
-    code, out, err = run_cleanup([one])
+    backend = filled(FakeBackend(name="one"))
+    code, out, err = run_cleanup([backend])
     assert (code, "one: " in out) == (0, True)
     assert (
         "backends" in err or "there is no configuration file" in err,

@@ -57,8 +57,8 @@ def agent() -> SampleAgent:
 
 @pytest.fixture
 def path(agent: SampleAgent) -> Iterator[Path]:
-    with running(agent) as found:
-        yield found
+    with running(agent) as socket_path:
+        yield socket_path
 
 
 @pytest.fixture
@@ -480,8 +480,8 @@ def test_a_malformed_response_gives_one_clear_message(
     capsys: Captured, data: bytes, code: int, message: str
 ) -> None:
     with answering(sends(data)) as path:
-        found, out, err = call(path, capsys, "status")
-    assert (found, out) == (code, "")
+        exit_code, out, err = call(path, capsys, "status")
+    assert (exit_code, out) == (code, "")
     assert message in err
     assert "Traceback" not in err
 
@@ -639,10 +639,10 @@ def test_top_continues_when_the_daemon_returns(
     real, calls = top.read, itertools.count()
     message = "connection lost; trying again"
 
-    def read(one: Call, ticks: Ticks) -> output_top.Reading:
+    def read(top_call: Call, ticks: Ticks) -> output_top.Reading:
         if next(calls) in {1, 2, 4}:
             raise Unreachable("connection lost")
-        return real(one, ticks)
+        return real(top_call, ticks)
 
     monkeypatch.setattr(top, "read", read)
     code, out, err = ctl("top", "--count", "3", "--interval", "0.05")
@@ -676,8 +676,8 @@ def test_completion_covers_every_command_and_option(ctl: Callable[..., Run], she
     _, script, _ = ctl("completion", shell)
     for command in COMMANDS:
         assert command.name in script
-        for one in command.arguments:
-            words = [one.name.strip("-")] if one.name.startswith("--") else one.choices
+        for argument in command.arguments:
+            words = [argument.name.strip("-")] if argument.name.startswith("--") else argument.choices
             assert all(word in script for word in words)
 
 

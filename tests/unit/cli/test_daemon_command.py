@@ -17,7 +17,7 @@ def test_list_backends_shows_whether_each_loads(capsys: pytest.CaptureFixture[st
     assert main(["--list-backends"]) == 0
     listed = [line.split("\t") for line in capsys.readouterr().out.splitlines()]
     home = f"netqos {netqos.__version__}"
-    assert [one for one in listed if one[0] in {"tc", "terway"}] == [
+    assert [row for row in listed if row[0] in {"tc", "terway"}] == [
         ["tc", home, "loads"],
         ["terway", home, "loads"],
     ]

@@ -72,8 +72,8 @@ class Shell:
 def rewritten(text: str, shell: Shell) -> str:
     """Return the document with the current output of its commands."""
 
-    def block(found: re.Match[str]) -> str:
-        commands = [line for line in found[1].splitlines() if line.startswith("$ ")]
+    def block(match: re.Match[str]) -> str:
+        commands = [line for line in match[1].splitlines() if line.startswith("$ ")]
         return "```console\n" + "".join(f"{line}\n{shell.run(line[2:])}" for line in commands) + "```"
 
     return BLOCK.sub(block, text)
@@ -105,16 +105,16 @@ def shell() -> Iterator[Shell]:
 @pytest.mark.parametrize("name", WITH_EXAMPLES)
 def test_examples_print_what_the_document_says(name: str) -> None:
     text = (DOCS / name).read_text(encoding="utf-8")
-    with shell() as found:
-        assert rewritten(text, found) == text, "run: python -m tests.unit.cli.test_docs"
+    with shell() as session:
+        assert rewritten(text, session) == text, "run: python -m tests.unit.cli.test_docs"
 
 
 @pytest.mark.parametrize(
     "command", ["status", "top --count 1", "history --all", "pods", "explain batch/crunch", "limits", "plan"]
 )
 def test_output_fits_eighty_columns(command):
-    with shell() as found:
-        assert max(map(len, found.run(f"netqosctl {command}").splitlines())) <= 80
+    with shell() as session:
+        assert max(map(len, session.run(f"netqosctl {command}").splitlines())) <= 80
 
 
 def test_every_command_and_route_is_described() -> None:
@@ -122,29 +122,31 @@ def test_every_command_and_route_is_described() -> None:
     assert [command.name for command in COMMANDS if f"`{command.name}" not in cli] == []
     api = (DOCS / "status-api.md").read_text(encoding="utf-8")
     described = [f"`{route.method} {route.path}" for route in ROUTES]
-    assert [one for one in described if one not in api] == []
+    assert [mention for mention in described if mention not in api] == []
 
 
 def test_every_option_is_described_and_no_other() -> None:
     """The demo's options are allowed but not required."""
-    own = {one.name for command in COMMANDS for one in (*command.arguments, *COMMON)}
+    own = {argument.name for command in COMMANDS for argument in (*command.arguments, *COMMON)}
     known = own | set(demo.parser()._option_string_actions) | set(build_parser()._option_string_actions)
     met = set(re.findall(r"(?<![\w-])--[a-z][a-z-]*", (DOCS / "cli.md").read_text(encoding="utf-8")))
-    assert {one for one in own if one.startswith("--")} <= met <= known
+    assert {name for name in own if name.startswith("--")} <= met <= known
 
 
 def test_every_exit_code_is_described_and_no_other() -> None:
-    found = re.findall(r"^\| (\d+) \|", (DOCS / "cli.md").read_text(encoding="utf-8"), re.MULTILINE)
+    documented_codes = re.findall(
+        r"^\| (\d+) \|", (DOCS / "cli.md").read_text(encoding="utf-8"), re.MULTILINE
+    )
     wrong_usage = 2  # argparse's
     raised = {Problem.code, *(problem.code for problem in Problem.__subclasses__())}
-    assert [int(code) for code in found] == sorted({DONE, wrong_usage, INTERRUPTED, *raised})
+    assert [int(code) for code in documented_codes] == sorted({DONE, wrong_usage, INTERRUPTED, *raised})
 
 
 def update() -> None:
     for name in WITH_EXAMPLES:
         path = DOCS / name
-        with shell() as found:
-            path.write_text(rewritten(path.read_text(encoding="utf-8"), found), encoding="utf-8")
+        with shell() as session:
+            path.write_text(rewritten(path.read_text(encoding="utf-8"), session), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -50,7 +50,7 @@ def make_host(tmp_path: Path) -> Callable[[Files], Host]:
 
 
 def verdicts(checks: list[Check]) -> list[str]:
-    return [one.verdict.value for one in checks]
+    return [check.verdict.value for check in checks]
 
 
 def status_file(capabilities: int) -> Files:
@@ -67,13 +67,13 @@ def status_file(capabilities: int) -> Files:
     ],
 )
 def test_rights(make_host: Callable[[Files], Host], files: Files, verdict: str, part: str) -> None:
-    (found,) = host.rights(make_host(files))
-    assert (found.verdict.value, part in found.text) == (verdict, True)
+    (check,) = host.rights(make_host(files))
+    assert (check.verdict.value, part in check.text) == (verdict, True)
 
 
 def test_the_ebpf_backend_has_its_own_rights_and_kernel_options(make_host):
-    (found,) = host.rights(make_host(status_file(1 << 12 | 1 << 39)), uses_ebpf=True)
-    assert (found.verdict.value, "CAP_PERFMON" in found.text, "CAP_BPF" in found.text) == (
+    (check,) = host.rights(make_host(status_file(1 << 12 | 1 << 39)), uses_ebpf=True)
+    assert (check.verdict.value, "CAP_PERFMON" in check.text, "CAP_BPF" in check.text) == (
         "fail",
         True,
         False,
@@ -113,16 +113,18 @@ def test_kernel_options_from_the_running_kernel_or_from_boot(make_host: Callable
     everything = "".join(f"CONFIG_{option}=y\n" for _, option, _ in host.OPTIONS)
     release = {"/proc/sys/kernel/osrelease": "6.1.0-x\n"}
     assert verdicts(host.kernel_options(make_host(release))) == ["unknown"]
-    found = make_host({"/boot/config-6.1.0-x": everything.replace("CONFIG_IFB=y", "# CONFIG_IFB is not set")})
-    (missing,) = host.kernel_options(found)
+    fake_host = make_host(
+        {"/boot/config-6.1.0-x": everything.replace("CONFIG_IFB=y", "# CONFIG_IFB is not set")}
+    )
+    (missing,) = host.kernel_options(fake_host)
     assert (missing.verdict, missing.text) == (
         Verdict.WARN,
         "ifb is missing, which shapes ingress",
     )
-    (found.root / "proc/config.gz").write_bytes(gzip.compress(everything.encode()))
-    assert verdicts(host.kernel_options(found)) == ["ok"]
-    (found.root / "proc/config.gz").write_bytes(b"no gzip")
-    assert verdicts(host.kernel_options(found)) == ["warn"]
+    (fake_host.root / "proc/config.gz").write_bytes(gzip.compress(everything.encode()))
+    assert verdicts(host.kernel_options(fake_host)) == ["ok"]
+    (fake_host.root / "proc/config.gz").write_bytes(b"no gzip")
+    assert verdicts(host.kernel_options(fake_host)) == ["warn"]
 
 
 def test_unmounted_cgroups_give_a_warning(make_host: Callable[[Files], Host], tmp_path: Path) -> None:
@@ -152,8 +154,8 @@ def uplink(**changes: Any) -> UplinkFacts:
     ],
 )
 def test_an_uplink(facts: UplinkFacts, settings: Settings, verdict: str, part: str) -> None:
-    found = network._check_uplink(facts, settings)
-    assert (found.verdict.value, part in found.text) == (verdict, True)
+    check = network._check_uplink(facts, settings)
+    assert (check.verdict.value, part in check.text) == (verdict, True)
 
 
 @pytest.mark.parametrize(("passed", "verdict"), [({}, "ok"), ({"up0": 0}, "ok"), ({"up0": 3}, "warn")])
@@ -186,8 +188,8 @@ def test_an_unreadable_rp_filter_is_unknown(make_host: Callable[[Files], Host]) 
     ],
 )
 def test_other_agents(make_host: Callable[[Files], Host], name: str, text: str, part: str) -> None:
-    (found,) = network.others(make_host({name: text}))
-    assert part in found.text
+    (check,) = network.others(make_host({name: text}))
+    assert part in check.text
 
 
 # ------------------------------------------------------------------ configuration, daemon, backends
@@ -221,8 +223,8 @@ def test_only_the_default_configuration_may_be_missing(
 ) -> None:
     default = tmp_path / "netqos.yaml"
     monkeypatch.setattr("netqos.cli.local.CONFIG", str(default))
-    (found,), settings = daemon.configuration(None)
-    assert (found.verdict, found.text) == (Verdict.WARN, f"{default} does not exist; using the defaults")
+    (check,), settings = daemon.configuration(None)
+    assert (check.verdict, check.text) == (Verdict.WARN, f"{default} does not exist; using the defaults")
     assert settings == Settings()
     with pytest.raises(NoSuchFile):
         daemon.configuration(str(default))
@@ -257,7 +259,7 @@ def test_daemon_states() -> None:
         assert verdicts(daemon.daemon(StatusClient(str(path)))) == ["fail"]
     older = {"version": "0.0.9", "ready": True, "findings": []}
     with answering(sends(json_answer(older))) as path:
-        assert [one.text for one in daemon.daemon(StatusClient(str(path)))][1:] == [
+        assert [check.text for check in daemon.daemon(StatusClient(str(path)))][1:] == [
             f"netqosd is 0.0.9, but netqosctl is {__version__}"
         ]
 
@@ -315,21 +317,21 @@ def test_backend_probe_results(
     fake = Probed()
     fake.answer = answer
     monkeypatch.setattr(daemon, "all_backends", lambda _settings: ([fake], []))
-    found = daemon.backends(Settings(backends=used), LinkReport())
-    assert [one.verdict.value for one in found if one.name == "backend fake"] == wanted
+    checks = daemon.backends(Settings(backends=used), LinkReport())
+    assert [check.verdict.value for check in checks if check.name == "backend fake"] == wanted
 
 
 def test_a_probe_that_runs_out_of_time_names_the_daemons_deadline(monkeypatch):
     fake = Probed()
     fake.answer = TimeoutError()
     monkeypatch.setattr(daemon, "all_backends", lambda _settings: ([fake], []))
-    (found,) = daemon.backends(Settings(backends=("fake",)), LinkReport())
-    assert (found.verdict.value, found.text) == ("fail", "no response within 60 s")
+    (check,) = daemon.backends(Settings(backends=("fake",)), LinkReport())
+    assert (check.verdict.value, check.text) == ("fail", "no response within 60 s")
 
 
 def test_findings_are_converted_to_checks() -> None:
-    found = from_findings("backend tc", [info("a", "backend tc", "m"), error("b", "eth0", "n", hint="h")])
-    assert [(one.verdict.value, one.text, one.hint) for one in found] == [
+    checks = from_findings("backend tc", [info("a", "backend tc", "m"), error("b", "eth0", "n", hint="h")])
+    assert [(check.verdict.value, check.text, check.hint) for check in checks] == [
         ("ok", "m", ""),
         ("fail", "eth0: n", "h"),
     ]
@@ -345,7 +347,7 @@ def test_no_check_crashes_on_this_host(capsys: pytest.CaptureFixture[str], tmp_p
     code = main([*words, "--json"])
     answer = json.loads(capsys.readouterr().out)
     assert answer["ok"] is (code == 0)
-    assert not [one for one in answer["checks"] if "crashed" in one["text"]]
+    assert not [check for check in answer["checks"] if "crashed" in check["text"]]
     assert main(words) == code
     assert "versions" in capsys.readouterr().out
 
@@ -368,5 +370,5 @@ def test_a_crashing_check_is_reported_as_unknown() -> None:
     def crash() -> list[Check]:
         raise ZeroDivisionError("x")
 
-    (found,) = command._run_check("thing", crash)
-    assert (found.verdict, found.name) == (Verdict.UNKNOWN, "thing")
+    (check,) = command._run_check("thing", crash)
+    assert (check.verdict, check.name) == (Verdict.UNKNOWN, "thing")

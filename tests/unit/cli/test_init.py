@@ -18,9 +18,9 @@ CONFIG, UNIT = "etc/netqos/netqos.yaml", "etc/systemd/system/netqosd.service"
 
 @pytest.fixture
 def uplinks(monkeypatch):
-    found = [UplinkFacts(name="eth0", speed_bps=10**9)]
-    monkeypatch.setattr(contents, "detect_uplinks", lambda _name: found)
-    return found
+    detected_uplinks = [UplinkFacts(name="eth0", speed_bps=10**9)]
+    monkeypatch.setattr(contents, "detect_uplinks", lambda _name: detected_uplinks)
+    return detected_uplinks
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def init(tmp_path, capsys, uplinks):
     def run(*words):
         code = main(["init", "--root", str(tmp_path), "--json", *words])
         out, err = capsys.readouterr()
-        return code, ([one["result"] for one in json.loads(out)["files"]] if out else err)
+        return code, ([file_report["result"] for file_report in json.loads(out)["files"]] if out else err)
 
     return run
 
@@ -39,7 +39,7 @@ def test_it_writes_a_valid_configuration_and_a_unit_and_then_changes_nothing(ini
     assert init("--bandwidth", "500Mbit") == (0, ["created"] * 6)
     text = (tmp_path / CONFIG).read_text()
     settings = parse_and_validate((("netqos.yaml", text),))
-    assert (settings.bandwidth.rx, [one.name for one in settings.uplinks]) == (500_000_000, ["eth0"])
+    assert (settings.bandwidth.rx, [uplink.name for uplink in settings.uplinks]) == (500_000_000, ["eth0"])
     assert parse_and_validate(
         (("netqos.yaml", re.sub(r"^#(?=\w|  )", "", text, flags=re.MULTILINE)),)
     ).workloads
@@ -62,7 +62,7 @@ def test_an_edited_file_is_overwritten_only_when_asked(init, tmp_path, words, re
         (tmp_path / name).write_text("mine")
     assert init(*words)[1][:2] == results
     assert [(tmp_path / name).read_text() == "mine" for name in (CONFIG, UNIT)] == [
-        one == "kept" for one in results
+        outcome == "kept" for outcome in results
     ]
 
 
@@ -90,7 +90,7 @@ def test_nothing_is_written_without_a_valid_capacity(init, uplinks, tmp_path, wo
 
 def test_nothing_is_written_if_a_later_file_cannot_be(init, tmp_path):
     (tmp_path / "usr").write_text("")
-    assert (init()[0], [one.name for one in tmp_path.iterdir()]) == (5, ["usr"])
+    assert (init()[0], [entry.name for entry in tmp_path.iterdir()]) == (5, ["usr"])
 
 
 def test_an_installation_that_the_service_could_not_start_is_rejected():

@@ -82,9 +82,9 @@ def test_a_pod_on_the_host_network_such_as_the_agent_lacks_no_device(capsys, hos
 
 
 def test_the_metrics_have_the_observation_and_no_series_that_an_alert_would_take_for_a_fault():
-    found = values(observing())
-    assert [name for name, _ in found if "_enforced" in name or "throttled" in name] == []
-    assert named(found, "mode") == {("enforce",): 0, ("observe",): 1}
-    assert named(found, "link_full_seconds") == {("tx",): 3, ("rx",): 0}
-    assert named(found, "level_rate_bits_per_second")["tx", "L2"] == 800 * M
-    assert named(found, "pod_above_limit_seconds")[CRUNCH, "batch", "crunch", "tx"] == 3
+    metrics = values(observing())
+    assert [name for name, _ in metrics if "_enforced" in name or "throttled" in name] == []
+    assert named(metrics, "mode") == {("enforce",): 0, ("observe",): 1}
+    assert named(metrics, "link_full_seconds") == {("tx",): 3, ("rx",): 0}
+    assert named(metrics, "level_rate_bits_per_second")["tx", "L2"] == 800 * M
+    assert named(metrics, "pod_above_limit_seconds")[CRUNCH, "batch", "crunch", "tx"] == 3

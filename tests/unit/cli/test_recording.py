@@ -55,8 +55,8 @@ def agent() -> SampleAgent:
 
 @pytest.fixture
 def path(agent: SampleAgent) -> Iterator[Path]:
-    with running(agent) as found:
-        yield found
+    with running(agent) as socket_path:
+        yield socket_path
 
 
 @pytest.fixture
@@ -166,7 +166,7 @@ def test_an_existing_file_is_replaced_only_with_force(path: Path, ctl: Callable[
     assert Path("loop").read_text(encoding="ascii") == "precious\n"
     assert ctl(*words, "loop", "--force")[0] == 0
     assert stat.S_IMODE(Path("loop").stat().st_mode) == 0o600
-    assert sorted(one.name for one in Path().iterdir()) == ["link", "loop", "nowhere", "pipe"]
+    assert sorted(entry.name for entry in Path().iterdir()) == ["link", "loop", "nowhere", "pipe"]
 
 
 @pytest.mark.parametrize("change", [Path.unlink, lambda file: Path("other").replace(file)])
@@ -254,7 +254,7 @@ def test_a_daemon_restart_leaves_a_gap(ctl: Callable[..., Run]) -> None:
     with answering(answer) as socket_path:
         code, out, err = ctl("--socket", str(socket_path), "record", "loop", "--for", "1.3s")
     assert (code, err, out.count("10 rounds"), "3 gaps" in out) == (0, "", 1, True)
-    kinds = [type(one).__name__ for one in entries("loop")]
+    kinds = [type(entry).__name__ for entry in entries("loop")]
     assert kinds == [
         *["Header", *["RecordedRound"] * 5, "Gap"],
         *["Header", "Gap"],
@@ -305,11 +305,11 @@ def test_record_rejects_a_malformed_response(ctl: Callable[..., Run]) -> None:
 def test_the_stream_limit_error_is_passed_on(path: Path, ctl: Callable[..., Run], agent: SampleAgent) -> None:
     held = []
     for _ in range(16):
-        one = socket.socket(socket.AF_UNIX)
-        one.connect(str(path))
-        one.sendall(b"GET /v1/stream HTTP/1.1\r\nHost: n\r\n\r\n")
-        one.recv(10)
-        held.append(one)
+        connection = socket.socket(socket.AF_UNIX)
+        connection.connect(str(path))
+        connection.sendall(b"GET /v1/stream HTTP/1.1\r\nHost: n\r\n\r\n")
+        connection.recv(10)
+        held.append(connection)
     until_s = time.monotonic() + 10
     while agent.readers < 16 and time.monotonic() < until_s:
         time.sleep(0.01)
@@ -318,8 +318,8 @@ def test_the_stream_limit_error_is_passed_on(path: Path, ctl: Callable[..., Run]
         1,
         ["netqosctl: 16 streams are already open", "  close another stream first"],
     )
-    for one in held:
-        one.close()
+    for connection in held:
+        connection.close()
 
 
 # ------------------------------------------------------------------ replay
@@ -331,10 +331,10 @@ def test_replay_matches_the_recording_without_a_daemon(ctl: Callable[..., Run]) 
     assert (code, err) == (0, "")
     assert "every decision matches the recording" in out
     code, out, _ = ctl("replay", "loop", "--json")
-    found = json.loads(out)
-    assert (code, found["schema"], found["equal"], found["rounds"]) == (0, "netqosctl.replay/v1", True, 98)
-    assert found["gaps"] == [{"why": "the reader was too slow for 2 rounds", "rounds": 2}]
-    assert (found["node"], found["units"][0]["other"], found["differing_ticks"]) == (HEAD.node, None, None)
+    replay = json.loads(out)
+    assert (code, replay["schema"], replay["equal"], replay["rounds"]) == (0, "netqosctl.replay/v1", True, 98)
+    assert replay["gaps"] == [{"why": "the reader was too slow for 2 rounds", "rounds": 2}]
+    assert (replay["node"], replay["units"][0]["other"], replay["differing_ticks"]) == (HEAD.node, None, None)
 
 
 def test_another_policy_is_shown_beside_the_recorded_one(ctl: Callable[..., Run]) -> None:
@@ -347,7 +347,9 @@ def test_another_policy_is_shown_beside_the_recorded_one(ctl: Callable[..., Run]
     lowest = [unit[which]["levels"]["L0"]["lowest_ceiling_bps"] for which in ("recorded", "other")]
     assert (code, lowest) == (0, [800_000_000, 600_000_000])
     differences = json.loads(out)["differences"]
-    assert any("L2 keeps its guarantee of 400M" in one["other"]["reason_text"] for one in differences)
+    assert any(
+        "L2 keeps its guarantee of 400M" in difference["other"]["reason_text"] for difference in differences
+    )
 
 
 def test_a_recording_without_decisions_is_reported(ctl: Callable[..., Run]) -> None:
@@ -511,7 +513,7 @@ def test_history_includes_capacity_adjustments_in_time_order(path: Path, ctl: Ca
 def test_history_filters_and_reports_an_empty_result(path: Path, ctl: Callable[..., Run]) -> None:
     words = ["--socket", str(path), "history", "--json"]
     devices = {
-        query: [one["device"] for one in json.loads(ctl(*words, *query.split())[1])["decisions"]]
+        query: [decision["device"] for decision in json.loads(ctl(*words, *query.split())[1])["decisions"]]
         for query in (
             "--all",
             "--all --direction ingress",

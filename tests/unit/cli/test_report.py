@@ -38,12 +38,15 @@ def test_a_file_is_replaced_only_with_force_and_never_through_a_link(report, tmp
 )
 def test_a_failure_leaves_no_file(report, tmp_path, words, code):
     assert report("page.html", *words) == code
-    assert [one.name for one in tmp_path.iterdir()] == ["loop.jsonl"]
+    assert [entry.name for entry in tmp_path.iterdir()] == ["loop.jsonl"]
 
 
 @pytest.mark.parametrize("change", [{"at_s": 1e300}, {"elapsed_s": -1.0}, {"room_bps": 10**400}])
 def test_impossible_values_are_rejected_with_their_line(report, tmp_path, capsys, change):
-    rounds = [replace(one, decisions=(replace(one.decisions[0], **change),)) for one in busy_course()]
+    rounds = [
+        replace(loop_round, decisions=(replace(loop_round.decisions[0], **change),))
+        for loop_round in busy_course()
+    ]
     (tmp_path / "loop.jsonl").write_text("\n".join(written(rounds)) + "\n")
     assert (report("page.html", "--recording", "loop.jsonl"), "line 4" in capsys.readouterr().err) == (
         5,
@@ -71,7 +74,7 @@ def test_a_long_timeline_is_merged_but_not_across_a_gap():
     mean = replace(mean_of_tick(DECISION), window_s=1.0)
     means = [replace(mean, at_s=at_s) for at_s in (*range(5001), *range(6000, 11000))]
     stretches = list(Timeline(title="", means=means).stretches())
-    assert [sum(one.window_s for one in stretch) for stretch in stretches] == [5001, 5000]
+    assert [sum(point.window_s for point in stretch) for stretch in stretches] == [5001, 5000]
     assert sum(map(len, stretches)) <= MAX_POINTS
 
 

@@ -51,20 +51,20 @@ def test_json_has_every_figure(scenario: Path, capsys: pytest.CaptureFixture[str
     assert main(["--json", "simulate", str(scenario)]) == 0
     answer = json.loads(capsys.readouterr().out)
     assert answer["schema"] == "netqosctl.simulate/v1"
-    found = answer["directions"]["tx"]
-    assert found["levels"]["L1"] == {
+    egress = answer["directions"]["tx"]
+    assert egress["levels"]["L1"] == {
         "enabled": True,
         "guarantee_bps": 300_000_000,
         "ceiling_bps": 800_000_000,
     }
-    (phase,) = found["phases"]
+    (phase,) = egress["phases"]
     assert (phase["start_s"], phase["end_s"], phase["contention"]) == (0.0, 1.0, True)
     assert phase["levels"]["L0"]["rate_bps"] == pytest.approx(800_000_000, rel=0.01)
     assert phase["levels"]["L0"]["current_ceiling_bps"] == 800_000_000
     assert phase["workloads"]["slow"]["rate_bps"] == pytest.approx(40_000_000, rel=0.02)
     assert phase["workloads"]["slow"]["dropped_bps"] > 0
-    assert found["series"]["at_s"] == [pytest.approx(0.1 * place) for place in range(1, 11)]
-    assert len(found["series"]["levels"]["L2"]["rate_bps"]) == 10
+    assert egress["series"]["at_s"] == [pytest.approx(0.1 * place) for place in range(1, 11)]
+    assert len(egress["series"]["levels"]["L2"]["rate_bps"]) == 10
 
 
 def test_ignored_configuration_keys_are_reported(scenario: Path, capsys: pytest.CaptureFixture[str]) -> None:

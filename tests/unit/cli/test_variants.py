@@ -171,18 +171,18 @@ def settings(*texts):
 def test_the_error_points_at_the_cause(text, line, column):
     with pytest.raises(Rejected) as refused:
         settings(text)
-    assert [(one.line, one.column) for one in refused.value.located] == [(line, column)]
+    assert [(problem.line, problem.column) for problem in refused.value.located] == [(line, column)]
 
 
 def test_paths_and_backend_options_stay_as_written():
-    found = settings("paths: {net: /srv/a\u2013b}\nbackendOptions: {x: {tx: 1Mbit, note: '\u201ca\u00a0b'}}")
-    assert str(found.paths.net) == "/srv/a\u2013b"
-    assert found.backend_options == {"x": {"tx": "1Mbit", "note": "\u201ca\u00a0b"}}
+    parsed = settings("paths: {net: /srv/a\u2013b}\nbackendOptions: {x: {tx: 1Mbit, note: '\u201ca\u00a0b'}}")
+    assert str(parsed.paths.net) == "/srv/a\u2013b"
+    assert parsed.backend_options == {"x": {"tx": "1Mbit", "note": "\u201ca\u00a0b"}}
 
 
 def test_a_level_key_merges_across_files_in_either_case():
-    found = settings("policy: {levels: {L1: {txMin: 1M, txMax: 5M}}}", "policy: {levels: {l1: {txMax: 9M}}}")
-    level = found.policy.levels[Level.L1]
+    parsed = settings("policy: {levels: {L1: {txMin: 1M, txMax: 5M}}}", "policy: {levels: {l1: {txMax: 9M}}}")
+    level = parsed.policy.levels[Level.L1]
     assert (level.guarantee.tx, level.ceiling.tx) == (1_000_000, 9_000_000)
 
 
@@ -197,8 +197,8 @@ def test_a_list_of_ports_in_braces_is_not_taken_for_a_decimal():
 
 
 def test_auto_takes_a_total_with_a_unit():
-    found = settings("node: {bandwidth: auto 10 Gbit/s}")
-    assert (found.bandwidth.rx, found.follows.rx) == (10_000_000_000, True)
+    parsed = settings("node: {bandwidth: auto 10 Gbit/s}")
+    assert (parsed.bandwidth.rx, parsed.follows.rx) == (10_000_000_000, True)
 
 
 def test_an_address_may_have_a_host_prefix_only():
@@ -259,8 +259,8 @@ def test_limit_takes_units_and_days(capsys):
 
 
 def test_other_options_take_units():
-    (top,) = (one for one in COMMANDS if one.name == "top")
-    (interval,) = (one.type for one in top.arguments if one.name == "--interval")
+    (top,) = (command for command in COMMANDS if command.name == "top")
+    (interval,) = (argument.type for argument in top.arguments if argument.name == "--interval")
     assert [interval(text) for text in ("2s", "500ms", "2", ".5")] == [2, 0.5, 2, 0.5]
     demo = demo_parser().parse_args(["--total", "1Gbit", "--seconds", "1m"])
     assert (demo.total, demo.seconds) == (1_000_000_000, 60)

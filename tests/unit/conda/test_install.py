@@ -115,12 +115,14 @@ def test_the_lock_pins_every_environment_by_hash_and_names_no_host(tmp_path):
     locked = read_lock()
     assert set(locked) == set(ENVIRONMENTS) == {environment for environment, _ in PROGRAMS.values()}
     for name, packages in locked.items():
-        for one in packages:
-            assert re.fullmatch(r"(linux-64|noarch)/[^/]+", one.file)
-            assert re.fullmatch(r"[0-9a-f]{64}", one.sha256)
+        for package in packages:
+            assert re.fullmatch(r"(linux-64|noarch)/[^/]+", package.file)
+            assert re.fullmatch(r"[0-9a-f]{64}", package.sha256)
         for spec in ENVIRONMENTS[name]:
             pattern = "*/" + "-".join([*spec.split(), "*"][:2])
-            assert any(Path(one.file).match(pattern) for one in packages), f"{spec}: run ./dev lock-programs"
+            assert any(Path(package.file).match(pattern) for package in packages), (
+                f"{spec}: run ./dev lock-programs"
+            )
     write_lock(locked, tmp_path / "lock")
     assert (tmp_path / "lock").read_bytes() == LOCK.read_bytes()
 

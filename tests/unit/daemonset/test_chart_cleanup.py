@@ -47,8 +47,8 @@ def patched(hook: ModuleType, before: Document) -> Document:
     pod_patch, pod = patch["spec"]["template"]["spec"], after["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     container.update(pod_patch["containers"][0])
-    found = {key: value for key, value in container.items() if value is not None}
-    pod.update(pod_patch, containers=[found])
+    patched_container = {key: value for key, value in container.items() if value is not None}
+    pod.update(pod_patch, containers=[patched_container])
     return after
 
 
@@ -57,10 +57,10 @@ NEW = daemonset("netqos:0.2.0", "50%", port=9555, grace_s=20)
 
 
 def test_first_read_is_retried(hook: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
-    found = daemonset("a", "10%")
+    document = daemonset("a", "10%")
     monkeypatch.setattr(hook, "INTERVAL_S", 0)
-    monkeypatch.setattr(hook, "call", Mock(side_effect=[ConnectionRefusedError(), TimeoutError(), found]))
-    assert hook.first_read() is found
+    monkeypatch.setattr(hook, "call", Mock(side_effect=[ConnectionRefusedError(), TimeoutError(), document]))
+    assert hook.first_read() is document
 
 
 def test_state_saved_by_a_killed_run_is_restored(hook: ModuleType) -> None:

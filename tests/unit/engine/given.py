@@ -130,7 +130,7 @@ def composed(
         settings=settings,
         slo=slo,
         pods=pods,
-        overrides={one.uid: one for one in overrides},
+        overrides={override.uid: override for override in overrides},
         node=node,
         last_good=last_good,
         complete=complete,

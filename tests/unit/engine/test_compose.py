@@ -110,7 +110,7 @@ def test_a_whole_node() -> None:
 def test_missing_uplinks_differ_from_no_uplinks() -> None:
     gone = [UplinkFacts(name=IfName(name), present=False, is_up=False) for name in ("up9", "up3")]
     there = composed([], node=replace(NODE, uplinks=(*NODE.uplinks, *gone))).desired
-    assert ([one.name for one in there.uplinks], there.missing_uplinks) == (["up0"], ("up3", "up9"))
+    assert ([uplink.name for uplink in there.uplinks], there.missing_uplinks) == (["up0"], ("up3", "up9"))
     away = composed([], node=replace(NODE, uplinks=tuple(gone))).desired
     assert (away.uplinks, away.missing_uplinks) == ((), ("up3", "up9"))
     unnamed = composed([], node=replace(NODE, uplinks=())).desired
@@ -144,10 +144,10 @@ def test_an_unknown_total_disables_levels_and_is_reported() -> None:
     assert result.desired.directions.tx.levels is not None
     assert result.desired.directions.rx == DesiredDirection(total_bps=None, levels=None)
     assert result.total_sources == PerDirection(tx="file", rx="unknown")
-    (found,) = result.findings
-    assert (found.code, found.severity) == ("total-unknown", Severity.ERROR)
+    (finding,) = result.findings
+    assert (finding.code, finding.severity) == ("total-unknown", Severity.ERROR)
     amounts = "node.bandwidth: {tx: 1G, rx: 10G} with this node's values"
-    assert found.hint == f"set {amounts}, or use an uplink whose speed can be read"
+    assert finding.hint == f"set {amounts}, or use an uplink whose speed can be read"
 
 
 @pytest.mark.parametrize(
@@ -162,18 +162,18 @@ def test_auto_without_a_start_value_leaves_the_total_unknown(
 ) -> None:
     uplinks = (ConfiguredUplink(name=UPLINK.name, follows=own),)
     settings = replace(SETTINGS, bandwidth=PerDirection(tx=None, rx=600 * M), follows=auto, uplinks=uplinks)
-    (found,) = composed(settings=settings, node=NO_SPEED).findings
-    assert found.code == "total-unknown"
-    assert "tx total" in found.message
-    assert "auto 10G" in found.message
-    assert found.hint.startswith(f"set node.bandwidth: {example} with this node's values")
+    (finding,) = composed(settings=settings, node=NO_SPEED).findings
+    assert finding.code == "total-unknown"
+    assert "tx total" in finding.message
+    assert "auto 10G" in finding.message
+    assert finding.hint.startswith(f"set node.bandwidth: {example} with this node's values")
 
 
 def test_with_kubernetes_the_hint_for_an_unknown_total_names_the_nodeslo() -> None:
     settings = replace(SETTINGS, bandwidth=NO_LIMITS, kubernetes=KubernetesSettings(enable=Toggle.ON))
-    hints = [one.hint for one in composed(settings=settings, node=NO_SPEED).findings]
+    hints = [finding.hint for finding in composed(settings=settings, node=NO_SPEED).findings]
     prefix = "set systemStrategy.totalNetworkBandwidth of the NodeSLO, or node.bandwidth: {tx: 10G, rx: 10G} with this"
-    assert [one.startswith(prefix) for one in hints] == [True, True]
+    assert [hint.startswith(prefix) for hint in hints] == [True, True]
 
 
 def test_an_unknown_total_is_no_problem_while_network_qos_is_off() -> None:
@@ -227,7 +227,7 @@ def test_an_oversized_guarantee_is_adjusted_regardless_of_earlier_values() -> No
     assert tx is not None
     assert rx is not None
     assert (tx.l1.guarantee_bps, rx.l1.guarantee_bps) == (250 * M, 588 * M)
-    assert [one.subject for one in after.findings] == ["policy L1 rx"]
+    assert [finding.subject for finding in after.findings] == ["policy L1 rx"]
 
 
 def test_an_unparsable_class_keeps_its_applied_bands() -> None:
@@ -273,7 +273,10 @@ def test_a_recreated_pod_with_the_same_name_is_a_new_pod() -> None:
     old, new = pod("prod/web-0", {OWN_TX: "10M"}, uid="A"), pod("prod/web-0", {OWN_TX: "abc"}, uid="B")
     before = composed([old])
     both = composed([old, new], last_good=before.last_good)
-    assert [(one.uid, one.limits_bps.tx) for one in both.desired.pods] == [("A", 10 * M), ("B", None)]
+    assert [(desired_pod.uid, desired_pod.limits_bps.tx) for desired_pod in both.desired.pods] == [
+        ("A", 10 * M),
+        ("B", None),
+    ]
     after = composed([new], last_good=both.last_good)
     assert after.desired.pods[0].limits_bps.tx is None
     assert PodUid("A") not in after.last_good.limits
@@ -281,8 +284,10 @@ def test_a_recreated_pod_with_the_same_name_is_a_new_pod() -> None:
 
 def test_of_two_pods_with_one_uid_one_stays() -> None:
     result = composed([pod("prod/b", uid="A"), pod("prod/a", uid="A")])
-    assert [one.name for one in result.desired.pods] == ["prod/a"]
-    assert [(one.code, one.subject) for one in result.findings] == [("duplicate-uid", "pod prod/b")]
+    assert [desired_pod.name for desired_pod in result.desired.pods] == ["prod/a"]
+    assert [(finding.code, finding.subject) for finding in result.findings] == [
+        ("duplicate-uid", "pod prod/b")
+    ]
 
 
 def test_last_good_values_are_kept_until_all_sources_deliver() -> None:
@@ -309,11 +314,11 @@ def test_a_second_pass_over_the_same_inputs_changes_nothing() -> None:
 def test_egress_limits_on_several_uplinks_are_reported() -> None:
     two = replace(NODE, uplinks=(UPLINK, replace(UPLINK, name=IfName("up1"), index=3)))
     pods = [pod("prod/a", {OWN_TX: "10M"}), pod("prod/b")]
-    found = [
+    codes_per_case = [
         codes(composed(some, node=node).findings)
         for some, node in ((pods, two), (pods[1:], two), (pods, NODE))
     ]
-    assert found == [["uplinks-share-total", "limits-by-uplink"], ["uplinks-share-total"], []]
+    assert codes_per_case == [["uplinks-share-total", "limits-by-uplink"], ["uplinks-share-total"], []]
 
 
 def test_only_accepted_values_become_last_good() -> None:

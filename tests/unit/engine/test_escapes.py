@@ -21,11 +21,11 @@ HARMLESS = {"within-node", "flood-beside-host"}
 
 def replay(readings):
     """Return the pod's escape, or None, after each reading."""
-    state, found = EscapeState(), []
-    for one in readings:
-        state = escapes.step(state, one)
-        found.append(state.escapes.get("pod"))
-    return found
+    state, pod_escapes = EscapeState(), []
+    for reading in readings:
+        state = escapes.step(state, reading)
+        pod_escapes.append(state.escapes.get("pod"))
+    return pod_escapes
 
 
 def recorded(case):
@@ -42,11 +42,11 @@ def recorded(case):
 
 @pytest.mark.parametrize("case", sorted(RECORDED.keys() - HARMLESS))
 def test_a_recorded_escape_is_reported_after_30_seconds(case):
-    found = replay(recorded(case))
-    assert found[:5] == [None] * 5
-    assert all(found[5:])
-    assert found[-1].rate_bps == pytest.approx(5 * M, rel=0.2)
-    assert found[-1].counted_bps < 0.01 * M
+    pod_escapes = replay(recorded(case))
+    assert pod_escapes[:5] == [None] * 5
+    assert all(pod_escapes[5:])
+    assert pod_escapes[-1].rate_bps == pytest.approx(5 * M, rel=0.2)
+    assert pod_escapes[-1].counted_bps < 0.01 * M
 
 
 @pytest.mark.parametrize("case", sorted(HARMLESS))
@@ -107,4 +107,4 @@ def test_the_warning_names_both_rates_and_does_not_change_with_noise():
     [([IDLE, ESCAPING], [True, True]), ([IDLE, IDLE], [True, False]), ([interval(limit=5)], [False])],
 )
 def test_the_warning_outlasts_a_pause_but_not_its_cause(later, expected):
-    assert [bool(one) for one in replay(constructed(*[ESCAPING] * 5, *later))[6:]] == expected
+    assert [bool(escape) for escape in replay(constructed(*[ESCAPING] * 5, *later))[6:]] == expected

@@ -26,8 +26,8 @@ def from_slo(spec: object, text: str = "") -> Composition:
 
 
 def node_values(composition: Composition) -> dict[str, int]:
-    found: dict[str, int] = json.loads(node_file(composition.desired) or b"{}")
-    return found
+    values: dict[str, int] = json.loads(node_file(composition.desired) or b"{}")
+    return values
 
 
 def classes(**levels: object) -> dict[str, object]:
@@ -74,7 +74,7 @@ def test_oversubscribed_requests_leave_l0_its_minimum(ls: object, be: object) ->
     assert rx is not None
     assert tx.l0.guarantee_bps >= 10_000_000
     assert (rx.l1.guarantee_bps, rx.l2.guarantee_bps) == (300_000_000, 200_000_000)
-    assert {one.subject for one in result.findings} <= {"policy L1 tx", "policy L2 tx"}
+    assert {finding.subject for finding in result.findings} <= {"policy L1 tx", "policy L2 tx"}
     assert result.findings
 
 
@@ -189,7 +189,9 @@ policy:
 
 def test_a_policy_finding_names_the_line_in_the_file() -> None:
     result = composed(settings=settings_of(f"{WRONG_FILE}node: {{bandwidth: {{tx: 1G, rx: 3G}}}}\n"))
-    assert [(one.subject, one.severity) for one in result.findings if one.code == "invalid-policy"] == [
+    assert [
+        (finding.subject, finding.severity) for finding in result.findings if finding.code == "invalid-policy"
+    ] == [
         ("policy L1 tx (netqos.yaml line 4)", Severity.WARNING),
         ("policy L2 rx (netqos.yaml line 6)", Severity.WARNING),
     ]
@@ -197,7 +199,7 @@ def test_a_policy_finding_names_the_line_in_the_file() -> None:
 
 def test_a_finding_about_a_nodeslo_value_has_no_line() -> None:
     result = from_slo(upstream(lsClass={"enable": True, "egressLimit": "3G"}), WRONG_FILE)
-    assert [one.subject for one in result.findings if one.code == "invalid-policy"] == [
+    assert [finding.subject for finding in result.findings if finding.code == "invalid-policy"] == [
         "policy L1 tx",
         "policy L2 rx (netqos.yaml line 6)",
     ]

@@ -44,11 +44,13 @@ def test_auto_shapes_only_pulls(value):
 
 def test_auto_shapes_the_runtime_but_not_the_kubelet():
     cgroups = (("/system.slice/containerd.service", 1), ("/system.slice/kubelet.service", 2))
-    found = composed(settings=settings("auto"), node=replace(NODE, critical_cgroups=cgroups))
-    assert with_pulls(found, {"tc": math.inf}).desired.critical_cgroups == cgroups[1:]
-    assert with_pulls(found, {"tc": 0}).desired.critical_cgroups == cgroups
-    found = composed(settings=settings("auto", enable=False), node=replace(NODE, critical_cgroups=cgroups))
-    assert with_pulls(found, {"tc": math.inf}).desired.critical_cgroups == cgroups
+    composition = composed(settings=settings("auto"), node=replace(NODE, critical_cgroups=cgroups))
+    assert with_pulls(composition, {"tc": math.inf}).desired.critical_cgroups == cgroups[1:]
+    assert with_pulls(composition, {"tc": 0}).desired.critical_cgroups == cgroups
+    composition = composed(
+        settings=settings("auto", enable=False), node=replace(NODE, critical_cgroups=cgroups)
+    )
+    assert with_pulls(composition, {"tc": math.inf}).desired.critical_cgroups == cgroups
 
 
 @pytest.mark.parametrize(
@@ -62,8 +64,8 @@ def test_auto_shapes_the_runtime_but_not_the_kubelet():
 )
 def test_auto_is_off_where_it_cannot_work_or_would_harm(max_totals_bps, kind, obstacle):
     node = replace(NODE, tunnels=(Tunnel(name="vpn0", index=9, mtu=1400, kind=kind),))
-    found = with_pulls(composed(settings=settings("auto"), node=node), max_totals_bps)
-    assert (found.pulls_obstacle, downloads_level(found.desired)) == (
+    composition = with_pulls(composed(settings=settings("auto"), node=node), max_totals_bps)
+    assert (composition.pulls_obstacle, downloads_level(composition.desired)) == (
         obstacle,
         None if obstacle else Level.L1,
     )

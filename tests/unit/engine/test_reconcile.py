@@ -7,11 +7,11 @@ from netqos.model.plan import Verb
 def test_difference_keeps_the_order_of_both_sides() -> None:
     desired = {"d": 1, "b": 2, "a": 3, "e": 9}
     observed = {"z": 0, "a": 4, "b": 2, "c": 5, "e": 8}
-    found = diff(desired, observed)
-    assert found == Difference(
+    difference = diff(desired, observed)
+    assert difference == Difference(
         creates={"d": 1}, changes={"a": Change(4, 3), "e": Change(8, 9)}, deletes={"z": 0, "c": 5}
     )
-    assert (list(found.changes), list(found.deletes)) == (["a", "e"], ["z", "c"])
+    assert (list(difference.changes), list(difference.deletes)) == (["a", "e"], ["z", "c"])
 
 
 def test_equal_states_have_no_difference() -> None:

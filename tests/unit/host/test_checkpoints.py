@@ -110,13 +110,13 @@ class JsonStore:
 def exact(value: object) -> object:
     """Pair each part with its type, because 1, 1.0, True and Fraction(1) compare equal."""
     if isinstance(value, dict):
-        return sorted((repr(key), exact(one)) for key, one in value.items())
+        return sorted((repr(key), exact(part)) for key, part in value.items())
     if isinstance(value, frozenset):
         return sorted(map(repr, value))
     if isinstance(value, tuple):
-        return [exact(one) for one in value]
+        return [exact(part) for part in value]
     if dataclasses.is_dataclass(value):
-        return type(value), [exact(getattr(value, one.name)) for one in dataclasses.fields(value)]
+        return type(value), [exact(getattr(value, field.name)) for field in dataclasses.fields(value)]
     return type(value), value
 
 
@@ -128,18 +128,18 @@ def _memory(folder: Path) -> AgentCheckpoints:
 def test_last_good_round_trips(value: LastGood) -> None:
     store = JsonStore()
     AgentCheckpoints(store).last_good.save(value)
-    found = AgentCheckpoints(store).last_good.load()
-    assert found == value
-    assert exact(found) == exact(value)
+    loaded = AgentCheckpoints(store).last_good.load()
+    assert loaded == value
+    assert exact(loaded) == exact(value)
 
 
 @given(st.lists(overrides).map(tuple))
 def test_overrides_round_trip(value: tuple[Override, ...]) -> None:
     store = JsonStore()
     AgentCheckpoints(store).overrides.save(value)
-    found = AgentCheckpoints(store).overrides.load()
-    assert found == value
-    assert exact(found) == exact(value)
+    loaded = AgentCheckpoints(store).overrides.load()
+    assert loaded == value
+    assert exact(loaded) == exact(value)
 
 
 @given(st.lists(st.tuples(st.text(), st.text())).map(tuple))

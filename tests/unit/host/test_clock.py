@@ -36,8 +36,8 @@ def test_an_unknown_boot_id_matches_no_earlier_boot(tmp_path: Path, content: byt
     folder.mkdir(parents=True)
     if content is not None:
         (folder / "boot_id").write_bytes(content)
-    one, other = SystemClock(tmp_path), SystemClock(tmp_path)
-    assert one.boot_id() == one.boot_id() != other.boot_id()
+    clock, other = SystemClock(tmp_path), SystemClock(tmp_path)
+    assert clock.boot_id() == clock.boot_id() != other.boot_id()
 
 
 def test_the_fake_clock_advances_like_the_real_one() -> None:

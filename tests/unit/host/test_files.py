@@ -62,7 +62,7 @@ class TestReplace:
         self, store: AtomicFiles, folder: Path, umask: int
     ) -> None:
         assert store.replace(folder / "node", SMALL)
-        assert [mode(one) for one in (folder.parent, folder, folder / "node")] == [0o755, 0o755, 0o644]
+        assert [mode(path) for path in (folder.parent, folder, folder / "node")] == [0o755, 0o755, 0o644]
 
     def test_a_real_full_file_system(self, store: AtomicFiles, folder: Path) -> None:
         folder.mkdir(parents=True)

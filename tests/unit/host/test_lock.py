@@ -44,11 +44,11 @@ def test_a_full_backlog_does_not_block_startup(name: str) -> None:
         squatter.bind(name)
         squatter.listen(0)
         for _ in range(4):
-            one = waiting.enter_context(
+            client = waiting.enter_context(
                 socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
             )
-            one.connect_ex(name)
-        assert [one.code for one in InstanceLock(name).findings] == ["claim-taken"]
+            client.connect_ex(name)
+        assert [finding.code for finding in InstanceLock(name).findings] == ["claim-taken"]
 
 
 def test_the_lock_ends_with_its_process(name: str) -> None:

@@ -27,7 +27,7 @@ def workload(**match: object) -> WorkloadSettings:
 
 
 def codes(facts: PodFacts) -> list[str]:
-    return [one.code for one in facts.findings]
+    return [finding.code for finding in facts.findings]
 
 
 @pytest.fixture
@@ -53,8 +53,10 @@ def test_the_nodes_facts(host: FakeHost) -> None:
     reported = info("uplink-is-bond", "eth0", "...")
     host.make("/system.slice/kubelet.service")
     host.put("/", "cgroup.type", "domain")
-    found = NodeSurvey("worker-1").look(LinkReport(uplinks=(uplink,), findings=(reported,)), host.cgroups())
-    assert found == NodeFacts(
+    node_facts = NodeSurvey("worker-1").look(
+        LinkReport(uplinks=(uplink,), findings=(reported,)), host.cgroups()
+    )
+    assert node_facts == NodeFacts(
         name="worker-1",
         uplinks=(uplink,),
         critical_cgroups=(
@@ -97,11 +99,11 @@ def test_an_address_workload_carries_its_settings(host: FakeHost) -> None:
 
 @pytest.mark.parametrize("own", ["198.18.0.2", "fd00:77::2", "fd00:77:0::0:2", "::ffff:198.18.0.2"])
 def test_an_address_of_the_node_is_refused(host: FakeHost, own: str) -> None:
-    (found,) = WorkloadFacts().look(
+    (pod_facts,) = WorkloadFacts().look(
         (workload(addresses=(own, "10.88.0.10")),), host.cgroups(), own_addresses=OWN
     )
-    assert found.addresses == ("10.88.0.10",)
-    assert codes(found) == ["address-of-node"]
+    assert pod_facts.addresses == ("10.88.0.10",)
+    assert codes(pod_facts) == ["address-of-node"]
 
 
 def test_unchanged_workloads_keep_their_objects(host: FakeHost) -> None:
@@ -112,43 +114,47 @@ def test_unchanged_workloads_keep_their_objects(host: FakeHost) -> None:
 
 def test_an_address_that_becomes_the_nodes_is_refused_from_then_on(host: FakeHost) -> None:
     facts, listed = WorkloadFacts(), (workload(addresses=("10.88.0.10",)),)
-    (found,) = facts.look(listed, host.cgroups(), own_addresses=OWN)
-    assert codes(found) == []
-    (found,) = facts.look(listed, host.cgroups(), own_addresses=OWN | {"10.88.0.10"})
-    assert codes(found) == ["address-of-node"]
+    (pod_facts,) = facts.look(listed, host.cgroups(), own_addresses=OWN)
+    assert codes(pod_facts) == []
+    (pod_facts,) = facts.look(listed, host.cgroups(), own_addresses=OWN | {"10.88.0.10"})
+    assert codes(pod_facts) == ["address-of-node"]
 
 
 @pytest.mark.parametrize("match", [{"unit": "nginx.service"}, {"cgroup": NGINX}])
 def test_a_workload_appears_with_its_cgroup(host: FakeHost, match: dict[str, object]) -> None:
     cgroups = host.cgroups()
-    (found,) = WorkloadFacts().look((workload(**match),), cgroups, own_addresses=OWN)
-    assert (found.cgroup, found.cgroup_id, found.host_network) == (match.get("cgroup"), None, True)
-    assert codes(found) == ["workload-pending"]
-    assert str(next(iter(match.values()))) in found.findings[0].message
+    (pod_facts,) = WorkloadFacts().look((workload(**match),), cgroups, own_addresses=OWN)
+    assert (pod_facts.cgroup, pod_facts.cgroup_id, pod_facts.host_network) == (
+        match.get("cgroup"),
+        None,
+        True,
+    )
+    assert codes(pod_facts) == ["workload-pending"]
+    assert str(next(iter(match.values()))) in pod_facts.findings[0].message
     host.make(NGINX)
-    (found,) = WorkloadFacts().look((workload(**match),), cgroups, own_addresses=OWN)
-    assert (found.cgroup, found.cgroup_id, found.host_network) == (NGINX, host.inode(NGINX), True)
-    assert codes(found) == []
+    (pod_facts,) = WorkloadFacts().look((workload(**match),), cgroups, own_addresses=OWN)
+    assert (pod_facts.cgroup, pod_facts.cgroup_id, pod_facts.host_network) == (NGINX, host.inode(NGINX), True)
+    assert codes(pod_facts) == []
 
 
 def test_a_workload_in_another_pid_namespace_is_reported(host: FakeHost) -> None:
     host.put(NGINX, "cgroup.procs", "0\n0\n")
-    (found,) = WorkloadFacts().look((workload(unit="nginx.service"),), host.cgroups(), own_addresses=OWN)
-    assert (found.cgroup, codes(found)) == (NGINX, ["workload-not-seen"])
+    (pod_facts,) = WorkloadFacts().look((workload(unit="nginx.service"),), host.cgroups(), own_addresses=OWN)
+    assert (pod_facts.cgroup, codes(pod_facts)) == (NGINX, ["workload-not-seen"])
 
 
 def test_one_process_with_a_private_network_does_not_unshape_its_slice(host):
     host.run("/web.slice/a.service", 77, network=2)
     host.run("/web.slice/b.service", 78, network=1)
-    (found,) = WorkloadFacts().look((workload(cgroup="/web.slice"),), host.cgroups(), own_addresses=OWN)
-    assert (found.host_network, codes(found)) == (True, [])
+    (pod_facts,) = WorkloadFacts().look((workload(cgroup="/web.slice"),), host.cgroups(), own_addresses=OWN)
+    assert (pod_facts.host_network, codes(pod_facts)) == (True, [])
 
 
 def test_a_workload_in_another_network_namespace_is_reported(host: FakeHost) -> None:
     host.run("/machine.slice/web.scope/payload", 77, network=2)
-    (found,) = WorkloadFacts().look((workload(unit="web.scope"),), host.cgroups(), own_addresses=OWN)
-    assert (found.cgroup, found.host_network) == ("/machine.slice/web.scope", False)
-    assert codes(found) == ["workload-in-another-namespace"]
+    (pod_facts,) = WorkloadFacts().look((workload(unit="web.scope"),), host.cgroups(), own_addresses=OWN)
+    assert (pod_facts.cgroup, pod_facts.host_network) == ("/machine.slice/web.scope", False)
+    assert codes(pod_facts) == ["workload-in-another-namespace"]
 
 
 @pytest.mark.parametrize(
@@ -165,13 +171,13 @@ def test_cgroup_v1_depends_on_net_cls(tmp_path: Path, mode: str, expected: list[
         (host.cgroup / "net_cls,net_prio").mkdir()
         (host.cgroup / "net_cls,net_prio/net_cls.classid").write_text("0")
     host.make(NGINX)
-    (found,) = WorkloadFacts().look((workload(unit="nginx.service"),), host.cgroups(), own_addresses=OWN)
-    assert found.cgroup_id is None
-    assert codes(found) == expected
+    (pod_facts,) = WorkloadFacts().look((workload(unit="nginx.service"),), host.cgroups(), own_addresses=OWN)
+    assert pod_facts.cgroup_id is None
+    assert codes(pod_facts) == expected
 
 
 def test_one_workload_does_not_disturb_the_next(host: FakeHost) -> None:
     listed = (workload(unit="missing.service"), workload(addresses=("198.18.0.2",)), workload(cgroup=NGINX))
     host.make(NGINX)
-    found = WorkloadFacts().look(listed, host.cgroups(), own_addresses=OWN)
-    assert [codes(one) for one in found] == [["workload-pending"], ["address-of-node"], []]
+    pods = WorkloadFacts().look(listed, host.cgroups(), own_addresses=OWN)
+    assert [codes(pod_facts) for pod_facts in pods] == [["workload-pending"], ["address-of-node"], []]

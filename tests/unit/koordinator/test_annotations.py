@@ -26,7 +26,9 @@ def read(annotations: dict[str, str], labels: dict[str, str] | None = None) -> A
 
 
 def amounts(annotations: dict[str, str]) -> PerDirection[tuple[Amount | None, ...]]:
-    return read(annotations).limits.map(lambda candidates: tuple(one.amount for one in candidates))
+    return read(annotations).limits.map(
+        lambda candidates: tuple(candidate.amount for candidate in candidates)
+    )
 
 
 def network_qos(text: str) -> PerDirection[tuple[Amount | None, ...]]:
@@ -56,13 +58,13 @@ def test_limits_are_in_order_of_precedence() -> None:
             NETWORK_QOS: '{"egressLimit": "20M", "ingressLimit": 40}',
         }
     )
-    assert [(one.source, one.value, one.amount) for one in inputs.limits.tx] == [
+    assert [(candidate.source, candidate.value, candidate.amount) for candidate in inputs.limits.tx] == [
         ("annotation koordinator.sh/networkQOS egressLimit", "20M", 20_000_000),
         ("annotation koordinator.sh/qos-config", "30M", 30_000_000),
         ("annotation koordinator.sh/egress-bandwidth", "10M", 10_000_000),
         ("annotation kubernetes.io/egress-bandwidth", "100M", 100_000_000),
     ]
-    assert [(one.source, one.value, one.amount) for one in inputs.limits.rx] == [
+    assert [(candidate.source, candidate.value, candidate.amount) for candidate in inputs.limits.rx] == [
         ("annotation koordinator.sh/networkQOS ingressLimit", "40", Percent(40)),
         ("annotation kubernetes.io/ingress-bandwidth", "200M", 200_000_000),
     ]
@@ -72,7 +74,7 @@ def test_limits_are_in_order_of_precedence() -> None:
 def test_the_kubernetes_annotations_can_be_ignored() -> None:
     annotations = {"kubernetes.io/egress-bandwidth": "100M", "koordinator.sh/egress-bandwidth": "10M"}
     inputs = parse_annotations(annotations, {}, subject=SUBJECT, kubernetes_limits=False)
-    assert [one.amount for one in inputs.limits.tx] == [10_000_000]
+    assert [candidate.amount for candidate in inputs.limits.tx] == [10_000_000]
 
 
 @pytest.mark.parametrize("text", ["0", "-0", "0M"])
@@ -104,8 +106,8 @@ def test_an_invalid_quantity_rejects_only_its_direction(key: str, text: str) -> 
     assert candidate.finding.message.startswith(f"annotation {key}: ")
     assert inputs.findings == (candidate.finding,)
     assert len(candidate.value) < 100
-    assert [one.amount for one in inputs.limits.rx] == [20_000_000]
-    assert [one.level for one in inputs.levels] == [Level.L2]
+    assert [candidate.amount for candidate in inputs.limits.rx] == [20_000_000]
+    assert [candidate.level for candidate in inputs.levels] == [Level.L2]
 
 
 @pytest.mark.parametrize(
@@ -135,8 +137,8 @@ def test_network_qos_sets_each_direction(text: str, tx: tuple[Amount], rx: tuple
 )
 def test_one_wrong_direction_of_network_qos_leaves_the_other(value: str) -> None:
     inputs = read({NETWORK_QOS: f'{{"ingressLimit": {value}, "egressLimit": "2k"}}'})
-    assert [one.amount for one in inputs.limits.tx] == [2_000]
-    assert [one.amount for one in inputs.limits.rx] == [None]
+    assert [candidate.amount for candidate in inputs.limits.tx] == [2_000]
+    assert [candidate.amount for candidate in inputs.limits.rx] == [None]
     assert codes(inputs) == [Code.LIMIT.value]
 
 
@@ -175,14 +177,14 @@ def test_hostile_text_rejects_both_directions_with_one_finding(text: str) -> Non
     assert network_qos(text) == PerDirection(tx=(None,), rx=(None,))
     assert codes(inputs) == [Code.LIMIT.value]
     assert len(inputs.findings[0].message) < 600
-    assert [one.level for one in inputs.levels] == [Level.L0]
+    assert [candidate.level for candidate in inputs.levels] == [Level.L0]
 
 
 def test_an_unknown_key_is_reported_and_known_keys_apply() -> None:
     inputs = read({NETWORK_QOS: '{"egresLimit": "10M", "ingressLimit": "20M"}'})
     assert codes(inputs) == [Code.UNKNOWN_KEY.value]
     assert "did you mean egressLimit?" in inputs.findings[0].message
-    assert [one.amount for one in inputs.limits.rx] == [20_000_000]
+    assert [candidate.amount for candidate in inputs.limits.rx] == [20_000_000]
 
 
 @pytest.mark.parametrize(
@@ -235,12 +237,12 @@ def test_a_class_in_the_wrong_case_gets_the_right_one_as_a_hint() -> None:
 def test_the_class_mapping_can_be_replaced() -> None:
     labels = {"koordinator.sh/qosClass": "LS"}
     inputs = parse_annotations({}, labels, subject=SUBJECT, classes={"LS": Level.L0})
-    assert [one.level for one in inputs.levels] == [Level.L0]
+    assert [candidate.level for candidate in inputs.levels] == [Level.L0]
 
 
 def test_the_annotation_precedes_the_label() -> None:
     inputs = read({"koordinator.sh/net-qos-class": "nope"}, {"koordinator.sh/qosClass": "BE"})
-    assert [one.level for one in inputs.levels] == [None, Level.L2]
+    assert [candidate.level for candidate in inputs.levels] == [None, Level.L2]
 
 
 def test_an_invalid_rule_rejects_its_direction_but_not_the_limit() -> None:
@@ -251,7 +253,7 @@ def test_an_invalid_rule_rejects_its_direction_but_not_the_limit() -> None:
         tx=None,
         rx=(Rule(matches=(PortMatch(ranges=(PortRange(low=443, high=443),), expression="=443"),), dscp=46),),
     )
-    assert [one.amount for one in inputs.limits.tx] == [30_000_000]
+    assert [candidate.amount for candidate in inputs.limits.tx] == [30_000_000]
     assert codes(inputs) == [Code.RULES.value]
     assert inputs.findings[0].message.startswith(
         "annotation koordinator.sh/qos-config: egress[0].actions[0].value: 99 is not a DSCP"
@@ -261,7 +263,7 @@ def test_an_invalid_rule_rejects_its_direction_but_not_the_limit() -> None:
 def test_an_invalid_whole_pod_limit_rejects_no_rule() -> None:
     inputs = read({CONFIG: json.dumps({"egress": [whole_pod("10m")]})})
     assert inputs.rules == PerDirection(tx=(), rx=())
-    assert [one.amount for one in inputs.limits.tx] == [None]
+    assert [candidate.amount for candidate in inputs.limits.tx] == [None]
     assert codes(inputs) == [Code.LIMIT.value]
     assert inputs.limits.tx[0].finding == inputs.findings[0]
 
@@ -273,4 +275,4 @@ def test_hostile_rules_reject_both_directions_with_one_finding(text: str) -> Non
     inputs = read({CONFIG: text, "koordinator.sh/egress-bandwidth": "10M"})
     assert inputs.rules == PerDirection(tx=None, rx=None)
     assert codes(inputs) == [Code.RULES.value]
-    assert [one.amount for one in inputs.limits.tx] == [10_000_000]
+    assert [candidate.amount for candidate in inputs.limits.tx] == [10_000_000]

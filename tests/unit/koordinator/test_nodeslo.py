@@ -87,12 +87,12 @@ def changed(tree: Tree, path: tuple[str, ...], value: object) -> Tree:
 
 
 def paths(tree: Tree, above: tuple[str, ...] = ()) -> list[tuple[str, ...]]:
-    found = []
+    key_paths = []
     for key, value in tree.items():
-        found.append((*above, key))
+        key_paths.append((*above, key))
         if isinstance(value, dict):
-            found += paths(value, (*above, key))
-    return found
+            key_paths += paths(value, (*above, key))
+    return key_paths
 
 
 def test_the_upstream_shape() -> None:
@@ -304,10 +304,10 @@ def test_an_unknown_key_is_reported_and_its_siblings_apply() -> None:
         }
     }
     policy, findings = parse_node_slo(obj, subject=SUBJECT)
-    (found,) = findings
-    assert (found.code, found.subject) == ("unknown-key", SUBJECT)
-    assert found.message.startswith("spec.resourceQOSStrategy.lsClass.networkQOS.egresRequest: unknown key")
-    assert "(did you mean egressRequest?); allowed: egressLimit, egressRequest, enable" in found.message
+    (finding,) = findings
+    assert (finding.code, finding.subject) == ("unknown-key", SUBJECT)
+    assert finding.message.startswith("spec.resourceQOSStrategy.lsClass.networkQOS.egresRequest: unknown key")
+    assert "(did you mean egressRequest?); allowed: egressLimit, egressRequest, enable" in finding.message
     assert policy.invalid == frozenset()
     assert policy.levels.l1 == LevelPolicy(enabled=True, ceiling=PerDirection(tx=Percent(80), rx=None))
 
@@ -330,11 +330,11 @@ def test_an_unknown_key_of_the_proposal_is_reported_and_rejects_nothing(
 
 
 def test_findings_for_unknown_keys_are_bounded() -> None:
-    keys = {f"\x1b{one}" * 50: one for one in range(20_000)}
+    keys = {f"\x1b{number}" * 50: number for number in range(20_000)}
     policy, findings = parse_node_slo(
         upstream(beClass=qos(enable=True, egressRequest=20, **keys)), subject=SUBJECT
     )
-    assert [one.code for one in findings] == ["unknown-key"] * 9
+    assert [finding.code for finding in findings] == ["unknown-key"] * 9
     assert "19992 more unknown keys" in findings[-1].message
     assert policy.levels.l2.guarantee.tx == Percent(20)
 
@@ -382,7 +382,7 @@ def test_errors_explain_zero_correctly_for_totals_and_guarantees() -> None:
     strategy = {"lsClass": qos(egressRequest="x")}
     wrong = {"systemStrategy": {"totalNetworkBandwidth": "fast"}, "resourceQOSStrategy": strategy}
     _, findings = parse_node_slo({"spec": wrong}, subject=SUBJECT)
-    allowed = [one.message.partition("allowed: ")[2].partition(", written")[0] for one in findings]
+    allowed = [finding.message.partition("allowed: ")[2].partition(", written")[0] for finding in findings]
     assert allowed == ["1k to 1P, or 0 for none", "1k to 1P, or 0 (as if it were left out)"]
 
 

@@ -77,7 +77,7 @@ def test_a_pod_keeps_no_more_memory_than_one_with_a_few_mistakes(shape):
         tracemalloc.stop()
     assert 1 <= len(composition.pods[0].findings) <= 8
     assert kept_bytes < 400_000  # mostly the interpreter's free lists; one finding per key took 3 MB
-    assert sum(len(one.message) for one in composition.pods[0].findings) < 2000
+    assert sum(len(finding.message) for finding in composition.pods[0].findings) < 2000
 
 
 @pytest.mark.parametrize("shape", SHAPES)
@@ -86,7 +86,9 @@ def test_work_is_linear_and_similarity_searches_are_bounded(shape):
         with cProfile.Profile() as profile:
             parse_annotations(annotations_of(shape, size), {}, subject="pod a/b")
         stats = pstats.Stats(profile)
-        searches = sum(one[0] for place, one in stats.stats.items() if place[2] == "get_close_matches")
+        searches = sum(
+            call_stats[0] for place, call_stats in stats.stats.items() if place[2] == "get_close_matches"
+        )
         return stats.total_calls, searches
 
     (small, _), (large, searches) = count_calls(100), count_calls(1000)
@@ -97,6 +99,8 @@ def test_work_is_linear_and_similarity_searches_are_bounded(shape):
 @pytest.mark.parametrize("key", ["\x1b[2J", "a\nb", "\u202eevil", "\x9b", "\ud800"])
 def test_unknown_keys_are_escaped(key):
     trees = {NETWORK_QOS: {key: 0}, QOS_CONFIG: {key: 0, "egress": [{key: 0, "matchs": [{key: 0}]}]}}
-    found = parse_annotations({name: compact(tree) for name, tree in trees.items()}, {}, subject="").findings
-    assert codes(found).count("unknown-key") == 4
-    assert all(one.message.isprintable() for one in found)
+    findings = parse_annotations(
+        {name: compact(tree) for name, tree in trees.items()}, {}, subject=""
+    ).findings
+    assert codes(findings).count("unknown-key") == 4
+    assert all(finding.message.isprintable() for finding in findings)

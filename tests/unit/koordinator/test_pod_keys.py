@@ -50,14 +50,14 @@ def pod(**metadata):
     ],
 )
 def test_a_near_miss_is_reported_and_has_no_effect(where, key, intended):
-    found = pod(**{where: {key: "10M"}})
-    (finding,) = found.facts.findings
+    kube_pod = pod(**{where: {key: "10M"}})
+    (finding,) = kube_pod.facts.findings
     assert (finding.code, finding.subject) == ("unknown-key", "pod shop/web")
     assert f'"{key}"' in finding.message
     assert f"{'label' if intended == CLASS else 'annotation'} {intended}?" in finding.message
-    parsed = parse_annotations(found.facts.annotations, found.facts.labels, subject="pod")
+    parsed = parse_annotations(kube_pod.facts.annotations, kube_pod.facts.labels, subject="pod")
     assert (parsed.limits.tx, parsed.limits.rx, parsed.levels, parsed.findings) == ((), (), (), ())
-    assert list(checkpoint.decode_pods([checkpoint.encode_pod(found)])) == [found]
+    assert list(checkpoint.decode_pods([checkpoint.encode_pod(kube_pod)])) == [kube_pod]
 
 
 @pytest.mark.parametrize(
@@ -88,13 +88,13 @@ def test_unrelated_keys_are_silent(key):
 @pytest.mark.parametrize("where", ["labels", "annotations"])
 @pytest.mark.parametrize("name", ["colour", "", "a\nb"])
 def test_any_other_key_under_the_prefix_of_netqos_is_reported_with_the_valid_ones(where, name):
-    found = pod(**{where: {f"{OWN}/{name}": "10M"}})
-    (finding,) = found.facts.findings
+    kube_pod = pod(**{where: {f"{OWN}/{name}": "10M"}})
+    (finding,) = kube_pod.facts.findings
     assert finding.code == "unknown-key"
     assert json.dumps(f"{OWN}/{name}") in finding.message
     assert "egress-burst" in finding.message
     assert "did you mean" not in finding.message
-    assert list(checkpoint.decode_pods([checkpoint.encode_pod(found)])) == [found]
+    assert list(checkpoint.decode_pods([checkpoint.encode_pod(kube_pod)])) == [kube_pod]
 
 
 def test_no_key_that_the_controller_writes_on_a_pod_is_reported():
@@ -116,8 +116,8 @@ def test_correct_keys_are_silent_even_with_a_copy_in_the_other_map():
 
 
 def test_the_number_of_findings_per_pod_is_bounded():
-    found = pod(annotations={f"{EGRESS}{number}": "x" for number in range(5000)})
-    assert len(found.facts.findings) == len(found.facts.annotations) == MAX_POD_FINDINGS
+    kube_pod = pod(annotations={f"{EGRESS}{number}": "x" for number in range(5000)})
+    assert len(kube_pod.facts.findings) == len(kube_pod.facts.annotations) == MAX_POD_FINDINGS
 
 
 @pytest.mark.parametrize(
@@ -132,5 +132,5 @@ def test_the_number_of_findings_per_pod_is_bounded():
 )
 def test_the_keys_of_the_proposal_are_aliases(value, limits, codes):
     parsed = parse_annotations({"koordinator.sh/networkQOS": json.dumps(value)}, {}, subject="pod")
-    assert [one.amount for one in (*parsed.limits.tx, *parsed.limits.rx)] == limits
-    assert [one.code for one in parsed.findings] == codes
+    assert [candidate.amount for candidate in (*parsed.limits.tx, *parsed.limits.rx)] == limits
+    assert [finding.code for finding in parsed.findings] == codes

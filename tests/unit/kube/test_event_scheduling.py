@@ -20,22 +20,22 @@ def turns() -> EventScheduler:
     return EventScheduler(lambda: 1.0)
 
 
-def names(found: EventScheduler, pods: tuple[PodView, ...], count: int) -> list[str]:
+def names(scheduler: EventScheduler, pods: tuple[PodView, ...], count: int) -> list[str]:
     """Send up to `count` pending rejections and return their owners."""
     reported = []
     for _ in range(count):
-        rejection, _ = found.next(pods, 0.0)
+        rejection, _ = scheduler.next(pods, 0.0)
         if rejection is None:
             break
-        found.sent(rejection)
+        scheduler.sent(rejection)
         reported.append(rejection[0].name)
     return reported
 
 
 def test_each_rejection_is_sent_once() -> None:
-    found, pods = turns(), (view(rejected("a"), rejected("b")), view(rejected("a"), uid="u-2", name="db"))
-    assert sorted(names(found, pods, 9)) == ["db", "web", "web"]
-    assert found.next(pods, 0.0) == (None, None)
+    scheduler, pods = turns(), (view(rejected("a"), rejected("b")), view(rejected("a"), uid="u-2", name="db"))
+    assert sorted(names(scheduler, pods, 9)) == ["db", "web", "web"]
+    assert scheduler.next(pods, 0.0) == (None, None)
 
 
 def test_namespaces_and_pods_are_served_round_robin() -> None:
@@ -46,34 +46,34 @@ def test_namespaces_and_pods_are_served_round_robin() -> None:
 
 
 def test_repeatedly_changed_pod_does_not_starve_others() -> None:
-    found = turns()
+    scheduler = turns()
     victim = view(rejected(), uid="u-2", namespace="calm", name="victim")
     for number in range(100):
-        assert names(found, (view(rejected(str(number)), name="noisy"),), 1) == ["noisy"]
-    assert names(found, (view(rejected("new"), name="noisy"), victim), 1) == ["victim"]
+        assert names(scheduler, (view(rejected(str(number)), name="noisy"),), 1) == ["noisy"]
+    assert names(scheduler, (view(rejected("new"), name="noisy"), victim), 1) == ["victim"]
 
 
 def test_failed_namespace_backs_off_alone() -> None:
-    found = turns()
+    scheduler = turns()
     bad = view(rejected(), uid="u-1", namespace="going", name="bad")
     good = view(rejected(), uid="u-2", namespace="shop", name="good")
-    found.failed((bad, bad.findings[0]), 10.0)
-    assert names(found, (bad, good), 2) == ["good"]
-    assert found.next((bad, good), 10.0) == (None, FIRST_RETRY_S)
-    assert found.next((bad, good), 10.0 + FIRST_RETRY_S)[0] == (bad, bad.findings[0])
-    found.failed((bad, bad.findings[0]), 11.0)
-    assert found.next((bad, good), 11.0) == (None, 2 * FIRST_RETRY_S)
+    scheduler.failed((bad, bad.findings[0]), 10.0)
+    assert names(scheduler, (bad, good), 2) == ["good"]
+    assert scheduler.next((bad, good), 10.0) == (None, FIRST_RETRY_S)
+    assert scheduler.next((bad, good), 10.0 + FIRST_RETRY_S)[0] == (bad, bad.findings[0])
+    scheduler.failed((bad, bad.findings[0]), 11.0)
+    assert scheduler.next((bad, good), 11.0) == (None, 2 * FIRST_RETRY_S)
 
 
 def test_old_rejections_are_forgotten_above_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "MAX_TRACKED", 10)
-    found, kept = turns(), view(rejected("kept"), uid="kept")
-    names(found, (kept,), 1)
+    scheduler, kept = turns(), view(rejected("kept"), uid="kept")
+    names(scheduler, (kept,), 1)
     for number in range(100):
-        names(found, (kept, view(rejected(), uid=f"u-{number}")), 1)
-    assert len(found._sent) <= 12
-    assert len(found._turns) <= 12
-    assert found.next((kept,), 0.0) == (None, None)
+        names(scheduler, (kept, view(rejected(), uid=f"u-{number}")), 1)
+    assert len(scheduler._sent) <= 12
+    assert len(scheduler._turns) <= 12
+    assert scheduler.next((kept,), 0.0) == (None, None)
 
 
 def test_the_rate_is_bounded() -> None:
@@ -88,14 +88,14 @@ def test_the_rate_is_bounded() -> None:
 
 
 def test_backoff_doubles_to_a_limit_honours_retry_after_and_resets() -> None:
-    found = Backoff(lambda: 1.0)
+    backoff = Backoff(lambda: 1.0)
     waits = []
     for _ in range(12):
-        found.failed(0.0)
-        waits.append(found.until_s)
+        backoff.failed(0.0)
+        waits.append(backoff.until_s)
     assert waits[:3] == [1.0, 2.0, 4.0]
     assert waits[-1] == MAX_RETRY_S
-    found.works()
-    assert found.until_s == 0.0
-    found.failed(5.0, retry_after_s=30.0)
-    assert found.until_s == 35.0
+    backoff.works()
+    assert backoff.until_s == 0.0
+    backoff.failed(5.0, retry_after_s=30.0)
+    assert backoff.until_s == 35.0

@@ -97,9 +97,9 @@ def test_every_key_that_the_engine_reads_is_kept() -> None:
 def test_pod_without_a_status_has_no_address() -> None:
     document = pod()
     del document["status"]
-    found = read(document)
-    assert (found.facts.addresses, found.is_running) == ((), False)
-    assert found.facts.kubernetes_qos is KubernetesQos.BEST_EFFORT
+    kube_pod = read(document)
+    assert (kube_pod.facts.addresses, kube_pod.is_running) == ((), False)
+    assert kube_pod.facts.kubernetes_qos is KubernetesQos.BEST_EFFORT
 
 
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
@@ -108,8 +108,8 @@ def test_finished_pod_is_dropped(phase: str) -> None:
 
 
 def test_a_terminating_pod_stays() -> None:
-    found = read(pod(deletionTimestamp="2026-01-02T03:05:00Z"))
-    assert (found.is_terminating, found.facts.addresses) == (True, ("10.88.0.7", "fd00::7"))
+    kube_pod = read(pod(deletionTimestamp="2026-01-02T03:05:00Z"))
+    assert (kube_pod.is_terminating, kube_pod.facts.addresses) == (True, ("10.88.0.7", "fd00::7"))
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def test_not_system_critical(name: object) -> None:
 
 
 def test_a_mirror_pod_is_system_critical_and_has_the_cgroup_of_its_static_pod() -> None:
-    found = read(
+    kube_pod = read(
         pod(
             annotations={
                 "kubernetes.io/config.mirror": HASH,
@@ -152,12 +152,12 @@ def test_a_mirror_pod_is_system_critical_and_has_the_cgroup_of_its_static_pod() 
             }
         )
     )
-    assert (found.facts.system_critical, found.facts.uid, found.cgroup_uid) == (True, "u-1", HASH)
+    assert (kube_pod.facts.system_critical, kube_pod.facts.uid, kube_pod.cgroup_uid) == (True, "u-1", HASH)
 
 
 def test_a_static_pod_from_the_kubelet() -> None:
-    found = read(pod(uid=HASH, annotations={"kubernetes.io/config.source": "file"}))
-    assert (found.facts.system_critical, found.cgroup_uid) == (True, HASH)
+    kube_pod = read(pod(uid=HASH, annotations={"kubernetes.io/config.source": "file"}))
+    assert (kube_pod.facts.system_critical, kube_pod.cgroup_uid) == (True, HASH)
     assert not facts(annotations={"kubernetes.io/config.source": "api"}).system_critical
 
 
@@ -185,9 +185,9 @@ def test_qos_class_in_the_status_wins_over_the_spec() -> None:
 def test_overlong_value_is_rejected_instead_of_parsed_truncated(key: str, text: str, more: str) -> None:
     kept = facts(annotations={key: text + more}).annotations
     inputs = parse_annotations(kept, {}, subject="pod x")
-    assert ["longer than 64 KiB" in one.message for one in inputs.findings]
-    assert all("longer than 64 KiB" in one.message for one in inputs.findings)
-    assert [one.amount for one in inputs.limits.tx if one.amount is not None] == []
+    assert ["longer than 64 KiB" in finding.message for finding in inputs.findings]
+    assert all("longer than 64 KiB" in finding.message for finding in inputs.findings)
+    assert [candidate.amount for candidate in inputs.limits.tx if candidate.amount is not None] == []
 
 
 def test_huge_annotation_is_truncated_and_then_rejected() -> None:
@@ -204,9 +204,9 @@ def test_huge_annotation_is_truncated_and_then_rejected() -> None:
 
 
 def test_invalid_unicode_is_replaced() -> None:
-    found = facts(name="\ud800x", annotations={"koordinator.sh/net-qos-class": "\udfff"})
-    assert found.name.encode()
-    assert found.annotations["koordinator.sh/net-qos-class"].encode()
+    pod_facts = facts(name="\ud800x", annotations={"koordinator.sh/net-qos-class": "\udfff"})
+    assert pod_facts.name.encode()
+    assert pod_facts.annotations["koordinator.sh/net-qos-class"].encode()
 
 
 @pytest.mark.parametrize(

@@ -239,13 +239,13 @@ def test_failure_before_the_first_list_sets_the_detail() -> None:
 
 def rests(failure: Failure, count: int, chance: float = 0.999999) -> list[float]:
     case = Case(chance=chance)
-    found = []
+    waits_s = []
     for _ in range(count):
         case.core.failed(failure, 1)
         action = case.core.next(1)
         assert isinstance(action, Wait)
-        found.append(round(action.seconds, 3))
-    return found
+        waits_s.append(round(action.seconds, 3))
+    return waits_s
 
 
 def test_backoff_limit_is_lower_for_an_unreachable_server() -> None:
@@ -419,14 +419,14 @@ def test_silent_watch_is_verified_by_a_list() -> None:
 def test_silence_timeout_grows_in_an_idle_cluster_until_a_bookmark() -> None:
     case = Case()
     case.list("a")
-    found = []
+    timeouts_s = []
     for _ in range(4):
         silence_timeout_s = case.core.silence_timeout_s(case.watch())
-        found.append(silence_timeout_s)
+        timeouts_s.append(silence_timeout_s)
         case.now_s += silence_timeout_s
         case.core.failed(LOST, case.now_s)
         case.list("a")
-    assert found == [90, 360, 615, 615]
+    assert timeouts_s == [90, 360, 615, 615]
     watch = case.watch()
     case.core.event(bookmark("9"), case.now_s + 60)
     assert case.core.silence_timeout_s(watch) == 90
@@ -548,8 +548,8 @@ class Server(RuleBasedStateMachine):
             self.core.failed(code(410), self.now_s)
             return
         self.core.opened(self.now_s)
-        for at, one in [pair for pair in self.log if pair[0] > version][:cut]:
-            self.core.event(one, self.now_s)
+        for at, watch_event in [pair for pair in self.log if pair[0] > version][:cut]:
+            self.core.event(watch_event, self.now_s)
             assert at > version
         self.now_s += 2
         self.core.ended(self.now_s)
@@ -561,7 +561,7 @@ class Server(RuleBasedStateMachine):
     def teardown(self) -> None:
         for _ in range(60):
             self.act()
-        assert self.core.items == {name: one for name, one in self.objects.items() if one != "finished"}
+        assert self.core.items == {name: value for name, value in self.objects.items() if value != "finished"}
         assert self.core.state.freshness is Freshness.FRESH
 
 

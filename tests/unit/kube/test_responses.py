@@ -60,8 +60,10 @@ def test_streamed_list_equals_a_full_decode(
     indent, piece, least = form
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(responses, "_MIN_READ_BYTES", least)
-        meta, found = read(json.dumps(document, indent=indent, ensure_ascii=False).encode() + b"\n", piece)
-    assert found == items
+        meta, streamed_items = read(
+            json.dumps(document, indent=indent, ensure_ascii=False).encode() + b"\n", piece
+        )
+    assert streamed_items == items
     assert meta == ListMeta(version="12", token="" if is_last else "next")
 
 

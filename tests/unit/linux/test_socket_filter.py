@@ -29,14 +29,14 @@ def message(kind: int, payload: bytes, *, port: int = 0) -> bytes:
 
 def received(pair: Pair, *sent: bytes) -> list[bytes]:
     sender, listener = pair
-    found = []
-    for one in sent:
-        sender.send(one)
+    delivered = []
+    for datagram in sent:
+        sender.send(datagram)
         try:
-            found.append(listener.recv(1000))
+            delivered.append(listener.recv(1000))
         except BlockingIOError:
             continue
-    return found
+    return delivered
 
 
 def test_a_message_that_meets_all_conditions_of_a_rule_is_dropped(pair: Pair) -> None:
@@ -76,7 +76,10 @@ conditions = st.builds(
 def test_the_kernel_filters_any_rules_as_specified(pair: Pair, rules: list[Rule], sent: bytes) -> None:
     attach(pair[1], rules)
     is_dropped = any(
-        all((sent[one.at : one.at + len(one.raw)] == one.raw) is one.is_equal for one in rule)
+        all(
+            (sent[condition.at : condition.at + len(condition.raw)] == condition.raw) is condition.is_equal
+            for condition in rule
+        )
         for rule in rules
     )
     assert received(pair, sent) == ([] if is_dropped else [sent])

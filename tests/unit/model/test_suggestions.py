@@ -64,6 +64,6 @@ from netqos.parsing.scalars import share, total
 def test_a_rejected_value_suggests_only_valid_spellings(parse, text, expected):
     with pytest.raises((Rejected, ArgumentTypeError)) as raised:
         parse(text)
-    found = re.search(r"did you mean (.*?)\?", str(raised.value))
-    assert (found[1].split(" or ") if found else []) == expected
+    match = re.search(r"did you mean (.*?)\?", str(raised.value))
+    assert (match[1].split(" or ") if match else []) == expected
     assert all(map(parse, expected))

@@ -20,5 +20,5 @@ def test_equal_units_stay_equal_when_copied() -> None:
         copy.deepcopy(TX),
         pickle.loads(pickle.dumps(TX)),
     ]
-    assert all(one == TX for one in made)
+    assert all(unit == TX for unit in made)
     assert Unit(Direction.RX, IfName("up0")) != TX

@@ -78,7 +78,9 @@ class ModelKernel:
         A tree that the plan deletes needs no class for a new element, whose packets use the default class.
         """
         edits = [
-            (one.payload, {one.incident, *one.awaits}) for one in operations if isinstance(one.payload, Edit)
+            (operation.payload, {operation.incident, *operation.awaits})
+            for operation in operations
+            if isinstance(operation.payload, Edit)
         ]
         self._deleting = {
             edit.key.ifindex for edit, _ in edits if isinstance(edit.key, RootKey) and not edit.after
@@ -119,7 +121,11 @@ class ModelKernel:
 
     def _set(self, edit: Edit, key: SetKey) -> None:
         self._need(TableKey())
-        users = [one for one, spec in self.specs.items() if isinstance(spec, RulesSpec) and key in spec.sets]
+        users = [
+            rules_key
+            for rules_key, spec in self.specs.items()
+            if isinstance(spec, RulesSpec) and key in spec.sets
+        ]
         if users and edit.after is None:
             raise Refused(f"{key} is looked up by {users[0]}")
         self._put(edit)
@@ -138,7 +144,9 @@ class ModelKernel:
     def _trees(self, direction: Direction) -> list[int]:
         """Return the devices with a tree of one direction, except trees that are being deleted."""
         roots = [key.ifindex for key in self.specs if isinstance(key, RootKey)]
-        return [one for one in roots if _direction(one) is direction and one not in self._deleting]
+        return [
+            ifindex for ifindex in roots if _direction(ifindex) is direction and ifindex not in self._deleting
+        ]
 
     def _device(self, edit: Edit) -> None:
         match edit.key:

@@ -32,7 +32,7 @@ def packet_paths(
         ElementKey(ElementMap.RX4, WEB): ElementSpec(minor=MINOR, owner="web"),
     }
     redirects: dict[Hashable, object] = {
-        RedirectKey(one): RedirectSpec(target=handles.IFB_INDEX, owns_hook=True) for one in redirected
+        RedirectKey(ifindex): RedirectSpec(target=handles.IFB_INDEX, owns_hook=True) for ifindex in redirected
     }
     ten = int.from_bytes(bytes([10, 1, 0, 7]))
     observed = TcObserved(

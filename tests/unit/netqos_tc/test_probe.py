@@ -36,7 +36,7 @@ class RejectingSocket:
 
     async def write(self, requests: Sequence[Request]) -> list[KernelError | None]:
         assert len(requests) == 4
-        return [KernelError(code=one) for one in (self.htb, self.bfifo, self.fq_codel, self.tbf)]
+        return [KernelError(code=code) for code in (self.htb, self.bfifo, self.fq_codel, self.tbf)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +86,8 @@ async def probed(
         capabilities, features = await probe(route, make_nft)  # type: ignore[arg-type]  # a partial fake
     able = {Direction.TX, *({Direction.RX} if features.ingress else ())}
     assert capabilities.enforces == (able if capabilities.available else frozenset())
-    assert all(one.message for one in capabilities.findings)
-    return capabilities.available, features, {one.code for one in capabilities.findings}
+    assert all(finding.message for finding in capabilities.findings)
+    return capabilities.available, features, {finding.code for finding in capabilities.findings}
 
 
 ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Support.YES) | {"bpf": Support.UNKNOWN}
@@ -196,8 +196,8 @@ async def test_missing_features_are_reported(
 
 async def test_a_kernel_without_bpf_check_mtu_uses_the_classifier_and_reports_it(loadable: mock.Mock) -> None:
     loadable.return_value = (True, False)
-    found = await probed(RejectingSocket(), FakeNft(), ALL | {"bpf": Support.YES})
-    assert found == (True, KernelFeatures(has_bpf_classifier=True), {"no-fail-open"})
+    probe_outcome = await probed(RejectingSocket(), FakeNft(), ALL | {"bpf": Support.YES})
+    assert probe_outcome == (True, KernelFeatures(has_bpf_classifier=True), {"no-fail-open"})
 
 
 @pytest.mark.parametrize("has_net_cls", [False, True])
@@ -205,7 +205,7 @@ async def test_linux_5_10_gets_hints_that_name_the_newer_kernel(*, has_net_cls: 
     nft = FakeNft(with_cgroups=Rejected("socket"), with_sources=Rejected("fib"))
     with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL):
         capabilities, _features = await probe(RejectingSocket(), lambda: nft, has_net_cls=has_net_cls)
-    hints = {one.code: one.hint for one in capabilities.findings}
+    hints = {finding.code: finding.hint for finding in capabilities.findings}
     assert "5.19" in hints["source-not-verified"]
     assert "CONFIG_NFT_FIB_INET" not in hints["source-not-verified"]
     assert ("no-socket-cgroup" in hints) is not has_net_cls
@@ -241,7 +241,10 @@ async def test_cgroup_matching_follows_the_namespace_depth(
             lambda: nft,
         )
     assert capabilities.available
-    assert ((features.cgroups, features.min_cgroup_depth), [one.code for one in capabilities.findings]) == (
+    assert (
+        (features.cgroups, features.min_cgroup_depth),
+        [finding.code for finding in capabilities.findings],
+    ) == (
         reported,
         codes,
     )
@@ -291,7 +294,7 @@ async def test_a_kernel_without_nfnetlink_makes_the_backend_unavailable() -> Non
     ):
         capabilities = await backend.probe()
     assert not capabilities.available
-    assert [(one.code, one.hint) for one in capabilities.findings] == [("no-netlink", "modprobe")]
+    assert [(finding.code, finding.hint) for finding in capabilities.findings] == [("no-netlink", "modprobe")]
     await backend.close()
     host.close()
 

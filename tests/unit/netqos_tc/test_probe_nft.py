@@ -46,7 +46,9 @@ def test_in_a_container_a_pod_is_matched_by_its_containers() -> None:
         ElementKey(ElementMap.CG4, 72): owner_of(pod.uid),
         ElementKey(ElementMap.CG5, 74): owner_of(deep.uid),
     }
-    assert [(one.code, one.subject) for one in claims.findings] == [("not-enforced-cgroup", "pod nginx")]
+    assert [(finding.code, finding.subject) for finding in claims.findings] == [
+        ("not-enforced-cgroup", "pod nginx")
+    ]
     everywhere = collect(node, CgroupMatchSupport(), ingress=False)
     assert {key.value for key in everywhere.owners} == {70, 73, 74, 75}
 
@@ -63,7 +65,7 @@ def test_under_cgroup_v1_only_cgroups_without_a_foreign_classid_are_used() -> No
         ElementKey(ElementMap.NC, "/k/new"): owner_of(pods[0].uid),
         ElementKey(ElementMap.NC, "/k/old"): owner_of(pods[1].uid),
     }
-    assert sorted((one.code, one.subject) for one in claims.findings) == [
+    assert sorted((finding.code, finding.subject) for finding in claims.findings) == [
         ("not-enforced-cgroup", "pod ns/gone"),
         ("not-enforced-cgroup", "pod ns/others"),
     ]
@@ -74,7 +76,7 @@ def test_the_cgroup_v1_rule_uses_the_classid_as_priority() -> None:
     spec = table.table_spec(cgroups=True, net_classes=True)
     text = script.table_script(spec)
     assert "meta cgroup & 0xffff0000 == 0x4e510000 meta priority set meta cgroup" in text
-    assert "nc" not in {one.value for one in table.maps(cgroups=True)}
+    assert "nc" not in {element_map.value for element_map in table.maps(cgroups=True)}
 
 
 def test_a_cgroup_that_inherits_its_classid_has_no_element() -> None:

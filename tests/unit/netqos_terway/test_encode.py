@@ -110,8 +110,8 @@ def test_any_state_is_valid_for_the_reader(state: DesiredState) -> None:
     lowered = nearest_rows(rows) if rows is not None else NO_LIMITS
     assume(
         all(
-            one.total_bps is None or one.total_bps >= 16 * M
-            for one in (state.directions.tx, state.directions.rx)
+            desired_direction.total_bps is None or desired_direction.total_bps >= 16 * M
+            for desired_direction in (state.directions.tx, state.directions.rx)
         )
     )
     assert lowered is not None

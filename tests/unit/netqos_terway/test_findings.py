@@ -27,12 +27,12 @@ def test_lowered_ceilings_are_reported_per_direction() -> None:
     assert rows is not None
     lowered = nearest_rows(rows)
     assert lowered is not None
-    found = list(findings.lowered(rows, lowered))
-    assert [(one.code, one.severity, one.subject) for one in found] == [
+    reported = list(findings.lowered(rows, lowered))
+    assert [(finding.code, finding.severity, finding.subject) for finding in reported] == [
         ("terway-ceiling-lowered", Severity.INFO, "backend terway tx"),
         ("terway-ceiling-lowered", Severity.INFO, "backend terway rx"),
     ]
-    assert "800Mbit/s and 1Gbit/s" in found[0].message
+    assert "800Mbit/s and 1Gbit/s" in reported[0].message
     assert list(findings.lowered(lowered, lowered)) == []
 
 
@@ -51,8 +51,8 @@ def test_unenforceable_pods_and_rates_are_reported() -> None:
     ruled = states.pod("dev/ruled", rules=PerDirection(tx=(), rx=(rule,)))
     slow = [states.pod(f"dev/slow{number}", tx_bps=M) for number in range(5)]
     pending = states.pod("dev/pending", cgroup=None)
-    found = findings.not_enforced(states.node((ruled, *slow, pending)), None)
-    messages = {one.code: one.message for one in found}
+    reported = findings.not_enforced(states.node((ruled, *slow, pending)), None)
+    messages = {finding.code: finding.message for finding in reported}
     named = {
         "terway-pod-without-cgroup": "dev/pending has",
         "terway-rules-not-enforced": "dev/ruled has",
@@ -92,8 +92,8 @@ def test_several_uplinks() -> None:
 
 
 def test_foreign_files() -> None:
-    found = findings.foreign(["per_cgroup_bps_limit", "other", "node.json"])
-    assert [(one.code, one.severity) for one in found] == [
+    reported = findings.foreign(["per_cgroup_bps_limit", "other", "node.json"])
+    assert [(finding.code, finding.severity) for finding in reported] == [
         ("terway-foreign-limits", Severity.WARNING),
     ]
 
@@ -121,8 +121,8 @@ def test_rates_that_lose_much_by_rounding_are_reported():
 def test_entries_that_terway_qos_skips_are_reported_per_pod():
     limited = states.pod("dev/host", tx_bps=80 * M)
     pods = (replace(limited, host_network=True), states.pod("dev/web", tx_bps=80 * M), states.pod("backup"))
-    found = {one.subject: one.code for one in findings.ignored_pods(states.node(pods))}
-    assert found == {"pod dev/host": "not-enforced-limit", "pod backup": "not-enforced"}
+    code_by_subject = {finding.subject: finding.code for finding in findings.ignored_pods(states.node(pods))}
+    assert code_by_subject == {"pod dev/host": "not-enforced-limit", "pod backup": "not-enforced"}
 
 
 def test_a_missing_cgroup_and_a_small_limit_are_reported_on_the_pod():
@@ -131,7 +131,7 @@ def test_a_missing_cgroup_and_a_small_limit_are_reported_on_the_pod():
         states.pod("dev/upload", tx_bps=4 * M, rx_bps=8 * M),
         states.pod("dev/download", rx_bps=4 * M),
     )
-    assert {(one.subject, one.code) for one in findings.ignored_pods(states.node(pods))} == {
+    assert {(finding.subject, finding.code) for finding in findings.ignored_pods(states.node(pods))} == {
         ("pod dev/new", "pending"),
         ("pod dev/upload", "not-enforced-limit-egress"),
         ("pod dev/download", "not-enforced-limit-ingress"),

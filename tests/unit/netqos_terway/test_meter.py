@@ -33,7 +33,7 @@ def listed(spec: MeterSpec) -> dict[str, object]:
         own = [pair for pair in spec.levels if (":" in pair[0]) == (family == "6")]
         entries.append({"set": {"name": f"pods{family}", "elem": [address for address, _ in own]}})
         for level in Level:
-            addresses = [address for address, found in own if found is level]
+            addresses = [address for address, address_level in own if address_level is level]
             entries.append({"set": {"name": f"{level.name.lower()}v{family}", "elem": addresses}})
     entries.append({"chain": {"name": "through"}})
     entries.extend({"rule": {"handle": number}} for number in range(12))

@@ -100,7 +100,7 @@ def test_the_result_is_valid_or_none(
     for level in Level:
         assert lowered.levels[level].low == desired.levels[level].low
         assert lowered.levels[level].high <= desired.levels[level].high
-    capped = sum(min(one[1], total) for one in (l1, l2))
+    capped = sum(min(bounds[1], total) for bounds in (l1, l2))
     assert sum(ceilings(lowered)) == min(capped, total), "not lower than it must be"
     assert nearest(lowered, PerLevel(0, *rates)) == lowered, "rates that terway-qos accepts are unchanged"
 
@@ -126,11 +126,13 @@ def test_every_state_is_written_without_a_rate_that_terway_qos_ignores(
     assert rows is not None
     for rates in (PerDirection(tx=IDLE, rx=IDLE), PerDirection(tx=PerLevel(0, *tx), rx=PerLevel(0, *rx))):
         lowered = nearest_rows(rows, rates)
-        assert (lowered is None) == any(0 < one.total < 2 * M for one in (rows.tx, rows.rx))
+        assert (lowered is None) == any(0 < row.total < 2 * M for row in (rows.tx, rows.rx))
         if lowered is None:
             continue
-        for one in (lowered.tx, lowered.rx):
-            assert one.is_unlimited or all(M <= bounds.low <= bounds.high for bounds in one.levels)
+        for lowered_row in (lowered.tx, lowered.rx):
+            assert lowered_row.is_unlimited or all(
+                M <= bounds.low <= bounds.high for bounds in lowered_row.levels
+            )
         assert reader.takes_file(encode.global_text(lowered))
         assert could_be_adjusted(lowered.tx, rows.tx)
         assert could_be_adjusted(lowered.rx, rows.rx)

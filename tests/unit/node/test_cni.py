@@ -8,7 +8,8 @@ from testbed.node.cni import NETWORKS
 def test_every_network_has_its_masquerade_and_bandwidth_settings() -> None:
     settings = {
         name: [
-            one.get("ipMasq", one.get("egressRate")) for one in json.loads(network.configuration())["plugins"]
+            plugin.get("ipMasq", plugin.get("egressRate"))
+            for plugin in json.loads(network.configuration())["plugins"]
         ]
         for name, network in NETWORKS.items()
     }

@@ -22,7 +22,9 @@ def help_text() -> str:
 def test_help_lists_every_command(help_text: str) -> None:
     commands = COMMAND.findall((ROOT / "dev").read_text(encoding="utf-8").partition("\nmain() {")[2])
     assert {"node", "bench", "setup"} <= set(commands)
-    assert [one for one in commands if not re.search(rf"^  {one} ", help_text, re.MULTILINE)] == []
+    assert [
+        command for command in commands if not re.search(rf"^  {command} ", help_text, re.MULTILINE)
+    ] == []
 
 
 @pytest.mark.parametrize("subcommand", re.findall(r"[a-z]+(?= |])", node.USAGE.partition("[")[2]))

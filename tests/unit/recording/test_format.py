@@ -28,9 +28,13 @@ def test_rounds_round_trip_exactly(rounds_taken: list[Taken]) -> None:
         assert (again, repr(again)) == (taken, repr(taken))
     head, *rounds = read(written(rounds_taken))
     assert head == HEAD
-    for one, taken in zip(rounds, rounds_taken, strict=True):
-        assert isinstance(one, RecordedRound)
-        assert (one.policies, one.samples, one.decisions) == (taken.policies, taken.samples, taken.decisions)
+    for recorded_round, taken in zip(rounds, rounds_taken, strict=True):
+        assert isinstance(recorded_round, RecordedRound)
+        assert (recorded_round.policies, recorded_round.samples, recorded_round.decisions) == (
+            taken.policies,
+            taken.samples,
+            taken.decisions,
+        )
     assert isinstance(rounds[0], RecordedRound)
     assert rounds[0].begins == rounds_taken[0].before
 
@@ -41,7 +45,7 @@ def test_the_state_is_repeated_after_a_gap(rounds_taken: list[Taken], data: st.D
     indexes = list(range(1, len(rounds_taken) - 1))
     skipped = data.draw(st.sampled_from(indexes)) if indexes else None
     entries = read(written(rounds_taken, skips=() if skipped is None else (skipped,)))
-    gaps = [index for index, one in enumerate(entries) if isinstance(one, Gap)]
+    gaps = [index for index, entry in enumerate(entries) if isinstance(entry, Gap)]
     if skipped is None:
         assert gaps == []
         return
@@ -99,7 +103,7 @@ def with_sample(change: Callable[[Any], Any]) -> Callable[[Any], Any]:
         (None, "is missing"),
         ("\x1b[31m", 'is "\\u001b[31m", a list of fields is expected'),
         (
-            ["direction: Direction", "device: IfName", *(f"f{one}" for one in range(9))],
+            ["direction: Direction", "device: IfName", *(f"f{number}" for number in range(9))],
             'has unexpected "f0", "f1", "f2", "f3", "f4", 4 more',
         ),
     ],
@@ -153,14 +157,14 @@ def test_the_hint_never_suggests_the_running_version(
          "at_s is missing, a floating-point number is expected, unix_s is null"),
         ([GOOD[0], GOOD[1], GOOD[3]], "line 3", 'a round of "tc" before its policies and its state'),
         ([*GOOD[:2], gap_line("x"), *GOOD[2:]], "line 5", 'a round of "tc" before its policies and its state'),
-        (changed(4, lambda one: {**one, "of": 1}), "line 4", "unrecognised line with the keys"),
-        (changed(4, lambda one: {"round": 1, "of": "tc"}), "line 4", "unrecognised line"),
-        (changed(4, lambda one: {**one, "round": [[1], []]}), "line 4", "arrived_bytes), got 1"),
-        (changed(4, with_sample(lambda one: one[:7])), "line 4", "got 7 values"),
-        (changed(4, with_sample(lambda one: [one[0], "now", *one[2:]])), "line 4",
+        (changed(4, lambda line: {**line, "of": 1}), "line 4", "unrecognised line with the keys"),
+        (changed(4, lambda line: {"round": 1, "of": "tc"}), "line 4", "unrecognised line"),
+        (changed(4, lambda line: {**line, "round": [[1], []]}), "line 4", "arrived_bytes), got 1"),
+        (changed(4, with_sample(lambda sample: sample[:7])), "line 4", "got 7 values"),
+        (changed(4, with_sample(lambda sample: [sample[0], "now", *sample[2:]])), "line 4",
          'UnitSample.taken_at_s: expected a number, got "now"'),
-        (changed(4, lambda one: {**one, "round": [{"a": 1}, []]}), "line 4", "expected a list, got a map"),
-        (changed(3, lambda one: {**one, "state": [[[["UP", "up0"], 0]], 0]}), "line 3", 'one of TX, RX, got "UP"'),
+        (changed(4, lambda line: {**line, "round": [{"a": 1}, []]}), "line 4", "expected a list, got a map"),
+        (changed(3, lambda line: {**line, "state": [[[["UP", "up0"], 0]], 0]}), "line 3", 'one of TX, RX, got "UP"'),
         ([*GOOD[:3], GOOD[3][:-5]], "line 4", "is not valid JSON"),
         ([*GOOD[:3], GOOD[3].replace("false", "NaN", 1)], "line 4", "expected true or false, got nan"),
     ],

@@ -35,34 +35,39 @@ def replayed(lines: list[str], change: object = None) -> Replay:
 @given(courses(), st.integers(0, 9))
 def test_the_recorded_policies_reproduce_the_decisions(course: list[Taken], missed: int) -> None:
     skips = (missed,) if 0 < missed < len(course) else ()
-    found = replayed(written(course, skips=skips), dict).found
-    assert (found.unequal, found.unequal_count) == ([], 0)
-    assert found.decisions == sum(
-        len(one.decisions) for index, one in enumerate(course) if index not in skips
+    comparison = replayed(written(course, skips=skips), dict).found
+    assert (comparison.unequal, comparison.unequal_count) == ([], 0)
+    assert comparison.decisions == sum(
+        len(taken.decisions) for index, taken in enumerate(course) if index not in skips
     )
-    assert found.rounds == len(course) - len(skips)
-    assert (found.differing, found.differences) == (0, [])
-    assert found.other == found.recorded
+    assert comparison.rounds == len(course) - len(skips)
+    assert (comparison.differing, comparison.differences) == (0, [])
+    assert comparison.other == comparison.recorded
 
 
 def test_a_difference_is_timed_by_its_own_header() -> None:
     """One file holds two recordings of a node, which rebooted between them."""
     lines = written(busy_course())
     later = [header_line(replace(HEAD, at_s=HEAD.at_s - 900, unix_s=HEAD.unix_s + 100)), *lines[1:]]
-    found = [replayed(one, more_for_l2).found for one in (lines, later, [*lines, *later])]
-    one, other, both = ({round(each.unix_s, 3) for each in every.differences} for every in found)
-    assert {round(each + 1000, 3) for each in one} == other
-    assert both <= one | other
-    assert both & one
+    comparisons = [replayed(recording, more_for_l2).found for recording in (lines, later, [*lines, *later])]
+    earlier, other, both = (
+        {round(difference.unix_s, 3) for difference in every.differences} for every in comparisons
+    )
+    assert {round(unix_s + 1000, 3) for unix_s in earlier} == other
+    assert both <= earlier | other
+    assert both & earlier
     assert both & other
 
 
 def test_an_impossible_timestamp_is_rejected() -> None:
     entries = [
-        replace(one, samples=tuple(replace(each, taken_at_s=each.taken_at_s + 1e15) for each in one.samples))
-        if isinstance(one, RecordedRound)
-        else one
-        for one in read(written(busy_course()))
+        replace(
+            entry,
+            samples=tuple(replace(sample, taken_at_s=sample.taken_at_s + 1e15) for sample in entry.samples),
+        )
+        if isinstance(entry, RecordedRound)
+        else entry
+        for entry in read(written(busy_course()))
     ]
     replay = Replay(more_for_l2)
     with pytest.raises(Rejected, match="cannot have produced"):
@@ -96,8 +101,8 @@ def more_for_l2(recorded: Policies) -> Policies:
 
 
 def test_a_different_policy_gives_statistics_and_the_first_difference() -> None:
-    found = replayed(written(busy_course()), more_for_l2).found
-    recorded, other = found.recorded[UNIT], found.other[UNIT]
+    comparison = replayed(written(busy_course()), more_for_l2).found
+    recorded, other = comparison.recorded[UNIT], comparison.other[UNIT]
     assert (recorded.decisions, other.decisions) == (100, 100)
     assert (recorded.lowest_bps, other.lowest_bps) == (
         [800 * M, 800 * M, 1000 * M],
@@ -108,17 +113,17 @@ def test_a_different_policy_gives_statistics_and_the_first_difference() -> None:
     assert recorded.mean_bps(Level.L0) == pytest.approx(920 * M, rel=0.02)
     assert other.mean_bps(Level.L0) == pytest.approx(840 * M, rel=0.02)
     assert (recorded.changes, other.changes) == ([3, 0, 0], [3, 0, 0])
-    first, *_ = found.differences
+    first, *_ = comparison.differences
     assert (first.one.decision.ceilings_bps.l0, first.other.decision.ceilings_bps.l0) == (800 * M, 600 * M)
-    assert found.differing == 37
+    assert comparison.differing == 37
 
 
 def test_a_gap_is_reported_and_the_comparison_continues() -> None:
-    found = replayed(written(busy_course(), skips=range(30, 40)), more_for_l2).found
-    assert found.gaps == [Gap(why="the reader was too slow for 10 rounds", rounds=10)]
-    assert found.unequal_count == 0
-    assert found.other[UNIT].lowest_bps[0] == 600 * M
-    assert found.other[UNIT].seconds == found.recorded[UNIT].seconds
+    comparison = replayed(written(busy_course(), skips=range(30, 40)), more_for_l2).found
+    assert comparison.gaps == [Gap(why="the reader was too slow for 10 rounds", rounds=10)]
+    assert comparison.unequal_count == 0
+    assert comparison.other[UNIT].lowest_bps[0] == 600 * M
+    assert comparison.other[UNIT].seconds == comparison.recorded[UNIT].seconds
 
 
 def test_impossible_values_are_rejected_with_their_line() -> None:
@@ -154,33 +159,38 @@ def guarantees(policy: LoopPolicy) -> list[int]:
 
 def test_a_policy_file_applies_under_the_recorded_totals() -> None:
     recorded = {UNIT: LENDING, RX: replace(LENDING, total_bps=600 * M)}
-    found = policies_under(settings(OTHER), recorded)
-    assert {unit: (one.total_bps // M, guarantees(one)) for unit, one in found.items()} == {
+    policies = policies_under(settings(OTHER), recorded)
+    assert {unit: (policy.total_bps // M, guarantees(policy)) for unit, policy in policies.items()} == {
         UNIT: (1000, [700, 100, 200]),
         RX: (600, [370, 50, 180]),
     }
-    assert found[UNIT].bands.l2.ceiling_bps == 600 * M
-    assert (found[UNIT].enter, found[UNIT].enter_backlogged, found[UNIT].leave, found[UNIT].hold_s) == (
+    assert policies[UNIT].bands.l2.ceiling_bps == 600 * M
+    assert (
+        policies[UNIT].enter,
+        policies[UNIT].enter_backlogged,
+        policies[UNIT].leave,
+        policies[UNIT].hold_s,
+    ) == (
         0.8,
         0.75,
         0.7,
         2.0,
     )
-    assert (found[UNIT].lends, found[UNIT].headroom) == (True, 0.0)
+    assert (policies[UNIT].lends, policies[UNIT].headroom) == (True, 0.0)
 
 
 def test_a_files_total_is_split_among_uplinks_as_recorded() -> None:
     recorded = {UNIT: replace(LENDING, total_bps=300 * M), UP1: replace(LENDING, total_bps=100 * M)}
-    found = policies_under(settings(OTHER + "node: {bandwidth: {tx: 800M}}"), recorded)
-    assert [one.total_bps // M for one in found.values()] == [600, 200]
-    assert [guarantees(one) for one in found.values()] == [[375, 75, 150], [125, 25, 50]]
+    policies = policies_under(settings(OTHER + "node: {bandwidth: {tx: 800M}}"), recorded)
+    assert [policy.total_bps // M for policy in policies.values()] == [600, 200]
+    assert [guarantees(policy) for policy in policies.values()] == [[375, 75, 150], [125, 25, 50]]
 
 
 def test_a_shared_total_is_the_node_total() -> None:
     shared = replace(LENDING, is_shared=True, most_bps=700 * M)
     recorded = {UNIT: shared, UP1: replace(shared, most_bps=None)}
-    found = policies_under(settings(OTHER + "node: {bandwidth: {tx: 2G}}"), recorded)
-    assert [(one.total_bps, one.is_shared, one.most_bps) for one in found.values()] == [
+    policies = policies_under(settings(OTHER + "node: {bandwidth: {tx: 2G}}"), recorded)
+    assert [(policy.total_bps, policy.is_shared, policy.most_bps) for policy in policies.values()] == [
         (2000 * M, True, 1400 * M),
         (2000 * M, True, None),
     ]

@@ -25,9 +25,9 @@ def series(step_s: float = 0.1, **rates_mbit: Sequence[float]) -> Series:
     return Series(at_s=tuple(100 + index * step_s for index in range(number + 1)), counts=counts)
 
 
-def rounded(found: Windows) -> Windows:
+def rounded(windows: Windows) -> Windows:
     return Windows(
-        mean_bps=round(found.mean_bps), worst_bps=round(found.worst_bps), best_bps=round(found.best_bps)
+        mean_bps=round(windows.mean_bps), worst_bps=round(windows.worst_bps), best_bps=round(windows.best_bps)
     )
 
 
@@ -53,14 +53,14 @@ def test_windows_have_the_requested_width_with_uneven_readings() -> None:
 
 def test_the_worst_second_is_found_anywhere() -> None:
     recorded = series(l2=[100] * 10 + [50] * 10 + [100] * 10)
-    found = summarize(recorded, "l2")
-    assert rounded(found) == Windows(mean_bps=83_333_333, worst_bps=50_000_000, best_bps=100_000_000)
+    windows = summarize(recorded, "l2")
+    assert rounded(windows) == Windows(mean_bps=83_333_333, worst_bps=50_000_000, best_bps=100_000_000)
 
 
 def test_a_short_series_has_its_mean_as_only_window() -> None:
     recorded = series(l2=[100, 200])
-    found = summarize(recorded, "l2")
-    assert rounded(found) == Windows(mean_bps=150_000_000, worst_bps=150_000_000, best_bps=150_000_000)
+    windows = summarize(recorded, "l2")
+    assert rounded(windows) == Windows(mean_bps=150_000_000, worst_bps=150_000_000, best_bps=150_000_000)
 
 
 def test_between_slices_and_summed_adds_sources() -> None:
@@ -85,8 +85,8 @@ def test_settled_means_all_sources_stay_within_ten_percent(
     l0: list[float], l2: list[float], settled: float | None
 ) -> None:
     recorded = series(l0=l0, l2=l2)
-    found = settled_after_s(recorded, {"l0": 60e6, "l2": 40e6}, start_s=100.0, end_s=100.4)
-    assert found == (None if settled is None else pytest.approx(settled))
+    settled_s = settled_after_s(recorded, {"l0": 60e6, "l2": 40e6}, start_s=100.0, end_s=100.4)
+    assert settled_s == (None if settled is None else pytest.approx(settled))
 
 
 def test_overlapping_bins_improve_resolution() -> None:

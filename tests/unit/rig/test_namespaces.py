@@ -30,7 +30,7 @@ def test_scratch_folder_is_removed_on_interrupt() -> None:
 
     with pytest.raises(KeyboardInterrupt):
         fill()
-    assert [one.exists() for one in made] == [False]
+    assert [folder.exists() for folder in made] == [False]
 
 
 def test_sweep_removes_only_folders_of_dead_owners() -> None:

@@ -16,7 +16,7 @@ def test_a_lost_request_is_infinitely_late() -> None:
 
 
 def test_merged_concatenates_results() -> None:
-    one = Delays(seconds=(0.004,), sent_at_s=(9.0,))
-    assert merged([DELAYS, one]) == Delays(
+    single_delay = Delays(seconds=(0.004,), sent_at_s=(9.0,))
+    assert merged([DELAYS, single_delay]) == Delays(
         seconds=(0.001, 0.003, 0.002, 0.004), sent_at_s=(10.0, 10.1, 10.3, 9.0), lost_at_s=(10.2, 11.0)
     )

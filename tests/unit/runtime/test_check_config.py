@@ -32,7 +32,7 @@ def check(main: Path, text: str) -> tuple[int, list[str]]:
 
 
 def places(lines: list[str]) -> list[str]:
-    return [": ".join(one.split(": ")[:2]) for one in lines]
+    return [": ".join(line.split(": ")[:2]) for line in lines]
 
 
 def test_valid_file_passes(main: Path) -> None:
@@ -101,7 +101,7 @@ def test_unreadable_file_does_not_hide_other_errors(main: Path) -> None:
     (broken.parent / "20-b.yml").write_text("{}\n")
     code, reported = check(main, "foo: 1\nbackends: [zap]\n")
     assert code == REJECTED
-    assert [one.partition(": ")[0] for one in reported] == [
+    assert [line.partition(": ")[0] for line in reported] == [
         str(broken),
         "netqos.yaml:1:1",
         "netqos.yaml:2:12",

@@ -31,5 +31,5 @@ def test_invalid_variable_is_rejected_by_name(variable: str, monkeypatch: pytest
     with pytest.raises(Rejected, match=METRICS_LISTEN):
         metrics_listen("0.0.0.0:9469", {METRICS_LISTEN: variable})
     monkeypatch.setenv(METRICS_LISTEN, variable)
-    found = [issue for issue in validate_settings(Settings()) if METRICS_LISTEN in issue.message]
-    assert [(type(one), one.path) for one in found] == [(Issue, ("metrics", "listen"))]
+    issues = [issue for issue in validate_settings(Settings()) if METRICS_LISTEN in issue.message]
+    assert [(type(issue), issue.path) for issue in issues] == [(Issue, ("metrics", "listen"))]

@@ -61,14 +61,19 @@ async def test_a_saved_policy_allows_deletions_but_is_not_readiness(agent_of):
     ],
 )
 def test_a_list_is_final_only_if_the_node_exists(responded, expected):
-    found = KubeInputs(responded=frozenset(responded), node=ParsedNode(uid="u", bandwidth=None))
-    assert found.completeness is expected
-    assert replace(found, node=None).completeness is Completeness.NONE
+    inputs = KubeInputs(responded=frozenset(responded), node=ParsedNode(uid="u", bandwidth=None))
+    assert inputs.completeness is expected
+    assert replace(inputs, node=None).completeness is Completeness.NONE
 
 
 def test_backends_see_the_released_flags():
-    seen = {one: with_completeness(states.node(), one) for one in Completeness.__members__.values()}
-    assert {one.name: (state.complete, state.is_policy_known) for one, state in seen.items()} == {
+    seen = {
+        completeness: with_completeness(states.node(), completeness)
+        for completeness in Completeness.__members__.values()
+    }
+    assert {
+        completeness.name: (state.complete, state.is_policy_known) for completeness, state in seen.items()
+    } == {
         "NONE": (False, False),
         "PODS": (False, False),
         "POLICY": (False, True),

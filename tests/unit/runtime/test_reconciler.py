@@ -194,7 +194,7 @@ async def test_disabled_backend_enforces_until_its_replacement_is_available(host
     agent = host.start(replace(ON, backends=("other",)))
     await agent.run()
     assert host.kernel("fake").things != {}
-    assert "backend-stands-in" in {one.code for one in agent.reconciler.findings()}
+    assert "backend-stands-in" in {finding.code for finding in agent.reconciler.findings()}
     host.broken.clear()
     agent = host.start(replace(ON, backends=("other",)))
     await agent.run()
@@ -239,7 +239,7 @@ async def test_backend_keeps_running_if_recreating_it_fails(host: Host) -> None:
     host.refused.add("fake")
     agent.inputs.settings.set(replace(ON, backend_options={"fake": {"zap": 1}}))
     await agent.run()
-    assert [one.code for one in agent.reconciler.backend_set.findings] == ["backend-refused"]
+    assert [finding.code for finding in agent.reconciler.backend_set.findings] == ["backend-refused"]
     host.kernel("fake").behind_your_back()
     assert await agent.run() == {"fake": 1}
 
@@ -393,8 +393,12 @@ async def test_isolated_change_is_applied_without_delay(host: Host, monkeypatch:
 async def test_a_backend_that_ignores_host_ingress_leads_to_a_finding(host, level, is_reported):
     agent = host.start(replace(ON, host_ingress=level))
     await agent.run()
-    found = [one.message for one in agent.reconciler.findings() if one.code == "host-ingress-not-enforced"]
-    assert ["fake cannot shape them" in one for one in found] == [True] * is_reported
+    messages = [
+        finding.message
+        for finding in agent.reconciler.findings()
+        if finding.code == "host-ingress-not-enforced"
+    ]
+    assert ["fake cannot shape them" in message for message in messages] == [True] * is_reported
 
 
 @pytest.mark.parametrize(("delivered", "failures"), [(Completeness.POLICY, 0), (Completeness.ALL, 1000)])

@@ -145,8 +145,8 @@ def test_invalid_time_is_ignored(tmp_path: Path, number: str, key: str, boot_id:
 )
 def test_invalid_share_is_ignored(tmp_path: Path, share: object) -> None:
     state = StateFolder(tmp_path)
-    for one, codes in (("100/3", []), (share, ["state-set-aside"])):
-        level = {"guarantee": {"tx": {"value": one}, "rx": None}}
+    for saved_share, codes in (("100/3", []), (share, ["state-set-aside"])):
+        level = {"guarantee": {"tx": {"value": saved_share}, "rx": None}}
         state.save("last-good", {"policy": {"source": "x", "levels": {"l0": level, "l1": {}, "l2": {}}}})
         assert (AgentCheckpoints(state).last_good.load() == EMPTY_LAST_GOOD) == bool(codes)
         assert [finding.code for finding in state.findings] == codes

@@ -35,8 +35,8 @@ def problems(value: Any, schema: dict[str, Any], document: dict[str, Any], where
         name = schema["$ref"].rpartition("/")[2]
         return problems(value, document["components"]["schemas"][name], document, where)
     if "anyOf" in schema:
-        tried = [problems(value, one, document, where) for one in schema["anyOf"]]
-        return [] if [] in tried else [line for one in tried for line in one]
+        tried = [problems(value, alternative, document, where) for alternative in schema["anyOf"]]
+        return [] if [] in tried else [line for violations in tried for line in violations]
     if "enum" in schema and value not in schema["enum"]:
         return [f"{where}: {value!r} is none of {schema['enum']}"]
     kind = schema.get("type")
@@ -47,8 +47,8 @@ def problems(value: Any, schema: dict[str, Any], document: dict[str, Any], where
     if isinstance(value, list):
         return [
             line
-            for i, one in enumerate(value)
-            for line in problems(one, schema["items"], document, f"{where}[{i}]")
+            for i, member in enumerate(value)
+            for line in problems(member, schema["items"], document, f"{where}[{i}]")
         ]
     if isinstance(value, dict):
         return _object_problems(value, schema, document, where)
@@ -58,13 +58,13 @@ def problems(value: Any, schema: dict[str, Any], document: dict[str, Any], where
 def _object_problems(value: Any, schema: dict[str, Any], document: dict[str, Any], where: str) -> list[str]:
     fields = schema.get("properties", {})
     more = schema.get("additionalProperties", True)
-    found = [f"{where}: {name} is missing" for name in schema.get("required", ()) if name not in value]
-    for name, one in value.items():
+    violations = [f"{where}: {name} is missing" for name in schema.get("required", ()) if name not in value]
+    for name, member in value.items():
         if name in fields:
-            found += problems(one, fields[name], document, f"{where}.{name}")
+            violations += problems(member, fields[name], document, f"{where}.{name}")
         elif more is False:
-            found.append(f"{where}: {name} is unknown")
+            violations.append(f"{where}: {name} is unknown")
         elif isinstance(more, dict):
-            found += problems(name, schema.get("propertyNames", {}), document, f"{where}.{name}")
-            found += problems(one, more, document, f"{where}.{name}")
-    return found
+            violations += problems(name, schema.get("propertyNames", {}), document, f"{where}.{name}")
+            violations += problems(member, more, document, f"{where}.{name}")
+    return violations

@@ -75,7 +75,7 @@ async def test_status_counts_rejections_and_lists_missing_sources() -> None:
     snapshot = view(ready=False, waited_for={"pods": "403: no"}, composition=composition(DESIRED, pods))
     reply = await get("/v1/status", agent=SampleAgent(snapshot))
     assert (reply["rejected"], reply["waited_for"]) == ({"inputs": 3, "pods": 2}, {"pods": "403: no"})
-    assert [one["code"] for one in reply["findings"][2:]] == ["not-allowed"]
+    assert [finding["code"] for finding in reply["findings"][2:]] == ["not-allowed"]
 
 
 async def test_status_reports_levels_sources_and_backends() -> None:
@@ -122,7 +122,7 @@ async def test_status_reports_levels_sources_and_backends() -> None:
         "mean_backlogged": False,
         "summary": ANY,
     }
-    assert [(one["device"], one["direction"], one["room_bps"]) for one in status["loop"]["units"]] == [
+    assert [(unit["device"], unit["direction"], unit["room_bps"]) for unit in status["loop"]["units"]] == [
         ("up0", "tx", None),
         ("netqos-ifb", "rx", 450 * M),
     ]
@@ -132,7 +132,7 @@ async def test_status_reports_levels_sources_and_backends() -> None:
         "pods": {"state": "stale", "age_s": 120.0, "detail": "server not reachable"},
     }
     assert status["backends"]["terway"]["findings"][0]["code"] == "no-net-cls"
-    assert [one["code"] for one in status["findings"]] == ["total-far-from-speed", "direct-packets"]
+    assert [finding["code"] for finding in status["findings"]] == ["total-far-from-speed", "direct-packets"]
 
 
 async def test_status_has_the_same_shape_before_sources_sync() -> None:
@@ -266,7 +266,7 @@ async def test_a_thousand_pods_are_listed() -> None:
 async def test_explain_covers_inputs_rules_enforcement_and_paths() -> None:
     explained = await get("/v1/explain?pod=batch/crunch")
     assert explained["pod"]["uid"] == CRUNCH
-    assert [one["verdict"] for one in explained["choices"]["level"]] == ["absent", "used", "shadowed"]
+    assert [choice["verdict"] for choice in explained["choices"]["level"]] == ["absent", "used", "shadowed"]
     assert explained["choices"]["egress"][0] == {
         "source": "annotation koordinator.sh/networkQOS",
         "value": EVIL,
@@ -286,7 +286,8 @@ async def test_explain_covers_inputs_rules_enforcement_and_paths() -> None:
         }
     ]
     assert [
-        (one["what"], one["direction"], one["enforced"], one["by"]) for one in explained["enforcement"]
+        (verdict["what"], verdict["direction"], verdict["enforced"], verdict["by"])
+        for verdict in explained["enforcement"]
     ] == [
         ("level", "egress", True, ["tc"]),
         ("limit", "egress", True, ["tc"]),
@@ -326,13 +327,15 @@ async def test_explain_covers_inputs_rules_enforcement_and_paths() -> None:
         },
     ]
     assert [now["reason_text"] for now in explained["now"]] == [
-        f"{reason_text.describe_contention(one.why.contention)}; "
-        f"{reason_text.describe_level(Level.L2, one.why.levels.l2)}"
-        for one in view().loop.reasoned()
+        f"{reason_text.describe_contention(explained_decision.why.contention)}; "
+        f"{reason_text.describe_level(Level.L2, explained_decision.why.levels.l2)}"
+        for explained_decision in view().loop.reasoned()
     ]
     assert explained["override"] is None
     assert "not traffic between pods of this node" in explained["scope"]
-    assert [(one["direction"], one["claims"], one["used"], one["moved"]) for one in explained["paths"]] == [
+    assert [
+        (path["direction"], path["claims"], path["used"], path["moved"]) for path in explained["paths"]
+    ] == [
         ("egress", ["tx4 10.88.0.12"], True, None),
         ("ingress", ["rx4 10.88.0.12"], False, None),
     ]
@@ -349,7 +352,7 @@ async def test_explain_shows_the_override_and_backend_findings() -> None:
     assert explained["override"]["not_enforced"] == ["ingress limit: the pod has no IP address or cgroup yet"]
     assert explained["override"]["expires_in_s"] == 500.0  # the boot clock ends it before the wall clock does
     assert explained["override"]["expires_unix_s"] == 1_700_000_500.0
-    assert [one["code"] for one in explained["findings"]] == ["invalid-limit", "limit-not-enforced"]
+    assert [finding["code"] for finding in explained["findings"]] == ["invalid-limit", "limit-not-enforced"]
 
 
 async def test_explain_omits_the_allocation_of_an_unenforced_level() -> None:
@@ -359,10 +362,10 @@ async def test_explain_omits_the_allocation_of_an_unenforced_level() -> None:
     )
     backends = {**snapshot.backends, "tc": replace(snapshot.backends["tc"], findings=(finding,))}
     agent = SampleAgent(replace(snapshot, backends=backends))
-    assert [one["direction"] for one in (await get("/v1/explain?pod=batch/crunch", agent))["now"]] == [
-        "egress"
-    ]
-    assert [one["direction"] for one in (await get("/v1/explain?pod=web", agent))["now"]] == [
+    assert [
+        allocation["direction"] for allocation in (await get("/v1/explain?pod=batch/crunch", agent))["now"]
+    ] == ["egress"]
+    assert [allocation["direction"] for allocation in (await get("/v1/explain?pod=web", agent))["now"]] == [
         "egress",
         "ingress",
     ]
@@ -421,7 +424,7 @@ async def test_plans_are_shared_between_readers() -> None:
         answers = await asyncio.gather(*(send(path, "/v1/plan") for _ in range(20)))
     assert {reply.status for reply in answers} == {200}
     assert agent.calls == ["plan"]
-    assert [one["verb"] for one in answers[0].json["plans"][0]["operations"]] == [
+    assert [operation["verb"] for operation in answers[0].json["plans"][0]["operations"]] == [
         "create",
         "change",
         "delete",
@@ -430,7 +433,7 @@ async def test_plans_are_shared_between_readers() -> None:
 
 async def test_history_is_oldest_first_with_wall_time() -> None:
     history = await get("/v1/history")
-    assert [(one["at_s"], one["direction"]) for one in history["decisions"]] == [
+    assert [(decision["at_s"], decision["direction"]) for decision in history["decisions"]] == [
         (998.9, "tx"),
         (999.9, "tx"),
         (999.9, "rx"),
@@ -468,18 +471,18 @@ async def test_history_can_be_filtered(query: str, indexes: list[int]) -> None:
     ],
 )
 async def test_history_filters_capacity_steps(query: str, reasons: list[str]) -> None:
-    found = await get(f"/v1/history?{query}")
-    assert [(one["device"], one["reason"]) for one in found["steps"]] == [
+    history = await get(f"/v1/history?{query}")
+    assert [(step["device"], step["reason"]) for step in history["steps"]] == [
         ("netqos-ifb", reason) for reason in reasons
     ]
 
 
 async def test_capacity_steps_of_all_devices_are_sorted_by_time() -> None:
     known = view().paths
-    earlier = tuple(replace(one, at_s=one.at_s - 1) for one in known[RX_UNIT].steps)
+    earlier = tuple(replace(step, at_s=step.at_s - 1) for step in known[RX_UNIT].steps)
     agent = SampleAgent(view(paths={**known, UNIT: replace(known[UNIT], steps=earlier)}))
-    found = (await get("/v1/history", agent))["steps"]
-    assert [(one["device"], one["at_s"]) for one in found] == [
+    steps = (await get("/v1/history", agent))["steps"]
+    assert [(step["device"], step["at_s"]) for step in steps] == [
         ("up0", 947.1),
         ("netqos-ifb", 948.1),
         ("up0", 949.0),
@@ -489,8 +492,8 @@ async def test_capacity_steps_of_all_devices_are_sorted_by_time() -> None:
 
 async def test_a_decision_includes_its_reasons() -> None:
     quiet, busy, received = (await get("/v1/history"))["decisions"]
-    reasons = [one.why for one in SampleAgent().history()]
-    assert [one["reason_text"] for one in (quiet, busy, received)] == list(
+    reasons = [explained.why for explained in SampleAgent().history()]
+    assert [decision["reason_text"] for decision in (quiet, busy, received)] == list(
         map(reason_text.describe_decision, reasons)
     )
     assert busy["why"]["contention"]["text"] == reason_text.describe_contention(reasons[1].contention)
@@ -528,14 +531,14 @@ async def test_a_decision_includes_its_reasons() -> None:
 
 async def test_status_explains_each_direction_and_level() -> None:
     directions = (await get("/v1/status"))["directions"]
-    _, rx = (one.why for one in view().loop.reasoned())
+    _, rx = (explained.why for explained in view().loop.reasoned())
     parts = (
         reason_text.describe_contention(rx.contention),
         reason_text.describe_onset(rx.contention),
         reason_text.describe_room(rx.room),
     )
     assert directions["rx"]["why"] == "; ".join(parts)
-    assert [one["why"] for one in directions["rx"]["levels"].values()] == [
+    assert [level_status["why"] for level_status in directions["rx"]["levels"].values()] == [
         reason_text.describe_level(level, rx.levels[level]) for level in Level
     ]
 
@@ -562,7 +565,7 @@ async def test_an_override_is_set_listed_and_deleted() -> None:
     assert agent.requests == [(WEB, request)]
     assert (put.json["pod"], put.json["egress_bps"], put.json["level"]) == ("web", 10 * M, Level.L2.name)
     assert put.json["expires_in_s"] == 90.0
-    assert [one["uid"] for one in listed.json["overrides"]] == [OVERRIDE.uid, WEB]
+    assert [override["uid"] for override in listed.json["overrides"]] == [OVERRIDE.uid, WEB]
     assert gone.json == {"uid": WEB, "deleted": True, "saved": True}
     assert (again.status, again.error["code"]) == (404, "no-such-override")
 

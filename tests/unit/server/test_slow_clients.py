@@ -65,7 +65,7 @@ async def test_probes_answer_while_unfinished_requests_are_renewed(sent):
 async def test_a_probe_in_the_middle_of_a_burst_is_answered(sent):
     async with served(SampleAgent()) as (port, _):
         with ExitStack() as stack:
-            clients = [connect(stack, port, one) for one in (*[sent] * 100, PROBE, *[sent] * 100)]
+            clients = [connect(stack, port, payload) for payload in (*[sent] * 100, PROBE, *[sent] * 100)]
             assert (await response(clients[100])).status == 200
 
 

@@ -65,13 +65,13 @@ def test_a_daemon_with_a_full_backlog_counts_as_running(directory: Path) -> None
     busy.bind(str(path))
     busy.listen(0)
     waiting = [socket.socket(socket.AF_UNIX) for _ in range(3)]
-    for one in waiting:
-        one.settimeout(0)
-        one.connect_ex(str(path))
+    for client in waiting:
+        client.settimeout(0)
+        client.connect_ex(str(path))
     with pytest.raises(Fatal, match="another daemon is listening"):
         UnixListener(path)
-    for one in (busy, *waiting):
-        one.close()
+    for open_socket in (busy, *waiting):
+        open_socket.close()
 
 
 def test_the_socket_is_never_world_accessible(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -92,8 +92,8 @@ def test_the_socket_is_never_world_accessible(directory: Path, monkeypatch: pyte
 def test_only_one_of_several_concurrent_starts_gets_the_socket(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def slow_check(found: Path) -> bool:
-        result = is_listening(found)
+    def slow_check(socket_path: Path) -> bool:
+        result = is_listening(socket_path)
         time.sleep(0.02)
         return result
 
@@ -110,7 +110,7 @@ def test_only_one_of_several_concurrent_starts_gets_the_socket(
             return None
 
     with ThreadPoolExecutor(8) as pool:
-        listeners = [one for one in pool.map(attempt, range(8)) if one is not None]
+        listeners = [listener for listener in pool.map(attempt, range(8)) if listener is not None]
     assert len(listeners) == 1
     assert listeners[0].is_in_place()
     listeners[0].close()

@@ -36,10 +36,10 @@ policy:
 def places(*texts: str) -> dict[tuple[str, str, str], tuple[str, str]]:
     """Return the last key and the location of each amount, by level, direction and bound."""
     documents = [(f"{number}.yaml", text) for number, text in enumerate(texts, 1)]
-    found = parse_documents(documents).places
+    amount_places = parse_documents(documents).places
     return {
         (level.name, direction.value, bound.value): (str(place.path[-1]), str(place))
-        for (level, direction, bound), place in found.items()
+        for (level, direction, bound), place in amount_places.items()
     }
 
 
@@ -68,5 +68,5 @@ def test_the_shapes_of_a_nodeslo() -> None:
 
 
 def test_the_path_is_that_of_the_key() -> None:
-    found = parse_documents([("f", UPSTREAM)]).places[Level.L2, Direction.RX, Bound.CEILING]
-    assert found.path == ("policy", "resourceQOSStrategy", "beClass", "networkQOS", "ingressLimit")
+    place = parse_documents([("f", UPSTREAM)]).places[Level.L2, Direction.RX, Bound.CEILING]
+    assert place.path == ("policy", "resourceQOSStrategy", "beClass", "networkQOS", "ingressLimit")

@@ -33,25 +33,25 @@ def read(*texts: str) -> Settings:
 def test_auto_applies_to_one_or_both_directions_with_an_optional_start(
     text: str, follows: PerDirection[bool], bandwidth: PerDirection[int | None]
 ) -> None:
-    found = read(f"node: {{bandwidth: {text}}}")
-    assert (found.follows, found.bandwidth) == (follows, bandwidth)
+    settings = read(f"node: {{bandwidth: {text}}}")
+    assert (settings.follows, settings.bandwidth) == (follows, bandwidth)
 
 
 def test_auto_can_be_set_per_uplink() -> None:
-    found = read(
+    settings = read(
         "node: {uplinks: [eth0, {name: eth1, bandwidth: {tx: auto 2G}}, {name: eth2, bandwidth: auto}]}"
     )
-    assert found.uplinks == (
+    assert settings.uplinks == (
         ConfiguredUplink(name=IfName("eth0")),
         ConfiguredUplink(name=IfName("eth1"), bandwidth=PerDirection(tx=2 * G, rx=None), follows=TX),
         ConfiguredUplink(name=IfName("eth2"), follows=YES),
     )
-    assert found.follows == NO
+    assert settings.follows == NO
 
 
 def test_a_later_file_can_turn_auto_off() -> None:
-    found = read("node: {bandwidth: auto}", "node: {bandwidth: {tx: 10G, rx: 20G}}")
-    assert (found.follows, found.bandwidth) == (NO, PerDirection(tx=10 * G, rx=20 * G))
+    settings = read("node: {bandwidth: auto}", "node: {bandwidth: {tx: 10G, rx: 20G}}")
+    assert (settings.follows, settings.bandwidth) == (NO, PerDirection(tx=10 * G, rx=20 * G))
 
 
 @pytest.mark.parametrize(

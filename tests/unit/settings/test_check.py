@@ -50,14 +50,14 @@ def test_a_check_that_finds_nothing_changes_nothing() -> None:
 
 
 def test_issues_are_located_in_the_file_that_sets_the_key() -> None:
-    found = _problems(
+    problems = _problems(
         ("netqos.yaml", MAIN),
         ("conf.d/levels.yaml", MORE),
         check=_check_reporting(
             "policy.levels.l1.txMin", "backends[1]", "backendOptions.tc.zap", "backendOptions.tc.queue.target"
         ),
     )
-    assert found == [
+    assert problems == [
         "netqos.yaml:4:5: backends[1]: no (yes)",
         "netqos.yaml:7:21: backendOptions.tc.queue.target: no (yes)",
         "netqos.yaml:8:10: backendOptions.tc.zap: no (yes)",
@@ -66,18 +66,18 @@ def test_issues_are_located_in_the_file_that_sets_the_key() -> None:
 
 
 def test_a_missing_key_is_located_at_its_nearest_ancestor() -> None:
-    found = _problems(
+    problems = _problems(
         ("netqos.yaml", MAIN), check=_check_reporting("backendOptions.tc.other[3]", "policy.levels.l2.rxMax")
     )
-    assert found == [
+    assert problems == [
         "netqos.yaml:1:1: policy.levels.l2.rxMax: no (yes)",
         "netqos.yaml:6:3: backendOptions.tc.other[3]: no (yes)",
     ]
 
 
 def test_issues_are_reported_together_with_parse_errors() -> None:
-    found = _problems(("netqos.yaml", f"foo: 1\n{MAIN}"), check=_check_reporting("backends[1]"))
-    assert [one.split(": ")[0] for one in found] == ["netqos.yaml:1:1", "netqos.yaml:5:5"]
+    problems = _problems(("netqos.yaml", f"foo: 1\n{MAIN}"), check=_check_reporting("backends[1]"))
+    assert [problem.split(": ")[0] for problem in problems] == ["netqos.yaml:1:1", "netqos.yaml:5:5"]
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,8 @@ def test_issues_are_reported_together_with_parse_errors() -> None:
 )
 def test_the_check_runs_despite_other_errors(text: str) -> None:
     assert any(
-        "backends[0]: no" in one for one in _problems(("f", text), check=_check_reporting("backends[0]"))
+        "backends[0]: no" in problem
+        for problem in _problems(("f", text), check=_check_reporting("backends[0]"))
     )
 
 

@@ -350,7 +350,7 @@ def test_every_problem_of_every_file_is_reported_with_its_line() -> None:
         "nod: 1\nnode:\n  name: A_b\n  bandwith: {tx: 1G}\nloop:\n  interval: 50\n  leave: 97%\n",
         "workloads:\n  - name: web\n    level: l9\nonExit: kep\n",
     )
-    assert [(one.file, one.line, one.column, one.path) for one in problems] == [
+    assert [(problem.file, problem.line, problem.column, problem.path) for problem in problems] == [
         ("1.yaml", 1, 1, "nod"),
         ("1.yaml", 3, 9, "node.name"),
         ("1.yaml", 4, 3, "node.bandwith"),
@@ -360,7 +360,7 @@ def test_every_problem_of_every_file_is_reported_with_its_line() -> None:
         ("2.yaml", 3, 12, "workloads[0].level"),
         ("2.yaml", 4, 9, "onExit"),
     ]
-    assert all(one.message and one.hint for one in problems)
+    assert all(problem.message and problem.hint for problem in problems)
 
 
 def test_a_problem_shows_the_value_the_allowed_values_and_a_hint() -> None:
@@ -395,7 +395,7 @@ def test_a_file_that_is_not_a_map_is_rejected(text: str) -> None:
 
 def test_a_file_that_cannot_be_read_hides_no_problem_of_another_one() -> None:
     problems = problems_of("node: [", "onExit: kep")
-    assert [(one.file, one.path) for one in problems] == [("1.yaml", ""), ("2.yaml", "onExit")]
+    assert [(problem.file, problem.path) for problem in problems] == [("1.yaml", ""), ("2.yaml", "onExit")]
 
 
 @pytest.mark.parametrize(

@@ -108,7 +108,7 @@ def test_levels_without_enable(tmp_path):
 )
 def test_either_source_can_enable_the_amounts_of_the_other(text, classes, subjects):
     result = composed(settings=parse_documents([("netqos.yaml", NODE + text)]), slo=slo(**classes)[0])
-    assert [one.subject for one in result.findings if one.code == "levels-not-active"] == subjects
+    assert [finding.subject for finding in result.findings if finding.code == "levels-not-active"] == subjects
 
 
 LS = {"enable": True, "egressRequest": 30}
@@ -125,7 +125,7 @@ LS = {"enable": True, "egressRequest": 30}
     ],
 )
 def test_an_ignored_lsr_class_is_reported(classes, codes):
-    assert [one.code for one in slo(**classes)[1]] == codes
+    assert [finding.code for finding in slo(**classes)[1]] == codes
 
 
 def test_an_ignored_lsr_class_in_the_file_is_reported_with_its_line(tmp_path):

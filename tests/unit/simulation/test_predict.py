@@ -106,11 +106,13 @@ def test_progress_is_reported_for_each_direction_in_turn() -> None:
     progress: list[tuple[Direction, float]] = []
     predict(read_scenario(HEAD + text, "s.yaml"), lambda *now: progress.append(now))
     for direction in Direction:
-        times = [at_s for one, at_s in progress if one is direction]
+        times = [at_s for reported_direction, at_s in progress if reported_direction is direction]
         assert times == sorted(times)
         assert times[0] <= 0.1
         assert times[-1] == pytest.approx(1.0)
-    assert [one for one, _ in progress] == sorted((one for one, _ in progress), key=[*Direction].index)
+    assert [reported_direction for reported_direction, _ in progress] == sorted(
+        (reported_direction for reported_direction, _ in progress), key=[*Direction].index
+    )
 
 
 def test_a_length_between_steps_terminates() -> None:

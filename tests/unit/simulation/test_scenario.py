@@ -100,7 +100,7 @@ def test_every_problem_is_reported_with_its_line() -> None:
         "  - {name: a, egress: [udp]}\n"
         "  - {name: a, level: l7, cout: 3}\n"
     )
-    assert [one.split(": ")[0:2] for one in reported] == [
+    assert [problem.split(": ")[0:2] for problem in reported] == [
         ["s.yaml:1:24", "node.bandwidth.tx"],
         ["s.yaml:2:63", "policy.levels.l2.txMin"],
         ["s.yaml:3:1", "lenght"],
@@ -124,7 +124,7 @@ def test_every_problem_is_reported_with_its_line() -> None:
     ],
 )
 def test_conflicting_values(change: tuple[str, str], words: str) -> None:
-    assert any(words in one for one in problems(COMPLETE.replace(*change)))
+    assert any(words in problem for problem in problems(COMPLETE.replace(*change)))
 
 
 @pytest.mark.parametrize("text", ["", "[]", "workloads: []", "policy: {enable: true}", "a: [", "\x00"])
@@ -134,4 +134,4 @@ def test_documents_that_are_not_scenarios(text: str) -> None:
 
 def test_a_scenario_without_traffic_is_rejected() -> None:
     text = "policy: {enable: true}\nworkloads: [{name: a}]\n"
-    assert any("no workload has traffic" in one for one in problems(text))
+    assert any("no workload has traffic" in problem for problem in problems(text))

@@ -18,7 +18,7 @@ def claiming(uid, **more):
 
 
 def cgroups(pods):
-    return {one.facts.uid: one.cgroup_uid for one in pods}
+    return {kube_pod.facts.uid: kube_pod.cgroup_uid for kube_pod in pods}
 
 
 def test_a_mirror_without_a_status_from_the_kubelet_keeps_its_own_uid():
@@ -37,14 +37,14 @@ def test_editing_the_hash_of_a_real_mirror_changes_nothing():
 @pytest.mark.parametrize("order", [1, -1])
 def test_even_with_a_status_a_mirror_takes_no_listed_pods_cgroup(target, kubelet, is_current, order):
     listed = (VICTIM, MIRRORED, claiming(target, creationTimestamp=LATER))[::order]
-    found = cgroups(merge(listed, kubelet, is_api_current=is_current))
-    assert found.pop("tenant", "tenant") == "tenant"
-    assert found == {"victim": "victim", "mirror": "static"}
+    cgroup_uids = cgroups(merge(listed, kubelet, is_api_current=is_current))
+    assert cgroup_uids.pop("tenant", "tenant") == "tenant"
+    assert cgroup_uids == {"victim": "victim", "mirror": "static"}
 
 
 def test_a_static_pod_without_a_mirror_is_not_displaced():
-    found = merge((claiming("static"),), (STATIC,), is_api_current=True)
-    assert cgroups(found) == {"tenant": "tenant", "static": "static"}
+    merged_pods = merge((claiming("static"),), (STATIC,), is_api_current=True)
+    assert cgroups(merged_pods) == {"tenant": "tenant", "static": "static"}
 
 
 def test_a_saved_pod_keeps_its_cgroup():

@@ -14,8 +14,8 @@ def some(*uids: str) -> tuple[KubePod, ...]:
 
 
 def stamp(path: Path) -> tuple[int, int]:
-    found = path.stat()
-    return found.st_mtime_ns, found.st_ino
+    file_stat = path.stat()
+    return file_stat.st_mtime_ns, file_stat.st_ino
 
 
 def test_pods_survive_a_restart(tmp_path: Path) -> None:

@@ -44,14 +44,14 @@ def kube_pods(draw: st.DrawFn) -> KubePod:
 
 
 def of(document: object) -> KubePod:
-    found = parse_pod(document)
-    assert found is not None
-    assert found[1] is not None
-    return found[1]
+    parsed = parse_pod(document)
+    assert parsed is not None
+    assert parsed[1] is not None
+    return parsed[1]
 
 
 def back(pods: list[KubePod]) -> list[KubePod]:
-    return list(decode_pods(json.loads(json.dumps([encode_pod(one) for one in pods]))))
+    return list(decode_pods(json.loads(json.dumps([encode_pod(kube_pod) for kube_pod in pods]))))
 
 
 MIRROR = {"kubernetes.io/config.mirror": HASH, "kubernetes.io/config.hash": HASH}
@@ -73,14 +73,14 @@ def test_pod_round_trips(document: object) -> None:
 
 @given(st.lists(kube_pods(), max_size=3))
 def test_arbitrary_pods_round_trip(pods: list[KubePod]) -> None:
-    normal = [of(encode_pod(one)) for one in pods]
+    normal = [of(encode_pod(kube_pod)) for kube_pod in pods]
     assert back(normal) == normal
-    assert [one.cgroup_uid for one in normal] == [one.cgroup_uid for one in pods]
+    assert [kube_pod.cgroup_uid for kube_pod in normal] == [kube_pod.cgroup_uid for kube_pod in pods]
 
 
 @given(JSON)
 def test_arbitrary_documents_decode_without_error(document: object) -> None:
-    assert all(isinstance(one, KubePod) for one in decode_pods(document))
+    assert all(isinstance(kube_pod, KubePod) for kube_pod in decode_pods(document))
 
 
 EGRESS, CONFIG = "koordinator.sh/egress-bandwidth", "koordinator.sh/qos-config"
@@ -95,18 +95,18 @@ def test_oversized_values_are_trimmed_only_from_their_own_pod(length: int) -> No
     """The shorter values fit the limit of one pod, but together they exceed the total limit."""
     hostile = {CONFIG: "\x01" * length}
     quoted = with_texts("quoted", **{CONFIG: '"' * 60_000})
-    pods = [with_texts("plain"), *(with_texts(f"bad-{one}", **hostile) for one in range(300)), quoted]
+    pods = [with_texts("plain"), *(with_texts(f"bad-{number}", **hostile) for number in range(300)), quoted]
     kept = trim_to_limits(pods)
-    assert [one.facts.uid for one in kept] == [one.facts.uid for one in pods]
-    assert {one.facts.annotations[EGRESS] for one in kept} == {"3M"}
+    assert [kube_pod.facts.uid for kube_pod in kept] == [kube_pod.facts.uid for kube_pod in pods]
+    assert {kube_pod.facts.annotations[EGRESS] for kube_pod in kept} == {"3M"}
     assert (kept[0], kept[-1]) == (pods[0], quoted)
     assert sum(map(size_bytes, kept)) <= checkpoint.MAX_TOTAL_BYTES
     assert back(kept) == kept
 
 
 def test_nothing_is_trimmed_within_the_limit() -> None:
-    pods = [with_texts(str(one), **{CONFIG: "x" * 60_000}) for one in range(100)]
-    assert all(kept is one for kept, one in zip(trim_to_limits(pods), pods, strict=True))
+    pods = [with_texts(str(number), **{CONFIG: "x" * 60_000}) for number in range(100)]
+    assert all(kept is original for kept, original in zip(trim_to_limits(pods), pods, strict=True))
     assert trim_to_limits([]) == []
 
 
@@ -114,7 +114,7 @@ def test_largest_pods_are_trimmed_first(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(checkpoint, "MAX_TOTAL_BYTES", 3_200)
     lengths = {"a": 10, "b": 2_000, "c": 20, "d": 600}
     kept = trim_to_limits([with_texts(uid, **{CONFIG: "x" * length}) for uid, length in lengths.items()])
-    assert [len(one.facts.annotations.get(CONFIG, "")) for one in kept] == [10, 0, 20, 600]
+    assert [len(kube_pod.facts.annotations.get(CONFIG, "")) for kube_pod in kept] == [10, 0, 20, 600]
 
 
 @given(st.lists(kube_pods(), max_size=6), st.integers(5_000, 20_000))
@@ -122,6 +122,6 @@ def test_trimming_keeps_every_pod_and_meets_the_limit(pods: list[KubePod], max_b
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(checkpoint, "MAX_TOTAL_BYTES", max_bytes)
         kept = trim_to_limits(pods)
-    assert [one.facts.uid for one in kept] == [one.facts.uid for one in pods]
-    bare = [replace(one, facts=replace(one.facts, labels={}, annotations={})) for one in pods]
+    assert [kube_pod.facts.uid for kube_pod in kept] == [kube_pod.facts.uid for kube_pod in pods]
+    bare = [replace(kube_pod, facts=replace(kube_pod.facts, labels={}, annotations={})) for kube_pod in pods]
     assert sum(map(size_bytes, kept)) <= max_bytes or max(map(size_bytes, bare)) > max_bytes // len(pods)

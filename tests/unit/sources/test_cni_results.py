@@ -38,8 +38,8 @@ class Folder:
         return file
 
     def addresses(self, *pods):
-        found = self.results.resolve_addresses(pods, node_addresses=frozenset({NODE_ADDRESS}))
-        return {pod.facts.uid: pod.facts.addresses for pod in found}
+        resolved_pods = self.results.resolve_addresses(pods, node_addresses=frozenset({NODE_ADDRESS}))
+        return {pod.facts.uid: pod.facts.addresses for pod in resolved_pods}
 
 
 @pytest.fixture
@@ -80,8 +80,8 @@ def running(uid, *addresses, **options):
 )
 def test_a_result_replaces_the_status_of_an_earlier_sandbox(folder, *, status, result, expected, is_starting):
     folder.write("a", *result)
-    (found,) = folder.results.resolve_addresses([running("a", *status)], node_addresses=frozenset())
-    assert (list(found.facts.addresses), found.facts.is_starting) == (expected, is_starting)
+    (resolved_pod,) = folder.results.resolve_addresses([running("a", *status)], node_addresses=frozenset())
+    assert (list(resolved_pod.facts.addresses), resolved_pod.facts.is_starting) == (expected, is_starting)
 
 
 def test_the_status_stands_without_a_usable_result(folder):
@@ -111,23 +111,23 @@ def test_after_a_reboot_an_address_goes_to_the_newest_result(folder, *, old_devi
 def test_two_pods_can_swap_their_addresses(folder):
     folder.write("a", "10.88.0.6")
     folder.write("b", "10.88.0.5")
-    found = folder.addresses(running("a", "10.88.0.5"), running("b", "10.88.0.6"))
-    assert found == {"a": ("10.88.0.6",), "b": ("10.88.0.5",)}
+    addresses = folder.addresses(running("a", "10.88.0.5"), running("b", "10.88.0.6"))
+    assert addresses == {"a": ("10.88.0.6",), "b": ("10.88.0.5",)}
 
 
 def test_no_address_of_a_newer_result_or_the_node_is_taken(folder):
     folder.write("old", "10.88.0.7", "10.88.0.9")
     folder.write("new", "10.88.0.7", NODE_ADDRESS)
     folder.write("owner", "10.88.0.9")
-    found = folder.addresses(pod("old"), pod("new"), running("owner", "10.88.0.9"))
-    assert found == {"old": (), "new": ("10.88.0.7",), "owner": ("10.88.0.9",)}
+    addresses = folder.addresses(pod("old"), pod("new"), running("owner", "10.88.0.9"))
+    assert addresses == {"old": (), "new": ("10.88.0.7",), "owner": ("10.88.0.9",)}
 
 
 @pytest.mark.parametrize(("status", "owner"), [([], "b"), (["10.88.0.5"], "a")])
 def test_a_result_without_a_device_needs_its_own_status_to_outrank_another(folder, status, owner):
     folder.write("a", "10.88.0.5", devices=())
-    found = folder.addresses(running("a", *status), running("b", "10.88.0.5"))
-    assert found == {"a": (), "b": (), owner: ("10.88.0.5",)}
+    addresses = folder.addresses(running("a", *status), running("b", "10.88.0.5"))
+    assert addresses == {"a": (), "b": (), owner: ("10.88.0.5",)}
 
 
 def test_a_static_pod_keeps_its_address_against_an_older_result(folder):
@@ -163,8 +163,8 @@ def test_a_poll_without_a_change_reads_neither_the_folder_nor_devices(folder, mo
     pods = (running("a", "10.88.0.5"),)
     folder.addresses(*pods)
     with patch("os.scandir") as scan, patch("socket.if_nametoindex") as lookup:
-        (found,) = folder.results.resolve_addresses(pods, node_addresses=frozenset())
-    assert found is pods[0]
+        (resolved_pod,) = folder.results.resolve_addresses(pods, node_addresses=frozenset())
+    assert resolved_pod is pods[0]
     assert scan.call_count == lookup.call_count == 0
 
 
@@ -270,5 +270,5 @@ def test_other_documents_are_no_result(change):
 def test_without_devices_a_superseded_status_does_not_keep_its_address(folder):
     folder.write("service", "10.88.0.5", devices=())
     folder.write("job", "10.88.0.9", devices=())
-    found = folder.addresses(running("job", "10.88.0.5"), running("service", "10.88.0.7"))
-    assert found == {"job": ("10.88.0.9",), "service": ("10.88.0.5",)}
+    addresses = folder.addresses(running("job", "10.88.0.5"), running("service", "10.88.0.7"))
+    assert addresses == {"job": ("10.88.0.9",), "service": ("10.88.0.5",)}

@@ -123,7 +123,7 @@ async def test_source_polls_without_inotify(main: Path) -> None:
     hints.refusal = "inotify watch limit reached"
     reader = Reader(ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=hints))
     first = await reader.next()
-    assert [one.code for one in first.findings] == ["configuration-unwatched"]
+    assert [finding.code for finding in first.findings] == ["configuration-unwatched"]
     assert "inotify watch limit reached" in first.findings[0].message
     put(main, "onExit: keep\n")
     assert (await reader.next()).value.settings.on_exit.value == "keep"
@@ -159,13 +159,13 @@ async def test_a_broken_file_leaves_the_last_good_settings(main: Path) -> None:
     for broken, place in [("", "line 1"), ("onExit: [\n", "line 2"), ("onExit: maybe\n", "line 1")]:
         put(main, broken)
         hints.on_change()
-        found = await reader.next()
-        assert found.value == first.value
-        assert found.findings[0].subject == f"netqos.yaml {place}"
+        snapshot = await reader.next()
+        assert snapshot.value == first.value
+        assert snapshot.findings[0].subject == f"netqos.yaml {place}"
         assert freshness(source) is Freshness.STALE
     put(main, None)
     hints.on_change()
-    assert [one.code for one in (await reader.next()).findings] == ["configuration-missing"]
+    assert [finding.code for finding in (await reader.next()).findings] == ["configuration-missing"]
     put(main, "onExit: restore\n")
     hints.on_change()
     assert (await reader.next()).findings == ()
@@ -184,9 +184,9 @@ async def test_validation_error_is_handled_like_a_syntax_error(main: Path) -> No
     first = await reader.next()
     put(main, "onExit: keep\nbackends: [tc, zap]\n")
     hints.on_change()
-    found = await reader.next()
-    assert found.value == first.value
-    assert found.findings == (
+    snapshot = await reader.next()
+    assert snapshot.value == first.value
+    assert snapshot.findings == (
         error("configuration-invalid", "netqos.yaml line 2", "backends[1]: no", hint="remove it"),
     )
     assert freshness(source) is Freshness.STALE
@@ -198,7 +198,7 @@ async def test_ignored_file_is_reported_without_faster_polling(main: Path) -> No
     (main.parent / "conf.d/a.yml").write_text("{}")
     source = ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=Hints())
     reader = Reader(source)
-    assert [one.code for one in (await reader.next()).findings] == ["configuration-ignored"]
+    assert [finding.code for finding in (await reader.next()).findings] == ["configuration-ignored"]
     put(main, "onExit: keep\n")
     with pytest.raises(TimeoutError):  # it still reads only after a notification
         await asyncio.wait_for(anext(reader.stream), 0.1)
@@ -214,8 +214,8 @@ async def test_partly_written_file_is_not_reported_as_invalid(main: Path) -> Non
         put(main, text)
         hints.on_change()
         await asyncio.sleep(0.02)
-    found = await waiting
-    assert (found.value.settings.on_exit.value, found.findings) == ("keep", ())
+    snapshot = await waiting
+    assert (snapshot.value.settings.on_exit.value, snapshot.findings) == ("keep", ())
     await reader.close()
 
 
@@ -244,7 +244,10 @@ async def test_a_start_with_a_broken_file(main: Path) -> None:
     reader = Reader(ConfigSource(main, clock=FakeClock(), saved=saved, pace=QUICK, watch=hints))
     first = await reader.next()
     assert first.value.documents == saved
-    assert [one.code for one in first.findings] == ["configuration-invalid", "configuration-remembered"]
+    assert [finding.code for finding in first.findings] == [
+        "configuration-invalid",
+        "configuration-remembered",
+    ]
     await reader.close()
 
 
@@ -266,7 +269,7 @@ async def test_hung_file_system_is_reported_and_awaited(main: Path) -> None:
     free.clear()
     hanging = await reader.next()
     assert hanging.value == first.value
-    assert [one.code for one in hanging.findings] == ["configuration-hangs"]
+    assert [finding.code for finding in hanging.findings] == ["configuration-hangs"]
     threads = set(threading.enumerate())
     waiting = asyncio.ensure_future(reader.next())
     await asyncio.sleep(0.1)

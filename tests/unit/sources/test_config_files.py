@@ -30,8 +30,8 @@ def refusals(main: Path) -> list[tuple[str, str]]:
     with pytest.raises(Unreadable) as caught:
         read_documents(main)
     assert len(caught.value.problems) == len(caught.value.findings)
-    assert all(one.hint for one in caught.value.findings)
-    return [(one.code, one.subject) for one in caught.value.findings]
+    assert all(finding.hint for finding in caught.value.findings)
+    return [(finding.code, finding.subject) for finding in caught.value.findings]
 
 
 def test_main_file_is_read_first_then_conf_d_by_name(main: Path) -> None:
@@ -69,8 +69,8 @@ def _device(path: Path) -> None:
 
 def _socket(path: Path) -> None:
     path.unlink()
-    with socket.socket(socket.AF_UNIX) as one:
-        one.bind(str(path))
+    with socket.socket(socket.AF_UNIX) as unix_socket:
+        unix_socket.bind(str(path))
 
 
 def _circle(path: Path) -> None:
@@ -179,11 +179,11 @@ def test_misnamed_files_are_reported(main: Path) -> None:
     for name in (*quiet, "x.yml", "y.YAML", "z.json"):
         (folder / name).write_text("{}\n")
     (folder / "folder.yml").mkdir()
-    found = ignored_files(main)
-    assert [(one.code, one.severity, one.subject) for one in found] == [
+    findings = ignored_files(main)
+    assert [(finding.code, finding.severity, finding.subject) for finding in findings] == [
         ("configuration-ignored", Severity.INFO, str(folder / name)) for name in ("x.yml", "y.YAML", "z.json")
     ]
-    assert "rename it to x.yaml" in found[0].hint
+    assert "rename it to x.yaml" in findings[0].hint
 
 
 def test_only_the_main_file_is_required(main: Path) -> None:

@@ -149,12 +149,12 @@ def test_only_the_requested_folders_are_watched(
     tmp_path: Path, watch: tuple[FolderWatch, threading.Event]
 ) -> None:
     folders, reported = watch
-    one, other = tmp_path / "one", tmp_path / "other"
-    one.mkdir()
+    first_folder, other = tmp_path / "one", tmp_path / "other"
+    first_folder.mkdir()
     other.mkdir()
-    assert folders.set_folders([one, tmp_path / "missing"]) == ""
+    assert folders.set_folders([first_folder, tmp_path / "missing"]) == ""
     assert folders.set_folders([other]) == ""
-    (one / "a").write_text("1")
+    (first_folder / "a").write_text("1")
     assert not reported.wait(0.2)
     (other / "a").write_text("1")
     assert reported.wait(10)

@@ -23,15 +23,15 @@ def test_unreadable_file_does_not_hide_errors_in_others(main: Path) -> None:
     main.write_text("foo: 1\n")
     (main.parent / "conf.d/10-a.yaml").mkdir()
     (main.parent / "conf.d/20-b.yaml").write_text("log:\n  level: loud\n")
-    found = Reader(main, parse_documents).read()
-    assert found.settings is None
-    assert isinstance(found.problem, Unreadable)
-    assert [one.subject for one in found.problem.findings] == [
+    reading = Reader(main, parse_documents).read()
+    assert reading.settings is None
+    assert isinstance(reading.problem, Unreadable)
+    assert [finding.subject for finding in reading.problem.findings] == [
         str(main.parent / "conf.d/10-a.yaml"),
         "netqos.yaml line 1",
         "conf.d/20-b.yaml line 2",
     ]
-    assert [one.partition(": ")[0] for one in found.problem.problems] == [
+    assert [problem.partition(": ")[0] for problem in reading.problem.problems] == [
         str(main.parent / "conf.d/10-a.yaml"),
         "netqos.yaml:1:1",
         "conf.d/20-b.yaml:2:10",
@@ -40,10 +40,10 @@ def test_unreadable_file_does_not_hide_errors_in_others(main: Path) -> None:
 
 def test_only_the_unreadable_file_is_reported_if_the_others_are_valid(main: Path) -> None:
     (main.parent / "conf.d/10-a.yaml").mkdir()
-    found = Reader(main, parse_documents).read()
-    assert found.settings is None
-    assert isinstance(found.problem, Unreadable)
-    assert len(found.problem.findings) == 1
+    reading = Reader(main, parse_documents).read()
+    assert reading.settings is None
+    assert isinstance(reading.problem, Unreadable)
+    assert len(reading.problem.findings) == 1
 
 
 def test_texts_are_parsed_again_only_when_they_differ(main: Path) -> None:
@@ -65,6 +65,6 @@ def test_texts_are_parsed_again_only_when_they_differ(main: Path) -> None:
 
 def test_ignored_file_is_reported_alongside_the_result(main: Path) -> None:
     (main.parent / "conf.d/10-a.yml").write_text("onExit: keep\n")
-    found = Reader(main, parse_documents).read()
-    assert found.settings == parse_documents([("netqos.yaml", "onExit: restore\n")])
-    assert [one.code for one in found.findings] == ["configuration-ignored"]
+    reading = Reader(main, parse_documents).read()
+    assert reading.settings == parse_documents([("netqos.yaml", "onExit: restore\n")])
+    assert [finding.code for finding in reading.findings] == ["configuration-ignored"]

@@ -23,11 +23,11 @@ STATES = {
 
 
 def test_only_waiting_sources_take_the_age_of_the_checkpoint() -> None:
-    found = with_saved_ages(STATES, {"node": -7.0, "nodeslo": 1.0})
-    assert found["node"] == SourceState(
+    aged_states = with_saved_ages(STATES, {"node": -7.0, "nodeslo": 1.0})
+    assert aged_states["node"] == SourceState(
         freshness=Freshness.STALE, since_s=-7.0, detail="403: no; using the state saved before the restart"
     )
-    assert {name: found[name] for name in ("pods", "nodeslo", "kubelet")} == {
+    assert {name: aged_states[name] for name in ("pods", "nodeslo", "kubelet")} == {
         name: STATES[name] for name in ("pods", "nodeslo", "kubelet")
     }
 
@@ -45,7 +45,7 @@ def test_failed_source_gives_a_finding_with_its_effect() -> None:
     assert failure_findings({**STATES, **starting}, {}) == failure_findings(
         {"nodeslo": LOST, "node": NEVER}, {}
     )
-    reported = [(one.subject, one.message) for one in failure_findings(STATES, {})]
+    reported = [(finding.subject, finding.message) for finding in failure_findings(STATES, {})]
     assert reported == [
         ("source nodeslo", "refused; using the last known state"),
         ("source node", "403: no; changes that depend on it are deferred"),

@@ -99,7 +99,7 @@ def test_kubelet_is_polled_only_while_needed(server: Server, connection: Connect
         server.pods = [pod(), pod(uid="u-2", name="done", status={"phase": "Succeeded"})]
         wanted.set()
         wait_until(lambda: kubelet.items is not None and kubelet.state.freshness.value == "fresh")
-        assert [one.facts.name for one in kubelet.items or ()] == ["web-0"]
+        assert [kube_pod.facts.name for kube_pod in kubelet.items or ()] == ["web-0"]
         assert (kubelet.state.freshness.value, set(server.tokens)) == ("fresh", {"Bearer secret"})
         before = kubelet.items
         server.status = 403

@@ -63,14 +63,14 @@ def test_invalid_read_keeps_the_last_good_and_reports_each_line() -> None:
     judge = acceptance()
     judge.judge(reading(GOOD), now_s=10.0)
     broken = reading((("netqos.yaml", "onExit: keep\nonexit: keep\nlog:\n  level: loud\n"),))
-    found = judge.judge(broken, now_s=20.0)
-    assert found.value == configuration(GOOD)
-    assert found.state == stale(10.0)
-    assert [(one.code, one.subject) for one in found.findings] == [
+    snapshot = judge.judge(broken, now_s=20.0)
+    assert snapshot.value == configuration(GOOD)
+    assert snapshot.state == stale(10.0)
+    assert [(finding.code, finding.subject) for finding in snapshot.findings] == [
         ("configuration-invalid", "netqos.yaml line 2"),
         ("configuration-invalid", "netqos.yaml line 4"),
     ]
-    assert judge.judge(broken, now_s=21.0) == found
+    assert judge.judge(broken, now_s=21.0) == snapshot
     again = judge.judge(reading(GOOD), now_s=30.0)
     assert (again.state, again.findings) == (fresh(30.0), ())
 
@@ -84,15 +84,18 @@ def test_error_is_raised_without_a_good_configuration() -> None:
 
 def test_saved_configuration_replaces_invalid_files() -> None:
     judge = acceptance(saved=GOOD)
-    found = judge.judge(ReadResult(problem=MISSING), now_s=1.0)
-    assert found.value == configuration(GOOD)
-    assert found.state == stale(None)
-    assert [one.code for one in found.findings] == ["configuration-missing", "configuration-remembered"]
-    assert judge.judge(ReadResult(problem=MISSING), now_s=2.0) == found
+    snapshot = judge.judge(ReadResult(problem=MISSING), now_s=1.0)
+    assert snapshot.value == configuration(GOOD)
+    assert snapshot.state == stale(None)
+    assert [finding.code for finding in snapshot.findings] == [
+        "configuration-missing",
+        "configuration-remembered",
+    ]
+    assert judge.judge(ReadResult(problem=MISSING), now_s=2.0) == snapshot
     repaired = judge.judge(reading(OTHER), now_s=3.0)
     assert repaired == Snapshot(value=configuration(OTHER), state=fresh(3.0))
     later = judge.judge(ReadResult(problem=MISSING), now_s=4.0)
-    assert [one.code for one in later.findings] == ["configuration-missing"]
+    assert [finding.code for finding in later.findings] == ["configuration-missing"]
 
 
 def test_invalid_saved_configuration_is_not_used() -> None:
@@ -140,10 +143,12 @@ def test_other_settings_apply_immediately() -> None:
 def test_restart_needed_is_reported_until_reverted() -> None:
     judge = acceptance()
     judge.judge(reading((("n", "metrics: {listen: '127.0.0.1:1'}\n"),)), now_s=1.0)
-    found = judge.judge(reading((("n", "metrics: {listen: '127.0.0.1:2'}\nonExit: restore\n"),)), now_s=2.0)
-    assert found.value.settings.metrics_listen == "127.0.0.1:1"
-    assert found.value.settings.on_exit.value == "restore"
-    assert [(one.code, "metrics.listen" in one.message) for one in found.findings] == [
+    snapshot = judge.judge(
+        reading((("n", "metrics: {listen: '127.0.0.1:2'}\nonExit: restore\n"),)), now_s=2.0
+    )
+    assert snapshot.value.settings.metrics_listen == "127.0.0.1:1"
+    assert snapshot.value.settings.on_exit.value == "restore"
+    assert [(finding.code, "metrics.listen" in finding.message) for finding in snapshot.findings] == [
         ("restart-needed", True)
     ]
     back = judge.judge(reading((("n", "metrics: {listen: '127.0.0.1:1'}\n"),)), now_s=3.0)

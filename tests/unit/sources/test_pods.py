@@ -44,15 +44,15 @@ def test_earlier_pods_are_kept_unless_uid_or_address_is_taken() -> None:
 
 def owners(*pods: KubePod, node_addresses: frozenset[str] = frozenset()) -> dict[str, tuple[str, ...]]:
     return {
-        one.facts.uid: one.facts.addresses
-        for one in resolve_address_conflicts(pods, node_addresses=node_addresses)
+        resolved_pod.facts.uid: resolved_pod.facts.addresses
+        for resolved_pod in resolve_address_conflicts(pods, node_addresses=node_addresses)
     }
 
 
 def codes(*pods: KubePod, node_addresses: frozenset[str] = frozenset()) -> dict[str, list[str]]:
     return {
-        one.facts.uid: [finding.code for finding in one.facts.findings]
-        for one in resolve_address_conflicts(pods, node_addresses=node_addresses)
+        resolved_pod.facts.uid: [finding.code for finding in resolved_pod.facts.findings]
+        for resolved_pod in resolve_address_conflicts(pods, node_addresses=node_addresses)
     }
 
 
@@ -80,20 +80,26 @@ def test_the_same_name_with_a_new_uid_takes_over() -> None:
 
 
 def test_host_network_pods_share_the_nodes_address() -> None:
-    one, two = pod("a", "192.0.2.1", host=True), pod("b", "192.0.2.1", host=True)
-    assert resolve_address_conflicts((one, two), node_addresses=frozenset({"192.0.2.1"})) == (one, two)
+    host_pod, two = pod("a", "192.0.2.1", host=True), pod("b", "192.0.2.1", host=True)
+    assert resolve_address_conflicts((host_pod, two), node_addresses=frozenset({"192.0.2.1"})) == (
+        host_pod,
+        two,
+    )
 
 
 def test_no_pod_takes_the_nodes_own_address() -> None:
-    found = pod("a", "192.0.2.1", "10.0.0.1")
+    claiming_pod = pod("a", "192.0.2.1", "10.0.0.1")
     node = frozenset({"192.0.2.1"})
-    assert owners(found, node_addresses=node) == {"a": ("10.0.0.1",)}
-    assert codes(found, node_addresses=node) == {"a": ["address-of-node"]}
+    assert owners(claiming_pod, node_addresses=node) == {"a": ("10.0.0.1",)}
+    assert codes(claiming_pod, node_addresses=node) == {"a": ["address-of-node"]}
 
 
 def test_pods_without_a_conflict_stay_the_same_objects() -> None:
     pods = (OLD, pod("c", "10.0.0.3"))
-    assert all(one is other for one, other in zip(resolve_address_conflicts(pods), pods, strict=True))
+    assert all(
+        resolved_pod is other
+        for resolved_pod, other in zip(resolve_address_conflicts(pods), pods, strict=True)
+    )
 
 
 A, B, C = pod("a", "10.0.0.1"), pod("b", "10.0.0.2"), pod("c", "10.0.0.3")
@@ -116,8 +122,10 @@ def test_sources_are_merged_by_uid(
     is_current: bool,
     expected: tuple[str, ...] | None,
 ) -> None:
-    found = merge(api, kubelet, is_api_current=is_current)
-    assert (None if found is None else tuple(one.facts.uid for one in found)) == expected
+    merged_pods = merge(api, kubelet, is_api_current=is_current)
+    assert (
+        None if merged_pods is None else tuple(merged_pod.facts.uid for merged_pod in merged_pods)
+    ) == expected
 
 
 def test_a_mirror_and_its_static_pod_are_one() -> None:
@@ -127,8 +135,8 @@ def test_a_mirror_and_its_static_pod_are_one() -> None:
 
 
 def test_kubelet_supplies_new_addresses_during_an_outage() -> None:
-    found = merge((pod("a", running=False),), (pod("a", "10.0.0.9"),), is_api_current=False)
-    assert found == (pod("a", "10.0.0.9"),)
+    merged_pods = merge((pod("a", running=False),), (pod("a", "10.0.0.9"),), is_api_current=False)
+    assert merged_pods == (pod("a", "10.0.0.9"),)
 
 
 class Tree:
@@ -141,19 +149,19 @@ class Tree:
         return {uid: self.found[uid] for uid in wanted if uid in self.found}
 
     def locate(self, path: CgroupPath) -> Cgroup | None:
-        return next((one for one in self.found.values() if one.path == path), None)
+        return next((cgroup for cgroup in self.found.values() if cgroup.path == path), None)
 
 
 def test_cgroups_are_retried_until_found_and_rechecked_later() -> None:
     tree = Tree()
     locator = CgroupLocator(tree)  # type: ignore[arg-type] # a dict is a mapping
     first = locator.locate((A, B), now_s=0)
-    assert [one.cgroup for one in first] == [None, None]
+    assert [located_pod.cgroup for located_pod in first] == [None, None]
     tree.found["a"] = Cgroup(path=CgroupPath("/kubepods/poda"), id=7)
     assert locator.locate((A, B), now_s=0.2)[0] is first[0]
-    found = locator.locate((A, B), now_s=1)
-    assert (found[0].cgroup, found[0].cgroup_id) == ("/kubepods/poda", 7)
-    assert found[1] is first[1]
+    located_pods = locator.locate((A, B), now_s=1)
+    assert (located_pods[0].cgroup, located_pods[0].cgroup_id) == ("/kubepods/poda", 7)
+    assert located_pods[1] is first[1]
     locator.locate((A, B), now_s=2)
     tree.found["a"] = Cgroup(path=CgroupPath("/kubepods/poda"), id=8)
     assert locator.locate((A, B), now_s=11)[0].cgroup_id == 8
@@ -170,8 +178,8 @@ def test_changed_pod_is_rechecked_immediately_and_deleted_pod_forgotten() -> Non
 
 
 def test_host_network_pod_without_a_cgroup_is_reported() -> None:
-    found = CgroupLocator(Tree()).locate((pod("a", host=True),), now_s=0)  # type: ignore[arg-type] # a dict is a mapping
-    assert [one.code for one in found[0].findings] == ["pod-cgroup-missing"]
+    located_pods = CgroupLocator(Tree()).locate((pod("a", host=True),), now_s=0)  # type: ignore[arg-type] # a dict is a mapping
+    assert [finding.code for finding in located_pods[0].findings] == ["pod-cgroup-missing"]
 
 
 def test_host_network_cgroups_are_checked_on_every_call() -> None:
@@ -180,7 +188,7 @@ def test_host_network_cgroups_are_checked_on_every_call() -> None:
     path, hosted = CgroupPath("/kubepods/poda"), pod("a", host=True)
     for at_s, inner in ((0.0, 8), (0.6, 9)):
         tree.found["a"] = Cgroup(path=path, id=7, inner=((CgroupPath(f"{path}/c"), inner),))
-        (found,) = locator.locate((hosted,), now_s=at_s)
-        assert (found.cgroup_id, found.inner_cgroups) == (7, ((f"{path}/c", inner),))
+        (located_pod,) = locator.locate((hosted,), now_s=at_s)
+        assert (located_pod.cgroup_id, located_pod.inner_cgroups) == (7, ((f"{path}/c", inner),))
     assert locator.locate((hosted,), now_s=1.2)[0].cgroup_id == 7
     assert tree.calls == [{"a"}, {"a"}, set()]

@@ -487,7 +487,8 @@ class SampleAgent:
 
     def history(self) -> tuple[ExplainedDecision, ...]:
         return tuple(
-            ExplainedDecision(one.decision, derive_reasons(one)) for one in (QUIET, TX_CONTEXT, RX_CONTEXT)
+            ExplainedDecision(context.decision, derive_reasons(context))
+            for context in (QUIET, TX_CONTEXT, RX_CONTEXT)
         )
 
     async def stream(self) -> AsyncGenerator[tuple[StreamItem[DecisionContext], ...], None]:
@@ -519,14 +520,16 @@ class SampleAgent:
         self.requests.append((uid, request))
         name = next((pod.full_name for pod in PODS if pod.uid == uid), "")
         accepted = replace(make_override(uid, request, self.clock, pod=name), author_uid=0)
-        kept = tuple(one for one in self.shown.overrides if one.uid != uid)
+        kept = tuple(other_override for other_override in self.shown.overrides if other_override.uid != uid)
         change = OverrideChange(
             action="set",
             at_s=self.clock.monotonic(),
             unix_s=self.clock.wall(),
             override=accepted,
             author=Author.of(accepted),
-            replaced=next((one for one in self.shown.overrides if one.uid == uid), None),
+            replaced=next(
+                (other_override for other_override in self.shown.overrides if other_override.uid == uid), None
+            ),
         )
         changes = (*self.shown.override_changes, change)
         self.shown = replace(self.shown, overrides=(*kept, accepted), override_changes=changes)
@@ -534,10 +537,10 @@ class SampleAgent:
 
     async def delete_override(self, uid: PodUid, author: Author) -> bool:
         await self._called("delete_override")
-        kept = tuple(one for one in self.shown.overrides if one.uid != uid)
-        found = len(kept) < len(self.shown.overrides)
+        kept = tuple(override for override in self.shown.overrides if override.uid != uid)
+        was_deleted = len(kept) < len(self.shown.overrides)
         self.shown = replace(self.shown, overrides=kept)
-        return found
+        return was_deleted
 
     async def reconcile(self) -> Mapping[str, ApplyResult]:
         await self._called("reconcile")

@@ -34,7 +34,7 @@ SET = "set node.bandwidth: {tx: 769M, rx: 600M}"
 
 
 def test_status_lists_each_path_with_its_recent_steps() -> None:
-    paths = [asdict(one) for one in responses.status(view(), Moment.now(CLOCK)).paths]
+    paths = [asdict(path) for path in responses.status(view(), Moment.now(CLOCK)).paths]
     tried = {
         "device": RX_UNIT.device,
         "direction": "rx",
@@ -62,12 +62,12 @@ def test_status_lists_each_path_with_its_recent_steps() -> None:
 
 
 def test_the_metric_is_zero_without_a_bottleneck() -> None:
-    found = {
-        one.labels: one.value
-        for one in measure(view(), {}, Moment.now(CLOCK))
-        if one.name == "netqos_path_bits_per_second"
+    rates_bps = {
+        sample.labels: sample.value
+        for sample in measure(view(), {}, Moment.now(CLOCK))
+        if sample.name == "netqos_path_bits_per_second"
     }
-    assert found == {(UNIT.device, "tx"): 0, (RX_UNIT.device, "rx"): 470 * M}
+    assert rates_bps == {(UNIT.device, "tx"): 0, (RX_UNIT.device, "rx"): 470 * M}
 
 
 def test_a_path_without_a_bottleneck_has_no_finding() -> None:
@@ -75,15 +75,19 @@ def test_a_path_without_a_bottleneck_has_no_finding() -> None:
 
 
 def test_a_lowered_total_is_reported_with_both_amounts() -> None:
-    (found,) = path_findings(RX_UNIT, RX_PATH, PLACE)
-    assert (found.code, found.severity, found.subject) == ("total-lowered", Severity.INFO, RX_UNIT.device)
-    assert found.message.startswith("rx total 470M instead of 600M (78%)")
+    (finding,) = path_findings(RX_UNIT, RX_PATH, PLACE)
+    assert (finding.code, finding.severity, finding.subject) == (
+        "total-lowered",
+        Severity.INFO,
+        RX_UNIT.device,
+    )
+    assert finding.message.startswith("rx total 470M instead of 600M (78%)")
 
 
 def message_and_hint(path: PathView, place: TotalSetting = PLACE) -> tuple[str, str]:
-    (found,) = path_findings(UNIT, path, place)
-    assert (found.code, found.severity) == ("total-not-reached", Severity.WARNING)
-    return found.message, found.hint
+    (finding,) = path_findings(UNIT, path, place)
+    assert (finding.code, finding.severity) == ("total-not-reached", Severity.WARNING)
+    return finding.message, finding.hint
 
 
 def test_a_shortfall_is_reported_with_its_evidence() -> None:

@@ -139,8 +139,8 @@ def test_a_finding_code_denies_only_its_scope(code: str, level: bool, limit: boo
     snapshot = view(backends={"tc": replace(TC, capabilities=capabilities, findings=(finding,))})
     enforcement = Enforcement(snapshot)
     outcome = [
-        bool(one.by)
-        for one in (
+        bool(verdict.by)
+        for verdict in (
             enforcement.level(CRUNCH, TX),
             enforcement.limit(CRUNCH, TX),
             enforcement.rules(CRUNCH, TX),

@@ -98,10 +98,10 @@ def test_the_downloads_cannot_be_overridden(netqosctl):
 
 def test_metrics_count_the_downloads_and_their_share_of_the_backlog():
     samples = measure(with_downloads(), {DOWNLOADS_UID: (DOWNLOADS,)}, Moment.now(CLOCK))
-    found = {(one.name, *one.labels): one.value for one in samples}
-    assert found["netqos_host_downloads_enforced", "L1"] == 1
-    assert found["netqos_host_downloads_sent_bytes",] == DOWNLOADS.sent_bytes
-    assert found["netqos_level_backlog_bytes", "rx", "L1"] == DOWNLOADS.backlog_bytes
+    metric_values = {(sample.name, *sample.labels): sample.value for sample in samples}
+    assert metric_values["netqos_host_downloads_enforced", "L1"] == 1
+    assert metric_values["netqos_host_downloads_sent_bytes",] == DOWNLOADS.sent_bytes
+    assert metric_values["netqos_level_backlog_bytes", "rx", "L1"] == DOWNLOADS.backlog_bytes
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_explain_names_the_gaps_of_a_shaped_host_workload(level, limit_bps, find
     shown = sample.composition(replace(DESIRED, pods=(job,)), (pod,))
     view = with_downloads(tc=replace(ABLE, findings=findings), composition=shown)
     explained = responses.explain(view, pod, {}, Moment.now(CLOCK))
-    assert any("UDP flows" in one.message for one in explained.findings) is is_explained
+    assert any("UDP flows" in finding.message for finding in explained.findings) is is_explained
 
 
 def test_partial_coverage_is_no_finding_of_the_node():

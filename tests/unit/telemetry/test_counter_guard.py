@@ -12,10 +12,10 @@ from netqos.telemetry.metrics import METRICS
 def scrape(guard, name, value, uids=("u",)):
     view = SimpleNamespace(composition=SimpleNamespace(pods=[SimpleNamespace(uid=uid) for uid in uids]))
     samples = [] if value is None else [Sample(name, ("u",), value)]
-    return next((one.value for one in guard.apply(samples, view)), None)
+    return next((sample.value for sample in guard.apply(samples, view)), None)
 
 
-@pytest.mark.parametrize("name", [one.name for one in METRICS if one.kind == "counter"])
+@pytest.mark.parametrize("name", [metric.name for metric in METRICS if metric.kind == "counter"])
 def test_a_counter_keeps_its_increases_and_ignores_its_decreases(name):
     guard = CounterGuard()
     seen = [scrape(guard, name, value) for value in (100, 40, 50, None, 0, 5)]

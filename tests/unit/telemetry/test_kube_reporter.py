@@ -61,7 +61,7 @@ class Server:
         raise AssertionError("the reporter never becomes idle")
 
     def codes(self) -> list[str]:
-        return [one.code for one in self.reporter.findings()]
+        return [finding.code for finding in self.reporter.findings()]
 
 
 @pytest.fixture

@@ -91,7 +91,7 @@ def test_the_five_busiest_pods_and_the_findings_are_reported():
         }
         meter.add_counters(Reading(at_s=at_s, leaves=leaves))
     load = measure(meter, RateLog(), pods=pods, findings=(info("b", "node", "text"),))
-    assert [(one.uid, one.rate_bps) for one in load.directions.tx.pods] == [
+    assert [(pod_load.uid, pod_load.rate_bps) for pod_load in load.directions.tx.pods] == [
         (str(n), n * 8000) for n in (6, 5, 4, 3, 2)
     ]
     assert load.findings == {"warning": 1, "info": 1}

@@ -139,8 +139,8 @@ def test_library_logs_and_uncaught_exceptions_use_the_same_output(pipe: Pipe) ->
 
 
 def test_the_journal_gets_priorities(pipe: Pipe, monkeypatch: pytest.MonkeyPatch) -> None:
-    found = os.fstat(pipe.writer)
-    monkeypatch.setenv("JOURNAL_STREAM", f"{found.st_dev}:{found.st_ino}")
+    pipe_stat = os.fstat(pipe.writer)
+    monkeypatch.setenv("JOURNAL_STREAM", f"{pipe_stat.st_dev}:{pipe_stat.st_ino}")
     with _installed(Logs(LogSettings(level="debug"), descriptor=pipe.writer)):
         logger = get_logger("netqos")
         for method in (logger.debug, logger.info, logger.warning, logger.error, logger.critical):
@@ -233,9 +233,9 @@ def test_non_json_and_oversized_values_are_converted() -> None:
         "long": "y" * (MAX_VALUE_CHARS + 5),
         "exception": "a" + "z" * MAX_TRACEBACK_CHARS,
     }
-    found = json.loads(render_json(event))
-    del found["time"]
-    assert found == {
+    rendered = json.loads(render_json(event))
+    del rendered["time"]
+    assert rendered == {
         "event": "e",
         "colour": "Colour.RED",
         "nan": "nan",

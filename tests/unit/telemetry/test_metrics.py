@@ -59,19 +59,23 @@ Values = dict[tuple[str, tuple[str, ...]], float]
 
 def values(snapshot: AgentView) -> Values:
     samples = measure(snapshot, COUNTERS, Moment.now(CLOCK))
-    return {(one.name, one.labels): one.value for one in samples}
+    return {(sample.name, sample.labels): sample.value for sample in samples}
 
 
-def named(found: Values, name: str) -> dict[tuple[str, ...], float]:
-    return {labels: value for (one, labels), value in found.items() if one == f"netqos_{name}"}
+def named(metric_values: Values, name: str) -> dict[tuple[str, ...], float]:
+    return {
+        labels: value
+        for (metric_name, labels), value in metric_values.items()
+        if metric_name == f"netqos_{name}"
+    }
 
 
 # ------------------------------------------------------------------ values
 
 
 def test_the_current_ceiling_is_the_one_that_the_backend_wrote() -> None:
-    loop, one = view().loop, Written(ceiling_bps=7 * M, reason="")
-    loop = replace(loop, written=dict.fromkeys(loop.newest, PerLevel(one, one, one)))
+    loop, written = view().loop, Written(ceiling_bps=7 * M, reason="")
+    loop = replace(loop, written=dict.fromkeys(loop.newest, PerLevel(written, written, written)))
     assert (
         named(values(replace(view(), loop=loop)), "level_current_ceiling_bits_per_second")["tx", "L2"]
         == 7 * M
@@ -79,8 +83,8 @@ def test_the_current_ceiling_is_the_one_that_the_backend_wrote() -> None:
 
 
 def test_levels_have_their_guarantees_rates_and_ceilings() -> None:
-    found = values(view())
-    assert named(found, "level_guarantee_bits_per_second") == {
+    metric_values = values(view())
+    assert named(metric_values, "level_guarantee_bits_per_second") == {
         ("tx", "L0"): 500 * M,
         ("tx", "L1"): 300 * M,
         ("tx", "L2"): 200 * M,
@@ -88,67 +92,71 @@ def test_levels_have_their_guarantees_rates_and_ceilings() -> None:
         ("rx", "L1"): 180 * M,
         ("rx", "L2"): 120 * M,
     }
-    assert named(found, "level_rate_bits_per_second")["tx", "L1"] == 201_500_000
-    assert named(found, "level_current_ceiling_bits_per_second")["tx", "L0"] == 600 * M
-    assert named(found, "level_current_ceiling_bits_per_second")["rx", "L0"] == 210 * M
-    assert named(found, "level_rate_bits_per_second")["rx", "L1"] == 177 * M
-    assert named(found, "level_enforced")["tx", "L2"] == 1
-    assert named(found, "level_enforced")["rx", "L2"] == 1
-    assert named(found, "level_backlog_bytes")["tx", "L0"] == 3000
-    assert named(found, "level_backlog_bytes")["rx", "L0"] == 1500
-    assert named(found, "contention") == {("tx",): 1, ("rx",): 1}
-    assert named(found, "contention_seconds") == {("tx",): 61.5, ("rx",): 7.25}
-    assert named(found, "room_bits_per_second") == {("tx",): 1000 * M, ("rx",): 450 * M}
-    assert named(found, "total_bits_per_second") == {
+    assert named(metric_values, "level_rate_bits_per_second")["tx", "L1"] == 201_500_000
+    assert named(metric_values, "level_current_ceiling_bits_per_second")["tx", "L0"] == 600 * M
+    assert named(metric_values, "level_current_ceiling_bits_per_second")["rx", "L0"] == 210 * M
+    assert named(metric_values, "level_rate_bits_per_second")["rx", "L1"] == 177 * M
+    assert named(metric_values, "level_enforced")["tx", "L2"] == 1
+    assert named(metric_values, "level_enforced")["rx", "L2"] == 1
+    assert named(metric_values, "level_backlog_bytes")["tx", "L0"] == 3000
+    assert named(metric_values, "level_backlog_bytes")["rx", "L0"] == 1500
+    assert named(metric_values, "contention") == {("tx",): 1, ("rx",): 1}
+    assert named(metric_values, "contention_seconds") == {("tx",): 61.5, ("rx",): 7.25}
+    assert named(metric_values, "room_bits_per_second") == {("tx",): 1000 * M, ("rx",): 450 * M}
+    assert named(metric_values, "total_bits_per_second") == {
         ("tx", "nodeslo"): 1000 * M,
         ("rx", "speed of up0"): 600 * M,
     }
 
 
 def test_an_unshaped_direction_is_not_enforced() -> None:
-    found = values(tx_only())
-    assert named(found, "level_enforced")["rx", "L2"] == 0
-    assert named(found, "level_current_ceiling_bits_per_second")["rx", "L0"] == math.inf
-    assert named(found, "contention") == {("tx",): 1, ("rx",): 0}
-    assert named(found, "room_bits_per_second")["rx",] == 600 * M
-    assert named(found, "pod_limit_enforced")[CRUNCH, "batch", "crunch", "rx"] == 0
+    metric_values = values(tx_only())
+    assert named(metric_values, "level_enforced")["rx", "L2"] == 0
+    assert named(metric_values, "level_current_ceiling_bits_per_second")["rx", "L0"] == math.inf
+    assert named(metric_values, "contention") == {("tx",): 1, ("rx",): 0}
+    assert named(metric_values, "room_bits_per_second")["rx",] == 600 * M
+    assert named(metric_values, "pod_limit_enforced")[CRUNCH, "batch", "crunch", "rx"] == 0
 
 
 def test_pods_have_their_limits_with_source_and_enforcement() -> None:
-    found = values(view())
+    metric_values = values(view())
     crunch = (CRUNCH, "batch", "crunch")
-    limits = named(found, "pod_limit_bits_per_second")
+    limits = named(metric_values, "pod_limit_bits_per_second")
     assert limits[*crunch, "tx", "annotation koordinator.sh/egress-bandwidth"] == 50 * M
     assert limits[*crunch, "rx", "annotation kubernetes.io/ingress-bandwidth"] == 20 * M
     assert len(limits) == 4
-    assert named(found, "pod_limit_enforced")[*crunch, "tx"] == 1
-    assert named(found, "pod_limit_enforced")[*crunch, "rx"] == 1
-    assert named(found, "pod_sent_bytes")[*crunch, "tx"] == 555
-    assert named(found, "pod_sent_bytes")[WEB, "", "web", "rx"] == 9_876_543
+    assert named(metric_values, "pod_limit_enforced")[*crunch, "tx"] == 1
+    assert named(metric_values, "pod_limit_enforced")[*crunch, "rx"] == 1
+    assert named(metric_values, "pod_sent_bytes")[*crunch, "tx"] == 555
+    assert named(metric_values, "pod_sent_bytes")[WEB, "", "web", "rx"] == 9_876_543
 
 
 def test_backends_sources_and_findings_are_counted() -> None:
-    found = values(view())
-    assert named(found, "backend_operations")["tc", "create", "ok"] == 14
-    assert named(found, "backend_operations")["tc", "delete", "error"] == 0
-    assert named(found, "drift_repairs") == {("tc",): 2, ("terway",): 0, ("files",): 0}
-    assert {state for state, value in named(found, "backend_state").items() if value} == {
+    metric_values = values(view())
+    assert named(metric_values, "backend_operations")["tc", "create", "ok"] == 14
+    assert named(metric_values, "backend_operations")["tc", "delete", "error"] == 0
+    assert named(metric_values, "drift_repairs") == {("tc",): 2, ("terway",): 0, ("files",): 0}
+    assert {state for state, value in named(metric_values, "backend_state").items() if value} == {
         ("tc", "ok"),
         ("terway", "unavailable"),
         ("files", "ok"),
     }
-    assert {state for state, value in named(found, "source_state").items() if value} == {
+    assert {state for state, value in named(metric_values, "source_state").items() if value} == {
         ("file", "fresh"),
         ("nodeslo", "waiting"),
         ("pods", "stale"),
     }
-    assert named(found, "source_age_seconds") == {("file",): 0.0, ("nodeslo",): math.inf, ("pods",): 120.0}
-    assert named(found, "findings") == {("info",): 1, ("warning",): 2, ("error",): 2}
-    assert named(found, "finding")["invalid-limit", "warning"] == 1
+    assert named(metric_values, "source_age_seconds") == {
+        ("file",): 0.0,
+        ("nodeslo",): math.inf,
+        ("pods",): 120.0,
+    }
+    assert named(metric_values, "findings") == {("info",): 1, ("warning",): 2, ("error",): 2}
+    assert named(metric_values, "finding")["invalid-limit", "warning"] == 1
 
 
 def test_node_level_series_start_at_zero() -> None:
-    found = values(EMPTY)
+    metric_values = values(EMPTY)
     for name, count in (
         ("level_rate_bits_per_second", 6),
         ("level_guarantee_bits_per_second", 6),
@@ -158,7 +166,7 @@ def test_node_level_series_start_at_zero() -> None:
         ("ticks", 1),
         ("pods_omitted", 1),
     ):
-        assert list(named(found, name).values()) == [0] * count, name
+        assert list(named(metric_values, name).values()) == [0] * count, name
 
 
 def test_a_deleted_or_changed_pod_leaves_no_stale_series() -> None:
@@ -178,16 +186,16 @@ def test_two_pods_with_one_name_have_separate_series() -> None:
             Moment.now(CLOCK),
         )
     )
-    keys = [(one.name, one.labels) for one in samples]
+    keys = [(sample.name, sample.labels) for sample in samples]
     assert len(set(keys)) == len(keys)
 
 
 def test_pods_beyond_the_cap_are_omitted_and_counted() -> None:
     many = tuple(replace(PODS[0], uid=workload_uid(f"w{i:04}"), name=f"w{i:04}") for i in range(MAX_PODS + 7))
-    found = values(view(composition=composition(DESIRED, many)))
-    assert len(named(found, "pod_info")) == MAX_PODS
-    assert named(found, "pods_omitted") == {(): 7}
-    assert named(found, "level_pods")["L0",] == MAX_PODS + 7
+    metric_values = values(view(composition=composition(DESIRED, many)))
+    assert len(named(metric_values, "pod_info")) == MAX_PODS
+    assert named(metric_values, "pods_omitted") == {(): 7}
+    assert named(metric_values, "level_pods")["L0",] == MAX_PODS + 7
 
 
 def with_shared_limit():
@@ -197,12 +205,16 @@ def with_shared_limit():
 
 def test_a_shared_limit_has_one_series_for_all_its_pods() -> None:
     samples = measure(with_shared_limit(), {}, Moment.now(CLOCK))
-    found = [(sample.labels, sample.value) for sample in samples if "shared_limit" in sample.name]
-    assert found == [(("ci", "L2", "tx"), 20_000_000)]
+    shared_series = [(sample.labels, sample.value) for sample in samples if "shared_limit" in sample.name]
+    assert shared_series == [(("ci", "L2", "tx"), 20_000_000)]
 
 
 def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
-    escapes = {(pod.uid, one): warning("limit-escaped", pod.subject, "") for pod in PODS for one in Direction}
+    escapes = {
+        (pod.uid, direction): warning("limit-escaped", pod.subject, "")
+        for pod in PODS
+        for direction in Direction
+    }
     usage = History(since_s=dict.fromkeys(escapes, 0))
     samples = list(
         measure(
@@ -215,8 +227,8 @@ def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
     samples += measure(with_shared_limit(), {}, Moment.now(CLOCK))
     table = {metric.name: metric for metric in METRICS}
     recorded = [family.name for family in Recorder().registry.collect()]
-    assert sorted([*{one.name for one in samples}, *recorded]) == sorted(table)
-    assert all(len(one.labels) == len(table[one.name].labels) for one in samples)
+    assert sorted([*{sample.name for sample in samples}, *recorded]) == sorted(table)
+    assert all(len(sample.labels) == len(table[sample.name].labels) for sample in samples)
 
 
 def test_the_documented_table_matches_the_code() -> None:
@@ -294,13 +306,13 @@ async def test_a_scrape_contains_measured_and_recorded_series() -> None:
     recorder.tick(late_s=0.0004, took_s=0.0001)
     async with served(SampleAgent(), recorder) as (port, _):
         reply = await fetch(port, "/metrics")
-    found = series(parse_text(reply.body.decode()))
-    assert found["netqos_drift_repairs_total", (("backend", "tc"),)] == 2
-    assert found["netqos_level_pods", (("level", "L2"),)] == 2
-    assert found["netqos_tick_lateness_seconds_bucket", (("le", "0.0005"),)] == 1
-    assert found["netqos_tick_lateness_seconds_bucket", (("le", "0.00025"),)] == 0
-    assert found["netqos_tick_lateness_seconds_count", ()] == 1
-    assert found["process_open_fds", ()] > 0
+    scraped = series(parse_text(reply.body.decode()))
+    assert scraped["netqos_drift_repairs_total", (("backend", "tc"),)] == 2
+    assert scraped["netqos_level_pods", (("level", "L2"),)] == 2
+    assert scraped["netqos_tick_lateness_seconds_bucket", (("le", "0.0005"),)] == 1
+    assert scraped["netqos_tick_lateness_seconds_bucket", (("le", "0.00025"),)] == 0
+    assert scraped["netqos_tick_lateness_seconds_count", ()] == 1
+    assert scraped["process_open_fds", ()] > 0
     assert reply.headers["content-type"].startswith("text/plain")
 
 
@@ -334,13 +346,15 @@ def test_each_scrape_equals_the_librarys_own_encoding_of_the_current_state(accep
         snapshot = view(composition=composition(DESIRED, tuple(pods)))
         samples = list(measure(snapshot, COUNTERS, Moment.now(CLOCK)))
         families = {family.name: family for family in recorder.registry.collect()}
-        for metric in (one for one in METRICS if one.name not in families):
+        for metric in (listed_metric for listed_metric in METRICS if listed_metric.name not in families):
             kind = GaugeMetricFamily if metric.kind == "gauge" else CounterMetricFamily
             families[metric.name] = kind(metric.name, metric.help, labels=metric.labels)
         for sample in samples:
             families[sample.name].add_metric(sample.labels, sample.value)
         encoder, content_type = choose_encoder(accept)
-        expected = encoder(SimpleNamespace(collect=[families[one.name] for one in METRICS].copy))
+        expected = encoder(
+            SimpleNamespace(collect=[families[listed_metric.name] for listed_metric in METRICS].copy)
+        )
         assert render(samples, recorder, accept) == (expected, content_type)
 
 

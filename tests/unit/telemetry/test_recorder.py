@@ -18,7 +18,9 @@ def value(recorder, name):
 
 
 def by_label(recorder, name, label):
-    return {one.labels[label]: one.value for one in samples(recorder) if one.name == f"netqos_{name}"}
+    return {
+        sample.labels[label]: sample.value for sample in samples(recorder) if sample.name == f"netqos_{name}"
+    }
 
 
 def rejections(recorder):

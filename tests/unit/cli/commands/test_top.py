@@ -39,20 +39,20 @@ def tick(number: int, ground: DecisionContext, **changes: object) -> StreamItem[
 
 def test_ceiling_and_contention_changes_are_collected() -> None:
     agent = SampleAgent()
-    for one in (
+    for queued_tick in (
         tick(0, QUIET),
         tick(1, TX_CONTEXT, changed=False, at_s=1.0),
         tick(2, TX_CONTEXT, changed=False, at_s=2.0),
         tick(3, RX_CONTEXT),
         tick(9, TX_CONTEXT, at_s=3.0),
     ):
-        agent.ticks.put_nowait(one)
+        agent.ticks.put_nowait(queued_tick)
     with running(agent) as path:
         ticks = Ticks(StatusClient(str(path)))
         ticks.open()
         decisions = ticks.read_until(time.monotonic() + 0.5)
         ticks.close()
-    assert [one["at_s"] for one in decisions] == [1.0, 3.0]
+    assert [decision["at_s"] for decision in decisions] == [1.0, 3.0]
     assert (list(ticks.decisions), ticks.missed, ticks.problem) == (decisions, 5, "")
 
 
@@ -84,7 +84,7 @@ def test_text_shows_recent_decisions_and_json_only_new_ones(capsys: Captured) ->
             out = capsys.readouterr().out
             if words:
                 first, second = (json.loads(line)["decisions"] for line in out.splitlines())
-                assert ([one["ceilings_bps"]["L0"] for one in first], second) == ([550 * M], [])
+                assert ([decision["ceilings_bps"]["L0"] for decision in first], second) == ([550 * M], [])
             else:
                 assert out.count("last decisions") == 2
                 assert "22:13:19.900  egress up0  ceilings L0 550M" in out

@@ -29,10 +29,10 @@ class Session:
     master: int
 
     def until(self, end: bytes) -> str:
-        found = b""
-        while not found.endswith(end):
-            found += os.read(self.master, 1)
-        return found.decode()
+        received = b""
+        while not received.endswith(end):
+            received += os.read(self.master, 1)
+        return received.decode()
 
     def frame(self) -> list[str]:
         return re.sub(r"\x1b\[[?\d;]*\w", "", self.until(b"\x1b[?2026l")).split("\r\n")
@@ -43,8 +43,8 @@ class Session:
 
 @pytest.fixture(scope="module")
 def path() -> Iterator[Path]:
-    with running(SampleAgent()) as found:
-        yield found
+    with running(SampleAgent()) as socket_path:
+        yield socket_path
 
 
 @contextmanager

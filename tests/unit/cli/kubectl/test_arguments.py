@@ -53,8 +53,8 @@ def test_the_clients_version_needs_no_cluster(capsys):
 
 
 def test_a_receivers_address():
-    found = [address(one) for one in ("a.example", "192.0.2.1:80", "2001:db8::1", "[2001:db8::1]:80")]
-    assert found == [("a.example", 9471), ("192.0.2.1", 80), ("2001:db8::1", 9471), ("2001:db8::1", 80)]
+    addresses = [address(text) for text in ("a.example", "192.0.2.1:80", "2001:db8::1", "[2001:db8::1]:80")]
+    assert addresses == [("a.example", 9471), ("192.0.2.1", 80), ("2001:db8::1", 9471), ("2001:db8::1", 80)]
 
 
 def test_a_servers_path_moves_into_the_request():

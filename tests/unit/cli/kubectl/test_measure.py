@@ -52,8 +52,8 @@ def result(
     def pair(rate):
         counted = {"eth0": [max(0, rate) * M // 2, max(0, rate) * M // 2 // 1514]}
         return [
-            {"at_s": at_s, "tx": each, "rx": each, "drivers": drivers}
-            for at_s, each in ((0, {"eth0": [0, 0]}), (4, counted))
+            {"at_s": at_s, "tx": counters, "rx": counters, "drivers": drivers}
+            for at_s, counters in ((0, {"eth0": [0, 0]}), (4, counted))
         ]
 
     limits = {"bps": None, "source": "default", "packet_rate_enforced": False} | (limit or {})
@@ -158,17 +158,17 @@ def advice(tx, rx, total, *, source="file", limited_by=("link", "link")):
     ("total", "verdict"), [(10_000, "far above"), (60, "no margin"), (30, "well below"), (None, "unknown")]
 )
 def test_a_wrong_total_gets_the_command_that_corrects_it(total, verdict):
-    found = advice(59.8, 59.9, total)
+    advised = advice(59.8, 59.9, total)
     assert (
-        found["command"]
+        advised["command"]
         == "kubectl annotate node worker-1 node.koordinator.sh/network-bandwidth=58M --overwrite"
     )
-    assert ("burst" in found["notes"][0], verdict in found["notes"][-1]) == (True, True)
+    assert ("burst" in advised["notes"][0], verdict in advised["notes"][-1]) == (True, True)
 
 
 def test_a_total_that_fits_is_left_alone():
-    found = advice(59.8, 59.9, 55)
-    assert (found["command"], found["suggested_bps"]["egress"], "fits" in found["notes"][-1]) == (
+    advised = advice(59.8, 59.9, 55)
+    assert (advised["command"], advised["suggested_bps"]["egress"], "fits" in advised["notes"][-1]) == (
         "",
         None,
         True,
@@ -176,24 +176,24 @@ def test_a_total_that_fits_is_left_alone():
 
 
 def test_different_directions_get_a_setting_with_two_values():
-    found = advice(60, 100, 1000, source="annotation")
-    assert (found["command"], found["suggested_bps"]) == ("", {"egress": 58_200_000, "ingress": 97 * M})
-    assert "{tx: 58.2M, rx: 97M}" in found["notes"][-1]
-    assert "remove the Node's annotation" in found["notes"][-1]
+    advised = advice(60, 100, 1000, source="annotation")
+    assert (advised["command"], advised["suggested_bps"]) == ("", {"egress": 58_200_000, "ingress": 97 * M})
+    assert "{tx: 58.2M, rx: 97M}" in advised["notes"][-1]
+    assert "remove the Node's annotation" in advised["notes"][-1]
 
 
 def test_a_direction_in_doubt_gets_no_total_and_so_no_annotation():
-    found = advice(60, 60, 1000, limited_by=("link", "cpu"))
-    assert (found["command"], found["suggested_bps"]["ingress"]) == ("", None)
-    assert "The link carries at least 60M of ingress: cpu." in found["notes"]
-    assert "{tx: 58.2M, rx: 1G}" in found["notes"][-1]
+    advised = advice(60, 60, 1000, limited_by=("link", "cpu"))
+    assert (advised["command"], advised["suggested_bps"]["ingress"]) == ("", None)
+    assert "The link carries at least 60M of ingress: cpu." in advised["notes"]
+    assert "{tx: 58.2M, rx: 1G}" in advised["notes"][-1]
 
 
 def conclusion(**given):
     """Return the suggested totals and the text, for the same readings in both directions."""
     results = {direction: result(direction, **given) for direction in Direction}
-    found = advise("worker-1", results, dict.fromkeys(Direction, "file"))
-    return found["suggested_bps"], " ".join(found["notes"])
+    advised = advise("worker-1", results, dict.fromkeys(Direction, "file"))
+    return advised["suggested_bps"], " ".join(advised["notes"])
 
 
 @pytest.mark.parametrize("own", [20, 5], ids=["alone", "beside the namespace's pods"])
@@ -227,8 +227,8 @@ def test_a_rate_that_headroom_lowered_gives_its_cause_and_no_total():
 def test_the_record_decides_on_a_total_that_was_only_roughly_reached(total, limit, expected):
     node = status("enforce", total)
     node["backends"]["files"] = {"lends": False, "modes": {}}
-    found = result(node=node, limit=limit)
-    assert (found["limited_by"], "may have" not in found["reason"]) == expected
+    measurement = result(node=node, limit=limit)
+    assert (measurement["limited_by"], "may have" not in measurement["reason"]) == expected
 
 
 def test_the_network_interfaces_of_an_ec2_instance_get_one_total():
@@ -296,7 +296,7 @@ def test_the_server_sends_only_for_the_token(port, token, answered):
 
 @pytest.mark.parametrize(("loaded_ms", "carried"), [(0.5, 57), (50, 42.75)])
 def test_the_shapers_own_drops_do_not_lower_the_carried_rate(loaded_ms, carried):
-    found = result(
+    measurement = result(
         own=5,
         alone=(5, 5),
         uplink=57,
@@ -304,7 +304,7 @@ def test_the_shapers_own_drops_do_not_lower_the_carried_rate(loaded_ms, carried)
         node=status("enforce", 57),
         loaded_ms=loaded_ms,
     )
-    assert found["carried_bps"] == pytest.approx(carried * M, rel=0.01)
+    assert measurement["carried_bps"] == pytest.approx(carried * M, rel=0.01)
 
 
 def test_a_node_whose_egress_is_in_doubt_gets_a_command_for_a_symmetric_link():

@@ -93,20 +93,24 @@ def measured(mean_bps, burst_bps):
 def test_a_services_limit_comes_with_a_burst_or_with_its_cost(settings, burst_bytes, words):
     use = measured(1_700_000, 1_700_000)  # 200 kB once a second, with headers
     limit = suggest(use, None, 7 * DAY_S, keeps_bursts=True)
-    found = bursts.with_burst(
+    suggestion = bursts.with_burst(
         limit, use, current_bytes=0, ruled_out=bursts.obstacle(settings, "shop"), is_cni_limit=False
     )
-    assert (found.bps, found.burst_bytes) == (2_600_000, burst_bytes)
-    assert [word for word in words if word in found.reason] == words
-    assert bool(found.reason) == bool(words)
+    assert (suggestion.bps, suggestion.burst_bytes) == (2_600_000, burst_bytes)
+    assert [word for word in words if word in suggestion.reason] == words
+    assert bool(suggestion.reason) == bool(words)
 
 
 @pytest.mark.parametrize(("current_bytes", "has_note"), [(0, True), (250_000, False)])
 def test_a_limit_that_stays_names_its_missing_burst(current_bytes, has_note):
     use = measured(1_700_000, 1_700_000)
     limit = suggest(use, 2_600_000, 7 * DAY_S, keeps_bursts=True)
-    found = bursts.with_burst(limit, use, current_bytes=current_bytes, ruled_out="", is_cni_limit=False)
-    assert (found.verdict, found.burst_bytes, "260k" in found.reason) == ("keep", None, has_note)
+    suggestion = bursts.with_burst(limit, use, current_bytes=current_bytes, ruled_out="", is_cni_limit=False)
+    assert (suggestion.verdict, suggestion.burst_bytes, "260k" in suggestion.reason) == (
+        "keep",
+        None,
+        has_note,
+    )
 
 
 @pytest.mark.parametrize(
@@ -129,6 +133,6 @@ def test_jobs_within_one_hour_count_as_one_hour_of_data():
 
 def test_each_pod_is_in_one_batch_of_bounded_size():
     uids = [*(str(uuid.uuid5(uuid.NAMESPACE_URL, str(number))) for number in range(5000)), "(|x"]
-    found = [list(filter(re.compile(batch).fullmatch, uids)) for batch in batches(uids, 31 * DAY_S)]
-    assert sorted(uid for batch in found for uid in batch) == sorted(uids)
-    assert max(map(len, found)) * 2 * 31 * DAY_S / RATE_S < 2 * BATCH_RATES
+    uids_by_batch = [list(filter(re.compile(batch).fullmatch, uids)) for batch in batches(uids, 31 * DAY_S)]
+    assert sorted(uid for batch in uids_by_batch for uid in batch) == sorted(uids)
+    assert max(map(len, uids_by_batch)) * 2 * 31 * DAY_S / RATE_S < 2 * BATCH_RATES

@@ -34,10 +34,10 @@ def usage():
 def top(monkeypatch, capsys):
     listed = [
         {
-            "metadata": {"uid": one.uid, "namespace": one.namespace, "name": one.name},
+            "metadata": {"uid": pod.uid, "namespace": pod.namespace, "name": pod.name},
             "spec": {"nodeName": "a"},
         }
-        for one in PODS
+        for pod in PODS
     ]
     with running(SampleAgent(view(usage=usage()))) as socket:
 

@@ -66,9 +66,9 @@ def test_control_characters_are_escaped() -> None:
 
 @given(st.text(alphabet=st.characters(categories=("L", "N", "P", "M"))), st.integers(0, 20))
 def test_cut_text_fits(text: str, columns: int) -> None:
-    found = cut(text, columns, "...")
-    assert width(found) <= columns or found == text
-    assert width(found) <= max(columns, 0) or width(text) <= columns
+    shortened = cut(text, columns, "...")
+    assert width(shortened) <= columns or shortened == text
+    assert width(shortened) <= max(columns, 0) or width(text) <= columns
 
 
 def test_wide_characters_count_twice() -> None:

@@ -33,7 +33,7 @@ def message(stderr: io.StringIO, clock: list[float], *, steps: int) -> str:
 
 def test_the_line_is_redrawn_in_place_and_erased(clock: list[float]) -> None:
     drawn = [f"egress: {step}s of 40s, {share}%" for step, share in ((8, 20), (12, 30), (16, 40), (20, 50))]
-    assert message(Terminal(), clock, steps=20) == "".join(f"\r{one}\x1b[K" for one in (*drawn, ""))
+    assert message(Terminal(), clock, steps=20) == "".join(f"\r{line}\x1b[K" for line in (*drawn, ""))
 
 
 def test_a_short_task_shows_no_progress(clock: list[float]) -> None:

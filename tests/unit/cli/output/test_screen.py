@@ -79,7 +79,7 @@ def test_prose_wraps_at_80_in_a_pipe_and_at_the_terminal_width() -> None:
 def test_no_line_exceeds_the_width(rows: list[tuple[str, str, str]], columns: int) -> None:
     lines = table_lines(COLUMNS, [list(row) for row in rows], room=columns)
     for line in lines:
-        joined = "".join(one.text if isinstance(one, Span) else one for one in line).rstrip()
+        joined = "".join(part.text if isinstance(part, Span) else part for part in line).rstrip()
         rate = max(width(line[5].text if isinstance(line[5], Span) else line[5]) for line in lines)
         assert width(joined) <= max(columns, 8 + 2 + rate + 2 + 8 + 60)
 

@@ -46,7 +46,7 @@ def annotation(key, value):
 def rules(n, matches=1, actions=1):
     return [
         {
-            "matchs": [{"type": "port", "expr": str(1 + rule + one)} for one in range(matches)],
+            "matchs": [{"type": "port", "expr": str(1 + rule + offset)} for offset in range(matches)],
             "actions": [{"action": "qos-class", "value": "l0"}] * actions,
         }
         for rule in range(n)
@@ -60,11 +60,13 @@ def unknown_keys(n):
 METADATA = {
     "labels": lambda n: {"metadata": {"labels": texts(n)}},
     "annotations": lambda n: {"metadata": {"annotations": texts(n)}},
-    "near misses": lambda n: {"metadata": {"annotations": {f"{EGRESS}{one}": "1M" for one in range(n)}}},
-    "owners": lambda n: {"metadata": {"ownerReferences": each(n, lambda one: {"kind": "Job", "uid": one})}},
+    "near misses": lambda n: {"metadata": {"annotations": {f"{EGRESS}{index}": "1M" for index in range(n)}}},
+    "owners": lambda n: {"metadata": {"ownerReferences": each(n, lambda name: {"kind": "Job", "uid": name})}},
     "finalizers": lambda n: {"metadata": {"finalizers": names(n)}},
-    "managed fields": lambda n: {"metadata": {"managedFields": each(n, lambda one: {"manager": one})}},
-    "conditions": lambda n: {"status": {"conditions": each(n, lambda one: {"type": one, "status": "True"})}},
+    "managed fields": lambda n: {"metadata": {"managedFields": each(n, lambda name: {"manager": name})}},
+    "conditions": lambda n: {
+        "status": {"conditions": each(n, lambda name: {"type": name, "status": "True"})}
+    },
 }
 POD = {
     **METADATA,
@@ -73,36 +75,38 @@ POD = {
     "rules": lambda n: annotation(RULES, {"egress": rules(n // 2)}),
     "matches": lambda n: annotation(RULES, {"egress": rules(1, matches=n)}),
     "actions": lambda n: annotation(RULES, {"egress": rules(1, actions=n)}),
-    "networks": lambda n: annotation("k8s.v1.cni.cncf.io/network-status", each(n, lambda one: {"name": one})),
+    "networks": lambda n: annotation(
+        "k8s.v1.cni.cncf.io/network-status", each(n, lambda name: {"name": name})
+    ),
     "containers": lambda n: {"spec": {"containers": each(n, requesting)}},
     "init containers": lambda n: {"spec": {"initContainers": each(n, requesting)}},
     "sidecars": lambda n: {
         "spec": {
             "initContainers": [
                 entry
-                for one in each(n // 2, requesting)
-                for entry in (one | {"restartPolicy": "Always"}, one)
+                for init_container in each(n // 2, requesting)
+                for entry in (init_container | {"restartPolicy": "Always"}, init_container)
             ]
         }
     },
     "resources": lambda n: {"spec": {"containers": [container(resources={"requests": texts(n)})]}},
     "pod resources": lambda n: {"spec": {"resources": {"requests": texts(n)}, "overhead": texts(n)}},
-    "ports": lambda n: {"spec": {"containers": [container(ports=each(n, lambda one: {"name": one}))]}},
-    "environment": lambda n: {"spec": {"containers": [container(env=each(n, lambda one: {"name": one}))]}},
-    "volumes": lambda n: {"spec": {"volumes": each(n, lambda one: {"name": one})}},
-    "gates": lambda n: {"spec": {"schedulingGates": each(n, lambda one: {"name": one})}},
-    "claims": lambda n: {"spec": {"resourceClaims": each(n, lambda one: {"name": one})}},
-    "spread": lambda n: {"spec": {"topologySpreadConstraints": each(n, lambda one: {"topologyKey": one})}},
-    "tolerations": lambda n: {"spec": {"tolerations": each(n, lambda one: {"key": one})}},
-    "protected": lambda n: {"spec": {"tolerations": each(n, lambda one: {"key": PROTECTED, "value": one})}},
+    "ports": lambda n: {"spec": {"containers": [container(ports=each(n, lambda name: {"name": name}))]}},
+    "environment": lambda n: {"spec": {"containers": [container(env=each(n, lambda name: {"name": name}))]}},
+    "volumes": lambda n: {"spec": {"volumes": each(n, lambda name: {"name": name})}},
+    "gates": lambda n: {"spec": {"schedulingGates": each(n, lambda name: {"name": name})}},
+    "claims": lambda n: {"spec": {"resourceClaims": each(n, lambda name: {"name": name})}},
+    "spread": lambda n: {"spec": {"topologySpreadConstraints": each(n, lambda name: {"topologyKey": name})}},
+    "tolerations": lambda n: {"spec": {"tolerations": each(n, lambda name: {"key": name})}},
+    "protected": lambda n: {"spec": {"tolerations": each(n, lambda name: {"key": PROTECTED, "value": name})}},
     "node selector": lambda n: {"spec": {"nodeSelector": texts(n)}},
-    "node terms": lambda n: node_terms(each(n, lambda one: {"matchExpressions": [expression(one)]})),
+    "node terms": lambda n: node_terms(each(n, lambda name: {"matchExpressions": [expression(name)]})),
     "node expressions": lambda n: node_terms([{"matchExpressions": each(n, expression)}]),
     "node values": lambda n: node_terms([{"matchFields": [expression("metadata.name", names(n))]}]),
     "anti-affinity": lambda n: {
-        "spec": {"affinity": {"podAntiAffinity": {PREFERRED: each(n, lambda one: {"topologyKey": one})}}}
+        "spec": {"affinity": {"podAntiAffinity": {PREFERRED: each(n, lambda name: {"topologyKey": name})}}}
     },
-    "addresses": lambda n: {"status": {"podIPs": each(n, lambda one: {"ip": one})}},
+    "addresses": lambda n: {"status": {"podIPs": each(n, lambda name: {"ip": name})}},
 }
 
 

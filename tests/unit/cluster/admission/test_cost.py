@@ -61,7 +61,7 @@ async def lines_run(part, n):
     """Count the work of creating, editing and watching a pod and a Deployment."""
     webhooks, lines = build_webhooks(), 0
     pods, workloads = (
-        [build(part, n, one) for one in ("200M", "100M")] for build in (large_pod, large_deployment)
+        [build(part, n, limit) for limit in ("200M", "100M")] for build in (large_pod, large_deployment)
     )
 
     def count(*_):

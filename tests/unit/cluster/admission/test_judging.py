@@ -115,5 +115,7 @@ def test_the_claim_is_requested_once_after_a_sidecar_was_put_first():
     body["spec"]["containers"].insert(0, {"name": "proxy"})
     body["spec"]["initContainers"] = [{"name": "init", "resources": greedy}]
     spec = mutate(body)["spec"]
-    requests = [one["resources"]["requests"] for one in (*spec["containers"], *spec["initContainers"])]
+    requests = [
+        container["resources"]["requests"] for container in (*spec["containers"], *spec["initContainers"])
+    ]
     assert requests == [{EGRESS_MBPS: "10"}, {}, {}]

@@ -44,4 +44,4 @@ def test_a_path_that_misses_is_reported(replicas, path, worker, expected):
     resource = {"group": "kubeflow.org", "resource": "mpijobs"}
     body = json.dumps(review(resource=resource, object={"spec": {"Worker": worker}})).encode()
     warnings = find_mistakes(parse_review(body), kind, Settings(), 0)
-    assert [expected in one for one in warnings] == [True] * bool(expected), warnings
+    assert [expected in warning for warning in warnings] == [True] * bool(expected), warnings

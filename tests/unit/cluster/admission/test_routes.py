@@ -60,7 +60,10 @@ async def ask(client, path="/validate", **fields):
 
 async def patched(client, body, **fields):
     response = await ask(client, "/mutate", object=body, **fields)
-    return {one["path"]: one["value"] for one in json.loads(base64.b64decode(response.get("patch", "W10=")))}
+    return {
+        operation["path"]: operation["value"]
+        for operation in json.loads(base64.b64decode(response.get("patch", "W10=")))
+    }
 
 
 @pytest.mark.parametrize("path", ["/mutate", "/validate", "/bind"])
@@ -284,7 +287,7 @@ async def test_a_key_on_both_the_workload_and_its_template_is_no_mistake():
 
 
 async def test_a_past_expiry_is_reported_only_by_the_write_that_sets_it():
-    old, new = (pod("web", egress=one, annotations={EXPIRES: PAST}) for one in ("20M", "10M"))
+    old, new = (pod("web", egress=limit, annotations={EXPIRES: PAST}) for limit in ("20M", "10M"))
     async with serving() as client:
         assert "warnings" not in await ask(client, operation="UPDATE", oldObject=old, object=new)
         assert "warnings" not in await ask(client, **workload({EXPIRES: "2999-01-01T00:00:00Z"}))
@@ -293,7 +296,7 @@ async def test_a_past_expiry_is_reported_only_by_the_write_that_sets_it():
 async def test_evicting_only_l0_is_a_mistake():
     async with serving() as client:
         response = await ask(client, **own("networkdomains", watermark={"levels": ["l0"], "evict": True}))
-    assert any("never evicted" in one for one in response["warnings"])
+    assert any("never evicted" in warning for warning in response["warnings"])
 
 
 async def test_a_misspelt_node_slo_key_is_reported_once():

@@ -90,8 +90,8 @@ def test_a_project_names_the_workloads_that_it_stops(
 def test_a_quota_names_the_workloads_that_lack_a_limit_for_its_new_key(cluster):
     run_daemons(cluster, egress="1M")
     apply(cluster, PROJECTS, "default", {"grants": {"quotas": ["late"]}})
-    found = [
+    warnings_per_key = [
         apply(cluster, QUOTAS, "late", {"hard": {key: "1G"}})
         for key in ("ingress", "egress", "l0.ingress", "l2.ingress")
     ]
-    assert list(map(len, found)) == [1, 0, 0, 1]
+    assert list(map(len, warnings_per_key)) == [1, 0, 0, 1]

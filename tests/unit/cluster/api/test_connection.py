@@ -33,8 +33,8 @@ async def watching(folder, listed=(), changed=()):
             )
         response = web.StreamResponse()
         await response.prepare(request)
-        for one in changed:
-            await response.write(json.dumps({"type": "MODIFIED", "object": one}).encode() + b"\n")
+        for pod in changed:
+            await response.write(json.dumps({"type": "MODIFIED", "object": pod}).encode() + b"\n")
         await done.wait()
         return response
 
@@ -59,8 +59,8 @@ async def test_a_silent_peer_is_noticed_within_30_seconds(tmp_path):
     ):
         option = response.connection.transport.get_extra_info("socket").getsockopt
         idle_s, gap_s, probes, unacknowledged_ms = (
-            option(socket.IPPROTO_TCP, one)
-            for one in (
+            option(socket.IPPROTO_TCP, option_name)
+            for option_name in (
                 socket.TCP_KEEPIDLE,
                 socket.TCP_KEEPINTVL,
                 socket.TCP_KEEPCNT,
@@ -75,7 +75,11 @@ async def test_a_silent_peer_is_noticed_within_30_seconds(tmp_path):
 async def test_an_object_that_breaks_the_parser_or_a_listener_is_skipped_alone(tmp_path):
     listed, changed = [pod("bad", 0), pod("worse", 1)], [pod("worse", 0), pod("loud", 4), pod("last", 2)]
     async with watching(tmp_path, listed, changed) as client:
-        informer, skipped, done = Informer(client, PODS, lambda one: 4 // one["n"]), [], asyncio.Event()
+        informer, skipped, done = (
+            Informer(client, PODS, lambda document: 4 // document["n"]),
+            [],
+            asyncio.Event(),
+        )
         informer.on_skip = lambda ref, *_: skipped.append(str(ref))
         informer.store.subscribe(lambda _old, new: new and 1 / (new - 1))
         informer.store.subscribe(lambda _old, new: new == 2 and done.set())

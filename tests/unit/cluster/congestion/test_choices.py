@@ -44,13 +44,13 @@ class Cluster:
         egress = DirectionLoad(total_bps=total_mbps * M, rates_bps=rates_bps, pods=loads)
         load = Load(period_s=60, directions=PerDirection(tx=egress, rx=DirectionLoad()))
         self.view.loads.put(name, NodeLoad(name=name, renewed_s=NOW_S - age_s, load=load))
-        for one in loads:
-            self.pod(one.uid, node=name, claim=Claim(level=one.level))
-            self.owner(one.uid, REPLICA_SETS)
+        for pod_load in loads:
+            self.pod(pod_load.uid, node=name, claim=Claim(level=pod_load.level))
+            self.owner(pod_load.uid, REPLICA_SETS)
 
     def owner(self, pod, resource, *, metadata=None, **document):
         metadata = {"uid": f"owner-{pod}", "namespace": "shop", **(metadata or {})}
-        kind = next(one for one in self.view.kinds if one.resource == resource)
+        kind = next(listed_kind for listed_kind in self.view.kinds if listed_kind.resource == resource)
         workload = parse_workload({"metadata": metadata, **document}, kind, Settings())
         self.view.workloads[resource].put(pod, workload)
 
@@ -65,12 +65,15 @@ class Cluster:
         self.view.domains.put(name, parse_domain({"metadata": {"name": name}, "spec": spec}))
 
     def area(self, name):
-        return next(one for one in AreaFinder(self.view).find() if one.ref.name == name)
+        return next(
+            listed_area for listed_area in AreaFinder(self.view).find() if listed_area.ref.name == name
+        )
 
     def situation(self, name, **more):
         areas, area = AreaFinder(self.view).find(), self.area(name)
         by_node = {
-            node.name: [one for one in areas if node.name in one.nodes] for node in self.view.nodes.values()
+            node.name: [area for area in areas if node.name in area.nodes]
+            for node in self.view.nodes.values()
         }
         return Situation(view=self.view, now_s=NOW_S, areas=by_node, congested=area.nodes, **more), area
 
@@ -78,13 +81,16 @@ class Cluster:
         situation, area = self.situation(name, **more)
         relief = plan_relief(situation, area, utilisation(self.view, area, NOW_S))
         assert bool(relief.victims) != bool(relief.obstacles)
-        return [one.pod.name for one in relief.victims]
+        return [victim.pod.name for victim in relief.victims]
 
     def choose(self, name="hot", **more):
         """Return each candidate's name and target node, in order."""
-        found = list(candidates(*self.situation(name, **more), Direction.TX))
-        assert all(bool(one.obstacle) != bool(one.target) for one in found)
-        return [(one.pod.name, one.target and one.target.node) for one in found]
+        listed_candidates = list(candidates(*self.situation(name, **more), Direction.TX))
+        assert all(bool(candidate.obstacle) != bool(candidate.target) for candidate in listed_candidates)
+        return [
+            (candidate.pod.name, candidate.target and candidate.target.node)
+            for candidate in listed_candidates
+        ]
 
 
 @pytest.fixture
@@ -93,7 +99,7 @@ def cluster():
 
 
 def test_congestion_begins_after_for_and_ends_under_low_or_when_unknown():
-    watermark, state, found = Watermark(), Congestion(), []
+    watermark, state, congested_at_s = Watermark(), Congestion(), []
     timeline = [
         (0, 95),
         (200, 90),
@@ -109,8 +115,8 @@ def test_congestion_begins_after_for_and_ends_under_low_or_when_unknown():
     for now_s, percent in timeline:
         load = percent and Utilisation(direction=Direction.TX, rate_bps=percent, capacity_bps=100)
         state = advance(state, watermark, load, now_s)
-        found += [now_s] if state.is_congested else []
-    assert found == [600, 700, 1200]
+        congested_at_s += [now_s] if state.is_congested else []
+    assert congested_at_s == [600, 700, 1200]
 
 
 def test_utilisation_counts_the_listed_levels_of_current_reports(cluster):
@@ -119,11 +125,17 @@ def test_utilisation_counts_the_listed_levels_of_current_reports(cluster):
     cluster.node("future", 100, age_s=-121)
     cluster.domain("bounded", ["hot", "cold", "stale"], capacity={"egress": "140M"})
     cluster.domain("unbounded", ["hot", "stale"])
-    found = [
-        utilisation(cluster.view, cluster.area(one), NOW_S)
-        for one in ("hot", "bounded", "unbounded", "stale", "future")
+    utilisations = [
+        utilisation(cluster.view, cluster.area(area_name), NOW_S)
+        for area_name in ("hot", "bounded", "unbounded", "stale", "future")
     ]
-    assert [one and one.percent for one in found] == [60, 50, 30, None, None]
+    assert [area_utilisation and area_utilisation.percent for area_utilisation in utilisations] == [
+        60,
+        50,
+        30,
+        None,
+        None,
+    ]
 
 
 @pytest.mark.parametrize(("mbps", "percent"), [(PerLevel(0, 0, 80), 100), (PerLevel(80, 0, 0), 0)])
@@ -137,11 +149,11 @@ def test_headroom_counts_for_the_level_that_it_slows(cluster, mbps, percent):
 def test_areas_follow_labels_and_specs(cluster):
     finder = AreaFinder(cluster.view)
     cluster.domain("rack", ["hot"])
-    assert [one.nodes for one in finder.find()] == [{"hot"}, {"cold"}, {"hot"}]
+    assert [area.nodes for area in finder.find()] == [{"hot"}, {"cold"}, {"hot"}]
     cluster.node("cold", 10, labels={"rack": "hot"})
     assert finder.find()[-1].nodes == {"hot", "cold"}
     cluster.view.policies.put("all", None)
-    assert [one.ref.name for one in finder.find()] == ["rack"]
+    assert [area.ref.name for area in finder.find()] == ["rack"]
 
 
 def test_the_lowest_level_goes_first_and_then_the_busiest(cluster):
@@ -180,8 +192,11 @@ def test_a_node_adds_at_most_its_total_to_a_domain(cluster, total_mbps, fields):
     cluster.node("hot", 10**9, total_mbps=total_mbps, **fields)
     cluster.domain("bounded", ["hot", "cold"], capacity={"egress": "220M"})
     cluster.domain("unbounded", ["hot", "cold"])
-    found = [utilisation(cluster.view, cluster.area(one), NOW_S).percent for one in ("bounded", "unbounded")]
-    assert found == [50, 55]
+    percents = [
+        utilisation(cluster.view, cluster.area(area_name), NOW_S).percent
+        for area_name in ("bounded", "unbounded")
+    ]
+    assert percents == [50, 55]
 
 
 def test_a_report_that_nothing_bounds_evicts_no_pod_of_another_node(cluster):

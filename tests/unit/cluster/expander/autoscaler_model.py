@@ -41,16 +41,18 @@ def _entry(number, key, value):
 
 def _fits(pod, beside, offer_mbps):
     pods = [pod, *beside]
-    has_bandwidth = not pod.requested_mbps.tx or sum(one.requested_mbps.tx for one in pods) <= offer_mbps
-    return has_bandwidth and sum(one.requests["cpu"] for one in pods) <= NODE_CPUS
+    has_bandwidth = (
+        not pod.requested_mbps.tx or sum(placed_pod.requested_mbps.tx for placed_pod in pods) <= offer_mbps
+    )
+    return has_bandwidth and sum(placed_pod.requests["cpu"] for placed_pod in pods) <= NODE_CPUS
 
 
 def _place(pod, bins):
     """Add a pod to the first of the (offer, pods) in which it fits, and return whether there is one."""
-    found = next((pods for offer, pods in bins if _fits(pod, pods, offer)), None)
-    if found is not None:
-        found.append(pod)
-    return found is not None
+    fitting_bin = next((pods for offer, pods in bins if _fits(pod, pods, offer)), None)
+    if fitting_bin is not None:
+        fitting_bin.append(pod)
+    return fitting_bin is not None
 
 
 class Cluster:
@@ -92,11 +94,11 @@ class Cluster:
         return name
 
     def nodes(self, rack):
-        return [one for one in self.view.nodes.values() if one.labels["rack"] == rack]
+        return [node for node in self.view.nodes.values() if node.labels["rack"] == rack]
 
     @property
     def sizes(self):
-        return {one.name: len(self.nodes(one.name)) for one in self.view.domains.values()}
+        return {domain.name: len(self.nodes(domain.name)) for domain in self.view.domains.values()}
 
     @property
     def pending(self):
@@ -112,8 +114,8 @@ class Cluster:
     def scale_down(self, name):
         """Remove a node if its pods seem to fit elsewhere, and return whether it was removed."""
         pods = list(self.view.pods_by_node.get(name))
-        others = [one for one in self.view.nodes.values() if one.name != name]
-        bins = [(self._offer(one), list(self.view.pods_by_node.get(one.name))) for one in others]
+        others = [node for node in self.view.nodes.values() if node.name != name]
+        bins = [(self._offer(node), list(self.view.pods_by_node.get(node.name))) for node in others]
         if not all(_place(pod, bins) for pod in pods):
             return False
         self.view.nodes.put(name, None)
@@ -148,18 +150,18 @@ class Cluster:
                     break
 
     def _template(self, rack):
-        if ready := [one for one in self.nodes(rack) if one.is_ready]:
+        if ready := [node for node in self.nodes(rack) if node.is_ready]:
             self._cache[rack] = (self._offer(ready[0]), self.now_s)
         offer, added_s = self._cache.get(rack, (NODE_MBPS, self.now_s))
         return offer if self.now_s - added_s <= self.cache_s else NODE_MBPS  # the cloud provider's template
 
     def _upcoming(self, rack):
-        return sum(one == rack for _, one in self._launched) + sum(
-            not one.is_ready for one in self.nodes(rack)
+        return sum(launched_rack == rack for _, launched_rack in self._launched) + sum(
+            not node.is_ready for node in self.nodes(rack)
         )
 
     def _target(self, rack):
-        return self._upcoming(rack) + sum(one.is_ready for one in self.nodes(rack))
+        return self._upcoming(rack) + sum(node.is_ready for node in self.nodes(rack))
 
     def _headroom(self, rack):
         limit = self.view.domains.get(rack).spec.max_nodes
@@ -177,13 +179,17 @@ class Cluster:
         upcoming = [(offer, []) for rack, offer in templates.items() for _ in range(self._upcoming(rack))]
         pods = [pod for pod in self.pending if not _place(pod, upcoming)]
         estimates = {rack: self._estimate(pods, offer) for rack, offer in templates.items()}
-        options = {rack: one for rack, one in estimates.items() if one[0] and self._headroom(rack) > 0}
+        options = {
+            rack: estimate for rack, estimate in estimates.items() if estimate[0] and self._headroom(rack) > 0
+        }
         kept = self._ask(options) if self.expander and options else list(options)
         if not kept:
             return
         best = kept[0]
         similar = [
-            one for one in options if self.balance and one != best and templates[one] == templates[best]
+            other_rack
+            for other_rack in options
+            if self.balance and other_rack != best and templates[other_rack] == templates[best]
         ]
         added = dict.fromkeys([best, *similar], 0)
         for _ in range(min(options[best][0], self._headroom(best))):
@@ -201,13 +207,13 @@ class Cluster:
             {rack: field(1, _entry(11, "rack", rack)) for rack in options},
         )
         domains = list(self.view.domains.values())
-        quotas = {f"netqos-{one.name}": self._quota(one) for one in domains}
+        quotas = {f"netqos-{listed_domain.name}": self._quota(listed_domain) for listed_domain in domains}
         answer = plan(decode_request(request, Settings()), self.view, domains, quotas, now_s=self.now_s)
         for name, entries in answer.entries.items():
             domain = self.view.domains.get(name)
             self.view.domains.put(name, replace(domain, status={FIELD: domain.status[FIELD] | entries}))
         self.drops += answer.drops
-        return [one.group for one in answer.kept]
+        return [option.group for option in answer.kept]
 
     def _quota(self, domain):
         limits = {"resources": {"nodes": domain.spec.max_nodes}}

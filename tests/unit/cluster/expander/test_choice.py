@@ -38,7 +38,7 @@ def option(group, domains=None, *, count=1, claims=((100, 0),)):
 
 def best(options, domains):
     choices, _ = rank(options, domains)
-    return [one.group for one in choices[0].options] if choices else []
+    return [option.group for option in choices[0].options] if choices else []
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_the_domain_with_most_room_wins(worse, better):
 def test_all_groups_of_the_best_domain_are_kept_under_their_largest_count():
     options = [option("small", "a", count=4), option("b"), option("large", "a", count=2)]
     choices, _ = rank(options, [domain("a", egress=300), domain("b", egress=200)])
-    assert ([one.group for one in choices[0].options], choices[0].count) == (["small", "large"], 4)
+    assert ([option.group for option in choices[0].options], choices[0].count) == (["small", "large"], 4)
 
 
 @pytest.mark.parametrize("place", ["a", "b"])
@@ -124,5 +124,5 @@ def test_reservations_are_used_up_in_order_and_expire(nodes, now_s, rest):
         parse_domain({"metadata": {"name": "rack"}, "status": {"scaleUps": entries}}),
     )
     view.domains.put("rack", rack)
-    census = Census([Node(uid="", name=str(one)) for one in range(nodes)], Rooms(view), now_s)
-    assert {key: one.nodes for key, one in expected(rack, census).items()} == rest
+    census = Census([Node(uid="", name=str(number)) for number in range(nodes)], Rooms(view), now_s)
+    assert {key: awaited.nodes for key, awaited in expected(rack, census).items()} == rest

@@ -30,9 +30,9 @@ def test_the_order_and_size_of_the_fields_do_not_matter(numbers, size):
         field(99, 7),  # of a later autoscaler
     ]
     for order in itertools.permutations(parts):
-        a, b, c = sorted(decode_request(b"".join(order), Settings()), key=lambda one: one.group)
+        a, b, c = sorted(decode_request(b"".join(order), Settings()), key=lambda option: option.group)
         assert (a.count, a.labels, b.labels) == (2, {"rack": "a"}, None)
-        assert {one.tx for one in a.claims_bps} == {10**7, 10**9}
+        assert {claim_bps.tx for claim_bps in a.claims_bps} == {10**7, 10**9}
         assert a.pods_key == b.pods_key != c.pods_key
 
 

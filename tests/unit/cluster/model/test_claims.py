@@ -63,13 +63,13 @@ def test_minimums_count_as_far_as_the_agent_enforces_them(allowed_in, limit, def
         "actions": [{"action": "bandwidth_min", "value": "5M"}],
     }
     annotations = {"koordinator.sh/qos-config": json.dumps({"egress": [rule, rule]})}
-    found = claim(
+    pod_claim = claim(
         annotations | ({EGRESS: limit} if limit else {}),
         settings=parse_documents([("netqos.yaml", json.dumps(policy))]),
     )
     if default:
-        found = found.with_defaults(Defaults.model_validate({"egress": default}))
-    assert found.minimum_bps == PerDirection(tx=bps, rx=0)
+        pod_claim = pod_claim.with_defaults(Defaults.model_validate({"egress": default}))
+    assert pod_claim.minimum_bps == PerDirection(tx=bps, rx=0)
 
 
 @pytest.mark.parametrize(
@@ -90,12 +90,12 @@ def test_a_minimum_counts_under_the_level_that_its_rule_gets(limit, default, exp
         rule("10.0.0.0/8", bandwidth_min="5M", **{"qos-class": "l0"}),
         rule("11.0.0.0/8", bandwidth_min="2M"),
     ]
-    found = claim(
+    pod_claim = claim(
         {"koordinator.sh/qos-config": json.dumps({"egress": rules})} | ({EGRESS: limit} if limit else {}),
         settings=parse_documents([("netqos.yaml", json.dumps(policy))]),
     ).with_defaults(Defaults.model_validate({"egress": default} if default else {}))
-    assert found.minimums_by_level(Direction.TX) == expected
-    assert found.minimums_by_level(Direction.RX) == {}
+    assert pod_claim.minimums_by_level(Direction.TX) == expected
+    assert pod_claim.minimums_by_level(Direction.RX) == {}
 
 
 def test_defaults_apply_only_where_the_pod_says_nothing():
@@ -115,11 +115,11 @@ def test_replicas_share_one_claim():
 
 def test_the_verdict_on_a_template_has_the_agents_findings():
     template = {"metadata": {"annotations": {EGRESS: "10Mbps", "koordinator.sh/ingres-bandwidth": "1M"}}}
-    assert {one.code for one in resolve(template, "shop", SETTINGS).findings} == {
+    assert {finding.code for finding in resolve(template, "shop", SETTINGS).findings} == {
         "invalid-limit",
         "unknown-key",
     }
 
 
 def test_megabits_round_up():
-    assert [to_mbps(one) for one in (0, 1, 10**6, 10**6 + 1)] == [0, 1, 1, 2]
+    assert [to_mbps(bps) for bps in (0, 1, 10**6, 10**6 + 1)] == [0, 1, 1, 2]

@@ -111,4 +111,4 @@ def test_only_hard_taints_need_a_toleration():
         Taint(key="other", effect="PreferNoSchedule"),
         Taint(key="gpu", value="no", effect="NoSchedule"),
     ]
-    assert [constraints.admits("n", {}, [one]) for one in taints] == [True, True, False]
+    assert [constraints.admits("n", {}, [taint]) for taint in taints] == [True, True, False]

@@ -85,7 +85,7 @@ def test_replicas_and_the_surge_of_ten(plural, spec, replicas, surge):
 def test_jobs_stop_when_suspended_or_finished():
     finished = {"status": {"conditions": [{"type": "Failed", "status": "True"}]}}
     documents = [{}, {"spec": {"suspend": True}}, finished]
-    assert [parse_workload(one, KINDS["jobs"], SETTINGS).is_stopped for one in documents] == [
+    assert [parse_workload(document, KINDS["jobs"], SETTINGS).is_stopped for document in documents] == [
         False,
         True,
         True,
@@ -122,5 +122,5 @@ DOCUMENTS = st.recursive(
 def test_any_document_gives_a_record(document):
     parsed = [records.parse_pod(document, SETTINGS), records.parse_node(document), parse_autoscaler(document)]
     parsed += [parse_workload(document, kind, SETTINGS) for kind in KINDS.values()]
-    assert {one.uid for one in parsed} == {""}
+    assert {record.uid for record in parsed} == {""}
     assert records.parse_load(document) is None

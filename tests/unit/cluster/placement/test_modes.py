@@ -107,9 +107,9 @@ def test_in_off_a_node_has_an_offer_only_if_it_had_one_or_a_pod_waits_for_one():
     view, offers = context.view, Offers(context, ExitStack())
     with_offer(view, put_node(view, "old", 1000), 0)
     put_node(view, "new", 1000)
-    assert [(one.name, offers.desired(one).tx) for one in offers.due(0)] == [("old", UNKNOWN_MBPS)]
+    assert [(node.name, offers.desired(node).tx) for node in offers.due(0)] == [("old", UNKNOWN_MBPS)]
     put_pod(view, "waiting", "", MBIT, requested=1)
-    assert [one.name for one in offers.due(0)] == ["old", "new"]
+    assert [node.name for node in offers.due(0)] == ["old", "new"]
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ async def test_what_a_new_pod_gets(mode, flags, added):
     context = context_in(mode, *flags)
     with_offer(context.view, put_node(context.view, "a", 1000), 1000)
     verdict = await Webhooks(context).mutate(creation(pod("web", egress="400M")))
-    assert {one["path"].rpartition("/")[2] for one in verdict.patch} == added
+    assert {operation["path"].rpartition("/")[2] for operation in verdict.patch} == added
 
 
 async def test_in_off_a_copied_pod_loses_its_requests():
@@ -161,7 +161,7 @@ def test_a_domain_says_whether_its_capacity_holds(mode, flags, expected, monkeyp
         put_pod(view, "waiting", "", requested * MBIT, requested=requested)
         set_capacity_conditions(context, Rooms(view), domain, ledger)
         counts.append(len(events))
-    assert [f"{one['status']} {one['reason']}" for one in ledger.conditions] == expected
+    assert [f"{condition['status']} {condition['reason']}" for condition in ledger.conditions] == expected
     assert counts == ([1, 1, 2] if "True ExpanderOff" in expected else [0, 0, 0])
     set_capacity_conditions(context, Rooms(view), replace(domain, spec=None), ledger)
     assert ledger.conditions == []
@@ -221,4 +221,4 @@ def test_a_new_node_says_why_it_takes_no_claims(age_s, reason, monkeypatch):
     view, events = context.view, record_events(context, monkeypatch)
     with_fields(view, put_node(view, "a", None), created_s=time.time() - age_s)
     assert Offers(context, ExitStack()).report_nodes() == (reason == "AwaitingReport")
-    assert [one for one, _ in events] == [reason]
+    assert [event_reason for event_reason, _ in events] == [reason]

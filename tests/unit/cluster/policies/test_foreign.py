@@ -16,7 +16,7 @@ def proposal(**limits):
 
 
 def merge(first, second):
-    return first | {key: merge(first[key], one) if key in first else one for key, one in second.items()}
+    return first | {key: merge(first[key], value) if key in first else value for key, value in second.items()}
 
 
 BE = qos("beClass", enable=True, egressRequest=50)

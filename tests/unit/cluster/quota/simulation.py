@@ -76,7 +76,7 @@ class Simulation:
         self.run = self._stack.enter_context(asyncio.Runner()).run
         self.replicas = [Replica(self, settings or Settings()) for _ in range(replicas)]
         self.context = self.replicas[0].context
-        self.resources = {one.plural: one for one in (*self.replicas[0].informers, EVENTS)}
+        self.resources = {resource.plural: resource for resource in (*self.replicas[0].informers, EVENTS)}
         self._resync = QuotaResync(self.context, self._stack)
         self.put(
             QUOTAS.path(),
@@ -96,7 +96,9 @@ class Simulation:
             return copy.deepcopy(self.objects[path])
         if path.rpartition("/")[2] not in self.resources:
             raise _error(404, f"{path} not found")
-        return {"items": [one for key, one in self.objects.items() if key.rpartition("/")[0] == path]}
+        return {
+            "items": [document for key, document in self.objects.items() if key.rpartition("/")[0] == path]
+        }
 
     def create(self, collection, body, *, user="tenant"):
         return self.run(self.create_through(self.replicas[0], collection, body, user=user))

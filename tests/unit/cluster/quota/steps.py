@@ -22,12 +22,12 @@ def pods(cluster):
 
 def limits(cluster):
     """Return the Mbit/s of each pod of the shop that is not terminating."""
-    return sorted(mbps_of(one) for one in pods(cluster) if is_live(one))
+    return sorted(mbps_of(pod) for pod in pods(cluster) if is_live(pod))
 
 
 def delete_pods(cluster):
-    for one in pods(cluster):
-        cluster.delete(path("Pod", one["metadata"]["name"]))
+    for pod in pods(cluster):
+        cluster.delete(path("Pod", pod["metadata"]["name"]))
 
 
 def set_quota(cluster, **spec):
@@ -39,5 +39,9 @@ def add_rack(cluster, mbps):
     cluster.put(NODES.path(), {"metadata": {"name": "node"}})
     cluster.put(DOMAINS.path(), {"metadata": {"name": "rack"}, "spec": {"capacity": {"egress": f"{mbps}M"}}})
     return lambda: (
-        sum(one.delta["egress"] for one in cluster.ledger(DOMAINS.path("rack")).reserved.values()) / 10**6
+        sum(
+            reservation.delta["egress"]
+            for reservation in cluster.ledger(DOMAINS.path("rack")).reserved.values()
+        )
+        / 10**6
     )

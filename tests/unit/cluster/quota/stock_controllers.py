@@ -23,7 +23,9 @@ DESIRED = "deployment.kubernetes.io/desired-replicas"
 def step(simulation, choose=list):
     """Sync the objects that `choose` returns from the list of all. Return whether anything changed."""
     before = dict(simulation.objects)
-    for path in choose([path for path, one in before.items() if "namespace" in one["metadata"]]):
+    for path in choose(
+        [path for path, stored_document in before.items() if "namespace" in stored_document["metadata"]]
+    ):
         with contextlib.suppress(ApiError):
             if document := simulation.objects.get(path):
                 _sync(simulation, path, document)
@@ -44,14 +46,16 @@ def settle(simulation, *, wait_s=31):
 def _sync(simulation, path, document):
     meta, owner = document["metadata"], owner_uid(document)
     if "orphan" in meta.get("finalizers", ()):
-        for child, one in list(simulation.objects.items()):
-            if owner_uid(one) == meta["uid"]:
+        for child, child_document in list(simulation.objects.items()):
+            if owner_uid(child_document) == meta["uid"]:
                 simulation.patch(child, {"metadata": {"ownerReferences": None}}, user=MANAGER)
         simulation.store(path, None)
     elif not is_live(document):
         if parse_time(meta["deletionTimestamp"]) <= simulation.now_s:
             simulation.store(path, None)
-    elif owner and all(one["metadata"]["uid"] != owner for one in simulation.objects.values()):
+    elif owner and all(
+        other_document["metadata"]["uid"] != owner for other_document in simulation.objects.values()
+    ):
         simulation.delete(path)
     elif sync := _SYNCS.get(document["kind"]):
         sync(simulation, document)
@@ -61,13 +65,13 @@ def _claim(simulation, parent, resource):
     """Adopt the orphans that match, and return the children by path."""
     collection, children = resource.path(namespace=parent["metadata"]["namespace"]), {}
     selector = parent["spec"].get("selector", {}).get("matchLabels")
-    for one in simulation.get(collection)["items"]:
-        path = f"{collection}/{one['metadata']['name']}"
-        matches = selector and selector.items() <= one["metadata"].get("labels", {}).items()
-        if matches and not owner_uid(one) and is_live(one):
+    for candidate in simulation.get(collection)["items"]:
+        path = f"{collection}/{candidate['metadata']['name']}"
+        matches = selector and selector.items() <= candidate["metadata"].get("labels", {}).items()
+        if matches and not owner_uid(candidate) and is_live(candidate):
             children[path] = simulation.patch(path, owned_by(parent), user=MANAGER)
-        elif owner_uid(one) == parent["metadata"]["uid"]:
-            children[path] = one
+        elif owner_uid(candidate) == parent["metadata"]["uid"]:
+            children[path] = candidate
     return children
 
 
@@ -79,7 +83,7 @@ def _create_pod(simulation, parent, **meta):
 def _sync_count(simulation, parent):
     spec = parent["spec"]
     wanted = 0 if spec.get("suspend") else spec.get("replicas", spec.get("parallelism"))
-    live = [path for path, one in _claim(simulation, parent, PODS).items() if is_live(one)]
+    live = [path for path, pod in _claim(simulation, parent, PODS).items() if is_live(pod)]
     for path in live[wanted:]:
         simulation.delete(path)
     for _ in range(wanted - len(live)):
@@ -89,7 +93,7 @@ def _sync_count(simulation, parent):
 def _sync_stateful_set(simulation, parent):
     """Take one step: create a missing pod, else delete a surplus one, else the last outdated one."""
     pods = {
-        int(path.rpartition("-")[2]): (path, one) for path, one in _claim(simulation, parent, PODS).items()
+        int(path.rpartition("-")[2]): (path, pod) for path, pod in _claim(simulation, parent, PODS).items()
     }
     wanted, revision = parent["spec"]["replicas"], _hash(parent["spec"]["template"])
     for ordinal in range(wanted):
@@ -102,8 +106,8 @@ def _sync_stateful_set(simulation, parent):
             )
         if ordinal not in pods or not is_live(pods[ordinal][1]):
             return
-    for ordinal, (path, one) in sorted(pods.items(), reverse=True):
-        if ordinal >= wanted or one["metadata"]["labels"].get("revision") != revision:
+    for ordinal, (path, pod) in sorted(pods.items(), reverse=True):
+        if ordinal >= wanted or pod["metadata"]["labels"].get("revision") != revision:
             simulation.delete(path)
             return
 
@@ -111,7 +115,7 @@ def _sync_stateful_set(simulation, parent):
 def _sync_deployment(simulation, parent):
     """Follow a change of `replicas`, else take one step of a rollout with maxSurge 1 and maxUnavailable 0."""
     sets, wanted = _claim(simulation, parent, REPLICA_SETS), parent["spec"]["replicas"]
-    sizes = {path: one["spec"]["replicas"] for path, one in sets.items()}
+    sizes = {path: replica_set["spec"]["replicas"] for path, replica_set in sets.items()}
     active = sorted((path for path in sets if sizes[path]), key=sizes.get, reverse=True)
     noted = {"annotations": {DESIRED: str(wanted)}}
 
@@ -147,7 +151,7 @@ def _sync_deployment(simulation, parent):
         scale(new, size)
     else:
         pods = [
-            owner_uid(one) for one in simulation.get(PODS.path(namespace=namespace))["items"] if is_live(one)
+            owner_uid(pod) for pod in simulation.get(PODS.path(namespace=namespace))["items"] if is_live(pod)
         ]
         spare = sum(sizes.values()) - wanted - max(0, size - pods.count(sets[new]["metadata"]["uid"]))
         for path in [path for path in active if path != new][:1] if spare > 0 else ():

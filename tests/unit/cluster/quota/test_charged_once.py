@@ -40,8 +40,8 @@ def test_a_backup_is_restored_into_a_full_quota_in_any_order(simulate, kind, cha
     settle(source)
     for order in itertools.permutations(map(backup, Sequence(source, "shop", 0, None).objects())):
         cluster = simulate(charge)
-        for one in order:
-            cluster.create(KINDS[one["kind"]].path(namespace="shop"), one)
+        for document in order:
+            cluster.create(KINDS[document["kind"]].path(namespace="shop"), document)
         assert cluster.charged() == charge
         settle(cluster)
         assert (limits(cluster), cluster.charged()) == ([100, 100], charge)
@@ -96,7 +96,7 @@ def test_two_replicas_do_not_give_one_charge_to_two_jobs(simulate, monkeypatch):
 
 def test_retries_of_one_creation_share_a_reservation(simulate):
     cluster = simulate(1000)
-    cluster.fails_later = lambda one: one["metadata"]["namespace"] == "shop"
+    cluster.fails_later = lambda document: document["metadata"]["namespace"] == "shop"
     for _ in range(10):
         assert "ResourceQuota" in refusal(create, cluster, "Pod", "web", 1, 100)
     assert (cluster.charged(), len(cluster.ledger().reserved)) == (100, 1)
@@ -106,7 +106,7 @@ def test_retries_of_one_creation_share_a_reservation(simulate):
 def test_a_controllers_retries_hold_its_missing_pods_in_a_rack_and_nothing_in_the_quota(simulate):
     cluster = simulate(1000)
     reserved = add_rack(cluster, 400)
-    cluster.fails_later = lambda one: one["kind"] == "Pod"
+    cluster.fails_later = lambda document: document["kind"] == "Pod"
     create(cluster, "ReplicaSet", "web", 1, 200, nodeName="node")
     for _ in range(10):
         step(cluster)
@@ -116,7 +116,7 @@ def test_a_controllers_retries_hold_its_missing_pods_in_a_rack_and_nothing_in_th
 def test_failed_creations_of_changing_owners_hold_at_most_the_quota_in_a_rack(simulate):
     cluster = simulate(200)
     reserved = add_rack(cluster, 1000)
-    cluster.fails_later = lambda one: one["kind"] == "Pod"
+    cluster.fails_later = lambda document: document["kind"] == "Pod"
     for name in "abcd":
         create(cluster, "ReplicaSet", name, 1, 200, nodeName="node")
         step(cluster)

@@ -147,13 +147,13 @@ def test_a_renamed_cluster_withdraws_only_its_own_rejection(shop):
 def test_each_quota_ends_a_lifetime_by_its_own_terms(shop):
     shop.quotas(long={"maxLifetime": "2h", "onExpiry": "Delete"}, short={"maxLifetime": "1h"}, none={})
     ends = expiries(shop.pod("a", 1, created_s=10), shop.bound)
-    assert [(each.quota, each.at_s, each.deletes) for each in ends] == [
+    assert [(expiry.quota, expiry.at_s, expiry.deletes) for expiry in ends] == [
         ("long", 7210, True),
         ("short", 3610, False),
     ]
-    assert {each.at_s for each in expiries(shop.pod("b", 1, expires="1970-01-02T00:00:00Z"), shop.bound)} == {
-        86400
-    }
+    assert {
+        expiry.at_s for expiry in expiries(shop.pod("b", 1, expires="1970-01-02T00:00:00Z"), shop.bound)
+    } == {86400}
 
 
 def reserving(*keys, until_s=None):

@@ -82,7 +82,7 @@ def test_pods_stay_within_the_quota_are_charged_once_and_never_stall(simulate, s
         shop.act()
         if fits and shop.log[-1].startswith("_restore"):
             assert "403" not in shop.log[-1], shop.log
-        cluster.fails_later = lambda one: one["kind"] == "Pod" and chance.random() < 0.2
+        cluster.fails_later = lambda document: document["kind"] == "Pod" and chance.random() < 0.2
         for turn in range(chance.randint(0, 3)):
             step(cluster, lambda paths: chance.sample(paths, (len(paths) * 2 + 2) // 3))
             take_room(cluster, f"p{number}-{turn}", int(hard - cluster.charged()))

@@ -26,7 +26,10 @@ def test_flags_become_options():
         Address("", 2),
     )
     assert (options.spread_from_bps, options.exempt_namespaces) == (10**9, {"a", "b", "own"})
-    assert [options.is_trusted(one) for one in ("argo:x", "system:kube-controller-manager")] == [True, False]
+    assert [options.is_trusted(user) for user in ("argo:x", "system:kube-controller-manager")] == [
+        True,
+        False,
+    ]
 
 
 @pytest.mark.parametrize(

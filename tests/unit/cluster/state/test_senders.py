@@ -7,7 +7,7 @@ from netqos.settings.values import Settings
 
 
 def pod(namespace, *addresses, **spec):
-    status = {"podIPs": [{"ip": one} for one in addresses]}
+    status = {"podIPs": [{"ip": address} for address in addresses]}
     return parse_pod(
         {"metadata": {"name": "a", "namespace": namespace}, "spec": spec, "status": status}, Settings()
     )
@@ -23,7 +23,11 @@ def test_an_address_is_a_tenants_unless_a_node_or_a_trusted_pod_has_it_too():
         "outdated": pod("shop", "10.0.0.4"),
     }
     context.view.pods.replace(pods)
-    addresses = ["", "10.0.0.9", *(address for one in pods.values() for address in one.addresses)]
+    addresses = [
+        "",
+        "10.0.0.9",
+        *(address for listed_pod in pods.values() for address in listed_pod.addresses),
+    ]
     assert list(filter(context.senders.is_tenant, addresses)) == ["10.0.0.1", "fd00::1"]
 
 

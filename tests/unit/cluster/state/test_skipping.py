@@ -31,4 +31,6 @@ def test_a_namespace_that_cannot_be_counted_gets_one_event_and_the_others_are_co
         for _ in range(2):
             census.clear()
             assert 5_000_000 in census.of("shop").values()
-    assert [(one["reason"], one["involvedObject"]["name"]) for one in created] == [("ObjectSkipped", "bad")]
+    assert [(event["reason"], event["involvedObject"]["name"]) for event in created] == [
+        ("ObjectSkipped", "bad")
+    ]

@@ -28,7 +28,7 @@ def test_a_relist_notifies_only_of_differences_and_keeps_the_indexes():
 def test_an_unlabelled_namespace_belongs_to_the_default_project_only_if_that_exists():
     view = View(Settings())
     view.namespaces.replace({"a": Namespace(name="a"), "b": Namespace(name="b", project="missing")})
-    assert [view.project_name(one) for one in "ab"] == [None, "missing"]
+    assert [view.project_name(namespace) for namespace in "ab"] == [None, "missing"]
     view.projects.put("default", parse_project({"metadata": {"name": "default"}, "spec": {"grants": {}}}))
     assert (view.project_of("a").name, view.project_of("b")) == ("default", None)
 

@@ -25,7 +25,9 @@ def test_the_leaf_is_renewed_at_sixty_days_by_the_same_ca():
 
 def test_certificates_are_valid_from_a_day_before_their_issue():
     material = create_material(NAMES, START_S)
-    starts = {each.not_valid_before_utc.timestamp() for each in (material.leaf, *material.authorities)}
+    starts = {
+        certificate.not_valid_before_utc.timestamp() for certificate in (material.leaf, *material.authorities)
+    }
     assert starts == {START_S - DAY_S}
 
 

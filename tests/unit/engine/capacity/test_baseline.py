@@ -35,13 +35,13 @@ def window(number, mbit, *, reports=BOTH, packets=APART, variance_ratio=0.4):
 
 
 def moves(state, rates_mbit, **evidence):
-    found = []
+    changes = []
     for number, mbit in enumerate(rates_mbit, start=1):
         seen = window(number, mbit, **evidence)
         state, reason = step(state, seen if wants_losses(state) else replace(seen, losses=None))
         if reason:
-            found.append((seen.at_s, reason, state.applied_bps // M))
-    return found
+            changes.append((seen.at_s, reason, state.applied_bps // M))
+    return changes
 
 
 @pytest.mark.parametrize(

@@ -19,21 +19,24 @@ STARVED = (50, 0), (0.6, 0, 49.4)
 
 def window(at_s, levels):
     return Window(
-        at_s=at_s, span_s=0.5, rates_bps=PerLevel(*(round(one * M) for one in levels)), backlog_share=0
+        at_s=at_s,
+        span_s=0.5,
+        rates_bps=PerLevel(*(round(rate_mbit * M) for rate_mbit in levels)),
+        backlog_share=0,
     )
 
 
 def totals(*rows):
     """Return the lowered total in Mbit/s after each row of (uplinks' rates, levels' rates)."""
-    state, found = None, []
+    state, totals_mbit = None, []
     for number, (rates, levels) in enumerate(rows):
         loads = [
-            UplinkLoad(name=f"up{n}", capacity_bps=45 * M, rate_bps=round(one * M))
-            for n, one in enumerate(rates)
+            UplinkLoad(name=f"up{n}", capacity_bps=45 * M, rate_bps=round(rate_mbit * M))
+            for n, rate_mbit in enumerate(rates)
         ]
         state = full_uplink.step(state, loads, window(number / 2, levels), POLICY)
-        found.append(state and state.total_bps / M)
-    return found
+        totals_mbit.append(state and state.total_bps / M)
+    return totals_mbit
 
 
 @pytest.mark.parametrize(
@@ -82,8 +85,8 @@ def test_a_line_without_losses_is_reported_if_the_levels_compete(levels, sum_var
     state = PathState()
     for number in range(1, 14):
         stall = 1000 if number == 7 else 0
-        one = replace(
+        noisy_window = replace(
             window(number / 2, levels), sum_variance=sum_variance + stall, level_variance=1.0 + stall
         )
-        state, _ = estimator.step(state, one, POLICY)
+        state, _ = estimator.step(state, noisy_window, POLICY)
     assert (state.shortfall and state.shortfall.plateau_bps) == (80 * M if is_reported else None)

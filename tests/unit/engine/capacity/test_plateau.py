@@ -98,8 +98,8 @@ def test_neither_a_short_burst_nor_a_rate_of_yesterday_hides_a_plateau():
 def test_below_an_earlier_rate_only_the_baseline_is_reported(baseline_bps):
     link = Link(baseline_bps)
     link.run(6, 900)
-    found = link.run(30, 60)
-    assert (found and found.is_at_baseline) == (True if baseline_bps else None)
+    plateau = link.run(30, 60)
+    assert (plateau and plateau.is_at_baseline) == (True if baseline_bps else None)
 
 
 @pytest.mark.parametrize(

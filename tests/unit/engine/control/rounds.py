@@ -65,7 +65,10 @@ def courses(draw: st.DrawFn, most: int = 6) -> list[Taken]:
         )
         steering = after
         if draw(st.integers(0, 5)) == 0:
-            given = {unit: replace(one, hold_s=draw(st.floats(0.1, 3))) for unit, one in given.items()}
+            given = {
+                unit: replace(unit_policy, hold_s=draw(st.floats(0.1, 3)))
+                for unit, unit_policy in given.items()
+            }
             steering = replace(steering, states=dict(steering.states))
         samples = {unit: draw(_later(sample, given[unit])) for unit, sample in samples.items()}
     return taken
@@ -97,9 +100,9 @@ def written(taken: Sequence[Taken], *, backend: str = "tc", skips: Sequence[int]
     """Record the rounds, leaving out those whose indexes are in `skips`."""
     writer = RoundWriter()
     lines = [header_line(HEAD)]
-    for number, one in enumerate(taken):
+    for number, taken_round in enumerate(taken):
         if number not in skips:
-            lines += writer.lines(number, backend, one)
+            lines += writer.lines(number, backend, taken_round)
     return lines
 
 

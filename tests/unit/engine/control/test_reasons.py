@@ -80,7 +80,7 @@ def by_terms(reasons: Reasons, policy: LoopPolicy) -> list[int]:
     """Recompute each level's allocation from the reported term and figures."""
     given = []
     for level in Level:
-        one, band = reasons.levels[level], policy.bands[level]
+        reason, band = reasons.levels[level], policy.bands[level]
         given.append(
             {
                 Term.OWN_CEILING: band.ceiling_bps,
@@ -88,8 +88,8 @@ def by_terms(reasons: Reasons, policy: LoopPolicy) -> list[int]:
                 Term.PART: band.ceiling_bps,
                 Term.GUARANTEE: band.guarantee_bps,
                 Term.FLOOR: l0_floor_bps(band),
-                Term.LEFT: policy.total_bps - sum(one.kept_bps),
-            }[one.term]
+                Term.LEFT: policy.total_bps - sum(reason.kept_bps),
+            }[reason.term]
         )
     return given
 

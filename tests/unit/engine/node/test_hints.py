@@ -50,11 +50,11 @@ def facts(settings: Settings, *, speed_bps: int | None = None) -> NodeFacts:
     uplinks = settings.uplinks
     if uplinks is None:
         return replace(NODE, uplinks=(replace(UPLINK, speed_bps=speed_bps),))
-    found = [
-        replace(UPLINK, name=one.name, index=place, speed_bps=speed_bps, configured=one.bandwidth)
-        for place, one in enumerate(uplinks, start=2)
+    uplink_facts = [
+        replace(UPLINK, name=uplink.name, index=place, speed_bps=speed_bps, configured=uplink.bandwidth)
+        for place, uplink in enumerate(uplinks, start=2)
     ]
-    return replace(NODE, uplinks=tuple(found))
+    return replace(NODE, uplinks=tuple(uplink_facts))
 
 
 def total_of(
@@ -67,7 +67,7 @@ def total_of(
     )
     direction = unit.direction
     uplinks, _ = desired_uplinks(node, totals)
-    own = next((one for one in uplinks if one.name == unit.device), None)
+    own = next((uplink for uplink in uplinks if uplink.name == unit.device), None)
     return (totals.bps if own is None else own.total_bps)[direction], totals.sources[direction]
 
 
@@ -80,7 +80,7 @@ def place_of(
         unit=unit,
         total_bps=total_bps,
         source=source,
-        uplinks=tuple(one.name for one in facts(settings).uplinks),
+        uplinks=tuple(uplink.name for uplink in facts(settings).uplinks),
         auto_floor_bps=100 * M,
         settings=settings,
     )
@@ -88,9 +88,9 @@ def place_of(
 
 def pasted(node: dict[str, Any], words: str) -> dict[str, Any]:
     """Return the configuration with the hint's snippet applied."""
-    found = _PASTED.search(words)
-    assert found is not None
-    return {**node, found[1]: yaml.safe_load(found[2])}
+    match = _PASTED.search(words)
+    assert match is not None
+    return {**node, match[1]: yaml.safe_load(match[2])}
 
 
 @pytest.mark.parametrize(
@@ -166,9 +166,9 @@ def test_the_hint_sets_one_of_several_uplinks() -> None:
     assert place.set_to(PROPOSED, or_less=True) == (
         "set node.uplinks: [{name: up0, bandwidth: {tx: 158M}}, up1], or less"
     )
-    found = read(pasted({"uplinks": ["up0", "up1"]}, place.set_to(PROPOSED, or_less=True)))
-    assert total_of(TX, found, speed_bps=1 * G)[0] == PROPOSED
-    assert total_of(Unit(Direction.TX, UP1), found, speed_bps=1 * G)[0] == 980 * M
+    pasted_settings = read(pasted({"uplinks": ["up0", "up1"]}, place.set_to(PROPOSED, or_less=True)))
+    assert total_of(TX, pasted_settings, speed_bps=1 * G)[0] == PROPOSED
+    assert total_of(Unit(Direction.TX, UP1), pasted_settings, speed_bps=1 * G)[0] == 980 * M
 
 
 OF_SLO = (

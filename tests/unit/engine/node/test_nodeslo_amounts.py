@@ -55,7 +55,7 @@ def test_requests_that_add_up_to_100_percent_shrink():
         spec("200M", lsClass={"egressRequest": 70}, beClass={"egressRequest": 30, "egressLimit": 50})
     )
     assert egress(result) == [(2, 200), (138.6, 200), (59.4, 100)]
-    assert [(one.subject, one.severity) for one in result.findings] == [
+    assert [(finding.subject, finding.severity) for finding in result.findings] == [
         ("policy L1 tx", Severity.WARNING),
         ("policy L2 tx", Severity.WARNING),
     ]

@@ -18,7 +18,7 @@ def merged_policy(file: NodePolicy, requested: NodePolicy | None = None) -> Node
 
 
 def switches(merged: NodePolicy) -> tuple[object, ...]:
-    return (merged.enabled, *(one.enabled for one in merged.levels))
+    return (merged.enabled, *(level_policy.enabled for level_policy in merged.levels))
 
 
 @pytest.mark.parametrize(

@@ -27,10 +27,10 @@ def problems(settings: Settings) -> list[tuple[str, str]]:
     """Return the level, direction, bound and message of each problem."""
     return [
         (
-            f"{one.problem.level.name} {one.direction.value} {one.problem.bound.value if one.problem.bound else None}",
-            one.problem.message,
+            f"{policy_problem.problem.level.name} {policy_problem.direction.value} {policy_problem.problem.bound.value if policy_problem.problem.bound else None}",
+            policy_problem.problem.message,
         )
-        for one in policy_problems(settings)
+        for policy_problem in policy_problems(settings)
     ]
 
 
@@ -47,7 +47,7 @@ SUM = "the guarantees of L1 and L2 add up to"
         ("{l1: {txMax: 2G, rxMax: 2G}}", [("L1 tx ceiling", "ceiling 2G is over the total")]),
         (
             "{l1: {txMax: 2G}, l2: {txMax: 2G}}",
-            [(f"{one} tx ceiling", "ceiling 2G is over the total") for one in ("L1", "L2")],
+            [(f"{level} tx ceiling", "ceiling 2G is over the total") for level in ("L1", "L2")],
         ),
         ("{l0: {txMin: 99%}}", [("L0 tx guarantee", "a guarantee of 990M is requested")]),
         ("{l0: {txMin: 40%}}", []),
@@ -56,9 +56,9 @@ SUM = "the guarantees of L1 and L2 add up to"
     ],
 )
 def test_amounts_that_contradict_the_total_are_problems(levels: str, wrong: list[tuple[str, str]]) -> None:
-    found = problems(settings_of(levels))
-    assert [place for place, _ in found] == [place for place, _ in wrong]
-    for (_, message), (_, begin) in zip(found, wrong, strict=True):
+    reported = problems(settings_of(levels))
+    assert [place for place, _ in reported] == [place for place, _ in wrong]
+    for (_, message), (_, begin) in zip(reported, wrong, strict=True):
         assert message.startswith(begin)
 
 
@@ -75,7 +75,7 @@ def test_amounts_that_contradict_the_total_are_problems(levels: str, wrong: list
 )
 def test_validation_agrees_with_compose(levels: str) -> None:
     settings = settings_of(levels, more=", enable: true")
-    at_run_time = {one.code for one in composed(settings=settings).findings} & {"invalid-policy"}
+    at_run_time = {finding.code for finding in composed(settings=settings).findings} & {"invalid-policy"}
     assert bool(problems(settings)) == bool(at_run_time)
 
 
@@ -98,10 +98,17 @@ def test_validation_agrees_with_compose_for_any_policy(
     policy = NodePolicy(source="file", enabled=True, levels=PerLevel(*levels))
     total: PerDirection[int | None] = PerDirection(tx=10**9, rx=7 * 10**8)
     settings = replace(Settings(), policy=policy, bandwidth=total)
-    reported = {f"policy {one.problem.level.name} {one.direction.value}" for one in policy_problems(settings)}
-    found = {one.subject for one in composed(settings=settings).findings if one.code == "invalid-policy"}
-    assert reported <= found
-    assert bool(reported) == bool(found)
+    reported = {
+        f"policy {policy_problem.problem.level.name} {policy_problem.direction.value}"
+        for policy_problem in policy_problems(settings)
+    }
+    at_run_time = {
+        finding.subject
+        for finding in composed(settings=settings).findings
+        if finding.code == "invalid-policy"
+    }
+    assert reported <= at_run_time
+    assert bool(reported) == bool(at_run_time)
 
 
 def test_the_uplink_totals_are_summed() -> None:

@@ -39,22 +39,22 @@ def said(bps: PerDirection[int | None]) -> Totals:
     return Totals(bps=bps, sources=PerDirection(tx="file", rx="file"), last_good=NO_LAST, findings=())
 
 
-def tx(found: Totals) -> tuple[int | None, str]:
-    return found.bps.tx, found.sources.tx
+def tx(node_totals: Totals) -> tuple[int | None, str]:
+    return node_totals.bps.tx, node_totals.sources.tx
 
 
-def rx(found: Totals) -> tuple[int | None, str]:
-    return found.bps.rx, found.sources.rx
+def rx(node_totals: Totals) -> tuple[int | None, str]:
+    return node_totals.bps.rx, node_totals.sources.rx
 
 
 def test_the_annotation_is_first() -> None:
-    found = totals(CONFIGURED, ANNOTATED, OF_SLO)
-    assert (tx(found), rx(found)) == ((4 * G, "annotation"), (4 * G, "annotation"))
+    node_totals = totals(CONFIGURED, ANNOTATED, OF_SLO)
+    assert (tx(node_totals), rx(node_totals)) == ((4 * G, "annotation"), (4 * G, "annotation"))
 
 
 def test_the_nodeslo_is_second_in_each_direction() -> None:
-    found = totals(CONFIGURED, NODE, slo(total=PerDirection(tx=6 * G, rx=None)))
-    assert (tx(found), rx(found)) == ((6 * G, "nodeslo"), (7 * G, "file"))
+    node_totals = totals(CONFIGURED, NODE, slo(total=PerDirection(tx=6 * G, rx=None)))
+    assert (tx(node_totals), rx(node_totals)) == ((6 * G, "nodeslo"), (7 * G, "file"))
 
 
 def test_without_kubernetes_the_file_overrides_the_nic() -> None:
@@ -84,13 +84,13 @@ def test_a_total_in_a_nodeslo_format_in_the_file_has_the_source_file() -> None:
 
 @pytest.mark.parametrize("text", ["fast", "", "-1", "10Gbps", "1e40", "0"])
 def test_an_invalid_annotation_is_ignored_with_a_warning(text: str) -> None:
-    found = totals(
+    node_totals = totals(
         node=replace(NODE, bandwidth_annotation=text),
         requested=OF_SLO,
         last=PerDirection(tx=(4 * G, "annotation"), rx=None),
     )
-    assert (tx(found), rx(found)) == ((6 * G, "nodeslo"), (5 * G, "nodeslo"))
-    [finding] = found.findings
+    assert (tx(node_totals), rx(node_totals)) == ((6 * G, "nodeslo"), (5 * G, "nodeslo"))
+    [finding] = node_totals.findings
     assert (finding.code, finding.severity, finding.subject) == (
         "invalid-total",
         Severity.WARNING,
@@ -99,35 +99,39 @@ def test_an_invalid_annotation_is_ignored_with_a_warning(text: str) -> None:
 
 
 def test_removing_the_annotation_takes_effect_immediately() -> None:
-    found = totals(requested=OF_SLO, last=PerDirection(tx=(4 * G, "annotation"), rx=(4 * G, "annotation")))
-    assert tx(found) == (6 * G, "nodeslo")
-    assert found.last_good == PerDirection(tx=(6 * G, "nodeslo"), rx=(5 * G, "nodeslo"))
+    node_totals = totals(
+        requested=OF_SLO, last=PerDirection(tx=(4 * G, "annotation"), rx=(4 * G, "annotation"))
+    )
+    assert tx(node_totals) == (6 * G, "nodeslo")
+    assert node_totals.last_good == PerDirection(tx=(6 * G, "nodeslo"), rx=(5 * G, "nodeslo"))
 
 
 @pytest.mark.parametrize("small", [1000, 10 * M - 1])
 def test_a_total_under_ten_megabits_is_rejected(small: int) -> None:
-    found = totals(CONFIGURED, requested=slo(total=PerDirection(tx=small, rx=5 * G)))
-    assert (tx(found), rx(found)) == ((8 * G, "file"), (5 * G, "nodeslo"))
-    assert [(one.code, one.severity) for one in found.findings] == [("total-too-small", Severity.ERROR)]
+    node_totals = totals(CONFIGURED, requested=slo(total=PerDirection(tx=small, rx=5 * G)))
+    assert (tx(node_totals), rx(node_totals)) == ((8 * G, "file"), (5 * G, "nodeslo"))
+    assert [(finding.code, finding.severity) for finding in node_totals.findings] == [
+        ("total-too-small", Severity.ERROR)
+    ]
 
 
 def test_ten_megabits_are_enough() -> None:
-    found = totals(replace(NOWHERE, bandwidth=PerDirection(tx=10 * M, rx=11 * M)))
-    assert (tx(found), found.findings) == ((10 * M, "file"), ())
+    node_totals = totals(replace(NOWHERE, bandwidth=PerDirection(tx=10 * M, rx=11 * M)))
+    assert (tx(node_totals), node_totals.findings) == ((10 * M, "file"), ())
 
 
 def test_a_rejected_total_keeps_the_last_good_one_of_its_source() -> None:
     small = slo(total=PerDirection(tx=1000, rx=1000))
     last: Last = PerDirection(tx=(2 * G, "nodeslo"), rx=(3 * G, "nic"))
-    found = totals(CONFIGURED, requested=small, last=last)
-    assert (tx(found), rx(found)) == ((2 * G, "nodeslo"), (7 * G, "file"))
+    node_totals = totals(CONFIGURED, requested=small, last=last)
+    assert (tx(node_totals), rx(node_totals)) == ((2 * G, "nodeslo"), (7 * G, "file"))
 
 
 def test_an_unparsable_total_keeps_the_last_good_one() -> None:
     wrong = slo(invalid_total=frozenset({Direction.TX}))
     last: Last = PerDirection(tx=(2 * G, "nodeslo"), rx=(2 * G, "nodeslo"))
-    found = totals(CONFIGURED, requested=wrong, last=last)
-    assert (tx(found), rx(found)) == ((2 * G, "nodeslo"), (7 * G, "file"))
+    node_totals = totals(CONFIGURED, requested=wrong, last=last)
+    assert (tx(node_totals), rx(node_totals)) == ((2 * G, "nodeslo"), (7 * G, "file"))
 
 
 def test_small_totals_can_be_allowed() -> None:
@@ -147,8 +151,8 @@ def test_a_link_that_goes_down_keeps_its_speed() -> None:
 
 def test_a_sole_uplink_sets_the_node_total() -> None:
     own = replace(UPLINK, configured=PerDirection(tx=2 * G, rx=None))
-    found = totals(CONFIGURED, replace(NODE, uplinks=(own,)))
-    assert (tx(found), rx(found)) == ((2 * G, "file"), (7 * G, "file"))
+    node_totals = totals(CONFIGURED, replace(NODE, uplinks=(own,)))
+    assert (tx(node_totals), rx(node_totals)) == ((2 * G, "file"), (7 * G, "file"))
 
 
 TWO = replace(
@@ -171,8 +175,8 @@ def test_several_uplinks_add_up_when_each_has_a_total() -> None:
 
 
 def uplinks_of(node: NodeFacts, settings: Settings = NOWHERE) -> tuple[list[DesiredUplink], list[str]]:
-    found, findings = desired_uplinks(node, totals(settings, node))
-    return list(found), codes(findings)
+    uplinks, findings = desired_uplinks(node, totals(settings, node))
+    return list(uplinks), codes(findings)
 
 
 def both(tx_bps: int | None, rx_bps: int | None) -> PerDirection[int | None]:
@@ -193,11 +197,11 @@ def test_unconfigured_uplinks_use_their_link_speeds() -> None:
     """Each NIC has its own capacity; a configured total replaces that NIC's speed."""
     first, second = replace(UPLINK, name=IfName("eth0")), replace(UPLINK, index=4, speed_bps=25 * G)
     node = replace(NODE, uplinks=(first, replace(second, configured=both(20 * G, None))))
-    found = totals(node=node)
-    assert (tx(found), rx(found)) == ((29_800 * M, "nic"), (34_300 * M, "nic"))
+    node_totals = totals(node=node)
+    assert (tx(node_totals), rx(node_totals)) == ((29_800 * M, "nic"), (34_300 * M, "nic"))
     uplinks, problems = uplinks_of(node)
-    assert [one.total_bps for one in uplinks] == [both(9_800 * M, 9_800 * M), both(20 * G, 24_500 * M)]
-    assert [one.pool_bps for one in uplinks] == [NO_LIMITS, NO_LIMITS]
+    assert [uplink.total_bps for uplink in uplinks] == [both(9_800 * M, 9_800 * M), both(20 * G, 24_500 * M)]
+    assert [uplink.pool_bps for uplink in uplinks] == [NO_LIMITS, NO_LIMITS]
     assert problems == []
 
 
@@ -207,7 +211,7 @@ def test_uplinks_without_a_total_of_their_own_share_the_nodes() -> None:
     fast, slow = (replace(UPLINK, name=IfName(name), index=index) for name, index in (("a", 5), ("b", 6)))
     slow = replace(slow, speed_bps=1 * G)
     uplinks, problems = uplinks_of(replace(NODE, uplinks=(own, fast, slow)), CONFIGURED)
-    assert [(one.name, one.total_bps, one.pool_bps) for one in uplinks] == [
+    assert [(uplink.name, uplink.total_bps, uplink.pool_bps) for uplink in uplinks] == [
         ("a", both(5 * G, 7 * G), both(5 * G, 7 * G)),
         ("b", both(980 * M, 980 * M), both(5 * G, 7 * G)),
         ("eth2", both(3 * G, 7 * G), both(None, 7 * G)),
@@ -218,7 +222,7 @@ def test_uplinks_without_a_total_of_their_own_share_the_nodes() -> None:
 def test_the_last_uplink_in_a_pool_gets_all_of_it() -> None:
     gone = replace(UPLINK, name=IfName("gone"), present=False, index=0, speed_bps=None)
     uplinks, problems = uplinks_of(replace(NODE, uplinks=(UPLINK, gone)), CONFIGURED)
-    assert [(one.total_bps, one.pool_bps) for one in uplinks] == [(both(8 * G, 7 * G), NO_LIMITS)]
+    assert [(uplink.total_bps, uplink.pool_bps) for uplink in uplinks] == [(both(8 * G, 7 * G), NO_LIMITS)]
     assert problems == ["uplink-missing"]
 
 
@@ -267,9 +271,9 @@ def test_an_unknown_speed_is_reported_only_without_another_source(
 ) -> None:
     silent = replace(UPLINK, speed_bps=None, why_no_speed="the driver reports -1")
     _, findings = desired_uplinks(replace(NODE, uplinks=(silent,)), said(total_bps))
-    assert [one.message for one in findings] == says
+    assert [finding.message for finding in findings] == says
     assert codes(findings) == ["uplink-speed-unknown"] * len(says)
-    assert {one.severity for one in findings} <= {Severity.INFO}
+    assert {finding.severity for finding in findings} <= {Severity.INFO}
 
 
 @pytest.mark.parametrize(
@@ -304,16 +308,16 @@ def test_an_unknown_speed_is_reported_only_without_another_source(
 def test_the_hint_for_a_down_link_depends_on_the_source_of_its_total(
     settings: Settings, uplinks: tuple[UplinkFacts, ...], hints: list[str]
 ) -> None:
-    node = replace(NODE, uplinks=tuple(replace(one, is_up=False) for one in uplinks))
+    node = replace(NODE, uplinks=tuple(replace(uplink, is_up=False) for uplink in uplinks))
     _, findings = desired_uplinks(node, totals(settings, node))
-    assert [one.hint for one in findings if one.code == "uplink-down"] == hints
+    assert [finding.hint for finding in findings if finding.code == "uplink-down"] == hints
 
 
 def test_missing_down_and_absent_uplinks_are_reported() -> None:
     missing = replace(UPLINK, name=IfName("gone"), present=False, index=0, speed_bps=None)
     assert [
-        (len(found), codes(findings))
-        for found, findings in (
+        (len(uplinks), codes(findings))
+        for uplinks, findings in (
             desired_uplinks(replace(NODE, uplinks=(missing,)), said(NO_LIMITS)),
             desired_uplinks(replace(NODE, uplinks=(replace(UPLINK, is_up=False),)), said(NO_LIMITS)),
             desired_uplinks(replace(NODE, uplinks=()), said(NO_LIMITS)),

@@ -32,62 +32,72 @@ def node(*owns: Amounts, settings: Settings = NODES, missing: int = 0, **more: o
     """Build a node with uplinks up0, up1 and so on, of which the last `missing` do not exist."""
     there = len(owns) - missing
     uplinks = tuple(
-        replace(UPLINK, name=IfName(f"up{place}"), configured=one, speed_bps=None, present=place < there)
-        for place, one in enumerate(owns)
+        replace(
+            UPLINK, name=IfName(f"up{place}"), configured=own_bandwidth, speed_bps=None, present=place < there
+        )
+        for place, own_bandwidth in enumerate(owns)
     )
     return composed(settings=settings, node=replace(NODE, uplinks=uplinks), **more)  # type: ignore[arg-type]
 
 
-def reported(found: Composition, code: str) -> list[Finding]:
-    return [one for one in found.findings if one.code == code]
+def reported(composition: Composition, code: str) -> list[Finding]:
+    return [finding for finding in composition.findings if finding.code == code]
 
 
-def totals(found: Composition) -> list[int | None]:
-    return [found.desired.directions[direction].total_bps for direction in Direction]
+def totals(composition: Composition) -> list[int | None]:
+    return [composition.desired.directions[direction].total_bps for direction in Direction]
 
 
-def guarantees(found: Composition, direction: Direction) -> list[int]:
+def guarantees(composition: Composition, direction: Direction) -> list[int]:
     """Return the levels' guarantees as status shows them."""
-    levels = found.desired.directions[direction].levels
+    levels = composition.desired.directions[direction].levels
     assert levels is not None
     return [levels[level].guarantee_bps for level in Level]
 
 
-def enforced_guarantees(found: Composition, direction: Direction = Direction.TX) -> list[int]:
+def enforced_guarantees(composition: Composition, direction: Direction = Direction.TX) -> list[int]:
     """Return each level's guarantee, summed over the uplinks."""
-    units = [Unit(direction, one.name) for one in found.desired.uplinks]
-    policies = [loop_policy(found.desired, unit, LoopSettings(), lends=True) for unit in units]
-    return [sum(one.bands[level].guarantee_bps for one in policies if one is not None) for level in Level]
+    units = [Unit(direction, uplink.name) for uplink in composition.desired.uplinks]
+    policies = [loop_policy(composition.desired, unit, LoopSettings(), lends=True) for unit in units]
+    return [
+        sum(policy.bands[level].guarantee_bps for policy in policies if policy is not None) for level in Level
+    ]
 
 
 def test_a_smaller_sum_scales_the_guarantees_down() -> None:
-    found = node(own(50), own(60))
-    assert totals(found) == [110 * M, 150 * M]
-    assert guarantees(found, Direction.TX) == enforced_guarantees(found) == [44 * M, 33 * M, 33 * M]
-    assert found.total_sources == PerDirection(tx="file", rx="file")
-    (one,) = reported(found, "uplinks-unlike-total")
-    assert (one.severity, one.subject) == (Severity.WARNING, "tx")
+    composition = node(own(50), own(60))
+    assert totals(composition) == [110 * M, 150 * M]
+    assert (
+        guarantees(composition, Direction.TX) == enforced_guarantees(composition) == [44 * M, 33 * M, 33 * M]
+    )
+    assert composition.total_sources == PerDirection(tx="file", rx="file")
+    (finding,) = reported(composition, "uplinks-unlike-total")
+    assert (finding.severity, finding.subject) == (Severity.WARNING, "tx")
     for value in ("110M", "up0 50M, up1 60M", "200M (file)", "55%"):
-        assert value in one.message
+        assert value in finding.message
 
 
 def test_a_larger_sum_raises_the_egress_total() -> None:
-    found = node(own(150), own(100), slo=slo(total=PerDirection(tx=200 * M, rx=None)))
-    assert totals(found) == [250 * M, 150 * M]
-    assert guarantees(found, Direction.TX) == enforced_guarantees(found) == [100 * M, 75 * M, 75 * M]
-    (one,) = reported(found, "uplinks-unlike-total")
-    assert "250M together (up0 150M, up1 100M), but the node's total is 200M (nodeslo)" in one.message
-    assert "125%" in one.message
-    assert found.total_sources == PerDirection(tx="file", rx="file")
+    composition = node(own(150), own(100), slo=slo(total=PerDirection(tx=200 * M, rx=None)))
+    assert totals(composition) == [250 * M, 150 * M]
+    assert (
+        guarantees(composition, Direction.TX) == enforced_guarantees(composition) == [100 * M, 75 * M, 75 * M]
+    )
+    (finding,) = reported(composition, "uplinks-unlike-total")
+    assert "250M together (up0 150M, up1 100M), but the node's total is 200M (nodeslo)" in finding.message
+    assert "125%" in finding.message
+    assert composition.total_sources == PerDirection(tx="file", rx="file")
 
 
 def test_one_uplink_with_more_than_the_node_leaves_the_other_nothing() -> None:
-    found = node(own(300), NO_LIMITS)
-    assert totals(found) == [300 * M, 150 * M]
-    assert guarantees(found, Direction.TX) == enforced_guarantees(found) == [120 * M, 90 * M, 90 * M]
-    (one,) = reported(found, "uplinks-unlike-total")
-    assert "300M together (up0 300M, up1 none)" in one.message
-    assert len(reported(found, "uplink-without-total")) == 1
+    composition = node(own(300), NO_LIMITS)
+    assert totals(composition) == [300 * M, 150 * M]
+    assert (
+        guarantees(composition, Direction.TX) == enforced_guarantees(composition) == [120 * M, 90 * M, 90 * M]
+    )
+    (finding,) = reported(composition, "uplinks-unlike-total")
+    assert "300M together (up0 300M, up1 none)" in finding.message
+    assert len(reported(composition, "uplink-without-total")) == 1
 
 
 def test_the_sum_can_only_lower_the_ingress_total() -> None:
@@ -114,16 +124,18 @@ def test_matching_totals_are_not_reported(found: Composition) -> None:
 
 
 def test_a_sole_uplink_overrides_node_bandwidth_with_a_warning() -> None:
-    found = node(own(300, 150))
-    assert totals(found) == [300 * M, 150 * M]
-    (one,) = reported(found, "uplinks-unlike-total")
-    assert one.message.startswith("up0 has a total of 300M, but node.bandwidth is 200M")
+    composition = node(own(300, 150))
+    assert totals(composition) == [300 * M, 150 * M]
+    (finding,) = reported(composition, "uplinks-unlike-total")
+    assert finding.message.startswith("up0 has a total of 300M, but node.bandwidth is 200M")
     beats = node(own(300, 150), slo=slo(total=PerDirection(tx=90 * M, rx=None)))
     assert (totals(beats), reported(beats, "uplinks-unlike-total")) == ([90 * M, 150 * M], [])
 
 
 def auto(node_auto: PerDirection[bool], *uplinks: PerDirection[bool]) -> Settings:
-    named = tuple(ConfiguredUplink(name=IfName(f"up{n}"), follows=one) for n, one in enumerate(uplinks))
+    named = tuple(
+        ConfiguredUplink(name=IfName(f"up{n}"), follows=follows) for n, follows in enumerate(uplinks)
+    )
     return replace(NODES, follows=node_auto, uplinks=named or None)
 
 
@@ -140,8 +152,10 @@ def auto(node_auto: PerDirection[bool], *uplinks: PerDirection[bool]) -> Setting
     ],
 )
 def test_auto_without_effect_is_reported(settings: Settings, subjects: list[str]) -> None:
-    found = reported(node(NO_LIMITS, NO_LIMITS, settings=settings), "auto-without-effect")
-    assert [(one.subject, one.severity) for one in found] == [(one, Severity.INFO) for one in subjects]
+    findings = reported(node(NO_LIMITS, NO_LIMITS, settings=settings), "auto-without-effect")
+    assert [(finding.subject, finding.severity) for finding in findings] == [
+        (subject, Severity.INFO) for subject in subjects
+    ]
 
 
 @pytest.mark.parametrize(
@@ -170,18 +184,20 @@ def test_auto_without_effect_is_reported(settings: Settings, subjects: list[str]
 )
 def test_the_suggested_auto_setting_is_valid(settings: Settings, uplinks: list[str]) -> None:
     named = settings.uplinks or (ConfiguredUplink(name=IfName("up0")), ConfiguredUplink(name=IfName("up1")))
-    (found,) = reported(node(*[one.bandwidth for one in named], settings=settings), "auto-without-effect")
+    (finding,) = reported(
+        node(*[uplink.bandwidth for uplink in named], settings=settings), "auto-without-effect"
+    )
     words = f"uplinks: [{', '.join(uplinks)}]"
-    assert found.hint == f"give each uplink its own total, such as node.{words}"
+    assert finding.hint == f"give each uplink its own total, such as node.{words}"
     pasted = replace(settings, uplinks=parse_documents([("netqos.yaml", f"node: {{{words}}}")]).uplinks)
-    after = node(*[one.bandwidth for one in pasted.uplinks or ()], settings=pasted)
+    after = node(*[uplink.bandwidth for uplink in pasted.uplinks or ()], settings=pasted)
     assert totals(after) == [200 * M, 150 * M]
-    assert {one.code for one in after.findings} <= {"uplinks-share-total"}
+    assert {remaining_finding.code for remaining_finding in after.findings} <= {"uplinks-share-total"}
 
 
 def test_the_hint_for_ingress_auto_names_node_bandwidth() -> None:
-    (found,) = reported(node(NO_LIMITS, NO_LIMITS, settings=auto(NO, RX_AUTO, NO)), "auto-without-effect")
-    assert found.hint == "set it for the node: node.bandwidth: {tx: 200M, rx: auto 150M}"
+    (finding,) = reported(node(NO_LIMITS, NO_LIMITS, settings=auto(NO, RX_AUTO, NO)), "auto-without-effect")
+    assert finding.hint == "set it for the node: node.bandwidth: {tx: 200M, rx: auto 150M}"
 
 
 def test_auto_works_for_uplinks_with_their_own_totals() -> None:

@@ -47,7 +47,10 @@ def test_the_first_pod_by_uid_wins_an_address_conflict() -> None:
     first = pod("prod/a", uid="uid-1", addresses=("10.0.0.9", "10.0.0.1"))
     second = pod("prod/b", uid="uid-2", addresses=("10.0.0.9", "10.0.0.2"))
     result = composed([second, first])
-    assert [one.addresses for one in result.desired.pods] == [("10.0.0.1", "10.0.0.9"), ("10.0.0.2",)]
+    assert [desired_pod.addresses for desired_pod in result.desired.pods] == [
+        ("10.0.0.1", "10.0.0.9"),
+        ("10.0.0.2",),
+    ]
     [finding] = result.pods[1].findings
     assert (finding.code, finding.subject) == ("address-conflict", "pod prod/b")
     assert "prod/a" in finding.message

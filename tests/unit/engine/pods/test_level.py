@@ -158,8 +158,8 @@ RESTRICTED = replace(SETTINGS, namespaces=RULES)
     ],
 )
 def test_the_namespace_policy_restricts_levels(facts: PodFacts, level: Level, findings: list[str]) -> None:
-    found = level_of(facts, RESTRICTED)
-    assert (found[0], found[2]) == (level, findings)
+    level_choice = level_of(facts, RESTRICTED)
+    assert (level_choice[0], level_choice[2]) == (level, findings)
 
 
 def test_namespaces_without_a_rule_have_the_default() -> None:

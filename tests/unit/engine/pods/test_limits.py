@@ -175,12 +175,12 @@ def test_kubernetes_annotations_can_be_switched_off() -> None:
 @pytest.mark.parametrize(("limit", "is_reported"), [("1G", False), ("1001M", True)])
 def test_a_limit_above_the_total_is_applied_and_reported(limit: str, *, is_reported: bool) -> None:
     _, view = only(composed([pod("prod/web", {OWN_TX: limit, OWN_RX: "20M"})]))
-    found = [(one.code, one.severity, one.message) for one in view.findings]
+    reported = [(finding.code, finding.severity, finding.message) for finding in view.findings]
     message = (
         "the egress limit 1.001G (annotation koordinator.sh/egress-bandwidth) is above the node's total 1G, so it "
         "has no effect"
     )
-    assert found == ([("limit-above-total", Severity.INFO, message)] if is_reported else [])
+    assert reported == ([("limit-above-total", Severity.INFO, message)] if is_reported else [])
     assert view.limits.tx.bps == (1001 * M if is_reported else 1000 * M)
 
 
@@ -223,7 +223,11 @@ def test_the_last_good_value_is_kept_behind_an_override() -> None:
     before = composed([good], overrides=[override(good, tx=1 * M)])
     during = composed([bad], overrides=[override(bad, tx=1 * M)], last_good=before.last_good)
     after = composed([bad], last_good=during.last_good)
-    assert [one.desired.pods[0].limits_bps.tx for one in (before, during, after)] == [1 * M, 1 * M, 10 * M]
+    assert [composition.desired.pods[0].limits_bps.tx for composition in (before, during, after)] == [
+        1 * M,
+        1 * M,
+        10 * M,
+    ]
 
 
 @pytest.mark.parametrize(
@@ -292,7 +296,9 @@ def test_a_limit_enforced_by_the_cni_is_shadowed() -> None:
 def test_each_pod_limited_by_the_cni_has_a_finding() -> None:
     facts = pod("prod/web", {K8S_TX: "10M"}, addresses=(ADDRESS,))
     _, view = only(composed([facts], node=replace(NODE, held=HELD_TX)))
-    assert [(one.code, one.subject) for one in view.findings] == [("limited-by-cni", "pod prod/web")]
+    assert [(finding.code, finding.subject) for finding in view.findings] == [
+        ("limited-by-cni", "pod prod/web")
+    ]
     assert BUCKET in view.findings[0].message
 
 

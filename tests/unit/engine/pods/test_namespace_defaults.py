@@ -129,8 +129,8 @@ def test_a_wrong_value_is_refused_with_its_line(keys, text):
     [("'*'", ["netqos.yaml line 6"]), ("'spark*'", ["netqos.yaml line 6"]), ("spark-a", [])],
 )
 def test_an_entry_that_an_earlier_one_hides_is_reported(earlier, subjects):
-    found = settings(f"match: [{earlier}]", "match: ['spark-*'], defaultLevel: l2").notices
-    assert [finding.subject for finding in found] == subjects
+    notices = settings(f"match: [{earlier}]", "match: ['spark-*'], defaultLevel: l2").notices
+    assert [finding.subject for finding in notices] == subjects
 
 
 @pytest.mark.parametrize(

@@ -76,7 +76,7 @@ def test_excess_minimums_are_scaled_by_one_factor() -> None:
         "a": [pytest.approx(6000 * factor), pytest.approx(184 * factor)],
         "b": [pytest.approx(1998 * factor)],
     }
-    assert [(one.code, one.subject) for one in admitted.findings] == [("minimum-scaled", "L1 tx")]
+    assert [(finding.code, finding.subject) for finding in admitted.findings] == [("minimum-scaled", "L1 tx")]
     assert "50%" in admitted.findings[0].message
 
 
@@ -96,7 +96,9 @@ def test_a_rule_of_a_limited_pod_uses_the_budget_of_the_pods_level() -> None:
 def test_minimums_stay_within_the_pods_limit() -> None:
     admitted = tx([ask("a", Level.L1, minimum(60), minimum(40), limit=50)])
     assert minimums(admitted) == {"a": [30, 20]}
-    assert [(one.code, one.subject) for one in admitted.findings] == [("minimum-above-limit", "pod p/a")]
+    assert [(finding.code, finding.subject) for finding in admitted.findings] == [
+        ("minimum-above-limit", "pod p/a")
+    ]
 
 
 def test_minimums_may_fill_the_pods_limit() -> None:
@@ -113,5 +115,5 @@ def test_minimums_may_fill_the_pods_limit() -> None:
 def test_without_a_guarantee_there_is_no_minimum(bands: PerLevel[Band] | None, why: str) -> None:
     admitted = tx([ask("a", Level.L2, minimum(5))], bands)
     assert admitted.rules == {PodUid("a"): (Rule(matches=EVERYTHING),)}
-    reported = [(one.code, one.message) for one in admitted.findings]
+    reported = [(finding.code, finding.message) for finding in admitted.findings]
     assert reported == [("minimum-scaled", f"minimums of 5M are requested, but {why}")]

@@ -30,9 +30,9 @@ MINIMUM = Rule(matches=(), minimum_bps=10**6)
 )
 def test_rules_beyond_the_cap_keep_only_their_dscp(cap, rules, kept, warnings):
     access = permissions_of("dev", (NamespaceRule(match=("*",), dscp=((0, 39),), rule_classes=cap),), ())
-    found, findings = allowed_rules(rules, access, subject="pod dev/a", where="egress")
-    assert found == kept
-    assert [one.code for one in findings] == ["not-allowed"] * warnings
+    allowed, findings = allowed_rules(rules, access, subject="pod dev/a", where="egress")
+    assert allowed == kept
+    assert [finding.code for finding in findings] == ["not-allowed"] * warnings
 
 
 @pytest.mark.parametrize("value", [-1, 1.5, True, "many", []])

@@ -141,13 +141,16 @@ def test_the_rule_limit_admits_pods_in_uid_order(monkeypatch: pytest.MonkeyPatch
     pods = [pod(f"prod/{name}", {QOS_CONFIG: both}) for name in "cab"]
     pods.append(ruled("prod/d", item(dscp=8)))
     result = composed(pods)
-    assert [(one.name, len(one.rules.tx), len(one.rules.rx)) for one in result.desired.pods] == [
+    assert [
+        (desired_pod.name, len(desired_pod.rules.tx), len(desired_pod.rules.rx))
+        for desired_pod in result.desired.pods
+    ] == [
         ("prod/a", 1, 1),
         ("prod/b", 0, 0),
         ("prod/c", 0, 0),
         ("prod/d", 1, 0),
     ]
-    assert [(one.code, one.subject) for one in result.findings] == [
+    assert [(finding.code, finding.subject) for finding in result.findings] == [
         ("too-many-rules", "pod prod/b"),
         ("too-many-rules", "pod prod/c"),
     ]

@@ -119,11 +119,11 @@ def sentence(*seconds):
     """Explain the first pod after these intervals."""
     usage = history.History()
     for start_s, pods in enumerate(seconds):
-        desired, found = node(pods)
+        desired, pod_uses = node(pods)
         usage = history.step(
             usage,
-            Interval(start_s=start_s, end_s=start_s + 1, uses=PerDirection(tx=found, rx={})),
-            found.keys(),
+            Interval(start_s=start_s, end_s=start_s + 1, uses=PerDirection(tx=pod_uses, rx={})),
+            pod_uses.keys(),
         )
     first = desired.pods[0]
     snapshot = view(usage=usage, composition=replace(view().composition, desired=desired), loop=LoopView())
@@ -151,9 +151,9 @@ def test_a_transfer_that_has_ended_is_not_held():
 
 def test_traffic_within_an_observing_node_does_not_hide_the_job():
     link = Link(True, PerLevel(0, 760, 0), observed_bps=760)
-    desired, found = node([(L1, 2000), (L1, 95)], link)
+    desired, pod_uses = node([(L1, 2000), (L1, 95)], link)
     crowd = crowding.step(
-        None, desired, TX, Interval(end_s=10, uses=PerDirection(tx=found, rx={})), link=link
+        None, desired, TX, Interval(end_s=10, uses=PerDirection(tx=pod_uses, rx={})), link=link
     )
     assert ("team0" in crowd.finding.message, '["team1"]' in crowd.finding.hint) == (False, True)
 
@@ -163,10 +163,10 @@ def crowded_after(*periods):
     for seconds, pods in periods:
         level_bps = PerLevel(*(8 * sum(rate for own, rate in pods if own is level) for level in Level))
         link = Link(sum(level_bps) >= 720, level_bps)
-        desired, found = node(pods, link)
+        desired, pod_uses = node(pods, link)
         for _ in range(seconds):
             now_s += 1
-            interval = Interval(start_s=now_s - 1, end_s=now_s, uses=PerDirection(tx=found, rx={}))
+            interval = Interval(start_s=now_s - 1, end_s=now_s, uses=PerDirection(tx=pod_uses, rx={}))
             state = crowding.step(state, desired, TX, interval, link=link)
     return state and state.finding
 

@@ -47,8 +47,8 @@ def host(tmp_path: Path) -> FakeHost:
 )
 def test_the_hierarchy_is_detected_from_the_mounts(tmp_path: Path, mode: str, expected: Hierarchy) -> None:
     host = FakeHost(tmp_path, mode)
-    found = detect(host.cgroup, proc_root=host.proc)
-    assert str(found).replace(str(host.cgroup), "/R") == str(expected)
+    hierarchy = detect(host.cgroup, proc_root=host.proc)
+    assert str(hierarchy).replace(str(host.cgroup), "/R") == str(expected)
 
 
 def test_v1_without_a_systemd_tree(tmp_path: Path) -> None:
@@ -57,8 +57,8 @@ def test_v1_without_a_systemd_tree(tmp_path: Path) -> None:
     mounts.write_text(
         mounts.read_text().replace("name=systemd", "memory").replace("/systemd rw", "/memory rw")
     )
-    found = detect(host.cgroup, proc_root=host.proc)
-    assert (found.mode, found.tree) == (Mode.LEGACY, None)
+    hierarchy = detect(host.cgroup, proc_root=host.proc)
+    assert (hierarchy.mode, hierarchy.tree) == (Mode.LEGACY, None)
     cgroups = host.cgroups()
     assert (cgroups.unit("nginx"), cgroups.locate(NGINX), cgroups.pod(UID)) == (None, None, None)
 
@@ -89,8 +89,11 @@ def test_in_a_container_a_pod_lists_its_matchable_descendants(host: FakeHost) ->
     pod = CgroupPath(f"/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod{UID_}.slice")
     containers = [f"{pod}/cri-containerd-{name}.scope" for name in ("a", "b")]
     host.make(*containers, f"{containers[0]}/init", NGINX, "/a/b/c/d")
-    found = host.cgroups()
-    assert (found.hierarchy.begins_at, found.locate(pod)) == (0, Cgroup(path=pod, id=host.inode(pod)))
+    in_container = host.cgroups()
+    assert (in_container.hierarchy.begins_at, in_container.locate(pod)) == (
+        0,
+        Cgroup(path=pod, id=host.inode(pod)),
+    )
     mounts = host.proc / "self/mountinfo"
     mounts.write_text(mounts.read_text().replace("0:2 / ", "0:2 /../../../.. "))
     cgroups = host.cgroups()
@@ -120,7 +123,7 @@ def test_without_proc_there_is_no_hierarchy(tmp_path: Path) -> None:
     [("v2", []), ("hybrid", []), ("v1", ["cgroup-v1-only"]), ("nothing", ["cgroup-missing"])],
 )
 def test_limitations_of_the_hierarchy_are_reported(tmp_path: Path, mode: str, codes: list[str]) -> None:
-    assert [one.code for one in FakeHost(tmp_path, mode).cgroups().findings()] == codes
+    assert [finding.code for finding in FakeHost(tmp_path, mode).cgroups().findings()] == codes
 
 
 @pytest.mark.parametrize(
@@ -132,15 +135,15 @@ def test_a_partly_visible_tree_is_reported(host: FakeHost, own: str, severity: S
     """The subtree is a whole node if this process is one of its units."""
     host.put("/", "cgroup.type", "domain\n")
     host.place_self(f"0::{own}")
-    found = [(one.code, one.severity) for one in host.cgroups().findings()]
-    assert found == [("cgroup-namespace", severity)]
+    reported = [(finding.code, finding.severity) for finding in host.cgroups().findings()]
+    assert reported == [("cgroup-namespace", severity)]
 
 
 def test_a_subtree_that_contains_the_daemons_pod_is_a_node(host: FakeHost) -> None:
     host.put("/", "cgroup.type", "domain\n")
     host.place_self("0::/")
     host.run(f"/kubepods/burstable/pod{UID}/container", os.getpid())
-    assert [one.severity for one in host.cgroups().findings()] == [Severity.INFO]
+    assert [finding.severity for finding in host.cgroups().findings()] == [Severity.INFO]
 
 
 def test_this_machine_has_some_hierarchy() -> None:

@@ -21,13 +21,17 @@ def hooked(hook: str, *, program: int = 0, target: int = 0) -> AttachedFilter:
     )
 
 
-def device(index: int, *found: AttachedFilter, kind: str = "veth", xdp: int = 0) -> Device:
-    return Device(index=index, name=f"dev{index}", kind=kind, hooked=found, xdp=xdp)
+def device(index: int, *filters: AttachedFilter, kind: str = "veth", xdp: int = 0) -> Device:
+    return Device(index=index, name=f"dev{index}", kind=kind, hooked=filters, xdp=xdp)
 
 
 def found(*devices: Device, **more: object) -> list[tuple[str, str, str]]:
-    seen = replace(ScanResult(devices={one.index: one for one in devices}), **more)  # type: ignore[arg-type]
-    return [(one.code, one.severity.value, one.subject) for one in bypass.findings(seen, [UP])]
+    seen = replace(
+        ScanResult(devices={scanned_device.index: scanned_device for scanned_device in devices}), **more
+    )  # type: ignore[arg-type]
+    return [
+        (finding.code, finding.severity.value, finding.subject) for finding in bypass.findings(seen, [UP])
+    ]
 
 
 def test_no_findings_without_foreign_objects() -> None:
@@ -40,7 +44,9 @@ def test_software_and_offloaded_flowtables_are_reported() -> None:
         for offloaded in (False, True)
     ]
     assert found(flowtables=(tables[0],)) == [("flowtable-bypass", "warning", "flowtable inet x f")]
-    soft, hard = (bypass.findings(ScanResult(flowtables=(one,)), [UP])[0].message for one in tables)
+    soft, hard = (
+        bypass.findings(ScanResult(flowtables=(flowtable,)), [UP])[0].message for flowtable in tables
+    )
     assert "`unknown` leaf of L1" in soft
     assert "no qdisc" not in soft
     assert "no qdisc" in hard
@@ -59,7 +65,12 @@ def test_each_program_is_reported_once_and_known_redirectors_are_warnings() -> N
     names = {5: Program(id=5, name="cil_from_contai"), 6: Program(id=6, name="watcher"), 7: Program(id=7)}
     devices = [device(index, hooked("ingress", program=5)) for index in range(10, 15)]
     assert found(*devices, programs=names) == [("program-may-bypass", "warning", "cil_from_contai (5)")]
-    reported = bypass.findings(ScanResult(devices={one.index: one for one in devices}, programs=names), [UP])
+    reported = bypass.findings(
+        ScanResult(
+            devices={scanned_device.index: scanned_device for scanned_device in devices}, programs=names
+        ),
+        [UP],
+    )
     assert "dev10, dev11, dev12 and 2 more" in reported[0].message
     assert found(device(UP, hooked("egress", program=6), kind=""), programs=names) == [
         ("program-may-bypass", "info", "watcher (6)")

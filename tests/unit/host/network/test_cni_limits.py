@@ -80,7 +80,7 @@ def test_ciliums_bandwidth_manager_limits_egress() -> None:
     held = detect_cni_limits(MANAGED, [UP])
     assert held.of_all == PerDirection(tx="cil_to_netdev with cilium_throttle and fq on eth0", rx="")
     assert held.of(("10.0.0.1",)) == held.of_all
-    assert [one.subject for one in findings(MANAGED, held, [UP])] == ["egress"]
+    assert [finding.subject for finding in findings(MANAGED, held, [UP])] == ["egress"]
 
 
 @pytest.mark.parametrize(

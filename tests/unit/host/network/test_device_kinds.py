@@ -27,8 +27,8 @@ def test_a_device_is_paravirtual_if_all_its_nics_are():
     ]
     drivers = {"eth0": "hv_netvsc", "vf": "mlx5_core", "eth1": "vmxnet3", "eth2": "ixgbe"}
     known = {device.index: device for device in links}
-    found = [device.name for device in links if is_paravirtual(device, known, drivers.get)]
-    assert found == ["eth0", "eth0.7", "eth1"]
+    paravirtual_names = [device.name for device in links if is_paravirtual(device, known, drivers.get)]
+    assert paravirtual_names == ["eth0", "eth0.7", "eth1"]
 
 
 @pytest.mark.parametrize(

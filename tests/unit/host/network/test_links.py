@@ -40,9 +40,9 @@ class Kernel:
 
     async def links(self):
         self._note("link")
-        found = dict(self.devices)
+        devices = dict(self.devices)
         self.after_link_dump()
-        return found
+        return devices
 
     async def rules(self):
         return (main_lookup(2),)
@@ -95,7 +95,7 @@ class Node:
     def names(self, *configured: str) -> list[str]:
         self.now_s += 1.0
         wanted = tuple(ConfiguredUplink(name=IfName(name)) for name in configured) or None
-        return [one.name for one in self.links.read(wanted, now_s=self.now_s).uplinks]
+        return [uplink.name for uplink in self.links.read(wanted, now_s=self.now_s).uplinks]
 
     def queries_after(self, kind: int, payload: bytes) -> set[str]:
         """Return the queries that one event causes."""
@@ -236,11 +236,11 @@ def test_a_failed_query_keeps_the_previous_report(tmp_path: Path) -> None:
     good = fake.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=fake.now_s)
     fake.kernel.fault = OSError(errno.EMFILE, "Too many open files")
     fake.now_s += RECHECK_S
-    found = fake.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=fake.now_s)
-    assert (found.uplinks, found.addresses) == (good.uplinks, good.addresses)
-    assert found.findings[:-1] == good.findings
-    assert found.findings[-1].code == "links-unreadable"
-    assert "Too many open files" in found.findings[-1].message
+    report = fake.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=fake.now_s)
+    assert (report.uplinks, report.addresses) == (good.uplinks, good.addresses)
+    assert report.findings[:-1] == good.findings
+    assert report.findings[-1].code == "links-unreadable"
+    assert "Too many open files" in report.findings[-1].message
     fake.kernel.fault = None
     assert fake.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=fake.now_s) == good
 

@@ -24,8 +24,8 @@ def link(name: str, index: int, kind: str = "", *, slave: str = "", master: int 
 
 
 LINKS = {
-    one.name: one
-    for one in (
+    device.name: device
+    for device in (
         link("eth0", 2),
         link("eth1", 3),
         link("eth0.100", 10, "vlan", lower=2),
@@ -61,14 +61,16 @@ LINKS = {
         link("ppp0", 80, "ppp"),
     )
 }
-KNOWN = {one.index: one for one in LINKS.values()}
+KNOWN = {device.index: device for device in LINKS.values()}
 
 
 def shaped(routed: str, beyond: str = "") -> list[str]:
-    found = shaping_points(
-        [LINKS[one] for one in routed.split()], [LINKS[one] for one in beyond.split()], KNOWN
+    points = shaping_points(
+        [LINKS[name] for name in routed.split()], [LINKS[name] for name in beyond.split()], KNOWN
     )
-    return [f"{place.link.name}<{','.join(one.name for one in place.serves)}" for place in found]
+    return [
+        f"{place.link.name}<{','.join(served_link.name for served_link in place.serves)}" for place in points
+    ]
 
 
 @pytest.mark.parametrize(
@@ -122,9 +124,9 @@ def test_default_routes_map_to_shaping_points(routed: str, beyond: str, expected
 
 def test_no_shaping_point_carries_another() -> None:
     for names in permutations(["eth0", "eth0.100.7", "bond0.5", "eth2", "br0", "vx0", "wg0"], 4):
-        found = [one.link for one in shaping_points([LINKS[name] for name in names], [], KNOWN)]
-        for one in found:
-            assert not {other.index for other in found} & set(carriers(one, KNOWN))
+        shaped_links = [point.link for point in shaping_points([LINKS[name] for name in names], [], KNOWN)]
+        for shaped_link in shaped_links:
+            assert not {other.index for other in shaped_links} & set(carriers(shaped_link, KNOWN))
 
 
 def test_the_other_end_of_a_veth_carries_nothing() -> None:
@@ -134,6 +136,6 @@ def test_the_other_end_of_a_veth_carries_nothing() -> None:
 
 
 def test_unknown_links_are_not_shaping_points() -> None:
-    found = shaping_points([LINKS["eth0.100"], LINKS["br0"]], [], {})
-    assert [one.link.name for one in found] == ["eth0.100", "br0"]
-    assert [one.link.name for one in shaping_points([LINKS["vx0"]], [], {})] == ["vx0"]
+    points = shaping_points([LINKS["eth0.100"], LINKS["br0"]], [], {})
+    assert [point.link.name for point in points] == ["eth0.100", "br0"]
+    assert [point.link.name for point in shaping_points([LINKS["vx0"]], [], {})] == ["vx0"]

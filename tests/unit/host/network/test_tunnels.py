@@ -17,8 +17,8 @@ def test_wireguard_and_tun_devices_count_unless_they_are_down_or_uplinks():
         Link(index=6, name="down", mtu=1420, kind="wireguard"),
         Link(index=7, name="uplink", mtu=1420, kind="wireguard", flags=IFF_UP),
     ]
-    found = tunnels.find(links, [UplinkFacts(name="uplink", index=7)])
-    assert [(one.name, one.mtu, one.keeps_flow_hash) for one in found] == [
+    tunnel_devices = tunnels.find(links, [UplinkFacts(name="uplink", index=7)])
+    assert [(tunnel.name, tunnel.mtu, tunnel.keeps_flow_hash) for tunnel in tunnel_devices] == [
         ("wg0", 1420, True),
         ("tun0", 1280, False),
     ]

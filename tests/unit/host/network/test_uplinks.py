@@ -51,21 +51,21 @@ def link(
 
 
 def candidate(
-    one: Link, *known: Link, speed: int | None = 25_000, configured: PerDirection[int | None] = NO_LIMITS
+    own_link: Link, *known: Link, speed: int | None = 25_000, configured: PerDirection[int | None] = NO_LIMITS
 ) -> Candidate:
-    table = {other.index: other for other in (one, *known)}
+    table = {other.index: other for other in (own_link, *known)}
     return Candidate(
-        link=one,
+        link=own_link,
         configured=configured,
         speed_mbit=speed,
-        carriers=carriers(one, table),
-        members=tuple(other for other in known if other.master == one.index),
-        sysfs=(one.index, MAC),
+        carriers=carriers(own_link, table),
+        members=tuple(other for other in known if other.master == own_link.index),
+        sysfs=(own_link.index, MAC),
     )
 
 
 def names(selection: Selection) -> list[str]:
-    return [one.name for one in selection.uplinks]
+    return [uplink.name for uplink in selection.uplinks]
 
 
 def codes(selection: Selection) -> list[tuple[str, str]]:
@@ -130,8 +130,8 @@ def test_a_link_that_is_down_has_no_speed(flags: int) -> None:
 
 
 def test_an_unknown_speed_has_a_reason() -> None:
-    found = select([candidate(link("eth0", 2), speed=-1), candidate(link("up0", 3, kind="veth"))], [])
-    assert [one.why_no_speed for one in found.uplinks] == [
+    selection = select([candidate(link("eth0", 2), speed=-1), candidate(link("up0", 3, kind="veth"))], [])
+    assert [uplink.why_no_speed for uplink in selection.uplinks] == [
         "the driver reports -1 Mbit/s, so it is unknown",
         "the driver reports 25000 Mbit/s, as any veth device does",
     ]
@@ -226,7 +226,7 @@ def test_the_speed_of_one_link_is_not_counted_for_two_vlans() -> None:
     nic = link("eth0", 2)
     vlans = [link(f"eth0.{number}", 20 + number, kind="vlan", lower=2) for number in (1, 2)]
     selection = select([candidate(vlan, nic) for vlan in vlans], [])
-    assert [(one.speed_bps, one.why_no_speed) for one in selection.uplinks] == [
+    assert [(uplink.speed_bps, uplink.why_no_speed) for uplink in selection.uplinks] == [
         (None, "it shares a lower device with eth0.2, so the link speed covers both"),
         (None, "it shares a lower device with eth0.1, so the link speed covers both"),
     ]
@@ -251,8 +251,8 @@ def test_an_uplink_that_serves_another_device_is_reported() -> None:
     ],
 )
 def test_unusual_uplink_kinds_are_reported(one: Link, code: str | None) -> None:
-    found = [met for met, _ in codes(select([candidate(one)], []))]
-    assert found == ([code] if code else [])
+    reported_codes = [met for met, _ in codes(select([candidate(one)], []))]
+    assert reported_codes == ([code] if code else [])
 
 
 @pytest.mark.parametrize(
@@ -270,8 +270,8 @@ def test_loopback_ifb_and_dummy_are_rejected(one: Link, code: str) -> None:
 
 @pytest.mark.parametrize("sysfs", [None, (3, MAC), (2, "02:00:00:00:00:99")])
 def test_sysfs_of_another_namespace_is_reported(sysfs: tuple[int, str] | None) -> None:
-    one = Candidate(link=link("eth0", 2), speed_mbit=1000, sysfs=sysfs)
-    selection = select([one], [])
+    eth0 = Candidate(link=link("eth0", 2), speed_mbit=1000, sysfs=sysfs)
+    selection = select([eth0], [])
     assert names(selection) == ["eth0"]
     assert codes(selection) == [("sysfs-of-another-namespace", "eth0")]
 
@@ -296,5 +296,5 @@ def test_an_unshaped_nic_is_reported() -> None:
         link("veth1", 8, kind="veth"),
         link("eth9", 9),
     ]
-    found = unshaped_nics(links, frozenset({9, 10}))
-    assert [(one.code, one.subject) for one in found] == [("nic-not-shaped", "eth1")]
+    findings = unshaped_nics(links, frozenset({9, 10}))
+    assert [(finding.code, finding.subject) for finding in findings] == [("nic-not-shaped", "eth1")]

@@ -48,5 +48,7 @@ def test_no_other_file_has_a_set_of_kinds():
     paths = [path for folder in ("agent", "plugins") for path in (ROOT / folder).rglob("*.py")]
     texts = {path: path.read_text() for path in paths if "rig" not in path.relative_to(ROOT).parts}
     naming = [path for path, text in texts.items() if any(f'"{kind}"' in text for kind in ALL_KINDS if kind)]
-    found = [path.name for path in naming if any(map(is_table_of_kinds, ast.walk(ast.parse(texts[path]))))]
-    assert found == ["link_kinds.py"]
+    file_names = [
+        path.name for path in naming if any(map(is_table_of_kinds, ast.walk(ast.parse(texts[path]))))
+    ]
+    assert file_names == ["link_kinds.py"]

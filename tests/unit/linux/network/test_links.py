@@ -108,15 +108,15 @@ def test_a_vxlans_lower_device_comes_from_its_options(kind: str, options: bytes,
 def test_only_live_unicast_default_routes_are_decoded(
     payload: bytes, expected: tuple[int, tuple[int, ...]] | None
 ) -> None:
-    found = routes.decode_default_route(payload)
-    assert found == (
+    default_route = routes.decode_default_route(payload)
+    assert default_route == (
         None if expected is None else DefaultRoute(family=2, metric=expected[0], devices=expected[1])
     )
 
 
 def test_a_route_that_names_only_a_nexthop_object() -> None:
-    found = routes.decode_default_route(route(attribute(30, u32(77)), family=socket.AF_INET6))
-    assert found == DefaultRoute(family=10, metric=0, devices=(), nexthop=77)
+    default_route = routes.decode_default_route(route(attribute(30, u32(77)), family=socket.AF_INET6))
+    assert default_route == DefaultRoute(family=10, metric=0, devices=(), nexthop=77)
 
 
 def test_nexthop_objects() -> None:
@@ -138,7 +138,7 @@ def test_the_local_address_is_decoded_not_the_peer() -> None:
         1, bytes.fromhex("fd00" + "0" * 26 + "01")
     )
     other = struct.pack("=BBBBI", socket.AF_MPLS if hasattr(socket, "AF_MPLS") else 28, 0, 0, 0, 2)
-    assert [links.decode_address(one) for one in (v4, v6, other)] == [
+    assert [links.decode_address(payload) for payload in (v4, v6, other)] == [
         "10.0.0.1",
         "fd00::1",
         None,

@@ -17,8 +17,8 @@ networks4 = st.builds(
 
 
 def route(network: str, device: int, metric: int = 0) -> Route:
-    one = ipaddress.ip_network(network)
-    return Route(one.version, one.prefixlen, int(one.network_address), metric, device)
+    prefix = ipaddress.ip_network(network)
+    return Route(prefix.version, prefix.prefixlen, int(prefix.network_address), metric, device)
 
 
 @given(st.lists(networks4, max_size=12), st.integers(0, 2**32 - 1))
@@ -26,12 +26,12 @@ def test_the_longest_prefix_decides(networks: list[ipaddress.IPv4Network], numbe
     """Compare with a linear search; among equal networks the lowest metric wins."""
     address = ipaddress.IPv4Address(number)
     routes = [
-        Route(4, one.prefixlen, int(one.network_address), place, 100 + place)
-        for place, one in enumerate(networks)
+        Route(4, network.prefixlen, int(network.network_address), place, 100 + place)
+        for place, network in enumerate(networks)
     ]
     fitting = [
-        (-one.length, one.metric, one.device)
-        for one, network in zip(routes, networks, strict=True)
+        (-candidate_route.length, candidate_route.metric, candidate_route.device)
+        for candidate_route, network in zip(routes, networks, strict=True)
         if address in network
     ]
     expected = min(fitting)[2] if fitting else None
@@ -40,8 +40,8 @@ def test_the_longest_prefix_decides(networks: list[ipaddress.IPv4Network], numbe
 
 def test_ip_versions_are_separate() -> None:
     routes = Routes.of([route("0.0.0.0/0", 2), route("fd00:88::/64", 5), route("fd00:88::7/128", 6)])
-    found = [routes.device(one) for one in ("10.88.0.7", "fd00:88::7", "fd00:88::8", "fd00:99::1")]
-    assert found == [2, 6, 5, None]
+    devices = [routes.device(address) for address in ("10.88.0.7", "fd00:88::7", "fd00:88::8", "fd00:99::1")]
+    assert devices == [2, 6, 5, None]
 
 
 def test_a_bridges_exits_exclude_its_outbound_ports() -> None:

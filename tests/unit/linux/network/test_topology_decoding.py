@@ -74,7 +74,8 @@ def is_filtered_out(given: Message) -> bool:
     """Check whether the socket filter drops the route's event."""
     whole = Request(given.type, 0, given.body).frame(1)
     return any(
-        (whole[one.at : one.at + len(one.raw)] == one.raw) is one.is_equal for one in routes.NOT_MAIN_ROUTES
+        (whole[condition.at : condition.at + len(condition.raw)] == condition.raw) is condition.is_equal
+        for condition in routes.NOT_MAIN_ROUTES
     )
 
 
@@ -103,8 +104,8 @@ def test_a_device_is_read_with_its_kind_and_its_bridge() -> None:
     body += attribute(IFLA_MASTER, struct.pack("=I", 5))
     body += attribute(IFLA_LINKINFO | NESTED, string(IFLA_INFO_KIND, "veth"))
     lo = links.IFINFOMSG.pack(0, 0, 1, links.IFF_UP | links.IFF_LOOPBACK, 0) + string(IFLA_IFNAME, "lo")
-    found = links.decode_devices((body, lo))
-    assert found == {
+    devices = links.decode_devices((body, lo))
+    assert devices == {
         12: Device(name="veth1", kind="veth", master=5),
         1: Device(name="lo", is_loopback=True),
     }

@@ -26,7 +26,7 @@ MQ = Root(
 def codes(root: Root, program: str, *, takeover: frozenset[str] = frozenset()) -> set[str]:
     desired = states.node(uplinks=(replace(UP, egress_program=program),))
     layout = build_layout(desired, TcObserved(roots={2: root}), Options(takeover=takeover), KernelFeatures())
-    return {one.code for one in layout.findings if one.subject == UP.name}
+    return {finding.code for finding in layout.findings if finding.subject == UP.name}
 
 
 @pytest.mark.parametrize("root", [FQ, MQ, Root(kind="mq", handle=0x10000, default_kinds=frozenset({"fq"}))])

@@ -68,7 +68,7 @@ def step(desired, observed):
 
 
 def codes(made):
-    return sorted((one.code, one.subject) for one in made.findings)
+    return sorted((finding.code, finding.subject) for finding in made.findings)
 
 
 def with_root(kind, handle, flow_limit=None):
@@ -179,7 +179,7 @@ def test_an_overload_writes_only_the_slots_of_its_causes_and_does_not_pause_the_
     operations, _ = make_operations(
         overloaded, layout(overloaded), Observed(ours=before.specs, network=ROUTED)
     )
-    written = {one.payload.key: one.payload.after.is_overloading for one in operations}
+    written = {operation.payload.key: operation.payload.after.is_overloading for operation in operations}
     assert written == {SlotKey(number): True, DOWNLOADS: True}
     assert not touches_levels(operations)
 
@@ -197,7 +197,7 @@ def test_without_fq_both_directions_are_policed_and_say_why(given, named):
     made = layout(**given)
     assert made.modes == {TX: Mode.POLICE, RX: Mode.POLICE}
     assert codes(made) == [("not-enforced-guarantees", "rx"), ("not-enforced-guarantees", "tx")]
-    assert all(named in one.message for one in made.findings)
+    assert all(named in finding.message for finding in made.findings)
     assert QdiscKey(UPLINK) not in made.specs
 
 
@@ -219,7 +219,7 @@ def test_ingress_edt_needs_fq_on_each_pod_device():
 
 @pytest.mark.parametrize(("kind", "master"), [("bridge", 5), ("veth", 0)], ids=["bridge", "cilium_host"])
 def test_behind_a_gateway_device_pods_are_identified_by_address(kind, master):
-    ports = {ifindex: replace(one, master=master) for ifindex, one in VETHS.items()}
+    ports = {ifindex: replace(veth, master=master) for ifindex, veth in VETHS.items()}
     devices = {**ROUTED.devices, **ports, 5: Device(name="gateway", kind=kind)}
     made = layout(network=Network(devices=devices, routes=routes({"10.88.0.0/24": 5, "fd00:88::/64": 5})))
     hooked = {
@@ -231,11 +231,13 @@ def test_behind_a_gateway_device_pods_are_identified_by_address(kind, master):
 
 
 def behind_cilium_host(addresses, kind="veth"):
-    pairs = {ifindex: replace(one, kind=kind) for ifindex, one in VETHS.items()}
+    pairs = {ifindex: replace(veth, kind=kind) for ifindex, veth in VETHS.items()}
     return Network(
         devices={**ROUTED.devices, **pairs, 5: Device(name="cilium_host", kind="veth")},
         routes=routes({"10.88.0.0/24": 5, "fd00:88::/64": 5}),
-        peer_addresses={n: frozenset(f"10.88.0.{one}" for one in found) for n, found in addresses.items()},
+        peer_addresses={
+            n: frozenset(f"10.88.0.{octet}" for octet in last_octets) for n, last_octets in addresses.items()
+        },
     )
 
 
@@ -251,10 +253,10 @@ def behind_cilium_host(addresses, kind="veth"):
 )
 def test_without_host_routes_the_addresses_behind_a_device_identify_it(addresses, identified, findings):
     made = layout(network=behind_cilium_host(addresses))
-    found = {
+    pod_names = {
         key.ifindex: made.pods[slot].name for key, slot in made.specs.items() if isinstance(key, DeviceKey)
     }
-    assert (found, codes(made)) == (identified, findings)
+    assert (pod_names, codes(made)) == (identified, findings)
     assert all(HookKey(ifindex, Program.FROM_POD) in made.specs for ifindex in VETHS)
 
 
@@ -387,7 +389,11 @@ def crowd(count):
 
 
 def denials(made):
-    return [one for one in codes(made) if one[0].startswith(("not-enforced-no", "not-enforced-rules"))]
+    return [
+        code_and_subject
+        for code_and_subject in codes(made)
+        if code_and_subject[0].startswith(("not-enforced-no", "not-enforced-rules"))
+    ]
 
 
 def test_a_new_pod_takes_a_rule_s_slot_and_the_next_gets_none():
@@ -405,10 +411,10 @@ def test_a_new_pod_takes_a_rule_s_slot_and_the_next_gets_none():
 
 def test_maps_and_fq_come_before_the_programs_and_go_after_them():
     created, _, observed = step(NODE, Observed(network=ROUTED))
-    kinds = list(dict.fromkeys(type(one.payload.key).__name__ for one in created))
+    kinds = list(dict.fromkeys(type(operation.payload.key).__name__ for operation in created))
     assert (kinds[:3], kinds[-1]) == (["DatapathKey", "QdiscKey", "SlotKey"], "HookKey")
     deleted, _, _ = step(states.switched_off(states.node(())), observed)
-    assert list(dict.fromkeys(type(one.payload.key).__name__ for one in deleted)) == [
+    assert list(dict.fromkeys(type(operation.payload.key).__name__ for operation in deleted)) == [
         *kinds[-1:],
         *kinds[1::-1],
     ]
@@ -419,9 +425,9 @@ def test_without_the_pod_list_a_known_policy_is_applied_and_unlisted_pods_stay()
     off = states.incomplete(states.switched_off(states.node(())))
     now, later, _ = step(off, observed)
     assert now == ()
-    assert {concern for one in later for concern in one.concerns} == {"tx", "rx"}
+    assert {concern for operation in later for concern in operation.concerns} == {"tx", "rx"}
     now, _, after = step(replace(off, is_policy_known=True), observed)
-    assert {(one.verb, type(one.payload.key)) for one in now} == {(Verb.CHANGE, PolicyKey)}
+    assert {(operation.verb, type(operation.payload.key)) for operation in now} == {(Verb.CHANGE, PolicyKey)}
     assert after.slots == observed.slots
     assert SlotKey(16) in after.specs
 

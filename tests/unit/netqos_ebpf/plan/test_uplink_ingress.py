@@ -57,14 +57,14 @@ def test_connections_are_looked_up_only_for_a_host_workload_that_needs_it(pod, i
     made = layout(states.node([pod]), observed=observed)
     assert (made.specs[SlotKey(FIRST_SLOT)].by_flow, lookups(made.specs)) == (is_shaped, (is_shaped, False))
     assert made.findings == []
-    directions = {one.direction for one in counters.by_pod({}, made, observed)[pod.uid]}
+    directions = {leaf_counters.direction for leaf_counters in counters.by_pod({}, made, observed)[pod.uid]}
     assert (RX in directions) == (is_shaped or not pod.host_network)
 
 
 def test_downloads_are_shaped_only_after_the_critical_cgroups_are_known():
     desired = replace(NODE, host_ingress=Level.L2, critical_cgroups=(("/system.slice/ssh.service", 5),))
     created, _, observed = step(desired, Observed(network=ROUTED))
-    edits = {one.payload.key: one.payload for one in created}
+    edits = {operation.payload.key: operation.payload for operation in created}
     assert list(edits).index(CgroupKey(5)) < list(edits).index(DOWNLOADS)
     assert CgroupKey(5) in edits[DOWNLOADS].needs
     assert (observed.specs[DOWNLOADS].level, lookups(observed.specs)) == (Level.L2, (True, False))
@@ -108,7 +108,7 @@ def test_a_pod_that_loses_its_route_is_not_drift():
     _, _, observed = step(NODE, Observed(network=ROUTED))
     changed, _, after = step(NODE, replace(observed, network=ON_UPLINK))
     assert lookups(after.specs) == (True, True)
-    assert [one.subject for one in changed if one.is_repair] == []
+    assert [operation.subject for operation in changed if operation.is_repair] == []
 
 
 def test_ingress_edt_needs_fq_on_the_uplink_for_the_hosts_downloads():

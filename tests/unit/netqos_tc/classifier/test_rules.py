@@ -33,9 +33,9 @@ def plain_texts(*items: tuple[Rule, int], direction: Direction) -> tuple[str, ..
     """Return the rules with each set name replaced by its values."""
     spec = pod_rules.rules_spec(direction, "uid", items, is_addressed=False)
     known = {
-        f"@{key.name}": f"{{ {', '.join(one.values)} }}"
-        for key, one in pod_rules.sets_of([spec]).items()
-        if isinstance(key, SetKey) and isinstance(one, SetSpec)
+        f"@{key.name}": f"{{ {', '.join(set_spec.values)} }}"
+        for key, set_spec in pod_rules.sets_of([spec]).items()
+        if isinstance(key, SetKey) and isinstance(set_spec, SetSpec)
     }
     return tuple(" ".join(known.get(word, word) for word in text.split()) for text in spec.texts)
 
@@ -75,7 +75,7 @@ def plain_texts(*items: tuple[Rule, int], direction: Direction) -> tuple[str, ..
             Rule(
                 matches=(
                     PortMatch(
-                        ranges=tuple(PortRange(low=one, high=one) for one in (82, 80, 81, 84)),
+                        ranges=tuple(PortRange(low=port, high=port) for port in (82, 80, 81, 84)),
                         protocol=Protocol.UDP,
                     ),
                 )
@@ -101,14 +101,16 @@ def test_a_rule_as_nft_text(rule: Rule, minor: int, direction: Direction, expect
 LISTS = Rule(
     matches=(
         IpMatch(networks=("10.1.0.0/16", "10.2.0.0/16", "10.4.0.0/16")),
-        PortMatch(ranges=tuple(PortRange(low=one, high=one) for one in (22, 80, 443))),
+        PortMatch(ranges=tuple(PortRange(low=port, high=port) for port in (22, 80, 443))),
     )
 )
 
 
 def test_long_lists_become_sets_named_after_their_values() -> None:
     spec = pod_rules.rules_spec(TX, "uid", [(LISTS, 0)], is_addressed=False)
-    made = {key.name: classifier_matches.create_set_script(key, one) for key, one in spec.sets.items()}
+    made = {
+        key.name: classifier_matches.create_set_script(key, set_spec) for key, set_spec in spec.sets.items()
+    }
     networks, protocols, ports = made
     assert spec.texts == (f"ip daddr @{networks} meta l4proto @{protocols} th dport @{ports} return",)
     assert [text.partition(" { ")[2] for text in made.values()] == [
@@ -147,7 +149,7 @@ def test_comments_encode_index_class_and_text() -> None:
     assert pod_rules.is_foreign("")
     other = pod_rules.rules_spec(TX, "uid", [(Rule(matches=(WEB_PORTS,), dscp=1), 0x1002)], is_addressed=True)
     assert not {*spec.comments[1:]} & {*other.comments[1:]}
-    assert all(len(one.encode()) < 128 for one in spec.comments)
+    assert all(len(comment.encode()) < 128 for comment in spec.comments)
 
 
 def test_a_chain_update_rewrites_the_verdict_element_only_if_it_is_wrong() -> None:
@@ -168,10 +170,14 @@ def test_a_chain_update_rewrites_the_verdict_element_only_if_it_is_wrong() -> No
 @given(st.text(alphabet=st.characters(codec="ascii"), min_size=1, max_size=120))
 def test_owner_names_cannot_inject_commands(owner: str) -> None:
     spec = pod_rules.rules_spec(TX, owner, [], is_addressed=False)
-    (line,) = [one for one in pod_rules.change_text(KEY, None, spec).splitlines() if "element" in one]
+    (line,) = [
+        script_line
+        for script_line in pod_rules.change_text(KEY, None, spec).splitlines()
+        if "element" in script_line
+    ]
     _, quoted, rest = line.split('"')
     assert (quoted, rest) == (spec.owner, " : jump r1001tx }")
-    assert all(one.isalnum() or one in ":._/-" for one in quoted)
+    assert all(character.isalnum() or character in ":._/-" for character in quoted)
 
 
 def test_chains_are_read_with_their_verdict_elements() -> None:
@@ -253,15 +259,24 @@ PACKETS = st.builds(Packet, ADDRESSES, st.sampled_from(["tcp", "udp", "icmp", "s
 def satisfies(match: Match, packet: Packet) -> bool:
     if isinstance(match, IpMatch):
         remote = ip_address(packet.remote)
-        return not match.networks or any(remote in ip_network(one) for one in match.networks)
+        return not match.networks or any(remote in ip_network(network) for network in match.networks)
     protocols = {"tcp", "udp"} if match.protocol is None else {match.protocol.value}
-    return packet.protocol in protocols and any(one.low <= packet.port <= one.high for one in match.ranges)
+    return packet.protocol in protocols and any(
+        port_range.low <= packet.port <= port_range.high for port_range in match.ranges
+    )
 
 
 @given(st.lists(RULES, max_size=5), PACKETS, st.sampled_from(Direction))
 def test_the_first_matching_rule_wins(rules: list[Rule], packet: Packet, direction: Direction) -> None:
     items = [(rule, 0x1001 + number) for number, rule in enumerate(rules)]
-    first = next((one for one in items if all(satisfies(match, packet) for match in one[0].matches)), None)
+    first = next(
+        (
+            rule_and_minor
+            for rule_and_minor in items
+            if all(satisfies(match, packet) for match in rule_and_minor[0].matches)
+        ),
+        None,
+    )
     expected = (None, None) if first is None else (f"{0x1001 + items.index(first):x}", first[0].dscp)
     assert evaluate(plain_texts(*items, direction=direction), packet, direction) == expected
 
@@ -307,7 +322,7 @@ def matches(field: str, known: list[str], packet: Packet, direction: Direction) 
         return packet.protocol in known
     if field in {f"ip {address}", f"ip6 {address}"}:
         is_own = field == f"{ {4: 'ip', 6: 'ip6'}[packet.version] } {address}"
-        return is_own and any(ip_address(packet.remote) in ip_network(one) for one in known)
+        return is_own and any(ip_address(packet.remote) in ip_network(network) for network in known)
     assert field == f"th {port}"
-    bounds = [one.partition("-") for one in known]
+    bounds = [port_range.partition("-") for port_range in known]
     return any(int(low) <= packet.port <= int(high or low) for low, _, high in bounds)

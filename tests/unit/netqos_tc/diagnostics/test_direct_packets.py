@@ -8,8 +8,8 @@ NAMES = {2: "up0", 3: "up1"}
 
 
 def reported(direct: DirectPackets, counts: dict[int, int], now_s: float) -> list[tuple[str, str]]:
-    found = direct.findings(counts, NAMES, now_s)
-    return [(one.subject, one.message.partition(" packets")[0]) for one in found]
+    findings = direct.findings(counts, NAMES, now_s)
+    return [(finding.subject, finding.message.partition(" packets")[0]) for finding in findings]
 
 
 def test_packets_counted_before_the_first_poll_are_not_reported() -> None:

@@ -24,11 +24,11 @@ MINOR = 0x1001
 
 
 def poll(pods: UnclassifiedPods, counts: list[UnclassifiedCount], now_s: float) -> None:
-    pods.update([(CLAIMED[one.address], one) for one in counts if one.address in CLAIMED], now_s)
+    pods.update([(CLAIMED[count.address], count) for count in counts if count.address in CLAIMED], now_s)
 
 
 def reported(pods: UnclassifiedPods) -> list[tuple[str, str]]:
-    return [(one.subject, one.message.partition(":")[0]) for one in pods.findings()]
+    return [(finding.subject, finding.message.partition(":")[0]) for finding in pods.findings()]
 
 
 def test_a_pod_is_reported_after_two_polls_with_enough_packets() -> None:
@@ -74,8 +74,8 @@ def test_ingress_and_egress_have_separate_findings() -> None:
     pods = UnclassifiedPods()
     for at_s in (2.0, 4.0):
         poll(pods, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(NOT_REDIRECTED, WEB, 30)], at_s)
-    found = {one.code: one.message.partition(":")[0] for one in pods.findings()}
-    assert found == {
+    messages = {finding.code: finding.message.partition(":")[0] for finding in pods.findings()}
+    assert messages == {
         "claimed-unclassed": "at least 10 packets from the pod's address left unclassified",
         "claimed-unclassed-ingress": "at least 10 packets to the pod's address arrived unclassified",
     }

@@ -41,8 +41,8 @@ def adjustable(ifindex: int = handles.IFB_INDEX, total_bps: int = 600 * M) -> Ad
 def test_host_traffic_is_charged_to_l0(room_bps: int, total_bps: int, l0_bps: int) -> None:
     moved = adjustable().with_room(room_bps // 8)
     assert (moved.total.rate * 8, moved.total.ceil * 8) == (total_bps, total_bps)
-    assert tuple(one.rate * 8 for one in moved.levels) == (l0_bps, 180 * M, 120 * M)
-    assert {one.ceil * 8 for one in moved.levels} == {600 * M}
+    assert tuple(level_class.rate * 8 for level_class in moved.levels) == (l0_bps, 180 * M, 120 * M)
+    assert {level_class.ceil * 8 for level_class in moved.levels} == {600 * M}
 
 
 @given(st.integers(0, 2 * TOTAL), st.integers(0, 2 * TOTAL))
@@ -64,7 +64,7 @@ def test_a_new_capacity_leaves_no_level_below_both_of_its_rates(room: int, total
     adopted = after.adopt_loop_state(before.classes)
     for now, old, new in zip(adopted.levels, before.levels, after.levels, strict=True):
         assert now.rate >= min(old.rate, new.rate)
-    assert sum(one.rate for one in adopted.levels) <= adopted.total.ceil <= after.total.ceil
+    assert sum(level_class.rate for level_class in adopted.levels) <= adopted.total.ceil <= after.total.ceil
     assert after.adopt_loop_state(adopted.classes) == adopted
 
 
@@ -90,4 +90,6 @@ def test_an_uplinks_total_is_not_adjustable() -> None:
 
 
 def test_the_ingress_tree_has_the_rates_of_its_own_direction() -> None:
-    assert adjustable().levels.map(lambda one: one.rate * 8) == PerLevel(300 * M, 180 * M, 120 * M)
+    assert adjustable().levels.map(lambda level_class: level_class.rate * 8) == PerLevel(
+        300 * M, 180 * M, 120 * M
+    )

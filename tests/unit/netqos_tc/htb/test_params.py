@@ -95,8 +95,8 @@ def test_all_leaves_of_a_level_have_at_most_half_of_its_guarantee(
 
 
 def test_one_more_pod_seldom_changes_the_others() -> None:
-    found = {params.leaf_rates(Level.L0, 4 * M, leaves).pod_bps for leaves in range(17, 33)}
-    assert len(found) == 1
+    pod_rates_bps = {params.leaf_rates(Level.L0, 4 * M, leaves).pod_bps for leaves in range(17, 33)}
+    assert len(pod_rates_bps) == 1
 
 
 @pytest.mark.parametrize(

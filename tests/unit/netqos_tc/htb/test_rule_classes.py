@@ -96,9 +96,9 @@ def test_a_rule_with_another_level_gets_a_leaf_under_that_level() -> None:
 
 
 def test_a_pod_changes_leaf_only_for_its_first_and_last_rule_class() -> None:
-    one, two = Rule(matches=HTTP, maximum_bps=8 * M), Rule(matches=(), minimum_bps=M)
+    http_rule, two = Rule(matches=HTTP, maximum_bps=8 * M), Rule(matches=(), minimum_bps=M)
     model, seen = kernel(), []
-    for rules in ((), (one,), (one, two), (two,), (Rule(matches=(), dscp=10),), ()):
+    for rules in ((), (http_rule,), (http_rule, two), (two,), (Rule(matches=(), dscp=10),), ()):
         listed: PerDirection[tuple[Rule, ...]] = PerDirection(tx=rules, rx=())
         apply_state(model, states.node((pod(listed),), uplinks=(UP,)))
         seen.append(names_of(model.specs)[pod(states.NO_RULES).uid])
@@ -107,12 +107,12 @@ def test_a_pod_changes_leaf_only_for_its_first_and_last_rule_class() -> None:
 
 
 def test_a_rule_keeps_its_class_for_another_rate_and_never_takes_that_of_another_rule() -> None:
-    one, two = (
+    http_rule, two = (
         Rule(matches=HTTP, maximum_bps=90 * M),
         Rule(matches=(IpMatch(networks=("10.0.0.0/8",)),), maximum_bps=M),
     )
     model, seen = kernel(), []
-    for rules in ((one, two), (replace(one, maximum_bps=8 * M), two), (two, one)):
+    for rules in ((http_rule, two), (replace(http_rule, maximum_bps=8 * M), two), (two, http_rule)):
         web = pod(PerDirection(tx=rules, rx=()))
         apply_state(model, states.node((web,), uplinks=(UP,)))
         seen.append({names_of(model.specs)[rule_name(web.uid, TX, item)] for item in (0, 1)})
@@ -162,8 +162,8 @@ def test_unenforceable_rules_are_reported() -> None:
         rx=(Rule(matches=(), level=Level.L0),),
     )
     off = states.switched_off(states.node((pod(rules, tx_bps=2_000),), uplinks=(UP,)))
-    found = plan(off, kernel().observe()).findings
-    assert {(one.code, one.subject, "limit" in one.message) for one in found} == {
+    findings = plan(off, kernel().observe()).findings
+    assert {(finding.code, finding.subject, "limit" in finding.message) for finding in findings} == {
         ("not-enforced-rules-ingress", "pod prod/web", False),
         ("not-enforced-rules-egress", "pod prod/web", True),
     }
@@ -187,9 +187,9 @@ def test_a_maximum_or_dscp_alone_creates_a_tree(rule: Rule, direction: Direction
 def test_a_level_and_a_minimum_need_network_qos() -> None:
     rules: Rules = PerDirection(tx=(Rule(matches=HTTP, level=Level.L0, minimum_bps=M),), rx=())
     off = states.switched_off(states.node((pod(rules),), uplinks=(UP,)))
-    found = plan(off, kernel().observe())
-    assert not found
-    assert [one.code for one in found.findings] == ["not-enforced-rules-egress"]
+    planned = plan(off, kernel().observe())
+    assert not planned
+    assert [finding.code for finding in planned.findings] == ["not-enforced-rules-egress"]
 
 
 def test_each_rule_object_names_what_it_enforces() -> None:
@@ -198,7 +198,11 @@ def test_each_rule_object_names_what_it_enforces() -> None:
     made = apply_state(model, states.node((pod(rules, tx_bps=80 * M),), uplinks=(UP,)))
     named = names_of(model.specs)
     web = next(name for name in named if " " not in name)
-    denied = {one.payload.key: one.denied for one in made.operations if isinstance(one.payload, Edit)}
+    denied = {
+        operation.payload.key: operation.denied
+        for operation in made.operations
+        if isinstance(operation.payload, Edit)
+    }
     group = handles.minor_of(model.specs[ClassKey(UP.index, named[web])].parent)  # type: ignore[union-attr]
     for minor, code in (
         (named[rule_name(web, TX, 0)], "not-enforced-rules-egress"),
@@ -210,7 +214,7 @@ def test_each_rule_object_names_what_it_enforces() -> None:
 
 
 def test_sets_are_shared_and_deleted_with_their_last_user() -> None:
-    ports = PortMatch(ranges=tuple(PortRange(low=one, high=one) for one in (80, 443, 8000, 9000, 9100)))
+    ports = PortMatch(ranges=tuple(PortRange(low=port, high=port) for port in (80, 443, 8000, 9000, 9100)))
     rules: Rules = PerDirection(tx=(Rule(matches=(ports,), dscp=10),), rx=())
     pods = [
         replace(pod(rules), uid=PodUid(name), name=name, addresses=(f"10.88.0.{number}",))
@@ -248,23 +252,23 @@ def test_no_class_of_a_rule_is_outside_of_the_pods_limit(
     limits = PerDirection(tx=limit_bps, rx=None) if direction is TX else PerDirection(tx=None, rx=limit_bps)
     model = kernel()
     apply_state(model, states.node((replace(pod(listed, level), limits_bps=limits),), uplinks=(UP,)))
-    found = tree(model, 2 if direction is TX else handles.IFB_INDEX)
-    inside = {name: one for name, one in found.items() if one[0] == "group"}
+    classes = tree(model, 2 if direction is TX else handles.IFB_INDEX)
+    inside = {name: htb_class for name, htb_class in classes.items() if htb_class[0] == "group"}
     if limit_bps is not None:
-        top = found["group"] if inside else found["own"]
-        assert set(found) == ({"group", *inside} if inside else {"own"})
+        top = classes["group"] if inside else classes["own"]
+        assert set(classes) == ({"group", *inside} if inside else {"own"})
         assert top[2] <= max(limit_bps // 8, 1)
         assert all(ceil <= top[2] for _parent, _rate, ceil in inside.values())
         assert sum(rate for _parent, rate, _ceil in inside.values()) <= max(top[2], 32 * len(inside))
     guarantee_bps = {TX: (500, 300, 200), RX: (300, 180, 120)}[direction]
-    for one in Level:
+    for checked_level in Level:
         names = [
             name
-            for name, (parent, *_) in found.items()
-            if parent == one.name or (parent == "group" and one is level)
+            for name, (parent, *_) in classes.items()
+            if parent == checked_level.name or (parent == "group" and checked_level is level)
         ]
-        taken = sum(found[name][1] for name in names if name != "group")
-        assert taken <= guarantee_bps[one.value] * M // 8 // 2
+        taken = sum(classes[name][1] for name in names if name != "group")
+        assert taken <= guarantee_bps[checked_level.value] * M // 8 // 2
 
 
 RULE_LISTS = st.lists(RULES, max_size=3).map(tuple)
@@ -308,9 +312,16 @@ def test_every_selected_class_is_a_leaf_with_a_qdisc(desired: DesiredState) -> N
     for key, spec in specs.items():
         if isinstance(key, RulesKey) and isinstance(spec, RulesSpec):
             minors = {key.minor, *(minor for _item, minor in pod_rules.classes(spec))}
-            for ifindex in (one for one in trees if handles.kind_on(one).direction is key.direction):
+            for ifindex in (
+                tree_ifindex
+                for tree_ifindex in trees
+                if handles.kind_on(tree_ifindex).direction is key.direction
+            ):
                 assert all(QueueKey(ifindex, minor) in specs for minor in minors)
-            assert any(isinstance(one, ElementSpec) and one.minor == key.minor for one in specs.values())
+            assert any(
+                isinstance(other_spec, ElementSpec) and other_spec.minor == key.minor
+                for other_spec in specs.values()
+            )
     parents = {
         ClassKey(key.ifindex, handles.minor_of(spec.parent))
         for key, spec in specs.items()

@@ -39,15 +39,15 @@ def planned(node: DesiredState = NODE, observed: TcObserved | None = None) -> di
 def inner(node: DesiredState, observed: TcObserved | None = None) -> dict[int, list[tuple[int, int]]]:
     """Return the rate and ceiling of the total and the levels in Mbit/s, by device."""
     specs = build_layout(node, observed or TcObserved(), Options(), KernelFeatures()).specs
-    found: dict[int, list[tuple[int, int]]] = {}
+    rates_by_device: dict[int, list[tuple[int, int]]] = {}
     for uplink in node.uplinks:
         classes = [
             specs[ClassKey(uplink.index, minor)] for minor in (handles.TOTAL, *handles.LEVELS.values())
         ]
-        found[uplink.index] = [
-            (one.rate * BYTE // M, one.ceil * BYTE // M) for one in classes if isinstance(one, ClassSpec)
+        rates_by_device[uplink.index] = [
+            (spec.rate * BYTE // M, spec.ceil * BYTE // M) for spec in classes if isinstance(spec, ClassSpec)
         ]
-    return found
+    return rates_by_device
 
 
 def test_uplinks_start_with_equal_shares() -> None:
@@ -99,23 +99,23 @@ def test_values_that_the_loop_cannot_write_are_drift(minor: int) -> None:
     written = adjustable.with_share(
         60 * M, PerLevel(20 * M, 10 * M, 5 * M), PerLevel(50 * M, 40 * M, 30 * M)
     ).classes
-    one = written[minor]
+    written_class = written[minor]
     for wrong in (
         ClassSpec(
-            parent=one.parent,
-            rate=one.rate,
-            ceil=one.ceil,
+            parent=written_class.parent,
+            rate=written_class.rate,
+            ceil=written_class.ceil,
             buffer=1,
-            cbuffer=one.cbuffer,
+            cbuffer=written_class.cbuffer,
             prio=None,
             quantum=None,
         ),
         ClassSpec(
-            parent=one.parent,
+            parent=written_class.parent,
             rate=1,
-            ceil=one.ceil,
-            buffer=one.buffer,
-            cbuffer=one.cbuffer,
+            ceil=written_class.ceil,
+            buffer=written_class.buffer,
+            cbuffer=written_class.cbuffer,
             prio=None,
             quantum=None,
         ),

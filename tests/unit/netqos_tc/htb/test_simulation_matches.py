@@ -20,8 +20,8 @@ from netqos_tc.model.specs import ClassSpec, LeafQueueSpec
 IFINDEX = 7
 
 
-def fluid_numbers(one: Htb) -> list[float]:
-    return [one.shape.rate, one.shape.ceil, one.shape.burst, one.shape.cburst]
+def fluid_numbers(fluid_class: Htb) -> list[float]:
+    return [fluid_class.shape.rate, fluid_class.shape.ceil, fluid_class.shape.burst, fluid_class.shape.cburst]
 
 
 def kernel_numbers(spec: ClassSpec) -> list[float]:
@@ -46,25 +46,25 @@ def test_classes_and_queues_match(total: int, count: int) -> None:
         FluidMember(name=f"p{n}", level=Level(n % 3), limit_bps=limits[n % 5 % 3]) for n in range(count)
     ]
     fluid = FluidTree(total_bps=total_bps, bands=level_bands, members=members)
-    minors = {handles.FIRST_POD + place: one for place, one in enumerate(members)}
+    minors = {handles.FIRST_POD + place: member for place, member in enumerate(members)}
     parameters = TreeParameters(
         ifindex=IFINDEX, mtu=1500, total_bps=total_bps, bands=level_bands, queue_ms=20
     )
     specs = build_tree(
         parameters,
-        {minor: Member(level=one.level, limit_bps=one.limit_bps) for minor, one in minors.items()},
+        {minor: Member(level=member.level, limit_bps=member.limit_bps) for minor, member in minors.items()},
         {},
     ).specs
     expected = {handles.TOTAL: fluid.total, **dict(zip(handles.LEVELS.values(), fluid.levels, strict=True))}
     expected |= dict(zip(minors, fluid.leaves, strict=True))
-    for minor, one in expected.items():
+    for minor, fluid_class in expected.items():
         spec = specs[ClassKey(IFINDEX, minor)]
         assert isinstance(spec, ClassSpec)
-        assert fluid_numbers(one) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)
+        assert fluid_numbers(fluid_class) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)
         if minor in minors:
             queue = specs[QueueKey(IFINDEX, minor)]
             assert isinstance(queue, LeafQueueSpec)
-            assert (one.prio, one.quantum) == (spec.prio, spec.quantum)
+            assert (fluid_class.prio, fluid_class.quantum) == (spec.prio, spec.quantum)
             assert (
                 with_small_packet_room(int(fluid.limits[minor - handles.FIRST_POD]), mtu=1500) == queue.limit
             )
@@ -84,8 +84,8 @@ def test_loop_adjustments_match(ceiling: int, room: int | None) -> None:
     fluid.lend(ceiling * M, None if room is None else room * M)
     moved = adjustable if room is None else adjustable.with_room(room * M // 8)
     moved = moved.with_ceiling(min(ceiling, 1000) * M // 8)
-    for one, spec in zip([fluid.total, *fluid.levels], [moved.total, *moved.levels], strict=True):
-        assert fluid_numbers(one) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)
+    for fluid_class, spec in zip([fluid.total, *fluid.levels], [moved.total, *moved.levels], strict=True):
+        assert fluid_numbers(fluid_class) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)
 
 
 def test_shares_of_a_shared_capacity_match() -> None:
@@ -101,5 +101,5 @@ def test_shares_of_a_shared_capacity_match() -> None:
     part = adjustable.with_share(
         350 * M // 8, guarantees.map(lambda bps: bps // 8), ceilings.map(lambda bps: bps // 8)
     )
-    for one, spec in zip([fluid.total, *fluid.levels], [part.total, *part.levels], strict=True):
-        assert fluid_numbers(one) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)
+    for fluid_class, spec in zip([fluid.total, *fluid.levels], [part.total, *part.levels], strict=True):
+        assert fluid_numbers(fluid_class) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)

@@ -54,7 +54,7 @@ class FakeSocket:
 
     async def write(self, requests: Sequence[Request]) -> list[KernelError | None]:
         self.sent += requests
-        return [KernelError(code=code) if (code := self.refuses(one)) else None for one in requests]
+        return [KernelError(code=code) if (code := self.refuses(request)) else None for request in requests]
 
     async def transact(
         self, requests: Sequence[Request], *, begin: Request, end: Request
@@ -161,9 +161,9 @@ def plan(
 def after(operations: Sequence[Operation]) -> TcObserved:
     """Return the observation after all operations have succeeded."""
     specs: dict[Hashable, object] = {}
-    for one in operations:
-        assert isinstance(one.payload, Edit)
-        specs[one.payload.key] = one.payload.after
+    for operation in operations:
+        assert isinstance(operation.payload, Edit)
+        specs[operation.payload.key] = operation.payload.after
     return TcObserved(ours=specs, names={2: "up0"}, roots={2: NOQUEUE})
 
 
@@ -178,11 +178,11 @@ def key_of(operation: Operation) -> Key:
 
 
 def failed_keys(result: ApplyResult) -> dict[Key, str]:
-    found = {}
+    codes_by_key = {}
     for failure in result.failures:
         assert isinstance(failure.operation.payload, Edit)
-        found[failure.operation.payload.key] = failure.code
-    return found
+        codes_by_key[failure.operation.payload.key] = failure.code
+    return codes_by_key
 
 
 def is_class(request: Request, minor: int) -> bool:
@@ -205,8 +205,10 @@ async def test_a_plan_is_written_after_saving_the_original_root() -> None:
 async def test_a_rejected_leaf_blocks_only_its_qdisc_and_element() -> None:
     operations, minors = plan()
     web = minors["prod/web"]
-    host = Host(route=FakeSocket(lambda one: errno.EINVAL if is_class(one, web) else 0))
-    host.route.refuses = lambda one: errno.EINVAL if is_class(one, web) or is_queue(one, web) else 0
+    host = Host(route=FakeSocket(lambda request: errno.EINVAL if is_class(request, web) else 0))
+    host.route.refuses = lambda request: (
+        errno.EINVAL if is_class(request, web) or is_queue(request, web) else 0
+    )
     result = await host.apply(operations)
     assert failed_keys(result) == {
         ClassKey(2, web): "EINVAL",
@@ -273,7 +275,7 @@ async def test_an_exception_fails_only_its_own_operation(problem: Exception) -> 
 async def test_a_leaf_is_skipped_if_its_level_class_was_rejected() -> None:
     """HTB would accept the leaf, as a root class next to the levels."""
     operations, minors = plan()
-    host = Host(route=FakeSocket(lambda one: errno.ENOMEM if is_class(one, 0x10) else 0))
+    host = Host(route=FakeSocket(lambda request: errno.ENOMEM if is_class(request, 0x10) else 0))
     result = await host.apply(operations)
     under = [*handles.HOST_LEAVES, minors["prod/web"]]
     lost: list[Key] = [key for minor in under for key in (ClassKey(2, minor), QueueKey(2, minor))]
@@ -282,10 +284,10 @@ async def test_a_leaf_is_skipped_if_its_level_class_was_rejected() -> None:
         ClassKey(2, 0x10): "ENOMEM",
         **dict.fromkeys([*lost, element], SKIPPED),
     }
-    assert not [one for one in host.route.sent for minor in under if is_class(one, minor)]
-    assert {one.message for one in result.failures if one.operation.subject == "class 4e51:10f on up0"} == {
-        "it needs class 4e51:10 on up0, which could not be set up"
-    }
+    assert not [request for request in host.route.sent for minor in under if is_class(request, minor)]
+    assert {
+        failure.message for failure in result.failures if failure.operation.subject == "class 4e51:10f on up0"
+    } == {"it needs class 4e51:10 on up0, which could not be set up"}
 
 
 @pytest.mark.parametrize("is_there", [True, False])
@@ -294,25 +296,29 @@ async def test_a_prerequisite_outside_the_plan_must_exist(is_there: bool) -> Non
     operations, minors = plan()
     web = minors["prod/web"]
     own: set[Key] = {ClassKey(2, web), QueueKey(2, web), ElementKey(ElementMap.TX4, "10.88.0.10")}
-    part = [one for one in operations if key_of(one) in own]
+    part = [operation for operation in operations if key_of(operation) in own]
     host = Host(reader=reader_with(after(operations), without=own if is_there else {*own, ClassKey(2, 0x10)}))
     result = await host.apply(part)
     assert failed_keys(result) == ({} if is_there else dict.fromkeys(own, SKIPPED))
     assert bool(host.route.sent) is is_there
     assert bool(host.netfilter.sent) is is_there
-    messages = [one.message for one in result.failures]
+    messages = [failure.message for failure in result.failures]
     assert messages[:1] == ([] if is_there else ["it needs class 4e51:10 on up0, which does not exist"])
 
 
 @pytest.mark.parametrize("need", [RootKey(2), ClassKey(2, handles.CONTROL), TableKey()])
 async def test_a_skipped_operation_names_its_missing_prerequisite(need: Key) -> None:
     operations, _ = plan()
-    part = [one for one in operations if isinstance(one.payload, Edit) and need in one.payload.needs]
+    part = [
+        operation
+        for operation in operations
+        if isinstance(operation.payload, Edit) and need in operation.payload.needs
+    ]
     host = Host(reader=reader_with(after(operations), without=[need, *map(key_of, part)]))
     result = await host.apply(part)
     assert part
     assert failed_keys(result) == dict.fromkeys(map(key_of, part), SKIPPED)
-    assert {one.message for one in result.failures} == {
+    assert {failure.message for failure in result.failures} == {
         f"it needs {describe.subject(need, describe.Names(devices={2: 'up0'}))}, which does not exist"
     }
     assert (host.route.sent, host.netfilter.sent) == ([], [])
@@ -322,7 +328,9 @@ async def test_a_skipped_operation_names_its_missing_prerequisite(need: Key) -> 
 async def test_no_root_is_created_without_all_fixed_classes(minor: int) -> None:
     operations, _ = plan()
     host = Host()
-    result = await host.apply([one for one in operations if key_of(one) != ClassKey(2, minor)])
+    result = await host.apply(
+        [operation for operation in operations if key_of(operation) != ClassKey(2, minor)]
+    )
     assert (host.route.sent, host.netfilter.sent, host.state.documents) == ([], [], {})
     codes = failed_keys(result)
     assert codes.pop(RootKey(2)) == INCOMPLETE
@@ -334,7 +342,7 @@ async def test_a_leaf_stays_while_an_element_outside_the_plan_refers_to_it() -> 
     operations, minors = plan()
     actual = after(operations)
     there, _ = plan(actual, states.node((DB,), uplinks=(UP,)))
-    part = [one for one in there if not isinstance(key_of(one), ElementKey)]
+    part = [operation for operation in there if not isinstance(key_of(operation), ElementKey)]
     web = ClassKey(2, minors["prod/web"])
     result = await Host(reader=reader_with(actual)).apply(part)
     assert failed_keys(result) == {web: SKIPPED}
@@ -366,7 +374,7 @@ async def test_a_failed_table_skips_its_elements() -> None:
 async def test_a_rejected_element_is_dropped_and_the_transaction_repeated() -> None:
     operations, _ = plan()
     bad = bytes((10, 88, 0, 10))
-    host = Host(netfilter=FakeSocket(lambda one: errno.EBUSY if bad in one.body else 0))
+    host = Host(netfilter=FakeSocket(lambda request: errno.EBUSY if bad in request.body else 0))
     result = await host.apply(operations)
     assert failed_keys(result) == {ElementKey(ElementMap.TX4, "10.88.0.10"): "EBUSY"}
     assert host.netfilter.transactions == [2, 1]
@@ -380,7 +388,9 @@ async def test_a_missing_object_counts_as_deleted_but_a_rejected_move_keeps_the_
     there, _ = plan(actual, moved)
     host = Host(
         reader=reader_with(actual),
-        netfilter=FakeSocket(lambda one: errno.EPERM if bytes((10, 88, 0, 10)) in one.body else errno.ENOENT),
+        netfilter=FakeSocket(
+            lambda request: errno.EPERM if bytes((10, 88, 0, 10)) in request.body else errno.ENOENT
+        ),
     )
     result = await host.apply(there)
     codes = failed_keys(result)
@@ -406,7 +416,7 @@ async def test_a_table_that_cannot_be_repaired_is_recreated() -> None:
     damaged = replace(spec, rules=spec.rules[1:])
     actual = TcObserved(ours={TableKey(): damaged}, roots={2: NOQUEUE})
     operations, _ = plan(actual)
-    table = [one for one in operations if one.subject == "table inet netqos"]
+    table = [operation for operation in operations if operation.subject == "table inet netqos"]
     host = Host(nft=FakeNft(Rejected("nft: File exists")))
     assert (await host.apply(table)).ok
     assert host.nft.scripts == [

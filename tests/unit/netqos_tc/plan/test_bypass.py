@@ -43,9 +43,9 @@ ROUTES = (
 
 def reported(pod: DesiredPod, *more: Route) -> list[tuple[str, str]]:
     observed = TcObserved(routes=Routes.of((*ROUTES, *more)), devices=DEVICES)
-    found = bypass.findings(states.node((pod,)), observed)
-    assert all(one.subject == f"pod {pod.name}" for one in found)
-    return [(one.code, one.message.rpartition("): ")[2]) for one in found]
+    findings = bypass.findings(states.node((pod,)), observed)
+    assert all(finding.subject == f"pod {pod.name}" for finding in findings)
+    return [(finding.code, finding.message.rpartition("): ")[2]) for finding in findings]
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_a_total_bypass_suppresses_other_findings_for_the_pod() -> None:
 
     bypassed = (finding(bypass.CODE, "pod a"), finding(bypass.PARTIAL_CODE, "pod b"))
     others = [finding("not-enforced-ingress", f"pod {name}") for name in "abc"]
-    assert [one.subject for one in bypass.without_redundant(others, bypassed)] == ["pod b", "pod c"]
+    assert [finding.subject for finding in bypass.without_redundant(others, bypassed)] == ["pod b", "pod c"]
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,7 @@ def keys(layout, kind):
 
 
 def codes(layout):
-    return [one.code for one in layout.findings]
+    return [finding.code for finding in layout.findings]
 
 
 def test_wireguard_gets_programs_and_no_tree():
@@ -72,7 +72,7 @@ def test_any_other_tunnel_gets_a_tree_for_the_limits_and_a_warning(changes, hook
 def test_only_the_option_creates_limiters():
     assert not keys(lay_out(DESIRED), LimiterKey)
     layout = lay_out(replace(DESIRED, limits_within_node=True))
-    assert [layout.specs[LimiterKey(VETH, one)].rate * 8 for one in Direction] == [10 * M, 5 * M]
+    assert [layout.specs[LimiterKey(VETH, direction)].rate * 8 for direction in Direction] == [10 * M, 5 * M]
 
 
 @pytest.mark.parametrize(

@@ -47,11 +47,15 @@ def test_any_edit_settles_and_spares_unlisted_pods(
     model = kernel()
     apply(model, first)
     early = without_pod_list(without(second, missing))
-    found, before = unlisted(early, model.observe()), set(model.specs)
+    unlisted_pods, before = unlisted(early, model.observe()), set(model.specs)
     apply(model, early)
-    if found is not None:
-        theirs = {key for key in before if isinstance(key, ClassKey | RulesKey) and key.minor in found.minors}
-        assert theirs | found.elements <= model.specs.keys()
+    if unlisted_pods is not None:
+        theirs = {
+            key
+            for key in before
+            if isinstance(key, ClassKey | RulesKey) and key.minor in unlisted_pods.minors
+        }
+        assert theirs | unlisted_pods.elements <= model.specs.keys()
     apply(model, early)
     assert apply(model, early)[0] == ()
     apply(model, second)
@@ -63,11 +67,11 @@ def test_any_edit_settles_and_spares_unlisted_pods(
 def test_a_restart_before_the_pod_list_writes_nothing(desired: DesiredState, missing: set[str]) -> None:
     model = kernel()
     apply(model, desired)
-    classified = {one.owner for one in model.observe().elements.values()}
+    classified = {element_spec.owner for element_spec in model.observe().elements.values()}
     pods = {name for name in missing if "/" in name and states.pod_uid(name) in classified}
     operations, deferred = apply(model, without_pod_list(without(desired, pods)))
     assert operations == ()
-    assert [one for one in deferred if one.concerns] == []
+    assert [operation for operation in deferred if operation.concerns] == []
 
 
 def test_levels_and_workloads_follow_the_file_beside_an_unlisted_pod() -> None:
@@ -84,8 +88,8 @@ def test_levels_and_workloads_follow_the_file_beside_an_unlisted_pod() -> None:
     moved = model.specs[ClassKey(2, leaf_of(model, "job"))]
     assert handles.minor_of(moved.parent) == handles.LEVELS[Level.L2]
     assert (unlisted_leaf in model.specs, old_leaf in model.specs) == (True, False)
-    assert unlisted_leaf in {one.payload.key for one in deferred}
-    assert [one for one in deferred if one.concerns] == []
+    assert unlisted_leaf in {operation.payload.key for operation in deferred}
+    assert [operation for operation in deferred if operation.concerns] == []
 
 
 def test_with_an_unknown_policy_the_levels_are_deferred_and_reported() -> None:
@@ -96,4 +100,4 @@ def test_with_an_unknown_policy_the_levels_are_deferred_and_reported() -> None:
     edited = states.node((WEB,), uplinks=uplinks, tx=states.direction(100 * M), complete=False)
     _, deferred = apply(model, edited)
     assert model.specs[ClassKey(2, handles.TOTAL)] == total
-    assert {concern for one in deferred for concern in one.concerns} == {"up0"}
+    assert {concern for operation in deferred for concern in operation.concerns} == {"up0"}

@@ -94,7 +94,7 @@ def with_rotated_addresses(pods: tuple[DesiredPod, ...], turn: int) -> tuple[Des
 def leaf_of(model: ModelKernel, pod: str) -> int:
     owner = owner_of(states.pod_uid(pod))
     (minor,) = {
-        one.minor for one in model.specs.values() if isinstance(one, ElementSpec) and one.owner == owner
+        spec.minor for spec in model.specs.values() if isinstance(spec, ElementSpec) and spec.owner == owner
     }
     return minor
 
@@ -115,10 +115,10 @@ def test_one_pass_converges_between_any_states(sequence: list[DesiredState]) -> 
 def test_the_order_of_pods_does_not_matter(desired: DesiredState, random: Random) -> None:
     pods = list(desired.pods)
     random.shuffle(pods)
-    one, other = kernel(), kernel()
-    apply_state(one, desired)
+    model, other = kernel(), kernel()
+    apply_state(model, desired)
     apply_state(other, replace(desired, pods=tuple(pods)))
-    assert one.specs == other.specs
+    assert model.specs == other.specs
 
 
 @settings(max_examples=60)
@@ -177,24 +177,26 @@ def incidents(desired: DesiredState, lost: Callable[[Key], bool]) -> dict[Key, s
     """Return the incident of each operation that repairs the objects selected by `lost`."""
     model = kernel()
     apply_state(model, desired)
-    last_minors = {one.owner: one.minor for one in model.specs.values() if isinstance(one, ElementSpec)}
+    last_minors = {spec.owner: spec.minor for spec in model.specs.values() if isinstance(spec, ElementSpec)}
     model.specs = {key: spec for key, spec in model.specs.items() if not lost(key)}
     made = plan(desired, model.observe(last_minors=last_minors)).operations
-    return {one.payload.key: one.incident for one in made if isinstance(one.payload, Edit)}
+    return {
+        operation.payload.key: operation.incident for operation in made if isinstance(operation.payload, Edit)
+    }
 
 
 def test_a_lost_root_is_one_incident() -> None:
     other = states.uplink("up1", index=3, tx_bps=200 * M)
-    found = incidents(states.node((WEB,), uplinks=(UP, other)), lambda key: device_of(key) == 3)
-    assert RootKey(3) in found
-    assert {device_of(key) for key in found} == {3}
-    assert {type(key) for key in found} == {RootKey, ClassKey, QueueKey, FilterKey}
-    assert set(found.values()) == {"root qdisc of up1"}
+    incident_by_key = incidents(states.node((WEB,), uplinks=(UP, other)), lambda key: device_of(key) == 3)
+    assert RootKey(3) in incident_by_key
+    assert {device_of(key) for key in incident_by_key} == {3}
+    assert {type(key) for key in incident_by_key} == {RootKey, ClassKey, QueueKey, FilterKey}
+    assert set(incident_by_key.values()) == {"root qdisc of up1"}
 
 
 def test_a_lost_table_is_one_incident() -> None:
-    found = incidents(states.node((WEB,), uplinks=(UP,)), lambda key: device_of(key) is None)
-    assert found == dict.fromkeys(
+    incident_by_key = incidents(states.node((WEB,), uplinks=(UP,)), lambda key: device_of(key) is None)
+    assert incident_by_key == dict.fromkeys(
         [
             TableKey(),
             *(ElementKey(which, "10.88.0.10") for which in (ElementMap.TX4, ElementMap.RX4)),
@@ -240,12 +242,12 @@ def test_the_move_of_a_workload_is_one_incident_of_its_new_leaf() -> None:
     }
     for key in model.observe().elements:
         moved[key] = leaves[2 if key.map.direction is Direction.TX else handles.IFB_INDEX]
-    found = {
-        one.payload.key: one.incident
-        for one in made.operations
-        if isinstance(one.payload, Edit) and one.payload.key in moved
+    incident_by_key = {
+        operation.payload.key: operation.incident
+        for operation in made.operations
+        if isinstance(operation.payload, Edit) and operation.payload.key in moved
     }
-    assert found == moved
+    assert incident_by_key == moved
 
 
 def test_deleting_a_class_depends_on_its_references() -> None:
@@ -260,12 +262,12 @@ def test_deleting_a_class_depends_on_its_references() -> None:
     assert isinstance(spec, ClassSpec)
     group = handles.minor_of(spec.parent)
     made = apply_state(model, states.node((), uplinks=(UP,)))
-    found = needed(made)
+    needed_incidents = needed(made)
     chain = {f"chain r{leaf:x}tx"}
     elements = {"element 10.88.0.10 of map tx4", "element fd00:88::10 of map tx6"}
-    assert found[ClassKey(2, rule_class)] == chain
-    assert found[ClassKey(2, leaf)] == elements
-    assert found[ClassKey(2, group)] == chain | elements
+    assert needed_incidents[ClassKey(2, rule_class)] == chain
+    assert needed_incidents[ClassKey(2, leaf)] == elements
+    assert needed_incidents[ClassKey(2, group)] == chain | elements
 
 
 def test_deleting_a_set_depends_on_all_chains_that_use_it() -> None:
@@ -291,7 +293,7 @@ def test_deleting_the_ifb_depends_on_its_redirects() -> None:
 
 def ruled(pod: DesiredPod, first_port: int, dscp: int) -> DesiredPod:
     """Add a rule with enough ports to need a set."""
-    ports = tuple(PortRange(low=first_port + 2 * one, high=first_port + 2 * one) for one in range(9))
+    ports = tuple(PortRange(low=first_port + 2 * number, high=first_port + 2 * number) for number in range(9))
     rule = Rule(matches=(PortMatch(ranges=ports, protocol=Protocol.TCP),), dscp=dscp)
     return replace(pod, rules=PerDirection(tx=(rule,), rx=()))
 
@@ -299,9 +301,9 @@ def ruled(pod: DesiredPod, first_port: int, dscp: int) -> DesiredPod:
 def needed(made: Plan) -> dict[Key, set[str]]:
     """Return the incidents that each operation depends on."""
     return {
-        one.payload.key: {one.incident, *one.awaits}
-        for one in made.operations
-        if isinstance(one.payload, Edit)
+        operation.payload.key: {operation.incident, *operation.awaits}
+        for operation in made.operations
+        if isinstance(operation.payload, Edit)
     }
 
 
@@ -313,12 +315,12 @@ def test_deferring_any_incidents_leaves_a_valid_plan(
     """Delete any of two egress trees and the table, then defer arbitrary incidents of the repair."""
     model = kernel()
     other = replace(UP, name=IfName("up1"), index=3)
-    first, second = (replace(one, uplinks=(*one.uplinks, other)) for one in (first, second))
+    first, second = (replace(state, uplinks=(*state.uplinks, other)) for state in (first, second))
     apply_state(model, first)
     lost = data.draw(st.sets(st.sampled_from([2, 3, None])))
     model.specs = {key: spec for key, spec in model.specs.items() if device_of(key) not in lost}
     made = plan(second, model.observe())
-    incidents = sorted({one.incident for one in made.operations})
+    incidents = sorted({operation.incident for operation in made.operations})
     held = data.draw(st.sets(st.sampled_from(incidents), max_size=3)) if incidents else set()
     model.apply(made.operations, held=held)
 
@@ -343,7 +345,7 @@ def test_foreign_filters_are_deleted_first_then_classes_bottom_up() -> None:
     }
     made = apply_state(model, desired)
     assert model.specs == before
-    assert [one.subject for one in made.operations] == [
+    assert [operation.subject for operation in made.operations] == [
         "filter 50 on up0",
         "filter 1 of class 4e51:10 on up0",
         "filter 1 of chain 7 on up0",
@@ -351,15 +353,21 @@ def test_foreign_filters_are_deleted_first_then_classes_bottom_up() -> None:
         "class 4e51:99 on up0",
         "class 4e51:98 on up0",
     ]
-    found = {one.subject: one.incident for one in made.operations}
-    assert found.pop("class 4e51:99 on up0") == "class 4e51:9 on up0", (
+    incident_by_subject = {operation.subject: operation.incident for operation in made.operations}
+    assert incident_by_subject.pop("class 4e51:99 on up0") == "class 4e51:9 on up0", (
         "a parent cannot be deleted before its child"
     )
-    assert all(subject == incident for subject, incident in found.items())
-    (finding,) = [one for one in made.findings if one.code == "foreign-in-our-tree"]
+    assert all(subject == incident for subject, incident in incident_by_subject.items())
+    (finding,) = [
+        candidate_finding
+        for candidate_finding in made.findings
+        if candidate_finding.code == "foreign-in-our-tree"
+    ]
     assert (finding.severity, finding.subject) == (Severity.ERROR, "up2")
     assert " and 1 more:" in finding.message
-    assert "foreign-in-our-tree" not in {one.code for one in plan(desired, model.observe()).findings}
+    assert "foreign-in-our-tree" not in {
+        later_finding.code for later_finding in plan(desired, model.observe()).findings
+    }
 
 
 @pytest.mark.parametrize("changes", [{"kind": "bpf"}, {"more": 1}, {"minor": 0}])
@@ -372,8 +380,10 @@ def test_a_foreign_filter_at_a_managed_preference_is_replaced(changes: dict[str,
     assert isinstance(managed, FilterSpec)
     model.specs[FilterKey(2, 4)] = replace(managed, **changes)
     made = apply_state(model, desired)
-    assert [(one.verb, one.subject) for one in made.operations] == [(Verb.CHANGE, "filter 4 on up0")]
-    assert all(one.detail for one in made.operations)
+    assert [(operation.verb, operation.subject) for operation in made.operations] == [
+        (Verb.CHANGE, "filter 4 on up0")
+    ]
+    assert all(operation.detail for operation in made.operations)
     assert model.specs == before
 
 
@@ -384,7 +394,11 @@ def test_a_pod_that_changes_its_level_gets_a_new_leaf_before_the_old_one_goes() 
     made = apply_state(model, states.node((replace(WEB, level=Level.L2),), uplinks=(UP,)))
     new = leaf_of(model, "prod/web")
     assert new != old
-    order = [(one.verb, one.payload.key) for one in made.operations if isinstance(one.payload, Edit)]
+    order = [
+        (operation.verb, operation.payload.key)
+        for operation in made.operations
+        if isinstance(operation.payload, Edit)
+    ]
     created = order.index((Verb.CREATE, ClassKey(2, new)))
     moved = [order.index((Verb.CHANGE, key)) for _verb, key in order if isinstance(key, ElementKey)]
     deleted = order.index((Verb.DELETE, ClassKey(2, old)))
@@ -405,8 +419,8 @@ def test_a_reused_address_is_remapped_in_an_incomplete_state() -> None:
         apply_state(model, early)
         assert not plan(early, model.observe())
         assert kept.items() <= model.specs.items()
-        given_to = {key.value: one.owner for key, one in model.observe().elements.items()}
-        assert {given_to[one] for one in young.addresses} == {young.uid}
+        given_to = {key.value: element_spec.owner for key, element_spec in model.observe().elements.items()}
+        assert {given_to[address] for address in young.addresses} == {young.uid}
         leaf = model.specs[ClassKey(2, leaf_of(model, "ns/young"))]
         assert isinstance(leaf, ClassSpec)
         assert leaf.ceil * 8 == 95 * M
@@ -420,9 +434,9 @@ def test_a_new_limit_changes_the_leaf_in_place() -> None:
         model, states.node((replace(WEB, limits_bps=replace(WEB.limits_bps, tx=20 * M)),), uplinks=(UP,))
     )
     leaf = ClassKey(2, leaf_of(model, "prod/web"))
-    edits = [one.payload for one in made.operations if isinstance(one.payload, Edit)]
+    edits = [operation.payload for operation in made.operations if isinstance(operation.payload, Edit)]
     assert {edit.key for edit in edits} == {leaf, QueueKey(2, leaf.minor)}
-    assert [one.verb for one in made.operations] == [Verb.CHANGE, Verb.CHANGE]
+    assert [operation.verb for operation in made.operations] == [Verb.CHANGE, Verb.CHANGE]
     spec = model.specs[leaf]
     assert isinstance(spec, ClassSpec)
     assert spec.ceil == 2_500_000
@@ -465,11 +479,13 @@ def test_duplicate_and_invalid_addresses_are_reported_and_skipped() -> None:
     mapped = states.pod("ns/mapped", addresses=("::ffff:10.88.0.8",))
     model = kernel()
     made = apply_state(model, states.node((WEB, twice, odd, mapped), uplinks=(UP,)))
-    owners = {key.value: one.owner for key, one in model.observe().elements.items()}
+    owners = {key.value: element_spec.owner for key, element_spec in model.observe().elements.items()}
     assert owners["10.88.0.10"] == WEB.uid
     assert owners["10.88.0.9"] == odd.uid
     assert owners["10.88.0.8"] == mapped.uid
-    codes = sorted((one.code, one.subject) for one in made.findings if one.subject.startswith("pod"))
+    codes = sorted(
+        (finding.code, finding.subject) for finding in made.findings if finding.subject.startswith("pod")
+    )
     assert codes == [*[("bad-address", "pod ns/odd")] * 4, ("claimed-twice", "pod ns/twice")]
 
 
@@ -490,7 +506,9 @@ def test_host_network_pods_are_classified_by_cgroup_only() -> None:
         ElementKey(ElementMap.CG3, 77): ElementSpec(minor=leaf_of(model, "ns/agent"), owner=hosted.uid),
         ElementKey(ElementMap.CG2, 5): ElementSpec(minor=handles.CRITICAL, owner=CRITICAL_OWNER),
     }
-    codes = {(one.code, one.subject) for one in made.findings if one.subject.startswith("pod")}
+    codes = {
+        (finding.code, finding.subject) for finding in made.findings if finding.subject.startswith("pod")
+    }
     assert codes == {
         ("pending", "pod ns/waiting"),
         ("not-enforced-cgroup", "pod ns/deep"),
@@ -519,7 +537,10 @@ def test_l0s_adjusted_ceiling_is_kept_within_its_range(ceil: int, is_kept: bool)
     shape = params.inner_at(spec.rate, ceil, mtu=1500)
     model.specs[key] = replace(spec, ceil=ceil, cbuffer=shape.cbuffer)
     made = plan(desired, model.observe())
-    assert bool([one for one in made.operations if one.subject == "class 4e51:10 on up0"]) is not is_kept
+    assert (
+        bool([operation for operation in made.operations if operation.subject == "class 4e51:10 on up0"])
+        is not is_kept
+    )
 
 
 def test_turning_qos_off_resets_priorities_and_ceilings() -> None:
@@ -534,10 +555,12 @@ def test_turning_qos_off_resets_priorities_and_ceilings() -> None:
     model.specs[key] = replace(spec, ceil=70_000_000)
     apply_state(model, states.switched_off(desired))
     levels = [model.specs[ClassKey(2, minor)] for minor in handles.LEVELS.values()]
-    assert {(one.rate, one.ceil) for one in levels if isinstance(one, ClassSpec)} == {(1000, 125_000_000)}
+    assert {
+        (level_class.rate, level_class.ceil) for level_class in levels if isinstance(level_class, ClassSpec)
+    } == {(1000, 125_000_000)}
     leaves = {model.specs[ClassKey(2, leaf_of(model, name))] for name in ("prod/web", "ns/slow")}
-    assert {one.prio for one in leaves if isinstance(one, ClassSpec)} == {1}
-    assert {one.ceil for one in leaves if isinstance(one, ClassSpec)} == {125_000_000, 125_000}
+    assert {leaf.prio for leaf in leaves if isinstance(leaf, ClassSpec)} == {1}
+    assert {leaf.ceil for leaf in leaves if isinstance(leaf, ClassSpec)} == {125_000_000, 125_000}
 
 
 def test_with_an_unknown_total_only_limits_apply() -> None:
@@ -603,13 +626,20 @@ def test_the_fixed_leaves() -> None:
     up = states.uplink(index=2, tx_bps=total_bps)
     model = kernel()
     apply_state(model, states.node((WEB,), uplinks=(up,), tx=states.direction(total_bps)))
-    found = {}
+    leaf_parameters = {}
     for key, spec in model.specs.items():
         queue = model.specs.get(QueueKey(2, key.minor)) if isinstance(key, ClassKey) else None
         if isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and isinstance(queue, LeafQueueSpec):
             parent = handles.minor_of(spec.parent)
-            found[key.minor] = (parent, spec.rate * 8, spec.ceil * 8, spec.prio, spec.quantum, queue.limit)
-    assert found == {
+            leaf_parameters[key.minor] = (
+                parent,
+                spec.rate * 8,
+                spec.ceil * 8,
+                spec.prio,
+                spec.quantum,
+                queue.limit,
+            )
+    assert leaf_parameters == {
         0xC: (0x1, 1 * M, 625 * M, 0, 15_000, 16_384),
         0x10C: (0x10, 50 * M, 10 * G, 0, 278_704, 12_500_719),
         0x10E: (0x10, 50 * M, 10 * G, 0, 278_704, 12_500_719),
@@ -640,7 +670,7 @@ def test_which_roots_are_taken_over(root: Root, is_taken: bool) -> None:
     model = ModelKernel({2: root})
     made = apply_state(model, states.node((WEB,), uplinks=(UP,)))
     assert (RootKey(2) in model.specs) is is_taken
-    assert ("foreign-root-qdisc" in {one.code for one in made.findings}) is not is_taken
+    assert ("foreign-root-qdisc" in {finding.code for finding in made.findings}) is not is_taken
     assert any(device_of(key) == 2 for key in model.specs) is is_taken
 
 

@@ -49,12 +49,12 @@ def apply(kernel, desired, features=None, **observed):
 
 
 def codes(plan):
-    return {(one.code, one.subject, one.severity.value) for one in plan.layout.findings}
+    return {(finding.code, finding.subject, finding.severity.value) for finding in plan.layout.findings}
 
 
 def edge_operation(operations):
-    (found,) = (one for one in operations if one.payload.key == EdgeKey())
-    return found
+    (operation,) = (candidate for candidate in operations if candidate.payload.key == EdgeKey())
+    return operation
 
 
 def test_a_node_that_uses_neither_feature_gets_no_table(kernel):
@@ -73,7 +73,11 @@ def test_a_veth_pod_that_loses_its_route_causes_no_table(kernel):
 
 def test_only_addresses_without_a_device_get_elements(kernel):
     apply(kernel, node(VETH, MACVLAN))
-    elements = {(one.set, one.key) for one in kernel.specs[EdgeKey()].elements if one.set in ADDRESS_SETS}
+    elements = {
+        (set_element.set, set_element.key)
+        for set_element in kernel.specs[EdgeKey()].elements
+        if set_element.set in ADDRESS_SETS
+    }
     assert elements == {
         *((name, "198.18.0.10") for name in ("tx4", "rx4")),
         *((name, "fd00:18::10") for name in ("tx6", "rx6")),
@@ -100,7 +104,7 @@ def test_an_unconfirmed_address_beside_a_veth_leaves_ingress_unenforced(kernel):
         "address-bypasses",
         "not-enforced-ingress",
     }
-    assert {one.set for one in kernel.specs[EdgeKey()].elements} == {
+    assert {set_element.set for set_element in kernel.specs[EdgeKey()].elements} == {
         "tx4",
         "rx4",
         "siblings4",
@@ -145,7 +149,7 @@ def test_tunnels_get_chains_for_connections_only(kernel):
     spec = kernel.specs[EdgeKey()]
     by_address = {rule.chain for rule, text in zip(spec.rules, spec.texts, strict=True) if "@rx4" in text}
     assert by_address == {"in2"}
-    assert {one.name for one in spec.chains if "flannel.1" in one.devices} == {
+    assert {chain.name for chain in spec.chains if "flannel.1" in chain.devices} == {
         "in9",
         "out9",
     }

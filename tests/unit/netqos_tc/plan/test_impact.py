@@ -23,7 +23,7 @@ from netqos_tc.model.specs import (
 from netqos_tc.plan.impact import is_vital
 
 TABLE = table.table_spec(cgroups=True)
-OUTPUT = next(one for one in TABLE.chains if one.name == "output")
+OUTPUT = next(chain for chain in TABLE.chains if chain.name == "output")
 ROOT_SPEC = RootSpec(default_minor=handles.UNKNOWN)
 CLASS = ClassSpec(parent=handles.ROOT, rate=1000, ceil=2000, buffer=9, cbuffer=9, prio=0, quantum=9)
 QUEUE = LeafQueueSpec(limit=70_000)

@@ -76,9 +76,9 @@ def minor_of(model: ModelKernel, address: str, which: ElementMap = ElementMap.RX
 
 def ingress_findings(made: Plan) -> dict[str, tuple[Severity, str]]:
     return {
-        one.subject: (one.severity, one.message)
-        for one in made.findings
-        if one.code == "not-enforced-ingress"
+        finding.subject: (finding.severity, finding.message)
+        for finding in made.findings
+        if finding.code == "not-enforced-ingress"
     }
 
 
@@ -87,13 +87,20 @@ def test_the_ingress_tree() -> None:
     model = kernel()
     apply_state(model, node())
     web, bulk = minor_of(model, "10.88.0.10"), minor_of(model, "10.88.0.12")
-    found = {}
+    class_parameters = {}
     for key, spec in model.specs.items():
         if isinstance(key, ClassKey) and key.ifindex == IFB and isinstance(spec, ClassSpec):
             queue = model.specs.get(QueueKey(IFB, key.minor))
             limit = queue.limit if isinstance(queue, LeafQueueSpec) else None
-            found[key.minor] = (spec.parent, spec.rate * 8, spec.ceil * 8, spec.prio, spec.quantum, limit)
-    assert found == {
+            class_parameters[key.minor] = (
+                spec.parent,
+                spec.rate * 8,
+                spec.ceil * 8,
+                spec.prio,
+                spec.quantum,
+                limit,
+            )
+    assert class_parameters == {
         0x1: (0x4E520000, 4 * G, 4 * G, None, None, None),
         0x10: (0x4E520001, 2 * G, 4 * G, None, None, None),
         0x11: (0x4E520001, 1200 * M, 4 * G, None, None, None),
@@ -113,21 +120,26 @@ def test_a_workload_has_one_minor_in_both_directions() -> None:
     apply_state(model, node())
     for address, versions in (("10.88.0.10", 4), ("fd00:88::10", 6)):
         maps = (ElementMap.TX4, ElementMap.RX4) if versions == 4 else (ElementMap.TX6, ElementMap.RX6)
-        assert {minor_of(model, address, one) for one in maps} == {minor_of(model, "10.88.0.10")}
-    assert {ClassKey(one, minor_of(model, "10.88.0.10")) for one in (2, IFB)} <= model.specs.keys()
+        assert {minor_of(model, address, element_map) for element_map in maps} == {
+            minor_of(model, "10.88.0.10")
+        }
+    assert {ClassKey(ifindex, minor_of(model, "10.88.0.10")) for ifindex in (2, IFB)} <= model.specs.keys()
 
 
 def test_redirects_are_created_last_and_deleted_first() -> None:
     model = kernel()
     there = apply_state(model, node()).operations
     back = apply_state(model, NOTHING).operations
-    keys = [[one.payload.key for one in part if isinstance(one.payload, Edit)] for part in (there, back)]
+    keys = [
+        [operation.payload.key for operation in part if isinstance(operation.payload, Edit)]
+        for part in (there, back)
+    ]
     assert keys[0].index(LinkKey(IFB)) < keys[0].index(RootKey(IFB)) < keys[0].index(ClassKey(IFB, 0xE))
     assert keys[0][-1] == RedirectKey(PORT)
     assert keys[1][0] == RedirectKey(PORT)
     assert keys[1].index(LinkKey(IFB)) > keys[1].index(RedirectKey(PORT))
     assert not [key for key in keys[1] if isinstance(key, ClassKey | RootKey) and key.ifindex == IFB]
-    assert {one.verb for one in back} == {Verb.DELETE}
+    assert {operation.verb for operation in back} == {Verb.DELETE}
     assert model.specs == {}
 
 
@@ -136,7 +148,7 @@ def test_only_a_direction_with_levels_or_limits_is_shaped() -> None:
     egress = replace(node(WEB), directions=replace(node().directions, rx=states.direction(None)))
     apply_state(model, egress)
     assert {device_of(key) for key in model.specs} == {2, None}
-    assert {one.map.direction for one in model.observe().elements} == {Direction.TX}
+    assert {element_key.map.direction for element_key in model.observe().elements} == {Direction.TX}
     ingress = states.switched_off(node(BULK))
     apply_state(model, ingress)
     assert {device_of(key) for key in model.specs} == {IFB, PORT, None}
@@ -159,8 +171,8 @@ def test_a_deleted_ifb_and_its_redirects_are_one_incident() -> None:
     model.specs[RedirectKey(PORT)] = RedirectSpec(target=0, owns_hook=True)
     made = apply_state(model, desired)
     assert model.specs == before
-    assert {one.incident for one in made.operations} == {"device netqos-ifb"}
-    (redirect,) = [one for one in made.operations if one.subject.startswith("redirect")]
+    assert {operation.incident for operation in made.operations} == {"device netqos-ifb"}
+    (redirect,) = [operation for operation in made.operations if operation.subject.startswith("redirect")]
     assert redirect.detail == "target deleted device (managed clsact) -> netqos-ifb (managed clsact)"
     assert redirect.is_vital
 
@@ -172,24 +184,28 @@ def test_each_operation_names_the_subjects_it_affects() -> None:
     layout = build_layout(desired, observed, Options(), KernelFeatures())
     names = layout.names({2: "up0"})
     made = diff.operations(layout.specs, observed, names, complete=True)
-    found = {one.payload.key: one.concerns for one in made if isinstance(one.payload, Edit)}
+    concerns = {
+        operation.payload.key: operation.concerns for operation in made if isinstance(operation.payload, Edit)
+    }
     model.apply(made)
     web, web_rx = minor_of(model, "10.88.0.10", ElementMap.TX4), minor_of(model, "10.88.0.10")
     assert {
-        key: found[key] for key in (LinkKey(IFB), RootKey(IFB), ClassKey(IFB, handles.LOCAL))
+        key: concerns[key] for key in (LinkKey(IFB), RootKey(IFB), ClassKey(IFB, handles.LOCAL))
     } == dict.fromkeys((LinkKey(IFB), RootKey(IFB), ClassKey(IFB, handles.LOCAL)), ("rx",))
-    assert found[RootKey(2)] == found[ClassKey(2, handles.L0)] == ("up0",)
-    assert found[ClassKey(2, web)] == found[QueueKey(IFB, web_rx)] == ("pod prod/web",)
-    assert found[ElementKey(ElementMap.RX4, "10.88.0.12")] == ("pod ns/bulk",)
-    assert found[RedirectKey(PORT)] == ("pod prod/web", "pod ns/bulk")
-    assert found[TableKey()] == ()
-    denied = {one.payload.key: one.denies for one in made if isinstance(one.payload, Edit)}
+    assert concerns[RootKey(2)] == concerns[ClassKey(2, handles.L0)] == ("up0",)
+    assert concerns[ClassKey(2, web)] == concerns[QueueKey(IFB, web_rx)] == ("pod prod/web",)
+    assert concerns[ElementKey(ElementMap.RX4, "10.88.0.12")] == ("pod ns/bulk",)
+    assert concerns[RedirectKey(PORT)] == ("pod prod/web", "pod ns/bulk")
+    assert concerns[TableKey()] == ()
+    denied = {
+        operation.payload.key: operation.denies for operation in made if isinstance(operation.payload, Edit)
+    }
     assert denied[ClassKey(2, web)] == denied[QueueKey(2, web)] == "egress"
     assert denied[ElementKey(ElementMap.TX4, "10.88.0.12")] == "egress"
     assert denied[QueueKey(IFB, web_rx)] == denied[RedirectKey(PORT)] == "ingress"
     assert denied[TableKey()] == denied[RootKey(2)] == denied[ClassKey(IFB, handles.LOCAL)] == ""
     gone = diff.operations({}, model.observe(), describe.Names(), complete=True)
-    assert {one.concerns for one in gone if one.subject.startswith("redirect")} == {
+    assert {operation.concerns for operation in gone if operation.subject.startswith("redirect")} == {
         (f"redirect at the egress of device {PORT}",)
     }
 
@@ -214,9 +230,9 @@ def test_a_workload_without_a_local_interface_is_reported(device: int | None, re
         },
     )
     made = plan(node(replace(WEB, addresses=("10.88.0.10",))), observed)
-    assert not [one for one in made.operations if one.subject.startswith("redirect")]
+    assert not [operation for operation in made.operations if operation.subject.startswith("redirect")]
     if device == 2:
-        assert "not-enforced-bypass" in {one.code for one in made.findings}
+        assert "not-enforced-bypass" in {finding.code for finding in made.findings}
     else:
         assert ingress_findings(made) == {
             "pod prod/web": (Severity.WARNING, f"not enforced: its ingress; {reason}")
@@ -237,10 +253,12 @@ def test_a_workload_without_a_local_interface_is_reported(device: int | None, re
 def test_foreign_filters_at_a_hook_keep_working(hook: Hook, owns: bool | None, code: str | None) -> None:
     observed = replace(kernel().observe(), hooks={PORT: hook})
     made = plan(node(), observed)
-    edits = [one.payload for one in made.operations if isinstance(one.payload, Edit)]
+    edits = [operation.payload for operation in made.operations if isinstance(operation.payload, Edit)]
     expected = None if owns is None else RedirectSpec(target=IFB, owns_hook=owns)
-    assert next((one.after for one in edits if one.key == RedirectKey(PORT)), None) == expected
-    codes = {one.subject: one.code for one in made.findings if one.code != "source-not-verified"}
+    assert next((edit.after for edit in edits if edit.key == RedirectKey(PORT)), None) == expected
+    codes = {
+        finding.subject: finding.code for finding in made.findings if finding.code != "source-not-verified"
+    }
     pods = dict.fromkeys(("pod prod/web", "pod ns/bulk"), "not-enforced-ingress")
     if owns is None:
         assert codes == {"veth1": code, **pods}
@@ -250,14 +268,22 @@ def test_foreign_filters_at_a_hook_keep_working(hook: Hook, owns: bool | None, c
 
 def test_the_clsact_stays_managed_when_only_the_redirect_is_deleted() -> None:
     observed = replace(kernel().observe(), hooks={PORT: Hook(has_clsact=True)}, own_hooks=frozenset({PORT}))
-    edits = [one.payload for one in plan(node(), observed).operations if isinstance(one.payload, Edit)]
-    assert RedirectSpec(target=IFB, owns_hook=True) in [one.after for one in edits]
+    edits = [
+        operation.payload
+        for operation in plan(node(), observed).operations
+        if isinstance(operation.payload, Edit)
+    ]
+    assert RedirectSpec(target=IFB, owns_hook=True) in [edit.after for edit in edits]
 
 
 def test_a_foreign_device_with_the_ifbs_name_is_left_alone() -> None:
     observed = replace(kernel().observe(), foreign_ifb="there is a device netqos-ifb (index 9)")
     made = plan(node(), observed)
-    assert {device_of(one.payload.key) for one in made.operations if isinstance(one.payload, Edit)} == {
+    assert {
+        device_of(operation.payload.key)
+        for operation in made.operations
+        if isinstance(operation.payload, Edit)
+    } == {
         2,
         None,
     }
@@ -271,7 +297,7 @@ def test_redirects_follow_the_ports_of_a_bridge() -> None:
     apply_state(model, node())
     model.devices |= {60: Device(name="veth2", kind="veth", master=BRIDGE)}
     made = apply_state(model, node())
-    assert [one.subject for one in made.operations] == ["redirect at the egress of device 60"]
+    assert [operation.subject for operation in made.operations] == ["redirect at the egress of device 60"]
     del model.devices[60]
     model.devices[PORT] = replace(model.devices[PORT], master=0)
     made = apply_state(model, node())
@@ -297,9 +323,11 @@ def test_a_blocked_bridge_port_affects_only_its_pod(
     observed = replace(model.observe(), hooks={60: Hook(has_ingress=True)}, ports=ports)
     made = plan(node(), observed)
     assert ingress_findings(made).keys() - {"veth2"} == denied
-    assert {one.subject for one in made.findings if one.code == "port-not-known"} == unsure
-    assert all("1 of 2 ports" in one.message for one in made.findings if one.subject in unsure)
+    assert {finding.subject for finding in made.findings if finding.code == "port-not-known"} == unsure
+    assert all("1 of 2 ports" in finding.message for finding in made.findings if finding.subject in unsure)
     created = {
-        one.payload.key for one in made.operations if isinstance(one.payload, Edit) and one.payload.after
+        operation.payload.key
+        for operation in made.operations
+        if isinstance(operation.payload, Edit) and operation.payload.after
     }
     assert {key for key in created if isinstance(key, RedirectKey)} == {RedirectKey(PORT)}

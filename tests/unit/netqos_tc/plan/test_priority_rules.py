@@ -28,15 +28,15 @@ def rewrite(*values: int, runs_later: bool = True, is_known: bool = True) -> Pri
 
 def test_a_finding_names_the_rule_its_hook_the_class_and_the_commands() -> None:
     setter = rewrite(WEB)
-    (found,) = priority_rules.findings([setter], LEAVES)
-    assert (found.code, found.severity, found.subject) == (
+    (finding,) = priority_rules.findings([setter], LEAVES)
+    assert (finding.code, finding.severity, finding.subject) == (
         "class-set-by-others",
         Severity.ERROR,
         setter.subject,
     )
-    assert setter.place in found.message
-    assert "4e51:1001 of ns/web, L0" in found.message
-    assert found.hint.split("`")[1::2] == [setter.list_command, setter.delete_command]
+    assert setter.place in finding.message
+    assert "4e51:1001 of ns/web, L0" in finding.message
+    assert finding.hint.split("`")[1::2] == [setter.list_command, setter.delete_command]
 
 
 @pytest.mark.parametrize(
@@ -57,31 +57,31 @@ def test_a_finding_names_the_rule_its_hook_the_class_and_the_commands() -> None:
     ],
 )
 def test_severity_follows_the_effect(setter: PriorityRewrite, expected: tuple[Severity, str] | None) -> None:
-    found = priority_rules.findings([setter], LEAVES)
-    assert [one.severity for one in found] == ([expected[0]] if expected else [])
-    assert expected is None or expected[1] in found[0].message
+    findings = priority_rules.findings([setter], LEAVES)
+    assert [finding.severity for finding in findings] == ([expected[0]] if expected else [])
+    assert expected is None or expected[1] in findings[0].message
 
 
 def test_findings_are_capped_and_sorted_by_severity() -> None:
-    found = priority_rules.findings([*(rewrite(5) for _ in range(300)), rewrite(WEB)], LEAVES)
-    assert (len(found), found[0].severity) == (11, Severity.ERROR)
-    assert (found[-1].code, found[-1].severity, found[-1].subject) == (
+    findings = priority_rules.findings([*(rewrite(5) for _ in range(300)), rewrite(WEB)], LEAVES)
+    assert (len(findings), findings[0].severity) == (11, Severity.ERROR)
+    assert (findings[-1].code, findings[-1].severity, findings[-1].subject) == (
         "class-set-by-others",
         Severity.WARNING,
         "others",
     )
-    assert found[-1].message.startswith("291 more")
+    assert findings[-1].message.startswith("291 more")
 
 
 def test_tc_filters_override_the_classification() -> None:
     hooks = {3: Hook(edits=((7, WEB), (9, None))), 4: Hook()}
     names = {3: "eth0", 4: "veth1"}
-    found = priority_rules.findings(priority_rules.of_hooks(hooks, names.__getitem__), LEAVES)
-    assert [(one.severity, one.subject) for one in found] == [
+    findings = priority_rules.findings(priority_rules.of_hooks(hooks, names.__getitem__), LEAVES)
+    assert [(finding.severity, finding.subject) for finding in findings] == [
         (Severity.ERROR, "filter 7 at the egress of eth0"),
         (Severity.WARNING, "filter 9 at the egress of eth0"),
     ]
-    assert "`tc filter del dev eth0 egress pref 7`" in found[0].hint
+    assert "`tc filter del dev eth0 egress pref 7`" in findings[0].hint
 
 
 @given(st.integers(0, 255), st.integers(0, 12), st.integers(-400, 400))

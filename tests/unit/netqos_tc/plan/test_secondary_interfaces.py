@@ -46,13 +46,13 @@ def route(text, device):
 def test_a_pod_gets_the_host_routes_of_its_other_veth_pairs(namespaces, routes, listed, expected):
     observed = TcObserved(
         devices={
-            index: Device(name=f"d{index}", kind="veth", peer_namespace=one)
-            for index, one in namespaces.items()
+            index: Device(name=f"d{index}", kind="veth", peer_namespace=namespace)
+            for index, namespace in namespaces.items()
         },
-        routes=Routes.of(route(*one) for one in routes.items()),
+        routes=Routes.of(route(*network_and_device) for network_and_device in routes.items()),
     )
     desired, findings = with_addresses(
         replace(NOTHING, uplinks=(UPLINK,), pods=tuple(map(pod, listed))), observed
     )
-    assert [one.addresses for one in desired.pods] == expected
+    assert [desired_pod.addresses for desired_pod in desired.pods] == expected
     assert bool(findings) == (len(expected[0]) > 1)

@@ -135,7 +135,7 @@ def test_forwards_requests_and_responses(
 
 def test_one_connection_carries_many_requests(proxy: FaultProxy, client: http.client.HTTPConnection) -> None:
     assert [fetch(client, f"/list?n={n}") for n in range(3)] == [(200, LIST)] * 3
-    assert [one.query for one in proxy.requests] == [{"n": "0"}, {"n": "1"}, {"n": "2"}]
+    assert [request.query for request in proxy.requests] == [{"n": "0"}, {"n": "1"}, {"n": "2"}]
     assert proxy.connections == 1
 
 
@@ -165,7 +165,7 @@ def test_substitutes_a_reply_the_given_number_of_times(
     assert (document["code"], document["reason"]) == (429, "TooManyRequests")
     assert document["details"] == {"retryAfterSeconds": 7}
     assert [fetch(client)[0] for _ in range(2)] == [429, 200]
-    assert [one.status for one in proxy.requests] == [429, 429, 200]
+    assert [request.status for request in proxy.requests] == [429, 429, 200]
 
 
 @pytest.mark.parametrize("code", [401, 403, 404, 409, 410, 500, 503])
@@ -173,9 +173,9 @@ def test_errors_are_kubernetes_status_objects(
     client: http.client.HTTPConnection, proxy: FaultProxy, code: int
 ) -> None:
     proxy.answer(status(code))
-    found, content = fetch(client)
+    response_status, content = fetch(client)
     document = json.loads(content)
-    assert (found, document["kind"], document["status"], document["code"]) == (
+    assert (response_status, document["kind"], document["status"], document["code"]) == (
         code,
         "Status",
         "Failure",
@@ -188,9 +188,9 @@ def test_rules_apply_only_to_matching_requests(client: http.client.HTTPConnectio
     proxy.answer(status(500), method="POST")
     proxy.answer(gone(), path="/pods", watch=True)
     assert fetch(client, "/pods") == (200, LIST)
-    found, content = fetch(client, "/pods?watch=1")
+    response_status, content = fetch(client, "/pods?watch=1")
     event = json.loads(content)
-    assert (found, event["type"], event["object"]["code"]) == (200, "ERROR", 410)
+    assert (response_status, event["type"], event["object"]["code"]) == (200, "ERROR", 410)
     assert fetch(client, method="POST", body=b"x")[0] == 500
     proxy.clear()
     assert fetch(client, method="POST", body=b"x") == (200, b"got x")

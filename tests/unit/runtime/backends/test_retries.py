@@ -17,9 +17,12 @@ def operation(subject: str, *concerns: str, denies: str = "", awaits: tuple[str,
 def reported(
     *failed: Operation, postponed: dict[str, tuple[retries.Denied, ...]] | None = None
 ) -> dict[tuple[str, str], str]:
-    failures = [Failure(operation=one, code="EPERM", message="no") for one in failed]
-    found = retries.findings(failures, postponed or {}, why=WHY, hint=STEP)
-    return {(one.code, one.subject): one.message.removeprefix("not enforced: ") for one in found}
+    failures = [Failure(operation=operation, code="EPERM", message="no") for operation in failed]
+    findings = retries.findings(failures, postponed or {}, why=WHY, hint=STEP)
+    return {
+        (finding.code, finding.subject): finding.message.removeprefix("not enforced: ")
+        for finding in findings
+    }
 
 
 def test_one_node_wide_object_makes_the_whole_incident_node_wide() -> None:
@@ -59,9 +62,9 @@ def test_same_reason_in_both_directions_gives_one_finding() -> None:
 
 
 def test_workload_gets_a_warning_and_device_an_error() -> None:
-    found = list(retries.findings((), {"root": (("not-enforced", "up0"), TX)}, why=WHY, hint=STEP))
-    assert [type(one) for one in found] == [Finding, Finding]
-    assert found == [
+    findings = list(retries.findings((), {"root": (("not-enforced", "up0"), TX)}, why=WHY, hint=STEP))
+    assert [type(finding) for finding in findings] == [Finding, Finding]
+    assert findings == [
         error("not-enforced", "up0", f"not enforced: root differs from the desired state: {WHY}", hint=STEP),
         warning(*TX, f"not enforced: its egress; root differs from the desired state: {WHY}", hint=STEP),
     ]

@@ -73,8 +73,8 @@ async def test_changed_policies_get_a_new_fast_path(clock: FakeClock) -> None:
     def policies(_desired: DesiredState, path: FastPath) -> dict[Unit, LoopPolicy]:
         levels = states.TX.levels
         assert levels is not None
-        one = LoopPolicy(total_bps=totals_bps[0] * states.M, bands=levels, lends=True, headroom=0.0)
-        return dict.fromkeys(path.units, one)
+        loop_policy = LoopPolicy(total_bps=totals_bps[0] * states.M, bands=levels, lends=True, headroom=0.0)
+        return dict.fromkeys(path.units, loop_policy)
 
     loop = FastLoop("fake", LoopSettings(), on_lost=lambda _reason: None)
     runner, paths = BackendRunner(backend, loop, policies, clock), []
@@ -112,7 +112,7 @@ async def test_failed_write_is_reported_and_retried(
     result = await runner.reconcile(WANTED)
     assert not result.ok
     assert (await runner.is_drifted(), runner.view().state) == (False, "failing")
-    assert {one.code for one in runner.view().findings} == {"not-applied"}
+    assert {finding.code for finding in runner.view().findings} == {"not-applied"}
     backend.kernel.fail_next(-1)
     backend.kernel._failures.clear()
     clock.advance(0.5)
@@ -161,7 +161,7 @@ async def test_permanent_failure_delays_no_other_change(
         assert await runner.is_drifted()
         await runner.reconcile(WANTED)
         assert backend.kernel.things == whole
-    assert (runner.view().state, [one.code for one in runner.view().findings]) == (state, codes)
+    assert (runner.view().state, [finding.code for finding in runner.view().findings]) == (state, codes)
     passes = len(set(tried))
     for _ in range(10):
         clock.advance(1.0)
@@ -228,7 +228,9 @@ async def test_adapting_to_the_node_is_not_counted_as_a_repair(
 
     def following(desired: DesiredState, observed: ObservedState) -> Plan:
         made = plan(desired, observed)
-        return replace(made, operations=tuple(replace(one, is_repair=False) for one in made.operations))
+        return replace(
+            made, operations=tuple(replace(operation, is_repair=False) for operation in made.operations)
+        )
 
     await runner.reconcile(WANTED)
     backend.plan = following  # type: ignore[method-assign]
@@ -247,13 +249,13 @@ async def test_failure_is_dropped_when_its_operation_is_no_longer_planned(
     plans = iter([(gone,)])
 
     def with_one_that_goes(desired: DesiredState, observed: ObservedState) -> Plan:
-        found = plan(desired, observed)
-        return replace(found, operations=(*found.operations, *next(plans, ())))
+        planned = plan(desired, observed)
+        return replace(planned, operations=(*planned.operations, *next(plans, ())))
 
-    async def failing(found: Plan) -> ApplyResult:
-        operations = tuple(one for one in found.operations if one is not gone)
-        done = await apply(replace(found, operations=operations))
-        failed = gone in found.operations
+    async def failing(planned: Plan) -> ApplyResult:
+        operations = tuple(operation for operation in planned.operations if operation is not gone)
+        done = await apply(replace(planned, operations=operations))
+        failed = gone in planned.operations
         return replace(
             done, failures=(Failure(operation=gone, code="ENODEV", message="gone"),) if failed else ()
         )
@@ -287,7 +289,7 @@ async def test_third_repair_within_a_minute_is_postponed(
         clock.advance(5.0)
     assert key not in backend.kernel.things
     assert runner.view().state == "backing-off"
-    assert {one.code for one in runner.view().findings} == {"repair-backoff"}
+    assert {finding.code for finding in runner.view().findings} == {"repair-backoff"}
     assert not await runner.is_drifted()
     clock.advance(10.0)
     assert await runner.is_drifted()
@@ -335,8 +337,10 @@ async def test_an_incident_is_repaired_as_a_whole_or_not_at_all(
     plan = backend.plan
 
     def as_one_incident(desired: DesiredState, observed: ObservedState) -> Plan:
-        found = plan(desired, observed)
-        return replace(found, operations=tuple(replace(one, incident="root") for one in found.operations))
+        planned = plan(desired, observed)
+        return replace(
+            planned, operations=tuple(replace(operation, incident="root") for operation in planned.operations)
+        )
 
     monkeypatch.setattr(backend, "plan", as_one_incident)
     whole = len(backend.kernel.things)
@@ -346,7 +350,7 @@ async def test_an_incident_is_repaired_as_a_whole_or_not_at_all(
         await runner.reconcile(WANTED)
         clock.advance(5.0)
     assert len(backend.kernel.things) == whole - 3
-    assert [one.subject for one in runner.view().findings] == ["root"]
+    assert [finding.subject for finding in runner.view().findings] == ["root"]
 
 
 async def test_operation_awaiting_a_postponed_incident_is_skipped_and_reported(
@@ -358,16 +362,18 @@ async def test_operation_awaiting_a_postponed_incident_is_skipped_and_reported(
         backend.kernel.behind_your_back()
         await runner.reconcile(WANTED)
         clock.advance(5.0)
-    (held,) = [one.subject for one in runner.view().findings]
+    (held,) = [finding.subject for finding in runner.view().findings]
 
     def awaiting(desired: DesiredState, observed: ObservedState) -> Plan:
-        found = plan(desired, observed)
-        waiting = [replace(one, awaits=(held,), concerns=("pod ns/a",)) for one in found.operations]
-        kept = [
-            replace(one, concerns=("pod ns/b",)) if one.subject == held else other
-            for one, other in zip(found.operations, waiting, strict=True)
+        planned = plan(desired, observed)
+        waiting = [
+            replace(operation, awaits=(held,), concerns=("pod ns/a",)) for operation in planned.operations
         ]
-        return replace(found, operations=tuple(kept))
+        kept = [
+            replace(operation, concerns=("pod ns/b",)) if operation.subject == held else other
+            for operation, other in zip(planned.operations, waiting, strict=True)
+        ]
+        return replace(planned, operations=tuple(kept))
 
     monkeypatch.setattr(backend, "plan", awaiting)
     backend.kernel.behind_your_back()
@@ -397,10 +403,13 @@ async def test_postponed_node_wide_repair_marks_the_backend_as_backing_off(
     plan = backend.plan
 
     def as_the_table(desired: DesiredState, observed: ObservedState) -> Plan:
-        found = plan(desired, observed)
-        reported = [replace(one, incident="table", concerns=("pod ns/a",)) for one in found.operations[1:]]
-        first = [replace(one, incident="table") for one in found.operations[:1]]
-        return replace(found, operations=(*first, *reported))
+        planned = plan(desired, observed)
+        reported = [
+            replace(operation, incident="table", concerns=("pod ns/a",))
+            for operation in planned.operations[1:]
+        ]
+        first = [replace(operation, incident="table") for operation in planned.operations[:1]]
+        return replace(planned, operations=(*first, *reported))
 
     monkeypatch.setattr(backend, "plan", as_the_table)
     for _ in range(3):
@@ -409,7 +418,7 @@ async def test_postponed_node_wide_repair_marks_the_backend_as_backing_off(
         await runner.reconcile(WANTED)
         clock.advance(5.0)
     view = runner.view()
-    assert (view.state, [(one.code, one.subject) for one in view.findings]) == (
+    assert (view.state, [(finding.code, finding.subject) for finding in view.findings]) == (
         "backing-off",
         [("repair-backoff", "table")],
     )
@@ -440,7 +449,7 @@ async def test_plugin_exception_becomes_a_finding(
     monkeypatch.setattr(backend, "observe", broken)
     result = await runner.reconcile(WANTED)
     assert [failure.code for failure in result.failures] == ["KeyError"]
-    assert [one.code for one in runner.view().findings] == ["backend-failed"]
+    assert [finding.code for finding in runner.view().findings] == ["backend-failed"]
     assert runner.view().state == "failing"
 
 
@@ -457,8 +466,10 @@ async def test_vital_repairs_ignore_backoff(
     plan = backend.plan
 
     def as_vital(desired: DesiredState, observed: ObservedState) -> Plan:
-        found = plan(desired, observed)
-        return replace(found, operations=tuple(replace(one, is_vital=True) for one in found.operations))
+        planned = plan(desired, observed)
+        return replace(
+            planned, operations=tuple(replace(operation, is_vital=True) for operation in planned.operations)
+        )
 
     monkeypatch.setattr(backend, "plan", as_vital)
     whole = dict(backend.kernel.things)
@@ -469,4 +480,4 @@ async def test_vital_repairs_ignore_backoff(
         assert backend.kernel.things == whole
         clock.advance(1.0)
     assert runner.view().repairs == 6
-    assert {one.code for one in runner.view().findings} == {"repair-backoff"}
+    assert {finding.code for finding in runner.view().findings} == {"repair-backoff"}

@@ -142,7 +142,10 @@ async def test_a_limit_is_probed_confirmed_persisted_and_reported() -> None:
     (view,) = harness.capacity.views().values()
     lower, gained, again = Reason.TRY_LOWER, Reason.GAINED, Reason.GAINED_AGAIN
     assert [step.reason for step in view.steps] == [lower, lower, gained, lower, again]
-    assert [one.code for one in harness.capacity.findings()] == ["total-lowered", "losses-not-counted"]
+    assert [finding.code for finding in harness.capacity.findings()] == [
+        "total-lowered",
+        "losses-not-counted",
+    ]
 
 
 async def test_a_persisted_limit_applies_until_auto_is_turned_off() -> None:

@@ -42,9 +42,11 @@ def test_history_keeps_changes_and_one_decision_a_second_with_their_reasons() ->
     )
     for tick in ticks:
         history.add((tick,))
-    kept = [round(one.decision.at_s / 0.05) for one in history.decisions()]
+    kept = [round(explained.decision.at_s / 0.05) for explained in history.decisions()]
     assert kept == [0, 7, 27, 30, 31]
-    assert [one.why for one in history.decisions()] == [derive_reasons(ticks[index]) for index in kept]
+    assert [explained.why for explained in history.decisions()] == [
+        derive_reasons(ticks[index]) for index in kept
+    ]
     assert history.contention_s() == {UNIT: 0.02}
 
 
@@ -53,7 +55,7 @@ def test_a_busy_unit_does_not_evict_another_units_history() -> None:
     history.add((at(RX_CONTEXT, 0.0),))
     for number in range(MAX_DECISIONS + 5):
         history.add((at(TX_CONTEXT, 1.0 + number),))
-    decisions = [one.decision for one in history.decisions()]
+    decisions = [explained.decision for explained in history.decisions()]
     assert (len(decisions), decisions[0].unit, decisions[1].at_s) == (
         MAX_DECISIONS + 1,
         RX_CONTEXT.decision.unit,
@@ -66,6 +68,6 @@ def test_the_oldest_units_are_evicted() -> None:
     for number in range(MAX_UNITS + 3):
         unit = Unit(UNIT.direction, IfName(f"up{number}"))
         history.add((at(QUIET, float(number), unit=unit),))
-    assert [one.decision.unit.device for one in history.decisions()] == [
+    assert [explained.decision.unit.device for explained in history.decisions()] == [
         f"up{number}" for number in range(3, MAX_UNITS + 3)
     ]

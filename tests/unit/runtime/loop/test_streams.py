@@ -58,7 +58,9 @@ async def test_a_slow_reader_continues_with_the_oldest_remaining_item() -> None:
     publish_from_a_thread(feed, *range(1, BUFFER_SIZE + 51))
     got = [await anext(slow) for _ in range(BUFFER_SIZE // MAX_BATCH)]
     assert max(map(len, got)) == MAX_BATCH
-    assert [one for batch in got for one in batch] == list(items(51, *range(51, BUFFER_SIZE + 51)))
+    assert [stream_item for batch in got for stream_item in batch] == list(
+        items(51, *range(51, BUFFER_SIZE + 51))
+    )
     await slow.aclose()
 
 
@@ -104,7 +106,7 @@ async def test_concurrent_publishers_get_consecutive_numbers() -> None:
     received = list(await first)
     while len(received) < 400:
         received += await anext(reader)
-    assert [one.number for one in received] == list(range(400))
+    assert [stream_item.number for stream_item in received] == list(range(400))
     for thread in threads:
         thread.join()
     await reader.aclose()

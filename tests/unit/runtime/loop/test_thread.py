@@ -265,8 +265,10 @@ def test_every_round_is_reported_and_reproducible(loop: FastLoop) -> None:
     assert eventually(lambda: loop.view().ticks > 3)
     loop.listen(taken.append)
     path.busy = OTHER_UNIT
-    assert eventually(lambda: sum(any(one.changed for one in round_.decisions) for round_ in taken) > 1)
+    assert eventually(
+        lambda: sum(any(decision.changed for decision in round_.decisions) for round_ in taken) > 1
+    )
     loop.listen(None)
-    for one, following in pairwise(taken[:-1]):
-        after, decisions = decide(one.before, one.samples, one.policies)
-        assert (after, decisions) == (following.before, one.decisions)
+    for taken_round, following in pairwise(taken[:-1]):
+        after, decisions = decide(taken_round.before, taken_round.samples, taken_round.policies)
+        assert (after, decisions) == (following.before, taken_round.decisions)

@@ -103,7 +103,7 @@ def run(path: VirtualPath, until_s: float, given: LoopPolicy | None = None, **op
     )
     while controller.next_s <= until_s:
         path.advance_to(max(controller.next_s, path.now_s))
-        decisions += (one.decision for one in controller.tick(path.now_s, LOOP, **options) or ())
+        decisions += (context.decision for context in controller.tick(path.now_s, LOOP, **options) or ())
     return decisions
 
 
@@ -169,7 +169,11 @@ def test_l0_gets_freed_bandwidth_within_two_ticks_however_long_it_was_held():
         return constant(500, 300, 200)(now_s) if now_s < 30 else constant(500)(now_s)
 
     decisions = run(VirtualPath({TX: rates}), 30.5)
-    freed_s = next(one.at_s for one in decisions if one.at_s > 29 and one.ceilings_bps.l0 == TOTAL_BPS)
+    freed_s = next(
+        decision.at_s
+        for decision in decisions
+        if decision.at_s > 29 and decision.ceilings_bps.l0 == TOTAL_BPS
+    )
     assert 30 < freed_s <= 30 + 2 * LOOP.contended_interval_s
 
 
@@ -229,7 +233,9 @@ def test_contention_is_detected_within_two_intervals_or_250_ms_later_on_a_calm_l
                 super().advance_to(begins_s)
             super().advance_to(now_s)
 
-    detected_s = next(one.at_s for one in run(Exact({TX: rates}), begins_s + 0.5) if one.contention)
+    detected_s = next(
+        decision.at_s for decision in run(Exact({TX: rates}), begins_s + 0.5) if decision.contention
+    )
     assert begins_s < detected_s <= begins_s + 2 * LOOP.interval_s + (0.25 if before < 334 else 0)
 
 

@@ -10,21 +10,25 @@ from netqos.runtime.monitors.allowances import AllowanceMonitor
 async def findings_after(name, increases):
     counts = accumulate(increases, initial=5000)
     monitor = AllowanceMonitor(lambda _: {f"{name}_allowance_exceeded": next(counts), "tx_timeout": 1})
-    found = []
+    findings = []
     for _ in range(len(increases) + 1):
         await monitor.update(["eth0"])
-        found.append(next(iter(monitor.findings), None))
+        findings.append(next(iter(monitor.findings), None))
     assert monitor.packets == {("eth0", name): 5000 + sum(increases)}
-    return found
+    return findings
 
 
 @pytest.mark.parametrize(
     ("name", "setting"), [("bw_in", "node.baseline"), ("bw_out", "node.baseline"), ("pps", "txPodPacketRate")]
 )
 async def test_a_counter_warns_while_it_keeps_rising(name, setting):
-    found = await findings_after(name, [9] * 4 + [0] * 4)
-    assert list(map(bool, found)) == [False] * 4 + [True] * 4 + [False]
-    assert (found[4].code, found[4].subject, setting in found[4].hint) == ("allowance-exceeded", "eth0", True)
+    findings = await findings_after(name, [9] * 4 + [0] * 4)
+    assert list(map(bool, findings)) == [False] * 4 + [True] * 4 + [False]
+    assert (findings[4].code, findings[4].subject, setting in findings[4].hint) == (
+        "allowance-exceeded",
+        "eth0",
+        True,
+    )
 
 
 async def test_an_old_count_a_probe_a_minute_and_a_reset_do_not_warn():

@@ -20,7 +20,7 @@ from tests.unit.status.sample import CRUNCH, TC, view
 
 M = 1_000_000
 TX = Direction.TX
-(TICK,) = (one for unit, one in view().loop.newest.items() if unit.direction is TX)
+(TICK,) = (context for unit, context in view().loop.newest.items() if unit.direction is TX)
 QUEUE = LeafCounters(direction=TX, sent_bytes=1, sent_packets=1, drops=0, backlog_bytes=3000)
 
 
@@ -123,7 +123,7 @@ async def test_only_an_unbroken_series_of_misses_is_a_finding():
                 return {CRUNCH: (replace(QUEUE, backlog_bytes=queue),)}
 
             await monitor.check(sources(FakeClock(), all_counters, view=snapshot))
-        return [(one.code, one.subject) for one in monitor.findings]
+        return [(finding.code, finding.subject) for finding in monitor.findings]
 
     almost = [3000] * (CONFIRMATIONS - 1)
     assert await findings_after(*almost, 0, *almost) == []

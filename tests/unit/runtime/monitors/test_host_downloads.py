@@ -17,11 +17,11 @@ SWINGING = (21, 17, 24, 19, 15, 22, 18, 23)
 
 
 def alone(*l0_mbit):
-    return [(one, 0) for one in l0_mbit]
+    return [(rate_mbit, 0) for rate_mbit in l0_mbit]
 
 
 def beside_downloads(*l0_mbit, link_mbit=100):
-    return [(one, link_mbit - one) for one in l0_mbit]
+    return [(rate_mbit, link_mbit - rate_mbit) for rate_mbit in l0_mbit]
 
 
 def after(seconds, *, level=None, is_queued=False, headroom_mbit=0, **changes):
@@ -44,8 +44,8 @@ def after(seconds, *, level=None, is_queued=False, headroom_mbit=0, **changes):
 
 def findings(*views):
     monitor = DownloadsMonitor()
-    for one in views:
-        monitor.update(one)
+    for agent_view in views:
+        monitor.update(agent_view)
     return monitor.findings
 
 
@@ -72,7 +72,9 @@ CASES = {
 
 @pytest.mark.parametrize(("seconds", "severity"), CASES.values(), ids=CASES)
 def test_only_a_level_with_demand_is_reported(seconds, severity):
-    assert [one.severity.value for one in findings(after(seconds))] == ([severity] if severity else [])
+    assert [finding.severity.value for finding in findings(after(seconds))] == (
+        [severity] if severity else []
+    )
 
 
 def test_a_queue_at_the_lowered_ceiling_shows_demand():
@@ -86,9 +88,9 @@ def test_headroom_counts_towards_a_full_link():
 
 
 def test_the_finding_gives_the_figures_and_a_step_that_works_here():
-    (found,) = findings(after(STARVED))
-    assert "host (80M) filled the link, and the level got 20M of its guarantee of 40M" in found.message
-    assert found.hint.startswith("set node.hostIngress: auto")
+    (finding,) = findings(after(STARVED))
+    assert "host (80M) filled the link, and the level got 20M of its guarantee of 40M" in finding.message
+    assert finding.hint.startswith("set node.hostIngress: auto")
     assert findings(after(STARVED, tc=TC))[0].hint.startswith("limit them in the container runtime")
 
 
@@ -108,9 +110,9 @@ def test_a_notice_lasts_as_long_as_the_downloads_and_gives_way_to_proof():
 
 
 def test_traffic_that_the_remedy_does_not_cover_is_reported_with_another_step():
-    (found,) = findings(after([], level=Level.L1), after(STARVED, level=Level.L1))
-    assert (found.subject, found.severity.value) == ("ingress L0", "warning")
-    assert "externalTrafficPolicy" in found.hint
+    (finding,) = findings(after([], level=Level.L1), after(STARVED, level=Level.L1))
+    assert (finding.subject, finding.severity.value) == ("ingress L0", "warning")
+    assert "externalTrafficPolicy" in finding.hint
 
 
 def test_the_seconds_before_the_first_check_count():

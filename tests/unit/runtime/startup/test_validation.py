@@ -14,7 +14,7 @@ def out_of_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
 def problems(text: str) -> list[str]:
     with pytest.raises(InvalidConfiguration) as caught:
         parse_and_validate((("netqos.yaml", text),))
-    return [f"{one.line}: {one.path}: {one.message}" for one in caught.value.located]
+    return [f"{problem.line}: {problem.path}: {problem.message}" for problem in caught.value.located]
 
 
 def test_valid_backends_and_options_pass() -> None:
@@ -35,7 +35,7 @@ def test_each_backend_error_is_reported_at_its_line() -> None:
         "  nix: {a: 1}\n"
     )
     reported = problems(text)
-    assert [one.split(": ")[0:2] for one in reported] == [
+    assert [problem.split(": ")[0:2] for problem in reported] == [
         ["1", "foo"],
         ["2", "backends[1]"],
         ["5", "backendOptions.tc.zip"],
@@ -43,7 +43,7 @@ def test_each_backend_error_is_reported_at_its_line() -> None:
         ["7", "backendOptions.terway.folder"],
         ["8", "backendOptions.nix"],
     ]
-    assert all("allowed" in one or "installed" in one or "unknown" in one for one in reported)
+    assert all("allowed" in problem or "installed" in problem or "unknown" in problem for problem in reported)
 
 
 POLICY = """\
@@ -101,4 +101,4 @@ def test_nodeslo_format_errors_are_reported_at_their_own_keys() -> None:
 
 
 def test_empty_backend_list_is_rejected() -> None:
-    assert [one.split(": ")[:2] for one in problems("backends: []\n")] == [["1", "backends"]]
+    assert [problem.split(": ")[:2] for problem in problems("backends: []\n")] == [["1", "backends"]]

@@ -21,11 +21,11 @@ def not_enforced(name: str, direction: str = "egress") -> Finding:
 
 
 def pods(*names: str, directions: tuple[str, ...] = ("egress",)) -> tuple[Finding, ...]:
-    found = [
+    pod_views = [
         replace(CRUNCH, name=name, findings=tuple(not_enforced(name, direction) for direction in directions))
         for name in names
     ]
-    return summarize(found)
+    return summarize(pod_views)
 
 
 def test_a_single_finding_is_unchanged() -> None:
@@ -56,5 +56,5 @@ def test_rejected_inputs_and_info_findings_are_omitted() -> None:
     invalid = warning("invalid-limit", "pod batch/a", "no quantity")
     forbidden = warning("not-allowed", "pod batch/a", "egress[0]: qos-class l0 is not allowed")
     noted = info("pending", "pod batch/a", "no address yet")
-    found = summarize([replace(CRUNCH, findings=(invalid, noted, forbidden, not_enforced("a")))])
-    assert found == (forbidden, not_enforced("a"))
+    summary = summarize([replace(CRUNCH, findings=(invalid, noted, forbidden, not_enforced("a")))])
+    assert summary == (forbidden, not_enforced("a"))

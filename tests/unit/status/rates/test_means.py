@@ -17,8 +17,8 @@ def tick(at_s, l0_bps, elapsed_s=0.02):
 
 def logged(ticks, **options):
     log = RateLog(**options)
-    for one in ticks:
-        log.add(one, TX_CONTEXT.policy)
+    for decision in ticks:
+        log.add(decision, TX_CONTEXT.policy)
     return log
 
 
@@ -53,8 +53,8 @@ def test_old_buckets_are_dropped_and_the_series_is_gapless():
     ticks = [tick(number * 0.05, number * M, 0.05) for number in range(2000)]
     log = logged(ticks, max_buckets=64)
     series = log.series(0)[UNIT]
-    assert 30 < sum(one.window_s for one in series) < 36
-    assert series[-1].at_s - series[0].at_s == pytest.approx(sum(one.window_s for one in series[1:]))
+    assert 30 < sum(mean.window_s for mean in series) < 36
+    assert series[-1].at_s - series[0].at_s == pytest.approx(sum(mean.window_s for mean in series[1:]))
     assert log.around(ticks[5]) == mean_of_tick(ticks[5])
 
 
@@ -82,4 +82,4 @@ def test_means_say_when_the_levels_were_not_enforced():
     for second in range(3):
         log.set_unenforced([DECISION.unit.direction] if second == 1 else [])
         log.add(replace(DECISION, at_s=second + 1.0, elapsed_s=1.0), TX_CONTEXT.policy)
-    assert [one.unenforced for one in log.series(0)[DECISION.unit]] == [0, 1, 0]
+    assert [mean.unenforced for mean in log.series(0)[DECISION.unit]] == [0, 1, 0]

@@ -45,8 +45,8 @@ class Police:
         except Retryable:
             return {}
         objects = {TABLE: True}
-        for rule in (one["rule"] for one in listed if "rule" in one):
-            limit = next(one["limit"] for one in rule["expr"] if "limit" in one)
+        for rule in (nft_object["rule"] for nft_object in listed if "rule" in nft_object):
+            limit = next(expression["limit"] for expression in rule["expr"] if "limit" in expression)
             objects[rule["comment"]] = Policer(limit["rate"] * UNITS[limit["rate_unit"]], rule["handle"])
         return objects
 
@@ -59,7 +59,9 @@ class Police:
         }
         changes = diff({TABLE: True, **rules} if rules else {}, observed.ours)
         writes = [operation(Verb.CREATE, key, spec) for key, spec in changes.creates.items()]
-        writes += [operation(Verb.CHANGE, key, one.new, one.old) for key, one in changes.changes.items()]
+        writes += [
+            operation(Verb.CHANGE, key, change.new, change.old) for key, change in changes.changes.items()
+        ]
         deletes = [operation(Verb.DELETE, key, None, old) for key, old in reversed(changes.deletes.items())]
         if not desired.complete:
             return Plan(backend=self.name, operations=tuple(writes), deferred=tuple(deletes))
@@ -67,11 +69,11 @@ class Police:
 
     async def apply(self, plan: Plan) -> ApplyResult:
         failures = []
-        for one in plan.operations:
+        for planned_operation in plan.operations:
             try:
-                self.context.nft().run(one.payload)
+                self.context.nft().run(planned_operation.payload)
             except NetqosError as error:
-                failures.append(Failure(operation=one, code="nft", message=str(error)))
+                failures.append(Failure(operation=planned_operation, code="nft", message=str(error)))
         self.last = self.read()
         return ApplyResult(applied=len(plan.operations) - len(failures), failures=tuple(failures))
 

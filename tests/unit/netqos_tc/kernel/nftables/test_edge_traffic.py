@@ -9,15 +9,15 @@ from netqos_tc.kernel.nftables.edge_traffic import EdgeReading, EdgeTotals
 
 def unshaped(*windows):
     """Return the unshaped bytes of each window of 0.1 s, given the increase of each counter in it."""
-    totals, reading, found = EdgeTotals(), EdgeReading(0.0, 0, 0, 0, 0, 0), [0]
+    totals, reading, cumulative_bytes = EdgeTotals(), EdgeReading(0.0, 0, 0, 0, 0, 0), [0]
     totals.add(reading)
     for window in windows:
         reading = reading._replace(
-            **{key: getattr(reading, key) + one for key, one in {"at_s": 0.1, **window}.items()}
+            **{key: getattr(reading, key) + increase for key, increase in {"at_s": 0.1, **window}.items()}
         )
         totals.add(reading)
-        found.append(totals.device_bytes - totals.offered_bytes)
-    return [after - before for before, after in itertools.pairwise(found)]
+        cumulative_bytes.append(totals.device_bytes - totals.offered_bytes)
+    return [after - before for before, after in itertools.pairwise(cumulative_bytes)]
 
 
 def test_packets_that_the_ifb_drops_count_as_offered():

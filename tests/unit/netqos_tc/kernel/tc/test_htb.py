@@ -50,18 +50,18 @@ def by_pyroute2(request: Request) -> tcmsg:
 
 @given(leaves)
 def test_a_class_reads_back(spec: ClassSpec) -> None:
-    found = htb.read_class(answer(htb.make_class(IFINDEX, 0x1234, spec)))
-    assert (found.ifindex, found.minor, found.spec) == (IFINDEX, 0x1234, spec)
+    observed_class = htb.read_class(answer(htb.make_class(IFINDEX, 0x1234, spec)))
+    assert (observed_class.ifindex, observed_class.minor, observed_class.spec) == (IFINDEX, 0x1234, spec)
 
 
 @pytest.mark.parametrize("rate", [1, 1_250_000, 2**32 - 1, 2**32, 5_000_000_000, 50_000_000_000])
 def test_pyroute2s_own_decoder_reads_the_class(rate: int) -> None:
     spec = ClassSpec(parent=0x4E510010, rate=rate, ceil=2 * rate, buffer=3, cbuffer=4, prio=2, quantum=15_000)
-    found = by_pyroute2(htb.make_class(IFINDEX, 0x1234, spec))
-    options = found.get_nested("TCA_OPTIONS")
+    decoded = by_pyroute2(htb.make_class(IFINDEX, 0x1234, spec))
+    options = decoded.get_nested("TCA_OPTIONS")
     parms = options.get_attr("TCA_HTB_PARMS")
-    assert (found["index"], found["handle"], found["parent"]) == (IFINDEX, 0x4E511234, 0x4E510010)
-    assert found.get_attr("TCA_KIND") == "htb"
+    assert (decoded["index"], decoded["handle"], decoded["parent"]) == (IFINDEX, 0x4E511234, 0x4E510010)
+    assert decoded.get_attr("TCA_KIND") == "htb"
     assert parms["rate"] == min(rate, 2**32 - 1)
     assert options.get_attr("TCA_HTB_RATE64") == rate
     assert options.get_attr("TCA_HTB_CEIL64") == 2 * rate
@@ -90,23 +90,23 @@ def test_invalid_rates_are_rejected_before_sending(rate: int, ceil: int) -> None
 
 
 def test_a_class_is_deleted_by_classid_alone() -> None:
-    found = by_pyroute2(htb.delete_class(IFINDEX, 0x1234))
-    assert (found["index"], found["handle"], found["attrs"]) == (IFINDEX, 0x4E511234, [])
+    decoded = by_pyroute2(htb.delete_class(IFINDEX, 0x1234))
+    assert (decoded["index"], decoded["handle"], decoded["attrs"]) == (IFINDEX, 0x4E511234, [])
 
 
 def test_the_root_qdisc_and_its_default_class_read_back() -> None:
-    found = tc.decode_qdisc(htb.make_root(IFINDEX, root_spec(IFINDEX)).body)
-    assert (found.kind, found.handle, found.parent) == ("htb", handles.ROOT, handles.PARENT_ROOT)
-    assert htb.read_root_spec(found) == root_spec(IFINDEX)
-    assert htb.read_direct_packets(found.options) == 0
+    qdisc = tc.decode_qdisc(htb.make_root(IFINDEX, root_spec(IFINDEX)).body)
+    assert (qdisc.kind, qdisc.handle, qdisc.parent) == ("htb", handles.ROOT, handles.PARENT_ROOT)
+    assert htb.read_root_spec(qdisc) == root_spec(IFINDEX)
+    assert htb.read_direct_packets(qdisc.options) == 0
 
 
 @given(st.integers(0, 2**32 - 1))
 def test_a_leaf_qdisc_reads_back(limit: int) -> None:
     spec = LeafQueueSpec(limit=limit)
-    found = tc.decode_qdisc(leaf_qdiscs.make(IFINDEX, 0x1234, spec).body)
-    assert found.parent == handles.class_id(0x1234)
-    assert leaf_qdiscs.read(found.kind, found.options) == spec
+    qdisc = tc.decode_qdisc(leaf_qdiscs.make(IFINDEX, 0x1234, spec).body)
+    assert qdisc.parent == handles.class_id(0x1234)
+    assert leaf_qdiscs.read(qdisc.kind, qdisc.options) == spec
 
 
 @pytest.mark.parametrize("preference", CONTROL_FILTERS)
@@ -145,16 +145,16 @@ def test_a_filter_that_targets_another_tree_has_no_minor() -> None:
     managed, foreign = (struct.pack("=I", target) for target in (handles.class_id(0xC), 0x7000C))
     body = request.body.replace(managed, foreign)
     assert body != request.body
-    found = htb.filter_spec(tc.decode_filter(body))
-    assert found is not None
-    assert (found.minor, found.matches) == (0, CONTROL_FILTERS[4].matches)
+    filter_spec = htb.filter_spec(tc.decode_filter(body))
+    assert filter_spec is not None
+    assert (filter_spec.minor, filter_spec.matches) == (0, CONTROL_FILTERS[4].matches)
 
 
 def test_filters_are_deleted_by_parent_preference_and_chain() -> None:
     request = htb.delete_filter(FilterKey(IFINDEX, 50, minor=0x10, chain=7), 0x0800)
-    found = by_pyroute2(request)
-    assert (found["index"], found["parent"]) == (IFINDEX, handles.class_id(0x10))
-    assert found["info"] == 50 << 16 | socket.htons(0x0800)
+    decoded = by_pyroute2(request)
+    assert (decoded["index"], decoded["parent"]) == (IFINDEX, handles.class_id(0x10))
+    assert decoded["info"] == 50 << 16 | socket.htons(0x0800)
     assert tc.decode_filter(request.body).chain == 7
 
 

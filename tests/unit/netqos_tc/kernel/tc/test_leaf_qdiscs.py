@@ -141,15 +141,15 @@ def is_queue(key: object, spec: Spec) -> bool:
 
 @pytest.mark.parametrize("ifindex", [7, handles.IFB_INDEX])
 def test_pod_leaves_use_the_configured_kind_and_control_and_local_use_bfifo(ifindex: int) -> None:
-    found = planted(5, ifindex)
-    plain = {minor for minor, spec in found.items() if spec.fair is None}
+    queues = planted(5, ifindex)
+    plain = {minor for minor, spec in queues.items() if spec.fair is None}
     assert plain == ({handles.LOCAL} if ifindex == handles.IFB_INDEX else {handles.CONTROL})
-    assert found[MINOR] == LeafQueueSpec(
+    assert queues[MINOR] == LeafQueueSpec(
         kind=FQ_CODEL,
         limit=1_500_000,
         fair=FqCodelSpec(flows=64, quantum=1518, target_ticks=queue_lengths.codel_ticks(5000), ecn=True),
     )
-    assert found[0x1002] == LeafQueueSpec(
+    assert queues[0x1002] == LeafQueueSpec(
         kind=FQ_CODEL,
         limit=4 * queue_lengths.gso_bytes(1500),
         fair=FqCodelSpec(flows=64, quantum=1518, target_ticks=queue_lengths.codel_ticks(24_288), ecn=True),
@@ -165,7 +165,7 @@ def test_a_kernel_without_fq_codel_falls_back_to_bfifo_with_a_finding(
 ) -> None:
     desired = states.node([states.pod("ns/web", Level.L0, addresses=["10.1.0.7"], cgroup=None)])
     made = plan_desired.build_layout(desired, TcObserved(), Options(codel_ms=5), KernelFeatures(fq_codel=has))
-    assert [one.code for one in made.findings if one.code == "no-fq-codel"] == codes
+    assert [finding.code for finding in made.findings if finding.code == "no-fq-codel"] == codes
     assert {spec.kind for spec in made.specs.values() if isinstance(spec, LeafQueueSpec)} == kinds
 
 
@@ -177,10 +177,10 @@ def test_behind_an_overflowing_link_l2_queues_longer_unless_a_time_is_configured
     long_queue_ms: int | None, queue_ms: int | None, limit: int
 ) -> None:
     """L2 queues 40 ms at its ceiling instead of 20 ms at its guarantee. L0 and the fixed leaves do not change."""
-    found = planted(None, handles.IFB_INDEX, queue_ms, long_queue_ms=long_queue_ms)
-    assert found[MINOR].limit == limit
-    assert found[0x1002] == LeafQueueSpec(kind="tbf", limit=5677, split_bytes=2277)
-    assert found[handles.UNKNOWN].limit == (225_207 if queue_ms else 151_021)
+    queues = planted(None, handles.IFB_INDEX, queue_ms, long_queue_ms=long_queue_ms)
+    assert queues[MINOR].limit == limit
+    assert queues[0x1002] == LeafQueueSpec(kind="tbf", limit=5677, split_bytes=2277)
+    assert queues[handles.UNKNOWN].limit == (225_207 if queue_ms else 151_021)
 
 
 @pytest.mark.parametrize(

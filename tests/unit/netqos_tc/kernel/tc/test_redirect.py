@@ -52,12 +52,12 @@ def test_a_bpf_redirect_reads_back(owns_hook: bool) -> None:
 
 def test_pyroute2s_own_decoder_reads_the_redirect() -> None:
     made, _action = kernel_redirect.make_redirect(DEVICE, MANAGED)
-    found = tcmsg(made.frame(1))
-    found.decode()
-    assert (found["index"], found["parent"]) == (DEVICE, 0xFFFFFFF3)
-    assert found["info"] == 65106 << 16 | 0x0300
-    assert found.get_attr("TCA_KIND") == "u32"
-    (key,) = found.get_nested("TCA_OPTIONS", "TCA_U32_SEL")["keys"]
+    decoded = tcmsg(made.frame(1))
+    decoded.decode()
+    assert (decoded["index"], decoded["parent"]) == (DEVICE, 0xFFFFFFF3)
+    assert decoded["info"] == 65106 << 16 | 0x0300
+    assert decoded.get_attr("TCA_KIND") == "u32"
+    (key,) = decoded.get_nested("TCA_OPTIONS", "TCA_U32_SEL")["keys"]
     assert (key["key_val"], key["key_mask"]) == (0, 0)
 
 
@@ -99,9 +99,9 @@ def test_duplicates_are_counted_and_other_preferences_ignored() -> None:
 
 def test_the_ifb_has_its_queue_length_before_it_goes_up() -> None:
     made = kernel_redirect.make_link(handles.IFB_INDEX, LinkSpec())
-    created, changed = (ifinfmsg(one.frame(1)) for one in made)
-    for one in (created, changed):
-        one.decode()
+    created, changed = (ifinfmsg(request.frame(1)) for request in made)
+    for link_message in (created, changed):
+        link_message.decode()
     assert (created["index"], created["flags"] & 1, created.get_attr("IFLA_TXQLEN")) == (0x4E520000, 0, 1000)
     assert created.get_attr("IFLA_IFNAME") == "netqos-ifb"
     assert created.get_nested("IFLA_LINKINFO").get_attr("IFLA_INFO_KIND") == "ifb"
@@ -139,6 +139,6 @@ def test_every_link_property_is_decoded() -> None:
 def test_clsact_is_created_exclusively_and_deleted_by_parent() -> None:
     made, gone = tc_requests.make_clsact(DEVICE), tc_requests.delete_clsact(DEVICE)
     assert made.flags & netlink.EXCLUSIVE
-    for one in (made, gone):
-        assert struct.unpack_from("=i", one.body, 4) == (DEVICE,)
-        assert struct.unpack_from("=I", one.body, 12) == (0xFFFFFFF1,)
+    for request in (made, gone):
+        assert struct.unpack_from("=i", request.body, 4) == (DEVICE,)
+        assert struct.unpack_from("=I", request.body, 12) == (0xFFFFFFF1,)
