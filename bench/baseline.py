@@ -16,7 +16,10 @@ from netqos.rig.node import Rig
 _MTU = 1514
 _GSO = 65536
 _CLASS = {Level.L0: 0x10, Level.L1: 0x11, Level.L2: 0x12}
-_HOST, _UNKNOWN, _CONTROL, _LOCAL = 0x20, 0x21, 0x22, 0x23
+_HOST = 0x20
+_UNKNOWN = 0x21
+_CONTROL = 0x22
+_LOCAL = 0x23
 _FIRST_POD = 0x1000
 _IFB = "static-ifb"
 _DEVICE_PLACEHOLDER = "DEVICE"
@@ -84,7 +87,8 @@ def _levels(default: str, total_bps: int, bands: PerLevel[Band]) -> list[str]:
     ]
     for level in Level:
         band = bands[level]
-        rate, ceiling = max(band.guarantee_bps, 8000), band.ceiling_bps
+        rate = max(band.guarantee_bps, 8000)
+        ceiling = band.ceiling_bps
         lines.append(_class("1:1", _CLASS[level], rate, ceiling, burst=inner_burst(ceiling)))
     return lines
 
@@ -102,7 +106,8 @@ def install_plain(rig: Rig, *, total_bps: int, direction: Direction = Direction.
 
 def install_cake(rig: Rig, *, total_bps: int) -> None:
     """Shape both directions of the uplink with CAKE, which shares the total equally among the pods."""
-    cake, ifb = f"root cake bandwidth {total_bps}bit besteffort", _add_ifb(rig, [rig.uplink], hook="ingress")
+    cake = f"root cake bandwidth {total_bps}bit besteffort"
+    ifb = _add_ifb(rig, [rig.uplink], hook="ingress")
     batch(
         rig,
         [

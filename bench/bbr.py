@@ -30,9 +30,12 @@ from testbed.features import find
 
 LINE_BPS = 100 * M
 _PODS = {"web": Level.L0, "batch": Level.L2}
-_L2_PERCENT, _L2_FLOWS = 30, 4
+_L2_PERCENT = 30
+_L2_FLOWS = 4
 _MARGINS = (2, 5, 10)
-_BEFORE_S, _SETTLE_S, _MEASURE_S = 1.0, 2.0, 5.0
+_BEFORE_S = 1.0
+_SETTLE_S = 2.0
+_MEASURE_S = 5.0
 _ROUND_TRIP_MS = 10
 _START_S = 120
 
@@ -79,7 +82,9 @@ def bbr(options: Options) -> list[Figure]:
 
 
 def _figures(case: Case, options: Options) -> list[Figure]:
-    means, worst, used = [], [], []
+    means = []
+    worst = []
+    used = []
     for _ in range(options.runs):
         series = _run(case)
         rates = summarize(series, "web")

@@ -38,7 +38,10 @@ _NARROW = ((1.0, False), (0.97, False), (0.8, True))
 _SHARES = PerDirection(tx=_NARROW, rx=((1.02, False), *_NARROW))
 """The hop's rate as a fraction of the total, and whether the total is `auto`. A NIC's line rate is 102%."""
 
-_RUN_S, _MEASURED_S, _RESTORE_TIMEOUT_S, _REPORT_TIMEOUT_S = 26.0, 6.0, 120.0, 20.0
+_RUN_S = 26.0
+_MEASURED_S = 6.0
+_RESTORE_TIMEOUT_S = 120.0
+_REPORT_TIMEOUT_S = 20.0
 _PROBED_S = 50.0
 """By this time, a lowered total has been probed upwards."""
 

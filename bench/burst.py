@@ -33,8 +33,10 @@ FLOWS = {"api": 1, "batch": 8}
 GUARANTEE = 0.3
 """The default guarantee of L1 and of L2, as a fraction of the total."""
 
-_TOTAL_BPS, _BASELINE_BPS = 1000 * M, 100 * M
-_FALL_S, _STEP_S = 18.0, 0.25
+_TOTAL_BPS = 1000 * M
+_BASELINE_BPS = 100 * M
+_FALL_S = 18.0
+_STEP_S = 0.25
 _FIGURES = (
     ("each level at 95% of its scaled guarantee, after the fall", "s", at_most(10)),
     ("L1 at the baseline", "Mbit/s", at_least(0.95 * GUARANTEE * _BASELINE_BPS / M)),
@@ -127,7 +129,8 @@ def _worst_shares(meter: Meter, daemon: Daemon, direction: Direction, duration_s
     """Wait, and return the worse level's share of its scaled guarantee, for each sliding second."""
     start_s = time.monotonic()
     time.sleep(duration_s + _STEP_S)
-    series, total_bps = meter.series(), min(_BASELINE_BPS, applied_bps(daemon, direction))
+    series = meter.series()
+    total_bps = min(_BASELINE_BPS, applied_bps(daemon, direction))
     rates = (series.bins(name, start_s, start_s + duration_s, width_s=1.0, step_s=_STEP_S) for name in PODS)
     return [min(second) / (GUARANTEE * total_bps) for second in zip(*rates, strict=True)]
 

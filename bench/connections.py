@@ -32,12 +32,15 @@ from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic, arriving
 
-_LINE_BPS, _TOTAL_BPS, _LIMIT_BPS = 1000 * M, 980 * M, 50 * M
+_LINE_BPS = 1000 * M
+_TOTAL_BPS = 980 * M
+_LIMIT_BPS = 50 * M
 _L0_PERCENT = 40
 _PROCESSES = 5
 """Each stays below the usual hard limit on open files and the number of ephemeral ports."""
 
-_SETTLE_S, _MEASURE_S = 1.0, 2.0
+_SETTLE_S = 1.0
+_MEASURE_S = 2.0
 _KERNEL_MEMORY = ("SUnreclaim", "Percpu", "VmallocUsed")
 _ROWS: tuple[tuple[str, str, Target | None], ...] = (
     ("L0 beside four host downloads, of its guarantee", "%", at_least(95)),
@@ -119,7 +122,8 @@ def _document(rig: Rig) -> Document:
 
 def _measure(node: _Node) -> tuple[float, ...]:
     """Return one value for each of `_ROWS`."""
-    rig, pid = node.rig, node.daemon.pid
+    rig = node.rig
+    pid = node.daemon.pid
     with Traffic(rig) as traffic:
         flows = [
             traffic.download(name, streams=4 if name == "host" else 1)
@@ -133,7 +137,8 @@ def _measure(node: _Node) -> tuple[float, ...]:
             flow.start()
         time.sleep(_SETTLE_S)
         with Meter(rig.wire, sources) as meter:
-            start_s, start_cpu_s = time.monotonic(), cpu_s(pid)
+            start_s = time.monotonic()
+            start_cpu_s = cpu_s(pid)
             time.sleep(_MEASURE_S)
             cpu_percent = 100 * (cpu_s(pid) - start_cpu_s) / (time.monotonic() - start_s)
             series = meter.stop()
@@ -156,7 +161,8 @@ def _connections(rig: Rig) -> Iterator[int]:
     count = FLOWS // _PROCESSES
     rig.wire.set_sysctls({"net/core/somaxconn": count})
     with contextlib.ExitStack() as stack:
-        (waiting, activate), (opened, report) = os.pipe(), os.pipe()
+        (waiting, activate) = os.pipe()
+        (opened, report) = os.pipe()
         for descriptor in (waiting, activate, opened):
             stack.callback(os.close, descriptor)
         for _ in range(_PROCESSES):

@@ -18,7 +18,9 @@ from netqos.rig.traffic import TcpFlow, Traffic, arriving
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _STATIC = "static HTB"
-_BEFORE_S, _ONSET_S, _PAUSE_S = 1.0, 2.0, 0.7
+_BEFORE_S = 1.0
+_ONSET_S = 2.0
+_PAUSE_S = 0.7
 _FINE_S = 0.02
 
 

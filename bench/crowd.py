@@ -38,7 +38,9 @@ def add_addresses(rig: Rig, count: int) -> None:
 
 def add_devices(rig: Rig, count: int) -> None:
     """Give each workload a veth pair. Each answers UDP with an ICMP error, which makes its egress."""
-    pod, on_node, in_pod = rig.pod(NAME), [], []
+    pod = rig.pod(NAME)
+    on_node = []
+    in_pod = []
     for namespace in (pod, rig.node):
         namespace.set_sysctls({"net/ipv6/conf/default/disable_ipv6": 1, "net/ipv4/icmp_ratemask": 0})
     for number, address in enumerate(addresses(count)):

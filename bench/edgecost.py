@@ -28,9 +28,13 @@ from testbed.releases import unpack
 
 FLOWS = 50_000
 _RELEASE = "a445c34c"
-_VETH, _HOST, _MACVLAN = "web", "job", "direct"
+_VETH = "web"
+_HOST = "job"
+_MACVLAN = "direct"
 _TITLES = {_VETH: "veth pod", _HOST: "host-network pod", _MACVLAN: "macvlan pod"}
-_TURNS, _PACKETS, _PORT = 5, 3000, 7400
+_TURNS = 5
+_PACKETS = 3000
+_PORT = 7400
 _START_S = 120
 
 
@@ -183,7 +187,8 @@ def _send_ns(rig: Rig, pod: str, direction: Direction) -> float:
         far.settimeout(10)
         far.recv(1)
         far.settimeout(None)
-        sender, data = near if direction is Direction.TX else far, bytes(64)
+        sender = near if direction is Direction.TX else far
+        data = bytes(64)
         began_ns = time.thread_time_ns()
         for _ in range(_PACKETS):
             sender.send(data)
@@ -199,7 +204,8 @@ def _send_segments_ns(rig: Rig, direction: Direction) -> float:
     with listener, near, listener.accept()[0] as far:
         sender, receiver = (near, far) if direction is Direction.TX else (far, near)
         sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        began_ns, data = time.thread_time_ns(), bytes(64)
+        began_ns = time.thread_time_ns()
+        data = bytes(64)
         for _ in range(_PACKETS):
             receiver.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
             sender.send(data)

@@ -28,13 +28,20 @@ from testbed.namespaces.ordinarynode import (
 from testbed.namespaces.thinflows import DNS, HEARTBEAT, LARGE_LIST, STORAGE_READ, thin_flow
 from testbed.podnetworks.catalog import POD_NETWORKS
 
-TOTAL_BPS, PRIVATE_BPS = 50_000_000, 80_000_000
+TOTAL_BPS = 50_000_000
+PRIVATE_BPS = 80_000_000
 LINE_BPS = round(TOTAL_BPS / 0.98)
 WITHOUT = "without netqos"
-LOSS, DELAY, MEDIAN, RATE = "% lost", "ms, p95", "ms, p50", "% of the capacity"
+LOSS = "% lost"
+DELAY = "ms, p95"
+MEDIAN = "ms, p50"
+RATE = "% of the capacity"
 BULK_PODS = tuple(f"bulk{index}" for index in range(10))
-_NFS_PORT, _REGISTRY_PORT, _API_PORTS = 2049, 5000, (443, 6443)
-_SETTLE_S, _MEASURE_S = 0.7, 1.0
+_NFS_PORT = 2049
+_REGISTRY_PORT = 5000
+_API_PORTS = (443, 6443)
+_SETTLE_S = 0.7
+_MEASURE_S = 1.0
 _FULL_QUEUE_S, _REQUESTS_S = 2.0, 8.0
 """Behind a full queue, a TCP flow completes ten requests a second. With only twenty, the p95 would be the slowest."""
 
@@ -164,7 +171,8 @@ def _measure(bulk, thin, *, settle_s=_SETTLE_S, measure_s=_MEASURE_S):
         flows.start()
         time.sleep(settle_s if bulk else 0)
         calls = {name: ask(measure_s) for name, ask in thin.items()}
-        start_s, before = time.monotonic(), flows.received()[first]
+        start_s = time.monotonic()
+        before = flows.received()[first]
         time.sleep(measure_s)
         rate_bps = 8 * (flows.received()[first] - before) / (time.monotonic() - start_s)
         return rate_bps, {name: call.result() for name, call in calls.items()}

@@ -72,7 +72,8 @@ def _losses(sent: Sent, received_by_pod: list[set[int]], changes: Changes, *, is
 
 
 def _change(names: list[str]) -> Changes:
-    route, changes = NetlinkSocket.route(), []
+    route = NetlinkSocket.route()
+    changes = []
     devices = [socket.if_nametoindex(name) for name in names]
     for number in range(2 * TIMES):
         is_added = number % 2 == 0

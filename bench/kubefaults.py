@@ -11,8 +11,12 @@ from bench.figures import Figure, at_most
 from bench.kubenode import EGRESS, KubeNode, following_node
 from bench.options import Options, say
 
-OUTAGE_PODS, OUTAGE_MIN, SAMPLE_S = 300, 10, 1.0
-CHANGED, REMOVED, CREATED = 80, 60, 60
+OUTAGE_PODS = 300
+OUTAGE_MIN = 10
+SAMPLE_S = 1.0
+CHANGED = 80
+REMOVED = 60
+CREATED = 60
 
 Limits = Mapping[str, str]
 
@@ -73,7 +77,10 @@ def _changes() -> list[_Change]:
 
 def outage(node: KubeNode, before: Limits, length_s: float) -> tuple[Limits, int, int]:
     """Make the changes. Return the expected limits, the samples that differed from `before`, and the sample count."""
-    start_s, expected, wrong, samples = time.monotonic(), dict(before), 0, 0
+    start_s = time.monotonic()
+    expected = dict(before)
+    wrong = 0
+    samples = 0
     changes = _changes()
     for index, change in enumerate(changes, 1):
         change.make(node)
@@ -95,7 +102,10 @@ def recovery(
     node: KubeNode, before: Limits, after: Limits, *, settled_s: float = 10.0
 ) -> tuple[float, int, int]:
     """Return the seconds until `after` applies, the wrong samples until `settled_s` later, and the sample count."""
-    start_s, converged_s, wrong, samples = time.monotonic(), math.inf, 0, 0
+    start_s = time.monotonic()
+    converged_s = math.inf
+    wrong = 0
+    samples = 0
     while (now_s := time.monotonic() - start_s) < min(60.0, converged_s + settled_s):
         observed_limits = node.limits()
         samples += 1

@@ -19,7 +19,8 @@ from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.apiserver.server import ApiServer
 
-_PODS, _NAMESPACES = 500, 100
+_PODS = 500
+_NAMESPACES = 100
 _SHARED = {
     "match": ["team-*"],
     "defaultLevel": "l2",
@@ -62,7 +63,8 @@ def _start_s(server: ApiServer, kube: Kube, backend: str, entries: object) -> fl
             "policy": {"enable": True, "namespaces": entries},
             "kubernetes": {"enable": True, "kubeconfig": str(kubeconfig)},
         }
-        daemon, started_s = Daemon(rig, document | sections), time.monotonic()
+        daemon = Daemon(rig, document | sections)
+        started_s = time.monotonic()
         daemon.start(timeout_s=60)
         try:
             daemon.client.wait_until("/v1/status", lambda status: status["ready"])

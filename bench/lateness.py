@@ -94,7 +94,8 @@ def _read(socket: Path) -> None:
 
 
 def _change(socket: Path) -> None:
-    client, turn = StatusClient(socket), 0
+    client = StatusClient(socket)
+    turn = 0
     while True:
         turn += 1
         client.put(f"/v1/overrides/workload:w{turn % _PODS}", {"egress": f"{30 + turn % 50}M", "ttl": "10m"})

@@ -103,9 +103,11 @@ def sleeper() -> Iterator[Sleeper]:
 
 def watched(rig: Rig, seconds: float, sleeps: Sleeper) -> tuple[Buckets, list[float]]:
     """Wait `seconds`, and return that period's tick histogram and sleeper lateness."""
-    before, began_s = buckets(rig), time.monotonic()
+    before = buckets(rig)
+    began_s = time.monotonic()
     time.sleep(seconds)
-    ended_s, after = time.monotonic(), buckets(rig)
+    ended_s = time.monotonic()
+    after = buckets(rig)
     return since(before, after), sleeps.late_s(began_s, ended_s)
 
 

@@ -82,7 +82,8 @@ def _cpu_during_churn(rig: Rig, pid: int) -> float:
 
 
 def _cpu_percent(pid: int) -> float:
-    began_s, before_s = time.monotonic(), cpu_s(pid)
+    began_s = time.monotonic()
+    before_s = cpu_s(pid)
     time.sleep(_WATCH_S)
     return 100 * (cpu_s(pid) - before_s) / (time.monotonic() - began_s)
 

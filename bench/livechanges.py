@@ -29,7 +29,10 @@ from testbed.waiting import eventually, wait_until
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 WINDOW_S = 0.05
-_STEP_S, _AFTER_S, _BEFORE_S, _READ_S = 0.01, 0.8, 0.6, 0.005
+_STEP_S = 0.01
+_AFTER_S = 0.8
+_BEFORE_S = 0.6
+_READ_S = 0.005
 _MAX_READING_S = 0.001
 
 
@@ -82,7 +85,8 @@ class Setting:
 
     def document(self, rig: Rig) -> Document:
         """Build the daemon's configuration."""
-        tx, rx = self.tx.levels("tx"), self.rx.levels("rx")
+        tx = self.tx.levels("tx")
+        rx = self.rx.levels("rx")
         return {
             "node": {"bandwidth": {"tx": str(self.tx.total_bps), "rx": str(self.rx.total_bps)}},
             "policy": {"enable": True, "levels": {name: {**tx[name], **rx[name]} for name in tx}},
@@ -92,7 +96,8 @@ class Setting:
 
 
 START = Setting(tx=DirectionPolicy(total_bps=120 * M), rx=DirectionPolicy(total_bps=90 * M))
-ALL, BELOW_L0 = frozenset(Level), frozenset({Level.L1, Level.L2})
+ALL = frozenset(Level)
+BELOW_L0 = frozenset({Level.L1, Level.L2})
 CHANGES: Mapping[str, tuple[frozenset[Level], Setting]] = {
     "total": (ALL, Setting(tx=DirectionPolicy(total_bps=80 * M), rx=DirectionPolicy(total_bps=60 * M))),
     "guarantees": (
@@ -254,10 +259,13 @@ class ChangeReadings:
 
 
 def _judge(watched: ChangeReadings, name: str, before: Setting, after: Setting) -> Change:
-    old, new = before.promise(watched.direction), after.promise(watched.direction)
-    old_bps, new_bps = old.expected_bps(watched.levels), new.expected_bps(watched.levels)
+    old = before.promise(watched.direction)
+    new = after.promise(watched.direction)
+    old_bps = old.expected_bps(watched.levels)
+    new_bps = new.expected_bps(watched.levels)
     least = {level: min(old_bps[level], new_bps[level]) for level in watched.levels}
-    old_max, new_max = old.most_bps(), new.most_bps()
+    old_max = old.most_bps()
+    new_max = new.most_bps()
     changed_s = watched.changed_s
     gap, over = watched.extremes(
         changed_s - _BEFORE_S / 2,

@@ -24,10 +24,12 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import arriving
 
 _POD = "copy"
-_LINE_BPS, _TOTAL_BPS = 200 * M, 196 * M
+_LINE_BPS = 200 * M
+_TOTAL_BPS = 196 * M
 _ROUND_TRIPS_MS = (30, 80)
 _TARGETS = (None, "120ms")
-_SETTLE_S, _MEASURE_S = 5, 20
+_SETTLE_S = 5
+_MEASURE_S = 20
 _RECEIVE_BUFFER = {"net/ipv4/tcp_rmem": "4096 16777216 33554432"}
 """Large from the start. With the receiver of `Flows`, autotuning can leave the window at 256 kB on a long path."""
 

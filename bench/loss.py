@@ -19,7 +19,8 @@ from netqos.rig.daemon import Daemon
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 
-_QUIET, _BULK = "quiet", "bulk"
+_QUIET = "quiet"
+_BULK = "bulk"
 NONE = at_most(0)
 
 

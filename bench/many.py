@@ -61,7 +61,8 @@ def _run() -> dict[str, float]:
         crowd.add_addresses(rig, COUNT)
         workloads = crowd.workloads(COUNT, limit=lambda index: f"{20 + index % 7}M")
         daemon = Daemon(rig, crowd.config(workloads))
-        first_s, start_cpu_s = _start(daemon), cpu_s(daemon.pid)
+        first_s = _start(daemon)
+        start_cpu_s = cpu_s(daemon.pid)
         kernel_ms, response_ms = _change(rig, daemon)
         changes_cpu_s = cpu_s(daemon.pid) - start_cpu_s
         measurements = {
@@ -106,7 +107,8 @@ def _is_empty(plan: Document) -> bool:
 def _change(rig: Rig, daemon: Daemon) -> tuple[list[float], list[float]]:
     """Return the milliseconds from each limit request until both classes changed, and until its response."""
     rng = random.Random(_SEED)
-    kernel_ms, response_ms = [], []
+    kernel_ms = []
+    response_ms = []
     with rig.node.entered():
         monitor = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0)
     with monitor, ThreadPoolExecutor(1) as pool:
@@ -141,7 +143,8 @@ def _timed(daemon: Daemon, path: str, body: Document) -> float:
 
 def _changed(data: bytes) -> set[int]:
     """Return the devices on which these notifications report a changed workload class."""
-    changed_devices, index = set(), 0
+    changed_devices = set()
+    index = 0
     while index < len(data):
         size, kind = struct.unpack_from("=IH", data, index)
         device, handle = struct.unpack_from("=iI", data, index + 16 + 4)

@@ -84,7 +84,8 @@ def _serving(namespace: Namespace) -> Iterator[None]:
 
 
 def _follow(rig: Rig, steps: Sequence[schedule.Step]) -> Readings:
-    pod, zero_s = rig.pod("load"), time.monotonic() + 1
+    pod = rig.pod("load")
+    zero_s = time.monotonic() + 1
 
     def run(namespace: Namespace, *arguments: str) -> Any:
         return json.loads(namespace.run([*_PYTHON, *arguments], timeout_s=60).stdout)["result"]
@@ -127,7 +128,8 @@ def measure(options: Options) -> list[Figure]:
 
 
 def _figure(case: Case, direction: Direction, results: Sequence[dict[str, Any]]) -> Figure:
-    rates_bps, line_bps = [result["carried_bps"] for result in results], case.line_bps
+    rates_bps = [result["carried_bps"] for result in results]
+    line_bps = case.line_bps
     return Figure(
         bench="measure",
         what=f"{case}: {direction.pod_word}",

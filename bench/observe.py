@@ -59,7 +59,8 @@ def observe_switch(options: Options) -> list[Figure]:
 
 
 def _switch(backend: str, runs: int) -> Figure:
-    to_enforce, to_observe = [], []
+    to_enforce = []
+    to_observe = []
     with _observing_node(_SWITCH_PODS, backend) as node:
         untouched = node.objects()
         for _ in range(runs):

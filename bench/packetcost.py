@@ -20,7 +20,8 @@ from netqos.rig.node import Rig
 
 _PORT = 7400
 _TURNS = 15
-_UDP_SEGMENT, _UDP_GRO = 103, 104
+_UDP_SEGMENT = 103
+_UDP_GRO = 104
 _SEGMENT = 1400
 
 
@@ -66,7 +67,8 @@ def _figure(kind: _Kind, direction: Direction, rigs: tuple[Rig, Rig, Rig], optio
 
 
 def _cost_ns(rig: Rig, direction: Direction, kind: _Kind) -> float:
-    pod, wire = rig.pod("web"), rig.wire
+    pod = rig.pod("web")
+    wire = rig.wire
     sender, receiver = (pod, wire) if direction is Direction.TX else (wire, pod)
     with receiver.entered():
         sink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

@@ -20,7 +20,8 @@ from netqos.model.levels import Direction, PerLevel
 from netqos.rig.node import Rig
 
 PATH = bottleneck.Path(direction=Direction.RX, share=0.97)
-SECONDS, SUMMARY_S = 30, 10
+SECONDS = 30
+SUMMARY_S = 10
 
 Rates = Mapping[str, Sequence[float]]
 """Each pod's bits per second, one value a second."""

@@ -13,7 +13,8 @@ from typing import Any
 from netqos.model.levels import Direction
 from netqos.rig.daemon import Document
 
-TX, RX = Direction.TX, Direction.RX
+TX = Direction.TX
+RX = Direction.RX
 OTHER_TOTAL = "90M"
 """The total of the other direction."""
 
@@ -103,7 +104,9 @@ def pod(name: str, level: str, wants: str = "greedy", *, limit: str = "", count:
     return Pod(name=name, level=level, wants=wants, limit=limit, count=count)
 
 
-WEB, API, BATCH = pod("web", "l0"), pod("api", "l1"), pod("batch", "l2")
+WEB = pod("web", "l0")
+API = pod("api", "l1")
+BATCH = pod("batch", "l2")
 USUAL: Mapping[str, tuple[int | None, int | None]] = {"l1": (30, None), "l2": (20, None)}
 
 

@@ -21,7 +21,8 @@ from netqos.simulation.flows import Kind, parse_demand
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
 
-WARM_S, MEASURE_S = 1.2, 1.8
+WARM_S = 1.2
+MEASURE_S = 1.8
 MIN_DENOMINATOR = 0.05
 """The smallest denominator for a relative error, as a fraction of the total."""
 

@@ -72,10 +72,12 @@ def _run(count: int) -> dict[str, list[float]]:
 
 
 def _milliseconds(request: Callable[[], None], pid: int) -> list[float]:
-    latencies_ms, used_s = [], 0.0
+    latencies_ms = []
+    used_s = 0.0
     for _ in range(REQUESTS):
         time.sleep(PAUSE_S)
-        start_cpu_s, start_s = cpu_s(pid), time.monotonic()
+        start_cpu_s = cpu_s(pid)
+        start_s = time.monotonic()
         request()
         latencies_ms.append(1000 * (time.monotonic() - start_s))
         used_s += cpu_s(pid) - start_cpu_s

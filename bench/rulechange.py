@@ -30,7 +30,9 @@ from netqos.runtime.inputs.host_facts import HostFacts
 from netqos.runtime.startup.validation import parse_and_validate
 from netqos.runtime.startup.wiring import Components, Hooks, make_components
 
-PODS, RULES, ROUNDS = 500, 4, 7
+PODS = 500
+RULES = 4
+ROUNDS = 7
 M = 1_000_000
 REST_S = 0.7
 """A pause long enough for the backend's cached state to be rechecked."""

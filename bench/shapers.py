@@ -32,7 +32,8 @@ class Case:
     @property
     def bands(self) -> PerLevel[Band]:
         """Guarantees of 1/2, 1/3 and 1/6 of the total, with the configured ceilings."""
-        l1, l2 = self.total_bps // 3, self.total_bps // 6
+        l1 = self.total_bps // 3
+        l2 = self.total_bps // 6
         guarantees = PerLevel(self.total_bps - l1 - l2, l1, l2)
 
         def band(level: Level) -> Band:
@@ -43,7 +44,8 @@ class Case:
 
     def config(self, rig: Rig, *, backends: Sequence[str] = ("tc",)) -> Document:
         """Build the daemon's configuration."""
-        bands, direction = self.bands, self.direction.value
+        bands = self.bands
+        direction = self.direction.value
         levels = {
             level.name.lower(): {
                 f"{direction}Min": str(bands[level].guarantee_bps),

@@ -29,12 +29,14 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 LEAVES = 500
 _PODS = ("web", "api", "batch", "lookup")
 _SMALL = 64
-_WARM_S, _MEASURE_S = 0.3, 0.7
+_WARM_S = 0.3
+_MEASURE_S = 0.7
 _FLOOD_BPS = 4_000_000_000
 _TOTALS_G = {Direction.TX: 100, Direction.RX: 80}
 _LINK_BPS = 10_000_000_000
 _TURNS = 3
-_GIGABITS, _PACKETS = ("Gbit/s", 1e9), ("thousand packets per second", 1e3)
+_GIGABITS = ("Gbit/s", 1e9)
+_PACKETS = ("thousand packets per second", 1e3)
 
 Carry = Callable[[Rig], float]
 """Runs traffic on a rig and returns its throughput in bits or packets per second."""

@@ -67,10 +67,12 @@ def _turn(rig: Rig, what: str) -> _Turn:
         time.sleep(1)
         for target, count, more in _READERS[what]:
             stack.enter_context(_reading(daemon, target, count, more))
-        before_s, start_s = cpu_s(daemon.pid), time.monotonic()
+        before_s = cpu_s(daemon.pid)
+        start_s = time.monotonic()
         ticks = daemon.client.get("/v1/status")["loop"]["ticks"]
         time.sleep(_WATCH_S)
-        loop, elapsed_s = daemon.client.get("/v1/status")["loop"], time.monotonic() - start_s
+        loop = daemon.client.get("/v1/status")["loop"]
+        elapsed_s = time.monotonic() - start_s
         return _Turn(
             late_p99_ms=1000 * loop["late_p99_s"],
             late_max_ms=1000 * loop["late_max_s"],

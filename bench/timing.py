@@ -8,8 +8,10 @@ from itertools import pairwise
 
 from netqos.rig.analysis import Series
 
-BIN_S, STEP_S = 0.1, 0.05
-_BAND, _STEADY = 0.1, 0.9
+BIN_S = 0.1
+STEP_S = 0.05
+_BAND = 0.1
+_STEADY = 0.9
 _DATA_BYTES = 10_000
 """More bytes than a connection handshake, so exceeding it means that data is flowing."""
 

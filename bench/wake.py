@@ -22,9 +22,12 @@ COUNT = 250
 TOTAL_BPS = 400 * M
 _L0_BPS = TOTAL_BPS // 2
 _GUARANTEES = {"l1": TOTAL_BPS * 3 // 10, "l2": TOTAL_BPS // 5}
-_WAKES, _IDLE_S, _AWAKE_S = 3, 1.2, 0.8
+_WAKES = 3
+_IDLE_S = 1.2
+_AWAKE_S = 0.8
 _UDP_SEGMENT = 103  # include/uapi/linux/udp.h
-_PORT, _PORTS = 7100, 7
+_PORT = 7100
+_PORTS = 7
 
 
 def wake_up(options: Options) -> list[Figure]:
@@ -32,7 +35,8 @@ def wake_up(options: Options) -> list[Figure]:
     figures = []
     for direction in Direction:
         say(f"wake-up: {direction.pod_word}")
-        runs, idle = [], []
+        runs = []
+        idle = []
         for _ in range(options.runs):
             woken, before = _measure(direction)
             runs.append(woken)
@@ -78,7 +82,8 @@ def _watch(rig: Rig, direction: Direction) -> tuple[float, float]:
         "arrived": arriving(rig, "web", direction, framing=framing),
         "offered": Source(address=web, framing=framing, at=rig.node, is_target=towards_pod),
     }
-    pod, wire = rig.pod(crowd.NAME), rig.wire
+    pod = rig.pod(crowd.NAME)
+    wire = rig.wire
     source, sink = (wire, pod) if towards_pod else (pod, wire)
     time.sleep(1)
     with _discarding_sockets(sink), Meter(rig.wire, metered, interval_s=0.01) as meter:
@@ -124,7 +129,8 @@ def _wake(pods: Sequence[str], wire: str, *, towards_pod: bool) -> list[float]:
         sock.connect((pod if towards_pod else wire, _PORT + index % _PORTS))
         sock.setblocking(False)
         sockets.append(sock)
-    large, small = bytes(UDP_PAYLOAD * 44), bytes(UDP_PAYLOAD * 8)
+    large = bytes(UDP_PAYLOAD * 44)
+    small = bytes(UDP_PAYLOAD * 8)
     starts_s = []
     for _ in range(_WAKES):
         starts_s.append(time.monotonic())

@@ -39,12 +39,19 @@ class History:
     """Writes the series of pods. Samples go on for an hour from now, so that running pods do not turn stale."""
 
     def __init__(self, program, folder, scrape_s, host):
-        self._program, self._folder, self._scrape_s, self._now_s = program, folder, scrape_s, int(time.time())
-        self._processes, self._host, self.port, self.url = [], host, 0, ""
+        self._program = program
+        self._folder = folder
+        self._scrape_s = scrape_s
+        self._now_s = int(time.time())
+        self._processes = []
+        self._host = host
+        self.port = 0
+        self.url = ""
 
     def start(self, data):
         """Start Prometheus on a data folder, at a new port."""
-        configuration, log = self._folder / "prometheus.yaml", self._folder / f"{data.name}.log"
+        configuration = self._folder / "prometheus.yaml"
+        log = self._folder / f"{data.name}.log"
         configuration.write_text("{}")
         flags = [
             f"--config.file={configuration}",

@@ -158,7 +158,8 @@ def _names(key: Hashable) -> tuple[Hashable, ...]:
 
 def _miss(rates: Series, where: str, span: tuple[float, float], bounds: Bounds) -> str:
     burst_bps = bounds.burst_bytes * 8 / (span[1] - span[0])
-    low_bps, high_bps = bounds.low_bps - burst_bps, bounds.high_bps + burst_bps
+    low_bps = bounds.low_bps - burst_bps
+    high_bps = bounds.high_bps + burst_bps
     rate_bps = rates.rate_bps("sum", *span)
     if low_bps <= rate_bps <= high_bps:
         return ""

@@ -38,7 +38,8 @@ BASE = "localhost/netqos-base"
 _TREES = ("agent", "plugins")
 _FILES = ("requirements.lock", "pyproject.toml", "README.md", "LICENSE", ".dockerignore", "daemonset/sbom.py")
 _KEPT = 3
-_SHOWN_LINES, _LINE_WIDTH = 12, 300
+_SHOWN_LINES = 12
+_LINE_WIDTH = 300
 _BUILD_TIMEOUT_S = 900
 # Omit manuals and translations, as slim images do.
 _EXCLUDED = ("doc", "man", "locale", "info")
@@ -90,7 +91,8 @@ def previous_image() -> Path:
 
 def build(archive: Path, *, context: Path = ROOT, name: str = NAME) -> None:
     """Build the image into an archive, ignoring the cache."""
-    base, fresh = _built_base(), archive.with_suffix(".new")
+    base = _built_base()
+    fresh = archive.with_suffix(".new")
     _say(f"building {CONTAINERFILE}")
     fresh.unlink(missing_ok=True)
     sweep()
@@ -117,7 +119,8 @@ def _built_base() -> Path:
     if not archive.exists():
         _say("assembling the base from Debian's packages; later builds reuse it")
         with scratch_folder("image") as folder:
-            context, fresh = folder / "context", archive.with_suffix(".new")
+            context = folder / "context"
+            fresh = archive.with_suffix(".new")
             context.mkdir()
             make_base(context / "base.tar")
             (context / "Containerfile").write_text(_BASE_IMAGE, encoding="utf-8")

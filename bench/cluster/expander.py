@@ -28,7 +28,8 @@ def cluster_expander(options: Options) -> list[Figure]:
     ):
         templates, pods = _populate(Objects(plane))
         controllers.start("--expander-listen={expander}", replicas=1, direct=True)
-        port, ca_pem = controllers.replicas[0].expander_port, authority(plane)
+        port = controllers.replicas[0].expander_port
+        ca_pem = authority(plane)
 
         def request(listed: list[bytes], numbers: tuple[int, int]) -> bytes:
             return encode_request([(group, 5, listed) for group in templates], templates, numbers)
@@ -64,7 +65,9 @@ def cluster_expander(options: Options) -> list[Figure]:
 
 def _populate(objects: Objects) -> tuple[dict[str, bytes], list[bytes]]:
     """Return the template of each node group and the pending pods, as the API server encodes them."""
-    plane, templates, pods = objects.plane, {}, []
+    plane = objects.plane
+    templates = {}
+    pods = []
     for number in range(DOMAINS):
         objects.domain(f"rack-{number}", {"rack": str(number)}, capacity={"egress": "40G"}, maxNodes=1000)
     for number in range(GROUPS):

@@ -23,8 +23,11 @@ from testbed.cluster.objects import Objects, pod
 from testbed.cluster.plane import DOMAINS, Plane
 from testbed.cluster.quotas import becomes, settled
 
-RACKS, NODES_PER_RACK, PODS = 10, 10, 1000
-NODE_MBPS, RACK_MBPS = 10_000, 50_000
+RACKS = 10
+NODES_PER_RACK = 10
+PODS = 1000
+NODE_MBPS = 10_000
+RACK_MBPS = 50_000
 MIX = {(10, 100): 70, (200, 1000): 25, (2000, 6000): 5}
 """The percentage of pods in each range of Mbit/s. Together they claim about 80% of the racks."""
 QUIET_S = 12
@@ -33,8 +36,10 @@ QUIET_S = 12
 DEFAULT_RATE_LIMIT = ("--kube-api-qps=50", "--kube-api-burst=100")
 """The scheduler's own defaults, which the harness raises to 500."""
 
-LARGE_RACKS, LARGE_NODES_PER_RACK = 25, 40
-WINDOW_S, FILL_RATE = 15, 4
+LARGE_RACKS = 25
+LARGE_NODES_PER_RACK = 40
+WINDOW_S = 15
+FILL_RATE = 4
 
 _WRITES = re.compile(r'^netqos_controller_api_requests_total\{.*method="(?!GET)\w+".*\} (\S+)$', re.MULTILINE)
 
@@ -49,7 +54,9 @@ class Outcome:
 
 def cluster_placement(options: Options) -> list[Figure]:
     """Schedule a seeded backlog with and without the controller, each on a new control plane."""
-    managed, stock, limited = [], [], []
+    managed = []
+    stock = []
+    limited = []
     for seed in range(options.runs):
         stock.append(_schedule(seed, has_controller=False))
         managed.append(_schedule(seed, has_controller=True))
@@ -102,7 +109,8 @@ def cluster_writes(options: Options) -> list[Figure]:
     del options
     arrivals = WINDOW_S * FILL_RATE
     with _cluster(LARGE_RACKS, LARGE_NODES_PER_RACK, has_controller=True) as (objects, controllers):
-        api, pods = objects.api, pods_path(objects.namespace())
+        api = objects.api
+        pods = pods_path(objects.namespace())
         objects.plane.start_scheduler()
         api.patch(f"{DOMAINS}/rack0", {"spec": {"capacity": {"egress": f"{(arrivals + 1) * 50}M"}}})
         api.create(pods, pod("first", egress="50M", nodeSelector={"rack": "rack0"}))
@@ -119,7 +127,8 @@ def cluster_writes(options: Options) -> list[Figure]:
         await_offers(1)
         before = writes()
         time.sleep(WINDOW_S)
-        idle, start_s = writes(), time.monotonic()
+        idle = writes()
+        start_s = time.monotonic()
         for number in range(arrivals):
             time.sleep(max(0, start_s + number / FILL_RATE - time.monotonic()))
             api.create(pods, pod(f"pod-{number}", egress="50M", nodeSelector={"rack": "rack0"}))
@@ -186,7 +195,8 @@ def _schedule(seed: int, *scheduler_flags: str, has_controller: bool) -> Outcome
                 pool.map(lambda name: objects.api.create(path, pod(name, egress=f"{claims[name]}M")), claims)
             )
         bound = _watch_bindings(objects, path, scheduler_flags)
-    nodes, racks = Counter(), Counter()
+    nodes = Counter()
+    racks = Counter()
     for name, (node, _) in bound.items():
         nodes[node] += claims[name]
         racks[node.partition("-")[0]] += claims[name]
@@ -208,7 +218,8 @@ def _watch_bindings(objects: Objects, path: str, flags: Sequence[str]) -> dict[s
     while len(bound) < PODS and time.monotonic() < last_s + QUIET_S:
         for event in objects.api.watch(path, timeout_s=2, resourceVersion=version):
             document = event["object"]
-            version, name = document["metadata"]["resourceVersion"], document["metadata"]["name"]
+            version = document["metadata"]["resourceVersion"]
+            name = document["metadata"]["name"]
             if (node := document["spec"].get("nodeName")) and name not in bound:
                 last_s = time.monotonic()
                 bound[name] = (node, last_s)

@@ -23,7 +23,9 @@ WARM_UP = 24
 
 def cluster_quota(options: Options) -> list[Figure]:
     """Create bare pods, each of which must reserve. The baseline runs with no webhook installed."""
-    managed, stock, unbound = [], [], []
+    managed = []
+    stock = []
+    unbound = []
     with (
         tempfile.TemporaryDirectory() as folder,
         Plane(Path(folder)) as plane,

@@ -92,7 +92,8 @@ async def _send(url: str, tls: ssl.SSLContext, body: bytes) -> list[float]:
             return 1000 * (time.monotonic() - due_s)
 
         await asyncio.gather(*(ask(time.monotonic()) for _ in range(CONNECTIONS)))
-        start_s, tasks = time.monotonic(), []
+        start_s = time.monotonic()
+        tasks = []
         for number in range(RATE * SECONDS):
             due_s = start_s + number / RATE
             await asyncio.sleep(due_s - time.monotonic())

@@ -38,7 +38,8 @@ def cluster_scale(options: Options) -> list[Figure]:
         Plane(Path(folder)) as plane,
         Controllers(plane) as controllers,
     ):
-        objects, results = Objects(plane), []
+        objects = Objects(plane)
+        results = []
         objects.quota("uplink", {"egress": "100T", "ingress": "100T"})
         objects.quota("team", {"egress": "1T"}, scope="Project")
         objects.policy("all", {}, watermark={"evict": True})
@@ -136,10 +137,8 @@ def _workload(objects: Objects, namespace: str, name: str, nodes: list[str], *, 
 
     top = create(DEPLOYMENTS, body["metadata"], body["spec"])
     del body["spec"]["strategy"]
-    replica_set, template = (
-        create(REPLICA_SETS, body["metadata"], body["spec"], top),
-        body["spec"]["template"],
-    )
+    replica_set = create(REPLICA_SETS, body["metadata"], body["spec"], top)
+    template = body["spec"]["template"]
     return [
         create(
             PODS,

@@ -12,8 +12,12 @@ from bench.compare.script import NODE, source_name
 from netqos.model.levels import Direction, Level
 
 WIDTH = 1180
-_LEFT, _TOP, _BOTTOM = 150, 74, 34
-_PANEL, _ROW, _GAP = 490, 104, 20
+_LEFT = 150
+_TOP = 74
+_BOTTOM = 34
+_PANEL = 490
+_ROW = 104
+_GAP = 20
 _HEADROOM = 1.35
 _COLORS = {Level.L0: "#0072b2", Level.L1: "#009e73", Level.L2: "#d55e00"}  # Okabe and Ito, as in the demo
 _NODE_COLOR = "#7b8794"
@@ -104,7 +108,8 @@ def _panel_left(direction: Direction) -> float:
 
 
 def _frame(panel: _Panel, picture: Picture, side: Mapping[str, Any]) -> Iterator[str]:
-    right, bottom = panel.left + _PANEL, panel.top + _ROW
+    right = panel.left + _PANEL
+    bottom = panel.top + _ROW
     yield f'<rect x="{panel.left}" y="{panel.top}" width="{_PANEL}" height="{_ROW}" fill="#f7f9fb"/>'
     for at_s, label in picture.marks:
         yield f'<path class="mark" d="M{panel.x(at_s)} {panel.top}V{bottom}"/>'

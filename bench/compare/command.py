@@ -84,7 +84,8 @@ def diff(argv: Sequence[str]) -> int:
     parser.add_argument("--all", action="store_true", help="show every row, including unchanged ones")
     arguments = parser.parse_args(argv)
     try:
-        before, after = read(arguments.before), read(arguments.after)
+        before = read(arguments.before)
+        after = read(arguments.after)
     except Rejected as problem:
         print_error(f"bench: {problem}")
         return 2

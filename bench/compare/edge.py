@@ -24,9 +24,14 @@ from netqos.rig.session import Session
 from netqos.rig.traffic import Traffic, arriving
 from testbed import features
 
-LINE_BPS, TOTAL_BPS, LIMIT_BPS = 200 * M, 196 * M, 40 * M
+LINE_BPS = 200 * M
+TOTAL_BPS = 196 * M
+LIMIT_BPS = 40 * M
 DOWNLOADS = 4
-_HOST, _JOB, _LIMITED, _GREEDY = "host", "job", "limited", "greedy"
+_HOST = "host"
+_JOB = "job"
+_LIMITED = "limited"
+_GREEDY = "greedy"
 _SETTLE = 1 / 3
 """The part of a phase that is not measured."""
 

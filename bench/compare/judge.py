@@ -52,13 +52,15 @@ def judge(
     before: Sequence[float], after: Sequence[float], *, less_is_better: bool | None, resolution: float = 0.0
 ) -> Change:
     """Return SAME unless the two sets of runs do not overlap and their medians differ measurably."""
-    median_before, median_after = median(before), median(after)
+    median_before = median(before)
+    median_after = median(after)
     negligible = max(resolution, _NEGLIGIBLE * abs(median_before))
     if median_before == median_after or (
         math.isfinite(median_before) and abs(median_after - median_before) <= negligible
     ):
         return Change.SAME
-    is_less, is_more = max(after) < min(before), min(after) > max(before)
+    is_less = max(after) < min(before)
+    is_more = min(after) > max(before)
     if not is_less and not is_more:
         return Change.SAME
     if less_is_better is None:

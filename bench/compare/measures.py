@@ -56,7 +56,8 @@ def _costs(recording: Recording) -> Iterator[tuple[str, float]]:
 def _direction_measures(
     recording: Recording, policy: Policy, direction: Direction
 ) -> Iterator[tuple[str, float]]:
-    series, guarantees = recording.series, _guarantees(policy, direction)
+    series = recording.series
+    guarantees = _guarantees(policy, direction)
     for mark in recording.marks:
         name = source_name(direction, mark.level)
         if mark.kind == "gone":

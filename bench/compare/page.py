@@ -11,7 +11,9 @@ from bench.compare.rows import MEASURES, Measure
 from bench.figures import number
 from bench.timing import BIN_S
 
-NETQOS, STATIC, STEPPER = "netqos", "static HTB", "1 s stepper"
+NETQOS = "netqos"
+STATIC = "static HTB"
+STEPPER = "1 s stepper"
 CONDITIONS = ("kernel", "python", "cpus", "congestion", "greedy_s", "watched_s")
 """The conditions that two comparable results share, in addition to the policy."""
 
@@ -102,7 +104,8 @@ def _faster(agent_ms: float, stepper_ms: float, *, watched_ms: float) -> str:
 def incompatibilities(before: Result, after: Result) -> Iterator[str]:
     """Yield the reasons why two results are not comparable: conditions, missing enforcers or too few runs."""
     for key in CONDITIONS:
-        then, now = before.about.get(key), after.about.get(key)
+        then = before.about.get(key)
+        now = after.about.get(key)
         if then != now:
             yield f"{key} was {then}, then {now}"
     if before.policy != after.policy:
@@ -173,7 +176,8 @@ def _median(contestant: Contestant, measure: Measure, *, spread: bool = False) -
         return ""
     middle = contestant.median(measure.key)
     assert middle is not None
-    low, high = _cell(min(values)), _cell(max(values))
+    low = _cell(min(values))
+    high = _cell(max(values))
     return f"{_cell(middle)} ({low}..{high})" if spread and low != high else _cell(middle)
 
 

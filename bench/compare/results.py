@@ -17,7 +17,8 @@ from netqos.errors import Rejected
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import median
 
-KIND, VERSION = "netqos-bench-compare", 1
+KIND = "netqos-bench-compare"
+VERSION = 1
 PICTURE_BIN_S = 0.1
 
 
@@ -87,7 +88,8 @@ def pictured() -> tuple[str, ...]:
 def picture_of(recording: Recording) -> Picture:
     """Extract the chart data from a run."""
     series = recording.series
-    start_s, end_s = series.at_s[0], series.at_s[-1]
+    start_s = series.at_s[0]
+    end_s = series.at_s[-1]
     words = {"join": "+", "gone": "-", "back": "+"}
     return Picture(
         bin_s=PICTURE_BIN_S,

@@ -121,7 +121,8 @@ def _edge(enforcer: Enforcer, job: Job) -> _Part:
 def _with_run(contestant: Contestant, job: Job, *, repeats: int) -> tuple[Contestant, int]:
     """Add one run, repeating a part in which the machine stalled. Also return the number of repeats."""
     values: dict[str, float] = {}
-    picture, retries = contestant.picture, 0
+    picture = contestant.picture
+    retries = 0
     for measure, is_chosen in ((_levels, LEVELS in job.cases), (_edge, bool(job.edge_cases))):
         if not is_chosen:
             continue

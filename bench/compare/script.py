@@ -20,7 +20,8 @@ NODE = "node"
 NODE_SHARE = 0.25
 """The host's own ingress traffic, as a fraction of the ingress total."""
 
-_SHORT_PORT, _NODE_PORT = 7200, 7250
+_SHORT_PORT = 7200
+_NODE_PORT = 7250
 _FLOOD = 1.5
 """L2's flood rate, as a multiple of the total."""
 

@@ -86,11 +86,14 @@ def _cost(enforcer: Enforcer, rig: Rig) -> Iterator[list[Cost]]:
     before = enforcer.reading()
     watch = Watch(rig.node) if before.writes is None else None
     with watch or contextlib.nullcontext():
-        start_s, start_cpu_s = time.monotonic(), _cpu_s(enforcer)
+        start_s = time.monotonic()
+        start_cpu_s = _cpu_s(enforcer)
         yield costs
-        elapsed_s, end_cpu_s = time.monotonic() - start_s, _cpu_s(enforcer)
+        elapsed_s = time.monotonic() - start_s
+        end_cpu_s = _cpu_s(enforcer)
         _check_alive(enforcer)
-        after, pid = enforcer.reading(), enforcer.pid
+        after = enforcer.reading()
+        pid = enforcer.pid
         memory = None if pid is None else resident_mib(pid)
     costs.append(
         Cost(

@@ -67,7 +67,8 @@ class UplinkTree(KernelOnly):
                     leaves[rig.pod(name).address] = (pod.level, pod.limits_bps.get(direction))
             if direction is Direction.TX:
                 leaves[rig.node.address] = (Level.L0, None)
-            total_bps, bands = policy.totals_bps[direction], policy.bands[direction]
+            total_bps = policy.totals_bps[direction]
+            bands = policy.bands[direction]
             install_on_uplink(rig, leaves, total_bps=total_bps, bands=bands, direction=direction)
 
 
@@ -101,7 +102,8 @@ class PodLimits(KernelOnly):
         install_bottleneck(self.rig, policy)
         lines: list[str] = []
         for number, (name, level) in enumerate(policy.pods.items()):
-            link, device = self.rig.pod(name).link, f"cni{number}"
+            link = self.rig.pod(name).link
+            device = f"cni{number}"
             self.rig.node.run(["ip", "link", "add", device, "type", "ifb"])
             self.rig.node.run(["ip", "link", "set", device, "up"])
             redirect = f"u32 match u32 0 0 action mirred egress redirect dev {device}"
@@ -126,7 +128,8 @@ def _build_levels(rig: Rig, direction: Direction, bands: PerLevel[Band], *, tota
         f"class add dev {device} parent 1: classid 1:1 htb rate {total_bps}bit",
     ]
     for level, leaf in _LEVEL_CLASS.items():
-        rate, ceiling = bands[level].guarantee_bps, bands[level].ceiling_bps
+        rate = bands[level].guarantee_bps
+        ceiling = bands[level].ceiling_bps
         lines.append(f"class add dev {device} parent 1:1 classid {leaf} htb rate {rate}bit ceil {ceiling}bit")
     batch(rig, lines)
 

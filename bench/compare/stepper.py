@@ -81,7 +81,8 @@ class Adapter:
         assert self._rig is not None
         sides = {}
         for direction in Direction:
-            total, bands = policy.totals_bps[direction], policy.bands[direction]
+            total = policy.totals_bps[direction]
+            bands = policy.bands[direction]
             device = direct_device(self._rig, direction)
             batch(self._rig, _tree(device, bands))
             classify_by_level(self._rig, policy.pods, direction)
@@ -130,7 +131,8 @@ def _run(sides: Mapping[Direction, _Side]) -> None:
     previous_s = time.monotonic()
     while True:
         time.sleep(max(0.0, previous_s + STEP_S - time.monotonic()))
-        elapsed_s, previous_s = time.monotonic() - previous_s, time.monotonic()
+        elapsed_s = time.monotonic() - previous_s
+        previous_s = time.monotonic()
         for direction, side in sides.items():
             count = _sent_bytes(side.device)
             average = (count - counts[direction]) * 8 / elapsed_s

@@ -57,7 +57,8 @@ class Policy:
 
 def usual_bands(total_bps: int) -> PerLevel[Band]:
     """Return guarantees of 1/2, 1/3 and 1/6 of the total, with ceilings of 80% for L1 and 70% for L2."""
-    l1, l2 = total_bps // 3, total_bps // 6
+    l1 = total_bps // 3
+    l2 = total_bps // 6
     return PerLevel(
         Band(guarantee_bps=total_bps - l1 - l2, ceiling_bps=total_bps),
         Band(guarantee_bps=l1, ceiling_bps=total_bps * 8 // 10),

@@ -85,7 +85,8 @@ def _program(
 
 def _run_on(datapath: Datapath, program: str, cpus: Sequence[int]) -> float:
     """Return the CPU time of one run, averaged over CPUs that run at the same time."""
-    start, data = threading.Barrier(len(cpus)), programs.frame(payload=64)
+    start = threading.Barrier(len(cpus))
+    data = programs.frame(payload=64)
 
     def work(cpu: int) -> float:
         os.sched_setaffinity(0, {cpu})
@@ -157,7 +158,8 @@ def _added(direction: Direction, rigs: Sequence[Rig], setting: Setting, options:
 
 
 def _send_ns(rig: Rig, direction: Direction) -> float:
-    pod, wire = rig.pod("web"), rig.wire
+    pod = rig.pod("web")
+    wire = rig.wire
     sender, receiver = (pod, wire) if direction is Direction.TX else (wire, pod)
     with receiver.entered():
         sink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -167,7 +169,8 @@ def _send_ns(rig: Rig, direction: Direction) -> float:
         sink.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         sink.bind((receiver.address, _PORT))
         source.connect((receiver.address, _PORT))
-        data, began_ns = bytes(64), time.thread_time_ns()
+        data = bytes(64)
+        began_ns = time.thread_time_ns()
         for _ in range(_PACKETS):
             source.send(data)
         return (time.thread_time_ns() - began_ns) / _PACKETS

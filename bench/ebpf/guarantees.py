@@ -24,8 +24,12 @@ from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.values import Mode
 
 TOTALS = {"200M": 200 * M, "2G": 2000 * M, "10G": 10_000 * M}
-_BEFORE_S, _SETTLE_S, _MEASURE_S = 0.7, 0.6, 2.5
-_EGRESS, _INGRESS, _BOTH = (Direction.TX,), (Direction.RX,), tuple(Direction)
+_BEFORE_S = 0.7
+_SETTLE_S = 0.6
+_MEASURE_S = 2.5
+_EGRESS = (Direction.TX,)
+_INGRESS = (Direction.RX,)
+_BOTH = tuple(Direction)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,10 +107,8 @@ def _percents(case: Case, series: Series) -> list[Windows]:
     """Return each flow's rates as percentages of its level's guarantee."""
     flow_percents = []
     for pod, direction in product(case.pods, case.directions):
-        rates, scale = (
-            summarize(series, f"{pod} {direction.value}"),
-            100 / case.setting.guarantee_bps(PODS[pod]),
-        )
+        rates = summarize(series, f"{pod} {direction.value}")
+        scale = 100 / case.setting.guarantee_bps(PODS[pod])
         flow_percents.append(
             Windows(
                 mean_bps=rates.mean_bps * scale,

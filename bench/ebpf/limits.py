@@ -18,7 +18,8 @@ from netqos_ebpf.kernel.values import Mode
 
 LIMITS_BPS = {"web": 10 * M, "api": 100 * M, "batch": 1000 * M}
 TOTAL_BPS = 10_000 * M
-_SETTLE_S, _MEASURE_S = 1.0, 8.0
+_SETTLE_S = 1.0
+_MEASURE_S = 8.0
 
 
 def ebpf_limits(options: Options) -> list[Figure]:

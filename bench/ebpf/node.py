@@ -77,7 +77,8 @@ class Node:
     """A running daemon, with read access to its maps."""
 
     def __init__(self, rig: Rig, pins: Path, setting: Setting) -> None:
-        self.rig, self.pins = rig, pins
+        self.rig = rig
+        self.pins = pins
         self.daemon = Daemon(rig, setting.document(rig, pins))
 
     def datapath(self) -> Datapath:

@@ -26,7 +26,8 @@ from testbed.apiserver.kube import Kube
 from testbed.apiserver.server import ApiServer
 from testbed.namespaces.batchjobs import Job, batch_jobs
 
-_TOTAL_BPS, _LINE_BPS = 100 * M, 105 * M
+_TOTAL_BPS = 100 * M
+_LINE_BPS = 105 * M
 _BUSY_PODS = {Level.L0: "web", Level.L1: "api", Level.L2: "batch"}
 _SERVICES_BPS = {Level.L0: 0.06 * _TOTAL_BPS, Level.L1: 0.14 * _TOTAL_BPS}
 _LEVEL_ANNOTATION = "koordinator.sh/net-qos-class"
@@ -82,7 +83,9 @@ class Node:
     def replace_pod(self) -> None:
         """Start a pod and end the last one, in the steps of a kubelet and a CNI."""
         number = next(self._replaced)
-        name, last, address = f"new{number}", f"new{number - 1}", f"10.78.{number // 250}.{1 + number % 250}"
+        name = f"new{number}"
+        last = f"new{number - 1}"
+        address = f"10.78.{number // 250}.{1 + number % 250}"
         self.kube.create_pod(name, phase=None)
         peer = f"peer name {name} netns {self.rig.pod(crowd.NAME).path}"
         batch(self.rig.node, [f"link add {name} up type veth {peer}", f"route add {address} dev {name}"])

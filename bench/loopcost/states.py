@@ -95,7 +95,8 @@ def _measure(nodes: Mapping[str, Node], state: _State, runs: int) -> dict[str, l
             seconds = time.monotonic() - start_s
             for name, node in nodes.items():
                 node.daemon.check()
-                used_s, wake_ups = cpu_s(node.daemon.pid) - before[name][0], node.wake_ups() - before[name][1]
+                used_s = cpu_s(node.daemon.pid) - before[name][0]
+                wake_ups = node.wake_ups() - before[name][1]
                 costs[name].append(_Cost(100 * used_s / seconds, wake_ups / seconds))
     return costs
 

@@ -38,7 +38,8 @@ def draw(seed: int, *, max_total_bps: int = 1000 * M, fixed_total_bps: int | Non
     total_bps = fixed_total_bps or total_bps
     round_trip_ms = random.choice((0, 1, 2, 5, 10)) if total_bps <= MAX_DELAYED_BPS else 0
     directions = random.choice(_DIRECTIONS)
-    steady_count, temporary_count = random.choice((0, 1, 1, 2, 3, 4)), random.choice((1, 2, 3, 4, 6, 8))
+    steady_count = random.choice((0, 1, 1, 2, 3, 4))
+    temporary_count = random.choice((1, 2, 3, 4, 6, 8))
     transfers = [
         _transfer(random, f"job{number + 1}", random.choice(directions), total_bps)
         for number in range(steady_count + temporary_count)
@@ -47,7 +48,8 @@ def draw(seed: int, *, max_total_bps: int = 1000 * M, fixed_total_bps: int | Non
     if random.random() < 0.25:
         shared_limit_bps = total_bps * random.choice((10, 20, 30, 50)) // 100
         transfers = _with_shared_limit(random, transfers)
-    steady, temporary = transfers[:steady_count], transfers[steady_count:]
+    steady = transfers[:steady_count]
+    temporary = transfers[steady_count:]
     if Direction.RX in directions and random.random() < 0.4:
         downloads = Transfer(name=HOST, direction=Direction.RX, flows=random.choice((1, 3, 8)))
         random.choice((steady, temporary)).append(downloads)

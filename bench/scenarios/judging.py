@@ -117,7 +117,8 @@ def _cuts(scenario: Scenario, run: Run) -> Iterator[Violation]:
 
 def summary(scenario: Scenario, *, shaped: Run, unshaped: Run) -> Iterator[str]:
     """Describe the rates and the delays of each phase in one line."""
-    shaped, unshaped = replace(shaped, stalls=()), replace(unshaped, stalls=())
+    shaped = replace(shaped, stalls=())
+    unshaped = replace(unshaped, stalls=())
     for phase in Phase:
         rates = [
             f"{transfer.name} {_mbps(_rate_bps(shaped, phase, [column(transfer.name, transfer.direction)]))}"
@@ -153,7 +154,8 @@ def _shares(
         return
     columns = {name: column(name, direction) for name in fair_shares(scenario, phase, direction)}
     rates_bps = {name: _rate_bps(run, phase, [columns[name]]) for name in columns}
-    used_bps, resolution_bps = _rate_bps(run, phase, list(columns.values())), _resolution_bps(run, phase)
+    used_bps = _rate_bps(run, phase, list(columns.values()))
+    resolution_bps = _resolution_bps(run, phase)
 
     def shares(capacity_bps: float) -> dict[str, float]:
         return fair_shares(scenario, phase, direction, capacity_bps=capacity_bps, light_bps=rates_bps)
@@ -178,7 +180,8 @@ def _delays(scenario: Scenario, run: Run, unshaped: Run) -> Iterator[Violation]:
             if p95_ms[phase] > unshaped_ms + _MAX_ADDED_MS:
                 detail = f"p95 {number(p95_ms[phase])} ms, and {number(unshaped_ms)} without netqos"
                 yield Violation(check=Check.DELAY, subject=f"{name}, {phase.value}", detail=detail)
-        before_ms, after_ms = p95_ms[Phase.BEFORE], p95_ms[Phase.AFTER]
+        before_ms = p95_ms[Phase.BEFORE]
+        after_ms = p95_ms[Phase.AFTER]
         if after_ms > before_ms + _MAX_ADDED_MS:
             detail = f"p95 {number(after_ms)} ms after the load, and {number(before_ms)} before"
             yield Violation(check=Check.RECOVERY, subject=name, detail=detail)

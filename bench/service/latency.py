@@ -29,7 +29,8 @@ USE = ("use of the line", "%")
 FAST_LINE_BPS = 10_000 * M
 
 BATCH_PODS = ("batch1", "batch2", "batch3", "batch4")
-_SMALL_BYTES, _LARGE_BYTES = 1000, 32_000
+_SMALL_BYTES = 1000
+_LARGE_BYTES = 32_000
 SMALL_READ = "1 kB read"
 REQUESTS = {
     SMALL_READ: (redis.read(_SMALL_BYTES), 0.01),
@@ -39,10 +40,12 @@ REQUESTS = {
 """Each client's request, and its pause in seconds."""
 STARTED_S = 4
 """Long enough for the daemon to finish starting, and then for a p95 of the large requests on the empty line."""
-_SETTLE_S, _MEASURED_S = 3, 5
+_SETTLE_S = 3
+_MEASURED_S = 5
 _MAX_EMPTY_S = 2
 """Earlier requests on the empty line are a warm-up."""
-_HEADER_BYTES, _SEGMENT_BYTES = 66, 1448
+_HEADER_BYTES = 66
+_SEGMENT_BYTES = 1448
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +156,8 @@ def time_beside(rig: Rig, job: Job, pods: Sequence[str], *, empty_s: float = 1) 
     time.sleep(empty_s)
     with batch_job(job, [rig.pod(name) for name in pods] or [rig.node], rig.wire):
         time.sleep(_SETTLE_S)
-        before, before_s = _delivered_bits(rig, job, is_hosts=not pods), time.monotonic()
+        before = _delivered_bits(rig, job, is_hosts=not pods)
+        before_s = time.monotonic()
         delays = {name: client.result() for name, client in clients.items()}
         rate_bps = (_delivered_bits(rig, job, is_hosts=not pods) - before) / (time.monotonic() - before_s)
     return Timings(

@@ -21,7 +21,8 @@ from testbed.namespaces.batchjobs import Job, batch_job
 from testbed.namespaces.closed_loop import Clients
 
 LINE_BPS = 200 * M
-P50, P99 = ("p50", "ms"), ("p99", "ms")
+P50 = ("p50", "ms")
+P99 = ("p99", "ms")
 TIMEOUTS = ("requests that took a TCP timeout", "%")
 OFFERED = ("sent towards the node", "Mbit/s")
 

@@ -23,7 +23,9 @@ def start(rig: Rig, *value_bytes: int) -> int:
 
     Debian's redis-server adds only this link, and a running service.
     """
-    program, server, pod = shutil.which("redis-check-rdb"), rig.folder / "redis-server", rig.pod(POD)
+    program = shutil.which("redis-check-rdb")
+    server = rig.folder / "redis-server"
+    pod = rig.pod(POD)
     if program is None:
         raise Unsupported("Redis is not installed", hint="apt-get install redis-tools")
     server.symlink_to(program)

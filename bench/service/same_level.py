@@ -32,7 +32,8 @@ class Load:
     is_own: bool = False
 
     def __str__(self) -> str:
-        job, kind = self.job, "upload" if self.job.is_upload else "download"
+        job = self.job
+        kind = "upload" if self.job.is_upload else "download"
         if self.is_own:
             what = f"Redis runs {job.flows} {kind}s"
         else:

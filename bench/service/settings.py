@@ -14,8 +14,12 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 
 _LEVELS = {redis.POD: Level.L1, "batch": Level.L2}
-_LINE_BPS, _TOTAL_BPS, _LIMIT_BPS = 100 * M, 98 * M, 10 * M
-_LINE_PACKETS, _FLOOD_PACKETS, _POD_PACKETS = 12_000, 29_000, 3_000
+_LINE_BPS = 100 * M
+_TOTAL_BPS = 98 * M
+_LIMIT_BPS = 10 * M
+_LINE_PACKETS = 12_000
+_FLOOD_PACKETS = 29_000
+_POD_PACKETS = 3_000
 _FLOOD = Datagrams(rate_bps=_FLOOD_PACKETS * 64 * 8, payload=22, segments=1)  # frames of 64 bytes
 _VALUE_BYTES = 4000
 _MEASURED_S = 3

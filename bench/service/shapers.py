@@ -17,8 +17,14 @@ from netqos.rig.node import Rig
 from testbed.features import find
 from testbed.namespaces.cut_totals import store_ingress_cut
 
-UNSHAPED, STATIC, CAKE, TC, EBPF = "no shaping", "uplink HTB", "CAKE", "netqos tc", "netqos ebpf"
-STOCK, TBF, HOLD = "stock node", "plain tbf", "ebpf with hold"
+UNSHAPED = "no shaping"
+STATIC = "uplink HTB"
+CAKE = "CAKE"
+TC = "netqos tc"
+EBPF = "netqos ebpf"
+STOCK = "stock node"
+TBF = "plain tbf"
+HOLD = "ebpf with hold"
 BACKENDS = {TC: "tc", EBPF: "ebpf"}
 
 

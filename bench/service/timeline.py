@@ -18,13 +18,21 @@ from netqos.model.levels import Level
 from netqos.rig.probes import Delays
 from testbed.namespaces.batchjobs import Job, batch_job
 
-_LINE_BPS, _JOB = 200 * M, Job(64, "cubic")
-_BEFORE_S, _AFTER_S, _BIN_S = 3, 12, 0.25
+_LINE_BPS = 200 * M
+_JOB = Job(64, "cubic")
+_BEFORE_S = 3
+_AFTER_S = 12
+_BIN_S = 0.25
 
-WITHOUT, WITH = "without netqos", "with netqos"
+WITHOUT = "without netqos"
+WITH = "with netqos"
 _COLORS = {WITHOUT: "#c2410c", WITH: "#1d4ed8"}
-_WIDTH, _HEIGHT = 720, 270
-_LEFT, _RIGHT, _TOP, _BOTTOM = 56, 600, 50, 225
+_WIDTH = 720
+_HEIGHT = 270
+_LEFT = 56
+_RIGHT = 600
+_TOP = 50
+_BOTTOM = 225
 _LABEL_HEIGHT = 16
 _FONT = 'font-family="sans-serif" font-size="13" fill="#333"'
 

@@ -18,13 +18,15 @@ from pathlib import Path
 from typing import Any
 
 ACCOUNT = Path(os.environ.get("ACCOUNT_FOLDER", "/var/run/secrets/kubernetes.io/serviceaccount"))
-HOST, PORT = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
+HOST = os.environ["KUBERNETES_SERVICE_HOST"]
+PORT = os.environ["KUBERNETES_SERVICE_PORT"]
 TIMEOUT_S = float(os.environ.get("TIMEOUT_SECONDS", "300"))
 INTERVAL_S = float(os.environ.get("INTERVAL_SECONDS", "2"))
 FIRST_READ_ATTEMPTS = 5
 PATH = f"/apis/apps/v1/namespaces/{os.environ['NAMESPACE']}/daemonsets/netqos"
 
-INIT_CONTAINER, ANNOTATION = "cleanup", "netqos.koordinator.sh/before-cleanup"
+INIT_CONTAINER = "cleanup"
+ANNOTATION = "netqos.koordinator.sh/before-cleanup"
 PATCHED_FIELDS = ("command", "args", "startupProbe", "livenessProbe", "readinessProbe")
 """Fields of the daemon's container that the cleanup patch replaces."""
 
@@ -115,11 +117,13 @@ def original_state(daemonset: Document) -> Document:
     After a killed run they come from the annotation, but only for fields that still have their patched value. A
     field that was updated since then keeps its new value.
     """
-    now, before = current_state(daemonset), saved_state(daemonset)
+    now = current_state(daemonset)
+    before = saved_state(daemonset)
     pod = daemonset["spec"]["template"]["spec"]
     if before is None or INIT_CONTAINER not in [item["name"] for item in pod.get("initContainers") or ()]:
         return now
-    container, earlier = now["container"], before["container"]
+    container = now["container"]
+    earlier = before["container"]
     untouched = [key for key in PATCHED_FIELDS if container[key] == SLEEP.get(key)]
     is_all_at_once = now["updateStrategy"].get("rollingUpdate", {}).get("maxUnavailable") == ALL_PODS
     grace_s = "terminationGracePeriodSeconds"

@@ -100,7 +100,8 @@ class EbpfBackend:
 
     async def observe(self) -> Observed:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""
-        observed, self._changed = self._changed, None
+        observed = self._changed
+        self._changed = None
         if (
             observed is None
             or self._context.monotonic() - self._read_s > _RECENT_S
@@ -136,7 +137,8 @@ class EbpfBackend:
         """Apply a plan. A failed operation blocks only the operations that depend on it."""
         if not plan:
             return ApplyResult()
-        state, self._changed = self._context.state, None
+        state = self._context.state
+        self._changed = None
         if self._options.pod_namespaces is not None:
             state.save(_POD_NAMESPACES, self._options.pod_namespaces)
         writer = Writer(
@@ -150,7 +152,8 @@ class EbpfBackend:
 
     async def is_untouched(self) -> bool:
         """Compare the pins and policies each time, and everything after a netlink event or `RECHECK_S`."""
-        now_s, network = self._context.monotonic(), self._network()
+        now_s = self._context.monotonic()
+        network = self._network()
         if await network.pairs.has_changed():
             return False
         age_s = now_s - self._read_s
@@ -184,14 +187,16 @@ class EbpfBackend:
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Read the counters of every pod, of each rule that has a slot, and of the host's downloads."""
-        datapath, slots = self._handle.current(), (*self._layout.pods, *self._layout.rule_slots)
+        datapath = self._handle.current()
+        slots = (*self._layout.pods, *self._layout.rule_slots)
         if datapath is None:
             return {}
         last_slot = max(slots, default=DOWNLOADS_SLOT)
         slot_counters = datapath.counters(last_slot)
         for key, hits in datapath.limit_hits(last_slot).items():
             slot_counters[key] = replace(slot_counters.get(key, Counters()), limit_hits=hits)
-        layout, observed = self._layout, self._observed
+        layout = self._layout
+        observed = self._observed
         return counters.by_pod(slot_counters, layout, observed) | counters.downloads(
             slot_counters, layout, observed
         )
@@ -224,7 +229,8 @@ class EbpfBackend:
 
     async def _read(self) -> Observed:
         self._locate_pins()
-        state, configured = self._context.state, self._options.pod_namespaces
+        state = self._context.state
+        configured = self._options.pod_namespaces
         earlier = state.load(_POD_NAMESPACES) if configured is None else None
         folder = earlier if isinstance(earlier, str) else configured
         self._read_s = self._context.monotonic()

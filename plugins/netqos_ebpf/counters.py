@@ -35,7 +35,9 @@ def by_pod(
     existing = observed.slots
     for number in (*layout.pods, *layout.rule_slots):
         pod_slot, rule = layout.rule_slots.get(number, (number, None))
-        slot, planned, pod = existing.get(number), layout.specs[SlotKey(number)], layout.pods[pod_slot]
+        slot = existing.get(number)
+        planned = layout.specs[SlotKey(number)]
+        pod = layout.pods[pod_slot]
         if slot is None or not isinstance(planned, Slot) or slot.owner != planned.owner:
             continue
         has_ingress = bool(pod.addresses) or pod_slot in layout.ingress_places
@@ -106,7 +108,8 @@ def _packet_path(number: int, direction: Direction, layout: Layout, observed: Ob
         shaping += f" {place.value}{state}"
         if any(FqDeviceKey(ifindex) in observed.specs for ifindex in ifindexes):
             shaping += ", queued in its fq"
-    source, uplinks = ", ".join(devices) or "the pod", ", ".join(layout.uplinks.values())
+    source = ", ".join(devices) or "the pod"
+    uplinks = ", ".join(layout.uplinks.values())
     steps = (source, shaping, uplinks) if direction is Direction.TX else (uplinks, shaping, source)
     return PacketWay(steps, tuple(claims) or (f"cgroup {pod.cgroup}",))
 

@@ -35,7 +35,8 @@ class DatapathHandle:
         if self._open is not None and self._is_pinned and not self._open.is_pinned():
             self.close()
         if self._open is None:
-            self._open, self._is_pinned = Datapath.existing(self.root, use_tcx=self._use_tcx), True
+            self._open = Datapath.existing(self.root, use_tcx=self._use_tcx)
+            self._is_pinned = True
         return self._open
 
     @property
@@ -80,16 +81,16 @@ class DatapathHandle:
     def load(self) -> None:
         """Load whatever is missing, keeping the maps that are pinned."""
         try:
-            opened, is_pinned = (
-                Datapath.open(
-                    self.root, use_tcx=self._use_tcx, beside_other_layouts=True, loader=self._loader
-                ),
-                True,
+            opened = Datapath.open(
+                self.root, use_tcx=self._use_tcx, beside_other_layouts=True, loader=self._loader
             )
+            is_pinned = True
         except NoBpffs:
-            opened, is_pinned = Datapath.open(None, loader=self._loader), False
+            opened = Datapath.open(None, loader=self._loader)
+            is_pinned = False
         self.close()
-        self._open, self._is_pinned = opened, is_pinned
+        self._open = opened
+        self._is_pinned = is_pinned
 
     def remove(self) -> None:
         """Detach the programs and remove all pins."""

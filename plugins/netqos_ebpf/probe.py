@@ -75,7 +75,8 @@ def unavailable(name: str, problem: NetqosError) -> Capabilities:
 
 def check_options(name: str, options: Options, root: Path) -> Iterator[Finding]:
     """Report the options that have no effect. `root` is the pin path in use."""
-    subject, folder = f"backend {name}", options.pod_namespaces
+    subject = f"backend {name}"
+    folder = options.pod_namespaces
     if root != Path(options.pin_path):
         message = f"pinPath is {options.pin_path}, but the programs are pinned in {root} and stay there"
         hint = "to move them, stop netqosd, run `netqosctl cleanup` and start it again"

@@ -46,7 +46,8 @@ async def read(
     handle: DatapathHandle, cache: NetworkCache, state: StateStore, *, pod_namespaces: str | None
 ) -> Observed:
     """Return the managed objects, including those in the namespaces of the folder `pod_namespaces`."""
-    network, datapath = await cache.read(pod_namespaces), handle.current()
+    network = await cache.read(pod_namespaces)
+    datapath = handle.current()
     attached = await in_thread(lambda: list(_attachments(handle.hooks, network)))
     uses_tcx = handle.uses_tcx
     specs: dict[Key, object] = {}

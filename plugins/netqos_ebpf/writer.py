@@ -112,7 +112,8 @@ class Writer:
             await self._replace_root(ifindex, edit)
 
     async def _replace_root(self, ifindex: int, edit: Edit) -> None:
-        queues, document = (await fq.read(self.route)).get(ifindex), document_name(edit.device)
+        queues = (await fq.read(self.route)).get(ifindex)
+        document = document_name(edit.device)
         is_managed = queues is not None and queues.root.owner == "ebpf"
         if edit.after is None and is_managed:
             failure = await takeover.restore(self.route, self.state, ifindex, edit.device, original=edit.root)

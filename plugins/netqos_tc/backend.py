@@ -253,7 +253,8 @@ class TcBackend:
         """Apply a plan. A failed operation blocks only the operations that depend on it."""
         if not plan:
             return ApplyResult()
-        kernel, keys = self._open(), edits.keys(plan.operations)
+        kernel = self._open()
+        keys = edits.keys(plan.operations)
         kernel.bypass.reset(edits.rebuilt_devices(plan.operations))
         if not self._scope.is_shaping:
             kernel.bypass.stop()
@@ -278,7 +279,9 @@ class TcBackend:
 
     async def is_untouched(self) -> bool:
         """Check that nothing has changed since the last observation, apart from the control loop's adjustments."""
-        kernel, observed, now_s = self._kernel, self._observed, self._context.monotonic()
+        kernel = self._kernel
+        observed = self._observed
+        now_s = self._context.monotonic()
         return kernel is not None and not (
             await kernel.bypass.has_changed(observed, self._scope)
             or kernel.monitor.has_changed(self._watched_devices())

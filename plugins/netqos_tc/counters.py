@@ -161,7 +161,8 @@ class LeafCounterReader:
         self._last.clear()
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
         for key, leaf in leaves.items():
-            last, counted = before.get(key, _UNREAD), dump.counters[key]
+            last = before.get(key, _UNREAD)
+            counted = dump.counters[key]
             drops = Drops(
                 counted.drops,
                 in_queues.get(leaf.parent, last.drops.in_queue) if leaf.queue else 0,
@@ -210,7 +211,8 @@ class LeafCounterReader:
     def _describe(self, key: ClassKey, message: Message) -> _Leaf:
         """Decode only the header: this runs for every class after each plan, and the next write waits for it."""
         _family, ifindex, classid, parent, _info = tc.TCMSG.unpack_from(message.body)
-        owner, device = self._owners[key.minor], self._observed.names[ifindex]
+        owner = self._owners[key.minor]
+        device = self._observed.names[ifindex]
         direction = handles.kind_on(ifindex).direction
         queue = self._observed.specs.get(QueueKey(ifindex, key.minor))
         leaf = self._leaves[key] = _Leaf(

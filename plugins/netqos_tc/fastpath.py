@@ -93,7 +93,8 @@ class TcFastPath:
     ) -> int:
         """Write each class that changes, with bursts to match its rates, and return the number of writes."""
         tree = self._trees[unit]
-        ceilings, desired = ceilings_bps.map(bytes_per_s), tree.planned
+        ceilings = ceilings_bps.map(bytes_per_s)
+        desired = tree.planned
         if room_bps is not None and guarantees_bps is not None and desired.parts > 1:
             desired = desired.with_share(bytes_per_s(room_bps), guarantees_bps.map(bytes_per_s), ceilings)
         elif room_bps is not None and desired.has_room:
@@ -108,7 +109,8 @@ class TcFastPath:
         return 0 if desired is self._written[unit] else self._write(unit, desired)
 
     def _write(self, unit: Unit, desired: AdjustableClasses) -> int:
-        tree, written = self._trees[unit], self._written[unit].classes
+        tree = self._trees[unit]
+        written = self._written[unit].classes
         changed = {minor: spec for minor, spec in desired.classes.items() if spec != written[minor]}
         # Shrink levels, then write the total, then grow levels, so that the guarantees never exceed the total.
         order = sorted(

@@ -43,7 +43,8 @@ class PacketPaths:
         target = (
             f"class {handles.text(handles.class_id(leaf.minor, leaf.ifindex))} in {_parent(leaf)} of {device}"
         )
-        pod_devices, claims = self._pod_devices(keys), tuple(map(_element, keys))
+        pod_devices = self._pod_devices(keys)
+        claims = tuple(map(_element, keys))
         uplinks = " | ".join(map(self._observed.device_name, self._uplinks)) or "no uplink"
         if is_other:
             return PacketWay(("a NIC that is no uplink", classifier, target, WORKLOAD), claims)
@@ -59,10 +60,8 @@ class PacketPaths:
 
     def _edge_step(self, leaf: HtbClass, owner: str, rule: int | None) -> str:
         """Describe how the edge table classifies a leaf's packets, or return an empty string if it does not."""
-        direction, keys = (
-            handles.kind_on(leaf.ifindex).direction,
-            self._elements.get((Direction.TX, owner), ()),
-        )
+        direction = handles.kind_on(leaf.ifindex).direction
+        keys = self._elements.get((Direction.TX, owner), ())
         minor = self._observed.elements[keys[0]].minor if keys and rule is not None else leaf.minor
         if (direction, minor) not in self._edge_leaves:
             return ""

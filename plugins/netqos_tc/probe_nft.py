@@ -106,7 +106,8 @@ def edge_refusal(nft: Callable[[], NftRunner]) -> str:
 
 
 def _not_verified(problem: NetqosError, *, has_fib: bool) -> Finding:
-    reason, kernel = "lacks the nftables fib expression", "a kernel with CONFIG_NFT_FIB_INET"
+    reason = "lacks the nftables fib expression"
+    kernel = "a kernel with CONFIG_NFT_FIB_INET"
     if has_fib:
         reason = f"refuses a reverse-path lookup (fib saddr . iif oif) in the forward hook; {problem.message}"
         kernel = "Linux 5.19 or newer"

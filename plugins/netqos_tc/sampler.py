@@ -159,7 +159,8 @@ class TreeSampler:
 
     def _read_tree(self, written: AdjustableClasses) -> float:
         """Read the classes and the root qdisc, and return the time of the reading."""
-        replies, now_s = self._counters.run(), self._monotonic()
+        replies = self._counters.run()
+        now_s = self._monotonic()
         count = len(self._minors)
         self._root = htb.read_counters(replies[count])
         self._level_bytes = PerLevel(*map(htb.read_sent_bytes, replies[: len(_LEVELS)]))

@@ -49,7 +49,8 @@ def _desired_specs(
     desired: DesiredState, observed_specs: Mapping[str, Spec], *, can_count: bool
 ) -> dict[str, Spec]:
     specs: dict[str, Spec] = {}
-    table, policy = meter.desired_meter(desired), desired_policy(desired)
+    table = meter.desired_meter(desired)
+    policy = desired_policy(desired)
     if table is not None and can_count:
         specs[METER] = table
     if policy is not None:
@@ -63,7 +64,8 @@ def _desired_specs(
 
 def _keep_existing(specs: dict[str, Spec], observed_specs: Mapping[str, Spec]) -> dict[str, Spec]:
     """Keep the existing addresses and saved policy while the desired state is incomplete or lacks its uplink."""
-    table, existing = specs.get(METER), observed_specs.get(METER)
+    table = specs.get(METER)
+    existing = observed_specs.get(METER)
     merged = {**observed_specs, **specs}
     if isinstance(table, MeterSpec) and isinstance(existing, MeterSpec):
         merged[METER] = meter.merge(existing, table)

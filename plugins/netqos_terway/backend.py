@@ -40,7 +40,8 @@ class TerwayBackend(FileSet):
     def __init__(self, context: BackendContext, options: Options, *, settle_s: float = SETTLE_S) -> None:
         """Set up the backend without any I/O."""
         folder = PurePath(options.folder)
-        self._global, self._pods = folder / encode.GLOBAL_FILE, folder / encode.POD_FILE
+        self._global = folder / encode.GLOBAL_FILE
+        self._pods = folder / encode.POD_FILE
         super().__init__(context, (self._global, self._pods), settle_s=settle_s)
         self.steers = frozenset({self._global})
         self.watched = tuple(folder / name for name in findings.FOREIGN)
@@ -77,7 +78,8 @@ class TerwayBackend(FileSet):
 
     def encode(self, desired: DesiredState) -> Mapping[PurePath, bytes]:
         """Return the desired file contents. L2's ceiling is lowered first; the writer rebalances later."""
-        rows, pods = desired_rows(desired), encode.pods_text(desired)
+        rows = desired_rows(desired)
+        pods = encode.pods_text(desired)
         lowered = nearest_rows(rows) if rows is not None else None
         contents: dict[PurePath, bytes] = {}
         if lowered is not None:
@@ -93,7 +95,8 @@ class TerwayBackend(FileSet):
 
     def accepts(self, desired: DesiredState, path: PurePath, found: FileSpec) -> bool:
         """Accept a global file that has the desired guarantees and ceilings that the writer may have adjusted."""
-        rows, written = desired_rows(desired), encode.parse_global(found.content)
+        rows = desired_rows(desired)
+        written = encode.parse_global(found.content)
         if path != self._global or found.edited or rows is None or written is None:
             return False
         return _matches_policy(written, rows)
@@ -239,7 +242,8 @@ class TerwayBackend(FileSet):
         """Start a ceiling writer if the global file matches the saved policy."""
         with self._lock:
             self._stop_writer()
-            policy, rows = self._policy, self._applied
+            policy = self._policy
+            rows = self._applied
             if policy is None or rows is None or not _matches_policy(rows, policy.asked):
                 return None
             self._writer = CeilingWriter(

@@ -167,7 +167,8 @@ def _ignored_l0(direction: Direction, policy: Row, row: Row) -> Iterator[Finding
     """
     if row.is_unlimited:
         return
-    subject, rest = f"{SUBJECT} {direction.value}", row.total - row.levels.l1.low - row.levels.l2.low
+    subject = f"{SUBJECT} {direction.value}"
+    rest = row.total - row.levels.l1.low - row.levels.l2.low
     if policy.levels.l0.high < row.total:
         yield warning(
             "terway-l0-ignored",

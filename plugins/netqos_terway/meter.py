@@ -103,7 +103,8 @@ def _lines(spec: MeterSpec) -> Iterator[str]:
     yield f"flush chain {TABLE} through"
     for name, (level, family) in _LEVEL_SETS.items():
         for direction, (own, remote) in _SIDES.items():
-            ip, counter = _PROTOCOLS[family], counter_name(direction, level)
+            ip = _PROTOCOLS[family]
+            counter = counter_name(direction, level)
             match = f"{ip} {own} @{name} {ip} {remote} != @pods{family}"
             yield f"add rule {TABLE} through {match} counter name {counter} accept"
 

@@ -67,7 +67,8 @@ class MeterTable:
         assert self._nft is not None
         try:
             self._nft.run(self._preparation + meter.script(spec) if spec is not None else meter.DELETE)
-            self._tries, self._preparation = 0, ""
+            self._tries = 0
+            self._preparation = ""
         except (Rejected, Unsupported) as problem:
             self._give_up(problem)
         except Retryable as problem:
@@ -87,5 +88,6 @@ class MeterTable:
         self.is_lost = True
 
     def _give_up(self, problem: Exception) -> None:
-        self._nft, self._problem = None, str(problem)
+        self._nft = None
+        self._problem = str(problem)
         self._context.log("terway_cannot_count", problem=self._problem)

@@ -106,7 +106,8 @@ def _bounds(band: Band) -> Bounds:
 
 def is_valid(row: Row) -> bool:
     """Check a direction as terway-qos 0.3 does (GlobalConfig.Validate)."""
-    l1, l2 = row.levels.l1, row.levels.l2
+    l1 = row.levels.l1
+    l2 = row.levels.l2
     return (
         l1.low <= l1.high <= row.total and l2.low <= l2.high <= row.total and l1.high + l2.high <= row.total
     )

@@ -39,7 +39,8 @@ def from_document(document: object) -> SavedPolicy | None:
     """Parse a saved policy; return None if the document is invalid."""
     if not isinstance(document, dict):
         return None
-    uplinks, text = document.get("uplinks"), document.get("asked")
+    uplinks = document.get("uplinks")
+    text = document.get("asked")
     rows = parse_global(text.encode()) if isinstance(text, str) else None
     if rows is None or not isinstance(uplinks, list) or not all(isinstance(name, str) for name in uplinks):
         return None

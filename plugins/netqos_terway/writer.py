@@ -94,7 +94,8 @@ class CeilingWriter:
 
     def written(self, unit: Unit) -> PerLevel[Written] | None:
         """Return the ceilings in the file, each with the reason why it may differ from the loop's decision."""
-        row, due = self._applied[unit.direction], (self._rows() or self._applied)[unit.direction]
+        row = self._applied[unit.direction]
+        due = (self._rows() or self._applied)[unit.direction]
         pending = f"{PENDING} ({self._problem})" if self._problem else PENDING
         split = SPLIT if self._trials[unit.direction].began_s is None else TRIAL
 
@@ -125,7 +126,8 @@ class CeilingWriter:
         """
         del room_bps, guarantees_bps
         self._raise_if_closed()
-        key, ceilings = (unit.direction, unit.device), ceilings_bps.map(bytes_per_s)
+        key = (unit.direction, unit.device)
+        ceilings = ceilings_bps.map(bytes_per_s)
         if unit.device not in self._policy.uplinks or self._ceilings.get(key) == ceilings:
             return 0
         self._ceilings = {**self._ceilings, key: ceilings}
@@ -207,7 +209,8 @@ class CeilingWriter:
         try:
             counts = self._io.count()
         except NetqosError as problem:
-            self._counts, self._trials = None, dict.fromkeys(Direction, trial.Trial())
+            self._counts = None
+            self._trials = dict.fromkeys(Direction, trial.Trial())
             self._io.lost()
             self._report(str(problem))
             return

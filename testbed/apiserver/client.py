@@ -135,7 +135,9 @@ class Api:
 
     def path_of(self, document: Document, *, namespace: str | None = None) -> str:
         """Return an object's path, using API discovery. Raises LookupError for an unknown kind."""
-        version, kind, meta = document["apiVersion"], document["kind"], document["metadata"]
+        version = document["apiVersion"]
+        kind = document["kind"]
+        meta = document["metadata"]
         base = f"/apis/{version}" if "/" in version else f"/api/{version}"
         for resource in self.get(base)["resources"]:
             if resource["kind"] == kind and "/" not in resource["name"]:

@@ -36,7 +36,8 @@ def resign(token: str, key_file: Path, **changed: object) -> str:
 
 def _raw_signature(der: bytes) -> bytes:
     """Convert an ASN.1 signature (a SEQUENCE of two INTEGERs) to two 32-byte numbers (RFC 7518 3.4)."""
-    numbers, at = [], 2
+    numbers = []
+    at = 2
     for _ in range(2):
         length = der[at + 1]
         numbers.append(der[at + 2 : at + 2 + length].lstrip(b"\0").rjust(32, b"\0"))

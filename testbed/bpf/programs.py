@@ -13,16 +13,26 @@ from netqos.model.levels import Level, PerDirection, PerLevel
 from netqos_ebpf.kernel.values import Slot
 from testbed.environment import ROOT
 
-K, M, G = 10**3, 10**6, 10**9
-MS, SECOND = 10**6, 10**9
-PASS, DROP = -1, 2
-TCP, UDP = 6, 17
-ACK, SYN = 0x10, 0x02
+K = 10**3
+M = 10**6
+G = 10**9
+MS = 10**6
+SECOND = 10**9
+PASS = -1
+DROP = 2
+TCP = 6
+UDP = 17
+ACK = 0x10
+SYN = 0x02
 LOOPBACK = 1
 """The device of every test run, which serves as both the uplink and a pod's veth."""
 
 _TEST_RUN = 10
-_CONTEXT_BYTES, _MARK, _INGRESS_IFINDEX, _TSTAMP, _GSO_SIZE = 184, 8, 36, 152, 176
+_CONTEXT_BYTES = 184
+_MARK = 8
+_INGRESS_IFINDEX = 36
+_TSTAMP = 152
+_GSO_SIZE = 176
 
 
 def compiled(source, folder):
@@ -59,12 +69,15 @@ def frame(source="10.0.0.1", target="10.9.9.9", *, protocol=UDP, ports=(1, 2), p
     header = (
         struct.pack("!HH8xBB6x", *ports, 5 << 4, flags) if protocol == TCP else struct.pack("!HH4x", *ports)
     )
-    body, tos, options = header + bytes(payload), ip.get("tos", 0), ip.get("options", b"")
+    body = header + bytes(payload)
+    tos = ip.get("tos", 0)
+    options = ip.get("options", b"")
     addresses = ipaddress.ip_address(source).packed + ipaddress.ip_address(target).packed
     if len(addresses) == 8:
         size = 20 + len(options)
         fields = (0x40 | size // 4, tos, size + len(body), 0, ip.get("offset", 0), 64, protocol)
-        start, rest = struct.pack("!BBHHHBB", *fields), addresses + options
+        start = struct.pack("!BBHHHBB", *fields)
+        rest = addresses + options
         return ethernet(0x0800, start + struct.pack("!H", checksum(start + rest)) + rest + body)
     if "offset" in ip:
         protocol, body = 44, struct.pack("!BxH4x", protocol, ip["offset"] << 3) + body

@@ -9,7 +9,8 @@ from netqos.model.levels import Direction
 from netqos.rig.devices import BURST_BYTES
 from testbed.bpf.programs import MS, PASS, SECOND, frame, run
 
-GSO, FRAME = 65_102, 1514
+GSO = 65_102
+FRAME = 1514
 _START_NS = 1000 * SECOND
 _ROUND_TRIP_NS = 200_000
 _RETRY_NS = 20 * MS
@@ -25,7 +26,8 @@ class Flow:
     drops: int = 0
 
     def bps(self, start_s, end_s):
-        start_ns, end_ns = _START_NS + start_s * SECOND, _START_NS + end_s * SECOND
+        start_ns = _START_NS + start_s * SECOND
+        end_ns = _START_NS + end_s * SECOND
         return (
             sum(size for _, left, _, size in self.sent if start_ns <= left < end_ns) * 8 / (end_s - start_s)
         )
@@ -41,11 +43,15 @@ class Simulation:
     """A shaper, and behind it a line like that of `bench.line`."""
 
     def __init__(self, datapath, line_bps, direction=Direction.TX):
-        self._datapath, self._program = datapath, direction.pod_word
+        self._datapath = datapath
+        self._program = direction.pod_word
         self._ns_per_byte = 8 * SECOND / line_bps
         self._line_burst_ns = BURST_BYTES * self._ns_per_byte + MS
-        self._line_ns, self._now_ns = 0, _START_NS
-        self._events, self._order, self._random = [], itertools.count(), random.Random(0)
+        self._line_ns = 0
+        self._now_ns = _START_NS
+        self._events = []
+        self._order = itertools.count()
+        self._random = random.Random(0)
 
     def run(self, until_s):
         while self._events and self._events[0][0] < _START_NS + until_s * SECOND:
@@ -55,7 +61,8 @@ class Simulation:
     def window(self, slot, packets, size=GSO, *, grows=False, start_s=0, end_s=1000):
         """Keep packets in flight. A window that grows adds a frame each round trip, and loses 30% after a drop."""
         flow = self._flow(slot)
-        in_flight, shrunk_ns = 0, 0
+        in_flight = 0
+        shrunk_ns = 0
 
         def fill():
             nonlocal in_flight, packets, shrunk_ns
@@ -64,7 +71,8 @@ class Simulation:
                 if not self._send(flow, size, acknowledge):
                     self._at(self._now_ns + _RETRY_NS, lambda: acknowledge(growth=0))
                     if grows and self._now_ns > shrunk_ns + 50 * MS:
-                        packets, shrunk_ns = max(2, 0.7 * packets), self._now_ns
+                        packets = max(2, 0.7 * packets)
+                        shrunk_ns = self._now_ns
 
         def acknowledge(growth=grows):
             nonlocal in_flight, packets

@@ -5,7 +5,8 @@ import struct
 from netqos.linux.ebpf import libbpf, syscall
 from testbed.bpf.node import ifindex
 
-_LINK_CREATE, _BEFORE = 28, 8
+_LINK_CREATE = 28
+_BEFORE = 8
 _ATTACH_TYPES = {("tcx", "ingress"): 46, ("tcx", "egress"): 47, ("netkit", "ingress"): 55}
 """enum bpf_attach_type. What a netkit device's peer sends is the host side's ingress."""
 

@@ -41,7 +41,8 @@ def fields(message: bytes) -> Iterator[tuple[int, int | bytes]]:
         return byte if byte < 128 else byte & 127 | read() << 7
 
     while at < len(message):
-        tag, value = read(), read()
+        tag = read()
+        value = read()
         if tag & 7 == 2:
             at += value
             value = message[at - value : at]

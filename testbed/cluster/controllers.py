@@ -36,7 +36,8 @@ class Replica:
     def __init__(self, plane: Plane, flags: Sequence[str], url: str | None) -> None:
         """Prepare a replica that the API server reaches at `url`, or directly if that is None."""
         self._ports = Ports()
-        self.port, self.metrics_port = self._ports.api, self._ports.etcd
+        self.port = self._ports.api
+        self.metrics_port = self._ports.etcd
         self.expander_port = self._ports.etcd_peer
         self.url = url or f"https://127.0.0.1:{self.port}"
         self.log_file = plane.folder / f"controller-{next(_numbers)}.log"

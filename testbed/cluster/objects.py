@@ -146,7 +146,8 @@ class Objects:
         self, api_version: str, kind: str, *, scope: str = "Namespaced", **version: object
     ) -> str:
         """Install a CRD that takes any content, and return its collection over all namespaces."""
-        (group, name), plural = api_version.split("/"), f"{kind.lower()}s"
+        (group, name) = api_version.split("/")
+        plural = f"{kind.lower()}s"
         schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
         versions = [{"name": name, "served": True, "storage": True, "schema": schema, **version}]
         spec = {

@@ -61,7 +61,8 @@ def project_namespace(objects, controllers):
 @contextlib.contextmanager
 def reviews(api, namespace, *, threads=2, between=lambda: None):
     """Send dry runs until the block ends, and yield a count of the outcomes: `ok`, or the error's text."""
-    outcomes, stop = Counter(), threading.Event()
+    outcomes = Counter()
+    stop = threading.Event()
 
     def send():
         while not stop.wait(0.05):

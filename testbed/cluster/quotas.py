@@ -92,7 +92,8 @@ class Tenant:
 def tenant(
     objects: Objects, hard: dict, *, scope: str = "Shared", defaults: dict | None = None, **spec
 ) -> Tenant:
-    quota, project = objects.unique("quota"), objects.unique("team")
+    quota = objects.unique("quota")
+    project = objects.unique("team")
     objects.quota(quota, hard, scope=scope, **spec)
     objects.project(project, quotas=[quota], defaults=defaults)
     ledger = f"{QUOTAS}/{quota}" if scope == "Shared" else f"{PROJECTS}/{project}"

@@ -63,7 +63,8 @@ class _Transfers:
     """Both ends of all connections. The receiver connects, and the sender starts once it has accepted."""
 
     def __init__(self, jobs, peer):
-        self._poll, self._handlers = select.epoll(), {}
+        self._poll = select.epoll()
+        self._handlers = {}
         self._connects = sched.scheduler()
         self._sink = bytearray(16 * _CHUNK_BYTES)
         self._source = os.memfd_create("payload")

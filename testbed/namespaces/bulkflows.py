@@ -25,7 +25,9 @@ class BulkFlows:
         self._congestion = congestion.encode()
         self._stack = contextlib.ExitStack()
         self._ports = itertools.count(6000)
-        self._senders, self._receivers, self._counted = [], [], []
+        self._senders = []
+        self._receivers = []
+        self._counted = []
 
     def __enter__(self):
         return self
@@ -39,7 +41,8 @@ class BulkFlows:
 
     def open(self, client, server, address, *, port=None, streams=1, is_download=False):
         """Connect to an address that leads to `server`, and return the port. In a download, the server sends."""
-        port, is_ipv6 = port or next(self._ports), ":" in address
+        port = port or next(self._ports)
+        is_ipv6 = ":" in address
         with server.entered():
             listener = socket.create_server(("", port), family=socket.AF_INET6 if is_ipv6 else socket.AF_INET)
         with listener:

@@ -13,7 +13,9 @@ from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, UdpFlood
 from testbed.rates import about, assert_rates, at_least
 
 M = 1_000_000
-EGRESS_BPS, INGRESS_BPS, FLOOD_BPS = 4 * M, 6 * M, 30 * M
+EGRESS_BPS = 4 * M
+INGRESS_BPS = 6 * M
+FLOOD_BPS = 30 * M
 PORT = 5300
 
 

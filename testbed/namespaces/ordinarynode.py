@@ -9,7 +9,8 @@ from netqos.rig.networks import FAMILIES, NODE, OUTSIDE, REMOTE_WIRE, SECOND_WIR
 from netqos.rig.node import HostPod
 from testbed.namespaces.eksnode import add_second_nic
 
-NODE_PORT, OVERLAY_NODE_PORT = 31000, 31001
+NODE_PORT = 31000
+OVERLAY_NODE_PORT = 31001
 
 
 class ContainedDaemon(Daemon):
@@ -17,7 +18,8 @@ class ContainedDaemon(Daemon):
 
     def __init__(self, rig, document, container):
         super().__init__(rig, document)
-        self.rig, self.container = rig, container
+        self.rig = rig
+        self.container = container
 
     @property
     def command(self):

@@ -150,7 +150,8 @@ def shaped_node(
         backend = make_backend(rig.node, state, options)
         with rig.node.entered():
             ifindex = socket.if_nametoindex(rig.uplink)
-            route, netfilter = NetlinkSocket.route(), NetlinkSocket.netfilter()
+            route = NetlinkSocket.route()
+            netfilter = NetlinkSocket.netfilter()
         try:
             yield ShapedNode(
                 rig=rig, backend=backend, state=state, reader=Reader(route, netfilter), ifindex=ifindex

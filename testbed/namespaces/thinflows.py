@@ -77,7 +77,8 @@ def _ask_stream(connection, exchange, end_s):
 
 
 def _ask_datagrams(client, exchange, end_s):
-    answered, pending = {}, set()
+    answered = {}
+    pending = set()
 
     def receive(timeout_s):
         if not select.select([client], [], [], timeout_s)[0]:

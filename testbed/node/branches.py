@@ -38,7 +38,8 @@ def hierarchies() -> tuple[Hierarchy, ...]:
     mounted_hierarchies = []
     for line in Path("/proc/self/mountinfo").read_text(encoding="utf-8").splitlines():
         words, _, rest = line.partition(" - ")
-        place, (kind, _, options) = Path(words.split()[4]), rest.split()
+        place = Path(words.split()[4])
+        (kind, _, options) = rest.split()
         if kind in {"cgroup", "cgroup2"} and place.is_relative_to(ROOT):
             named = (
                 [option for option in options.split(",") if option not in {"rw", "xattr"}]

@@ -109,7 +109,8 @@ class AddressWatcher:
     def _read_results(self) -> None:
         for file in set(self._node.machine.path(_RESULTS).iterdir()) - self._results.keys():
             with suppress(FileNotFoundError):
-                result, written_s = parse_result(file.read_bytes()), file.stat().st_mtime
+                result = parse_result(file.read_bytes())
+                written_s = file.stat().st_mtime
                 if result is not None and written_s >= self._began_s:
                     self._results[file] = result, written_s
 

@@ -43,7 +43,8 @@ class Footprint:
         """Return the lines added (+) and removed (-) in `later`."""
         diff_lines = []
         for field in fields(self):
-            before, after = set(getattr(self, field.name)), set(getattr(later, field.name))
+            before = set(getattr(self, field.name))
+            after = set(getattr(later, field.name))
             diff_lines += [f"- {field.name}: {line}" for line in sorted(before - after)]
             diff_lines += [f"+ {field.name}: {line}" for line in sorted(after - before)]
         return diff_lines
@@ -89,7 +90,8 @@ def _lines(node: RealNode, *command: str) -> tuple[str, ...]:
 
 def _rules(text: str) -> tuple[str, ...]:
     """Prefix each line of a ruleset with its table and chain, because lines repeat."""
-    prefixed_lines, place = [], ["", ""]
+    prefixed_lines = []
+    place = ["", ""]
     for line in text.splitlines():
         words = line.strip()
         opened = re.match(r"(?:table|chain|map|set) (.*) \{", words)

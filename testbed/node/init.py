@@ -94,7 +94,8 @@ def mount_overlays(folder: Path) -> None:
     above.mkdir()
     mount("-t", "tmpfs", "-o", "mode=755", "tmpfs", str(above))
     for place in COVERED:
-        upper, work = above / f"upper{place}", above / f"work{place}"
+        upper = above / f"upper{place}"
+        work = above / f"work{place}"
         upper.mkdir(parents=True)
         work.mkdir(parents=True)
         mount("-t", "overlay", "-o", f"lowerdir={place},upperdir={upper},workdir={work}", "overlay", place)

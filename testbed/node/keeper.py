@@ -84,7 +84,8 @@ def end() -> bool:
     """Stop the keeper, with SIGKILL after a minute; return whether there was one."""
     if not is_running():
         return False
-    signalled, end_s = False, time.monotonic() + END_S
+    signalled = False
+    end_s = time.monotonic() + END_S
     while is_running():
         pid = _pid()
         if pid is not None and (not signalled or time.monotonic() > end_s):

@@ -15,7 +15,8 @@ from netqos.rig.traffic import TcpFlow, Traffic
 from testbed.node.pods import Pods
 from testbed.rates import GSO_BYTES, Bounds, assert_rates, shares
 
-TX, RX = Direction.TX, Direction.RX
+TX = Direction.TX
+RX = Direction.RX
 SETTLE_S = 1.0
 
 Key = tuple[str, Direction]
@@ -90,7 +91,8 @@ class Load:
     def rates(self, seconds: float = 2.0, *, settle_s: float = SETTLE_S) -> Mapping[Key, float]:
         """Return each flow's mean rate in bits per second."""
         series = self.series(seconds, settle_s=settle_s)
-        began_s, ended_s = series.at_s[0], series.at_s[-1]
+        began_s = series.at_s[0]
+        ended_s = series.at_s[-1]
         keys = (*self._flows, *self._server_ports)
         return {key: series.rate_bps(flow_name(key), began_s, ended_s) for key in keys}
 

@@ -22,7 +22,8 @@ CONTROLLERS = (
     "root-ca-certificate-publisher-controller",
     "serviceaccount-controller",
 )
-_MANAGER_PORT, _SCHEDULER_PORT = 10257, 10259
+_MANAGER_PORT = 10257
+_SCHEDULER_PORT = 10259
 
 
 class Managers:

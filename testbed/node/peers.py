@@ -21,7 +21,8 @@ from testbed.node.reachable import joined_node
 from testbed.node.realnode import WIRE_DEVICE, RealNode
 from testbed.node.runtime import Containerd
 
-_WIRE_END, _SWITCH_END = "198.19.0.1", "198.19.0.2"
+_WIRE_END = "198.19.0.1"
+_SWITCH_END = "198.19.0.2"
 _MAC = "02:00:00:13:{:02x}:{:02x}"
 
 
@@ -51,7 +52,9 @@ def peers_behind_line(first: RealNode, programs: NodePrograms, line_bps: int) ->
             namespace.set_sysctls({"net/ipv4/ip_forward": 1})
             return namespace
 
-        wire, switch, peers = first.wire, router("switch", _SWITCH_END), {}
+        wire = first.wire
+        switch = router("switch", _SWITCH_END)
+        peers = {}
         wire.set_sysctls({"net/ipv4/ip_forward": 1})
         create_veth(End(wire, "line", _MAC.format(0, 1)), End(switch, "line", _MAC.format(0, 2)))
         batch(wire, [*up_with("line", [f"{_WIRE_END}/24"]), default_via(_SWITCH_END)])
@@ -59,8 +62,11 @@ def peers_behind_line(first: RealNode, programs: NodePrograms, line_bps: int) ->
         for device in (WIRE_DEVICE, "line"):
             limit_line(wire, device, line_bps)
         for number in (2, 3):
-            name, port, pods = f"worker-{number}", f"port{number}", f"10.88.{number}.0/24"
-            gateway, node = f"198.19.{number}.1", router(f"peer{number}", f"198.19.{number}.2")
+            name = f"worker-{number}"
+            port = f"port{number}"
+            pods = f"10.88.{number}.0/24"
+            gateway = f"198.19.{number}.1"
+            node = router(f"peer{number}", f"198.19.{number}.2")
             create_veth(End(switch, port, _MAC.format(number, 1)), End(node, "up0", _MAC.format(number, 2)))
             batch(switch, [*up_with(port, [f"{gateway}/24"]), f"route add {pods} via {node.address}"])
             batch(node, [*up_with("up0", [f"{node.address}/24"]), default_via(gateway)])

@@ -58,13 +58,15 @@ def _tar(files: Mapping[str, bytes | str], *, folders: tuple[str, ...] = _FOLDER
     with tarfile.open(fileobj=raw, mode="w") as archive:
         for folder in sorted({*folders, *parents}):
             entry = tarfile.TarInfo(folder)
-            entry.type, entry.mode = tarfile.DIRTYPE, 0o755
+            entry.type = tarfile.DIRTYPE
+            entry.mode = 0o755
             archive.addfile(entry)
         for name, content in files.items():
             entry = tarfile.TarInfo(name)
             entry.mode = 0o755
             if isinstance(content, str):
-                entry.type, entry.linkname = tarfile.SYMTYPE, content
+                entry.type = tarfile.SYMTYPE
+                entry.linkname = content
                 archive.addfile(entry)
             else:
                 entry.size = len(content)

@@ -103,7 +103,8 @@ class Pods:
 
         wait_until(is_running, f"pod {name} runs", RUNNING_S)
         document = self._get(name)
-        uid, address = document["metadata"]["uid"], document["status"]["podIP"]
+        uid = document["metadata"]["uid"]
+        address = document["status"]["podIP"]
         on_host = document["spec"].get("hostNetwork", False)
         inside = self._node.node if on_host else NamespaceHandle(self._network_of(uid), address=address)
         pod = Pod(

@@ -8,7 +8,8 @@ from typing import Any
 from netqos.model.levels import Direction, Level
 
 M = 1_000_000
-TX, RX = Direction.TX, Direction.RX
+TX = Direction.TX
+RX = Direction.RX
 
 Guarantees = Mapping[tuple[Level, Direction], float]
 

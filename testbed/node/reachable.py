@@ -29,7 +29,9 @@ def reachable_node(programs: NodePrograms) -> Iterator[RealNode]:
     """Start a node with service accounts, whose kubelet trusts a client certificate of the API server."""
     with ExitStack() as stack:
         folder = stack.enter_context(scratch_folder("reachable"))
-        socket, certificate, key = folder / "proxy.sock", folder / "client.crt", folder / "client.key"
+        socket = folder / "proxy.sock"
+        certificate = folder / "client.crt"
+        key = folder / "client.key"
         request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1"]
         subject = "/O=system:masters/CN=kube-apiserver"
         run_tool([*request, "-subj", subject, "-out", str(certificate), "-keyout", str(key)])

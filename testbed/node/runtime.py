@@ -21,7 +21,8 @@ REGISTRY_HOSTS = "/etc/containerd/certs.d"
 STATIC_PODS = "/etc/kubernetes/manifests"
 START_S = 60.0
 CALM_S = 10.0
-FIRST_PAUSE_S, MAX_PAUSE_S = 1.0, 30.0
+FIRST_PAUSE_S = 1.0
+MAX_PAUSE_S = 30.0
 
 
 class Service:

@@ -131,7 +131,8 @@ def _add_devices(rig, *, overlay):
             f"link set {OVERLAY} arp off up",
         ]
     for family in rig.network.families:
-        router, remote_pod = PODS.host(GATEWAY, family), REMOTE_PODS.host(REMOTE_POD, family)
+        router = PODS.host(GATEWAY, family)
+        remote_pod = REMOTE_PODS.host(REMOTE_POD, family)
         lines += [f"addr add {router} dev cilium_host", f"route add {PODS.prefix(family)} dev cilium_host"]
         remote += [f"addr replace {remote_pod} dev lo"]
         if overlay:

@@ -24,7 +24,8 @@ class Chassis:
     """Open vSwitch in one namespace, with all its files in `folder`. Its processes end with the namespace."""
 
     def __init__(self, namespace, folder):
-        self.namespace, self.folder = namespace, folder
+        self.namespace = namespace
+        self.folder = folder
         folder.mkdir()
         self._roots = [debian.unpacked(package) for package in debian.OVN_PACKAGES]
         programs = ("usr/bin", "usr/sbin", "usr/lib/openvswitch-switch")
@@ -75,7 +76,8 @@ class Ovn:
     def __init__(self, rig):
         time.sleep(max(0, 11 - time.monotonic()))  # started within 10 s of boot, OVS 3.1 forwards nothing
         self._rig = rig
-        self._node, remote = Chassis(rig.node, rig.folder / "node"), Chassis(rig.wire, rig.folder / "remote")
+        self._node = Chassis(rig.node, rig.folder / "node")
+        remote = Chassis(rig.wire, rig.folder / "remote")
         self._node.serve("ovnnb_db", "ovn-nb")
         self._node.serve("ovnsb_db", "ovn-sb")
         self._node.start("ovn-northd")
@@ -176,7 +178,8 @@ def _routers(rig):
         ("gateway", "join", f"{mac(0x41, 3)} 100.64.0.2/24"),
         ("gateway", "external", f"{NODE_MAC} {rig.node.address}/24"),
     ):
-        port, peer = f"{router}-{switch}", f"{switch}-{router}"
+        port = f"{router}-{switch}"
+        peer = f"{switch}-{router}"
         yield from (f"lrp-add {router} {port} {addresses}", f"lsp-add {switch} {peer}")
         yield f"set logical_switch_port {peer} type=router addresses=router options:router-port={port}"
     yield "lr-route-add cluster 0.0.0.0/0 100.64.0.2"

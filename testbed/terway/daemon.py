@@ -51,7 +51,9 @@ def running(rig, folder):
 
 
 def _run(rig, folder, maps, stop):
-    config, rates, counted = reader.ZEROS, [0, 0, 0], 0
+    config = reader.ZEROS
+    rates = [0, 0, 0]
+    counted = 0
     while not stop.wait(1):
         with contextlib.suppress(FileNotFoundError):  # the last values stay
             content = (folder / "global_bps_config").read_bytes()
@@ -62,6 +64,7 @@ def _run(rig, folder, maps, stop):
                     address, struct.pack("=QQ", entry["prio"], entry["qosConfig"]["egressBandwidth"])
                 )
         (offered,) = struct.unpack("=Q", maps["offered"].get(bytes(4)))
-        rates, counted = rate_rule.adjusted(rates, config, offered - counted), offered
+        rates = rate_rule.adjusted(rates, config, offered - counted)
+        counted = offered
         for level, rate in enumerate(rates):
             maps["rates"].set(struct.pack("=I", level), struct.pack("=Q", rate))

@@ -56,7 +56,8 @@ _QUANTITY = _PLAIN_QUANTITY + (r"|\d+(\.\d+)? ?((?i:([kmgtp]i?)?bits?(/s|/sec|ps
 _AUTO = r"\s*(?i:auto)"
 _BEFORE_NUMBER = rf"({_AUTO}\s+)?\+?"
 _DURATION_SCALES = dict(zip(("d", "h", "m", "s", "ms"), scalars._UNITS_S, strict=True))
-_ON, _OFF = "true|yes|on", "false|no|off"
+_ON = "true|yes|on"
+_OFF = "false|no|off"
 _OCTET = r"(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
 _DSCP = rf"([0-5]?\d|6[0-3]|(?i:{'|'.join(DSCP_NAMES)}))"
 _PATH = {"allOf": [_except(r".*/\.\.(/.*)?")]}
@@ -188,7 +189,8 @@ _FORMS = {
 
 def form_of(parse: Callable) -> tuple[str, dict]:
     """Return a name for a parser's values, and their schema. A parser without one raises `KeyError`."""
-    name, given = parse.__qualname__.partition(".")[0], getclosurevars(parse).nonlocals
+    name = parse.__qualname__.partition(".")[0]
+    given = getclosurevars(parse).nonlocals
     if name == "matching":
         pattern = given["pattern"]
         numbers = ["number"] if pattern.fullmatch("7") else []
@@ -203,7 +205,8 @@ def form_of(parse: Callable) -> tuple[str, dict]:
 
 def _duration(shortest_s: float, longest_s: float) -> dict:
     """Check the range of a duration. Of one with several units, such as `1m30s`, only the first part is bounded."""
-    shortest, longest = Fraction(str(shortest_s)), Fraction(str(longest_s))
+    shortest = Fraction(str(shortest_s))
+    longest = Fraction(str(longest_s))
     first_parts = {rf"{unit}\d.*": scale for unit, scale in _DURATION_SCALES.items()}
     ranges = (within(shortest, longest, _DURATION_SCALES), within(Fraction(0), longest, first_parts))
     schema = text(scalars._DURATION.pattern, anyOf=[{"allOf": constraints} for constraints in ranges])

@@ -44,7 +44,8 @@ def _up_to(bound: Fraction, *, inclusive: bool) -> str:
 def _fraction_up_to(digits: str, *, inclusive: bool) -> str:
     if not digits:
         return "0*"
-    first, rest = digits[0], digits[1:]
+    first = digits[0]
+    rest = digits[1:]
     options = [rf"[0-{int(first) - 1}]\d*"] if first != "0" else []
     if rest or inclusive:
         options.append(first + _fraction_up_to(rest, inclusive=inclusive))

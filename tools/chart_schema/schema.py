@@ -94,7 +94,8 @@ class _Generator:
         self.definitions = dict(SHARED)
 
     def schema_of(self, kind: Any) -> dict:
-        origin, arguments = get_origin(kind), get_args(kind)
+        origin = get_origin(kind)
+        arguments = get_args(kind)
         if origin is Annotated:
             return self._annotated(*arguments)
         if origin is tuple:

@@ -11,7 +11,9 @@ from matplotlib.patches import Patch
 
 from tools.cluster_demo.racks import Placement
 
-_CAPACITY, _WITHIN, _OVER = "#dde2e8", "#2f6fb0", "#d1495b"
+_CAPACITY = "#dde2e8"
+_WITHIN = "#2f6fb0"
+_OVER = "#d1495b"
 
 
 def draw(placements: Sequence[Placement], path: Path) -> None:
@@ -33,11 +35,14 @@ def draw(placements: Sequence[Placement], path: Path) -> None:
 
 
 def _draw_panel(axes, placement: Placement) -> None:
-    rows, positions, position = placement.rows(), [], 0.0
+    rows = placement.rows()
+    positions = []
+    position = 0.0
     for label, claims, capacity in rows:
         position += 1.5 if label.startswith("rack") else 1
         positions.append(position)
-        colour, left = _OVER if sum(claims) > capacity else _WITHIN, 0
+        colour = _OVER if sum(claims) > capacity else _WITHIN
+        left = 0
         axes.barh(position, capacity, height=0.86, color=_CAPACITY)
         for claim in sorted(claims, reverse=True):
             axes.barh(position, claim, left=left, height=0.56, color=colour, edgecolor="white", linewidth=0.6)

@@ -45,7 +45,8 @@ def show(plane: Plane, controllers: Controllers, picture: Path) -> None:
     after = _place(plane, "With the controller", 6)
     if after.overloaded(""):
         raise DemoFailed("the controller let a node or a rack exceed its capacity")
-    nodes_mbps, claimed_mbps = NODE_MBPS * list(RACK_OF.values()).count("b"), sum(after.of_rack("b"))
+    nodes_mbps = NODE_MBPS * list(RACK_OF.values()).count("b")
+    claimed_mbps = sum(after.of_rack("b"))
     say(f"The nodes of rack b have {nodes_mbps}M, but its limit stopped the claims at {claimed_mbps}M.")
     draw([before, after], picture)
     say(f"\nThe picture is in {picture}")
@@ -98,6 +99,7 @@ def _is_settled(listed_pod: Document) -> bool:
 
 
 def _bar(claimed: int, capacity: int) -> str:
-    filled, room = round(claimed / _BAR_MBPS), capacity // _BAR_MBPS
+    filled = round(claimed / _BAR_MBPS)
+    room = capacity // _BAR_MBPS
     bar = f"[{'#' * min(filled, room):.<{room}}]{'!' * (filled - room)}"
     return f"{claimed:>4}M of {capacity}M {bar}"

@@ -27,7 +27,8 @@ def say(text: str) -> None:
 @contextlib.contextmanager
 def step(title: str) -> Iterator[None]:
     """Announce a step, and repeat the announcement while it lasts."""
-    started_s, ended = time.monotonic(), threading.Event()
+    started_s = time.monotonic()
+    ended = threading.Event()
 
     def remind() -> None:
         while not ended.wait(REMINDER_S):

@@ -51,7 +51,8 @@ def write_images(sources: Sequence[Path], output: Path, labels: Mapping[str, str
 def write_image(source: Path, output: Path, labels: Mapping[str, str], *, suffix: str = "") -> Image:
     """Copy an image archive with the tag that the manifests name, and extract its SBOM."""
     stem = f"netqos-{VERSION}{suffix}"
-    archive, sbom = output / f"{stem}-image.tar", output / f"{stem}-sbom.cdx.json"
+    archive = output / f"{stem}-image.tar"
+    sbom = output / f"{stem}-sbom.cdx.json"
     with open_image(source) as image:
         if (version := image.labels.get(VERSION_LABEL, VERSION)) != VERSION:
             raise ReleaseFailed(

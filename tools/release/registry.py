@@ -54,7 +54,8 @@ class Destination:
 
     def push_images(self, archives: Mapping[str, Path]) -> str:
         """Push the archive of each architecture under one tag, and return the digest of the image or of their list."""
-        target, verify = f"docker://{self.image}:{VERSION}", f"tls-verify={not self.is_plain_http}"
+        target = f"docker://{self.image}:{VERSION}"
+        verify = f"tls-verify={not self.is_plain_http}"
         with tempfile.TemporaryDirectory() as scratch:
             digest = Path(scratch, "digest")
             flags = ("--quiet", f"--digestfile={digest}")

@@ -77,7 +77,8 @@ def packet_rates_ignored(desired: DesiredState, backend: str, reason: str, hint:
 
 def extras_ignored(desired: DesiredState, backend: str) -> list[Finding]:
     """Report that a backend implements no packet rates, bursts or shared limits."""
-    reason, hint = "this backend does not support them", "use the tc or ebpf backend"
+    reason = "this backend does not support them"
+    hint = "use the tc or ebpf backend"
     findings = packet_rates_ignored(desired, backend, reason, hint)
     if names := [pod.name for pod in desired.pods if pod.burst_bytes != NO_LIMITS]:
         message = f"not enforced: the bursts of {_first_of(names)}; {reason}"

@@ -25,9 +25,11 @@ class OtherLinks:
 
 def find(desired: DesiredState, topology: Topology) -> OtherLinks:
     """Select among the devices through which the node routes to a network."""
-    devices, uplinks = topology.devices, frozenset(uplink.index for uplink in desired.uplinks)
+    devices = topology.devices
+    uplinks = frozenset(uplink.index for uplink in desired.uplinks)
     is_container = any(_is_pair(devices[uplink]) for uplink in uplinks & devices.keys())
-    nics, bridges = [], []
+    nics = []
+    bridges = []
     for ifindex in sorted(_routed(desired, topology) & devices.keys()):
         stack = stack_of(ifindex, devices)
         ends = [device for device in stack.values() if device.kind not in MASTER_KINDS and not _lower(device)]

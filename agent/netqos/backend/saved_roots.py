@@ -55,7 +55,8 @@ class SavedRoots:
 
     def update(self, devices: Mapping[int, str]) -> dict[str, Root]:
         """Return the original roots by device name, and persist them. `devices` are those with a managed root."""
-        before, self._known = self._known, {}
+        before = self._known
+        self._known = {}
         for ifindex, device in devices.items():
             _name, root = before.get(ifindex, ("", self._load(device)))
             if root is not None:

@@ -137,15 +137,20 @@ class StatusClient:
     def unreachable(self, problem: OSError) -> Unreachable:
         """Build the error for a failed connection attempt."""
         if isinstance(problem, FileNotFoundError):
-            message, hint = "no such socket", "start netqosd, or name its socket with --socket"
+            message = "no such socket"
+            hint = "start netqosd, or name its socket with --socket"
         elif isinstance(problem, ConnectionRefusedError):
-            message, hint = "connection refused", "start netqosd: systemctl start netqosd"
+            message = "connection refused"
+            hint = "start netqosd: systemctl start netqosd"
         elif isinstance(problem, PermissionError):
-            message, hint = "permission denied", "run it as root, or as a member of the socket's group"
+            message = "permission denied"
+            hint = "run it as root, or as a member of the socket's group"
         elif isinstance(problem, TimeoutError):
-            message, hint = "connection timed out", "netqosd may be overloaded; try again"
+            message = "connection timed out"
+            hint = "netqosd may be overloaded; try again"
         else:
-            message, hint = problem.strerror or str(problem), "name the daemon's socket with --socket"
+            message = problem.strerror or str(problem)
+            hint = "name the daemon's socket with --socket"
         return Unreachable(f"netqosd is not reachable at {self.path}: {message}", hint=hint)
 
     def timed_out(self, after_s: float) -> Unreachable:
@@ -187,7 +192,8 @@ def _with_query(target: str, query: dict[str, str]) -> str:
 
 def _as_problem(status: int, error: Json) -> Problem:
     """Convert an API error to the `Problem` subclass with the right exit status."""
-    code, message = str(error.get("code", "")), str(error.get("message", "no reason given"))
+    code = str(error.get("code", ""))
+    message = str(error.get("message", "no reason given"))
     details = error.get("problems")
     problems = tuple(str(detail) for detail in details) if isinstance(details, list) else ()
     if code == "no-such-resource":

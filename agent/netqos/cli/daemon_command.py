@@ -18,7 +18,9 @@ from netqos.cli.output.screen import fit_terminal, handle_broken_pipe
 from netqos.errors import NetqosError, Rejected
 
 DEFAULT_CONFIG = Path("/etc/netqos/netqos.yaml")
-DONE, FAILED, REJECTED = 0, 1, 5
+DONE = 0
+FAILED = 1
+REJECTED = 5
 EXIT_CODES = "0 success, 1 failure, 2 usage error, 5 configuration rejected, 130 interrupted"
 EXAMPLES = ("netqosd --check-config", "netqosd --config ./netqos.yaml --dry-run")
 

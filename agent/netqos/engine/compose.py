@@ -60,7 +60,8 @@ class _Node:
 
     @property
     def directions(self) -> PerDirection[DesiredDirection]:
-        total_bps, levels = self.totals.bps, self.levels
+        total_bps = self.totals.bps
+        levels = self.levels
         return PerDirection(
             tx=DesiredDirection(total_bps=total_bps.tx, levels=levels.tx),
             rx=DesiredDirection(total_bps=total_bps.rx, levels=levels.rx),
@@ -190,7 +191,8 @@ def _next_last_good(
     rules = dict(last.rules) if not complete else {}
     extras = dict(last.extras) if not complete else {}
     for pod in finished:
-        uid, accepted_rules = pod.desired.uid, pod.resolved.accepted_rules
+        uid = pod.desired.uid
+        accepted_rules = pod.resolved.accepted_rules
         limits.pop(uid, None)
         rules.pop(uid, None)
         extras[uid] = pod.resolved.accepted_extras

@@ -139,7 +139,8 @@ def _measure(before: Reading, now: Reading, uids: list[PodUid]) -> dict[PodUid, 
     )
     escapes = {}
     for uid in counted.keys() & uids:
-        old, new = before.devices[uid], now.devices[uid]
+        old = before.devices[uid]
+        new = now.devices[uid]
         # The device also carries what the pod's classes then drop, which is most of a flood.
         delivered = max(0.0, 1 - counted[uid].drops / max(1, new.sent_packets - old.sent_packets))
         escape = Escape(

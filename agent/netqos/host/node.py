@@ -37,8 +37,10 @@ class NodeSurvey:
 
     def look(self, links: LinkReport, cgroups: Cgroups, seen: ScanResult = EMPTY_SCAN) -> NodeFacts:
         """Return the current facts, as the same object while the inputs are unchanged."""
-        critical, cgroup_findings = cgroups.critical(), cgroups.findings()
-        previous, self._inputs = self._inputs, (links, seen, critical, cgroup_findings)
+        critical = cgroups.critical()
+        cgroup_findings = cgroups.findings()
+        previous = self._inputs
+        self._inputs = (links, seen, critical, cgroup_findings)
         if self._inputs == previous:
             return self._facts
         indexes = [uplink.index for uplink in links.uplinks if uplink.present]
@@ -158,7 +160,8 @@ def _facts(
 def _cgroup_findings(
     workload: WorkloadSettings, cgroups: Cgroups, cgroup: Cgroup | None, *, is_elsewhere: bool
 ) -> Iterator[Finding]:
-    subject, selector = f"workload {workload.name}", _cgroup_selector(workload)
+    subject = f"workload {workload.name}"
+    selector = _cgroup_selector(workload)
     if not cgroups.tells_packets():
         yield warning(
             "workload-not-enforced",

@@ -249,7 +249,8 @@ def parse_annotations(
     config, findings = _parse_config(annotations.get(QOS_CONFIG), subject)
 
     def limits(direction: Direction) -> tuple[LimitCandidate, ...]:
-        whole_pod, word = config.limits[direction], direction.pod_word
+        whole_pod = config.limits[direction]
+        word = direction.pod_word
         kubernetes_key = BANDWIDTHS.format(domain="kubernetes.io", word=word)
         candidates = (
             network_qos.limits[direction],

@@ -68,7 +68,8 @@ class DirectionLoad:
         """Return the rate of these levels. The headroom counts for the level that borrows most, which it slows."""
         if self.rates_bps is None:
             return 0
-        rates, guarantees = self.rates_bps, self.guarantees_bps or PerLevel(0, 0, 0)
+        rates = self.rates_bps
+        guarantees = self.guarantees_bps or PerLevel(0, 0, 0)
         borrower = max(Level, key=lambda level: rates[level] - guarantees[level])
         return sum(rates[level] for level in levels) + (self.headroom_bps if borrower in levels else 0)
 
@@ -110,7 +111,8 @@ def decode_load(text: str) -> Load | None:
         return None
     try:
         document = json.loads(text)
-        findings, codes = document.get("findings", {}), document.get("codes", {})
+        findings = document.get("findings", {})
+        codes = document.get("codes", {})
         return Load(
             period_s=_number(document["period"], low=1, high=3600),
             window_s=_number(document.get("window", 60), low=1, high=3600),
@@ -144,7 +146,8 @@ def _encode_direction(load: DirectionLoad) -> dict[str, object]:
 
 
 def _decode_direction(document: Any) -> DirectionLoad:
-    total, host = document.get("total"), document.get("host")
+    total = document.get("total")
+    host = document.get("host")
     return DirectionLoad(
         total_bps=None if total is None else _number(total, low=1),
         rates_bps=_decode_levels(document.get("levels")),

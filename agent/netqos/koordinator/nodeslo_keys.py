@@ -70,13 +70,15 @@ def spec_notices(spec: Tree, path: Path, subject: Callable[[Path], str]) -> Iter
     for holder, keys in _amount_keys():
         values = _map_at(spec, holder)
         for key in keys if values.get("enable") is not False else ():
-            value, place = values.get(key), (*path, *holder, key)
+            value = values.get(key)
+            place = (*path, *holder, key)
             # A number without quotes is a percentage or Mbit/s in these shapes; only a string is bits per second.
             text = value if isinstance(value, str) else None
             if finding := plain_number_warning(text, subject=subject(place), source=path_text(place)):
                 yield finding
     for total in _TOTALS:
-        value, place = _map_at(spec, total[:-1]).get(total[-1]), (*path, *total)
+        value = _map_at(spec, total[:-1]).get(total[-1])
+        place = (*path, *total)
         if finding := separator_warning(value, subject=subject(place), source=path_text(place)):
             yield finding
     if _is_lsr_ignored(spec):

@@ -68,11 +68,13 @@ def parse_proposal(spec: Tree, path: Path, issues: Issues) -> ParsedPolicy:
 
 def _parse_proposal_level(limits: Tree, level: Level, path: Path, issues: Issues) -> LevelPolicy | None:
     """Parse the amounts of one level; None if its value is not a map."""
-    name, before = level.name.lower(), issues.refusals
+    name = level.name.lower()
+    before = issues.refusals
     values = section(limits, name, path, issues)
     if issues.refusals > before:
         return None
-    path, parse = (*path, name), _in_megabits(parse_limit)
+    path = (*path, name)
+    parse = _in_megabits(parse_limit)
     check_keys(values, LEVEL_KEYS, path, issues)
     return level_amounts(
         values,

@@ -24,7 +24,8 @@ from netqos.model.levels import Direction
 from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code, similar_key
 
-LABEL, ANNOTATION = "label", "annotation"
+LABEL = "label"
+ANNOTATION = "annotation"
 
 _KINDS = {
     QOS_CLASS: LABEL,

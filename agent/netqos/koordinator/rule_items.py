@@ -111,7 +111,8 @@ def _ip_match(match: LocatedMap, issues: Issues) -> Match | None:
 
 
 def _port_match(match: LocatedMap, issues: Issues) -> Match | None:
-    expression, protocol = match.value.get("expr"), match.value.get("proto")
+    expression = match.value.get("expr")
+    protocol = match.value.get("proto")
     if _is_empty(expression):
         issues.add(
             Code.RULES, match.path, f"a port match without expr; allowed: {PORT_FORMS}", hint="add expr"

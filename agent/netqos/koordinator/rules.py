@@ -114,7 +114,8 @@ def parse_rules(tree: object) -> ParsedRules:
         )
         return _both(_ParsedItems(rules=None), _ParsedItems(rules=None), issues)
     check_keys(tree, ("ingress", "egress"), (), issues)
-    tx, rx = _parse_items(tree.get("egress"), ("egress",)), _parse_items(tree.get("ingress"), ("ingress",))
+    tx = _parse_items(tree.get("egress"), ("egress",))
+    rx = _parse_items(tree.get("ingress"), ("ingress",))
     return _both(tx, rx, issues)
 
 
@@ -128,7 +129,8 @@ def _both(tx: _ParsedItems, rx: _ParsedItems, issues: Issues) -> ParsedRules:
 
 
 def _parse_items(trees: object, path: Path) -> _ParsedItems:
-    errors, notes = Issues(), Issues()
+    errors = Issues()
+    notes = Issues()
     rules: list[Rule] = []
     amounts: list[Located] = []
     limit: WholePodLimit | None = None

@@ -60,7 +60,8 @@ def parse_result(content: bytes) -> CniResult | None:
         cache = _Cache.model_validate_json(content)
     except ValidationError:
         return None
-    uid, interfaces = dict(cache.arguments).get("K8S_POD_UID"), cache.result.interfaces
+    uid = dict(cache.arguments).get("K8S_POD_UID")
+    interfaces = cache.result.interfaces
     if not uid or cache.interface != PRIMARY_INTERFACE:
         return None
     secondary = {

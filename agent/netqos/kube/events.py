@@ -155,7 +155,8 @@ class Backoff:
 
     def works(self) -> None:
         """Reset after a success."""
-        self.failures, self.until_s = 0, 0.0
+        self.failures = 0
+        self.until_s = 0.0
 
 
 @dataclass(slots=True)

@@ -149,10 +149,12 @@ class Informer(Generic[T]):
             self._publish()
 
     def _fetch_version(self) -> None:
-        path, query = self._target.path, {**self._target.selectors, "limit": "1"}
+        path = self._target.path
+        query = {**self._target.selectors, "limit": "1"}
         if self._target.kind == "Pod":
             # The node's selector stays: the Node authorizer requires it of a kubelet's credentials.
-            path, query["fieldSelector"] = _ONE_POD_PATH, f"{query['fieldSelector']},{_ONE_POD_SELECTOR}"
+            path = _ONE_POD_PATH
+            query["fieldSelector"] = f"{query['fieldSelector']},{_ONE_POD_SELECTOR}"
         response = self._connection.request("GET", path, query=query)
         try:
             meta = read_page(response.pieces(), self._target.kind, lambda _item: None)
@@ -196,7 +198,8 @@ class Informer(Generic[T]):
 
     def _apply_events(self, lines: list[bytes]) -> bool:
         """Apply a batch of watch lines and publish once. Return False if the watch has failed."""
-        is_changed, is_over = False, False
+        is_changed = False
+        is_over = False
         for line in filter(None, lines):
             event = read_event(line, self._target.kind)
             is_changed = self._reflector.event(event, self._clock.monotonic()) or is_changed

@@ -95,7 +95,8 @@ def parse_node(document: object) -> tuple[str, ParsedNode | None] | None:
     uid = metadata.get("uid")
     if not isinstance(uid, str):
         return None
-    labels, annotations = _section(metadata, "labels"), _section(metadata, "annotations")
+    labels = _section(metadata, "labels")
+    annotations = _section(metadata, "annotations")
     text = annotations.get(BANDWIDTH_KEY)
     bandwidth = text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None
     baselines = (_label(labels, key) for key in BASELINE_LABELS)

@@ -12,7 +12,8 @@ from urllib.parse import quote
 from netqos.kube.client import Connection
 from netqos.kube.responses import FailureKind, RequestFailed, read_object, read_page
 
-NODES, NODESLOS = "/api/v1/nodes", "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
+NODES = "/api/v1/nodes"
+NODESLOS = "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
 MANAGER = "netqosctl"
 APPLY = "application/apply-patch+yaml"
 

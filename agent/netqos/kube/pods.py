@@ -122,7 +122,8 @@ def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
     phase = status.get("phase")
     if phase in FINISHED:
         return uid, None
-    labels, annotations = _map(metadata, "labels"), _map(metadata, "annotations")
+    labels = _map(metadata, "labels")
+    annotations = _map(metadata, "annotations")
     subject = f"pod {namespace}/{name}"
     missed = near_misses(labels, annotations)
     facts = PodFacts(

@@ -141,7 +141,8 @@ def has_reached(version: str, target: str) -> bool:
     """Return whether `version` is at least `target`. Versions that are not decimal numbers must be equal."""
     if not (version.isascii() and version.isdigit() and target.isascii() and target.isdigit()):
         return version == target
-    digits, target = version.lstrip("0"), target.lstrip("0")
+    digits = version.lstrip("0")
+    target = target.lstrip("0")
     return (len(digits), digits) >= (len(target), target)
 
 
@@ -199,7 +200,8 @@ class Reflector(Generic[T]):
     def next(self, now_s: float) -> Action:
         """Return the next action."""
         if self._pending_wait is not None:
-            wait, self._pending_wait = self._pending_wait, None
+            wait = self._pending_wait
+            self._pending_wait = None
             return wait
         if not self._version or self._listing.token or now_s >= self._relist_at_s:
             return self._list()
@@ -212,7 +214,9 @@ class Reflector(Generic[T]):
 
     def request_list(self) -> None:
         """Drop the open watch or list, and list again without counting a failure."""
-        self._listing, self._opened_s, self._version = _Listing(), None, ""
+        self._listing = _Listing()
+        self._opened_s = None
+        self._version = ""
 
     def silence_timeout_s(self, watch: OpenWatch) -> float:
         """Return how long a watch may be silent before a list verifies it."""
@@ -232,7 +236,8 @@ class Reflector(Generic[T]):
     def page_read(self, meta: ListMeta, *, items: int, size_bytes: int, now_s: float) -> bool:
         """Finish a page. Return True if it completed the list and replaced `items`."""
         if not self._needs_consistent_list and not has_reached(meta.version, self.newest_version):
-            self._listing, self._needs_consistent_list = _Listing(), True
+            self._listing = _Listing()
+            self._needs_consistent_list = True
             return False
         self._listing.token = meta.token
         if items and self._limit:
@@ -249,7 +254,8 @@ class Reflector(Generic[T]):
         if not self.newest_version:
             self.newest_version = version
         elif not has_reached(version, self.newest_version):
-            self._version, self._needs_consistent_list = "", True
+            self._version = ""
+            self._needs_consistent_list = True
 
     def opened(self, now_s: float) -> None:
         """Record that the server accepted the watch."""
@@ -304,13 +310,15 @@ class Reflector(Generic[T]):
         if failure.code == 410:
             self._expire()
         elif failure.is_version_too_large or failure.code == 400:  # 400 may reject the version itself
-            self._version, self._needs_consistent_list = "", True
+            self._version = ""
+            self._needs_consistent_list = True
         elif failure.kind is FailureKind.GARBLED:
             self._version = ""
         is_first = self._failures == 0
         if failure.kind is not self._kind:
             # A restarting server returns errors briefly before it serves, so start the backoff again.
-            self._kind, self._failures = failure.kind, 0
+            self._kind = failure.kind
+            self._failures = 0
         self._failures += 1
         if is_first and (failure.code == 410 or failure.is_version_too_large):
             # A single expired version is normal: relist at once and stay fresh.
@@ -338,7 +346,8 @@ class Reflector(Generic[T]):
             )
         self.items = self._listing.items
         self._listing = _Listing()
-        self._interrupted_s, self._is_verifying = None, False
+        self._interrupted_s = None
+        self._is_verifying = False
         self._version = self.newest_version = version
         self._needs_consistent_list = False
         self._limit = self._limit or self._pace.first_page
@@ -371,7 +380,9 @@ class Reflector(Generic[T]):
 
     def _verify_by_list(self) -> None:
         """Schedule a list to verify a silent watch, without counting a failure."""
-        self._opened_s, self._version, self._is_verifying = None, "", True
+        self._opened_s = None
+        self._version = ""
+        self._is_verifying = True
 
     def _require_version_check(self, now_s: float) -> None:
         self._interrupted_s = now_s if self._interrupted_s is None else self._interrupted_s
@@ -385,7 +396,8 @@ class Reflector(Generic[T]):
 
     def _absent(self, failure: Failure, now_s: float) -> bool:
         changed = bool(self.items) or self.state.freshness is Freshness.WAITING
-        self.items, self._version = {}, ""
+        self.items = {}
+        self._version = ""
         self._reset_backoff()
         self.state = SourceState(freshness=Freshness.FRESH, since_s=now_s, detail=f"absent ({failure.code})")
         self._pending_wait = Wait(seconds=self._pace.absent_s * (1 + self._chance() / 4))

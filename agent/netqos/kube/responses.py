@@ -91,11 +91,13 @@ class _JsonStream:
 
     def _fill(self) -> bool:
         """Double the buffer, so that a long value is not reparsed for each chunk. Return False at the end."""
-        rest, self._at = self._text[self._at :], 0
+        rest = self._text[self._at :]
+        self._at = 0
         if len(rest) > _MAX_VALUE_BYTES:
             raise ValueError(f"a value has more than {_MAX_VALUE_BYTES >> 20} MiB")
         parts: list[bytes] = []
-        size, target_size = 0, max(len(rest), _MIN_READ_BYTES)
+        size = 0
+        target_size = max(len(rest), _MIN_READ_BYTES)
         for piece in self._pieces:
             parts.append(piece)
             size += len(piece)
@@ -112,7 +114,8 @@ def _keep(top_level: dict[str, object], key: object, value: object) -> None:
 
 def _list_metadata(top_level: Mapping[str, object], expected_kind: str) -> Mapping[str, object]:
     """Check a list's kind and items (Go encodes an empty slice as null), and return its metadata."""
-    kind, metadata = top_level.get("kind"), top_level.get("metadata")
+    kind = top_level.get("kind")
+    metadata = top_level.get("metadata")
     if kind != expected_kind:
         raise ValueError(f"its kind is {format_value(kind)}, not {expected_kind}")
     if "items" not in top_level or top_level["items"] is not None:
@@ -214,7 +217,8 @@ def read_page(
         metadata = scan_list(pieces, f"{kind}List", on_item)
     except (ValueError, RecursionError) as problem:
         raise malformed_response(f"the response is not a list: {_describe(problem)}") from None
-    version, token = metadata.get("resourceVersion", ""), metadata.get("continue", "")
+    version = metadata.get("resourceVersion", "")
+    token = metadata.get("continue", "")
     if not isinstance(version, str) or not isinstance(token, str) or (has_version and not version):
         raise malformed_response("the response is not a list: it has no resourceVersion")
     return ListMeta(version=version, token=token)
@@ -287,7 +291,8 @@ def malformed_response(detail: str) -> RequestFailed:
 
 def _status_failure(code: int, document: object, retry_after: str | None) -> Failure:
     status = document if isinstance(document, dict) else {}
-    message, details = status.get("message"), status.get("details")
+    message = status.get("message")
+    details = status.get("details")
     retry: object = details.get("retryAfterSeconds") if isinstance(details, dict) else None
     if retry_after is not None and retry_after.isascii() and retry_after.isdigit():
         retry = int(retry_after[:6])

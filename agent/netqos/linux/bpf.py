@@ -21,7 +21,10 @@ _PROG_LOAD: Final = 5
 INSTRUCTION: Final = struct.Struct("=BBhi")
 """struct bpf_insn on little-endian machines: opcode, registers (source in the high nibble), offset, immediate."""
 
-_PROG_GET_FD, _MAP_GET_FD, _GET_INFO, _QUERY = 13, 14, 15, 16
+_PROG_GET_FD = 13
+_MAP_GET_FD = 14
+_GET_INFO = 15
+_QUERY = 16
 _ATTACH: Final = {"ingress": 46, "egress": 47}  # BPF_TCX_INGRESS and _EGRESS
 _MAX_IDS: Final = 64
 _INFO_BYTES: Final = 256
@@ -61,7 +64,8 @@ def load(kind: int, code: bytes, name: str) -> int:
 
     The name is truncated to 15 bytes. Raises OSError if the kernel rejects the program.
     """
-    instructions, license_ = ctypes.create_string_buffer(code, len(code)), ctypes.create_string_buffer(b"GPL")
+    instructions = ctypes.create_string_buffer(code, len(code))
+    license_ = ctypes.create_string_buffer(b"GPL")
     attributes = struct.pack(
         "=IIQQIIQII16s",
         *(kind, len(code) // INSTRUCTION.size, ctypes.addressof(instructions), ctypes.addressof(license_)),

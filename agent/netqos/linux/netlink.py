@@ -289,7 +289,8 @@ class NetlinkSocket:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._detach()
-            self._loop, self._lock = loop, asyncio.Lock()
+            self._loop = loop
+            self._lock = asyncio.Lock()
         return self._lock
 
     async def _exchange(self, requests: Sequence[Request], flags: int) -> Sequence[_Reply]:
@@ -387,7 +388,8 @@ class _Reply:
             self.is_interrupted = True
         if message.type in {ERROR, DONE}:
             code, detail = error_of(message) if message.body else (0, "")
-            self.error, self.is_complete = KernelError(code=code, text=detail) if code else None, True
+            self.error = KernelError(code=code, text=detail) if code else None
+            self.is_complete = True
         else:
             self.messages.append(message)
 
@@ -432,7 +434,8 @@ class _Endpoint:
         await self._pyroute2.setup_endpoint()
 
     async def prepare(self, request: Request, flags: int) -> _Reply:
-        message, reply = _EncodedMessage(), _Reply()
+        message = _EncodedMessage()
+        reply = _Reply()
         message["body"] = request.body
         pending = NetlinkRequest(
             self._pyroute2,
@@ -500,7 +503,8 @@ def text(value: bytes) -> str:
 
 def messages(datagram: bytes) -> Iterator[Message]:
     """Split a datagram into its messages."""
-    offset, end = 0, len(datagram)
+    offset = 0
+    end = len(datagram)
     while offset + HEADER.size <= end:
         length, kind, flags, sequence, _port = HEADER.unpack_from(datagram, offset)
         if length < HEADER.size or offset + length > end:
@@ -529,7 +533,8 @@ def error_of(message: Message) -> tuple[int, str]:
 
 def attribute(buffer: bytes, kind: int, offset: int = 0) -> bytes:
     """Return the first attribute of type `kind` from `offset` on, or b"" if there is none."""
-    unpack, end = _ATTRIBUTE.unpack_from, len(buffer)
+    unpack = _ATTRIBUTE.unpack_from
+    end = len(buffer)
     while offset + 4 <= end:
         length, attribute_type = unpack(buffer, offset)
         if length < 4 or offset + length > end:
@@ -547,7 +552,8 @@ def attributes(buffer: bytes, offset: int = 0) -> Mapping[int, bytes]:
 
 def each_attribute(buffer: bytes, offset: int = 0) -> Iterator[tuple[int, bytes]]:
     """Yield the type and value of each attribute from `offset` on. Raises `ValueError` for a truncated one."""
-    unpack, end = _ATTRIBUTE.unpack_from, len(buffer)
+    unpack = _ATTRIBUTE.unpack_from
+    end = len(buffer)
     while offset + 4 <= end:
         length, kind = unpack(buffer, offset)
         if length < 4 or offset + length > end:

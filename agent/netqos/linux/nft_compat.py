@@ -29,7 +29,8 @@ _FAMILIES: Final = {"inet": 1, "ip": 2, "arp": 3, "netdev": 5, "bridge": 7, "ip6
 _COMMAND: Final = re.compile(rf"^(?:[a-z]+ ){{1,3}}?({'|'.join(_FAMILIES)}) ([\w.-]+)", re.MULTILINE)
 
 _NFGENMSG_SIZE: Final = 4
-_BATCH_BEGIN, _BATCH_END = 16, 17
+_BATCH_BEGIN = 16
+_BATCH_END = 17
 _TABLE_HANDLE: Final = 4
 _SET_DATA_TYPE: Final = 6
 _SET_USERDATA: Final = 13
@@ -71,7 +72,8 @@ def adapted(commands: str, version: Version) -> str:
 
 def user_data(data: bytes) -> dict[int, bytes]:
     """Decode libnftnl user data, whose entries are a type byte, a length byte and the value."""
-    values_by_type, offset = {}, 0
+    values_by_type = {}
+    offset = 0
     while offset + 2 <= len(data):
         end = offset + 2 + data[offset + 1]
         values_by_type[data[offset]] = data[offset + 2 : end]

@@ -141,7 +141,8 @@ class Nftables:
                 commands = table.confine(f"{before}delete table {table.family} handle {handle}")
             else:
                 # The table is absent before and after. This fails with ENOENT unless the script adds it first.
-                commands, is_dry_run = table.confine(before), True
+                commands = table.confine(before)
+                is_dry_run = True
             self._execute(commands, flags=_OUTPUT_TERSE, is_dry_run=is_dry_run)
 
     def _execute(self, commands: str, *, flags: int, is_dry_run: bool = False) -> str:

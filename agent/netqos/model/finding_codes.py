@@ -59,7 +59,8 @@ class Effect:
         return feature in self.features and direction in self.directions
 
 
-_EGRESS, _INGRESS = frozenset({Direction.TX}), frozenset({Direction.RX})
+_EGRESS = frozenset({Direction.TX})
+_INGRESS = frozenset({Direction.RX})
 _EFFECTS: Final = {
     "pending": Effect(features=_FEATURES),
     "not-enforced": Effect(features=_FEATURES, is_unapplied=True),

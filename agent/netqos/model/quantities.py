@@ -25,8 +25,10 @@ RANGE = "1k to 1P"
 LIMITS = f"{RANGE}, or 0 for none"
 TOTALS = f"{RANGE}, or 0 (as if it were left out)"
 
-MIN_PACKET_RATE, MAX_PACKET_RATE = 10, 100_000_000
-MIN_BURST_BYTES, MAX_BURST_BYTES = 1_000, 1_000_000_000_000
+MIN_PACKET_RATE = 10
+MAX_PACKET_RATE = 100_000_000
+MIN_BURST_BYTES = 1_000
+MAX_BURST_BYTES = 1_000_000_000_000
 PACKET_RATE_FORMS = "packets per second from 10 to 100M, such as 3000 or 50k, or 0 for none"
 BURST_FORMS = "bytes from 1k to 1T, such as 500k or 2Mi, or 0 for none"
 
@@ -193,7 +195,8 @@ def _parse_count(value: object, low: int, high: int, *, allowed: str, misspelt: 
     elif _is_within(value, low, high):
         return math.ceil(exact)
     else:
-        problem, hint = "out of range", "choose a value in that range"
+        problem = "out of range"
+        hint = "choose a value in that range"
     suggestion = _respelling(value, misspelt, lambda text: _is_within(text, low, high))
     raise Rejected(f"{format_value(value)} is {problem}{suggestion}; allowed: {allowed}", hint=hint)
 
@@ -291,7 +294,9 @@ def _suggestion(value: object, *, allowed: str, percentages: bool, is_total: boo
     match = _MISSPELT.fullmatch(text)
     if match is None:
         return ""
-    numbers, unit, word = _interpretations(match[1]), _suffix(match[2]), match[3] or ""
+    numbers = _interpretations(match[1])
+    unit = _suffix(match[2])
+    word = match[3] or ""
     if word == "B" or word.lower().startswith("byte") or (word == "b" and match[2] in {"m", "g", "t"}):
         readings = {"bits": numbers[0] + unit, "bytes": _shortest(Fraction(numbers[0]) * 8) + unit}
         meant = (f"{spelling} in {name}" for name, spelling in readings.items() if is_valid(spelling))
@@ -311,7 +316,8 @@ def _interpretations(number: str) -> list[str]:
     """Return what a number with separators may mean: `1,5` is 1.5, and `1,500` or `1.500` is 1500 or 1.5."""
     grouped = re.sub(r"[_,']", "", number)
     if _GROUPED.fullmatch(number):
-        grouped, number = number.replace(".", ""), number.replace(".", ",")
+        grouped = number.replace(".", "")
+        number = number.replace(".", ",")
     comma = re.fullmatch(r"([0-9]+),([0-9]+)", number)
     if comma is None:
         return [grouped]

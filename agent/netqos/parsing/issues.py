@@ -102,7 +102,8 @@ def check_keys(tree: Mapping[Any, object], known: Collection[str], path: Path, i
     for key in unknown_keys[:MAX_UNKNOWN_KEYS]:
         issues.add(Code.UNKNOWN_KEY, (*path, key), unknown_key(key, known), hint="correct or remove it")
     if len(unknown_keys) > MAX_UNKNOWN_KEYS:
-        message = f"{len(unknown_keys) - MAX_UNKNOWN_KEYS} more unknown keys; allowed: {join_alternatives(sorted(known))}"
+        unlisted_count = len(unknown_keys) - MAX_UNKNOWN_KEYS
+        message = f"{unlisted_count} more unknown keys; allowed: {join_alternatives(sorted(known))}"
         issues.add(Code.UNKNOWN_KEY, path, message, hint="correct or remove them")
 
 

@@ -158,7 +158,8 @@ def _address(value: object) -> Address:
 
 def _compared(operator: str, port: int) -> tuple[PortRange, ...]:
     """Return the ranges for a comparison. They may be empty at the ends of the port space; the caller checks."""
-    low, high = PortRange(low=0, high=port - 1), PortRange(low=port + 1, high=LARGEST_PORT)
+    low = PortRange(low=0, high=port - 1)
+    high = PortRange(low=port + 1, high=LARGEST_PORT)
     match operator:
         case ">":
             return (high,)

@@ -63,7 +63,8 @@ def _standardize(node: Node, key: str, problems: list[Problem]) -> Node:
             if name in fields:
                 problems.append(_repeated(written, node.keys[written], keys[name]))
             else:
-                fields[name], keys[name] = _standardize(child, name, problems), node.keys[written]
+                fields[name] = _standardize(child, name, problems)
+                keys[name] = node.keys[written]
         return replace(node, value=fields, keys=keys)
     items = tuple(_standardize(item, "", problems) for item in node.items())
     return replace(node, value=items) if items else node

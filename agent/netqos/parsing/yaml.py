@@ -92,7 +92,8 @@ class Node:
 
         A map or list is located at its key. With `at_key`, so is a scalar.
         """
-        node, mark = self, self.mark
+        node = self
+        mark = self.mark
         for step in path:
             child = node.child(step)
             if child is None:
@@ -187,7 +188,9 @@ class _Unreadable(Exception):
 
     def __init__(self, mark: Mark, message: str, *, hint: str) -> None:
         super().__init__(message)
-        self.mark, self.message, self.hint = mark, message, hint
+        self.mark = mark
+        self.message = message
+        self.hint = hint
 
 
 @dataclass(slots=True)
@@ -213,7 +216,8 @@ class _OpenCollection:
         for other in self.merged:
             assert isinstance(other.value, Mapping)
             for key in (key for key in other.value if key not in self.fields):
-                self.fields[key], self.keys[key] = other.value[key], other.keys[key]
+                self.fields[key] = other.value[key]
+                self.keys[key] = other.keys[key]
         if self.is_map:
             return Node(mark=self.mark, value=self.fields, keys=self.keys, size=self.size)
         return Node(mark=self.mark, value=tuple(self.items), size=self.size)
@@ -336,7 +340,8 @@ class _Builder:
         if anchor is not None:
             self._anchors[anchor] = node
         if not self._open:
-            self.root, self._has_root = node, True
+            self.root = node
+            self._has_root = True
             return
         inner = self._open[-1]
         inner.size += node.size

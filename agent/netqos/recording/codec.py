@@ -105,7 +105,8 @@ def _dataclasses(kind: Any, seen: set[Any], without: Sequence[str]) -> Iterator[
 @cache
 def _unpacker(kind: Any) -> Unpack:
     kind = getattr(kind, "__supertype__", kind)
-    origin, args = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    args = get_args(kind)
     if kind in _SCALARS:
         return _scalar(*_SCALARS[kind])
     if is_dataclass(origin or kind):

@@ -80,7 +80,8 @@ def _unit_policy(
 ) -> LoopPolicy:
     now_bps, recorded_bps = proportion
     total_bps = policy.total_bps * now_bps // recorded_bps
-    bands, loop = scale_bands(node, total_bps), settings.loop
+    bands = scale_bands(node, total_bps)
+    loop = settings.loop
     assert bands is not None
     return replace(
         policy,
@@ -199,7 +200,8 @@ class _Run:
         A recorded state line resets each unit, except one that runs under a different policy and has missed no
         sample.
         """
-        begins, known = recorded.begins, self._steering.get(recorded.backend)
+        begins = recorded.begins
+        known = self._steering.get(recorded.backend)
         if begins is None:
             assert known is not None
             return known

@@ -38,7 +38,8 @@ class Series:
 
     def between(self, start_s: float, end_s: float) -> Series:
         """Return the readings from `start_s` to `end_s`, inclusive."""
-        low, high = bisect_left(self.at_s, start_s), bisect_right(self.at_s, end_s)
+        low = bisect_left(self.at_s, start_s)
+        high = bisect_right(self.at_s, end_s)
         return Series(
             at_s=self.at_s[low:high], counts={name: counts[low:high] for name, counts in self.counts.items()}
         )
@@ -56,7 +57,8 @@ class Series:
             return counts[0]
         if position == len(self.at_s):
             return counts[-1]
-        earlier, later = self.at_s[position - 1], self.at_s[position]
+        earlier = self.at_s[position - 1]
+        later = self.at_s[position]
         fraction = (at_s - earlier) / (later - earlier)
         return counts[position - 1] + fraction * (counts[position] - counts[position - 1])
 

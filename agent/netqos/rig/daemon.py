@@ -70,7 +70,8 @@ class StatusClient:
             body = None if document is None else json.dumps(document)
             connection.request(method, path, body, {"Content-Type": "application/json"} if body else {})
             response = connection.getresponse()
-            status, text = response.status, response.read().decode()
+            status = response.status
+            text = response.read().decode()
         except (OSError, http.client.HTTPException) as error:
             raise NotReachable(str(error), subject=str(self.path)) from error
         finally:

@@ -23,13 +23,16 @@ from netqos.rig.namespaces import Namespace
 from netqos.rig.networks import NODE, OUTSIDE, REMOTE_POD, UPLINK, Network, Subnet
 from netqos.rig.processes import run_tool
 
-WIRE_MAC, NODE_MAC = "02:00:00:00:00:01", "02:00:00:00:00:02"
+WIRE_MAC = "02:00:00:00:00:01"
+NODE_MAC = "02:00:00:00:00:02"
 
-NEAR, FAR = "near", "far"
+NEAR = "near"
+FAR = "far"
 BURST_BYTES = 70_000
 """Large enough for a whole GSO packet, so that tbf does not segment it."""
 TUNNEL = "flannel.1"
-_REMOTE_MAC, _REMOTE_GATEWAY_MAC = "02:00:00:00:00:03", "02:00:00:00:00:04"
+_REMOTE_MAC = "02:00:00:00:00:03"
+_REMOTE_GATEWAY_MAC = "02:00:00:00:00:04"
 _LOWER_SUFFIXES = {"bond": "ab", "vlan": "a"}
 _STACK_COMMANDS = {
     "bond": (
@@ -146,7 +149,8 @@ class _TunnelEnd:
 
 def connect_remote(network: Network, *, wire: Namespace, remote: Namespace) -> None:
     """Connect a host whose router is the wire."""
-    families, subnet = network.families, networks.REMOTE_WIRE
+    families = network.families
+    subnet = networks.REMOTE_WIRE
     create_veth(End(remote, UPLINK, _REMOTE_MAC), End(wire, "wire2", _REMOTE_GATEWAY_MAC))
     batch(wire, up_with("wire2", [subnet.with_length(OUTSIDE, family) for family in families]))
     gateways = [default_via(subnet.host(OUTSIDE, family)) for family in families]
@@ -155,7 +159,8 @@ def connect_remote(network: Network, *, wire: Namespace, remote: Namespace) -> N
 
 def build_overlay(network: Network, *, wire: Namespace, node: Namespace, remote: Namespace) -> None:
     """Connect the remote node and a flannel-style VXLAN tunnel. The remote pod's addresses are on its loopback."""
-    families, subnet = network.families, networks.REMOTE_WIRE
+    families = network.families
+    subnet = networks.REMOTE_WIRE
     connect_remote(network, wire=wire, remote=remote)
     near = _TunnelEnd(
         namespace=node,

@@ -216,7 +216,8 @@ def service_elements(network: Network, number: int) -> str:
     """Return the nft commands that add one pod's ClusterIP and NodePort."""
     lines = []
     for family in network.families:
-        pod, service = PODS.host(number, family), SERVICES.host(number, family)
+        pod = PODS.host(number, family)
+        service = SERVICES.host(number, family)
         for name, key in (("backends", service), ("nodeports", node_port(number))):
             lines.append(f"add element inet rig_services {name}{family} {{ {key} : {pod} }}\n")
     return "".join(lines)
@@ -240,9 +241,11 @@ def _masquerade(network: Network) -> str:
 
 def _services(network: Network) -> str:
     """Build the table that DNATs ClusterIPs and NodePorts, as kube-proxy does."""
-    maps, rules = "", []
+    maps = ""
+    rules = []
     for family in network.families:
-        ip, key = _ip(family), f"ipv{family}_addr"
+        ip = _ip(family)
+        key = f"ipv{family}_addr"
         maps += f"    map backends{family} {{ type {key} : {key}; }}\n"
         maps += f"    map nodeports{family} {{ type inet_service : {key}; }}\n"
         outside = SERVICES.host(OUTSIDE, family)

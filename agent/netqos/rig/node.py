@@ -96,7 +96,8 @@ class HostPod:
         tree = cgroup_tree()
         self.cgroup = tree / owned_name(f"pod-{name}")
         self.name = node.name
-        self.address, self.address6 = node.address, node.address6
+        self.address = node.address
+        self.address6 = node.address6
         self._node = node
         try:
             self.cgroup.mkdir()

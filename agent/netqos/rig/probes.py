@@ -28,7 +28,8 @@ Endpoint = NamespaceHandle | HostPod
 
 _PORT = 7_000
 
-_ECHO_REQUEST, _ECHO_REPLY = 8, 0
+_ECHO_REQUEST = 8
+_ECHO_REPLY = 0
 _SO_TIMESTAMPNS = 35  # include/uapi/asm-generic/socket.h
 _PAYLOAD = 56
 _LINGER_S = 1.0
@@ -80,7 +81,8 @@ def outward(rig: Rig, name: str) -> tuple[Path, ...]:
 
 def between(rig: Rig, pod_name: str, other: str) -> tuple[Path, ...]:
     """Return the paths between two pods on the node."""
-    asker, answerer = rig.pod(pod_name), rig.pod(other)
+    asker = rig.pod(pod_name)
+    answerer = rig.pod(other)
     paths = [
         Path(name=f"to pod {address}", asker=asker, answerer=answerer, target=address)
         for address in rig.addresses(other)

@@ -22,14 +22,17 @@ class TimedReader(Generic[T]):
 
     def __init__(self, read: Callable[[], T], clock: Callable[[], float] = time.monotonic) -> None:
         """Read nothing yet."""
-        self._read, self._clock = read, clock
+        self._read = read
+        self._clock = clock
         self._quickest_s = math.inf
 
     def read(self) -> tuple[float, T]:
         """Return the time and the result of the quickest try."""
         tries = []
         for _ in range(MAX_TRIES):
-            before_s, result, after_s = self._clock(), self._read(), self._clock()
+            before_s = self._clock()
+            result = self._read()
+            after_s = self._clock()
             took_s = after_s - before_s
             tries.append((took_s, before_s + took_s / 2, result))
             # The first reading has no other to be compared with.

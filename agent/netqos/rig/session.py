@@ -28,7 +28,8 @@ class Session:
 
     def __init__(self, client: Endpoint, server: NamespaceHandle) -> None:
         """Prepare to connect `client` to the IPv4 address of `server`."""
-        self._client, self._server = client, server
+        self._client = client
+        self._server = server
         self.port = 0
         self.delays = Delays(seconds=(), sent_at_s=())
         self._stop = -1

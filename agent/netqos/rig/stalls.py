@@ -88,7 +88,9 @@ class StallWitness:
             os.sched_setaffinity(0, {cpu})
         poller = select.poll()
         poller.register(stop, select.POLLIN)
-        stalls, is_stopped, woke_s = [], False, time.monotonic()
+        stalls = []
+        is_stopped = False
+        woke_s = time.monotonic()
         while not is_stopped:
             due_s = woke_s + _SLEEP_S
             is_stopped = bool(poller.poll(_SLEEP_S * 1000))

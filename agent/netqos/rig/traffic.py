@@ -153,7 +153,8 @@ class UdpDownload:
     ) -> None:
         """Prepare to request the stream from `place`, the server's (address, port) before any DNAT."""
         self.port = place[1]
-        self._client, self._server = client, server
+        self._client = client
+        self._server = server
         self._place = place
         self._datagrams = datagrams
         self._calls: list[Call[None]] = []
@@ -319,7 +320,8 @@ def _send_at_rate(sender: socket.socket, datagrams: Datagrams, *, pause_s: float
     data = bytes(datagrams.payload * datagrams.segments)
     if datagrams.segments > 1:
         sender.setsockopt(socket.IPPROTO_UDP, _UDP_SEGMENT, datagrams.payload)
-    start_s, sent_bits = time.monotonic(), 0.0
+    start_s = time.monotonic()
+    sent_bits = 0.0
     while True:
         due_bits = (time.monotonic() - start_s) * datagrams.rate_bps
         # Skip traffic that is more than 2 ms overdue, because catching up would create a burst.

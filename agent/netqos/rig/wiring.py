@@ -38,7 +38,9 @@ from netqos.rig.networks import (
     service_elements,
 )
 
-BRIDGE, SECOND_BRIDGE, UPLINK_BRIDGE = "cni0", "br1", "br0"
+BRIDGE = "cni0"
+SECOND_BRIDGE = "br1"
+UPLINK_BRIDGE = "br0"
 _HOST_GATEWAY = ("169.254.1.1", "fe80::1")  # as in Calico, every pod uses the same gateway
 
 
@@ -107,7 +109,9 @@ def attach(pod: PodSite) -> None:
 
 
 def _build_uplink(site: Site) -> None:
-    network, wire, node = site.network, site.wire, site.node
+    network = site.network
+    wire = site.wire
+    node = site.node
     near = End(node, UPLINK, NODE_MAC, queues=network.uplink_queues)
     far = End(wire, "wire0", WIRE_MAC)
     if site.hop is None:
@@ -166,7 +170,8 @@ def _set_bridge_filter(*, is_on: bool) -> None:
 
 def _build_second(site: Site) -> None:
     """Create the bridge for the pods' second interfaces and the external subnet that they reach."""
-    subnet, families = networks.SECOND_WIRE, site.network.families
+    subnet = networks.SECOND_WIRE
+    families = site.network.families
     _build_bridge(site, SECOND_BRIDGE, networks.SECOND_PODS)
     if site.network.uplinks == 1:
         batch(site.wire, [f"addr add {subnet.host(OUTSIDE, family)} dev lo" for family in families])
@@ -215,7 +220,9 @@ def _attach_routed(pod: PodSite) -> None:
 def _attach_bridged(pod: PodSite) -> None:
     is_on_wire = pod.network.attachment is Attachment.UPLINK_BRIDGE
     bridge, gateway = (UPLINK_BRIDGE, OUTSIDE) if is_on_wire else (BRIDGE, GATEWAY)
-    link, mtu, subnet = pod.pod.link, pod.network.mtu, pod_subnet(pod.network)
+    link = pod.pod.link
+    mtu = pod.network.mtu
+    subnet = pod_subnet(pod.network)
     create_veth(End(pod.site.node, link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
     batch(pod.site.node, [f"link set {link} mtu {mtu} master {bridge}", f"link set {link} up"])
     addresses = [f"{address}/{subnet.length(6 if ':' in address else 4)}" for address in pod.addresses]
@@ -228,7 +235,8 @@ def _attach_subinterface(pod: PodSite) -> None:
     kind = {Attachment.MACVLAN: "macvlan mode bridge", Attachment.IPVLAN: "ipvlan mode l2"}
     command = f"link add link {UPLINK} name eth0 netns {pod.pod.name} type {kind[pod.network.attachment]}"
     batch(pod.site.node, [command])
-    subnet, families = networks.WIRE, pod.network.families
+    subnet = networks.WIRE
+    families = pod.network.families
     gateways = [default_via(subnet.host(OUTSIDE, family)) for family in families]
     batch(
         pod.pod,
@@ -237,10 +245,13 @@ def _attach_subinterface(pod: PodSite) -> None:
 
 
 def _attach_second(pod: PodSite) -> None:
-    link, number, families = f"{pod.pod.link}b", pod.number, pod.network.families
+    link = f"{pod.pod.link}b"
+    number = pod.number
+    families = pod.network.families
     create_veth(End(pod.site.node, link, mac(0x11, number)), End(pod.pod, "net1", mac(0x21, number)))
     batch(pod.site.node, [f"link set {link} master {SECOND_BRIDGE}", f"link set {link} up"])
-    subnet, external = networks.SECOND_PODS, networks.SECOND_WIRE
+    subnet = networks.SECOND_PODS
+    external = networks.SECOND_WIRE
     routes = [
         f"route add {external.prefix(family)} via {subnet.host(GATEWAY, family)}" for family in families
     ]

@@ -39,7 +39,8 @@ class Counters:
         if is_writing and not wait and self._last is not None:
             return self._last
         async with self._lock:
-            epoch, last = self._current_epoch(), self._last
+            epoch = self._current_epoch()
+            last = self._last
             is_recent = last is not None and last.epoch == epoch and last.at_s - last.took_s > oldest_s
             has_devices = last is not None and last.devices is not None
             if not is_recent or (with_devices and not has_devices):
@@ -64,7 +65,8 @@ class Counters:
         backends = (reconciler.choice.names, *reconciler.backend_set.runners.values())
         setup = (reconciler.mode.is_observing, backends, {uplink.index for uplink in uplinks})
         if setup != self._setup:
-            self._setup, self._epoch = setup, self._epoch + 1
+            self._setup = setup
+            self._epoch = self._epoch + 1
         return self._epoch
 
     async def _read(self, epoch: int, *, with_devices: bool) -> Reading | None:
@@ -76,7 +78,8 @@ class Counters:
         else:
             self._baseline = None
             # The backends come first, because waiting for one must not separate the two parts.
-            leaves, at_s = await self._of_backends(), self._monotonic()
+            leaves = await self._of_backends()
+            at_s = self._monotonic()
             devices = await self.devices() if with_devices else None
         if leaves is None or epoch != self._current_epoch():
             return None

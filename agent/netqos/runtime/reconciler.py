@@ -169,7 +169,8 @@ class Reconciler:
     async def run_pass(self) -> Mapping[str, ApplyResult]:
         """Reconcile every backend that has a new desired state, drift, or a retry due."""
         started_s = self._clock.monotonic()
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         desired, delivered = await self._prepare()
         if self._pulls_up_to_bps() != self._composed_for_pulls:
             desired, delivered = await self._prepare()
@@ -242,7 +243,8 @@ class Reconciler:
 
     async def _prepare(self) -> tuple[DesiredState, Completeness]:
         """Read the inputs, and choose the mode and the backends for them."""
-        desired, delivered = self._desired_now(), self.inputs.delivered.value
+        desired = self._desired_now()
+        delivered = self.inputs.delivered.value
         self.mode.commit()
         await self._select_backends()
         self.backend_set.commit()
@@ -370,13 +372,15 @@ class Reconciler:
 
     def _compose(self) -> Composition:
         """Return the composition of the current inputs, recomputing it only if one has changed."""
-        inputs, overrides = self.inputs, self.overrides.active()
+        inputs = self.inputs
+        overrides = self.overrides.active()
         cells = (
             *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods, inputs.baseline_label),
             *(inputs.node, inputs.bandwidth_annotation, inputs.delivered, inputs.path_limits),
             inputs.overloading,
         )
-        values, pulls_up_to_bps = (overrides, *(cell.value for cell in cells)), self._pulls_up_to_bps()
+        values = (overrides, *(cell.value for cell in cells))
+        pulls_up_to_bps = self._pulls_up_to_bps()
         if (
             self.composition is not None
             and pulls_up_to_bps == self._composed_for_pulls
@@ -399,13 +403,15 @@ class Reconciler:
         )
         if pulls_up_to_bps is not None:
             composed = with_pulls(composed, pulls_up_to_bps)
-        self.unlimited_composition, self.last_good = composed, composed.last_good
+        self.unlimited_composition = composed
+        self.last_good = composed.last_good
         if overloading := inputs.overloading.value:
             count = min(len(overloading), MAX_OVERLOADING_PODS)
             desired = replace(composed.desired, overloading=overloading, overloading_pods=count)
             composed = replace(composed, desired=desired)
         self.composition = limit_composition(composed, inputs.path_limits.value, inputs.settings.value)
-        self._composed_from, self._composed_for_pulls = values, pulls_up_to_bps
+        self._composed_from = values
+        self._composed_for_pulls = pulls_up_to_bps
         return self.composition
 
     async def _reconcile_if_needed(
@@ -428,11 +434,13 @@ class Reconciler:
 
     def _next_wake_s(self) -> float:
         """Return the seconds until the next drift poll or override expiry."""
-        ends_s, poll_s = self.overrides.next_expiry_s(), until_next_poll_s(self._clock.monotonic())
+        ends_s = self.overrides.next_expiry_s()
+        poll_s = until_next_poll_s(self._clock.monotonic())
         return poll_s if ends_s is None else min(poll_s, ends_s)
 
     def _report(self, results: Mapping[str, ApplyResult], started_s: float) -> None:
-        now_s, event_s = self._clock.monotonic(), self._event_s
+        now_s = self._clock.monotonic()
+        event_s = self._event_s
         self._event_s = None
         applied = any(result.applied for result in results.values())
         self._on_pass(

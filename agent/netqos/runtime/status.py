@@ -78,11 +78,10 @@ class RunningAgent:
 
     def view(self) -> AgentView:
         """Return a snapshot of the daemon's state."""
-        reconciler, monitors = self._reconciler, self._monitors
-        runners, escapes = (
-            reconciler.all_runners(),
-            {**monitors.evidence.escapes.findings, **monitors.excess.escapes},
-        )
+        reconciler = self._reconciler
+        monitors = self._monitors
+        runners = reconciler.all_runners()
+        escapes = {**monitors.evidence.escapes.findings, **monitors.excess.escapes}
         observation = monitors.usage.observation if reconciler.mode.is_observing else None
         return AgentView(
             version=netqos.__version__,
@@ -192,7 +191,8 @@ class RunningAgent:
         return next((pod.full_name for pod in pods if pod.uid == uid), None)
 
     def _change(self, action: Action, override: Override, author: Author) -> OverrideChange:
-        at_s, unix_s = self._clock.monotonic(), self._clock.wall()
+        at_s = self._clock.monotonic()
+        unix_s = self._clock.wall()
         return OverrideChange(action=action, at_s=at_s, unix_s=unix_s, override=override, author=author)
 
     async def _save(self, overrides: Mapping[PodUid, Override]) -> None:
@@ -234,7 +234,8 @@ def _with_escapes(composition: Composition | None, escapes: Escapes) -> Composit
 
 
 def _view_with_written(loop: FastLoop) -> LoopView:
-    view, path = loop.view(), loop.path
+    view = loop.view()
+    path = loop.path
     if isinstance(path, Rewriting):
         return replace(view, written={unit: path.written(unit) for unit in view.newest})
     return view

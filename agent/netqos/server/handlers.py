@@ -139,7 +139,8 @@ class StatusApi:
         moment = Moment.now(self._clock)
         matches = requests.history_filter(params, moment.monotonic_s)
         scope = requests.history_scope(params, moment.monotonic_s)
-        view, after_s = self._agent.view(), requests.earliest_s(params, moment.monotonic_s)
+        view = self._agent.view()
+        after_s = requests.earliest_s(params, moment.monotonic_s)
         changes = () if "device" in params or "direction" in params else view.override_changes
         head = b'{"now_s":%.6f,"steps":%s,"overrides":%s,"decisions":[' % (
             moment.monotonic_s,
@@ -177,7 +178,8 @@ class StatusApi:
             self._open_streams -= 1
 
     async def _tick_lines(self) -> AsyncGenerator[bytes, None]:
-        rates, ticks = self._agent.view().rates, self._agent.stream()
+        rates = self._agent.view().rates
+        ticks = self._agent.stream()
         next_number: int | None = None
         async with aclosing(ticks):
             async for batch in ticks:
@@ -189,7 +191,9 @@ class StatusApi:
                 yield b"".join(lines)
 
     async def _recording_lines(self) -> AsyncGenerator[bytes, None]:
-        view, moment, writer = self._agent.view(), Moment.now(self._clock), RoundWriter()
+        view = self._agent.view()
+        moment = Moment.now(self._clock)
+        writer = RoundWriter()
         at_s = moment.monotonic_s
         head = Header(node=view.node, netqos=view.version, at_s=at_s, unix_s=moment.unix_s(at_s))
         yield _join_lines([header_line(head)])
@@ -205,7 +209,8 @@ class StatusApi:
                 )
 
     async def _overrides(self, _request: Request, _params: Params) -> Response:
-        view, moment = self._agent.view(), Moment.now(self._clock)
+        view = self._agent.view()
+        moment = Moment.now(self._clock)
         return _json(
             schema.OverridesWire(
                 overrides=[convert.override(override, view, moment) for override in view.overrides]
@@ -263,13 +268,17 @@ def require_root(request: Request) -> None:
 
 def to_http_error(error: NetqosError) -> HttpError:
     """Map a netqos error to its HTTP status and error code."""
-    status, code = 500, "failed"
+    status = 500
+    code = "failed"
     if isinstance(error, Rejected):
-        status, code = 422, "rejected"
+        status = 422
+        code = "rejected"
     elif isinstance(error, Retryable):
-        status, code = 503, "try-again"
+        status = 503
+        code = "try-again"
     elif isinstance(error, Unsupported):
-        status, code = 501, "unsupported"
+        status = 501
+        code = "unsupported"
     text = f"{error.subject}: {error.message}" if error.subject else error.message
     problems = (error.problems if isinstance(error, Rejected) else ()) or (error.message,)
     return HttpError(status, code, _truncate(text), hint=error.hint, problems=tuple(map(_truncate, problems)))

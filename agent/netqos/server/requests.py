@@ -72,7 +72,8 @@ def history_filter(query: Mapping[str, str], now_s: float) -> Callable[[Decision
 def history_scope(query: Mapping[str, str], now_s: float) -> Callable[[Unit, float], bool]:
     """Build a predicate on shaping point and monotonic time from a `/v1/history` query."""
     after_s = earliest_s(query, now_s)
-    direction, device = query.get("direction"), query.get("device")
+    direction = query.get("direction")
+    device = query.get("device")
 
     def in_scope(unit: Unit, at_s: float) -> bool:
         return at_s >= after_s and direction in {None, unit.direction.value} and device in {None, unit.device}

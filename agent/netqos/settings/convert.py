@@ -37,7 +37,10 @@ SOURCE = "file"
 
 def assemble(config: Config) -> Settings:
     """Build the settings. Errors in rules and NodeSLO formats are reported by the loader, and ignored here."""
-    node, policy, loop, kubernetes = config.node, config.policy, config.loop, config.kubernetes
+    node = config.node
+    policy = config.policy
+    loop = config.loop
+    kubernetes = config.kubernetes
     parsed_policy = file_policy(policy)
     return Settings(
         node_name=node.name,
@@ -198,7 +201,8 @@ def _namespace(section: NamespaceSection) -> NamespaceRule:
 
 
 def _workload(section: WorkloadSection) -> WorkloadSettings:
-    match, rules = section.match, section.rules
+    match = section.match
+    rules = section.rules
     parsed = parse_rules({"egress": rules.egress, "ingress": rules.ingress})
     return WorkloadSettings(
         name=section.name,

@@ -55,7 +55,9 @@ def _model_at(model: type[BaseModel], path: Path) -> type[BaseModel] | None:
 
 def _message_and_hint(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str, str]:
     """Return the message and hint for one pydantic error."""
-    kind, path, actual = detail["type"], detail["loc"], format_value(detail["input"])
+    kind = detail["type"]
+    path = detail["loc"]
+    actual = format_value(detail["input"])
     if kind == ERROR_TYPE:
         context = detail["ctx"]
         return str(context["message"]), str(context["hint"])
@@ -64,7 +66,8 @@ def _message_and_hint(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str
     if kind == "missing":
         return f"missing; every entry needs {path[-1]}", "add it"
     if kind in _MAP_ERRORS:
-        keys, example = keys_at(model, path), getattr(_model_at(model, path), "example", "")
+        keys = keys_at(model, path)
+        example = getattr(_model_at(model, path), "example", "")
         allowed = f"a map of {', '.join(keys)}" if keys else "a map"
         if example:
             return f"{actual} is not a map; allowed: {allowed}, such as {example}", "follow the example"

@@ -145,11 +145,13 @@ def _check_backends(config: Config) -> Iterator[Issue]:
 def _check_loop(config: Config) -> Iterator[Issue]:
     loop = config.loop
     if loop.contended_interval > loop.interval:
-        actual, maximum = format_duration(loop.contended_interval), format_duration(loop.interval)
+        actual = format_duration(loop.contended_interval)
+        maximum = format_duration(loop.interval)
         message = f"{actual} is over interval ({maximum}); allowed: up to that"
         yield _issue(("loop", "contendedInterval"), message, hint="lower it, or raise interval")
     if loop.enter_backlogged > loop.enter:
-        actual, maximum = _percent(loop.enter_backlogged), _percent(loop.enter)
+        actual = _percent(loop.enter_backlogged)
+        maximum = _percent(loop.enter)
         message = f"{actual} of the total is over enter ({maximum}); allowed: up to that"
         yield _issue(("loop", "enterBacklogged"), message, hint="lower it, or raise enter")
     if loop.leave >= loop.enter_backlogged:
@@ -203,7 +205,8 @@ def _check_default_levels(config: Config) -> Iterator[Issue]:
 
 def _check_order(policy: LevelPolicy, path: Path) -> Iterator[Issue]:
     for direction in Direction:
-        low, high = policy.guarantee[direction], policy.ceiling[direction]
+        low = policy.guarantee[direction]
+        high = policy.ceiling[direction]
         if _is_over(low, high) and low is not None and high is not None:
             message = f"{format_amount(low)} is over {direction.value}Max ({format_amount(high)}); allowed: up to that"
             yield _issue((*path, f"{direction.value}Min"), message, hint="lower it, or raise the maximum")

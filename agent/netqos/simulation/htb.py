@@ -75,7 +75,8 @@ class Htb:
 
     def forgive(self) -> None:
         """Clear the token debt, as when the class is recreated."""
-        self._tokens_s, self._ctokens_s = max(self._tokens_s, 0.0), max(self._ctokens_s, 0.0)
+        self._tokens_s = max(self._tokens_s, 0.0)
+        self._ctokens_s = max(self._ctokens_s, 0.0)
 
     def begin(self, step_s: float) -> None:
         """Compute the step's byte budgets under the rate (`spare`) and the ceiling. Negative values are debt."""
@@ -240,8 +241,10 @@ class Tree:
 
     def lend(self, l0_ceiling_bps: int, room_bps: int | None = None) -> None:
         """Apply a decision as a backend that lends does: L0's ceiling and, given a room, the total and L0's rate."""
-        l1, l2 = self._guarantees.l1, self._guarantees.l2
-        total, l0 = self._total, self._guarantees.l0
+        l1 = self._guarantees.l1
+        l2 = self._guarantees.l2
+        total = self._total
+        l0 = self._guarantees.l0
         if room_bps is not None and room_bps / 8 < total:
             total = max(room_bps / 8, l1 + l2)
             l0 = min(l0, max(total - l1 - l2, MIN_BPS / 8))
@@ -298,7 +301,8 @@ def leaf_bps(level: Level, guarantee_bps: int, leaves: int) -> int:
         host_bps = min(max(guarantee_bps * 2 // 100, 2 * MEGA), guarantee_bps // 8)
         wanted_bps = min(max(guarantee_bps // 1024, 64_000), 5 * MEGA)
     else:
-        host_bps, wanted_bps = 0, max(8_000, guarantee_bps // 8192)
+        host_bps = 0
+        wanted_bps = max(8_000, guarantee_bps // 8192)
     budget_bps = guarantee_bps // 2 - 2 * host_bps
     if wanted_bps * leaves > budget_bps:
         wanted_bps = budget_bps // (1 << max(leaves - 1, 0).bit_length())

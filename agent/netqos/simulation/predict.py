@@ -89,7 +89,8 @@ class _Trace:
     def count(self, at_s: float) -> list[float]:
         """Return the counters at `at_s`, interpolated linearly between ticks."""
         index = min(max(bisect_right(self.at_s, at_s), 1), len(self.at_s) - 1)
-        earlier, later = self.at_s[index - 1], self.at_s[index]
+        earlier = self.at_s[index - 1]
+        later = self.at_s[index]
         share = min(max((at_s - earlier) / (later - earlier), 0.0), 1.0)
         return [
             before + share * (now - before)
@@ -98,14 +99,16 @@ class _Trace:
 
     def rates_bps(self, start_s: float, end_s: float) -> list[int]:
         """Return the mean rates between two times."""
-        first, last = self.count(start_s), self.count(end_s)
+        first = self.count(start_s)
+        last = self.count(end_s)
         return [
             round((now - before) * 8 / (end_s - start_s)) for before, now in zip(first, last, strict=True)
         ]
 
     def decided(self, start_s: float, end_s: float) -> list[DecisionContext]:
         """Return the decisions made between two times."""
-        low, high = bisect_right(self.at_s, start_s), bisect_right(self.at_s, end_s + ROUNDING_S)
+        low = bisect_right(self.at_s, start_s)
+        high = bisect_right(self.at_s, end_s + ROUNDING_S)
         return [context for context in self.grounds[low:high] if context is not None]
 
     def last(self, end_s: float) -> DecisionContext | None:
@@ -140,7 +143,8 @@ def _predictions(scenario: Scenario, *, on_progress: ProgressCallback) -> Iterat
 
 def policy_of(scenario: Scenario, direction: Direction) -> LoopPolicy:
     """Return the policy of one direction for a backend that lends. The direction's total must be known."""
-    settings, loop = scenario.settings, scenario.settings.loop
+    settings = scenario.settings
+    loop = scenario.settings.loop
     total_bps = configured_total(settings, direction)
     assert total_bps is not None
     return LoopPolicy(
@@ -158,10 +162,13 @@ def policy_of(scenario: Scenario, direction: Direction) -> LoopPolicy:
 def _run(
     scenario: Scenario, policy: LoopPolicy, name: Unit, traffic: Traffic, *, on_progress: ProgressCallback
 ) -> _Trace:
-    unit, policies = FluidUnit(name, policy, traffic), {name: policy}
+    unit = FluidUnit(name, policy, traffic)
+    policies = {name: policy}
     loop = FluidLoop([unit], policies, scenario.settings.loop)
     trace = _Trace()
-    trace.at_s, trace.counts, trace.grounds = [0.0], [_counts(unit)], [None]
+    trace.at_s = [0.0]
+    trace.counts = [_counts(unit)]
+    trace.grounds = [None]
     for tick in loop.ticks(scenario.length_s):
         decision = next(iter(tick.decisions), None)
         trace.at_s.append(tick.at_s)
@@ -196,7 +203,8 @@ def _mean_s(traffic: Traffic) -> float:
 def _phase(policy: LoopPolicy, traffic: Traffic, trace: _Trace, *, start_s: float, end_s: float) -> Phase:
     rates = trace.rates_bps(max(end_s - _mean_s(traffic), (start_s + end_s) / 2), end_s)
     names = [member.name for member in traffic.members]
-    decided, last = trace.decided(start_s, end_s), trace.last(end_s)
+    decided = trace.decided(start_s, end_s)
+    last = trace.last(end_s)
     return Phase(
         start_s=start_s,
         end_s=end_s,
@@ -220,7 +228,8 @@ def _reason_texts(reasons: Reasons) -> tuple[str, ...]:
 
 def _moments(scenario: Scenario, trace: _Trace) -> Iterator[SeriesPoint]:
     for number in range(int(scenario.length_s / STEP_S + 1e-9)):
-        start_s, end_s = number * STEP_S, (number + 1) * STEP_S
+        start_s = number * STEP_S
+        end_s = (number + 1) * STEP_S
         last = trace.last(end_s)
         if last is not None:
             yield SeriesPoint(

@@ -148,7 +148,8 @@ def _validate(node: Node) -> tuple[ScenarioSection | None, list[Issue]]:
 
 def _policy_issues(settings: Settings) -> Iterator[Issue]:
     for located in policy_problems(settings):
-        level, bound = located.problem.level, located.problem.bound
+        level = located.problem.level
+        bound = located.problem.bound
         place = settings.places.get((level, located.direction, bound))
         path = levels_path(level, located.direction, bound) if place is None else place.path
         yield Issue(code=Code.POLICY, path=path, message=located.problem.message, hint=located.problem.hint)
@@ -181,7 +182,8 @@ def _contradictions(settings: Settings, section: ScenarioSection) -> Iterator[Is
 
 
 def _work_issues(section: ScenarioSection) -> Iterator[Issue]:
-    count, length_s = sum(workload.count for workload in section.workloads), _length_s(section)
+    count = sum(workload.count for workload in section.workloads)
+    length_s = _length_s(section)
     if count * length_s > MAX_WORKLOAD_SECONDS:
         message = (
             f"{count} workloads for {format_duration(length_s)} exceed the limit of "
@@ -231,7 +233,8 @@ def changes_s(demand: Demand) -> tuple[float, ...]:
 
 
 def _traffic(section: ScenarioSection, direction: Direction) -> Traffic | None:
-    members, demands = [], {}
+    members = []
+    demands = {}
     for workload in section.workloads:
         limit_bps = workload.limits.egress if direction is Direction.TX else workload.limits.ingress
         for number in range(1, workload.count + 1):

@@ -24,7 +24,9 @@ MAX_TOTAL_BYTES = 8 << 20
 MAX_POD_BYTES = 256 << 10
 """Size limit of one saved pod: the API server's limit for annotations, if few characters need escaping."""
 
-PODS, FRESH_TIMES, VERSIONS = "pods", "heard", "resource-versions"
+PODS = "pods"
+FRESH_TIMES = "heard"
+VERSIONS = "resource-versions"
 
 SAVE_S = 5.0
 """Minimum interval between writes of the pods."""
@@ -41,7 +43,8 @@ def trim_to_limits(pods: Sequence[KubePod]) -> list[KubePod]:
     """
     trimmed_pods = [_trim(pod, MAX_POD_BYTES) for pod in pods]
     sizes = [size_bytes(pod) for pod in trimmed_pods]
-    share, excess = MAX_TOTAL_BYTES // max(len(pods), 1), sum(sizes) - MAX_TOTAL_BYTES
+    share = MAX_TOTAL_BYTES // max(len(pods), 1)
+    excess = sum(sizes) - MAX_TOTAL_BYTES
     for number in sorted(range(len(pods)), key=lambda index: -sizes[index]):
         if excess <= 0:
             break
@@ -102,7 +105,8 @@ def decode_pods(document: object) -> Iterator[KubePod]:
 
 
 def _spec(pod: KubePod) -> Mapping[str, object]:
-    is_critical, is_host = pod.facts.system_critical, pod.facts.host_network
+    is_critical = pod.facts.system_critical
+    is_host = pod.facts.host_network
     return {
         **({"priorityClassName": CRITICAL_CLASSES[0]} if is_critical else {}),
         **({"hostNetwork": True} if is_host else {}),
@@ -179,14 +183,16 @@ class KubeCheckpoint:
         now_s = self._clock.monotonic()
         is_due = at_end or now_s - self._saved_s >= SAVE_S
         if is_due and not (self._are_saved(pods) and self._state.has(PODS)):
-            self._saved_s, self._saved_pods = now_s, pods
+            self._saved_s = now_s
+            self._saved_pods = pods
             kept = trim_to_limits(pods)
             trimmed = sum(kept_pod is not pod for kept_pod, pod in zip(kept, pods, strict=True))
             if trimmed:
                 get_logger("netqos.state").warning("texts-of-pods-not-kept", pods=trimmed)
             self._state.save_each(PODS, map(encode_pod, kept))
         if at_end or self._are_times_due(fresh_times, now_s):
-            self._times_saved_s, self._sources_saved = now_s, frozenset(fresh_times)
+            self._times_saved_s = now_s
+            self._sources_saved = frozenset(fresh_times)
             self._save_times(fresh_times)
 
     def _are_saved(self, pods: Sequence[KubePod]) -> bool:
@@ -199,7 +205,10 @@ class KubeCheckpoint:
 
     def _save_times(self, fresh_times: Mapping[str, float]) -> None:
         clock = self._clock
-        now_s, wall_s, boot_s, boot_id = clock.monotonic(), clock.wall(), clock.boot(), clock.boot_id()
+        now_s = clock.monotonic()
+        wall_s = clock.wall()
+        boot_s = clock.boot()
+        boot_id = clock.boot_id()
         times = {
             name: {
                 "wall_s": max(0.0, round(wall_s - now_s + at_s, 3)),

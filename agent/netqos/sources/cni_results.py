@@ -120,7 +120,8 @@ class CniResults:
         # Completing a partial file does not change the folder.
         is_incomplete = is_unwatched and (is_pod_waiting or None in self._parsed.values())
         if is_incomplete or modified_ns != self._folder_modified_ns:
-            self._is_stale, self._folder_modified_ns = True, modified_ns
+            self._is_stale = True
+            self._folder_modified_ns = modified_ns
 
     def _on_change(self) -> None:
         self._is_stale = True

@@ -105,7 +105,8 @@ class ConfigSource:
         done, _ = await asyncio.wait({self._pending}, timeout=self._pace.deadline_s)
         if not done:
             return ReadResult(problem=Unreadable([_timeout_finding(self._path.name, self._pace.deadline_s)]))
-        finished, self._pending = self._pending, None
+        finished = self._pending
+        self._pending = None
         texts = finished.result()
         return await in_daemon_thread(lambda: self._reader.parse(texts), name="configuration-reader")
 

@@ -230,7 +230,8 @@ class NodeInformers:
         kubelet = self._kubelet.items if self._kubelet is not None else None
         is_current = self._pods.state.freshness is Freshness.FRESH
         merged = merge(self._pods.items, kubelet, is_api_current=is_current)
-        slos, nodes = self._slo.items, self._node.items
+        slos = self._slo.items
+        nodes = self._node.items
         if merged is not None and nodes:
             self.known_pods = merged
         listed = self.known_pods if nodes else add_earlier_pods(merged or (), self.known_pods)

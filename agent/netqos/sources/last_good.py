@@ -148,7 +148,8 @@ class LastGoodTracker:
         good = Configuration(settings=kept, documents=reading.documents)
         if good != self._good or self.state.freshness is not Freshness.FRESH:
             self._accepted_s = now_s
-        self._good, self._is_from_checkpoint = good, False
+        self._good = good
+        self._is_from_checkpoint = False
         self.state = SourceState(freshness=Freshness.FRESH, since_s=now_s)
         findings = (*reading.findings, *((_restart_needed(self._name, changed),) if changed else ()))
         return Snapshot(value=good, state=replace(self.state, since_s=self._accepted_s), findings=findings)

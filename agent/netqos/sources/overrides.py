@@ -49,12 +49,14 @@ class OverrideStore:
 
     def take_expired(self) -> list[Override]:
         """Return the overrides that `active` has dropped since the last call."""
-        expired, self._expired = self._expired, []
+        expired = self._expired
+        self._expired = []
         return expired
 
     def next_expiry_s(self) -> float | None:
         """Return the seconds until the next expiry, or None if there are no overrides."""
-        wall, boot = self._clock.wall(), self._clock.boot()
+        wall = self._clock.wall()
+        boot = self._clock.boot()
         ends = [
             min(override.expires_wall_s - wall, override.expires_boot_s - boot)
             for override in self._overrides.values()

@@ -98,7 +98,8 @@ def _direction(view: AgentView, direction: Direction, counters: Leaves) -> Itera
         for unit, unit_contention_s in view.loop.contention_s.items()
         if unit.direction is direction
     )
-    composition, direction_label = view.composition, direction.value
+    composition = view.composition
+    direction_label = direction.value
     total_bps = composition.desired.directions[direction].total_bps if composition is not None else None
     source = composition.total_sources[direction] if composition is not None else "unknown"
     yield Sample("netqos_total_bits_per_second", (direction_label, source), total_bps or 0)
@@ -150,7 +151,8 @@ def _backlog(pods: Iterable[PodView], counters: Leaves, direction: Direction) ->
 
 
 def _pods(view: AgentView, pods: list[PodView], counters: Leaves) -> Iterator[Sample]:
-    enforcement, peaks_bps = Enforcement(view), view.peaks_bps()
+    enforcement = Enforcement(view)
+    peaks_bps = view.peaks_bps()
     for pod in pods:
         labels = (pod.uid, pod.namespace, pod.name)
         yield Sample("netqos_pod_info", (*labels, pod.level.name, pod.level_source), 1)
@@ -158,7 +160,8 @@ def _pods(view: AgentView, pods: list[PodView], counters: Leaves) -> Iterator[Sa
             owner = (pod.owner.kind, pod.owner.name) if pod.owner else ("Pod", pod.name)
             yield Sample("netqos_pod_owner_info", (*labels, *owner), 1)
         for direction in Direction:
-            limit, direction_label = pod.limits[direction], direction.value
+            limit = pod.limits[direction]
+            direction_label = direction.value
             if limit.bps:
                 by = enforcement.limit(pod, direction).by
                 yield Sample(
@@ -187,7 +190,9 @@ def _shared_limits(pods: list[PodView]) -> Iterator[Sample]:
 
 def _held(view: AgentView, pod: PodView, direction: Direction) -> Iterator[Sample]:
     """A series starts at zero once its cause can apply, and stays with the pod once it has counted."""
-    usage, key, labels = view.usage, (pod.uid, direction), (pod.uid, pod.namespace, pod.name, direction.value)
+    usage = view.usage
+    key = (pod.uid, direction)
+    labels = (pod.uid, pod.namespace, pod.name, direction.value)
     is_measured = key in usage.since_s
     if key in usage.at_limit_s or (is_measured and pod.limits[direction].bps):
         name = "netqos_pod_above_limit_seconds" if view.observation else "netqos_pod_throttled_seconds"

@@ -135,7 +135,8 @@ class Reporter:
             self._wakeup.clear()
 
     def _step_status(self, now_s: float) -> float | None:
-        text, backoff = self._desired, self._status_backoff
+        text = self._desired
+        backoff = self._status_backoff
         if text == self._published:
             return None
         if now_s < backoff.until_s:

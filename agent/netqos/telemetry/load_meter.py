@@ -101,12 +101,14 @@ class LoadMeter:
                 observed.popleft()
 
     def _observed_rates(self, direction: Direction) -> PerLevel[int] | None:
-        (start_s, first), (end_s, last) = self._observed[0], self._observed[-1]
+        (start_s, first) = self._observed[0]
+        (end_s, last) = self._observed[-1]
         if not last[direction].has_levels:
             return None
         if start_s == end_s:
             return last[direction].rates_bps
-        before, now = first[direction].sent_bytes, last[direction].sent_bytes
+        before = first[direction].sent_bytes
+        now = last[direction].sent_bytes
         return PerLevel(*(round(8 * (now[level] - before[level]) / (end_s - start_s)) for level in Level))
 
     def _busiest_pods(self, composition: Composition, direction: Direction) -> tuple[PodLoad, ...]:

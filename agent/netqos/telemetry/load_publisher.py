@@ -78,8 +78,10 @@ class LoadPublisher:
 
     async def step(self, agent: Agent) -> None:
         """Read the counters and write the Lease, each if it is due."""
-        view, uid = agent.view(), self._node_uid()
-        composition, now_s = view.composition, view.now_s
+        view = agent.view()
+        uid = self._node_uid()
+        composition = view.composition
+        now_s = view.now_s
         if composition is None or not composition.desired.complete or not uid:
             return
         if now_s - self._counted_s >= self._interval_s / 2:
@@ -99,7 +101,9 @@ class LoadPublisher:
             if problem.failure.code:  # the sources already report an unreachable server
                 self.findings = (self._not_published(problem.failure.detail),)
         else:
-            self._written, self._written_s, self.findings = load, now_s, ()
+            self._written = load
+            self._written_s = now_s
+            self.findings = ()
 
     def _write(self, load: Load, uid: str) -> None:
         lease = {

@@ -56,7 +56,8 @@ class LineWriter:
         while batch := self._next_batch():
             # The dropped lines were newer than the queued ones, so report them once the queue is empty.
             if self._write(batch) and not self._lines and self.dropped != self._reported:
-                lost, self._reported = self.dropped - self._reported, self.dropped
+                lost = self.dropped - self._reported
+                self._reported = self.dropped
                 self._write([self._report(lost)])
 
     def _next_batch(self) -> list[str]:

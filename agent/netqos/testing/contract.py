@@ -60,7 +60,8 @@ class BackendContract:
         """`probe` reports the host's capabilities without changing the host."""
 
         async def scenario(session: Session) -> None:
-            backend, foreign = session.harness.backend(), session.harness.foreign()
+            backend = session.harness.backend()
+            foreign = session.harness.foreign()
             capabilities = await backend.probe()
             assert isinstance(capabilities, Capabilities)
             assert capabilities.available, (

@@ -208,7 +208,8 @@ class FakeFastPath:
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
         """Read the current counters."""
-        kernel, now_s = self._backend.kernel, self._monotonic()
+        kernel = self._backend.kernel
+        now_s = self._monotonic()
         for unit in self._units:
             kernel.require(("root", unit.device, unit.direction.value))
         return tuple(

@@ -44,7 +44,8 @@ def direction(
     """Build one direction, unshaped if the total is None. Guarantees default to 50/30/20% and ceilings to the total."""
     if total_bps is None:
         return DesiredDirection(total_bps=None, levels=None)
-    l1, l2 = total_bps * 30 // 100, total_bps * 20 // 100
+    l1 = total_bps * 30 // 100
+    l2 = total_bps * 20 // 100
     shares = guarantees_bps or (total_bps - l1 - l2, l1, l2)
     return DesiredDirection(
         total_bps=total_bps, levels=bands(shares, ceilings_bps or (total_bps, total_bps, total_bps))

@@ -138,7 +138,8 @@ def desired_states(
     `uplink` fixes the device, whose totals are replaced. States are complete unless `complete` says otherwise.
     """
     device = uplink or states.uplink()
-    tx, rx = draw(_maybe_directions()), draw(_maybe_directions())
+    tx = draw(_maybe_directions())
+    rx = draw(_maybe_directions())
     totals = PerDirection(tx=tx.total_bps, rx=rx.total_bps)
     state = states.node(
         draw(pods(with_rules=with_rules)),

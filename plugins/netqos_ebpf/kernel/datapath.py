@@ -71,7 +71,9 @@ class Table(Generic[_K, _V]):
     """A hash map with typed keys and values."""
 
     def __init__(self, raw: Map, keys: _Codec[_K], values: _Codec[_V]) -> None:
-        self._raw, self._keys, self._values = raw, keys, values
+        self._raw = raw
+        self._keys = keys
+        self._values = values
 
     def items(self) -> dict[_K, _V]:
         """Return all entries."""

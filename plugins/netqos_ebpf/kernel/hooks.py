@@ -124,7 +124,8 @@ class Hooks:
         if self._pins is None:
             return
         namespace = _namespace()
-        known, found_links = self._known_links if keeps else {}, {}
+        known = self._known_links if keeps else {}
+        found_links = {}
         for name, inode in sorted(inodes(self._pins.links).items()):
             attachment = _still_attached(known[name, inode]) if (name, inode) in known else None
             if attachment := attachment or self._open_link(self._pins, name, namespace):
@@ -182,7 +183,8 @@ class Hooks:
         )
 
     def _attach_link(self, pins: Pins, ifindex: int, program: Program) -> Attachment | None:
-        path, descriptor = pins.links / _link_name(ifindex, program), self._programs[program.value]
+        path = pins.links / _link_name(ifindex, program)
+        descriptor = self._programs[program.value]
         if link := pins.open(path):
             with contextlib.closing(link):
                 attachment = self._link(link, program)

@@ -45,12 +45,15 @@ SIBLING: Final = struct.Struct("=H?x")
 HEADROOM: Final = struct.Struct("=qq")
 _POLICY: Final = struct.Struct("=10Q10Q")
 _SLOT: Final = struct.Struct("=QqQHBB????QQ")
-_IS_USED, _IS_OVERLOADING = 1, 2
+_IS_USED = 1
+_IS_OVERLOADING = 2
 _EXTRAS: Final = struct.Struct("=QqqQQ")
 _SHARED_LIMIT: Final = struct.Struct("=QqQQ")
 _UPLINK: Final = struct.Struct("=4B")
 # The bits above the ingress domain.
-_HAS_FLOWS, _HAS_SIBLINGS, _HAS_PULLS = DOMAINS, DOMAINS << 1, DOMAINS << 2
+_HAS_FLOWS = DOMAINS
+_HAS_SIBLINGS = DOMAINS << 1
+_HAS_PULLS = DOMAINS << 2
 _POINT: Final = struct.Struct("=q120xq120xq120x128x128x8xq24x3q3q8xq")
 _OWNER_BYTES: Final = 64
 
@@ -215,7 +218,8 @@ def decode_policy(value: bytes) -> Policy | None:
 
 def encode_slot(slot: Slot, direction: Direction) -> bytes:
     """Encode one direction as a `struct slot`."""
-    limit_bps, minimum_bps = slot.limit_bps[direction], slot.minimum_bps[direction]
+    limit_bps = slot.limit_bps[direction]
+    minimum_bps = slot.minimum_bps[direction]
     for name, rate in (("limit", limit_bps), ("minimum", minimum_bps)):
         if rate is not None:
             check_range(f"the {name} of {slot.owner} in bit/s", rate, 1, MAX_BPS)
@@ -234,15 +238,14 @@ def encode_slot(slot: Slot, direction: Direction) -> bytes:
 
 def encode_extras(slot: Slot, direction: Direction) -> bytes:
     """Encode one direction as a `struct extras`."""
-    rate, size, limit_bps = (
-        slot.packet_rate[direction],
-        slot.burst_bytes[direction] or 0,
-        slot.limit_bps[direction],
-    )
+    rate = slot.packet_rate[direction]
+    size = slot.burst_bytes[direction] or 0
+    limit_bps = slot.limit_bps[direction]
     cost = horizon = 0
     if rate is not None:
         check_range(f"the packet rate of {slot.owner}", rate, MIN_PACKET_RATE, MAX_PACKET_RATE)
-        cost, horizon = (_SECOND << _COST_SHIFT) // rate, min(_MIN_PACKET_QUEUE * _SECOND // rate, _SECOND)
+        cost = (_SECOND << _COST_SHIFT) // rate
+        horizon = min(_MIN_PACKET_QUEUE * _SECOND // rate, _SECOND)
     check_range(f"the burst of {slot.owner} in bytes", size, 0, MAX_BURST_BYTES)
     return _EXTRAS.pack(cost, horizon, size * _cost(limit_bps) >> _COST_SHIFT, rate or 0, size)
 
@@ -368,13 +371,22 @@ def decode_lending(policy: bytes, point: bytes, now_ns: int) -> Lending | None:
 
     Only packets update a point. One that has seen none for a while is reported as its next packet will find it.
     """
-    settings, fields = _POLICY.unpack(policy), _POINT.unpack(point)
-    total, guarantees, ceilings = settings[2], settings[3:6], settings[6:9]
+    settings = _POLICY.unpack(policy)
+    fields = _POINT.unpack(point)
+    total = settings[2]
+    guarantees = settings[3:6]
+    ceilings = settings[6:9]
     if not total or _MODES[settings[0] % len(_MODES)] is Mode.OFF:
         return None
-    clocks, updated, rates, uses, host_use = fields[:3], fields[3], fields[4:7], fields[7:10], fields[10]
+    clocks = fields[:3]
+    updated = fields[3]
+    rates = fields[4:7]
+    uses = fields[7:10]
+    host_use = fields[10]
     if now_ns - max(updated, *clocks) > _IDLE_NS:
-        rates, uses, host_use = (total,) * 3, (0,) * 3, 0
+        rates = (total,) * 3
+        uses = (0,) * 3
+        host_use = 0
     bounded = (min(max(rate, low), high) for rate, low, high in zip(rates, guarantees, ceilings, strict=True))
     return Lending(
         ceiling_bps=PerLevel(*(rate * 8 for rate in bounded)),

@@ -124,7 +124,8 @@ class Pins:
 
     def load(self, code: bytes, loader: Loader) -> dict[str, Descriptor]:
         """Open all maps and programs, loading and pinning them where necessary. The caller closes them."""
-        paths, existing_descriptors = self.paths(code), self.open_existing(code)
+        paths = self.paths(code)
+        existing_descriptors = self.open_existing(code)
         if existing_descriptors.keys() == paths.keys():
             return existing_descriptors
         with contextlib.ExitStack() as on_error:

@@ -38,7 +38,9 @@ class RuleStore:
 
     def __init__(self, maps: Mapping[str, Map]) -> None:
         """Use the caller's maps."""
-        self._ids, self._sets, self._matches = maps["nq_rule_ids"], maps["nq_rule_sets"], maps["nq_matches"]
+        self._ids = maps["nq_rule_ids"]
+        self._sets = maps["nq_rule_sets"]
+        self._matches = maps["nq_matches"]
         self._keys: defaultdict[int, list[bytes]] | None = None
 
     def digests(self) -> dict[tuple[int, Direction], str]:
@@ -50,11 +52,13 @@ class RuleStore:
     def replace(self, slot: int, direction: Direction, rules: Sequence[SlotRule]) -> None:
         """Replace a slot's rules. After an error the previous rules still apply."""
         index = index_of(slot, direction)
-        key, ids = U32.pack(index), (2 * index, 2 * index + 1)
+        key = U32.pack(index)
+        ids = (2 * index, 2 * index + 1)
         unused, previous = reversed(ids) if self._ids.get(key) == U32.pack(ids[0]) else ids
         self._erase(unused)  # left by a daemon that was killed while writing
         if rules:
-            value, masks = _encode_set(rules), _masks(rules)
+            value = _encode_set(rules)
+            masks = _masks(rules)
             try:
                 self._write(unused, value, masks)
             except NetqosError:

@@ -29,7 +29,8 @@ from netqos_ebpf.plan.queues import QueuePlanner
 
 def add_devices(desired: DesiredState, locations: Locations, options: Options, queues: QueuePlanner) -> None:
     """Add the programs and lookups of the pod devices to the layout."""
-    layout, network = queues.layout, queues.observed.network
+    layout = queues.layout
+    network = queues.observed.network
     for ifindex, slots in sorted(locations.slots.items()):
         subjects = [subject_of(layout.pods[slot]) for slot in slots]
         if len(slots) == 1 and ifindex not in locations.shared:
@@ -63,7 +64,8 @@ def add_devices(desired: DesiredState, locations: Locations, options: Options, q
 
 def withhold_qdiscs(new: NewDevices, observed: Observed, layout: Layout) -> None:
     """Remove from the layout whatever would add a qdisc while a pod is being set up. A tcx link needs none."""
-    network, keys = observed.network, dict[Key, int]()
+    network = observed.network
+    keys = dict[Key, int]()
     for ifindex in new.unfinished:
         keys[QdiscKey(ifindex)] = ifindex
         if observed.needs_clsact:
@@ -157,7 +159,8 @@ def _unseen_redirects(observed: Observed, layout: Layout) -> list[Finding]:
 
 def _netkit_gaps(desired: DesiredState) -> Iterator[Finding]:
     """Report what needs the program on a pod's device, which the CNI's netkit programs skip."""
-    subject, hint = "backend ebpf", "use veth pairs for pods (Cilium: bpf.datapathMode=veth)"
+    subject = "backend ebpf"
+    hint = "use veth pairs for pods (Cilium: bpf.datapathMode=veth)"
     yield info(
         "source-not-verified",
         subject,

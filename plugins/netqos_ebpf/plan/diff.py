@@ -94,7 +94,8 @@ def make_operations(
     ]
     edits = sorted((_edit(*pair, layout=layout, observed=observed) for pair in pairs), key=_position)
     listed = _listed_slots(desired, observed) if edits and not desired.complete else frozenset[int]()
-    now, later = list[Operation](), list[Operation]()
+    now = list[Operation]()
+    later = list[Operation]()
     for edit in edits:
         operation = _operation(edit, layout, observed)
         if desired.complete or edit.key in layout.displaced or _is_safe(edit, desired, observed, listed):
@@ -132,7 +133,8 @@ def _edit(key: Key, before: object, after: object, *, layout: Layout, observed: 
     if isinstance(key, FqLimitsKey):
         return replace(edit, device=observed.network.device_name(key.ifindex))
     if isinstance(key, QdiscKey):
-        device, queues = observed.network.device_name(key.ifindex), observed.network.queues.get(key.ifindex)
+        device = observed.network.device_name(key.ifindex)
+        queues = observed.network.queues.get(key.ifindex)
         root = observed.saved.get(device) if before is not None else queues.root if queues else None
         return replace(
             edit, device=device, root=root, is_uplink=_carries_uplink(key.ifindex, layout, observed)
@@ -183,7 +185,8 @@ def _prerequisites(key: Key, after: object, layout: Layout) -> Iterator[Key]:
 
 
 def _position(edit: Edit) -> tuple[bool, int, bool]:
-    rank, slot = _ORDER.index(type(edit.key)), edit.after or edit.before
+    rank = _ORDER.index(type(edit.key))
+    slot = edit.after or edit.before
     is_rule = isinstance(slot, Slot) and slot.parent != 0
     if edit.after is None and edit.key == DOWNLOADS:
         return False, 0, False  # while the uplinks still confine it to image pulls
@@ -194,7 +197,8 @@ def _position(edit: Edit) -> tuple[bool, int, bool]:
 
 def _listed_slots(desired: DesiredState, observed: Observed) -> frozenset[int]:
     """Return the existing slots of the listed pods and of their rules."""
-    owners, slots = set(map(owner_of, desired.pods)), observed.slots
+    owners = set(map(owner_of, desired.pods))
+    slots = observed.slots
     pods = {number for number, slot in slots.items() if slot.owner in owners}
     return frozenset(pods | {number for number, slot in slots.items() if slot.parent in pods})
 
@@ -220,7 +224,8 @@ def _is_safe(edit: Edit, desired: DesiredState, observed: Observed, listed: froz
 
 def _follows_network(edit: Edit) -> bool:
     """Check whether a change is only to a mode or to which lookups are made, which depend on qdiscs and routes."""
-    before, after = edit.before, edit.after
+    before = edit.before
+    after = edit.after
     if isinstance(before, Slot) and isinstance(after, Slot):
         return replace(before, by_flow=after.by_flow) == after
     if isinstance(before, Uplink) and isinstance(after, Uplink):
@@ -236,7 +241,8 @@ def _follows_network(edit: Edit) -> bool:
 
 
 def _operation(edit: Edit, layout: Layout, observed: Observed) -> Operation:
-    key, subject = edit.key, describe.subject(edit.key, observed.network)
+    key = edit.key
+    subject = describe.subject(edit.key, observed.network)
     verb = Verb.DELETE if edit.after is None else Verb.CREATE if edit.before is None else Verb.CHANGE
     return Operation(
         verb=verb,

@@ -19,7 +19,8 @@ def identifiable(desired: DesiredState, findings: list[Finding]) -> list[Desired
 
     A returned workload without addresses is identified by its cgroup. On a conflict the first owner keeps its key.
     """
-    claims, identifiable_pods = Claims(findings), []
+    claims = Claims(findings)
+    identifiable_pods = []
     for number in {number for _path, number in desired.critical_cgroups}:
         claims.claim(number, "the critical services", "")
     for pod in desired.pods:

@@ -29,7 +29,8 @@ SHARED: Final = IfName("uplinks")
 
 def add_uplinks(desired: DesiredState, options: Options, queues: QueuePlanner) -> tuple[DesiredUplink, ...]:
     """Add the uplinks' objects to the layout, and return the uplinks that are shaped."""
-    layout, network = queues.layout, queues.observed.network
+    layout = queues.layout
+    network = queues.observed.network
     shaped = _within_domains(desired.uplinks, layout)
     domains: dict[tuple[int, Direction], int] = {}
     for direction in Direction:
@@ -141,7 +142,8 @@ def _policy(
 def _check_shared_total(direction: Direction, group: Sequence[DesiredUplink], layout: Layout) -> None:
     """Report an uplink that can fill up before the shared total does, because only that total is divided."""
     for uplink in group:
-        own_bps, pool_bps = uplink.total_bps[direction], uplink.pool_bps[direction]
+        own_bps = uplink.total_bps[direction]
+        pool_bps = uplink.pool_bps[direction]
         if own_bps is not None and pool_bps is not None and own_bps < pool_bps:
             layout.findings.append(
                 warning(

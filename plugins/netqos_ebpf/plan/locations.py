@@ -51,12 +51,14 @@ class Locations:
 
 def locate(desired: DesiredState, observed: Observed, layout: Layout, new: NewDevices) -> Locations:
     """Return the devices of the layout's pods, and add a finding for each pod that they do not fully cover."""
-    network, uplinks = observed.network, frozenset(uplink.index for uplink in desired.uplinks)
+    network = observed.network
+    uplinks = frozenset(uplink.index for uplink in desired.uplinks)
     host_routes = {address for address, _device in network.routes.hosts()}
     pairs = _pod_pairs(desired, observed, uplinks)
     own = _behind_gateways(pairs, observed, layout)
     unclaimed = sorted(set(pairs).difference(*own.values()))
-    locations, ports = Locations(pairs), dict[int, Collection[int]]()
+    locations = Locations(pairs)
+    ports = dict[int, Collection[int]]()
     for slot, pod in layout.pods.items():
         problems = list[Finding]()
         for address in pod.addresses:
@@ -131,7 +133,8 @@ def _is_gateway(device: Device) -> bool:
 
 def _behind_gateways(pairs: dict[int, int], observed: Observed, layout: Layout) -> dict[int, tuple[int, ...]]:
     """Return the devices of each slot that has its own. The pinned maps hold the earlier result."""
-    network, specs = observed.network, observed.specs
+    network = observed.network
+    specs = observed.specs
     if not any(map(_is_gateway, network.devices.values())):
         return {}
     pods = {slot: pod.addresses for slot, pod in layout.pods.items() if pod.addresses}

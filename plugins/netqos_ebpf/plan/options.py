@@ -87,7 +87,8 @@ def parse(options: Mapping[str, object], *, default_pin_path: str = DEFAULT_PIN_
 
 
 def _choice(options: Mapping[str, object], key: str, problems: list[str]) -> str:
-    value, allowed = options.get(key), CHOICES[key]
+    value = options.get(key)
+    allowed = CHOICES[key]
     if isinstance(value, str) and value in allowed:
         return value
     if value is not None:

@@ -49,13 +49,15 @@ class QueuePlanner:
 
     def _has_configured_root(self, ifindex: int) -> bool:
         """Check for a root qdisc that another program added, also if netqos has taken it over."""
-        queues, name = self.observed.network.queues.get(ifindex), self.observed.network.device_name(ifindex)
+        queues = self.observed.network.queues.get(ifindex)
+        name = self.observed.network.device_name(ifindex)
         root = self.observed.saved.get(name) if queues is None or queues.root.owner else queues.root
         return root is not None and not root.is_default
 
     def obstacle(self, ifindex: int) -> Obstacle | None:
         """Return why a device cannot have fq, or None if it has or can get it."""
-        queues, name = self.observed.network.queues.get(ifindex), self.observed.network.device_name(ifindex)
+        queues = self.observed.network.queues.get(ifindex)
+        name = self.observed.network.device_name(ifindex)
         if not self.has_fq:
             return NO_FQ
         if self.is_leaving:
@@ -73,7 +75,8 @@ class QueuePlanner:
 
         Of another program's fq only the limits change. Cilium replaces an fq whose horizon or buckets are not its own.
         """
-        queues, name = self.observed.network.queues.get(ifindex), self.observed.network.device_name(ifindex)
+        queues = self.observed.network.queues.get(ifindex)
+        name = self.observed.network.device_name(ifindex)
         if queues is not None and queues.is_foreign_fq and "fq" not in self.takeover:
             if not queues.is_ready or FqLimitsKey(ifindex) in self.observed.specs:
                 self.layout.add(FqLimitsKey(ifindex), PRESENT)

@@ -155,7 +155,8 @@ def _add_rules(
     pod: DesiredPod, key: RulesKey, numbers: Mapping[str, int], layout: Layout, *, parent: Slot
 ) -> None:
     """Add one direction's rules. The traffic of a rule without a slot stays in its pod's, under the pod's limit."""
-    direction, given = key.direction, pod.rules[key.direction]
+    direction = key.direction
+    given = pod.rules[key.direction]
     problem = f"only the first {MAX_RULES} are supported" if len(given) > MAX_RULES else ""
     rules = []
     for index, rule in enumerate(given[:MAX_RULES]):

@@ -27,7 +27,8 @@ _CILIUM_IPSEC_DEVICE: Final = "cilium_net"
 
 def add_tunnels(desired: DesiredState, options: Options, queues: QueuePlanner) -> None:
     """Add the tunnels' objects to a layout that has its uplinks and pods."""
-    layout, observed = queues.layout, queues.observed
+    layout = queues.layout
+    observed = queues.observed
     subjects = [subject_of(pod) for pod in layout.pods.values()]
     for tunnel in desired.tunnels:
         kind = Tunnel.WIREGUARD if tunnel.keeps_flow_hash else Tunnel.PROCESS

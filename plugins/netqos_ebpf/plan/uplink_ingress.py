@@ -37,7 +37,8 @@ from netqos_ebpf.plan.slots import is_shaped_by_flow
 
 def add_uplink_ingress(desired: DesiredState, locations: Locations, queues: QueuePlanner) -> None:
     """Add the host's downloads and the siblings to a layout that has its uplinks and pods, and turn on the lookups."""
-    layout, observed = queues.layout, queues.observed
+    layout = queues.layout
+    observed = queues.observed
     by_flow = [slot for slot, pod in layout.pods.items() if is_shaped_by_flow(pod, desired)]
     layout.ingress_places |= dict.fromkeys(by_flow, IngressPlace.FLOW)
     subjects = [subject_of(layout.pods[slot]) for slot in (*by_flow, *locations.siblings)]
@@ -46,7 +47,8 @@ def add_uplink_ingress(desired: DesiredState, locations: Locations, queues: Queu
     if has_downloads and not has_pulls:
         subjects.append(DOWNLOADS_SUBJECT)
     _add_siblings(desired, locations, queues)
-    has_flows, has_siblings = bool(subjects), bool(locations.siblings)
+    has_flows = bool(subjects)
+    has_siblings = bool(locations.siblings)
     if not desired.complete:  # what a missing source may still ask for stays shaped
         if DOWNLOADS in observed.specs and not has_downloads:
             has_pulls = any(isinstance(spec, Uplink) and spec.has_pulls for spec in observed.specs.values())
@@ -88,7 +90,8 @@ def _add_downloads(desired: DesiredState, queues: QueuePlanner) -> bool:
 
 
 def _add_siblings(desired: DesiredState, locations: Locations, queues: QueuePlanner) -> None:
-    layout, observed = queues.layout, queues.observed
+    layout = queues.layout
+    observed = queues.observed
     spoofable: set[int] = set()
     for slot, routes in locations.siblings.items():
         pod = layout.pods[slot]

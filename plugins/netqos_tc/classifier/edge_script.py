@@ -60,7 +60,8 @@ def change_text(before: EdgeSpec, after: EdgeSpec) -> str:
 
 def changed_chains(before: EdgeSpec, after: EdgeSpec) -> set[str]:
     """Return the names of the chains that are added, deleted or rewritten."""
-    old, new = _comments(before), _comments(after)
+    old = _comments(before)
+    new = _comments(after)
     rewritten = {name for name in {*old, *new} if old.get(name) != new.get(name)}
     return rewritten | {chain.name for chain in before.chains ^ after.chains}
 

@@ -79,7 +79,8 @@ def collect(desired: DesiredState, support: CgroupMatchSupport, *, ingress: bool
 
 
 def _claim_pod(claims: Ownership, pod: DesiredPod, support: CgroupMatchSupport) -> None:
-    owner, subject = owner_of(pod.uid), identity.subject_of(pod)
+    owner = owner_of(pod.uid)
+    subject = identity.subject_of(pod)
     if identity.is_matched_by_address(pod):
         for address in claims.identities.addresses(pod):
             claims.owners[ElementKey(ADDRESS_MAPS[Direction.TX, 6 if ":" in address else 4], address)] = owner

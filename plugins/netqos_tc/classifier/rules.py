@@ -133,7 +133,8 @@ def rules_spec(
     A workload that `is_addressed` never sends from a node address. Such a packet in its class is the outer packet
     of a tunnel and is skipped, because the rules already saw the inner packet.
     """
-    comments, lines = [], list[Line]()
+    comments = []
+    lines = list[Line]()
     if direction is Direction.TX and is_addressed:
         comments.append("netqos 1 outer")
         lines.append(Line(_SKIP_OUTER))
@@ -178,7 +179,8 @@ def sets_of(chains: Iterable[Spec]) -> dict[Key, Spec]:
 
 def change_text(key: RulesKey, before: RulesSpec | None, after: RulesSpec | None) -> str:
     """Return the nft commands that change a chain and its verdict map element from `before` to `after`."""
-    chain, target = chain_name(key), handles.text(handles.KINDS[key.direction].class_id(key.minor))
+    chain = chain_name(key)
+    target = handles.text(handles.KINDS[key.direction].class_id(key.minor))
     lines = [f"add chain inet {TABLE} {chain}", f"flush chain inet {TABLE} {chain}"]
     is_mapped = before is not None and before.owner != ""
     if after is None or (is_mapped and before is not None and before.owner != after.owner):

@@ -280,7 +280,8 @@ class CounterChecks:
         the IFB skip the hook that counts, and may have entered an overlay since.
         """
         _name, account = self._unknown_accounts.get(ifindex, ("", CounterCheck()))
-        from_stack, leaf = await self._egress.unclassified(ifindex), self._unknown_leaves.get(ifindex)
+        from_stack = await self._egress.unclassified(ifindex)
+        leaf = self._unknown_leaves.get(ifindex)
         if from_stack is None or leaf is None:
             return CounterCheck()
         forwarded = self._unknown_leaves.get(handles.IFB_INDEX, Counters())

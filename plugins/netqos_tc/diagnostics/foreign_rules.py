@@ -16,11 +16,16 @@ from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.nftables.nft import Table, number
 
 # NFTA_* attributes
-_EXPRESSION_NAME, _EXPRESSION_DATA = 1, 2
-_IMMEDIATE_REGISTER, _IMMEDIATE_DATA = 1, 2
-_LOOKUP_SET, _LOOKUP_DESTINATION = 1, 3
-_META_KEY, _META_SOURCE = 2, 3
-_TARGET_NAME, _TARGET_INFO = 1, 3
+_EXPRESSION_NAME = 1
+_EXPRESSION_DATA = 2
+_IMMEDIATE_REGISTER = 1
+_IMMEDIATE_DATA = 2
+_LOOKUP_SET = 1
+_LOOKUP_DESTINATION = 3
+_META_KEY = 2
+_META_SOURCE = 3
+_TARGET_NAME = 1
+_TARGET_INFO = 3
 
 _NFT_SET_EVAL: Final = 0x20
 _NFT_META_PRIORITY: Final = 2
@@ -77,7 +82,8 @@ def read_chain(message: Message, table: Table) -> ForeignChain | None:
     parts = nft.nft_attributes(message)
     if text(parts[nft.TABLE_NAME]) != table.name:
         return None
-    name, hook = text(parts[nft.CHAIN_NAME]), attributes(parts.get(nft.CHAIN_HOOK, b""))
+    name = text(parts[nft.CHAIN_NAME])
+    hook = attributes(parts.get(nft.CHAIN_HOOK, b""))
     if nft.HOOK_NUMBER not in hook:
         return ForeignChain(name=name)
     return ForeignChain(
@@ -94,14 +100,16 @@ def read_setter(message: Message) -> Setter | None:
         return None
     parts = nft.nft_attributes(message)
     values = tuple(_priorities(parts.get(nft.RULE_EXPRESSIONS, b"")))
-    chain, handle = text(parts[nft.RULE_CHAIN]), number(parts[nft.RULE_HANDLE])
+    chain = text(parts[nft.RULE_CHAIN])
+    handle = number(parts[nft.RULE_HANDLE])
     return Setter(chain=chain, handle=handle, values=values) if values else None
 
 
 def read_jumps(message: Message) -> tuple[str, list[str], list[str]]:
     """Return a rule's chain, the chains that it jumps to directly, and the verdict maps that it looks up."""
     parts = nft.nft_attributes(message)
-    jumps, maps = [], []
+    jumps = []
+    maps = []
     for name, data in _expressions(parts.get(nft.RULE_EXPRESSIONS, b"")):
         if name == "immediate" and (chain := nft.verdict_chain(attributes(data.get(_IMMEDIATE_DATA, b"")))):
             jumps.append(chain)

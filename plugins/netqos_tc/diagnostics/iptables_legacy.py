@@ -24,7 +24,8 @@ BUILT_IN_CHAINS: Final = ("PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTI
 """In the order of their hook numbers."""
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
-_GET_INFO, _GET_ENTRIES = 64, 65
+_GET_INFO = 64
+_GET_ENTRIES = 65
 _INFO: Final = struct.Struct("=32sI5I5III")  # struct ipt_getinfo
 _ENTRIES: Final = struct.Struct("@32sI0Q")  # struct ipt_get_entries, padded to the alignment of an entry
 _OFFSETS: Final = struct.Struct("=HH")  # target_offset and next_offset in struct ipt_entry
@@ -123,7 +124,8 @@ class MangleReader:
 
     def _get(self, channel: socket.socket, option: int, request: bytes) -> bytes:
         """Call getsockopt with a filled buffer, which `socket.getsockopt` cannot do."""
-        buffer, length = ctypes.create_string_buffer(request, len(request)), ctypes.c_uint32(len(request))
+        buffer = ctypes.create_string_buffer(request, len(request))
+        length = ctypes.c_uint32(len(request))
         if _LIBC.getsockopt(channel.fileno(), self.family.level, option, buffer, ctypes.byref(length)):
             code = ctypes.get_errno()
             raise OSError(code, os.strerror(code))
@@ -135,10 +137,12 @@ def _parse(blob: bytes, built_in: Mapping[int, str], family: Family) -> Table:
     starts = dict(built_in)
     rules: list[ClassifyRule] = []
     jumps: list[tuple[str, int]] = []
-    chain, number = "", 0
+    chain = ""
+    number = 0
     for offset, end, target, data in _entries(blob, family):
         if offset in starts:
-            chain, number = starts[offset], 0
+            chain = starts[offset]
+            number = 0
         number += 1
         if target == "ERROR":  # precedes a user-defined chain and holds its name
             starts[end] = _text(data)

@@ -189,7 +189,8 @@ def _rewrite(
 
 def _legacy(reader: iptables_legacy.MangleReader) -> Iterator[PriorityRewrite]:
     """Yield the CLASSIFY rules of a legacy mangle table that can change a packet's class."""
-    table, family = reader.read(), reader.family
+    table = reader.read()
+    family = reader.family
     if table is None:
         return
     command = f"{family.program} -t {iptables_legacy.TABLE}"
@@ -201,7 +202,8 @@ def _legacy(reader: iptables_legacy.MangleReader) -> Iterator[PriorityRewrite]:
             if name in chains
         ]
         if places := _places(family.number, bases):
-            values, chain = frozenset({rule.classid}), shlex.quote(rule.chain)
+            values = frozenset({rule.classid})
+            chain = shlex.quote(rule.chain)
             yield PriorityRewrite(
                 subject=f"rule {rule.number} of chain {rule.chain} in table {iptables_legacy.TABLE} of "
                 f"{family.program}",

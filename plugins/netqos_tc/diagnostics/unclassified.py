@@ -185,9 +185,11 @@ class Watch:
                 self._point.setup_text(name, devices) if devices else self._point.removal_text(name)
             )
         except NetqosError as problem:
-            self.problem, self._devices = problem, {}
+            self.problem = problem
+            self._devices = {}
         else:
-            self.problem, self._devices = None, self._requested
+            self.problem = None
+            self._devices = self._requested
 
     async def poll(self) -> list[UnclassifiedCount]:
         """Return the addresses that had unclassified packets since the last poll."""
@@ -202,7 +204,8 @@ class Watch:
                         for address, count in await self._read_set(f"{reason}{version}")
                     }
                 )
-        before, self._counts = self._counts, now
+        before = self._counts
+        self._counts = now
         # A lower count means that the element expired and was added again.
         return [
             UnclassifiedCount(*key, count - before[key] if count >= before[key] else count)

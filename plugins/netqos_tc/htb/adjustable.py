@@ -92,7 +92,9 @@ class AdjustableClasses:
         """
         if self.parts > 1:
             return self._adopt_share(observed)
-        adopted, total, l0 = self, observed.get(handles.TOTAL), observed.get(handles.L0)
+        adopted = self
+        total = observed.get(handles.TOTAL)
+        l0 = observed.get(handles.L0)
         if self.has_room and total is not None and self.l1_l2_rate <= total.ceil <= self.total.ceil:
             adopted = self.with_room(total.ceil)
             # A capacity that has just been raised looks like room. L0 must not pay for the new rates of L1 and L2.
@@ -116,7 +118,8 @@ class AdjustableClasses:
             for minor, spec in self.classes.items()
         ):
             l0, l1, l2 = (observed[minor] for minor in handles.LEVELS.values())
-            rates, ceils = PerLevel(l0.rate, l1.rate, l2.rate), PerLevel(l0.ceil, l1.ceil, l2.ceil)
+            rates = PerLevel(l0.rate, l1.rate, l2.rate)
+            ceils = PerLevel(l0.ceil, l1.ceil, l2.ceil)
             return self.with_share(observed[handles.TOTAL].ceil, rates, ceils)
         return self.with_share(
             self.total.ceil // self.parts,

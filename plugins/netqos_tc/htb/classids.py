@@ -49,7 +49,9 @@ class MinorAllocator:
         A name keeps its minor unless it is in `renumber` or its class has another parent, because HTB cannot move a
         class. A new minor is never one that the kernel still uses.
         """
-        in_use, assigned, taken = self._in_use, dict[str, int](), self._taken
+        in_use = self._in_use
+        assigned = dict[str, int]()
+        taken = self._taken
         for name in sorted(parents.keys() - renumber):
             for minor in in_use.candidates(name):
                 if minor not in taken and (self._keep or in_use.has_parent(minor, parents[name])):

@@ -264,7 +264,8 @@ class LeafFactory:
 
     def member(self, member: Member) -> tuple[ClassSpec, LeafQueueSpec]:
         """Build a workload's leaf class and qdisc."""
-        parameters, level = self.parameters, member.level
+        parameters = self.parameters
+        level = member.level
         limit_bps, burst_bytes = parameters.limit_and_burst(member.limit_bps, member.extras)
         ceil_bps = parameters.capped_bps(level, limit_bps)
         shape = self.shape(level, self.rates[level].pod_bps, ceil_bps)

@@ -43,7 +43,8 @@ def limited_below_level(desired: DesiredState) -> Iterator[tuple[PodUid, Directi
     """Yield each workload and direction whose ceiling is its own limit or packet rate, and not a class's above."""
     mtu = min((uplink.mtu for uplink in desired.uplinks), default=0)
     for direction in Direction:
-        bands, total_bps = desired.directions[direction].levels, desired.directions[direction].total_bps
+        bands = desired.directions[direction].levels
+        total_bps = desired.directions[direction].total_bps
         for pod in desired.pods:
             own_bps, _burst = Extras.of(pod, direction).apply(pod.limits_bps[direction], mtu=mtu)
             level_bps = bands[pod.level].ceiling_bps if bands else total_bps

@@ -175,7 +175,8 @@ def leaf_rates(level: Level, guarantee_bps: int, leaves: int) -> LeafRates:
         host_bps = min(max(guarantee_bps * 2 // 100, 2 * _MEGA), guarantee_bps // 8)
         pod_rate_bps = min(max(guarantee_bps // 1024, 64_000), 5 * _MEGA)
     else:
-        host_bps, pod_rate_bps = 0, max(8_000, guarantee_bps // 8192)
+        host_bps = 0
+        pod_rate_bps = max(8_000, guarantee_bps // 8192)
     budget_bps = guarantee_bps // 2 - 2 * host_bps
     if pod_rate_bps * leaves > budget_bps:
         pod_rate_bps = budget_bps // rounded_count(leaves)

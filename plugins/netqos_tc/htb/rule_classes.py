@@ -228,7 +228,8 @@ def _names(request: _Request) -> Iterator[str]:
 @lru_cache(maxsize=2048)
 def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
     minors = dict(zip(_names(request), assigned, strict=True))
-    pod, leaf = request.pod, minors[request.owner]
+    pod = request.pod
+    leaf = minors[request.owner]
     group = minors[group_name(request.owner)] if request.has_group else 0
 
     def pod_classes(direction: Direction) -> PodClasses:

@@ -185,13 +185,15 @@ class _TreeBuilder:
 
     def add_drop(self, specs: dict[Key, Spec]) -> None:
         """Add the leaf for packets above a packet rate. No packet fits its queue."""
-        shape, quantum = params.local_shape(mtu=self._mtu), params.quantum(self._mtu)
+        shape = params.local_shape(mtu=self._mtu)
+        quantum = params.quantum(self._mtu)
         self._put(specs, handles.DROP, class_spec(self._kind.root, shape, prio=0, quantum=quantum))
         specs[QueueKey(self._parameters.ifindex, handles.DROP)] = LeafQueueSpec(limit=1)
 
     def add_unknown(self, specs: dict[Key, Spec]) -> None:
         """Add the leaf for unclassified traffic."""
-        l1_bps, rate_bps = self._parameters.ceiling_bps(Level.L1), self._factory.rates[Level.L1].pod_bps
+        l1_bps = self._parameters.ceiling_bps(Level.L1)
+        rate_bps = self._factory.rates[Level.L1].pod_bps
         unknown = self._factory.shape(Level.L1, rate_bps, l1_bps)
         self._put_leaf(specs, handles.UNKNOWN, Level.L1, unknown, prio=self._parameters.prio(Level.L1))
         self._put_queue(specs, handles.UNKNOWN, Level.L1)

@@ -109,8 +109,11 @@ class KernelCache:
         """
         if not self._is_baseline:
             return True
-        self._is_baseline, self._adjustable = False, adjustable
-        inventory, table, edge = self._inventory, self._table, self._edge
+        self._is_baseline = False
+        self._adjustable = adjustable
+        inventory = self._inventory
+        table = self._table
+        edge = self._edge
         touched = self._monitor.take_touched()
         self._invalidate_devices(touched)
         if self._is_resync_due():
@@ -126,7 +129,9 @@ class KernelCache:
 
     def begin_write(self, keys: Collection[Key]) -> None:
         """Note that these objects are about to be written. Call `invalidate` or `read_back` afterwards."""
-        self._is_baseline, self._has_written, self._adjustable = False, True, {}
+        self._is_baseline = False
+        self._has_written = True
+        self._adjustable = {}
         self._reader.hooks.forget(
             key.ifindex for key in keys if isinstance(key, RedirectKey | LimiterKey | ProgramKey)
         )
@@ -137,7 +142,10 @@ class KernelCache:
 
     def invalidate(self) -> None:
         """Read everything again at the next `observe`."""
-        self._is_stale, self._is_baseline, self.generation, self._table_dump = True, False, None, None
+        self._is_stale = True
+        self._is_baseline = False
+        self.generation = None
+        self._table_dump = None
 
     async def read_back(self, keys: Collection[Key], *, commits: int) -> None:
         """Read objects that were written successfully, in `commits` nftables transactions."""
@@ -214,7 +222,9 @@ class KernelCache:
             _store(specs, QueueKey(ifindex, minor), await self._reader.leaf_qdisc(ifindex, minor))
 
     async def _read_back_table(self, keys: Collection[Key], commits: int) -> None:
-        before, self.generation, self._table_dump = self.generation, None, None
+        before = self.generation
+        self.generation = None
+        self._table_dump = None
         if before is not None and TableKey() not in keys and len(keys) <= _MAX_SINGLE_READS:
             for key in keys:
                 is_net_cls = isinstance(key, ElementKey) and key.map is ElementMap.NC
@@ -229,12 +239,14 @@ class KernelCache:
         self._stale_devices.clear()
         started_s = self._monotonic()
         self._inventory = await self._reader.inventory()
-        self._is_stale, self._read_at_s = False, started_s
+        self._is_stale = False
+        self._read_at_s = started_s
         self._forget_edge()
 
     async def _read_unannounced(self) -> bool:
         """Read what changes without an event: direct packet counts and the loop's classes. False if any is gone."""
-        specs, direct_packets = self._inventory.specs, {}
+        specs = self._inventory.specs
+        direct_packets = {}
         for ifindex in self._inventory.links:
             root = await self._reader.managed_root(ifindex)
             if root is None:
@@ -257,10 +269,12 @@ class KernelCache:
         if generation != self.generation:
             dump = await self._reader.table.dump()
             if dump != self._table_dump:
-                self._table, self._table_dump = self._reader.table.decode(dump), dump
+                self._table = self._reader.table.decode(dump)
+                self._table_dump = dump
             self.generation = generation
         if generation != self._edge_generation:
-            self._edge, self._edge_generation = await self._reader.edge.read(), generation
+            self._edge = await self._reader.edge.read()
+            self._edge_generation = generation
 
     def _save_digests(self, *, force: bool = False) -> None:
         for digests in self._digests:

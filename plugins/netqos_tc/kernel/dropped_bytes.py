@@ -37,7 +37,8 @@ class DroppedBytes:
 
     def add(self, root: tc.Counters, redirected_bytes: int, *, other_nic_bytes: int) -> None:
         """Add a reading. A packet that arrived between its two parts counts as dropped until the next one."""
-        last, missing_bytes = self._root, redirected_bytes - root.sent_bytes - root.backlog_bytes
+        last = self._root
+        missing_bytes = redirected_bytes - root.sent_bytes - root.backlog_bytes
         # The drops of a limit on another NIC have crossed no uplink, but the root qdisc counts them too.
         if last is not None and other_nic_bytes == self._other_nic_bytes:
             # These bounds keep a counter that has restarted from looking like traffic.
@@ -50,4 +51,6 @@ class DroppedBytes:
                 max(missing_bytes - self._missing_bytes, min_bytes), packets * self._packet_bytes
             )
             self.total += self._added_bytes
-        self._root, self._missing_bytes, self._other_nic_bytes = root, missing_bytes, other_nic_bytes
+        self._root = root
+        self._missing_bytes = missing_bytes
+        self._other_nic_bytes = other_nic_bytes

@@ -156,7 +156,8 @@ def independent_batches(jobs: Iterable[Job]) -> Iterator[list[Job]]:
     for job in jobs:
         if not keys.isdisjoint(job.edit.needs):
             yield batch
-            batch, keys = [], set()
+            batch = []
+            keys = set()
         batch.append(job)
         keys.add(job.edit.key)
     if batch:

@@ -117,7 +117,8 @@ class TopologyMonitor:
                 )
                 self.addresses = frozenset(filter(None, map(_tracked_address, replies)))
             self._is_stale = False
-        changed, self._changed_hooks = self._changed_hooks, set()
+        changed = self._changed_hooks
+        self._changed_hooks = set()
         return None if changed is None else frozenset(changed)
 
     def has_changed(self, watched: Collection[int]) -> bool:
@@ -130,7 +131,8 @@ class TopologyMonitor:
     def take_touched(self) -> frozenset[int] | None:
         """Return the devices that had a link event or a foreign tc event since the last call (None: all)."""
         self._drain()
-        touched, self._touched = self._touched, set()
+        touched = self._touched
+        self._touched = set()
         return None if touched is None else frozenset(touched)
 
     def _check_watched(self, watched: Collection[int]) -> None:
@@ -199,7 +201,9 @@ class TopologyMonitor:
             except OSError as error:
                 if error.errno != errno.ENOBUFS:
                     raise
-                self._is_stale, self._changed_hooks, self._touched = True, None, None
+                self._is_stale = True
+                self._changed_hooks = None
+                self._touched = None
             else:
                 yield from netlink.messages(datagram)
 

@@ -75,7 +75,8 @@ class Prerequisites:
         return describe.subject(key, describe.Names(devices={} if link is None else {key.ifindex: link.name}))
 
     async def _has_class(self, key: ClassKey) -> bool:
-        reader, ifindex = self._reader, key.ifindex
+        reader = self._reader
+        ifindex = key.ifindex
         if ifindex not in self._minors and len(self._classes) >= _MAX_SINGLE_READS:
             classes = await reader.classes(ifindex) if await reader.has_managed_root(ifindex) else []
             self._minors[ifindex] = frozenset(htb_class.minor for htb_class in classes)

@@ -83,7 +83,8 @@ class Inventory:
         qdisc = tc.decode_qdisc(event.body)
         # The reply to a request by handle has no parent. Any qdisc but the root then matches nothing below.
         qdisc = replace(qdisc, parent=qdisc.parent or tc.ROOT)
-        ifindex, parent = qdisc.device, qdisc.parent
+        ifindex = qdisc.device
+        parent = qdisc.parent
         if parent == tc.CLSACT:
             hook = self.hooks.get(ifindex)
             return hook is not None and hook.has_clsact == (qdisc.kind == "clsact")
@@ -176,7 +177,8 @@ class ClsactReader:
     async def _read(self, qdisc: Qdisc) -> Clsact:
         if qdisc.kind != "clsact":
             return Clsact(Hook(has_ingress=True))
-        egress, ingress = await self._dump(qdisc.device, "egress"), await self._dump(qdisc.device, "ingress")
+        egress = await self._dump(qdisc.device, "egress")
+        ingress = await self._dump(qdisc.device, "ingress")
         limiter = next(filter(redirect.is_ingress_redirect, ingress), None)
         foreign_ingress = {
             tc_filter.preference
@@ -386,7 +388,8 @@ class Reader:
         for minor in minors:
             for entry in await _filters(self._route, ifindex, handles.class_id(minor, ifindex)):
                 key = FilterKey(ifindex, entry.preference, minor=minor, chain=entry.chain)
-                spec, first = htb.filter_spec(entry, ifindex), filters.get(key)
+                spec = htb.filter_spec(entry, ifindex)
+                first = filters.get(key)
                 if htb.is_hash_table(entry):
                     hash_tables.setdefault(key, []).append(entry)
                 elif spec is not None:

@@ -49,7 +49,8 @@ class SandboxDetector:
         return frozenset(ifindex for ifindex, verdict in self._verdicts.items() if verdict.is_plain)
 
     async def _verdict(self, ifindex: int, namespace_id: int) -> _Verdict:
-        now_s, last = self._monotonic(), self._verdicts.get(ifindex)
+        now_s = self._monotonic()
+        last = self._verdicts.get(ifindex)
         if last is not None and now_s < last.expires_s:
             return last
         has_addresses = bool(await self._peers.addresses(namespace_id))

@@ -28,7 +28,8 @@ _TOLERATED_DEBT: Final = _TICKS_PER_S // 4
 _MAX_REFILL: Final = _TICKS_PER_S // 40
 """The ceiling's bucket is refilled too. A pod that has spent its burst must not get it back."""
 
-_ATTEMPTS, _PAUSE_S = 8, 0.004
+_ATTEMPTS = 8
+_PAUSE_S = 0.004
 
 
 async def clear(route: NetlinkSocket, leaves: Mapping[ClassKey, LeafQueueSpec]) -> set[ClassKey]:
@@ -51,7 +52,8 @@ async def clear(route: NetlinkSocket, leaves: Mapping[ClassKey, LeafQueueSpec]) 
 
 
 def _can_refill(message: Message) -> bool:
-    leaf, (_tokens, ctokens) = htb.read_class(message), htb.read_tokens(message)
+    leaf = htb.read_class(message)
+    (_tokens, ctokens) = htb.read_tokens(message)
     return not leaf.counters.backlog_bytes and leaf.spec.cbuffer - ctokens <= _MAX_REFILL
 
 

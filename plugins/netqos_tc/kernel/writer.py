@@ -80,7 +80,8 @@ class Writer:
 
     async def apply(self, operations: Sequence[Operation]) -> ApplyResult:
         """Apply the operations. An exception raised for one of them becomes its failure."""
-        outcome, all_jobs = self._outcome, jobs_of(operations)
+        outcome = self._outcome
+        all_jobs = jobs_of(operations)
         self._reject_incomplete_trees(all_jobs)
         for transport, jobs in by_transport([job for job in all_jobs if job.edit.key not in outcome.failed]):
             await self._write(transport, jobs)
@@ -174,7 +175,10 @@ class Writer:
 
     async def _write_at_hook(self, job: Job) -> None:
         """Write a limiter or a program. Each step depends on which filters the hook has after the step before."""
-        tools, key, before, after = self._tools, job.edit.key, job.edit.before, job.edit.after
+        tools = self._tools
+        key = job.edit.key
+        before = job.edit.before
+        after = job.edit.after
         if isinstance(key, LimiterKey):
             writer = LimiterWriter(tools.route, tools.program)
             if isinstance(after, LimiterSpec):
@@ -237,7 +241,9 @@ class Writer:
             takeover.save(self._tools.state, edit.device, found=observed_root, planned=edit.original_root)
 
     async def _restore_root(self, job: Job) -> None:
-        edit, tools, error = job.edit, self._tools, None
+        edit = job.edit
+        tools = self._tools
+        error = None
         assert isinstance(edit.key, RootKey)
         if await tools.reader.has_managed_root(edit.key.ifindex):
             error = await takeover.restore(

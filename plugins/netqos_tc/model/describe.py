@@ -162,7 +162,8 @@ def _table(before: Spec | None, after: Spec | None) -> str:
 def _edge(before: Spec | None, after: Spec | None, names: Names) -> str:
     if not isinstance(after, EdgeSpec):
         return "stop classifying packets at the uplinks"
-    old, new = _edge_users(before, names), _edge_users(after, names)
+    old = _edge_users(before, names)
+    new = _edge_users(after, names)
     devices = sorted({name for chain in after.chains for name in chain.devices} - {handles.IFB_NAME})
     parts = [f"{'classify packets' if before is None else 'update rules and maps'} at {', '.join(devices)}"]
     parts += [

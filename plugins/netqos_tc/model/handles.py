@@ -202,5 +202,6 @@ def is_for_other_nics(minor: int) -> bool:
 
 def text(handle: int) -> str:
     """Format a handle as tc does: `4e51:1001`, or `4e51:` for a qdisc."""
-    major, minor = handle >> 16, handle & 0xFFFF
+    major = handle >> 16
+    minor = handle & 0xFFFF
     return f"{major:x}:{minor:x}" if minor else f"{major:x}:"

@@ -78,7 +78,8 @@ def _device(routes: Routes, address: str) -> int | None:
 
 
 def _reason(address: str, device: int, uplinks: frozenset[int], observed: TcObserved) -> str:
-    name, version = observed.device_name(device), _version(address)
+    name = observed.device_name(device)
+    version = _version(address)
     if leads_past_the_stack(device, uplinks, observed):
         return f"this node reaches {address} by {name}"
     if not _is_unfiltered_bridge(device, address, observed):

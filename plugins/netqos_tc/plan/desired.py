@@ -293,10 +293,8 @@ def build_layout(
 
 def _without_packet_rates(desired: DesiredState, findings: list[Finding]) -> DesiredState:
     """Remove and report the packet rates, because the kernel would refuse a workload's whole chain."""
-    reason, hint = (
-        "this kernel lacks nftables' limit",
-        "modprobe nft_limit and restart netqosd, or use the ebpf backend",
-    )
+    reason = "this kernel lacks nftables' limit"
+    hint = "modprobe nft_limit and restart netqosd, or use the ebpf backend"
     findings += coverage.packet_rates_ignored(desired, "tc", reason, hint)
     return replace(desired, pods=tuple(replace(pod, packet_rates=NO_LIMITS) for pod in desired.pods))
 
@@ -380,7 +378,8 @@ def _egress_trees(
 def _tree_parameters(
     desired: DesiredState, uplink: DesiredUplink, options: Options, features: KernelFeatures
 ) -> TreeParameters:
-    total_bps, pool_bps = uplink.total_bps.tx, uplink.pool_bps.tx
+    total_bps = uplink.total_bps.tx
+    pool_bps = uplink.pool_bps.tx
     sharing = [other_uplink for other_uplink in desired.uplinks if other_uplink.pool_bps.tx is not None]
     return TreeParameters(
         ifindex=uplink.index,
@@ -458,7 +457,8 @@ def make_plan(
     desired: DesiredState, observed: TcObserved, options: Options, features: KernelFeatures
 ) -> TcPlan:
     """Plan from scratch: build the layout and compare it with the observed objects."""
-    target, unlisted = desired, None
+    target = desired
+    unlisted = None
     if not desired.complete and desired.is_policy_known:
         unlisted = deferral.unlisted(desired, observed)
         target = replace(desired, complete=unlisted is None)

@@ -96,7 +96,8 @@ def operations(
 
 
 def _is_safe_when_incomplete(edit: Edit) -> bool:
-    before, after = edit.before, edit.after
+    before = edit.before
+    after = edit.after
     if isinstance(before, ClassSpec) and isinstance(after, ClassSpec) and isinstance(edit.key, ClassKey):
         is_workload = edit.key.minor not in handles.kind_on(edit.key.ifindex).fixed
         is_in_place = (before.parent, before.prio) == (after.parent, after.prio)

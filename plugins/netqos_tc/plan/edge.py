@@ -95,7 +95,8 @@ def build(
     if not minors and not members and not traffic.pod_devices:
         return Edge(pod_devices=pod_devices, findings=tuple(findings))
     directions = [direction for direction in Direction if is_shaped[direction]]
-    confirmed, awaited = set[PodUid](), set[tuple[Direction, str]]()
+    confirmed = set[PodUid]()
+    awaited = set[tuple[Direction, str]]()
     for minor, addresses in siblings.items():
         unseen = [
             direction
@@ -149,9 +150,12 @@ def _siblings(
     siblings: dict[int, list[str]] = {}
     pod_devices: dict[tuple[PodUid, str], int] = {}
     for minor, addresses in placed.sources.items():
-        uid, sibling_addresses, unrouted = placed.pods[minor].uid, list[str](), list[str]()
+        uid = placed.pods[minor].uid
+        sibling_addresses = list[str]()
+        unrouted = list[str]()
         for address in addresses:
-            device, last = observed.routes.device(address), observed.last_pod_devices.get((uid, address))
+            device = observed.routes.device(address)
+            last = observed.last_pod_devices.get((uid, address))
             if device is not None and _is_pod_device(device, uplinks, observed):
                 pod_devices[uid, address] = device
             elif last is not None and last not in uplinks:

@@ -280,7 +280,8 @@ def _redirects(
     redirects: dict[Key, RedirectSpec] = {}
     findings = []
     for device in sorted(devices):
-        key, hook = RedirectKey(device), observed.hooks.get(device, _NO_HOOK)
+        key = RedirectKey(device)
+        hook = observed.hooks.get(device, _NO_HOOK)
         reason = obstacle(hook)
         if reason:
             findings.append(_hook_finding(observed, device, reason))

@@ -222,7 +222,8 @@ def _rank(edit: Edit) -> int:
 
 def _widens(edit: Edit) -> bool:
     """Check whether a change is ordered with the creations: all are, except those that lower a rate or ceiling."""
-    old, new = edit.before, edit.after
+    old = edit.before
+    new = edit.after
     if isinstance(old, ClassSpec) and isinstance(new, ClassSpec):
         return new.rate >= old.rate and new.ceil >= old.ceil
     return True

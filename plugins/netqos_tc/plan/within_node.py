@@ -64,7 +64,9 @@ def build(
     uplinks = frozenset(uplink.index for uplink in desired.uplinks)
     devices = {pod.uid: _devices(pod, uplinks, observed) for pod in placed.pods.values()}
     users = Counter(device for pod_devices in devices.values() for device in pod_devices or ())
-    specs, pods, findings = {}, {}, list[Finding]()
+    specs = {}
+    pods = {}
+    findings = list[Finding]()
     for pod, direction, limit_bps in _limits(placed):
         own = devices[pod.uid]
         reasons = [] if own else [_why_no_device(pod, is_unknown=own is None)]
@@ -76,7 +78,8 @@ def build(
             spec = _spec(
                 limit_bps, observed.devices[device].mtu, options, burst_bytes=pod.burst_bytes[direction] or 0
             )
-            specs[key], pods[key] = replace(spec, owns_hook=device in observed.own_hooks), pod
+            specs[key] = replace(spec, owns_hook=device in observed.own_hooks)
+            pods[key] = pod
         findings += (_finding(pod, direction, reason) for reason in reasons[:1])
     return Limiters(
         specs=specs, pods=pods, bridged=frozenset(_bridged(placed, observed)), findings=tuple(findings)
@@ -153,7 +156,8 @@ def _redirect_obstacle(name: str, hook: Hook, options: LimiterOptions) -> str:
 
 def _spec(limit_bps: int, mtu: int, options: LimiterOptions, *, burst_bytes: int) -> LimiterSpec:
     """Give the tbf the burst and the queue length of a leaf class with this ceiling."""
-    rate, target_ms = bytes_per_s(limit_bps), options.queue_ms
+    rate = bytes_per_s(limit_bps)
+    target_ms = options.queue_ms
     # A tbf splits only the packets that exceed its bucket, so with a burst its queue must hold whole GSO packets.
     split_bytes = (
         None if burst_bytes else queue_lengths.split_queue_bytes(limit_bps, target_ms=target_ms, mtu=mtu)

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from netqos.cli.client import Json, Problem, StatusClient
 from netqos.cli.output.screen import Screen
 
-DONE, FAILED = 0, 1
+DONE = 0
+FAILED = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

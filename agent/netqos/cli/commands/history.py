@@ -63,7 +63,8 @@ def _require_unit(call: Call, query: dict[str, str]) -> None:
     """Raise `NotFound`, listing the known shaping points, if the requested device is not among them."""
     with expect_schema():
         units = _units(call)
-    device, requested_direction = query["device"], query.get("direction")
+    device = query["device"]
+    requested_direction = query.get("direction")
     if any(
         device == unit_device and requested_direction in {None, direction} for direction, unit_device in units
     ):

@@ -121,7 +121,8 @@ def _delete(call: Call, overrides: list[Json], name: str) -> int:
 
 
 def _delete_one(call: Call, uid: str) -> Json:
-    route, target = ("DELETE", "/v1/overrides/{uid}"), path_of("overrides", uid)
+    route = ("DELETE", "/v1/overrides/{uid}")
+    target = path_of("overrides", uid)
     return _send_with_author(call, route, lambda query: call.client.delete(target, **query))
 
 

@@ -26,7 +26,8 @@ def show(screen: Screen, answer: Json) -> None:
 
 def show_plan(screen: Screen, plan: Json) -> None:
     """Print one backend's changes in order."""
-    operations, deferred = plan["operations"], plan["deferred"]
+    operations = plan["operations"]
+    deferred = plan["deferred"]
     name = Span(plan["backend"], "head")
     if operations or not deferred:
         screen.line(name, ": ", count(len(operations), "change") if operations else "nothing to do")

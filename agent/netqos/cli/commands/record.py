@@ -190,7 +190,8 @@ class _ReconnectingStream:
 def run(call: Call) -> int:
     """Record, then print a summary."""
     started_s = time.monotonic()
-    recording, name = Recording(), call.arguments.file
+    recording = Recording()
+    name = call.arguments.file
     # Connect first, so that no file is created without a daemon.
     with closing(_ReconnectingStream(call.client)) as lines, _open(call) as file:
         try:

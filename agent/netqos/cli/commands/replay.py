@@ -77,7 +77,8 @@ class RecordedLines:
 
 def run(call: Call) -> int:
     """Replay a file and print the result; exit with 1 if a decision differs from the recording."""
-    path, policy = Path(call.arguments.file), call.arguments.policy
+    path = Path(call.arguments.file)
+    policy = call.arguments.policy
     replay = Replay(_policy_change(policy) if policy is not None else None)
     with RecordedLines(path) as lines, Progress(call.screen.stderr) as progress:
         try:

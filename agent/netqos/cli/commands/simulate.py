@@ -70,7 +70,8 @@ def run_scenario(screen: Screen, scenario: Scenario) -> tuple[Prediction, ...]:
 
 def load_scenario(name: str) -> Scenario:
     """Read a scenario file; raises `InputRejected` with all its problems."""
-    text, shown = read_text(name), display_name(name)
+    text = read_text(name)
+    shown = display_name(name)
     try:
         return read_scenario(text, Path(shown).name)
     except Rejected as problem:

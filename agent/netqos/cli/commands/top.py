@@ -141,7 +141,8 @@ def _watch(call: Call, ticks: Ticks, terminal: Terminal | None) -> None:
         if ticks.problem
         else ticks.read_until(time.monotonic() + min(FIRST_FRAME_S, call.arguments.interval))
     )
-    shown, is_waiting = 0, False
+    shown = 0
+    is_waiting = False
     while True:
         call.screen.refit()
         try:
@@ -154,7 +155,9 @@ def _watch(call: Call, ticks: Ticks, terminal: Terminal | None) -> None:
         else:
             with expect_schema():
                 _show(call, before, now, decisions, terminal=terminal)
-            before, shown, is_waiting = now, shown + 1, False
+            before = now
+            shown = shown + 1
+            is_waiting = False
         if shown == call.arguments.count:
             return
         ticks.open()
@@ -214,7 +217,8 @@ def _note(ticks: Ticks) -> str:
 def _show(
     call: Call, before: Reading | None, now: Reading, decisions: list[Json], *, terminal: Terminal | None
 ) -> None:
-    sort_by, only_throttled = call.arguments.sort_by, call.arguments.throttled
+    sort_by = call.arguments.sort_by
+    only_throttled = call.arguments.throttled
     if only_throttled and not measures_throttling(now.pods):
         raise Problem("the daemon is too old to measure throttling", hint=UPGRADE_HINT)
     parts = partial(
@@ -266,7 +270,8 @@ def _throttling(pod: Json) -> Json:
 
 def _draw(screen: Screen, terminal: Terminal, parts: Callable[[Screen], Iterable[Part]]) -> None:
     """Draw a frame. The last column stays empty, because erasing to the end of a full line erases its last cell."""
-    size, text = shutil.get_terminal_size((100, 24)), StringIO()
+    size = shutil.get_terminal_size((100, 24))
+    text = StringIO()
     buffered = screen.through(text)
     buffered.columns = columns = min(size.columns - 1, MAX_WIDTH)
     buffered.lines(

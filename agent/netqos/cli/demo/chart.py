@@ -15,8 +15,12 @@ from netqos.cli.demo.verdict import Recording, SideResult, Verdict
 from netqos.model.levels import Direction, Level
 
 WIDTH = 960
-_LEFT, _RIGHT, _TOP, _BOTTOM = 62, 18, 92, 56
-_PLOT, _GAP = 270, 40
+_LEFT = 62
+_RIGHT = 18
+_TOP = 92
+_BOTTOM = 56
+_PLOT = 270
+_GAP = 40
 _BIN_S = 0.1
 _HEADROOM = 1.2
 _IN_OR_OUT = {Direction.TX: "out", Direction.RX: "in"}
@@ -25,7 +29,9 @@ _COLORS = {
     Level.L1: "#009e73",
     Level.L2: "#d55e00",
 }  # the colour-blind-safe palette of Okabe and Ito
-_INK, _GREY, _GRID = "#1f2933", "#5f6c7b", "#e3e8ee"
+_INK = "#1f2933"
+_GREY = "#5f6c7b"
+_GRID = "#e3e8ee"
 _BANDS = ("#f7f9fb", "#eef2f6")
 
 _STYLE = f"""<style>
@@ -127,9 +133,11 @@ def _legend() -> list[str]:
 
 def _phases(verdict: Verdict, panels: Sequence[_Panel]) -> Iterable[str]:
     """Draw a titled stripe for each phase, with its settling time in each panel."""
-    top, bottom = panels[0].top - 26, panels[-1].bottom
+    top = panels[0].top - 26
+    bottom = panels[-1].bottom
     for number, phase in enumerate(verdict.phases):
-        left, right = panels[0].x(phase.span.start_s), panels[0].x(phase.span.end_s)
+        left = panels[0].x(phase.span.start_s)
+        right = panels[0].x(phase.span.end_s)
         yield (
             f'<rect x="{left}" y="{top}" width="{right - left:.1f}" height="{bottom - top}" '
             f'fill="{_BANDS[number % 2]}"/>'
@@ -177,7 +185,8 @@ def _seconds(panel: _Panel) -> Iterable[str]:
 def _expected_shares(verdict: Verdict, panel: _Panel) -> Iterable[str]:
     """Draw a dashed line at each level's expected share in each phase."""
     for phase in verdict.phases:
-        left, right = panel.x(phase.span.start_s), panel.x(phase.span.end_s)
+        left = panel.x(phase.span.start_s)
+        right = panel.x(phase.span.end_s)
         for result in phase.sides[panel.direction].levels.values():
             y = panel.y(result.expected.share_bps)
             yield f'<path class="promise" d="M{left} {y}H{right}"/>'

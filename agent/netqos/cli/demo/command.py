@@ -36,7 +36,10 @@ from netqos.model.quantities import parse_bandwidth, strip_bit_unit
 from netqos.rig.namespaces import reexec_in_user_namespace
 from netqos.sources.config_files import Unreadable, read_documents
 
-PASSED, FAILED, USAGE, INTERRUPTED = 0, 1, 2, 130
+PASSED = 0
+FAILED = 1
+USAGE = 2
+INTERRUPTED = 130
 DEFAULT_S = 25.0
 LONGEST_S = 3600.0
 
@@ -145,7 +148,8 @@ def _run_demo(arguments: argparse.Namespace, policy: DemoPolicy) -> int:
 def _record(arguments: argparse.Namespace, policy: DemoPolicy, out: TextIO) -> tuple[Recording, Scenario]:
     """Run the scenario in the directions that this host can shape, and report any that it cannot."""
     with build_stage(policy.sections, arguments.backend) as (rig, node):
-        modes, reasons = node.modes, node.not_enforced
+        modes = node.modes
+        reasons = node.not_enforced
         missing = reasons.keys() - modes.keys()
         sides = {direction: policy.sides[direction] for direction in Direction if direction not in missing}
         scenario = replace(build_scenario(seconds=arguments.seconds, sides=sides), modes=modes)

@@ -32,10 +32,13 @@ QUEUE_MS = 20
 TOTAL_BPS = LINE_BPS * 98 // 100
 DOWNLOADS = 64
 """As in the service benchmark (docs/benchmarks.md)."""
-_SERVICE, _JOB = "service", "job"
+_SERVICE = "service"
+_JOB = "job"
 _LEVELS = {_SERVICE: Level.L1, _JOB: Level.L2}
 _SECTIONS = {"node": {"bandwidth": {"tx": TOTAL_BPS, "rx": TOTAL_BPS}}, "policy": {"enable": True}}
-_IDLE_S, _SETTLE_S, _MEASURED_S = 1.0, 3.0, 2.0
+_IDLE_S = 1.0
+_SETTLE_S = 3.0
+_MEASURED_S = 2.0
 _PORT = 8080
 
 

@@ -92,7 +92,8 @@ def _with_acks(series: Series, scenario: Scenario, spans: Sequence[Span]) -> Ser
     """
     counts = {}
     for direction, level in product(scenario.sides, Level):
-        name, limited = series_name(direction, level), GREEDY[level].name
+        name = series_name(direction, level)
+        limited = GREEDY[level].name
         until_s = min((span.start_s for span in spans if limited in span.phase.limits_bps), default=math.inf)
         all_acks = series.counts.get(_acks_name(direction, level), (0.0,) * len(series.at_s))
         acks = accumulate(

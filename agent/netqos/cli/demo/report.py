@@ -12,7 +12,8 @@ from netqos.cli.demo.scenario import Scenario, Side, short_bps
 from netqos.cli.demo.verdict import STALLED, UNDER_SHARE, PhaseResult, SideResult, Verdict
 from netqos.model.levels import Direction, Level
 
-_WIDTH, _RATE_WIDTH = 80, 6
+_WIDTH = 80
+_RATE_WIDTH = 6
 _COLUMNS = ("direction", "level", "guaranteed", "share", "measured", "worst 1 s", "settled", "held")
 _NUMBERS = slice(2, 6)
 UNSTEADY = "unsteady"
@@ -146,7 +147,8 @@ def _side_rows(side: SideResult, direction: Direction, passed: str) -> list[tupl
     direction_name = direction.pod_word
     rows = []
     for level, result in side.levels.items():
-        expected, measured = result.expected, result.measured
+        expected = result.expected
+        measured = result.measured
         numbers = (expected.guarantee_bps, expected.share_bps, measured.mean_bps, measured.worst_bps)
         held = {"": passed, UNDER_SHARE: "yes*", STALLED: "stalled"}.get(result.broken, "no")
         rows.append((direction_name, level.name, *map(megabits, numbers), settled, held))

@@ -129,7 +129,8 @@ def series_name(direction: Direction, level: Level) -> str:
 def build_scenario(*, seconds: float, sides: Mapping[Direction, Side]) -> Scenario:
     """Build the five phases, of equal length. `seconds` must be at least `SHORTEST_S`."""
     each_s = seconds / PHASES
-    low, high = frozenset({Level.L2}), frozenset({Level.L1, Level.L2})
+    low = frozenset({Level.L2})
+    high = frozenset({Level.L1, Level.L2})
     limits = {direction: limited_bps(side.total_bps, side.bands.l2) for direction, side in sides.items()}
     phases = (
         Phase(title="L2 alone fills the link", seconds=each_s, greedy=low),

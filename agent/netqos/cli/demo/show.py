@@ -42,7 +42,8 @@ def panel(scenario: Scenario, moment: Moment, *, fancy: bool) -> list[str]:
     lines = [f"{moment.elapsed_s:5.1f} of {scenario.seconds:.0f} s   {number} {moment.phase.title}"]
     for direction, side in scenario.sides.items():
         for level in Level:
-            rate, expected = moment.rates_bps[direction][level], moment.expectations[direction].get(level)
+            rate = moment.rates_bps[direction][level]
+            expected = moment.expectations[direction].get(level)
             drawn = bar(rate, expected.share_bps if expected else 0, side.total_bps, fancy=fancy)
             text = f"of {megabits(expected.share_bps)}" if expected else "idle"
             name = f"{level.name} {GREEDY[level].name}"

@@ -208,7 +208,8 @@ def _violation_despite_stalls(
     expected: Expectation, window: Series, name: str, burst_bits: float, *, stalls: Sequence[Stall]
 ) -> str:
     """Return the violation that the stalls do not explain, if any."""
-    start_s, end_s = window.at_s[0], window.at_s[-1]
+    start_s = window.at_s[0]
+    end_s = window.at_s[-1]
     # A busy machine stalls briefly in every second, which must not excuse a miss of any size.
     outages = [replace(stall, end_s=stall.end_s + _RECOVERY_FACTOR * stall.seconds) for stall in stalls]
     usable_fraction = 1 - stalled_s(outages, start_s, end_s) / (end_s - start_s)

@@ -48,7 +48,8 @@ def configuration(given: str | None) -> tuple[list[Check], Settings]:
     except InputRejected as problem:
         checks = [fail("configuration", message) for message in problem.problems]
         hint = f"netqosd --check-config --config {path}"
-        settings, message = Settings(), problem.message
+        settings = Settings()
+        message = problem.message
         with contextlib.suppress(InputRejected, Rejected):
             settings, _ = load_settings_or_last_good(given)
             message += "; the other checks use the last good one"
@@ -63,7 +64,8 @@ def daemon(client: StatusClient) -> list[Check]:
     """Check that the daemon responds, has this version, is ready and reports no errors."""
     try:
         status = client.get("/v1/status")
-        version, ready = str(status["version"]), status["ready"] is True
+        version = str(status["version"])
+        ready = status["ready"] is True
         errors = [finding for finding in status["findings"] if finding["severity"] == "error"]
     except Problem as problem:
         return [warn("daemon", problem.message, problem.hint)]
@@ -174,7 +176,8 @@ async def _probe(backend: Backend, desired: DesiredState, configured: Collection
     The exception is ebpf on a node without it, and every other backend on a node with it. Such a backend would take
     the objects of the configured one for obstacles, so only its capabilities are reported.
     """
-    name, is_used = f"backend {backend.name}", backend.name in configured
+    name = f"backend {backend.name}"
+    is_used = backend.name in configured
     is_relevant = is_used or EBPF not in {backend.name, *configured}
     modes: Mapping[Direction, str] = {}
     try:

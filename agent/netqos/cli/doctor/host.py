@@ -88,7 +88,8 @@ def rights(host: Host, *, uses_ebpf: bool = False) -> list[Check]:
 
 def user_namespaces(host: Host) -> list[Check]:
     """Check that unprivileged user namespaces work, as the demo and the tests need them without root."""
-    name, hint = "user namespaces", "needed only for the demo without root"
+    name = "user namespaces"
+    hint = "needed only for the demo without root"
     limit = host.read("/proc/sys/user/max_user_namespaces")
     if limit is None:
         return [warn(name, "not supported by this kernel (CONFIG_USER_NS)", hint)]

@@ -82,7 +82,8 @@ def run(call: Call) -> int:
 def _entries(call: Call) -> Iterator[Entry]:
     """Yield the entries, the configuration first."""
     arguments = call.arguments
-    root, programs = Path(arguments.root).absolute(), _program_folder()
+    root = Path(arguments.root).absolute()
+    programs = _program_folder()
 
     def placed(path: str) -> Path:
         return root / path.lstrip("/")

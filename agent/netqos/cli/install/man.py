@@ -30,7 +30,8 @@ DESCRIPTIONS = {
 @contextmanager
 def _fixed_width() -> Iterator[None]:
     """Keep argparse from wrapping to the terminal's width: man wraps the lines itself."""
-    before, os.environ["COLUMNS"] = os.environ.get("COLUMNS"), "1000"
+    before = os.environ.get("COLUMNS")
+    os.environ["COLUMNS"] = "1000"
     try:
         yield
     finally:
@@ -61,7 +62,9 @@ def _page(described: argparse.ArgumentParser, summary: str, examples: Iterable[s
     described.epilog = None  # its parts get sections of their own
     described.description = DESCRIPTIONS[described.prog]
     page = Manpage(described, format="single-commands-section")
-    page.description, page.section, page.manual = summary, 8, "netqos"
+    page.description = summary
+    page.section = 8
+    page.manual = "netqos"
     page.source = f"netqos {netqos.__version__}"
     page.date = " "  # the day of generation would make `init` see an installed page as changed
     other = "netqosd" if described.prog == "netqosctl" else "netqosctl"

@@ -103,7 +103,9 @@ class ProbePods:
 
     def __init__(self, session: Session, program: Program) -> None:
         """Use `-n`, else the agents' namespace, which has the pull secrets and is exempt from quotas."""
-        self._session, self._kubectl, self._program = session, session.kubectl, program
+        self._session = session
+        self._kubectl = session.kubectl
+        self._program = program
         self._namespace = session.arguments.namespace or session.kubectl.agent_namespace
         self._names: list[str] = []
 

@@ -25,7 +25,8 @@ def show_override_change(screen: Screen, entry: Json) -> None:
 
 def show_step(screen: Screen, entry: Json) -> None:
     """Print a capacity adjustment: the total before and after, with its reason below."""
-    before, after = short(entry["before_bps"]), short(entry["after_bps"])
+    before = short(entry["before_bps"])
+    after = short(entry["after_bps"])
     change = f"total {after} unchanged" if before == after else f"total {before} -> {after}"
     screen.prose(f"{clock(entry['unix_s'])}  ", Span(unit(entry), "head"), f"  {change}", hang=INDENT)
     screen.prose(" " * INDENT, Span(entry["reason_text"], "dim"), hang=INDENT)
@@ -33,7 +34,8 @@ def show_step(screen: Screen, entry: Json) -> None:
 
 def decision_lines(entry: Json, room: int | None) -> list[Line]:
     """Lay out a decision: the new ceilings, the levels' mean rates, and the reasons."""
-    mean, margin = entry["mean"], " " * INDENT
+    mean = entry["mean"]
+    margin = " " * INDENT
     ceilings = ", ".join(f"{name} {short(bps)}" for name, bps in entry["ceilings_bps"].items())
     paragraphs: list[Line] = [
         [f"{clock(entry['unix_s'])}  ", Span(unit(entry), "head"), f"  ceilings {ceilings}"],

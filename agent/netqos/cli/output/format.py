@@ -97,7 +97,8 @@ def cut(text: str, columns: int, mark: str) -> str:
     if width(text) <= columns:
         return text
     available = max(0, columns - width(mark))
-    kept, taken = [], 0
+    kept = []
+    taken = 0
     for char in text:
         taken += _width_of(char)
         if taken > available:

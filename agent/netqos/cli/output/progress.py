@@ -12,7 +12,8 @@ from netqos.cli.output.format import cut, safe
 
 INITIAL_DELAY_S, REDRAW_S = 0.5, 0.2
 """The delay before the first update, and the interval between updates."""
-BACK, CLEAR_LINE = "\r", "\x1b[K"
+BACK = "\r"
+CLEAR_LINE = "\x1b[K"
 
 
 class Progress:

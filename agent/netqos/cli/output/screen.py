@@ -199,7 +199,8 @@ def _with_last_below(
     """Lay out a table without its last column, whose cells follow their rows as paragraphs."""
     single_line = [replace(column, wraps=False, below=False) for column in columns[:-1]]
     head, *body = table_lines(single_line, [row[:-1] for row in rows], room=room, indent=indent, mark=mark)
-    lines, hang = [head], indent + 2 * GAP
+    lines = [head]
+    hang = indent + 2 * GAP
     for line, row in zip(body, rows, strict=True):
         lines.append(line)
         if _text(row[-1]):

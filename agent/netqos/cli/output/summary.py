@@ -18,7 +18,8 @@ def headline(status: Json) -> list[Span | str]:
     """Format the first line: node, version, readiness and counts."""
     ready = Span("ready", "good") if status["ready"] else Span("not ready", "bad")
     enabled = "on" if status["enabled"] else "off"
-    pods, overrides = count(status["pods"], "pod"), count(status["overrides"], "override")
+    pods = count(status["pods"], "pod")
+    overrides = count(status["overrides"], "override")
     text = f", network QoS {enabled}, up {span(status['uptime_s'])}, {pods}, {overrides}"
     return [Span(status["node"], "head"), f"  netqos {status['version']}  ", ready, *_mode(status), text]
 
@@ -61,7 +62,8 @@ def bottleneck_summary(path: Json) -> Span:
 
 def room(direction: Json) -> list[Span | str]:
     """Format the capacity left for pods, if it is less than the total."""
-    room_bps, total_bps = direction["room_bps"], direction["total_bps"]
+    room_bps = direction["room_bps"]
+    total_bps = direction["total_bps"]
     if room_bps is None or room_bps == total_bps:
         return []
     return [Span(f", of which {rate(room_bps)} for the pods now", "warn")]

@@ -140,7 +140,8 @@ def _table(
     lines: list[Line] = []
     for dropped in range(len(spare) + 1):
         indexes = [index for index in range(len(columns)) if index not in spare[:dropped]]
-        heads, cells = [columns[at] for at in indexes], [[row[at] for at in indexes] for row in rows]
+        heads = [columns[at] for at in indexes]
+        cells = [[row[at] for at in indexes] for row in rows]
         lines = table_lines(heads, cells, room=screen.columns, indent=indent, mark=screen.mark)
         if screen.columns is None or max(map(line_width, lines)) <= screen.columns:
             return lines, dropped > 0
@@ -167,7 +168,8 @@ def _decisions(screen: Screen, now: Reading) -> Iterator[Part]:
 
 
 def _level(screen: Screen, direction: Json, name: str, rate_bps: float | None) -> Line:
-    level, total_bps = direction["levels"][name], direction["total_bps"] or 0
+    level = direction["levels"][name]
+    total_bps = direction["total_bps"] or 0
     return [
         name,
         Span(rate(rate_bps), "warn" if level["mean_backlogged"] else ""),
@@ -235,7 +237,8 @@ def _rates(
         return rates
     earlier = next((earlier_pod for earlier_pod in before.pods if earlier_pod["uid"] == pod["uid"]), None)
     for direction_key in rates:
-        then, sent = _sent(earlier, direction_key, counter), _sent(pod, direction_key, counter)
+        then = _sent(earlier, direction_key, counter)
+        sent = _sent(pod, direction_key, counter)
         if then is not None and sent is not None and sent >= then:
             rates[direction_key] = (sent - then) * scale / (at_s - before.at_s)
     return rates

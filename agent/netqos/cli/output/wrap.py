@@ -31,7 +31,8 @@ def wrap(pieces: Iterable[Piece], *, room: int, hang: int) -> list[list[Piece]]:
 
 def _words(pieces: Iterable[Piece]) -> Iterator[tuple[str, list[Piece]]]:
     """Yield each word, which may span several pieces, with the spaces before it."""
-    blank, word = "", list[Piece]()
+    blank = ""
+    word = list[Piece]()
     for text, style in pieces:
         for part in re.findall(r" +|[^ ]+", text):
             if part[0] != " ":
@@ -39,7 +40,8 @@ def _words(pieces: Iterable[Piece]) -> Iterator[tuple[str, list[Piece]]]:
                 continue
             if word:
                 yield blank, word
-                blank, word = "", []
+                blank = ""
+                word = []
             blank += part
     if word:
         yield blank, word

@@ -20,7 +20,10 @@ from netqos.status.rates.means import Mean
 COLORS = {Level.L0: "#0072b2", Level.L1: "#009e73", Level.L2: "#d55e00"}
 """Okabe and Ito's colours, which remain distinct with colour blindness."""
 
-INK, GREY, CONTENTION, UNENFORCED = "#1f2933", "#7b8794", "#fbe3a6", "#f8c9c9"
+INK = "#1f2933"
+GREY = "#7b8794"
+CONTENTION = "#fbe3a6"
+UNENFORCED = "#f8c9c9"
 CLOCK_STEPS_S = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14400)
 MAX_TICKS = 10
 
@@ -103,7 +106,8 @@ def _periods(stretches: Stretches, holds: Callable[[Mean], bool]) -> list[tuple[
 
 
 def _time_axis(axes: Axes, means: Sequence[Mean], *, is_simulated: bool) -> None:
-    start_s, end_s = min(mean.at_s - mean.window_s for mean in means), max(mean.at_s for mean in means)
+    start_s = min(mean.at_s - mean.window_s for mean in means)
+    end_s = max(mean.at_s for mean in means)
     axes.set_xlim(start_s, max(end_s, start_s + 1))
     if is_simulated:
         axes.set_xlabel("seconds")

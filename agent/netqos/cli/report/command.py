@@ -21,7 +21,8 @@ STDOUT = "-"
 
 def run(call: Call) -> int:
     """Write the report."""
-    arguments, path = call.arguments, Path(call.arguments.file)
+    arguments = call.arguments
+    path = Path(call.arguments.file)
     if missing := [name for name in EXTRA if find_spec(name) is None]:
         raise Problem(f"report needs {' and '.join(missing)}", hint=_missing_extra_hint())
     if arguments.file != STDOUT:

@@ -37,7 +37,8 @@ class Timeline:
 
     def stretches(self) -> Iterator[list[Mean]]:
         """Yield each stretch without a gap, with neighbours merged so that about `MAX_POINTS` remain in all."""
-        size, start = math.ceil(len(self.means) / MAX_POINTS), 0
+        size = math.ceil(len(self.means) / MAX_POINTS)
+        start = 0
         for end, last in enumerate(self.means, 1):
             after = self.means[end] if end < len(self.means) else None
             if after is None or abs(after.at_s - after.window_s - last.at_s) > GAP_S:

@@ -35,13 +35,16 @@ def notice(severity: str, subject: str, message: str, hint: str = "") -> Json:
 
 def from_daemon(client: StatusClient, since_s: float) -> Report:
     """Read the daemon's recent means, findings and override changes, and measure the pods for a second."""
-    status, since = client.get("/v1/status"), f"{since_s:.6f}"
+    status = client.get("/v1/status")
+    since = f"{since_s:.6f}"
     with expect_schema():
         pods = measure(client)
         try:
-            points, no_rates_note = client.get("/v1/rates", since_s=since)["points"], NO_RATES
+            points = client.get("/v1/rates", since_s=since)["points"]
+            no_rates_note = NO_RATES
         except UnknownRoute:
-            points, no_rates_note = [], "This netqosd is too old to keep past rates."
+            points = []
+            no_rates_note = "This netqosd is too old to keep past rates."
         means: dict[str, list[Mean]] = {}
         for point in points:
             means.setdefault(unit_title(point), []).append(_mean_of_point(point))
@@ -91,7 +94,9 @@ def _mean_of_point(point: Json) -> Mean:
 
 def from_recording(path: Path) -> Report:
     """Average a recording's ticks into one-second means."""
-    log, gaps, head = RateLog(max_buckets=sys.maxsize), [], None
+    log = RateLog(max_buckets=sys.maxsize)
+    gaps = []
+    head = None
     with RecordedLines(path) as lines, Progress(sys.stderr) as progress:
         try:
             for entry in RoundReader().read(lines):
@@ -128,7 +133,8 @@ def from_recording(path: Path) -> Report:
 def _add_round(log: RateLog, head: Header, recorded: RecordedRound) -> None:
     """Add a round's decisions with Unix times, because the monotonic clock restarts at a reboot."""
     for decision in recorded.decisions:
-        unix_s, policy = head.unix_s + decision.at_s - head.at_s, recorded.policies.get(decision.unit)
+        unix_s = head.unix_s + decision.at_s - head.at_s
+        policy = recorded.policies.get(decision.unit)
         bands = () if policy is None else (policy.total_bps, *(band.guarantee_bps for band in policy.bands))
         rates = (*decision.rates_bps, *decision.ceilings_bps, *(decision.guarantees_bps or ()), *bands)
         if (
@@ -191,7 +197,8 @@ def _workloads(predictions: tuple[Prediction, ...]) -> list[PodRates]:
                 rates_bps=dict.fromkeys(keys),
                 limits_bps=dict.fromkeys(keys),
             )
-            row, key = rates_by_workload.setdefault(member.name, empty), prediction.direction.value
+            row = rates_by_workload.setdefault(member.name, empty)
+            key = prediction.direction.value
             row.rates_bps[key] = max(phase.workloads_bps[member.name] for phase in prediction.phases)
             row.limits_bps[key] = member.limit_bps
     return list(rates_by_workload.values())

@@ -21,7 +21,9 @@ _READ_S = 1.0
 
 async def refuse_existing(context: Context, review: Review, resource: Resource) -> Verdict | None:
     """Return a 409 if a read finds the object. The view spares most creations that read, but may lack a deletion."""
-    view, name, namespace = context.view, review.name, review.namespace
+    view = context.view
+    name = review.name
+    namespace = review.namespace
     if review.operation != CREATE or review.subresource or not view.may_exist(resource, name, namespace):
         return None
     # The request's own version is served, and may be the only one that needs no conversion.

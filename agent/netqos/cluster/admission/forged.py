@@ -44,7 +44,9 @@ def refuse_tenant(context: Context, sender: str) -> web.Response | None:
 
 async def run(context: Context) -> None:
     """Drop the reservations of tenants' pods. Runs on the leader, once a second while any reservation is open."""
-    view, cluster, is_forged = context.view, context.options.cluster_name, context.senders.was_tenant
+    view = context.view
+    cluster = context.options.cluster_name
+    is_forged = context.senders.was_tenant
 
     def drop(ledger: Ledger) -> None:
         ledger.drop_sent_by(cluster, is_forged)

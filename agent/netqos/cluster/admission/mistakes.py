@@ -94,7 +94,8 @@ def _in_declaration(workload: Json, kind: WorkloadKind) -> Iterator[str]:
     for part in parts:
         if not mapping(workload, *part.template) or count(workload, *part.replicas) is not None:
             continue
-        where, beside = path_text(part.template), (*part.template[:-1], "replicas")
+        where = path_text(part.template)
+        beside = (*part.template[:-1], "replicas")
         if part.replicas and (given := dig(workload, *part.replicas)) is not None:
             yield f"{path_text(part.replicas)} is {format_value(given)}, so {where} counts as one pod (write a number)"
         elif (count(workload, *beside) or 0) > 1 and all(

@@ -149,7 +149,8 @@ def with_limit_ranges(template: Json, defaulted: ResourceFields) -> Json:
 
 def with_gate(pod: Json, name: str) -> Json:
     """Add a scheduling gate."""
-    gates, gate = sequence(pod, "spec", "schedulingGates"), {"name": name}
+    gates = sequence(pod, "spec", "schedulingGates")
+    gate = {"name": name}
     return pod if gate in gates else _set(pod, ("spec", "schedulingGates"), [*gates, gate])
 
 
@@ -191,5 +192,6 @@ def _exact(bps: int) -> str:
 
 def _set(document: Json, path: tuple[str, ...], value: object) -> Json:
     """Return a copy of the document with `value` at `path`. Untouched branches are shared."""
-    key, rest = path[0], path[1:]
+    key = path[0]
+    rest = path[1:]
     return {**document, key: _set(mapping(document, key), rest, value) if rest else value}

@@ -161,7 +161,8 @@ def _level_problems(pod: ResolvedPod, project: Membership) -> Iterator[_Problem]
 
 def _levels_used(pod: ResolvedPod) -> Iterator[tuple[Level, str, str, object]]:
     """Yield each level that the pod's traffic can reach, with its source, a hint, and the traffic unless it is all."""
-    source, annotate = pod.level.source, f"set the annotation {NET_QOS_CLASS} to a granted level"
+    source = pod.level.source
+    annotate = f"set the annotation {NET_QOS_CLASS} to a granted level"
     if source in {ANNOTATION, LABEL}:
         yield pod.level.level, f"{source} selects", annotate, None
     elif source == SYSTEM_POD:

@@ -65,7 +65,8 @@ def _quota_warnings(old: Quota, new: Quota, context: Context) -> Iterator[str]:
     lowered = _lowered(old.spec.hard if old.spec and old.spec.scope == new.spec.scope else {}, new.spec.hard)
     if not lowered:
         return
-    view, options = context.view, context.options
+    view = context.view
+    options = context.options
     # A shared quota has one ledger. With scope Project, each project has its own.
     ledgers: dict[str, Ledger] = {"": Ledger(old.status)}
     if new.spec.scope == "Project":
@@ -97,7 +98,8 @@ def _domain_warnings(old: Domain, new: Domain, view: View) -> Iterator[str]:
         return
     # Another selector can add nodes, which has the effect of lowering every bound.
     before = old.spec if old.spec and old.spec.node_selector == new.spec.node_selector else None
-    nodes, most_nodes = view.nodes_of(new), new.spec.max_nodes
+    nodes = view.nodes_of(new)
+    most_nodes = new.spec.max_nodes
     was_nodes = None if before is None else before.max_nodes
     if most_nodes is not None and most_nodes < len(nodes) and (was_nodes is None or most_nodes < was_nodes):
         yield f"spec.maxNodes: {most_nodes} is below the domain's {len(nodes)} nodes; they stay, but none may be added"

@@ -13,7 +13,8 @@ from netqos.cluster.model.review import OPERATIONS, UPDATE, Review, Temporary
 from netqos.errors import Rejected
 from netqos.model.texts import format_value
 
-API_VERSION, KIND = "admission.k8s.io/v1", "AdmissionReview"
+API_VERSION = "admission.k8s.io/v1"
+KIND = "AdmissionReview"
 
 MAX_LISTED = 8
 """The number of problems that a response spells out."""
@@ -68,8 +69,8 @@ def parse_review(body: bytes, sender: str = "") -> Review:
     version_and_kind = (dig(document, "apiVersion"), dig(document, "kind"))
     if version_and_kind != (API_VERSION, KIND):
         raise Rejected(
-            f"the body has apiVersion {format_value(version_and_kind[0])} and kind {format_value(version_and_kind[1])}; "
-            f"allowed: {API_VERSION} {KIND}",
+            f"the body has apiVersion {format_value(version_and_kind[0])} "
+            f"and kind {format_value(version_and_kind[1])}; allowed: {API_VERSION} {KIND}",
             hint="set admissionReviewVersions: [v1] in the webhook configuration",
         )
     request = mapping(document, "request")

@@ -47,7 +47,8 @@ def add_routes(app: web.Application, context: Context) -> None:
 
 
 async def _serve(context: Context, name: str, respond: _Respond, request: web.Request) -> web.Response:
-    start_s, sender = time.monotonic(), request.remote or ""
+    start_s = time.monotonic()
+    sender = request.remote or ""
     if (refusal := refuse_tenant(context, sender)) is not None:
         return refusal
     try:

@@ -63,7 +63,8 @@ def _advice(error: str, port: int) -> str:
 
 async def run(context: Context) -> None:
     """Test once a minute, and report a fault that lasts. Runs on the leader."""
-    lease, failures = LEASES.ref(NAME, namespace=context.options.namespace), 0
+    lease = LEASES.ref(NAME, namespace=context.options.namespace)
+    failures = 0
     while True:
         try:
             fault = await find_fault(context)

@@ -82,7 +82,8 @@ class Webhooks:
             return ALLOWED
         if refuse_oversized(review.new, review.old, None):
             return ALLOWED  # Validation refuses it.
-        project, settings = await membership(self._context, review.namespace), self._context.settings
+        project = await membership(self._context, review.namespace)
+        settings = self._context.settings
         if project is not None and isinstance(project.problem, Temporary) and review.operation == CREATE:
             # Validation may find the project a moment later, and would then admit the pod without its defaults.
             return self._for_outage(Verdict(refusals=(project.problem,)))
@@ -141,7 +142,8 @@ class Webhooks:
 
     async def _judge_namespaced(self, review: Review, kind: WorkloadKind | None) -> Verdict:
         scope = await self._scope(review, kind)
-        verdict, project = _judge_contents(review, kind, scope), scope.project
+        verdict = _judge_contents(review, kind, scope)
+        project = scope.project
         if project is not None and project.spec is None and not verdict.refusals:
             # No quota can judge this growth, and it would count as admitted once the project is back.
             is_trusted = self._context.options.is_trusted(review.user)
@@ -182,7 +184,8 @@ class Webhooks:
     def _for_placement(self, pod: Json, review: Review) -> Json:
         if self._context.view.placement.mode is Mode.OFF:
             return with_requests(pod, None)  # a copy of an older pod may have some
-        options, owner = self._context.options, owner_of(pod)
+        options = self._context.options
+        owner = owner_of(pod)
         claim = claim_of(pod, review.namespace, self._context.settings)
         is_daemon = owner is not None and owner.kind == "DaemonSet" and options.is_trusted(review.user)
         is_scheduled = not is_daemon and not text(pod, "spec", "nodeName")
@@ -195,7 +198,8 @@ class Webhooks:
         return pod
 
     async def _scope(self, review: Review, kind: WorkloadKind | None) -> Scope:
-        context, namespace = self._context, review.namespace
+        context = self._context
+        namespace = review.namespace
         project = await membership(context, namespace)
         # A controller's ReplicaSet or Job repeats the template of its owner, for which the view has caught up.
         if project is not None and kind is not None and owner_of(review.new) is None:
@@ -217,10 +221,8 @@ class Webhooks:
 
     async def _refuse_target(self, review: Review) -> list[str]:
         """Refuse a protected node, unless the pod has a toleration, which was judged when it was added."""
-        node, pod = (
-            text(review.new, "target", "name"),
-            self._context.view.pods.get(review.name, review.namespace),
-        )
+        node = text(review.new, "target", "name")
+        pod = self._context.view.pods.get(review.name, review.namespace)
         tolerations = () if pod is None else pod.constraints.tolerations
         taints = [
             taint

@@ -293,7 +293,8 @@ class Client:
             credentials = load_in_cluster() if self._kubeconfig is None else load_kubeconfig(self._kubeconfig)
             context = _tls_context(credentials)
         else:
-            credentials, context = known.credentials, known.context
+            credentials = known.credentials
+            context = known.context
         return _Access(
             credentials=credentials, context=context, headers=credentials.headers(), read_s=time.monotonic()
         )
@@ -312,7 +313,8 @@ def _tls_context(credentials: Credentials) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=str(credentials.ca_file) if credentials.ca_file else None)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # see netqos.kube.tls
     if not credentials.verifies:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
     if credentials.certificate_file:
         context.load_cert_chain(credentials.certificate_file, credentials.key_file)
     return context

@@ -76,7 +76,8 @@ class Election:
         try:
             self._observe(await self._client.find(self._path, timeout_s=timeout_s))
             if self._lease is None:
-                path, empty = LEASES.path(namespace=self._namespace), {"metadata": {"name": NAME}}
+                path = LEASES.path(namespace=self._namespace)
+                empty = {"metadata": {"name": NAME}}
                 self._observe(await self._client.create(path, self._claimed(empty), timeout_s=timeout_s))
             elif self._is_held or self._is_free():
                 self._observe(

@@ -34,7 +34,8 @@ class Events:
 
     def emit(self, ref: Ref, reason: str, message: str, *, is_warning: bool = False) -> None:
         """Queue an Event, unless the same one was queued within ten minutes or the queue is full."""
-        key, now_s = (ref, reason, message), time.monotonic()
+        key = (ref, reason, message)
+        now_s = time.monotonic()
         if self._queue.full() or self._is_recent(*key):
             return
         self._emitted_s.pop(key, None)

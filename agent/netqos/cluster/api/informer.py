@@ -165,12 +165,14 @@ class Informer(Generic[T]):
         failure = problem.failure
         if failure.code == HTTPStatus.NOT_FOUND and self.store.served is not None:
             # Perhaps only this version is gone, so keep the records until discovery has decided.
-            self.store.served, failure = None, replace(failure, code=HTTPStatus.GONE)
+            self.store.served = None
+            failure = replace(failure, code=HTTPStatus.GONE)
         if self._reflector.failed(failure, time.monotonic()):
             self.store.replace(self._reflector.items)
 
     def _publish_state(self) -> None:
-        state, store = self._reflector.state, self.store
+        state = self._reflector.state
+        store = self.store
         store.is_synced = state.freshness is not Freshness.WAITING
         store.is_fresh = state.freshness is Freshness.FRESH
         store.is_absent = store.is_fresh and bool(state.detail)
@@ -240,7 +242,8 @@ class Informer(Generic[T]):
             "resourceVersion": watch.version,
             "timeoutSeconds": watch.timeout_s,
         }
-        loop, incomplete = asyncio.get_running_loop(), b""
+        loop = asyncio.get_running_loop()
+        incomplete = b""
         async with (
             asyncio.timeout(_READ_TIMEOUT_S) as deadline,
             self._client.stream("GET", self._path, query=query) as response,

@@ -55,7 +55,8 @@ class Inflow:
 
 def current_report(view: View, node: str, now_s: float) -> NodeLoad | None:
     """Return a node's report unless it is missing or outdated, or the node only observes."""
-    report, known = view.loads.get(node), view.nodes.get(node)
+    report = view.loads.get(node)
+    known = view.nodes.get(node)
     if report is None or not report.is_current(now_s):
         return None
     # The label counts at once, because the agent's next report may be late or never come.
@@ -79,9 +80,11 @@ def utilisation_in(
     adds at most its total, so that one wrong report cannot stand for a whole domain.
     """
     levels = set(area.watermark.levels)
-    rates_bps, totals_bps = [], []
+    rates_bps = []
+    totals_bps = []
     for name in area.nodes:
-        report, node = view.loads.get(name), view.nodes.get(name)
+        report = view.loads.get(name)
+        node = view.nodes.get(name)
         if report is None or node is None or not report.load.directions[direction].total_bps:
             continue
         total_bps = view.total_bps(node)[direction] or 0
@@ -130,7 +133,8 @@ class AreaFinder:
         }
         specs: list[object] = [domains, {policy.name: policy.spec for policy in view.policies.values()}]
         known = self._memberships if specs == self._specs else {}
-        self._specs, self._memberships = specs, {}
+        self._specs = specs
+        self._memberships = {}
         areas: list[Area] = []
         members: dict[str, set[str]] = defaultdict(set)
         for node in view.nodes.values():

@@ -95,7 +95,9 @@ class Evictor:
 
     async def _evict(self, candidate: Candidate, area: Area, state: Congestion, now_s: float) -> str:
         """Request one eviction. Return why it was refused, or an empty string to try no other pod."""
-        context, pod, target = self._context, candidate.pod, candidate.target
+        context = self._context
+        pod = candidate.pod
+        target = candidate.target
         assert target is not None
         why = (
             f"{explain(area, state)}; this {candidate.level.name.lower()} pod uses "

@@ -67,7 +67,8 @@ class History:
             if move.owner_uid not in self.evicted_s:
                 del self.moves[uid]
             elif pod is None and move.gone_s > now_s:
-                move.gone_s, self._is_saved = now_s, False
+                move.gone_s = now_s
+                self._is_saved = False
             elif pod and not pod.is_terminating and now_s - self.evicted_s[move.owner_uid] > _REQUEST_S:
                 self.withdraw(uid)
         if not self._is_saved:
@@ -75,7 +76,9 @@ class History:
 
     async def record(self, pod_uid: str, move: Move, now_s: float) -> bool:
         """Save an eviction that is about to be requested. Return False if that fails."""
-        self.moves[pod_uid], self.evicted_s[move.owner_uid], self._is_saved = move, now_s, False
+        self.moves[pod_uid] = move
+        self.evicted_s[move.owner_uid] = now_s
+        self._is_saved = False
         await self._save()
         if not self._is_saved:
             self.withdraw(pod_uid)

@@ -148,16 +148,19 @@ class Monitor:
         """Write the condition when its reason changes. Its message keeps the figures of that moment."""
         old = _condition_of(domain)
         if area is None:
-            reason, message = "NoWatermark", "the domain has no valid watermark"
+            reason = "NoWatermark"
+            message = "the domain has no valid watermark"
         elif state.is_congested:
-            reason, message = "AboveWatermark", explain(area, state)
+            reason = "AboveWatermark"
+            message = explain(area, state)
         else:
             reason = "LoadUnknown" if state.utilisation is None else "WithinWatermark"
             message = explain(area, state)
         if old.get("reason", "NoWatermark") == reason:
             return
         new = condition(domain, CONDITION, reason, message, is_true=state.is_congested)
-        ref, deadline_s = domain_ledger(self._context, domain.name), time.monotonic() + PATIENCE_S
+        ref = domain_ledger(self._context, domain.name)
+        deadline_s = time.monotonic() + PATIENCE_S
         await self._context.ledgers.edit(
             ref, lambda ledger: ledger.set_condition(new, time.time()), deadline_s
         )

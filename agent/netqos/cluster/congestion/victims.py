@@ -78,7 +78,8 @@ class Relief:
 
 def plan_relief(situation: Situation, area: Area, load: Utilisation) -> Relief:
     """Choose the first candidates that suffice together, or none if all that may leave do not."""
-    victims, obstacles = [], []
+    victims = []
+    obstacles = []
     excess_bps = load.rate_bps - load.capacity_bps * area.watermark.high // 100
     for candidate in candidates(situation, area, load.direction):
         if candidate.obstacle:
@@ -109,7 +110,8 @@ def candidates(situation: Situation, area: Area, direction: Direction) -> Iterat
 
     A pod's target has room for it beside the earlier candidates.
     """
-    view, reported = situation.view, []
+    view = situation.view
+    reported = []
     for name in area.nodes:
         report = current_report(view, name, situation.now_s)
         for load in report.load.directions[direction].pods if report else ():
@@ -177,7 +179,8 @@ def _obstacle(situation: Situation, candidate: Candidate) -> str:
 
 def _target(situation: Situation, area: Area, candidate: Candidate, rooms: Rooms) -> Inflow | None:
     """Return the pod's traffic on the eligible node that would be least utilised, or None if there is no such node."""
-    view, pod = situation.view, candidate.pod
+    view = situation.view
+    pod = candidate.pod
     report = view.loads.get(pod.node)
     assert report is not None
     rates_bps = report.load.directions.map(lambda load: _rate_bps(load, pod.uid))

@@ -38,7 +38,8 @@ def advance(
 
 def explain(area: Area, state: Congestion) -> str:
     """Describe an area's state for an Event or a condition."""
-    watermark, measured = area.watermark, state.utilisation
+    watermark = area.watermark
+    measured = state.utilisation
     if measured is None:
         return f"the load of {area.ref} is unknown: no enforcing agent has a current report"
     levels = " and ".join(level.name.lower() for level in watermark.levels)

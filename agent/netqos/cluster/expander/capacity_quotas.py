@@ -19,7 +19,9 @@ from netqos.cluster.model.resources import DOMAINS, Resource
 from netqos.cluster.state.context import Context
 from netqos.telemetry.logs import get_logger
 
-GROUP, PLURAL, KIND = "autoscaling.x-k8s.io", "capacityquotas", "CapacityQuota"
+GROUP = "autoscaling.x-k8s.io"
+PLURAL = "capacityquotas"
+KIND = "CapacityQuota"
 
 _RECHECK_S = 60.0
 """The pause between checks for a newly installed CRD or an edited CapacityQuota."""
@@ -56,7 +58,8 @@ def is_capped(domain: Domain, managed: Mapping[str, Json]) -> bool:
     It ignores a CapacityQuota until it has set `Valid` on it, which it never does while its flag is off.
     """
     quota = managed.get(_quota_name(domain.name))
-    desired, observed = _desired_spec(domain), dig(quota, "spec")
+    desired = _desired_spec(domain)
+    observed = dig(quota, "spec")
     nodes = ("limits", "resources", "nodes")
     return (
         desired is not None
@@ -78,13 +81,15 @@ async def delete(client: Client, resource: Resource, quota: Json) -> None:
 
 async def run(context: Context) -> None:
     """Reconcile when a domain's spec changes, and once a minute. Runs on the leader."""
-    seen, due_s = None, 0.0
+    seen = None
+    due_s = 0.0
     with Trigger(context.view.domains) as trigger:
         while True:
             generations = {domain.uid: domain.generation for domain in context.view.domains.values()}
             if generations != seen or time.monotonic() >= due_s:
                 await reconcile(context)
-                seen, due_s = generations, time.monotonic() + _RECHECK_S
+                seen = generations
+                due_s = time.monotonic() + _RECHECK_S
             await trigger.wait(max_s=_RECHECK_S, min_s=1)
 
 
@@ -137,7 +142,9 @@ def _desired_spec(domain: Domain) -> Json | None:
 
 async def _write(context: Context, resource: Resource, domain: Domain, observed: Json | None) -> None:
     """Create the object, or replace its whole spec. A server-side apply would merge with foreign fields."""
-    name, ref, spec = _quota_name(domain.name), domain.ref, _desired_spec(domain)
+    name = _quota_name(domain.name)
+    ref = domain.ref
+    spec = _desired_spec(domain)
     owners = [{"apiVersion": ref.api_version, "kind": ref.kind, "name": ref.name, "uid": ref.uid}]
     try:
         if observed is None:

@@ -82,7 +82,8 @@ def rank(options: Iterable[Option], domains: Sequence[DomainState]) -> tuple[lis
 
 
 def _drop(option: Option, domains: Sequence[DomainState]) -> Drop | None:
-    key, pods = option.pods_key, sum(option.claims_bps.values())
+    key = option.pods_key
+    pods = sum(option.claims_bps.values())
     count = min(
         [option.count, *(domain.max_nodes - domain.taken(key) for domain in domains if domain.is_capped)]
     )
@@ -111,7 +112,8 @@ def _fill(option: Option, domains: Sequence[DomainState]) -> tuple[int, PerDirec
         for direction in Direction
     }
     bounded = [direction for direction in Direction if free_bps[direction] < math.inf]
-    used_bps, fitting = dict.fromkeys(Direction, 0), 0
+    used_bps = dict.fromkeys(Direction, 0)
+    fitting = 0
     for claim in sorted(option.claims_bps, key=lambda claim: sum(claim[direction] for direction in bounded)):
         most = (
             int(free_bps[direction] - used_bps[direction]) // claim[direction]
@@ -150,7 +152,8 @@ def _room(choice: Choice) -> tuple[float, ...]:
     """
     claims = [claim for option in choice.options for claim in option.claims_bps]
     claimed = [direction for direction in Direction if any(claim[direction] for claim in claims)]
-    domains, key = choice.domains, choice.key
+    domains = choice.domains
+    key = choice.key
     return (
         sum(key in domain.reserved for domain in domains),
         choice.fits_whole,

@@ -56,7 +56,8 @@ def _state(
 ) -> DomainState:
     spec = domain.spec
     assert spec is not None
-    used, expected = rooms.domain_usage(domain.name), scale_ups.expected(domain, census)
+    used = rooms.domain_usage(domain.name)
+    expected = scale_ups.expected(domain, census)
     capacity = Capacity() if view.placement.mode is Mode.OFF else spec.capacity
     return DomainState(
         name=domain.name,
@@ -75,7 +76,8 @@ def _state(
 
 
 def _entries(choice: Choice, offered: Sequence[DomainState], census: Census) -> dict[str, dict[str, Json]]:
-    key, among = choice.key, [domain.name for domain in offered]
+    key = choice.key
+    among = [domain.name for domain in offered]
     earlier: Counter[str] = Counter()
     for domain in offered:
         earlier |= Counter(domain.reserved)  # overlapping domains have entries for the same nodes

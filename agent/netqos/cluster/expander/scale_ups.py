@@ -93,10 +93,12 @@ def expected(domain: Domain, census: Census) -> dict[str, Expected]:
 
 
 def _rest(entry: object, domain: str, census: Census) -> Expected | None:
-    nodes, target = count(entry, "nodes") or 0, count(entry, "target") or 0
+    nodes = count(entry, "nodes") or 0
+    target = count(entry, "target") or 0
     among = [name for name in sequence(entry, "among") if isinstance(name, str)] or [domain]
     among_target = count(entry, "amongTarget") or target
-    own, joint = census.size([domain]), census.size(among)
+    own = census.size([domain])
+    joint = census.size(among)
     absent = min(nodes, target - own.nodes, among_target - joint.nodes)
     unstarted = min(nodes, target - own.started, among_target - joint.started)
     if 0 < absent < nodes and census.now_s - joint.newest_s > QUIET_S:
@@ -132,7 +134,8 @@ async def run(context: Context) -> None:
     """Remove finished entries, which a later scale-down would otherwise revive. Runs on the leader."""
     view = context.view
     with ExitStack() as stack:
-        rooms, trigger = Rooms(view), stack.enter_context(Trigger(view.domains, view.nodes))
+        rooms = Rooms(view)
+        trigger = stack.enter_context(Trigger(view.domains, view.nodes))
         rooms.follow(stack)
         while True:
             if domains := [domain for domain in view.domains.values() if mapping(domain.status, FIELD)]:

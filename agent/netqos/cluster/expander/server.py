@@ -70,7 +70,9 @@ class _Expander:
         self._turn = asyncio.Lock()
 
     async def best_options(self, body: bytes, call: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
-        context, view, start_s = self._context, self._context.view, time.monotonic()
+        context = self._context
+        view = self._context.view
+        start_s = time.monotonic()
         result = "error"
         try:
             if not all(store.is_synced for store in (view.nodes, view.pods, view.domains)):

@@ -23,7 +23,8 @@ from netqos.errors import Rejected
 from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
 
-SERVICE, METHOD = "grpcplugin.Expander", "BestOptions"
+SERVICE = "grpcplugin.Expander"
+METHOD = "BestOptions"
 
 # Each field is (type, name, number), as in a .proto file. A map is a repeated entry on the wire.
 _SCHEMA = {

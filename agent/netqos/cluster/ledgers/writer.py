@@ -222,11 +222,13 @@ class _Writer:
             self._task = asyncio.create_task(self._run(), name=f"ledger of {self._ref}")
 
     async def _run(self) -> None:
-        must_read, failures = False, 0
+        must_read = False
+        failures = 0
         while self._waiting():
             start_s = time.monotonic()
             try:
-                must_read, failures = not await self._write(must_read=must_read), 0
+                must_read = not await self._write(must_read=must_read)
+                failures = 0
             except ApiError as problem:
                 must_read = True
                 if problem.code == HTTPStatus.CONFLICT:
@@ -247,7 +249,8 @@ class _Writer:
         if must_read or record is None:
             self._adopt(await ref.client.get(ref.resource.path(ref.name), timeout_s=self._timeout_s()))
         elif version_number(record.version) > version_number(self._version):
-            self._version, self._status = record.version, record.status
+            self._version = record.version
+            self._status = record.status
         ledger, results = self._apply()
         if not results:
             return True
@@ -270,7 +273,8 @@ class _Writer:
 
     def _apply(self) -> tuple[Ledger, list[tuple[_Job, str | None]]]:
         """Run the waiting edits on a working copy. An edit that raises fails alone, and leaves no change."""
-        ledger, results = Ledger(self._status, self._ref.columns), []
+        ledger = Ledger(self._status, self._ref.columns)
+        results = []
         if compact := self._compactions.get(self._ref.resource):
             compact(ledger)
         for job in self._waiting():
@@ -289,10 +293,8 @@ class _Writer:
         return _left_s(max(job.deadline_s for job in self._jobs))
 
     def _adopt(self, document: Json) -> None:
-        self._version, self._status = (
-            text(document, "metadata", "resourceVersion"),
-            mapping(document, "status"),
-        )
+        self._version = text(document, "metadata", "resourceVersion")
+        self._status = mapping(document, "status")
 
     def _fail(self, problem: Exception) -> None:
         for job in self._waiting():

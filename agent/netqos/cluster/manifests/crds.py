@@ -48,7 +48,8 @@ def _bandwidth(description: str, *, allows_zero: bool = False) -> Json:
     parsed = f"!q.isLessThan(quantity('{MIN_BPS}')) && !q.isGreaterThan(quantity('{MAX_BPS}'))"
     allowed = RANGE
     if allows_zero:
-        number, parsed = f"self == 0 || {number}", f"q.compareTo(quantity('0')) == 0 || {parsed}"
+        number = f"self == 0 || {number}"
+        parsed = f"q.compareTo(quantity('0')) == 0 || {parsed}"
         allowed += ", or 0"
     rule = f"type(self) in [int] ? ({number}) : [quantity(self)].all(q, {parsed})"
     message = f"must be a quantity of {allowed}, written as {FORMS}; M is mega and m is milli"

@@ -111,7 +111,8 @@ async def _wait_for_no_leader(client: Client, namespace: str, timeout_s: float) 
     start_s = changed_s = time.monotonic()
     seen: object = None
     while lease := await client.find(LEASES.path(NAME, namespace)):
-        now_s, holder = time.monotonic(), text(lease, "spec", "holderIdentity")
+        now_s = time.monotonic()
+        holder = text(lease, "spec", "holderIdentity")
         if (version := text(lease, "metadata", "resourceVersion")) != seen:
             if seen is not None and holder and now_s - start_s > timeout_s:
                 raise NetqosError(
@@ -119,7 +120,8 @@ async def _wait_for_no_leader(client: Client, namespace: str, timeout_s: float) 
                     subject=f"{namespace}/{NAME}",
                     hint="stop every netqos-controller, then run this again",
                 )
-            seen, changed_s = version, now_s
+            seen = version
+            changed_s = now_s
         duration_s = (dig(lease, "spec", "leaseDurationSeconds") or 0) if holder else 0
         if now_s - changed_s >= duration_s + _TAKEOVER_S:
             return

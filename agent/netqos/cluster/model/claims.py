@@ -135,7 +135,9 @@ class _Inputs:
     """A cache key: everything that a claim depends on. It keeps `settings` alive, so their id is not reused."""
 
     def __init__(self, facts: PodFacts, group: str, settings: Settings) -> None:
-        self.facts, self.group, self.settings = facts, group, settings
+        self.facts = facts
+        self.group = group
+        self.settings = settings
         texts = (tuple(facts.labels.items()), tuple(facts.annotations.items()), facts.namespace, group)
         self._key = (*texts, facts.kubernetes_qos, facts.system_critical, facts.host_network, id(settings))
 
@@ -148,7 +150,8 @@ class _Inputs:
 
 @lru_cache(maxsize=2048)
 def _claim(inputs: _Inputs) -> Claim:
-    facts, settings = inputs.facts, inputs.settings
+    facts = inputs.facts
+    settings = inputs.settings
     pod = _resolve(facts, settings)
     parsed = parse_annotations(
         facts.annotations, {}, subject="", kubernetes_limits=settings.kubernetes.annotations

@@ -198,7 +198,8 @@ def winning_policy(policies: Iterable[Policy], labels: Mapping[str, str]) -> Pol
 def _parse(document: object, resource: Resource, model: type[S]) -> Custom[S]:
     metadata = mapping(document, "metadata")
     given = dig(document, "spec")
-    spec, error = None, ""
+    spec = None
+    error = ""
     try:
         spec = model.model_validate({} if given is None else given)
     except ValidationError as problem:

@@ -54,7 +54,8 @@ def number_at(document: object, path: Path) -> int:
 
 def _unfinished(job: object, parallelism: int) -> int:
     """Return the most pods that the Job controller will still want at once."""
-    completions, succeeded = count(job, "spec", "completions"), count(job, "status", "succeeded") or 0
+    completions = count(job, "spec", "completions")
+    succeeded = count(job, "status", "succeeded") or 0
     if completions is None:
         return 0 if succeeded else parallelism  # A work queue starts no pod after its first success.
     if text(job, "spec", "completionMode") == "Indexed":

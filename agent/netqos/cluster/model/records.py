@@ -190,8 +190,10 @@ def is_finished(document: object) -> bool:
 
 def parse_pod(document: object, settings: Settings) -> Pod:
     """Parse a pod."""
-    metadata, spec = mapping(document, "metadata"), mapping(document, "spec")
-    namespace, annotations = shared_text(metadata, "namespace"), mapping(metadata, "annotations")
+    metadata = mapping(document, "metadata")
+    spec = mapping(document, "spec")
+    namespace = shared_text(metadata, "namespace")
+    annotations = mapping(metadata, "annotations")
     requests, requested_mbps = _requests(spec)
     priority = spec.get("priority")
     return Pod(
@@ -239,7 +241,8 @@ def _has_other_constraints(spec: object) -> bool:
 
 def parse_node(document: object) -> Node:
     """Parse a Node."""
-    metadata, status = mapping(document, "metadata"), mapping(document, "status")
+    metadata = mapping(document, "metadata")
+    status = mapping(document, "status")
     conditions = {
         text(condition, "type"): text(condition, "status") for condition in sequence(status, "conditions")
     }

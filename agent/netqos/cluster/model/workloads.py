@@ -266,7 +266,8 @@ def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> 
 
 def parse_revision(document: object, settings: Settings) -> Revision | None:
     """Parse a ControllerRevision. Return None unless it belongs to a StatefulSet, or can be adopted by one."""
-    owner, template = owner_of(document), mapping(document, "data", "spec", "template")
+    owner = owner_of(document)
+    template = mapping(document, "data", "spec", "template")
     if not template or (owner is not None and owner.kind != resources.STATEFUL_SETS.kind):
         return None
     namespace = shared_text(document, "metadata", "namespace")
@@ -275,7 +276,8 @@ def parse_revision(document: object, settings: Settings) -> Revision | None:
 
 def parse_autoscaler(document: object) -> Autoscaler:
     """Parse a HorizontalPodAutoscaler of either version."""
-    metadata, target = mapping(document, "metadata"), mapping(document, "spec", "scaleTargetRef")
+    metadata = mapping(document, "metadata")
+    target = mapping(document, "spec", "scaleTargetRef")
     return Autoscaler(
         uid=text(metadata, "uid"),
         version=text(metadata, "resourceVersion"),

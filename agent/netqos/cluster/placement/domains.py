@@ -54,7 +54,8 @@ def _keeps_pods_waiting(context: Context, rooms: Rooms, domain: Domain) -> bool:
 
 async def run(context: Context) -> None:
     """Resync after changes, at most once a second."""
-    view, cluster = context.view, context.options.cluster_name
+    view = context.view
+    cluster = context.options.cluster_name
     stores = (view.pods, view.nodes, view.domains, view.policies, view.loads, view.placements)
     with ExitStack() as stack:
         rooms = Rooms(view)

@@ -79,7 +79,9 @@ async def follow(context: Context) -> None:
 
 async def announce(context: Context) -> None:
     """Write an Event about the leader's Lease at the start of a term, and when the mode changes."""
-    view, namespace, announced = context.view, context.options.namespace, None
+    view = context.view
+    namespace = context.options.namespace
+    announced = None
     with Trigger(view.placements) as changed:
         while True:
             if view.placement != announced:

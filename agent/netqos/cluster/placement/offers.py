@@ -84,7 +84,8 @@ class Offers:
 
     def report_nodes(self) -> bool:
         """Write the nodes' Events. Return whether a node awaits its agent's report."""
-        settled, is_awaiting = [], False
+        settled = []
+        is_awaiting = False
         for node in self._view.nodes.values():
             if self.awaits_report(node):
                 self._context.events.emit(node.ref, "AwaitingReport", _AWAITING_REPORT)
@@ -98,7 +99,8 @@ class Offers:
         """Repair an offer that is below its node's requests at once, as after a kubelet has zeroed it."""
         while True:
             await self._urgent.wait(max_s=_PERIOD_S, min_s=_URGENT_GAP_S)
-            names, self._touched = self._touched, set()
+            names = self._touched
+            self._touched = set()
             if all(store.is_synced for store in self._stores):
                 nodes = filter(None, map(self._view.nodes.get, names))
                 await self._publish(node for node in nodes if self._is_short(node))
@@ -152,12 +154,14 @@ class Offers:
             or node.capacity_mbps != node.allocatable_mbps
         ):
             return False
-        requested, offer = self._rooms.requested(node), self._rooms.offer(node)
+        requested = self._rooms.requested(node)
+        offer = self._rooms.offer(node)
         for direction in Direction:
             published = node.allocatable_mbps[direction]
             if published is None:
                 return False
-            room, promised = offer[direction] - requested[direction], published - requested[direction]
+            room = offer[direction] - requested[direction]
+            promised = published - requested[direction]
             if not room <= promised <= max(0, self._rooms.own_room(node, direction)):
                 return False
             if any(room < request[direction] <= promised for request in self._waiting):
@@ -200,7 +204,8 @@ class Offers:
         return is_done
 
     async def _write(self, node: Node) -> bool:
-        offer, is_awaiting = self.desired(node), self.awaits_report(node)
+        offer = self.desired(node)
+        is_awaiting = self.awaits_report(node)
         try:
             if offer is not None and not self._is_published(node):
                 if not self._view.pods.is_fresh and not self._is_short(node):

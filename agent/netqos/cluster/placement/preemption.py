@@ -156,7 +156,8 @@ class Preemptions:
         self, node: Node, direction: Direction, need: int, candidates: Sequence[Pod]
     ) -> list[_Budget]:
         """Return the true budgets of the node itself and of its domains."""
-        rooms, total_bps = self._rooms, self._view.total_bps(node)
+        rooms = self._rooms
+        total_bps = self._view.total_bps(node)
         taken = [rooms.taken_by(candidate, direction, total_bps) for candidate in candidates]
         claimed = [counted_mbps(candidate.claim, direction, total_bps) for candidate in candidates]
         return [
@@ -177,7 +178,8 @@ class Preemptions:
                 counted_mbps(candidate.claim, direction, total_bps),
             }:
                 return (
-                    f"pod {candidate.namespace}/{candidate.name} on node {node.name} requests {candidate.requested_mbps[direction]} "
+                    f"pod {candidate.namespace}/{candidate.name} on node {node.name} "
+                    f"requests {candidate.requested_mbps[direction]} "
                     f"Mbit/s of {direction.pod_word}, which differs from its claim (recreate that pod, or make room)"
                 )
         return None
@@ -251,7 +253,8 @@ async def run(context: Context) -> None:
     view = context.view
     stores = (view.pods, view.nodes, view.domains, view.policies, view.loads, view.placements)
     with ExitStack() as stack:
-        preemptions, changed = Preemptions(view, stack), stack.enter_context(Trigger(*stores))
+        preemptions = Preemptions(view, stack)
+        changed = stack.enter_context(Trigger(*stores))
         while True:
             is_done = all(store.is_synced for store in stores) and view.pods.is_fresh
             if is_done:

@@ -165,10 +165,12 @@ class Rooms:
         if time.time() >= self._valid_until_s:
             self._clear()
         if self._used is None:
-            self._used, self._held = defaultdict(Counter), defaultdict(Counter)
+            self._used = defaultdict(Counter)
+            self._held = defaultdict(Counter)
             for node in self._view.nodes.values():
                 for domain in self.domain_names(node):
-                    links, used = self._links_of(node), self._used[domain]
+                    links = self._links_of(node)
+                    used = self._used[domain]
                     used["egress"] += links.tx.claimed_bps
                     used["ingress"] += links.rx.claimed_bps
                     used["nodes"] += 1
@@ -186,7 +188,8 @@ class Rooms:
 
     def shared_room(self, node: Node, direction: Direction, *, without: Pod | None = None) -> int:
         """Return the Mbit/s that are free in all of a node's domains; negative if claims exceed a capacity."""
-        link, room = self._links_of(node)[direction], _UNBOUNDED_MBPS
+        link = self._links_of(node)[direction]
+        room = _UNBOUNDED_MBPS
         left = self._view.nodes.get(without.node) if without else None
         for name in self.domain_names(node):
             domain = self._view.domains.get(name)

@@ -37,7 +37,8 @@ def foreign_conflict(policy_spec: Json, stored_spec: Json) -> str:
 
 @lru_cache(maxsize=_CACHED_SPECS)
 def _conflict(own_json: str, foreign_json: str) -> str:
-    own, foreign = json.loads(own_json), json.loads(foreign_json)
+    own = json.loads(own_json)
+    foreign = json.loads(foreign_json)
     desired = _values(own)
     # An error that the foreign fields have without the policy is the agent's to report.
     unrelated = set(slo_spec_issues(foreign, ()))

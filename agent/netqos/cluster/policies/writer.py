@@ -102,7 +102,8 @@ class _Writer:
         tallies: defaultdict[str, Tally] = defaultdict(Tally)
         writes = []
         for node in self._context.view.nodes.values():
-            winner, observed = self._count(node, policies, tallies), self._slos.get(node.name)
+            winner = self._count(node, policies, tallies)
+            observed = self._slos.get(node.name)
             if barrier or is_frozen(winner, observed, errors):
                 continue
             content = contents[winner.name] if winner else NO_CONTENT

@@ -116,7 +116,8 @@ class Attempt:
 
     def _series(self) -> str:
         """Identify the creations that may be retries of this one under other names, unless they can be counted."""
-        review, owner = self.review, owner_of(self.review.new)
+        review = self.review
+        owner = owner_of(self.review.new)
         prefix = text(review.new, "metadata", "generateName")
         # Decided by the reference, because a late watch may not have delivered the owner yet.
         is_built_in = owner is not None and (owner.api_version, owner.kind) in _BUILT_IN_OWNERS
@@ -131,7 +132,8 @@ class Attempt:
         """
         if not wanted.series or retried:
             return None
-        stores, now_s = self.context.view.stores(), time.time()
+        stores = self.context.view.stores()
+        now_s = time.time()
         is_fresh = all(store.is_fresh for resource, store in stores.items() if self.review.is_for(resource))
 
         def is_overdue(earlier: Reservation) -> bool:
@@ -147,7 +149,8 @@ class Attempt:
 
     def _subject(self) -> tuple[str, int]:
         """Return what is being created, and how many creations of it can succeed."""
-        review, view = self.review, self.context.view
+        review = self.review
+        view = self.context.view
         owner = owner_of(review.new)
         parent = view.workload(owner.uid) if owner and review.is_for(PODS) else None
         # A controller generates a new name for each attempt, but creates only the pods that it lacks.
@@ -159,7 +162,8 @@ class Attempt:
 
     def _unseen(self, ledger: Ledger, is_selected: Callable[[Reservation], bool]) -> list[str]:
         """Return the keys of this cluster's selected reservations whose writes the view does not show."""
-        view, cluster = self.context.view, self.context.options.cluster_name
+        view = self.context.view
+        cluster = self.context.options.cluster_name
         keys = []
         for key, reservation in ledger.reserved.items():
             if reservation.cluster == cluster and is_selected(reservation):

@@ -41,7 +41,9 @@ class Change:
 
 def measure(context: Context, write: Write, quotas: ProjectQuotas, pending: PendingPods) -> Change:
     """Compare the charges before and after the write of a pod or workload, in the current view."""
-    old, new, now_s = write.old, write.new, time.time()
+    old = write.old
+    new = write.new
+    now_s = time.time()
 
     def tree(*written: Record, autoscalers: Sequence[Autoscaler] | None = None) -> OwnerTree:
         scaled = None if autoscalers is None else {new.uid: autoscalers}
@@ -130,7 +132,8 @@ def _check_next_pod(workload: Workload, before: OwnerTree, after: OwnerTree, quo
 def _affected_tops(uid: str, before: OwnerTree, after: OwnerTree) -> tuple[list[Record], list[Record]]:
     """Return the top owners, in each tree, of an object and of everything that shares a top owner with it in either."""
     tops: tuple[dict[str, Record], dict[str, Record]] = ({}, {})
-    waiting, seen = [uid], {uid}
+    waiting = [uid]
+    seen = {uid}
     while waiting:
         uid = waiting.pop()
         for tree, tree_tops in zip((before, after), tops, strict=True):

@@ -47,7 +47,8 @@ def charge_with_requests(
     """
 
     def larger(direction: Direction) -> int:
-        limit_bps, mbps = claim.limit_bps[direction], requested_mbps[direction]
+        limit_bps = claim.limit_bps[direction]
+        mbps = requested_mbps[direction]
         return mbps * 1_000_000 if mbps > to_mbps(limit_bps) else limit_bps
 
     limits = PerDirection(tx=larger(Direction.TX), rx=larger(Direction.RX))
@@ -64,7 +65,8 @@ def _charge(claim: Claim, group: str) -> Charge:
     amounts: Amounts = Counter()
     for direction in Direction:
         word = direction.pod_word
-        amounts[word], amounts[f"{word}Min"] = claim.limit_bps[direction], claim.minimum_bps[direction]
+        amounts[word] = claim.limit_bps[direction]
+        amounts[f"{word}Min"] = claim.minimum_bps[direction]
         for level in claim.levels(direction):
             amounts[f"{level.name.lower()}.{word}"] = claim.limit_bps[direction]
         for level, bps in claim.minimums_by_level(direction).items():
@@ -96,7 +98,8 @@ def worst_case(*, planned: Pods, existing: Pods) -> Pods:
     resource has its own worst case, so an entry of the result charges a single resource.
     """
     places = sum(count for _, count in planned)
-    new, old = _by_resource(planned), _by_resource(existing)
+    new = _by_resource(planned)
+    old = _by_resource(existing)
     return [
         (Counter({resource: bps}), count)
         for resource in new.keys() | old.keys()
@@ -117,7 +120,10 @@ def _larger_of_each(
 ) -> list[tuple[int, int]]:
     """Pair two lists of rates with their counts in descending order, and keep the larger rate of each pair."""
     steps = sorted([(bps, count, 0) for bps, count in planned] + [(bps, 0, count) for bps, count in existing])
-    result, planned_count, existing_count, filled = [], 0, 0, 0
+    result = []
+    planned_count = 0
+    existing_count = 0
+    filled = 0
     for bps, more_planned, more_existing in reversed(steps):
         planned_count += more_planned
         existing_count += more_existing

@@ -21,7 +21,9 @@ def check_name(context: Context, ledger: Ledger) -> str | None:
 
     A new ledger follows the existing ones. Otherwise a latecomer could win it, and lock the first cluster out.
     """
-    name, uid, view = context.options.cluster_name, _own_uid(context), context.view
+    name = context.options.cluster_name
+    uid = _own_uid(context)
+    view = context.view
     statuses = (record.status for store in (view.projects, view.quotas) for record in store.values())
     elsewhere = (text(status, "observed", name, HOLDER) for status in statuses)
     holder = ledger.holder(name) or next(filter(None, elsewhere), uid)
@@ -35,7 +37,8 @@ def check_name(context: Context, ledger: Ledger) -> str | None:
 
 def take_name(context: Context, ledger: Ledger) -> str | None:
     """Mark the name in a ledger as this cluster's, or return a refusal and change nothing."""
-    name, uid = context.options.cluster_name, _own_uid(context)
+    name = context.options.cluster_name
+    uid = _own_uid(context)
     refusal = check_name(context, ledger)
     if refusal is None and uid:
         ledger.observed[name] = {**mapping(ledger.observed, name), HOLDER: uid}
@@ -47,7 +50,8 @@ def settle_name(context: Context, ledger: Ledger) -> bool:
     refusal = take_name(context, ledger)
     if refusal:
         context.report(REUSED, refusal)
-    own_name, uid = context.options.cluster_name, _own_uid(context)
+    own_name = context.options.cluster_name
+    uid = _own_uid(context)
     for name in {*ledger.observed, own_name}:  # also a former name of this cluster
         entry = dict(mapping(ledger.observed, name))
         others = [rejected_uid for rejected_uid in _rejected(ledger, name) if rejected_uid != uid]

@@ -94,7 +94,8 @@ class OwnerTree:
 
     def charge(self, top: Record) -> Charge:
         """Return a top owner's charge. Its terminating pods are free up to its planned charge."""
-        pods, planned = self.pods_under(top), self.planned(top)
+        pods = self.pods_under(top)
+        planned = self.planned(top)
         terminating = total(self._pods(pod for pod in pods if pod.is_terminating and self._counts(pod)))
         if not terminating:
             return planned

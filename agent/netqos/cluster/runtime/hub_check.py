@@ -15,7 +15,8 @@ _RETRY_S = 2.0
 async def run(context: Context) -> None:
     """Keep `context.hub_error` current, and write an Event after two failures in a row."""
     while context.hub is not context.home:
-        earlier, context.hub_error = context.hub_error, await _find_error(context)
+        earlier = context.hub_error
+        context.hub_error = await _find_error(context)
         if earlier and context.hub_error:
             message = (
                 "projects and quotas cannot be read from the hub, so growth under quotas is refused (check the "

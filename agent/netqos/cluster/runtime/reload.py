@@ -31,7 +31,8 @@ async def run(context: Context, informers: Mapping[Resource, Informer[Any]]) -> 
     """Apply each valid change, and compute all claims again. An invalid file leaves the last good one active."""
     path = context.options.config
     checked: Documents = ()
-    latest, problem = context.settings, ""
+    latest = context.settings
+    problem = ""
     while path is not None:
         try:
             documents = await asyncio.to_thread(read_documents, path)
@@ -44,7 +45,8 @@ async def run(context: Context, informers: Mapping[Resource, Informer[Any]]) -> 
                     latest = await asyncio.to_thread(parse_documents, documents)
                     _apply(context, latest, informers)
         except Rejected as rejection:
-            checked, problem = (), next(iter(rejection.problems), str(rejection))
+            checked = ()
+            problem = next(iter(rejection.problems), str(rejection))
         if problem:
             context.report(
                 "ConfigurationInvalid",

@@ -13,7 +13,8 @@ from netqos.telemetry.logs import get_logger
 
 Task = Callable[[], Awaitable[None]]
 
-FIRST_DELAY_S, MAX_DELAY_S = 0.5, 30.0
+FIRST_DELAY_S = 0.5
+MAX_DELAY_S = 30.0
 
 _LOG = get_logger("netqos.cluster.tasks")
 
@@ -26,7 +27,8 @@ async def supervise(tasks: Mapping[str, Task], metrics: Metrics) -> None:
 
 
 async def _keep_running(name: str, task: Task, metrics: Metrics) -> None:
-    failures, delay_s = metrics.loop_failures.labels(name), FIRST_DELAY_S
+    failures = metrics.loop_failures.labels(name)
+    delay_s = FIRST_DELAY_S
     current = asyncio.current_task()
     assert current is not None
     while True:

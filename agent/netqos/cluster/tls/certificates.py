@@ -122,7 +122,8 @@ def next_step(
     `published_s` is how long the webhook configurations have held this material's bundle. API servers get `settle_s`
     to load a new bundle, and replicas four times that to load a new leaf.
     """
-    now, newest = datetime.fromtimestamp(now_s, UTC), material.authorities[0]
+    now = datetime.fromtimestamp(now_s, UTC)
+    newest = material.authorities[0]
     if newest.not_valid_after_utc - now < CA_RENEWAL:
         return "ca-added", add_authority(material, now_s)
     if material.issuer != newest:

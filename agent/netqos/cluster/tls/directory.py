@@ -69,7 +69,8 @@ class DirectoryCertificates:
         pem = read_file(path, "--tls-dir") if path.exists() else b""
         authorities = parse_certificates(pem, str(path)) if pem.strip() else []
         self._serving.load(KeyPair(certificate_pem=certificate, key_pem=key), source=str(self._folder))
-        self._authorities, now_s = to_pem(authorities), time.monotonic()
+        self._authorities = to_pem(authorities)
+        now_s = time.monotonic()
         recent = {known: read_s for known, read_s in self._read_s.items() if now_s - read_s < _OVERLAP_S}
         self._read_s = {**recent, self._authorities: now_s}
         if authorities:

@@ -100,7 +100,8 @@ class SecretCertificates:
                     self._context.events.emit(ref, "ForeignSecret", _FOREIGN, is_warning=True)
                 elif self._store.is_fresh:
                     # While the previous certificate is still served, its replacement is an ordinary rotation.
-                    known, now_s = self._material, time.time()
+                    known = self._material
+                    now_s = time.time()
                     await self._write(
                         secret,
                         certificates.create_material(self._names, now_s)
@@ -111,14 +112,16 @@ class SecretCertificates:
 
     async def lead(self) -> None:
         """Publish the bundle and take each rotation step when it is due."""
-        version, unpublished_s = "", time.monotonic()
+        version = ""
+        unpublished_s = time.monotonic()
         with Trigger(self._store, *self._bundles.stores) as trigger:
             while True:
                 secret = self._store.get(TLS_SECRET, self._namespace)
                 if secret is not None and secret.material is not None and self._store.is_fresh:
                     bundle = certificates.to_pem(secret.material.authorities)
                     if secret.version != version or not self._bundles.contain(bundle):
-                        version, unpublished_s = secret.version, time.monotonic()
+                        version = secret.version
+                        unpublished_s = time.monotonic()
                     await self._bundles.publish(bundle)
                     await self._rotate(secret, secret.material, time.monotonic() - unpublished_s)
                 await trigger.wait(max_s=1, min_s=0.2)
@@ -132,7 +135,8 @@ class SecretCertificates:
         self._context.metrics.certificate_expiry.labels("ca").set(expires.timestamp())
 
     async def _rotate(self, secret: _Secret, material: Material, published_s: float) -> None:
-        ref, now_s = SECRETS.ref(TLS_SECRET, namespace=self._namespace, uid=secret.uid), time.time()
+        ref = SECRETS.ref(TLS_SECRET, namespace=self._namespace, uid=secret.uid)
+        now_s = time.time()
         settle_s = self._context.options.lease_duration_s
         step = certificates.next_step(
             material, self._names, now_s=now_s, published_s=published_s, settle_s=settle_s

@@ -103,7 +103,8 @@ def _host_bytes(sample: UnitSample) -> int:
 
 def _update_reserve(state: RoomState, sample: UnitSample, measured_bps: int, total_bps: int) -> RoomState:
     """Grow the reserve at once; shrink it after a whole hold-down time of clearly lower traffic."""
-    now_s, step_bps = sample.taken_at_s, max(1, total_bps // STEPS)
+    now_s = sample.taken_at_s
+    step_bps = max(1, total_bps // STEPS)
     if measured_bps >= state.kept_bps - RELEASE_MARGIN * step_bps:
         state = _restart_window(state, sample)
         kept_bps = _rounded(measured_bps, step_bps)

@@ -107,7 +107,8 @@ def describe_level(level: Level, why: LevelReason) -> str:
     """Describe one level's ceiling, such as `L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M`."""
     if override := _backend_override(why):
         return f"{level.name} may use {override}"
-    may, given = f"{level.name} may use {format_rate(why.ceiling_bps)}", TERM_SUFFIXES[why.term]
+    may = f"{level.name} may use {format_rate(why.ceiling_bps)}"
+    given = TERM_SUFFIXES[why.term]
     reserved = "" if why.term in INDEPENDENT_TERMS else _reserved_for_others(level, why)
     if _prints_lower(why.wanted_bps, than=why.ceiling_bps):
         detail = f" ({reserved})" if reserved else ""

@@ -160,7 +160,8 @@ def explain_as_applied(ground: DecisionContext, written: PerLevel[Written] | Non
 
 
 def _contention(context: DecisionContext, policy: LoopPolicy) -> ContentionReason:
-    decision, state = context.decision, context.state
+    decision = context.decision
+    state = context.state
     calm_s = None if state.calm_since_s is None else decision.at_s - state.calm_since_s
     cause, threshold = _cause(context, policy)
     return ContentionReason(
@@ -189,7 +190,8 @@ def _cause(context: DecisionContext, policy: LoopPolicy) -> tuple[Cause, float]:
 
 
 def _room(context: DecisionContext) -> RoomReason | None:
-    decision, policy = context.decision, context.policy
+    decision = context.decision
+    policy = context.policy
     if decision.room_bps is None:
         return None
     if policy.is_shared:
@@ -205,7 +207,9 @@ def _room(context: DecisionContext) -> RoomReason | None:
 
 
 def _levels(context: DecisionContext, policy: LoopPolicy) -> PerLevel[LevelReason]:
-    decision, state, bands = context.decision, context.state, policy.bands
+    decision = context.decision
+    state = context.state
+    bands = policy.bands
     reserved = (
         _reserved_for_others(context, policy) if decision.contention else PerLevel(*[PerLevel(0, 0, 0)] * 3)
     )
@@ -234,7 +238,8 @@ def _levels(context: DecisionContext, policy: LoopPolicy) -> PerLevel[LevelReaso
 
 def _reserved_for_others(context: DecisionContext, policy: LoopPolicy) -> PerLevel[PerLevel[int]]:
     """Return, for each level, the bandwidth that the allocation reserves for the other two."""
-    decision, bands = context.decision, policy.bands
+    decision = context.decision
+    bands = policy.bands
     needs = needs_bps(
         bands=bands, rates_bps=decision.rates_bps, backlogged=decision.backlogged, headroom=policy.headroom
     )

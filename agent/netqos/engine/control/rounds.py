@@ -47,7 +47,8 @@ def decide(
     states = {**steering.states}
     decisions = []
     for sample in samples:
-        policy, state = narrowed.get(sample.unit), states.get(sample.unit)
+        policy = narrowed.get(sample.unit)
+        state = states.get(sample.unit)
         if policy is None or state is None:
             continue
         states[sample.unit], decision = step(state, sample, policy)

@@ -34,7 +34,9 @@ def full_pace_s(context: DecisionContext, *, is_path_suspect: bool) -> float:
 
     With `is_path_suspect`, the rate may be that of a slower path, such as a cloud machine's baseline.
     """
-    decision, state, policy = context.decision, context.state, context.policy
+    decision = context.decision
+    state = context.state
+    policy = context.policy
     is_onset = state.onset is not None and state.onset.at_s == decision.at_s
     if policy.is_shared or not policy.lends or is_onset:
         return SETTLE_S
@@ -49,7 +51,8 @@ def full_pace_s(context: DecisionContext, *, is_path_suspect: bool) -> float:
 
 def _holds_l0(context: DecisionContext) -> bool:
     """L0's ceiling moves with the noise of the other levels, so a change alone does not count."""
-    decision, ceiling_bps = context.decision, context.decision.ceilings_bps.l0
+    decision = context.decision
+    ceiling_bps = context.decision.ceilings_bps.l0
     is_near = decision.backlogged.l0 or decision.rates_bps.l0 >= CALM_LOAD * ceiling_bps
     return is_near and ceiling_bps < context.policy.bands.l0.ceiling_bps
 

@@ -251,14 +251,18 @@ def _hold_rebounds(need: Need, wanted: PerLevel[int], rates: PerLevel[int]) -> N
     """Set the effective need to `wanted`, except that a need that rebounded stays up for `HOLD_S`."""
     assert need.base is not None
     now_s = need.base.taken_at_s
-    kept, fell_s, held_s = list(need.kept), list(need.fell_s), list(need.held_s)
+    kept = list(need.kept)
+    fell_s = list(need.fell_s)
+    held_s = list(need.held_s)
     for index, (old, new, rate) in enumerate(zip(need.kept, wanted, rates, strict=True)):
         if new > old:
             is_same = rate + round(rate * HEADROOM) <= old
             held_s[index] = now_s if is_same and _is_within_hold(fell_s[index], now_s) else None
             kept[index] = new
         elif new < old and not _is_within_hold(held_s[index], now_s):
-            kept[index], fell_s[index], held_s[index] = new, now_s, None
+            kept[index] = new
+            fell_s[index] = now_s
+            held_s[index] = None
     return replace(need, kept=PerLevel(*kept), fell_s=PerLevel(*fell_s), held_s=PerLevel(*held_s))
 
 
@@ -278,7 +282,8 @@ def _backlogged_levels(sample: UnitSample, rates: PerLevel[int], part: LoopPolic
     is_full = sum(rates) >= FULL * part.total_bps
 
     def is_backlogged(level: Level) -> bool:
-        band, rate = part.bands[level], rates[level]
+        band = part.bands[level]
+        rate = rates[level]
         is_served = rate >= BACKLOGGED_FRACTION * band.guarantee_bps and not _lower_level_borrows(
             level, rates, part
         )

@@ -117,7 +117,8 @@ def with_applied_values(
     The next decision counts as a change only if it differs from these values, or if they are None. The policy may
     have changed meanwhile, so earlier allocations are not used for damping.
     """
-    room, headroom = replace(state.room, base=None), replace(state.headroom, base=None)
+    room = replace(state.room, base=None)
+    headroom = replace(state.headroom, base=None)
     return replace(
         state, policy=None, ceilings_bps=ceilings_bps, room_bps=room_bps, room=room, headroom=headroom
     )

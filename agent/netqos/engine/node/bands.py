@@ -172,7 +172,8 @@ def _problems(
 
 
 def _ceiling_problems(level: Level, request: _Request, fmt: AmountFormatter) -> Iterator[BandProblem]:
-    requested, applied = fmt(request.ceiling_bps), fmt(request.applied_ceiling_bps)
+    requested = fmt(request.ceiling_bps)
+    applied = fmt(request.applied_ceiling_bps)
     if request.ceiling_bps > request.applied_ceiling_bps:
         message = f"ceiling {requested} is over the total; allowed: up to {applied}"
         hint = "lower the ceiling, or omit it to allow the whole total"

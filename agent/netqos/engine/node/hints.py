@@ -34,7 +34,8 @@ def is_auto_total(unit: Unit, settings: Settings) -> bool:
     The uplink's own setting comes first, then the node's. A device that is not an uplink, such as the IFB, stands for
     all uplinks and is also `auto` if all of them are.
     """
-    direction, configured_uplinks = unit.direction, settings.uplinks or ()
+    direction = unit.direction
+    configured_uplinks = settings.uplinks or ()
     own = configured_uplink(unit, settings)
     if own is not None and (own.follows[direction] or own.bandwidth[direction] is not None):
         return own.follows[direction]
@@ -68,7 +69,8 @@ class TotalSetting:
 
     def set_to(self, bps: int, *, or_less: bool) -> str:
         """Return an instruction for changing the total at its source."""
-        direction, amount = self.unit.direction.value, format_bandwidth(bps)
+        direction = self.unit.direction.value
+        amount = format_bandwidth(bps)
         less = " or less" if or_less else ""
         is_from_file = self.source == FILE or (self.source == NIC and not _uses_kubernetes(self.settings))
         if is_from_file or self._is_per_uplink():
@@ -98,7 +100,8 @@ class TotalSetting:
         return is_one_of_several or (is_configured and self.source == FILE)
 
     def _setting(self, bps: int | None, *, auto: bool) -> str:
-        settings, direction = self.settings, self.unit.direction
+        settings = self.settings
+        direction = self.unit.direction
         if not self._is_per_uplink():
             return "node.bandwidth: " + _format_totals(
                 _with(settings.bandwidth, direction, bps), _with(settings.follows, direction, auto)

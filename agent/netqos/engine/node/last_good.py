@@ -40,7 +40,8 @@ def _claim(policy: NodePolicy, level: Level, direction: Direction, last: LevelCl
     def amount(bound: Bound, current: Amount | None, previous: Amount | None) -> Amount | None:
         return previous if previous is not None and _is_unparsed(policy, level, direction, bound) else current
 
-    requested, last = policy.levels[level], last or LevelClaim(enabled=False, guarantee=None, ceiling=None)
+    requested = policy.levels[level]
+    last = last or LevelClaim(enabled=False, guarantee=None, ceiling=None)
     return LevelClaim(
         enabled=requested.enabled is True,
         guarantee=amount(Bound.GUARANTEE, requested.guarantee[direction], last.guarantee),

@@ -24,7 +24,8 @@ from netqos.parsing.yaml import Node
 from netqos.settings.loader import MAX_PROBLEMS
 from netqos.settings.values import Settings
 
-API_VERSION, KIND = "slo.koordinator.sh/v1alpha1", "NodeSLO"
+API_VERSION = "slo.koordinator.sh/v1alpha1"
+KIND = "NodeSLO"
 
 _TYPE_META = {"apiVersion": API_VERSION, "kind": KIND}
 _IGNORED = ("metadata", "status")
@@ -50,7 +51,8 @@ def read_slo(text: str, name: str) -> Mapping[str, object]:
 
 
 def _slo_issues(root: Node) -> Iterator[Issue]:
-    tree, issues = root.plain(), Issues()
+    tree = root.plain()
+    issues = Issues()
     if not isinstance(tree, dict):
         yield Issue(
             code=Code.POLICY, path=(), message="the document is not a map; allowed: a NodeSLO with its spec"
@@ -83,7 +85,8 @@ def slo_spec_issues(spec: Tree, path: Path) -> Iterator[Issue]:
 def slo_spec_warnings(spec: Tree, path: Path, subject: Callable[[Path], str]) -> Iterator[Finding]:
     """Yield the warnings for the author of a valid spec, which is at `path`. `subject` names the place of a key."""
     yield from spec_notices(spec, path, subject)
-    policy, defaults = node_policy(parse_spec(spec, path, Issues()), source=SOURCE), Settings()
+    policy = node_policy(parse_spec(spec, path, Issues()), source=SOURCE)
+    defaults = Settings()
     for finding in inactive_levels(defaults, policy, merge_policies(defaults, policy)):
         message = f"{path_text(path)}: {finding.message}, unless a node's configuration enables them"
         yield replace(finding, subject=subject(path), message=message)

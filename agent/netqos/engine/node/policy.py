@@ -34,7 +34,8 @@ def merge_policies(
     the file decides by the same rule. A class without its own `enable` is on only if a source enables the whole node
     without naming classes. The levels in `last_on` stay enabled if the NodeSLO's `enable` cannot be parsed.
     """
-    requested, file = _with_last_switches(slo or NO_POLICY, last_on), settings.policy
+    requested = _with_last_switches(slo or NO_POLICY, last_on)
+    file = settings.policy
     default = _prefer(_node_switch(requested), _node_switch(file)) is True
     levels = (_merge_level(requested.levels[level], file.levels[level], default=default) for level in Level)
     unset = frozenset(level for level in Level if requested.levels[level] == UNSET_LEVEL)

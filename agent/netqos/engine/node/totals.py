@@ -21,7 +21,11 @@ from netqos.parsing.issues import Code
 from netqos.parsing.plain_numbers import separator_warning
 from netqos.settings.values import Settings
 
-ANNOTATION, NODESLO, FILE, NIC, UNKNOWN = "annotation", "nodeslo", "file", "nic", "unknown"
+ANNOTATION = "annotation"
+NODESLO = "nodeslo"
+FILE = "file"
+NIC = "nic"
+UNKNOWN = "unknown"
 
 BANDWIDTH_KEY = "node.koordinator.sh/network-bandwidth"
 MIN_TOTAL_BPS = quantities.MIN_TOTAL_BPS
@@ -149,7 +153,8 @@ def speed_mismatch_findings(uplink: UplinkFacts, total_bps: PerDirection[int | N
 def _annotation(node: NodeFacts) -> tuple[int | None, list[Finding]]:
     if node.bandwidth_annotation is None:
         return None, []
-    subject, source = f"node {node.name}", f"annotation {BANDWIDTH_KEY}"
+    subject = f"node {node.name}"
+    source = f"annotation {BANDWIDTH_KEY}"
     try:
         total_bps = parse_bandwidth(node.bandwidth_annotation, is_total=True)
     except Rejected as problem:

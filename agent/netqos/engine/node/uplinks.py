@@ -159,7 +159,8 @@ def _depends_on_speed(
     facts: UplinkFacts, desired: DesiredUplink, totals: Totals, direction: Direction, *, is_only: bool
 ) -> bool:
     """Check whether the uplink's total depends on its link speed."""
-    pool_bps, total_bps = desired.pool_bps[direction], desired.total_bps[direction]
+    pool_bps = desired.pool_bps[direction]
+    total_bps = desired.total_bps[direction]
     if pool_bps is not None and total_bps is not None:
         return total_bps < pool_bps
     return totals.sources[direction] == NIC and (is_only or facts.configured[direction] is None)
@@ -205,7 +206,8 @@ def scale_to_uplinks(
     """Rescale each direction to the sum of the uplinks' totals, unless an uplink is missing."""
 
     def fit(direction: Direction) -> DesiredDirection:
-        desired, combined_bps = directions[direction], sum_bps(uplinks, direction)
+        desired = directions[direction]
+        combined_bps = sum_bps(uplinks, direction)
         if (
             desired.total_bps is None
             or desired.levels is None
@@ -225,7 +227,8 @@ def total_mismatch_findings(
 ) -> Iterator[Finding]:
     """Report the directions whose total was replaced by the sum of the uplinks."""
     for direction in Direction:
-        node_bps, combined_bps = before[direction].total_bps, after[direction].total_bps
+        node_bps = before[direction].total_bps
+        combined_bps = after[direction].total_bps
         if node_bps is None or combined_bps is None or node_bps == combined_bps:
             continue
         yield warning(
@@ -244,7 +247,8 @@ def unused_total_findings(node: NodeFacts, settings: Settings, totals: Totals) -
         return
     (uplink,) = node.uplinks
     for direction in Direction:
-        own_bps, node_bps = uplink.configured[direction], settings.bandwidth[direction]
+        own_bps = uplink.configured[direction]
+        node_bps = settings.bandwidth[direction]
         if totals.sources[direction] == FILE and own_bps is not None and node_bps not in {None, own_bps}:
             assert node_bps is not None
             yield warning(

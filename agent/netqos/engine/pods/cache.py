@@ -71,7 +71,9 @@ class PodCache:
         return list(self._finished.values())
 
     def _resolve_pod(self, facts: PodFacts, context: PodContext) -> _Entry:
-        uid, last, limiters = facts.uid, context.last_good, context.held_of(facts)
+        uid = facts.uid
+        last = context.last_good
+        limiters = context.held_of(facts)
         inputs = (
             *(context.total_bps, context.has_levels, context.overrides.get(uid)),
             *(limiters, context.held.bursts_s.get(limiters.tx), context.held.bursts_s.get(limiters.rx)),
@@ -104,7 +106,8 @@ class PodCache:
 
 
 def _desired(pod: ResolvedPod, claimed: AssignedAddresses, rules: Rules) -> DesiredPod:
-    facts, limits = pod.facts, pod.limits
+    facts = pod.facts
+    limits = pod.limits
     return DesiredPod(
         uid=facts.uid,
         name=facts.full_name,

@@ -88,7 +88,8 @@ class ExtrasResolver:
             return RankedInput(source=WORKLOAD, value=format_bandwidth(configured), result=configured)
         if not (text := self._facts.annotations.get(key)):
             return None
-        source, value = f"annotation {key}", display_value(text)
+        source = f"annotation {key}"
+        value = display_value(text)
         try:
             self.accepted[key] = parse(text)
         except Rejected as problem:

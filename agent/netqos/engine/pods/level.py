@@ -27,9 +27,13 @@ from netqos.model.health import Finding, warning
 from netqos.model.inputs import KubernetesQos, Override, PodFacts
 from netqos.model.levels import Level
 
-OVERRIDE, WORKLOAD = "override", "workload"
-ANNOTATION, LABEL = f"annotation {NET_QOS_CLASS}", f"label {QOS_CLASS}"
-SYSTEM_POD, KUBERNETES_CLASS, DEFAULT = "system pod", "kubernetes class", "default"
+OVERRIDE = "override"
+WORKLOAD = "workload"
+ANNOTATION = f"annotation {NET_QOS_CLASS}"
+LABEL = f"label {QOS_CLASS}"
+SYSTEM_POD = "system pod"
+KUBERNETES_CLASS = "kubernetes class"
+DEFAULT = "default"
 NAMESPACE_DEFAULT = "namespace default"
 
 DEFAULT_LEVEL = Level.L1

@@ -21,7 +21,9 @@ from netqos.model.inputs import Override, Percent, PodFacts
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth, resolve
 
-OVERRIDE, WORKLOAD, NO_SOURCE = "override", "workload", "none"
+OVERRIDE = "override"
+WORKLOAD = "workload"
+NO_SOURCE = "none"
 LAST_GOOD_SUFFIX = " (last good)"
 UNKNOWN_TOTAL = "limit-of-unknown-total"
 

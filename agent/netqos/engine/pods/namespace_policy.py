@@ -53,7 +53,8 @@ def permissions_of(
     The default allows every level everywhere, but minimums and DSCP values of 40 and above only in system namespaces.
     These and netqos's own namespace get a default level and shared limits only from a rule that spells out their name.
     """
-    place, is_system = f"namespace {name}", name in system_namespaces
+    place = f"namespace {name}"
+    is_system = name in system_namespaces
     for rule in rules or ():
         if any(fnmatchcase(name, glob) for glob in rule.match):
             is_spared = (is_system or name == own_namespace) and name not in rule.match

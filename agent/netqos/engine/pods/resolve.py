@@ -94,7 +94,8 @@ class ResolvedPod:
 
 def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     """Parse a pod's label and annotations, and choose its level, limits and rules."""
-    settings, override = context.settings, context.overrides.get(facts.uid)
+    settings = context.settings
+    override = context.overrides.get(facts.uid)
     parsed = _parse(facts, settings)
     access = permissions_in(settings, facts.namespace or facts.name)
     level = choose_level(
@@ -158,7 +159,8 @@ def _with_limits_lost(finding: Finding) -> Finding:
 
 
 def _parse(facts: PodFacts, settings: Settings) -> AnnotationInputs:
-    label, annotations = facts.labels.get(QOS_CLASS), facts.annotations
+    label = facts.labels.get(QOS_CLASS)
+    annotations = facts.annotations
     return parse_annotations(
         {key: annotations[key] for key in _ANNOTATION_KEYS if key in annotations},
         {} if label is None else {QOS_CLASS: label},
@@ -180,7 +182,8 @@ def _limits(
     *,
     may_burst: bool,
 ) -> PerDirection[ChosenLimit]:
-    last, limiters = context.last_good.limits.get(facts.uid), context.held_of(facts)
+    last = context.last_good.limits.get(facts.uid)
+    limiters = context.held_of(facts)
 
     def limit(direction: Direction) -> ChosenLimit:
         limiter = limiters[direction]
@@ -205,7 +208,8 @@ def _accepted_rules(facts: PodFacts, parsed: AnnotationInputs, last: Rules) -> R
     """Return the current rules, or the last good ones for a direction that failed to parse."""
     if not facts.namespace:
         return facts.direct_rules
-    tx, rx = parsed.rules.tx, parsed.rules.rx
+    tx = parsed.rules.tx
+    rx = parsed.rules.rx
     return PerDirection(tx=last.tx if tx is None else tx, rx=last.rx if rx is None else rx)
 
 

@@ -23,7 +23,8 @@ def shared_limit(
     """Return a pod's shared limit, if it has one. `total_bps` is None in a direction without levels."""
 
     def bps(direction: Direction) -> int | None:
-        amount, total = entry.shared_limits[level][direction], total_bps[direction]
+        amount = entry.shared_limits[level][direction]
+        total = total_bps[direction]
         return None if amount is None or total is None else resolve(amount, total)
 
     limits = PerDirection(tx=bps(Direction.TX), rx=bps(Direction.RX))

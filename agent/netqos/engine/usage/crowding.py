@@ -50,7 +50,8 @@ def step(
     state: Crowd | None, desired: DesiredState, direction: Direction, interval: Interval, *, link: Link
 ) -> Crowd | None:
     """Add an interval. The finding ends at once when one of the pods that it names leaves L1."""
-    uses, now_s = interval.uses[direction], interval.end_s
+    uses = interval.uses[direction]
+    now_s = interval.end_s
     if state is not None:
         has_expired = interval.start_s - state.seen_s >= (KEEP_S if state.finding else GAP_S)
         if has_expired or any(uses[uid].level is not Level.L1 for uid in state.pods & uses.keys()):
@@ -60,7 +61,8 @@ def step(
     pods = [
         pod for pod in desired.pods if pod.level is Level.L1 and pod.uid in uses and uses[pod.uid].rate_bps
     ]
-    active_count, max_bps = len(pods), _MAX_LINK_RATIO * (link.observed_bps or math.inf)
+    active_count = len(pods)
+    max_bps = _MAX_LINK_RATIO * (link.observed_bps or math.inf)
     is_doubtful = sum(uses[pod.uid].rate_bps for pod in pods) > max_bps
     pods = [pod for pod in pods if uses[pod.uid].rate_bps <= max_bps]
     pods_bps = min(link.level_bps.l1, sum(uses[pod.uid].rate_bps for pod in pods))

@@ -163,7 +163,8 @@ def _level_bytes(desired: DesiredState, direction: Direction, moved: Moved) -> P
     """Divide the uplinks' bytes among the levels."""
     if moved.pods is None:
         return _ZEROS
-    link_bytes, by_level = sum(moved.uplinks.values()), dict.fromkeys(Level, 0)
+    link_bytes = sum(moved.uplinks.values())
+    by_level = dict.fromkeys(Level, 0)
     for pod in desired.pods:
         # No pod sent more through the link than the link carried, however busy it is within the node.
         by_level[pod.level] += min(link_bytes, moved.pods.get(pod.uid, 0))

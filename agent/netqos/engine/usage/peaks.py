@@ -35,7 +35,8 @@ class Peaks:
 
     def add(self, interval: Interval, *, has_exact_end: bool) -> None:
         """Add an interval. One that is short, or whose end is uncertain, is joined with the next."""
-        peaks, seconds = self._current_bucket(interval.end_s), interval.seconds
+        peaks = self._current_bucket(interval.end_s)
+        seconds = interval.seconds
         self._span_s += seconds
         for direction in Direction:
             for uid, use in interval.uses[direction].items():
@@ -44,7 +45,8 @@ class Peaks:
         if has_exact_end and self._span_s >= _MIN_SPAN_S:
             for key, bits in self._bits.items():
                 peaks[key] = max(peaks.get(key, 0), round(bits / self._span_s))
-            self._bits, self._span_s = defaultdict(float), 0.0
+            self._bits = defaultdict(float)
+            self._span_s = 0.0
 
     def _current_bucket(self, now_s: float) -> dict[Key, int]:
         if not self._buckets or now_s - self._buckets[-1][0] >= _BUCKET_S:

@@ -186,7 +186,8 @@ def _at_shared_limit(
 ) -> list[PodUid]:
     """Return the busy pods under a shared limit, if it is reached. It covers only what the uplinks carry."""
     rates_bps = {pod.uid: use.rate_bps for pod in pods if (use := pod_uses.get(pod.uid)) and use.rate_bps}
-    limit_bps, sum_bps = limit.bps[direction] or math.inf, sum(rates_bps.values())
+    limit_bps = limit.bps[direction] or math.inf
+    sum_bps = sum(rates_bps.values())
     is_reached = (
         sum_bps >= REACHED * limit_bps
         if link.observed_bps is None
@@ -201,7 +202,8 @@ def _enforced(
     use: Use, pod: DesiredPod, direction: Direction, counters: PodCounters, *, seconds: float
 ) -> Use:
     """`use.cause` is that of the pod's group. The pod's own limits come first if it has reached one."""
-    limit_bps, packet_rate = pod.limits_bps[direction], pod.packet_rates[direction]
+    limit_bps = pod.limits_bps[direction]
+    packet_rate = pod.packet_rates[direction]
     was_limited = counters.limit_hits or counters.drops or (counters.delays and counters.backlog_bytes)
     if pod.burst_bytes[direction] and not was_limited:
         limit_bps = None  # within its burst, a pod reaches that rate unhindered

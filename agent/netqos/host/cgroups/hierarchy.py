@@ -104,7 +104,8 @@ def _mounts(path: Path) -> dict[Path, _Mount]:
     mounts: dict[Path, _Mount] = {}
     for line in text.splitlines():
         head, _, rest = line.partition(" - ")
-        fields, fs_fields = head.split(" "), rest.split(" ")
+        fields = head.split(" ")
+        fs_fields = rest.split(" ")
         if len(fields) >= 5 and len(fs_fields) >= 3:
             mount_point = Path(re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), fields[4]))
             mounts[mount_point] = _Mount(

@@ -123,7 +123,8 @@ class Cgroups:
 
     def is_elsewhere(self, path: CgroupPath) -> bool:
         """Check whether all sampled processes of a cgroup are in other network namespaces."""
-        own_netns, is_found = self._netns_id("self"), False
+        own_netns = self._netns_id("self")
+        is_found = False
         for pid in itertools.islice(self._sample_pids(path), _MAX_VISITED):
             netns = self._netns_id(str(pid))
             if netns is not None and (own_netns is None or netns == own_netns):

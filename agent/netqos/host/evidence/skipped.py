@@ -49,14 +49,13 @@ class SkippedIngress:
 
     async def _increase(self, index: int, reading: DeviceReading) -> int:
         reply = await self._route.get(links.get_peer(reading.links[index]))
-        received_bytes, surplus_bytes = (
-            links.decode_received_bytes(reply.body),
-            self._surplus_bytes.get(index, 0),
-        )
+        received_bytes = links.decode_received_bytes(reply.body)
+        surplus_bytes = self._surplus_bytes.get(index, 0)
         if received_bytes - reading.traffic[index][1][0] > surplus_bytes:
             # The host's end must be read last, or the packets between the two reads would count as skipped.
             reply = await self._route.get(links.get_traffic(index))
             _received, (sent_bytes, _packets) = links.decode_traffic(reply.body)
             surplus_bytes = max(surplus_bytes, received_bytes - sent_bytes)
-        before, self._surplus_bytes[index] = self._surplus_bytes.get(index, surplus_bytes), surplus_bytes
+        before = self._surplus_bytes.get(index, surplus_bytes)
+        self._surplus_bytes[index] = surplus_bytes
         return surplus_bytes - before

@@ -29,7 +29,8 @@ def detect_cni_limits(seen: ScanResult, uplinks: Collection[int]) -> CniLimiters
     limiters_by_address: dict[str, PerDirection[CniLimiter]] = {}
     qdiscs: dict[CniLimiter, Qdisc] = {}
     for device in _pod_devices(seen, uplinks):
-        tx, rx = _egress_limiter(device, seen), _ingress_limiter(device)
+        tx = _egress_limiter(device, seen)
+        rx = _ingress_limiter(device)
         qdiscs |= tx | rx
         if tx or rx:
             held = PerDirection(tx=next(iter(tx), ""), rx=next(iter(rx), ""))

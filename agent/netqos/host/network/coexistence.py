@@ -35,7 +35,8 @@ MANAGED_MAJORS = frozenset({0x4E51, 0x4E52, 0x4E54})
 
 CALICO_IFB_PREFIX = "bwcali"
 
-_PLUGIN_HTB_HANDLE, _PLUGIN_SHAPED_CLASS = 0x10000, 0x10030
+_PLUGIN_HTB_HANDLE = 0x10000
+_PLUGIN_SHAPED_CLASS = 0x10030
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,11 +136,10 @@ class CoexistenceScanner:
         self._peers.close()
 
     async def _addresses_by_device(self, uplinks: Collection[int]) -> dict[int, frozenset[str]]:
-        links, routes = (
-            {index: cached.link for index, cached in self._cache.items()},
-            await self._reader.main_routes(),
-        )
-        pairs, routed = pod_pairs(links, uplinks), {index for _address, index in routes.hosts()}
+        links = {index: cached.link for index, cached in self._cache.items()}
+        routes = await self._reader.main_routes()
+        pairs = pod_pairs(links, uplinks)
+        routed = {index for _address, index in routes.hosts()}
         behind = await self._peers.read({index: pairs[index] for index in pairs.keys() - routed})
         device_addresses: dict[int, frozenset[str]] = {}
         for address, index in bind_addresses(

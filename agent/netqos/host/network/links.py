@@ -147,7 +147,8 @@ class LinkTracker:
     async def _refresh(self, now_s: float) -> None:
         # `has_news` may run between the queries, so reset the flags first. Any link event then counts, because the
         # set of watched devices is about to change.
-        stale, self._stale = self._stale, _Stale(uplinks=False, addresses=False)
+        stale = self._stale
+        self._stale = _Stale(uplinks=False, addresses=False)
         self._is_uplink_missing |= stale.uplinks
         try:
             report = await self._read_uplinks() if stale.uplinks else self._report

@@ -56,7 +56,8 @@ class LossCounter:
         except NetqosError as problem:
             self.problem = problem
             return False
-        self._uplinks, self.problem = requested, None
+        self._uplinks = requested
+        self.problem = None
         return True
 
     def disarm(self) -> None:
@@ -78,7 +79,8 @@ class LossCounter:
                 for direction, names in _SETS.items()
             }
         except NetqosError as problem:
-            self._uplinks, self.problem = (), problem
+            self._uplinks = ()
+            self.problem = problem
             return NO_SACKS
 
     def _elements(self, name: str) -> Iterable[tuple[str, int]]:

@@ -130,7 +130,8 @@ class PodTraffic:
 
     async def _read(self, desired: DesiredState) -> DeviceReading:
         traffic = await self._reader.traffic()
-        at_s, existing = self._monotonic(), frozenset(traffic)
+        at_s = self._monotonic()
+        existing = frozenset(traffic)
         uplinks = existing.intersection(uplink.index for uplink in desired.uplinks)
         pods = {pod.uid: pod.addresses for pod in desired.pods if pod.addresses}
         inputs = (pods, existing, uplinks)
@@ -139,7 +140,8 @@ class PodTraffic:
             await self._look_up(pods, uplinks, is_complete=desired.complete)
             # A new device may get its route or address a moment later.
             is_unsettled = has_changed and len(self._devices) < len(pods)
-            self._inputs, self._looked_up_s = inputs, at_s
+            self._inputs = inputs
+            self._looked_up_s = at_s
             self._due_s = at_s + (2.0 if is_unsettled else LOOKUP_INTERVAL_S)
         devices = {uid: own for uid, own in self._devices.items() if uid in pods and existing.issuperset(own)}
         return DeviceReading(
@@ -155,10 +157,12 @@ class PodTraffic:
     async def _look_up(
         self, pods: Mapping[PodUid, tuple[str, ...]], uplinks: Collection[int], *, is_complete: bool
     ) -> None:
-        links, self._routes = await self._reader.links(), await self._reader.main_routes()
+        links = await self._reader.links()
+        self._routes = await self._reader.main_routes()
         self._has_ingress_program = any([await self._runs_ingress_program(index) for index in uplinks])
         routed = dict(self._routes.hosts())
-        pairs, existing = pod_pairs(links, uplinks), {link.name: index for index, link in links.items()}
+        pairs = pod_pairs(links, uplinks)
+        existing = {link.name: index for index, link in links.items()}
         keys = {uid: " ".join((uid, *addresses)) for uid, addresses in pods.items()}
         earlier = {
             uid: [index for name, index in self._saved[key].items() if existing.get(name) == index]
@@ -170,7 +174,8 @@ class PodTraffic:
             unbound = set(pairs).difference(*devices_by_pod.values())
             behind = await self._peers.read({index: pairs[index] for index in unbound})
             devices_by_pod = bind(pods, pairs, routed=routed, earlier=earlier, behind=behind)
-        self._links, self._devices = links, devices_by_pod
+        self._links = links
+        self._devices = devices_by_pod
         saved = ({} if is_complete else self._saved) | {
             keys[uid]: {links[index].name: index for index in own}
             for uid, own in devices_by_pod.items()

@@ -189,7 +189,8 @@ def _facts(candidate: Candidate, sibling: Candidate | None) -> UplinkFacts:
 
 def _speed(candidate: Candidate) -> tuple[int | None, str]:
     """Return the speed in bits per second, or None and the reason. A link that is down is reported elsewhere."""
-    kind, mbit = candidate.link.kind, candidate.speed_mbit
+    kind = candidate.link.kind
+    mbit = candidate.speed_mbit
     if not candidate.link.is_up:
         return None, ""
     reported = "the driver reports " + ("no speed" if mbit is None else f"{mbit} Mbit/s")
@@ -244,7 +245,8 @@ def _kind_finding(candidate: Candidate) -> Finding | None:
 
 
 def _sysfs_finding(candidate: Candidate) -> Finding | None:
-    link, sysfs = candidate.link, candidate.sysfs
+    link = candidate.link
+    sysfs = candidate.sysfs
     if sysfs == (link.index, link.mac):
         return None
     observed = "does not list the device" if sysfs is None else f"shows index {sysfs[0]}, {sysfs[1]}"

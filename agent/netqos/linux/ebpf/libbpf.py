@@ -20,7 +20,9 @@ _HELPERS: Final = ".rodata.helpers"
 """A section with the numbers of the helpers that the programs call only if the kernel has them."""
 _LOG_STATS: Final = 4  # BPF_LOG_STATS
 _SCHED_CLS: Final = 3  # enum bpf_prog_type
-_POINTER, _INT, _TEXT = ctypes.c_void_p, ctypes.c_int, ctypes.c_char_p
+_POINTER = ctypes.c_void_p
+_INT = ctypes.c_int
+_TEXT = ctypes.c_char_p
 _SIGNATURES: Final[Mapping[str, tuple[type | None, tuple[type, ...]]]] = {
     "libbpf_set_print": (_POINTER, (_POINTER,)),
     "libbpf_probe_bpf_helper": (_INT, (_INT, _INT, _POINTER)),
@@ -139,6 +141,7 @@ def _library(name: str) -> ctypes.CDLL:
         ) from error
     for symbol, (result, arguments) in _SIGNATURES.items():
         function = getattr(library, symbol)
-        function.restype, function.argtypes = result, arguments
+        function.restype = result
+        function.argtypes = arguments
     library.libbpf_set_print(None)  # it would write to stderr, between the lines of the structured log
     return library

@@ -20,9 +20,21 @@ from typing import Final
 from netqos.linux import bpf
 from netqos.linux.ebpf.errors import KernelError, MapFull, MissingCapabilities
 
-HASH, ARRAY, PERCPU_HASH, PERCPU_ARRAY, LRU_HASH, LPM_TRIE = 1, 2, 5, 6, 9, 11
+HASH = 1
+ARRAY = 2
+PERCPU_HASH = 5
+PERCPU_ARRAY = 6
+LRU_HASH = 9
+LPM_TRIE = 11
 
-_LOOKUP, _UPDATE, _DELETE, _NEXT_KEY, _PIN, _GET_PINNED, _GET_INFO, _LOOKUP_BATCH = 1, 2, 3, 4, 6, 7, 15, 24
+_LOOKUP = 1
+_UPDATE = 2
+_DELETE = 3
+_NEXT_KEY = 4
+_PIN = 6
+_GET_PINNED = 7
+_GET_INFO = 15
+_LOOKUP_BATCH = 24
 _CAPABILITIES: Final = {"CAP_NET_ADMIN": 12, "CAP_BPF": 39, "CAP_PERFMON": 38}
 _CAP_SYS_ADMIN: Final = 21
 
@@ -141,7 +153,8 @@ class Map:
 
     def keys(self) -> Iterator[bytes]:
         """Yield all keys, with one system call each. For a trie, which has no batch lookup before Linux 5.13."""
-        key, following = None, ctypes.create_string_buffer(self._shape.key_bytes)
+        key = None
+        following = ctypes.create_string_buffer(self._shape.key_bytes)
         with attempting(f"list BPF map {self._name}"):
             while self._call(_NEXT_KEY, key, following):
                 key = following.raw
@@ -152,11 +165,9 @@ class Map:
 
         With `is_trimmed`, the zeroed entries at an array's end are left out.
         """
-        key_bytes, value_bytes, entries = (
-            self._shape.key_bytes,
-            self.value_bytes,
-            first or self._shape.entries,
-        )
+        key_bytes = self._shape.key_bytes
+        value_bytes = self.value_bytes
+        entries = first or self._shape.entries
         buffers = [
             ctypes.create_string_buffer(size) for size in (8, key_bytes * entries, value_bytes * entries)
         ]
@@ -166,10 +177,8 @@ class Map:
         with attempting(f"read BPF map {self._name}"), contextlib.suppress(FileNotFoundError):
             bpf.call(_LOOKUP_BATCH, request)  # ENOENT marks the last batch
         (count,) = struct.unpack_from("=I", request, 32)
-        keys, values = (
-            ctypes.string_at(buffers[1], count * key_bytes),
-            ctypes.string_at(buffers[2], count * value_bytes),
-        )
+        keys = ctypes.string_at(buffers[1], count * key_bytes)
+        values = ctypes.string_at(buffers[2], count * value_bytes)
         if is_trimmed:
             count = math.ceil(len(values.rstrip(b"\0")) / value_bytes)
         return [

@@ -7,7 +7,10 @@ from typing import Final
 
 from netqos.linux.ebpf.syscall import Descriptor, call
 
-_QUERY, _LINK_CREATE, _LINK_UPDATE, _LINK_DETACH = 16, 28, 29, 34
+_QUERY = 16
+_LINK_CREATE = 28
+_LINK_UPDATE = 29
+_LINK_DETACH = 34
 _ATTACH_TYPES: Final = {"ingress": 46, "egress": 47}
 _LINK_TYPE_TCX: Final = 11
 _BEFORE_ALL: Final = 8  # BPF_F_BEFORE without a program to be relative to

@@ -31,18 +31,34 @@ _NHMSG: Final = struct.Struct("=BBBBI")
 _NEXTHOP_GRP: Final = struct.Struct("=IBBH")
 _FIB_RULE_HDR: Final = struct.Struct("=BBBBBxxBI")
 
-_RTA_DST, _RTA_OIF, _RTA_PRIORITY, _RTA_MULTIPATH, _RTA_TABLE, _RTA_NH_ID = (1, 4, 6, 9, 15, 30)
-_RTN_UNICAST, _RTNH_F_DEAD = 1, 1
-_NHA_GROUP, _NHA_BLACKHOLE, _NHA_OIF = 2, 4, 5
-_FR_ACT_TO_TBL, _FR_ACT_GOTO, _FIB_RULE_INVERT = 1, 2, 2
-_FRA_SRC, _FRA_IIFNAME, _FRA_GOTO, _FRA_PRIORITY = 2, 3, 4, 6
-_FRA_SUPPRESS_PREFIXLEN, _FRA_TABLE, _FRA_OIFNAME = 14, 15, 17
+_RTA_DST = 1
+_RTA_OIF = 4
+_RTA_PRIORITY = 6
+_RTA_MULTIPATH = 9
+_RTA_TABLE = 15
+_RTA_NH_ID = 30
+_RTN_UNICAST = 1
+_RTNH_F_DEAD = 1
+_NHA_GROUP = 2
+_NHA_BLACKHOLE = 4
+_NHA_OIF = 5
+_FR_ACT_TO_TBL = 1
+_FR_ACT_GOTO = 2
+_FIB_RULE_INVERT = 2
+_FRA_SRC = 2
+_FRA_IIFNAME = 3
+_FRA_GOTO = 4
+_FRA_PRIORITY = 6
+_FRA_SUPPRESS_PREFIXLEN = 14
+_FRA_TABLE = 15
+_FRA_OIFNAME = 17
 _OTHER_SELECTORS: Final = frozenset({1, 10, 12, 13, 16, 20, 22, 23, 24, 25, 26})
 """Destination, fwmark, tunnel id, interface group, fwmask, uid, protocol, ports, DSCP and flow label."""
 
 _LINK_LOCAL6: Final = b"\xfe\x80"
 _NOT_SUPPRESSED: Final = 0xFFFFFFFF
-_TABLE_L3MDEV, _TABLE_LOCAL = 0, 255
+_TABLE_L3MDEV = 0
+_TABLE_LOCAL = 255
 _MAIN_RULE_PRIORITY: Final = 32766
 _TOS_OFFSET, _TABLE_OFFSET, _TYPE_OFFSET = 3, 4, 7  # in struct rtmsg
 
@@ -117,7 +133,8 @@ def decode_route(body: bytes) -> Route | None:
     device = u32(attrs.get(_RTA_OIF)) or next(_live_hops(attrs.get(_RTA_MULTIPATH, b"")), 0)
     if not device or destination[:2] == _LINK_LOCAL6:
         return None
-    network, metric = int.from_bytes(destination, "big"), u32(attrs.get(_RTA_PRIORITY))
+    network = int.from_bytes(destination, "big")
+    metric = u32(attrs.get(_RTA_PRIORITY))
     return Route(IP_VERSIONS[family], length, network, metric, device)
 
 
@@ -155,7 +172,8 @@ def decode_rules(bodies: Iterable[bytes]) -> Iterator[TableLookup]:
         is_lookup = action == _FR_ACT_TO_TBL and table not in {_TABLE_L3MDEV, _TABLE_LOCAL}
         if not is_lookup or family not in IP_VERSIONS or suppressed not in {0, _NOT_SUPPRESSED}:
             continue
-        priority, source = u32(attrs.get(_FRA_PRIORITY)), attrs.get(_FRA_SRC)
+        priority = u32(attrs.get(_FRA_PRIORITY))
+        source = attrs.get(_FRA_SRC)
         has_oif = _FRA_OIFNAME in attrs
         has_other_selector = bool(tos) or has_oif or not _OTHER_SELECTORS.isdisjoint(attrs)
         rule = RoutingRule(

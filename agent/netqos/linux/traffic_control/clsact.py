@@ -84,7 +84,8 @@ class Clsact:
         leader = next((tc_filter for tc_filter in filters if tc_filter.preference == preference), None)
         if leader is not None and leader in own:
             own.remove(leader)
-            flags, handle = netlink.REPLACE, leader.handle
+            flags = netlink.REPLACE
+            handle = leader.handle
         else:
             handles = {tc_filter.handle for tc_filter in filters}
             flags = netlink.CREATE | netlink.EXCLUSIVE

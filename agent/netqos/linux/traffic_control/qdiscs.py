@@ -91,7 +91,8 @@ def _restorable(qdisc: Child) -> bytes:
     """Adjust dumped options so that they recreate the same qdisc: fq_codel would round its times down again."""
     if qdisc.kind != "fq_codel":
         return qdisc.options
-    restorable, offset = bytearray(qdisc.options), 0
+    restorable = bytearray(qdisc.options)
+    offset = 0
     for option, value in each_attribute(qdisc.options):
         if option in _FQ_CODEL_TIMES:
             ticks = codel_ticks(int.from_bytes(value, sys.byteorder))

@@ -35,15 +35,20 @@ COUNTING_HANDLE: Final = 0x4EC0
 TCMSG: Final = struct.Struct("=B3xiIII")
 """struct tcmsg: family, ifindex, handle, parent, info."""
 
-TCA_KIND, TCA_OPTIONS, TCA_STATS2, TCA_CHAIN = 1, 2, 7, 11
+TCA_KIND = 1
+TCA_OPTIONS = 2
+TCA_STATS2 = 7
+TCA_CHAIN = 11
 TCA_U32_SEL: Final = 5
-_TCA_STAB, _TCA_EGRESS_BLOCK = 8, 14
+_TCA_STAB = 8
+_TCA_EGRESS_BLOCK = 14
 _TCA_PARMS = 1  # TCA_TBF_PARMS and TCA_HTB_PARMS, which both start with a struct tc_ratespec
 _RATE_OFFSET = 8
 _BUFFER_OFFSETS: Final = {"tbf": (28,), "htb": (24, 28)}  # in struct tc_tbf_qopt and tc_htb_opt
 _TICK_S = 64e-9
 _TCA_RATE64: Final = {"tbf": 4, "htb": 6}
-_TCA_BPF_NAME, _TCA_BPF_ID = 7, 11
+_TCA_BPF_NAME = 7
+_TCA_BPF_ID = 11
 _TCA_ACTIONS: Final = {
     "u32": 7,
     "matchall": 2,
@@ -57,16 +62,25 @@ _TCA_ACTIONS: Final = {
 }
 """TCA_*_ACT of each classifier."""
 
-_TCA_ACT_KIND, _TCA_ACT_OPTIONS, _TCA_ACT_STATS, _TCA_ACT_COOKIE, _TCA_MIRRED_PARMS = 1, 2, 4, 6, 2
+_TCA_ACT_KIND = 1
+_TCA_ACT_OPTIONS = 2
+_TCA_ACT_STATS = 4
+_TCA_ACT_COOKIE = 6
+_TCA_MIRRED_PARMS = 2
 _MIRRED: Final = struct.Struct("=I16xiI")
-_TCA_STATS_BASIC, _TCA_STATS_QUEUE = 1, 3
+_TCA_STATS_BASIC = 1
+_TCA_STATS_QUEUE = 3
 _STATS_BASIC: Final = struct.Struct("=QI")  # bytes, packets
 _STATS_QUEUE: Final = struct.Struct("=IIIII")  # qlen, backlog, drops, requeues, overlimits
 
 _NFGENMSG: Final = struct.Struct("=BBH")
 _NFT_FAMILIES: Final = {1: "inet", 2: "ip", 5: "netdev", 7: "bridge", 10: "ip6"}
-_NFTA_FLOWTABLE_TABLE, _NFTA_FLOWTABLE_NAME, _NFTA_FLOWTABLE_HOOK, _NFTA_FLOWTABLE_FLAGS = 1, 2, 3, 7
-_NFTA_FLOWTABLE_HOOK_DEVS, _NFT_FLOWTABLE_HW_OFFLOAD = 3, 1
+_NFTA_FLOWTABLE_TABLE = 1
+_NFTA_FLOWTABLE_NAME = 2
+_NFTA_FLOWTABLE_HOOK = 3
+_NFTA_FLOWTABLE_FLAGS = 7
+_NFTA_FLOWTABLE_HOOK_DEVS = 3
+_NFT_FLOWTABLE_HW_OFFLOAD = 1
 
 
 class Counters(NamedTuple):
@@ -234,7 +248,8 @@ def decode_filter(body: bytes) -> Filter:
     """Decode an RTM_NEWTFILTER message."""
     _family, _device, handle, _parent, info = TCMSG.unpack_from(body)
     attrs = attributes(body, TCMSG.size)
-    kind, options = text(attrs.get(TCA_KIND, b"")), attributes(attrs.get(TCA_OPTIONS, b""))
+    kind = text(attrs.get(TCA_KIND, b""))
+    options = attributes(attrs.get(TCA_OPTIONS, b""))
     actions = decode_actions(options.get(_TCA_ACTIONS.get(kind, -1), b""))
     is_program = kind == "bpf" and bool(options)
     return Filter(
@@ -272,7 +287,8 @@ def decode_action_bytes(listed: bytes) -> int:
 
 def decode_counters(stats: bytes) -> Counters:
     """Decode the value of TCA_STATS2 or TCA_ACT_STATS."""
-    basic, queue = attribute(stats, _TCA_STATS_BASIC), attribute(stats, _TCA_STATS_QUEUE)
+    basic = attribute(stats, _TCA_STATS_BASIC)
+    queue = attribute(stats, _TCA_STATS_QUEUE)
     sent_bytes, sent_packets = _STATS_BASIC.unpack_from(basic) if basic else (0, 0)
     queued, backlog, drops, _requeues, overlimits = _STATS_QUEUE.unpack_from(queue) if queue else (0,) * 5
     return Counters(sent_bytes, sent_packets, drops, backlog, queued, overlimits)

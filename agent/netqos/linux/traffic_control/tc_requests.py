@@ -72,7 +72,8 @@ def dump_filters(ifindex: int, parent: int) -> Request:
 
 def make_clsact(ifindex: int) -> Request:
     """Create a clsact qdisc. Fails with EEXIST if there is one, or an `ingress` qdisc."""
-    flags, handle = netlink.CREATE | netlink.EXCLUSIVE, tc.CLSACT & 0xFFFF0000
+    flags = netlink.CREATE | netlink.EXCLUSIVE
+    handle = tc.CLSACT & 0xFFFF0000
     return request(rtnl.RTM_NEWQDISC, flags, ifindex, handle=handle, parent=tc.CLSACT, kind="clsact")
 
 

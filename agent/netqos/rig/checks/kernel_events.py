@@ -19,7 +19,8 @@ from netqos.rig.checks.buffers import enlarge_receive_buffer
 from netqos.rig.namespaces import Namespace
 from netqos.rig.processes import Call
 
-_ROUTE, _NETFILTER = 0, 12
+_ROUTE = 0
+_NETFILTER = 12
 _TC_GROUP, _NFT_GROUP = 1 << 3, 1 << 6  # RTNLGRP_TC is 4, NFNLGRP_NFTABLES is 7
 _NFT_NEWGEN = (10 << 8) | 15
 _NAMES = {
@@ -34,7 +35,8 @@ _NAMES = {
 _RECEIVE_BUFFER_BYTES = 1 << 23
 _HEADER = struct.Struct("=IHHII")
 _TCMSG = struct.Struct("=BxxxiII")  # include/uapi/linux/rtnetlink.h: family, device, handle, parent
-_DELQDISC, _ROOT = 37, 0xFFFFFFFF
+_DELQDISC = 37
+_ROOT = 0xFFFFFFFF
 _READY = b"!"
 
 

@@ -64,7 +64,9 @@ def numbered_packets(pod: NamespaceHandle, wire: NamespaceHandle) -> Iterator[Lo
             sent_at_s, refused = senders[direction].result(timeout_s=20)
             sent = len(sent_at_s)
             missing = missing_of(receivers[direction].result(timeout_s=20), sent)
-            lost.sent[direction], lost.missing[direction], lost.refused[direction] = sent, missing, refused
+            lost.sent[direction] = sent
+            lost.missing[direction] = missing
+            lost.refused[direction] = refused
             lost.lost_at_s[direction] = [
                 at_s for first, last in missing for at_s in sent_at_s[first : last + 1]
             ]
@@ -85,7 +87,8 @@ def _start_receiver(sink: NamespaceHandle, stop: int) -> Call[SequenceRanges]:
 
 def _send(address: str, stop: int) -> tuple[list[float], SequenceRanges]:
     """Send until `stop` is readable. Return each packet's send time, and the packets that the kernel rejected."""
-    sent_at_s, due_s = list[float](), time.monotonic()
+    sent_at_s = list[float]()
+    due_s = time.monotonic()
     refused: list[int] = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         while not select.select([stop], [], [], 0)[0]:

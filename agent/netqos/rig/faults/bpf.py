@@ -13,12 +13,14 @@ from typing import Final, Self
 
 from netqos.linux import bpf
 
-_MAP_CREATE, _LINK_CREATE = 0, 28
+_MAP_CREATE = 0
+_LINK_CREATE = 28
 _ARRAY = 2
 _TYPES: Final = {"tcx": 3, "clsact": 3, "xdp": 6}
 _ATTACH: Final = {("tcx", "ingress"): 46, ("tcx", "egress"): 47, ("xdp", "ingress"): 37}
 _XDP_GENERIC = 2
-_NEXT, _XDP_PASS = -1, 2
+_NEXT = -1
+_XDP_PASS = 2
 _REDIRECT = 23  # the helper bpf_redirect(ifindex, flags)
 
 

@@ -11,7 +11,8 @@ from collections.abc import Callable
 
 from netqos.rig.processes import tool_environment
 
-_NEWLINK, _REQUEST = 16, 1
+_NEWLINK = 16
+_REQUEST = 1
 _IFALIAS = 20  # IFLA_IFALIAS: changing it sends a notification and has no other effect
 _IFF_UP = 1
 _BATCH_S = 0.005
@@ -36,7 +37,8 @@ def _repeat(device: str, message: Callable[[int, int], bytes], *, seconds: float
     index = socket.if_nametoindex(device)
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as route:
         route.bind((0, 0))
-        start_s, done = time.monotonic(), 0
+        start_s = time.monotonic()
+        done = 0
         for number in itertools.count():
             due_s = start_s + number * _BATCH_S
             if number * _BATCH_S >= seconds:
@@ -50,7 +52,8 @@ def _repeat(device: str, message: Callable[[int, int], bytes], *, seconds: float
 
 def churn(*, seconds: float, pairs: float = 30.0) -> int:
     """Create and delete `pairs` routed veth pairs a second with `ip`, like pod churn, and return the count."""
-    start_s, done = time.monotonic(), 0
+    start_s = time.monotonic()
+    done = 0
     while time.monotonic() - start_s < seconds:
         lines = "".join(map(_pair, range(_PAIRS)))
         subprocess.run(["ip", "-batch", "-"], input=lines, text=True, check=True, env=tool_environment())

@@ -166,7 +166,9 @@ class BackendSet:
             if is_enforcing and TC in choice.names:
                 self._first_choice.note_enforcing_tc(is_named=bool(choice.setting))
             await self._ensure(settings, choice.names)
-            self.choice, self._chosen_for, self._chosen_s = choice, chosen_for, now_s
+            self.choice = choice
+            self._chosen_for = chosen_for
+            self._chosen_s = now_s
 
     def commit(self) -> None:
         """Save what `select` has decided for good."""
@@ -192,7 +194,8 @@ class BackendSet:
         if now_s < self._discover_s:
             return
         self._discover_s = now_s + REPROBE_S
-        names, self._undiscovered = [name for name in self._undiscovered if name not in self._used], ()
+        names = [name for name in self._undiscovered if name not in self._used]
+        self._undiscovered = ()
         for backend in self._build(settings, names)[0] if names else ():
             try:
                 if isinstance(backend, Discoverable) and await asyncio.wait_for(
@@ -222,7 +225,8 @@ class BackendSet:
 
     async def _ensure(self, settings: Settings, enabled: tuple[str, ...]) -> None:
         """Create, recreate and close runners to match the enabled backends and those that need cleanup."""
-        created, self._candidates = self._candidates, {}
+        created = self._candidates
+        self._candidates = {}
         names = tuple(dict.fromkeys((*enabled, *self._used, *self._discovered)))
         for name in self._closing.keys() & names:
             await self._closing.pop(name)
@@ -292,7 +296,8 @@ class PublishedFiles(FileSet):
 
     def __init__(self, context: BackendContext, folder: PurePath) -> None:
         """Manage the two files in `folder`."""
-        self.node, self.pods = folder / "node", folder / "pods"
+        self.node = folder / "node"
+        self.pods = folder / "pods"
         self._lines = PodLines()
         super().__init__(context, (self.node, self.pods))
 

@@ -19,7 +19,9 @@ _VITAL_PACE: Final = PacingPolicy(retry_max_s=1.0)
 Denied = tuple[str, str]
 """The code and subject of a not-enforced finding (`Operation.denied`)."""
 
-_ALL, _EGRESS, _INGRESS = "not-enforced", "not-enforced-egress", "not-enforced-ingress"
+_ALL = "not-enforced"
+_EGRESS = "not-enforced-egress"
+_INGRESS = "not-enforced-ingress"
 
 Reason = tuple[str, str, str]
 """The affected object, the cause and a hint."""

@@ -174,7 +174,8 @@ class BackendRunner:
 
     async def reconcile(self, desired: DesiredState) -> ApplyResult:
         """Bring the backend to `desired`, repairing any drift. Return what was written and what failed."""
-        must_observe, self._must_observe = self._must_observe, False
+        must_observe = self._must_observe
+        self._must_observe = False
         result = ApplyResult()
         try:
             async with self._lock, asyncio.timeout(DEADLINE_S) as deadline:
@@ -226,7 +227,8 @@ class BackendRunner:
 
     def view(self) -> BackendView:
         """Return the backend's status."""
-        pending, stats = self._convergence.pending, self._convergence.stats
+        pending = self._convergence.pending
+        stats = self._convergence.stats
         return BackendView(
             name=self.backend.name,
             state=self._state(),

@@ -60,7 +60,8 @@ class Succession:
 
     def findings(self) -> tuple[Finding, ...]:
         """Report the disabled backends that still enforce, or that no backend can run."""
-        choice, runners = self._backends.choice, self._backends.runners
+        choice = self._backends.choice
+        runners = self._backends.runners
         if self._is_replaced():
             return ()
         if all(runner.cannot_run for runner in runners.values()):

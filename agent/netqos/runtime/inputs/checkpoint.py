@@ -139,8 +139,12 @@ class CheckpointWriter:
 
     async def run(self) -> None:
         """Save changed state at every poll, until cancelled."""
-        clock, reconciler, checkpoints = self._parts.clock, self._parts.reconciler, self._parts.checkpoints
-        last_good, limits, resynced_s = None, None, clock.monotonic()
+        clock = self._parts.clock
+        reconciler = self._parts.reconciler
+        checkpoints = self._parts.checkpoints
+        last_good = None
+        limits = None
+        resynced_s = clock.monotonic()
         retried_s = resynced_s
         if not reconciler.passes:
             await reconciler.first_pass.wait()  # it may make the policy final
@@ -150,7 +154,9 @@ class CheckpointWriter:
                 await self._write(self._parts.state.retry)
             is_resync_due = clock.monotonic() - resynced_s >= RESYNC_S
             if is_resync_due:
-                last_good, limits, resynced_s = None, None, clock.monotonic()
+                last_good = None
+                limits = None
+                resynced_s = clock.monotonic()
                 await self._write(self._save_configuration)
                 await self._write(checkpoints.overrides.save, tuple(reconciler.overrides.active().values()))
                 await self._write(reconciler.backend_set.save)

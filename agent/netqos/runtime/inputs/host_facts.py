@@ -33,7 +33,8 @@ class HostFacts:
         self._survey = NodeSurvey(name)
         self._clock = clock
         try:
-            self._links, scanner = LinkTracker(), CoexistenceScanner()
+            self._links = LinkTracker()
+            scanner = CoexistenceScanner()
         except OSError as problem:
             raise Unsupported(
                 f"the links of this network namespace cannot be read: {problem.strerror}",

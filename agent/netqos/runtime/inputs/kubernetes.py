@@ -143,7 +143,8 @@ class KubeSources:
 
     def start(self, inputs: Inputs) -> None:
         """Start the threads that update `inputs`."""
-        self._inputs, self._loop = inputs, asyncio.get_running_loop()
+        self._inputs = inputs
+        self._loop = asyncio.get_running_loop()
         for thread in self._threads():
             thread.start()
         self._thread.start()
@@ -190,7 +191,8 @@ class KubeSources:
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the findings about the Node, the NodeSLO, the sources, and failed writes to the API server."""
-        snapshot, states = self._snapshot, self._feeds.states()
+        snapshot = self._snapshot
+        states = self._feeds.states()
         slo_state = states["nodeslo"]
         has_crd = not slo_state.detail or slo_state.freshness is not Freshness.FRESH
         return (
@@ -264,7 +266,8 @@ class KubeSources:
         A source that has not delivered leaves its saved value in place. So does an empty result while the Node is
         unknown.
         """
-        inputs, snapshot = self._inputs, self._snapshot
+        inputs = self._inputs
+        snapshot = self._snapshot
         if inputs is None or self._stopped.is_set():
             return
         policy = snapshot.slo.policy if snapshot.slo is not None else None

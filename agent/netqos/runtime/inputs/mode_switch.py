@@ -56,7 +56,8 @@ class ModeSwitch:
             labelled = _MODES.get(self._label.lower())
             self.mode, self.source = (labelled, LABEL) if labelled else (self.mode, KEPT)
         elif label is not None or self.source == FILE:
-            self.mode, self.source = configured, FILE
+            self.mode = configured
+            self.source = FILE
 
     def commit(self) -> None:
         """Save and log a new choice. Call this before acting on it, so that a crash cannot undo a switch."""

@@ -27,11 +27,13 @@ class BaselineTracker:
 
     def step(self, composed: Composition, direction: Direction, window: Window) -> LimitChange | None:
         """Process a window of all uplinks. Return the change of the total, if any."""
-        policy, before = baseline_policy(composed, direction), self._states.pop(direction, None)
+        policy = baseline_policy(composed, direction)
+        before = self._states.pop(direction, None)
         reason: Reason | None
         if before is not None and policy is not None and before.policy.floor_bps == policy.floor_bps:
             after, reason = baseline.step(replace(before, policy=policy), window)
-            self._states[direction], after_bps = after, after.applied_bps
+            self._states[direction] = after
+            after_bps = after.applied_bps
         else:
             if policy is not None:
                 self._states[direction] = BaselineState(policy=policy)

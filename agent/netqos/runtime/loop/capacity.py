@@ -113,9 +113,11 @@ class CapacityMonitor:
         self, composed: Composition, counters: Counters, loads: Sequence[UplinkLoad] = ()
     ) -> None:
         """Process one window for each unit and publish the limits."""
-        desired, self._composition = composed.desired, composed
+        desired = composed.desired
+        self._composition = composed
         losses = await self._losses.read(desired, counters, limited_by_cni=_limited_by_cni(composed))
-        now_s, settings = self._clock.monotonic(), self._settings.value
+        now_s = self._clock.monotonic()
+        settings = self._settings.value
         self._take_ticks()
         self._update_policies(desired, settings)
         self._full = {
@@ -203,7 +205,8 @@ class CapacityMonitor:
         """Describe where the unit's total is configured; None before the first window."""
         if self._composition is None:
             return None
-        desired, settings = self._composition.desired, self._settings.value
+        desired = self._composition.desired
+        settings = self._settings.value
         total_bps = self._policies[unit].total_bps
         bands = scale_bands(desired.directions[unit.direction], total_bps)
         return TotalSetting(

@@ -43,7 +43,8 @@ class TickStatistics:
     def figures(self) -> TickStats:
         """Compute the percentiles over the recorded ticks."""
         filled = min(self.ticks, MAX_TICKS)
-        late, took = sorted(self._late[:filled]), sorted(self._took[:filled])
+        late = sorted(self._late[:filled])
+        took = sorted(self._took[:filled])
         return TickStats(
             late_p99_s=_percentile(late, 0.99),
             late_max_s=late[-1] if late else 0.0,

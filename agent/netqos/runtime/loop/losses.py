@@ -46,7 +46,8 @@ class LossTracker:
     async def arm(self, uplinks: Sequence[IfName], counters: Counters) -> None:
         """Count losses on these uplinks from now on. An empty list stops counting."""
         if uplinks and not self._is_created:
-            self._counter, self._is_created = self._create_counter(), True
+            self._counter = self._create_counter()
+            self._is_created = True
         if self._counter is None:
             return
         if not uplinks or not self._counter.arm(uplinks):
@@ -72,7 +73,8 @@ class LossTracker:
             for address, count in by_address.items():
                 if address in owner:
                     reports[owner[address], direction] += count
-        before, leaves = self._reading, await counters()
+        before = self._reading
+        leaves = await counters()
         now = self._reading = _Reading(
             leaves=leaves, reports=reports, moved=increases(before.leaves, leaves, with_new=True)
         )
@@ -113,7 +115,10 @@ def _losses(
     queued = {
         key for key, moved in active.items() if moved.backlog_bytes or 2 * moved.delays >= moved.sent_packets
     }
-    reports, packets, workloads, losing_bytes = [0, 0, 0], [0, 0, 0], 0, 0
+    reports = [0, 0, 0]
+    packets = [0, 0, 0]
+    workloads = 0
+    losing_bytes = 0
     reports_by_namespace: Counter[str] = Counter()
     packets_by_namespace: Counter[tuple[str, Level]] = Counter()
     for key, moved in active.items():
@@ -121,7 +126,8 @@ def _losses(
         if moved.drops or before.moved.get(key, moved).drops or pod is None:
             continue
         new = now.reports[key] - before.reports[key]
-        level, namespace = pod.level, pod.name.partition("/")[0]
+        level = pod.level
+        namespace = pod.name.partition("/")[0]
         reports_by_namespace[namespace] += new
         packets_by_namespace[namespace, level] += moved.sent_packets
         reports[level.value] += new

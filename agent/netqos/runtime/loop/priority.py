@@ -65,8 +65,10 @@ class RealtimePriority:
             self._disable(0.0)
 
     def _enable(self, now_s: float, cpu_s: float) -> None:
-        problem, is_first = self._enable_realtime(), self._window == (0.0, 0.0)
-        self._is_realtime, self._is_refused = not problem, bool(problem)
+        problem = self._enable_realtime()
+        is_first = self._window == (0.0, 0.0)
+        self._is_realtime = not problem
+        self._is_refused = bool(problem)
         self._window = (now_s, cpu_s)
         if is_first:
             self._on_first_attempt(problem)
@@ -80,4 +82,5 @@ class RealtimePriority:
     def _disable(self, until_s: float) -> None:
         if self._is_realtime:
             self._disable_realtime()
-            self._is_realtime, self._suspended_until_s = False, until_s
+            self._is_realtime = False
+            self._suspended_until_s = until_s

@@ -148,7 +148,8 @@ class FastLoop:
 
     def _tick(self) -> None:
         with self._lock:
-            started_s, due_s = time.monotonic(), self._controller.next_s
+            started_s = time.monotonic()
+            due_s = self._controller.next_s
             try:
                 decided = self._controller.tick(
                     started_s,
@@ -164,7 +165,8 @@ class FastLoop:
             if decided is None:
                 return
             self._last_tick_s = started_s
-        late_s, took_s = started_s - due_s, time.monotonic() - started_s
+        late_s = started_s - due_s
+        took_s = time.monotonic() - started_s
         self.statistics.add(late_s=late_s, took_s=took_s)
         self.history.add(decided)
         self._on_tick(decided, late_s, took_s)

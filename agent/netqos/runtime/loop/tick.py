@@ -98,7 +98,8 @@ class Controller:
 
     def attach(self, attachment: Attachment, now_s: float) -> None:
         """Use this fast path from now on, and make every unit due at once."""
-        path, policies = attachment.path, attachment.policies
+        path = attachment.path
+        policies = attachment.policies
         states = {unit: self._resume(path, unit, policy) for unit, policy in policies.items()}
         self._state = Steering(states=states, sharing=self._state.sharing)
         self._schedule = Schedule(policies, now_s)
@@ -137,7 +138,8 @@ class Controller:
         Headroom is taken only for bystanders. It outlasts a pause only if they need not be the ones that burst.
         In `suspect_directions`, single ticks must show whether the path is slower than the total.
         """
-        attachment, due = self.attachment, self._schedule.due(now_s)
+        attachment = self.attachment
+        due = self._schedule.due(now_s)
         if attachment is None or not due:
             return None
         policies = self._without_headroom
@@ -185,7 +187,8 @@ class Controller:
     def _run_round(
         self, path: FastPath, policies: Mapping[Unit, LoopPolicy], units: Sequence[Unit]
     ) -> tuple[DecisionContext, ...]:
-        before, samples = self._state, path.sample(units)
+        before = self._state
+        samples = path.sample(units)
         after, decisions = decide(before, samples, policies)
         self._state = after
         decided = decision_contexts(decisions, policies, after.states)

@@ -34,7 +34,8 @@ class UplinkMeter:
             traffic = await read(uplink.index for uplink in capacities)
         except READ_ERRORS:
             return []
-        before, elapsed_s = self._received, self._monotonic() - self._read_s
+        before = self._received
+        elapsed_s = self._monotonic() - self._read_s
         self._received = {index: received[0] for index, (received, _sent) in traffic.items()}
         self._read_s += elapsed_s
         measured = before.keys() & self._received.keys()

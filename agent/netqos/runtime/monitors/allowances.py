@@ -56,7 +56,8 @@ class AllowanceMonitor(Monitor):
 
     async def update(self, devices: Iterable[str]) -> None:
         """Take one reading of these devices."""
-        before, self.packets = self.packets, await self._read_packets(devices)
+        before = self.packets
+        self.packets = await self._read_packets(devices)
         self._rises = {
             key: (*self._rises.get(key, ()), count > before.get(key, count))[-READINGS:]
             for key, count in self.packets.items()

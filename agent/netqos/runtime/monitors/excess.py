@@ -42,8 +42,11 @@ class ExcessMonitor(Monitor):
         if composition is None or now is None:
             self.reset()
             return INTERVAL_S
-        last, self._last, desired = self._last, now, composition.desired
-        earlier_ceilings, self._ceilings = self._ceilings, _applied_ceilings(sources)
+        last = self._last
+        self._last = now
+        desired = composition.desired
+        earlier_ceilings = self._ceilings
+        self._ceilings = _applied_ceilings(sources)
         if last is None or now.at_s <= last.at_s:
             return INTERVAL_S
         ceilings = {key: max(bps, earlier_ceilings.get(key, 0)) for key, bps in self._ceilings.items()}

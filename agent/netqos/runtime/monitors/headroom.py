@@ -33,7 +33,8 @@ class HeadroomMonitor(Monitor):
 
     async def check(self, sources: Sources) -> float:
         """Check the control loops' latest decisions, and the latest interval if it is new."""
-        contexts, before = sources.decisions(Direction.RX), self._bystanders
+        contexts = sources.decisions(Direction.RX)
+        before = self._bystanders
         is_contended = any(context.decision.contention for context in contexts)
         is_on = sources.reconciler.inputs.settings.value.loop.ingress_headroom > 0
         if is_on and is_contended and self._awaits_reading(sources.clock.monotonic()):
@@ -43,7 +44,8 @@ class HeadroomMonitor(Monitor):
             self._bystanders = bystanders.step(
                 before, interval.end_s, interval.uses.rx, is_contended=is_contended
             )
-        bulk, is_present = self._bystanders.bulk_at_s.keys(), self._bystanders.is_present
+        bulk = self._bystanders.bulk_at_s.keys()
+        is_present = self._bystanders.is_present
         self._controls.set_headroom(
             has_bystanders=is_present,
             has_several_receivers=self._bystanders.has_several_receivers,

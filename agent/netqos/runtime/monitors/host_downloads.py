@@ -82,7 +82,8 @@ class DownloadsMonitor(Monitor):
         """Update the finding."""
         setting = configured_level(view), ports(view)
         if self._setting not in {None, setting}:  # the seconds under the old setting prove nothing
-            self._configured_s, self._reported = view.now_s, None
+            self._configured_s = view.now_s
+            self._reported = None
         self._setting = setting
         is_relevant = Enforcement(view).levels(Direction.RX).by
         self._reported = self._select(view) if is_relevant else None
@@ -115,14 +116,17 @@ def _is_downloading(mean: Mean, policy: LoopPolicy) -> bool:
 def _shortages(means: Sequence[Mean], policy: LoopPolicy) -> Iterator[_Shortage]:
     """Yield the active levels under their guarantees, for each run of seconds in which downloads filled the link."""
     for start in range(len(means) - _MEANS + 1):
-        earlier, during, later = means[:start], means[start : start + _MEANS], means[start + _MEANS :]
+        earlier = means[:start]
+        during = means[start : start + _MEANS]
+        later = means[start + _MEANS :]
         load_bps = median(sum(mean.rates_bps) + mean.host_bps + mean.headroom_bps for mean in during)
         if load_bps < _FULL * policy.total_bps or not all(_is_downloading(mean, policy) for mean in during):
             continue
         quiet = (_quiet_seconds(earlier[::-1], policy), _quiet_seconds(later, policy))
         for level in Level:
             guarantee_bps = policy.bands[level].guarantee_bps
-            rates, clear_bps = [mean.rates_bps[level] for mean in during], _CLEAR * guarantee_bps
+            rates = [mean.rates_bps[level] for mean in during]
+            clear_bps = _CLEAR * guarantee_bps
             if min(rates) < _ACTIVE * guarantee_bps or max(rates) >= MET_FRACTION * guarantee_bps:
                 continue
             is_proven = all(_is_queued(level, mean) for mean in during) or any(

@@ -81,7 +81,8 @@ class Monitors:
                     get_logger("netqos.daemon").exception("monitor-failed", monitor=name)
                     self._failures[name] = _failure(name, problem)
                 monitor.reset()
-                pause_s, failed_s = RETRY_S, sources.clock.monotonic()
+                pause_s = RETRY_S
+                failed_s = sources.clock.monotonic()
             if sources.clock.monotonic() - failed_s >= SHOWN_S:
                 self._failures.pop(name, None)
             is_on_grid = pause_s % GRID_S == 0

@@ -42,7 +42,8 @@ class SustainedMonitor(Monitor):
         composition = sources.reconciler.composition
         uplinks = composition.desired.uplinks if composition is not None else ()
         traffic = await sources.counters.links(uplink.index for uplink in uplinks if uplink.index > 0)
-        now_s, setup = sources.clock.monotonic(), (sources.reconciler.mode.is_observing, set(traffic))
+        now_s = sources.clock.monotonic()
+        setup = (sources.reconciler.mode.is_observing, set(traffic))
         if setup != self._setup:
             self.reset()
         elif present := [uplink for uplink in uplinks if uplink.index in traffic]:
@@ -55,7 +56,9 @@ class SustainedMonitor(Monitor):
                 tx=stepped(self.links.tx, is_sent=True), rx=stepped(self.links.rx, is_sent=False)
             )
             self._note_reached(sources.clock.wall())
-        self._setup, self._last, self._last_s = setup, traffic, now_s
+        self._setup = setup
+        self._last = traffic
+        self._last_s = now_s
         return INTERVAL_S
 
     def _note_reached(self, wall_s: float) -> None:
@@ -70,6 +73,7 @@ class SustainedMonitor(Monitor):
         }
 
     def _bits(self, uplink: DesiredUplink, traffic: Mapping[int, LinkTraffic], *, is_sent: bool) -> int:
-        before, now = self._last[uplink.index][is_sent], traffic[uplink.index][is_sent]
+        before = self._last[uplink.index][is_sent]
+        now = traffic[uplink.index][is_sent]
         counted_bytes, packets = map(counter_increase, before, now)
         return 8 * wire_bytes(counted_bytes, packets, mtu=uplink.mtu)

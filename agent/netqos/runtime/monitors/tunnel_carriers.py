@@ -41,7 +41,8 @@ class TunnelCarrierMonitor(Monitor):
         if desired is None or desired.directions.rx.levels is None or not _tun_devices(desired):
             self.reset()
             return INTERVAL_S
-        last, now = self._last, await sources.counters.get(INTERVAL_S / 2, with_devices=True)
+        last = self._last
+        now = await sources.counters.get(INTERVAL_S / 2, with_devices=True)
         self._last = now
         if last is not None and now is not None:
             self._streaks = _DEBOUNCE.step(

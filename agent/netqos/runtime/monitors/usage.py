@@ -63,7 +63,8 @@ class UsageMonitor(Monitor):
         last = self._last
         if last is not None and sources.clock.monotonic() - last.at_s < max_age_s:
             return
-        reading, composition = await sources.counters.get(_MAX_AGE_S), sources.reconciler.composition
+        reading = await sources.counters.get(_MAX_AGE_S)
+        composition = sources.reconciler.composition
         if reading is None or composition is None or last is not self._last:
             return
         if sources.reconciler.mode.is_observing != self._is_observing:
@@ -82,7 +83,9 @@ class UsageMonitor(Monitor):
         return self.history if is_observing == self._is_observing else History()
 
     def _start_mode(self, *, is_observing: bool) -> None:
-        self.history, self.observation, self.findings = History(), Observation(), ()
+        self.history = History()
+        self.observation = Observation()
+        self.findings = ()
         self._is_observing = is_observing
         self._last = None
         self._crowds: dict[Direction, Crowd | None] = dict.fromkeys(Direction)
@@ -98,7 +101,8 @@ class UsageMonitor(Monitor):
     def _add(
         self, composition: Composition, last: Reading, now: Reading, links: Mapping[Direction, Link]
     ) -> None:
-        desired, moved = composition.desired, now.since(last)
+        desired = composition.desired
+        moved = now.since(last)
         tx, rx = (
             record.uses(desired, direction, moved, now.at_s - last.at_s, link=links[direction])
             for direction in Direction
@@ -125,12 +129,14 @@ class UsageMonitor(Monitor):
         self, composition: Composition, last: DeviceReading, now: DeviceReading
     ) -> dict[Direction, Link]:
         moved = PerDirection(tx=_moved(last, now, is_egress=True), rx=_moved(last, now, is_egress=False))
-        earlier, links = self.observation, {}
+        earlier = self.observation
+        links = {}
         self.observation = observation.step(
             earlier, composition.desired, moved, now.at_s - last.at_s, baseline_bps=composition.baseline_bps
         )
         for direction in Direction:
-            old, new = earlier.links[direction], self.observation.links[direction]
+            old = earlier.links[direction]
+            new = self.observation.links[direction]
             links[direction] = Link(new.full_s > old.full_s, new.rates_bps, observed_bps=sum(new.rates_bps))
             for level in Level:
                 self._rates.add_bytes(direction, level, new.sent_bytes[level] - old.sent_bytes[level])

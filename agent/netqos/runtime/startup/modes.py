@@ -30,7 +30,9 @@ from netqos.sources.last_good import Reader, read_settings
 from netqos.status.findings.repeats import merge_subjects
 from netqos.telemetry.logs import quiet_log
 
-DONE, FAILED, REJECTED = 0, 1, 5
+DONE = 0
+FAILED = 1
+REJECTED = 5
 
 Outcome = tuple[int, str]
 
@@ -107,7 +109,8 @@ def _dry_run_result(
 
 def _scope(composition: Composition) -> str:
     """Name the uplinks, the totals and the number of pods and workloads that the changes are for."""
-    desired, totals = composition.desired, []
+    desired = composition.desired
+    totals = []
     for direction in Direction:
         bps = desired.directions[direction].total_bps
         totals.append(f"{direction.pod_word} {format_bandwidth(bps) if bps else 'unknown'}")
@@ -205,7 +208,8 @@ def _has_no_error(findings: Iterable[Finding]) -> bool:
 
 def _plan_lines(plan: Plan) -> list[str]:
     return [
-        f"{plan.backend}: {operation.verb.value} {operation.subject}{': ' + operation.detail if operation.detail else ''}"
+        f"{plan.backend}: {operation.verb.value} {operation.subject}"
+        f"{': ' + operation.detail if operation.detail else ''}"
         for operation in plan.operations
     ]
 

@@ -178,7 +178,8 @@ class Supervisor:
             await self._shut_down()
 
     def _start(self, tasks: asyncio.TaskGroup) -> None:
-        parts, settings = self._parts, self._snapshot.value.settings
+        parts = self._parts
+        settings = self._snapshot.value.settings
         clock = parts.clock
         tasks.create_task(self._wait_for_stop(), name="stop")
         tasks.create_task(parts.reconciler.run(), name="reconciler")
@@ -246,7 +247,8 @@ class Supervisor:
         raise _Stop
 
     async def _estimate_capacity(self) -> None:
-        reconciler, capacity = self._parts.reconciler, self._parts.capacity
+        reconciler = self._parts.reconciler
+        capacity = self._parts.capacity
 
         async def leaves() -> Leaves:
             reading = await self._counters.get(0)  # local drops must not be older than the loss reports
@@ -327,7 +329,8 @@ class Supervisor:
     def _extra_findings(self) -> tuple[Finding, ...]:
         metrics = (self._metrics_finding,) if self._metrics_finding is not None else ()
         kube = self._kube.findings() if self._kube is not None else ()
-        paths, state = self._parts.capacity.findings(), self._parts.state.findings
+        paths = self._parts.capacity.findings()
+        state = self._parts.state.findings
         monitors = self._monitors.findings()
         return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths, *monitors)
 

@@ -72,7 +72,8 @@ def _fallback_capacity_warnings(settings: Settings) -> Iterator[Finding]:
 def validate_policy(settings: Settings) -> Iterator[Issue]:
     """Yield the engine's objections to the policy, each at the key that set the amount."""
     for policy_problem in policy_problems(settings):
-        level, bound = policy_problem.problem.level, policy_problem.problem.bound
+        level = policy_problem.problem.level
+        bound = policy_problem.problem.bound
         place = settings.places.get((level, policy_problem.direction, bound))
         path = levels_path(level, policy_problem.direction, bound) if place is None else place.path
         yield Issue(

@@ -84,8 +84,11 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
     With Kubernetes on, the saved NodeSLO and bandwidth annotation apply until their sources deliver.
     """
     state = StateFolder(Path(settings.paths.state), log=get_logger("netqos.state").warning)
-    checkpoints, recorder, wake = AgentCheckpoints(state), Recorder(), Wake()
-    name, saved = node_name(settings), checkpoints.last_good.load()
+    checkpoints = AgentCheckpoints(state)
+    recorder = Recorder()
+    wake = Wake()
+    name = node_name(settings)
+    saved = checkpoints.last_good.load()
     uses_kubernetes = settings.kubernetes.enable is Toggle.ON
     inputs = Inputs(
         wake=wake,

@@ -46,7 +46,8 @@ def baseline_finding(direction: Direction, limit_bps: int, policy: PathPolicy) -
 
 def plateau_finding(direction: Direction, plateau: Plateau, *, total_bps: int) -> Finding:
     """Report a plateau that may as well be the path of a single pod."""
-    rate, total = format_bandwidth(rounded(plateau.rate_bps)), format_bandwidth(total_bps)
+    rate = format_bandwidth(rounded(plateau.rate_bps))
+    total = format_bandwidth(total_bps)
     where, hint = (
         (", near the baseline,", "set the total to the baseline, or give L2 a ceiling below it")
         if plateau.is_at_baseline

@@ -258,9 +258,12 @@ def _rule(number: int, rule: Rule, direction: Direction, not_enforced: str) -> s
 
 
 def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) -> schema.LimitWire:
-    limit, verdict = pod_view.limits[direction], enforcement.limit(pod_view, direction)
-    view, key = enforcement.view, (pod_view.uid, direction)
-    usage, cause = view.usage, view.usage.cause(key)
+    limit = pod_view.limits[direction]
+    verdict = enforcement.limit(pod_view, direction)
+    view = enforcement.view
+    key = (pod_view.uid, direction)
+    usage = view.usage
+    cause = view.usage.cause(key)
     can_wait = (limit.bps or pod_view.packet_rates[direction].value) and not view.observation
     return schema.LimitWire(
         packet_rate=pod_view.packet_rates[direction].value,

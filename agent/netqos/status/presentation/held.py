@@ -79,7 +79,8 @@ def _sentence(view: AgentView, pod: PodView, direction: Direction, cause: Cause)
 
 
 def _shared_limit(view: AgentView, pod: PodView, direction: Direction) -> str:
-    uses, pods = view.usage.latest.uses[direction], view.composition.pods if view.composition else ()
+    uses = view.usage.latest.uses[direction]
+    pods = view.composition.pods if view.composition else ()
     others_bps = sum(
         uses[other.uid].rate_bps
         for other in pods
@@ -91,7 +92,8 @@ def _shared_limit(view: AgentView, pod: PodView, direction: Direction) -> str:
 
 def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
     desired = view.composition.desired if view.composition else NOTHING
-    uses, node = view.usage.latest.uses[direction], desired.directions[direction]
+    uses = view.usage.latest.uses[direction]
+    node = desired.directions[direction]
     users = [
         user
         for user in _users(view, desired, pod, direction)

@@ -17,7 +17,8 @@ SCOPE = (
 
 def describe(view: AgentView) -> schema.ObservationWire | None:
     """Convert the snapshot's observation; None unless the agent observes."""
-    observation, composition = view.observation, view.composition
+    observation = view.observation
+    composition = view.composition
     if observation is None or composition is None:
         return None
     unmeasured = [pod for pod in composition.pods if pod.uid not in observation.measured]

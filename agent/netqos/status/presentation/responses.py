@@ -88,7 +88,8 @@ def directions(view: AgentView) -> dict[schema.NodeDirection, schema.DirectionWi
 
 
 def _host_downloads(view: AgentView) -> schema.HostDownloadsWire:
-    level, verdict = host_ingress.configured_level(view), Enforcement(view).downloads()
+    level = host_ingress.configured_level(view)
+    verdict = Enforcement(view).downloads()
     return schema.HostDownloadsWire(
         level=convert.level_name(level) if level else None,
         enforced_by=list(verdict.by),
@@ -139,7 +140,8 @@ def _level(
     enforced: bool,
 ) -> schema.LevelWire:
     """Describe one level. Rates and current ceilings are summed over the direction's devices."""
-    composition, means = view.composition, [view.rates.around(explained.decision) for explained in latest]
+    composition = view.composition
+    means = [view.rates.around(explained.decision) for explained in latest]
     desired = composition.desired.directions[direction] if composition is not None else None
     band = desired.levels[level] if desired is not None and desired.levels is not None else None
     observed_bps = view.observation.links[direction].rates_bps[level] if view.observation else 0
@@ -211,7 +213,8 @@ def _backend(backend: BackendView, moment: Moment, findings: Findings) -> schema
 
 
 def _loop(view: AgentView, moment: Moment) -> schema.LoopWire:
-    loop, figures = view.loop, view.loop.figures()
+    loop = view.loop
+    figures = view.loop.figures()
     return schema.LoopWire(
         ticks=loop.ticks,
         writes=loop.writes,
@@ -323,8 +326,10 @@ def _feature_status(
 
 
 def _level_now(view: AgentView, pod: PodView, reasoned: ExplainedDecision) -> schema.LevelNowWire:
-    decision, why = reasoned.decision, reasoned.why
-    guarantees, mean = decision.guarantees_bps, view.rates.around(decision)
+    decision = reasoned.decision
+    why = reasoned.why
+    guarantees = decision.guarantees_bps
+    mean = view.rates.around(decision)
     if guarantees is None and view.composition is not None:
         levels = view.composition.desired.directions[decision.unit.direction].levels
         guarantees = levels.map(lambda band: band.guarantee_bps) if levels is not None else None

@@ -43,7 +43,8 @@ def describe_direction(why: Reasons, mean: Mean) -> str:
 
 def describe_load(why: ContentionReason, mean: Mean) -> str:
     """Describe the load, such as `contention for 3s: 970M of 1G used, 97% (1s mean), threshold 95%`."""
-    used_bps, total_bps = sum(mean.rates_bps), (mean.room_bps - mean.headroom_bps) or why.total_bps
+    used_bps = sum(mean.rates_bps)
+    total_bps = (mean.room_bps - mean.headroom_bps) or why.total_bps
     if used_bps <= total_bps * (1 + BURST_ALLOWANCE):
         used_bps = min(used_bps, total_bps)
     averaged = replace(why, used_bps=used_bps, total_bps=total_bps)
@@ -73,7 +74,8 @@ def _reservation(level: Level, why: LevelReason) -> str:
     One below the guarantee is that level's rate in a recent tick, and is not shown. The loop cannot see whether such a
     level needs more; `netqos.status.findings.guarantees` checks that.
     """
-    kept_bps, guarantee_bps = why.kept_bps[level], why.guarantees_bps[level]
+    kept_bps = why.kept_bps[level]
+    guarantee_bps = why.guarantees_bps[level]
     if kept_bps > guarantee_bps:
         return f"{level.name} gets {format_rate(kept_bps)}"
     if not guarantee_bps:

@@ -30,7 +30,9 @@ class HostRate:
         readings = tuple(self._readings)
         if not readings or now_s - readings[-1][0] > _STALE_S:
             return None
-        start_s, seconds, unshaped_bytes = readings[-1][0] - window_s, 0.0, 0
+        start_s = readings[-1][0] - window_s
+        seconds = 0.0
+        unshaped_bytes = 0
         for (before_s, received_before, shaped_before), (at_s, received, shaped) in pairwise(readings):
             # A counter that went back belongs to a recreated device or class.
             if at_s > start_s and received >= received_before and shaped >= shaped_before:

@@ -142,7 +142,8 @@ class _Buckets:
     def add(
         self, decision: Decision, policy: LoopPolicy, max_buckets: int, *, is_unenforced: bool, host_bps: int
     ) -> None:
-        sums, seconds = self._sums, decision.elapsed_s
+        sums = self._sums
+        seconds = decision.elapsed_s
         if not sums or sums[-_WIDTH] >= BUCKET_S or abs(decision.at_s - seconds - self.ends_s[-1]) > BUCKET_S:
             if len(self.ends_s) >= max_buckets:
                 dropped = max_buckets // 32

@@ -43,7 +43,8 @@ class EdgeTotals:
 
     def add(self, now: EdgeReading) -> None:
         """Add the traffic since the last reading."""
-        last, self._last = self._last or now, now
+        last = self._last or now
+        self._last = now
         redirected = max(0, now.mirred - last.mirred) + max(0, now.forwarded - last.forwarded)
         redirected = max(0, redirected - max(0, now.beside_total - last.beside_total))
         # nftables counts one set of headers for a GRO packet. HTB counts them all, but not the packets that it drops.

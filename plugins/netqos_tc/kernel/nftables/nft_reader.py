@@ -99,7 +99,9 @@ class TableReader:
 
     def decode(self, dump: TableDump) -> dict[Key, Spec]:
         """Decode the table, its sets, the pods' rules and the elements."""
-        sets, chains, jumps = _named_sets(dump.sets), _chains(dump.chains), _jumps(dump.jumps)
+        sets = _named_sets(dump.sets)
+        chains = _chains(dump.chains)
+        jumps = _jumps(dump.jumps)
         rules = self.digests.read(dump.rules)
         specs: dict[Key, Spec] = {}
         frame = _table_spec(sets, chains, rules, dormant=dump.is_dormant)

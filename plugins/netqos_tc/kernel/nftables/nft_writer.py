@@ -41,7 +41,8 @@ class TableWriter:
         self._outcome.add(job, None)
 
     async def _write_main(self, before: Spec | None, after: Spec | None) -> None:
-        runner, digests = self._tools.nft(), self._tools.digests
+        runner = self._tools.nft()
+        digests = self._tools.digests
         if isinstance(after, TableSpec):
             if not isinstance(before, TableSpec):
                 runner.run(script.table_script(after))
@@ -60,7 +61,8 @@ class TableWriter:
         A map that is declared again gets its elements back in the same transaction. Those that nft syntax cannot
         express follow at once; if the kernel rejects them, the next pass adds them.
         """
-        reader, renewed = self._tools.reader.table, before.outdated_maps & after.maps
+        reader = self._tools.reader.table
+        renewed = before.outdated_maps & after.maps
         elements: dict[ElementKey, ElementSpec] = {}
         for which in ElementMap:
             elements |= await reader.elements(which) if which.value in renewed else {}

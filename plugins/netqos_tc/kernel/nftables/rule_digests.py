@@ -74,12 +74,14 @@ class RuleDigests:
 
     def _update(self, known: Mapping[str, Mapping[str, str]]) -> None:
         if known != self._known:
-            self._known, self._is_saved = known, False
+            self._known = known
+            self._is_saved = False
 
     def _verified(self, message: Message, seen: dict[str, dict[str, str]]) -> RuleSpec:
         """Decode a rule, and record in `seen` the digest that it had when it was first read."""
         rule, expressions = nft.read_rule(nft.without_counts(message))
-        comment, content = _digest(rule.comment.encode()), _digest(expressions)
+        comment = _digest(rule.comment.encode())
+        content = _digest(expressions)
         first = self._known.get(rule.chain, {}).get(comment, content)
         first = seen.setdefault(rule.chain, {}).setdefault(comment, first)
         return rule if content == first else replace(rule, comment="")

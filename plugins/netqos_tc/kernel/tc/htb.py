@@ -174,7 +174,8 @@ def read_root_spec(root: Qdisc) -> RootSpec:
 def read_class(message: Message) -> HtbClass:
     """Decode a class of a managed tree. The kernel reports the parent of a top-level class as PARENT_ROOT."""
     _family, ifindex, handle, parent, _info = tc.TCMSG.unpack_from(message.body)
-    parts, minor = attributes(message.body, tc.TCMSG.size), minor_of(handle)
+    parts = attributes(message.body, tc.TCMSG.size)
+    minor = minor_of(handle)
     if parent == PARENT_ROOT:
         parent = kind_on(ifindex).root
     spec = _read_htb_options(parts[tc.TCA_OPTIONS], parent, is_inner=minor in INNER)

@@ -212,12 +212,14 @@ def _encode_redirect(spec: RedirectSpec, program: int, action_index: int) -> tup
 def _read_filter(entry: Filter) -> RedirectSpec:
     """Decode a redirect. Any filter that netqos would not have created gets the target -1."""
     unrecognized = RedirectSpec(target=-1, owns_hook=False)
-    spec, uses_bpf = htb.filter_spec(entry), entry.program == _PROGRAM_NAME
+    spec = htb.filter_spec(entry)
+    uses_bpf = entry.program == _PROGRAM_NAME
     if spec is None or spec.protocol != tc.ALL_PROTOCOLS or len(entry.actions) != 1:
         return unrecognized
     if not uses_bpf and (spec.kind, spec.matches) != ("u32", _MATCH_ALL):
         return unrecognized
-    cookie, mirred = entry.actions[0].cookie, entry.actions[0].mirred
+    cookie = entry.actions[0].cookie
+    mirred = entry.actions[0].mirred
     owns_hook = cookie == _COOKIES[True]
     if cookie not in _COOKIES.values() or mirred is None:
         return unrecognized

@@ -27,10 +27,13 @@ def problems(settings: Settings) -> list[tuple[str, str]]:
     """Return the level, direction, bound and message of each problem."""
     return [
         (
-            f"{policy_problem.problem.level.name} {policy_problem.direction.value} {policy_problem.problem.bound.value if policy_problem.problem.bound else None}",
-            policy_problem.problem.message,
+            (
+                f"{violation.problem.level.name} {violation.direction.value} "
+                f"{violation.problem.bound.value if violation.problem.bound else None}"
+            ),
+            violation.problem.message,
         )
-        for policy_problem in policy_problems(settings)
+        for violation in policy_problems(settings)
     ]
 
 
@@ -99,8 +102,8 @@ def test_validation_agrees_with_compose_for_any_policy(
     total: PerDirection[int | None] = PerDirection(tx=10**9, rx=7 * 10**8)
     settings = replace(Settings(), policy=policy, bandwidth=total)
     reported = {
-        f"policy {policy_problem.problem.level.name} {policy_problem.direction.value}"
-        for policy_problem in policy_problems(settings)
+        f"policy {violation.problem.level.name} {violation.direction.value}"
+        for violation in policy_problems(settings)
     }
     at_run_time = {
         finding.subject

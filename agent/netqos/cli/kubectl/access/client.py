@@ -166,7 +166,8 @@ class Kubectl:
 
     def not_ready(self, agent: Json, kind: type[Problem] = Problem) -> Problem:
         """Return the error for an agent that is not ready. Only the hint names the pod, so nodes share the message."""
-        container, ended = _container_status(agent), _last_exit(agent)
+        container = _container_status(agent)
+        ended = _last_exit(agent)
         reason = text(container, "state", "waiting", "reason") or text(
             container, "state", "terminated", "reason"
         )
@@ -191,7 +192,8 @@ class Kubectl:
                 # In a crash loop, the container runs for moments and the pod's status lags behind.
                 # The failure of `exec` then says nothing about the cause.
                 detail = "" if _last_exit(agent) else f": {problem.message}"
-                problem.message, problem.hint = state.message + detail, state.hint
+                problem.message = state.message + detail
+                problem.hint = state.hint
             raise
 
     def ask(self, agent: Json, *arguments: str) -> Json:

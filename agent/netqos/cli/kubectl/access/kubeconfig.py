@@ -39,7 +39,8 @@ def context_of(kubeconfig: Json, flags: Sequence[str]) -> Context:
         )
 
     context = entry("context", text(kubeconfig, "current-context"))
-    cluster, user = entry("cluster", text(context, "cluster")), entry("user", text(context, "user"))
+    cluster = entry("cluster", text(context, "cluster"))
+    user = entry("user", text(context, "user"))
     server = given.get("server") or text(cluster, "server")
     try:
         prefix = urlsplit(server).path.rstrip("/") if "://" in server else ""

@@ -18,7 +18,9 @@ def run(command: Sequence[str], *, timeout_s: float, may_prompt: bool) -> subpro
     A credential plugin shares kubectl's stdin and stderr. With `may_prompt`, stdin is inherited, and text after which
     kubectl keeps running is a prompt: it is shown at once, and left out of the returned stderr.
     """
-    started_s, shown, waiting = time.monotonic(), 0, b""
+    started_s = time.monotonic()
+    shown = 0
+    waiting = b""
     stdin = None if may_prompt else subprocess.DEVNULL
     with subprocess.Popen(command, stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         try:

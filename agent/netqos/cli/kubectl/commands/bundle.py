@@ -114,7 +114,9 @@ class _Bundle:
 
 def run(session: Session) -> int:
     """Collect and write the archive. A part that cannot be read is listed in it, and is no failure."""
-    arguments, kubectl, bundle = session.arguments, session.kubectl, _Bundle()
+    arguments = session.arguments
+    kubectl = session.kubectl
+    bundle = _Bundle()
     path = Path(arguments.file or time.strftime("netqos-bundle-%Y%m%d-%H%M%S.tar.gz", time.gmtime()))
     if os.path.lexists(path):
         raise InputRejected(f"{path} already exists", hint="give another name as --file")
@@ -203,7 +205,8 @@ def _add_logs(bundle: _Bundle, kubectl: Kubectl, pod: Json, stem: str) -> None:
 
 def _add_node(bundle: _Bundle, kubectl: Kubectl, node: str, agent: Json) -> Callable[[], str] | None:
     """Add a node's parts, and return the function that renders its report."""
-    folder, client = f"nodes/{node}", _AgentClient(kubectl, agent)
+    folder = f"nodes/{node}"
+    client = _AgentClient(kubectl, agent)
     bundle.add(f"{folder}/node.json", partial(kubectl.get, resources.NODES.path(node)))
     _add_logs(bundle, kubectl, agent, f"{folder}/netqosd")
     # doctor exits with 1 if a check fails, which is when its output matters.
@@ -232,11 +235,11 @@ def _write(path: Path, files: dict[str, str]) -> None:
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w:gz") as archive:
         for name in sorted(files):
-            data, member = (
-                files[name].encode(errors="backslashreplace"),
-                tarfile.TarInfo(f"netqos-bundle/{name}"),
-            )
-            member.size, member.mtime, member.mode = len(data), int(time.time()), 0o600
+            data = files[name].encode(errors="backslashreplace")
+            member = tarfile.TarInfo(f"netqos-bundle/{name}")
+            member.size = len(data)
+            member.mtime = int(time.time())
+            member.mode = 0o600
             archive.addfile(member, io.BytesIO(data))
     try:
         write_new(path, content.getvalue(), mode=0o600, replaces=False)

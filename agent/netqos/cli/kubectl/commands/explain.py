@@ -72,7 +72,8 @@ def run(session: Session) -> int:
 
 def _pods_of(session: Session, kind: Resource) -> dict[str, Json]:
     """Return the pods that a workload selects and that have not ended, by name."""
-    namespace, name = session.arguments.namespace, session.arguments.pod.rpartition("/")[2]
+    namespace = session.arguments.namespace
+    name = session.arguments.pod.rpartition("/")[2]
     try:
         workload = session.kubectl.get(kind.path(name, namespace))
     except NotFound:

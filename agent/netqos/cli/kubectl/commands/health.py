@@ -23,7 +23,10 @@ from netqos.koordinator.load import SEVERITIES
 MAX_NAMED = 3
 MAX_NAME_COLUMNS = 63
 CLOCK_SKEW_S = 30
-OK, NOT_INSTALLED, UNKNOWN, UNHEALTHY = "ok", "not installed", "unknown", "unhealthy"
+OK = "ok"
+NOT_INSTALLED = "not installed"
+UNKNOWN = "unknown"
+UNHEALTHY = "unhealthy"
 SUGGESTIONS = frozenset(
     {
         "level-crowded",
@@ -207,7 +210,8 @@ def _headroom(rows: Sequence[Json]) -> str:
     taken = {row["node"]: bps for row in rows if row["source"] and (bps := row["ingress"]["headroom_bps"])}
     if not taken:
         return ""
-    amount, nodes = rate(max(taken.values())), _nodes(list(taken))
+    amount = rate(max(taken.values()))
+    nodes = _nodes(list(taken))
     return f"up to {amount} of ingress stays unused on {nodes}, to keep other pods fast"
 
 

@@ -36,7 +36,8 @@ def quota(session: Session) -> int:
             session,
             kubectl=Kubectl(flags=flags, agent_namespace=home.agent_namespace, timeout_s=home.timeout_s),
         )
-    quotas, projects = _named(hub, QUOTAS), _list(hub, PROJECTS)
+    quotas = _named(hub, QUOTAS)
+    projects = _list(hub, PROJECTS)
     if session.arguments.workloads:
         from netqos.cli.kubectl.commands import charged  # noqa: PLC0415 - would slow the start of every command
 
@@ -49,7 +50,8 @@ def quota(session: Session) -> int:
         ]
     rows: list[Json] = []
     for document in quotas:
-        name, parsed = name_of(document), parse_quota(document)
+        name = name_of(document)
+        parsed = parse_quota(document)
         holders = [project for project in projects if name in sequence(project, "spec", "grants", "quotas")]
         if namespace and not holders:
             continue

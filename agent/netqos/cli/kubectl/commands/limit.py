@@ -44,7 +44,8 @@ def _check(arguments: argparse.Namespace) -> str:
 
 def run(session: Session) -> int:
     """Temporarily override a pod's limits or level, or end the override."""
-    arguments, pod = session.arguments, find_pod(session)
+    arguments = session.arguments
+    pod = find_pod(session)
     if not text(pod, "spec", "nodeName"):
         raise NotFound(f"pod {arguments.pod} has no node yet", hint="kubectl netqos explain says why")
     given = {name: getattr(arguments, name) for name in ("egress", "ingress", "level", "for")}

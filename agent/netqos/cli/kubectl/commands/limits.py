@@ -22,7 +22,8 @@ def _add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(session: Session) -> int:
     """List the overrides of the whole cluster, or with `-n` those of one namespace's pods."""
-    arguments, kubectl = session.arguments, session.kubectl
+    arguments = session.arguments
+    kubectl = session.kubectl
     agents = kubectl.agents(arguments.node or "")
     if not agents:
         raise kubectl.no_agent_on(arguments.node)

@@ -53,7 +53,8 @@ def read_pod(session: Session, namespace: str, name: str) -> Json:
 
 def ask_about(session: Session, pod: Json, command: tuple[str, ...], *flags: str) -> Json:
     """Run a command on the pod's agent. The UID keeps it from reaching a namesake."""
-    node, uid = text(pod, "spec", "nodeName"), text(pod, "metadata", "uid")
+    node = text(pod, "spec", "nodeName")
+    uid = text(pod, "metadata", "uid")
     agent = session.kubectl.agents(node).get(node)
     if agent is None:
         raise session.kubectl.no_agent(f"on node {node}")

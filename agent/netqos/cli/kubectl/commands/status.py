@@ -55,7 +55,8 @@ def run(session: Session) -> int:
 
 def _wait(session: Session, read: Callable[[], Json]) -> Json:
     """Return the first healthy status, or the last one at the timeout. Say what is awaited whenever that changes."""
-    end_s, said = time.monotonic() + (session.arguments.timeout or WAIT_S), ""
+    end_s = time.monotonic() + (session.arguments.timeout or WAIT_S)
+    said = ""
     while True:
         try:
             answer = read()
@@ -81,10 +82,8 @@ def collect(
     """Read the status of the named or selected nodes, or of all."""
     with ThreadPoolExecutor(2) as pool:
         kubectl.context()
-        controller, rollout = (
-            pool.submit(health.read_controller, kubectl),
-            pool.submit(health.read_rollout, kubectl),
-        )
+        controller = pool.submit(health.read_controller, kubectl)
+        rollout = pool.submit(health.read_rollout, kubectl)
         leases, agents = _read(kubectl)
     nodes = set(names) or {*leases, *agents}
     if selector:
@@ -151,7 +150,8 @@ def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
     A Lease has no text, so one node is asked for each code. An error may have ended since the Lease was written, and a
     Lease without rates can mean that QoS is off. An older agent's Lease has no codes. One observing node is asked too.
     """
-    chosen, seen = [], set[tuple[str, str]]()
+    chosen = []
+    seen = set[tuple[str, str]]()
     for node in sorted(
         rows, key=lambda node: (-rows[node]["findings"]["error"], -rows[node]["findings"]["warning"], node)
     ):
@@ -177,7 +177,8 @@ def _findings_in_lease(row: Json) -> list[Json]:
 def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
     if node not in agents:
         raise Problem(_NO_AGENT)
-    status, pods = kubectl.ask(agents[node], "status"), kubectl.ask(agents[node], "pods")
+    status = kubectl.ask(agents[node], "status")
+    pods = kubectl.ask(agents[node], "pods")
     with expect_schema():
         of_pods = (finding for pod in pods["pods"] for finding in pod["findings"])
         # Status has an echo already, unless it repeats `shaping-bypassed`.

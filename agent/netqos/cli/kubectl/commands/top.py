@@ -61,7 +61,8 @@ def _named_pod(arguments: argparse.Namespace) -> str:
 
 def run(session: Session) -> int:
     """List the pods of a namespace, or of all, by default with the busiest first."""
-    arguments, kubectl = session.arguments, session.kubectl
+    arguments = session.arguments
+    kubectl = session.kubectl
     namespace = "" if arguments.all_namespaces else session.namespace()
     fields = "status.phase=Running" + (f",spec.nodeName={arguments.node}" if arguments.node else "")
     if name := _named_pod(arguments):

@@ -35,7 +35,8 @@ class Escapes:
         self, composition: Composition, devices: DeviceReading, classes: Reading, tracks: Tracks
     ) -> None:
         """Process a reading, unless the last one is too recent."""
-        last, pods = self._states[Direction.TX].last, composition.desired.pods
+        last = self._states[Direction.TX].last
+        pods = composition.desired.pods
         if last is not None and devices.at_s - last.at_s < MIN_INTERVAL_S:
             return
         for direction, state in self._states.items():

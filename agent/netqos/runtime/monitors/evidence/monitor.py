@@ -134,7 +134,8 @@ class EvidenceMonitor(Monitor):
         self, pod: DesiredPod, desired: DesiredState, reading: DeviceReading, classes: Reading
     ) -> Iterator[Track]:
         """Yield a track for each direction in which the pod should be shaped and has a class."""
-        devices, earlier = reading.devices[pod.uid], self._tracks.get(pod.uid)
+        devices = reading.devices[pod.uid]
+        earlier = self._tracks.get(pod.uid)
         for direction in _DIRECTIONS:
             own = classes.of(pod.uid, direction)
             if own is None or (desired.directions[direction].levels is None and not pod.is_held(direction)):
@@ -162,7 +163,8 @@ class EvidenceMonitor(Monitor):
 
         Those packets pass no counting program, so the flows that they answer are not recognised either.
         """
-        last, lost_by_pod = self._last or reading, {}
+        last = self._last or reading
+        lost_by_pod = {}
         carried = {
             direction: max(0, reading.of_uplinks(direction)[0] - last.of_uplinks(direction)[0])
             for direction in _DIRECTIONS
@@ -188,11 +190,13 @@ class EvidenceMonitor(Monitor):
         skipped: Mapping[PodUid, Mapping[Direction, int]],
         now_s: float,
     ) -> None:
-        programs, limiters = self._programs, reconciler.inputs.node.value.held
+        programs = self._programs
+        limiters = reconciler.inputs.node.value.held
         elapsed_s = now_s - self._last.at_s if self._last else 0.0
         lost: set[int] = set()
         for pod in desired.pods:
-            tracks, skipped_bytes = self._tracks.get(pod.uid), skipped.get(pod.uid)
+            tracks = self._tracks.get(pod.uid)
+            skipped_bytes = skipped.get(pod.uid)
             if not tracks:
                 continue
             devices = tracks[0].devices
@@ -220,7 +224,8 @@ class EvidenceMonitor(Monitor):
 
     def _publish(self, composition: Composition, reading: DeviceReading, choice: Choice) -> None:
         self._note_used_nics(reading)
-        nics, verdicts = self._other_nics(reading), {}
+        nics = self._other_nics(reading)
+        verdicts = {}
         for pod in composition.desired.pods:
             tracks = self._tracks.get(pod.uid)
             if tracks is None or len(tracks) < len(_DIRECTIONS):
@@ -237,7 +242,8 @@ class EvidenceMonitor(Monitor):
 
     def _note_used_nics(self, reading: DeviceReading) -> None:
         """Keep the NICs and subinterfaces that are no uplinks, and have ever carried more than a trickle."""
-        before, now = (self._last or reading).traffic, reading.traffic
+        before = (self._last or reading).traffic
+        now = reading.traffic
         nics = {index for index, origin in self._origins.items() if origin is Origin.OTHER_NIC}
         nics |= {
             index for index, link in reading.links.items() if link.kind in SUBINTERFACE_KINDS

@@ -54,7 +54,8 @@ class Track:
     def advance(self, totals: Totals) -> None:
         """Take a reading. An interval in which a class was recreated, and so began at zero, does not count."""
         moved = STILL if totals == self.totals else Totals(*map(int.__sub__, totals, self.totals))
-        self.totals, self.moved = totals, moved if min(moved[:-1]) >= 0 else STILL
+        self.totals = totals
+        self.moved = moved if min(moved[:-1]) >= 0 else STILL
 
     def is_missed_by(self, counts: Counts) -> bool:
         """Check for traffic that the program did not see: it was removed, or another one now runs first."""
@@ -74,7 +75,8 @@ class Track:
         `skipped_bytes` is remote traffic that the programs cannot recognise. `cni_limit_bytes` is the egress that a
         CNI's limiter allowed in the interval, or 0 without one.
         """
-        moved, is_egress = self.moved, self.direction is Direction.TX
+        moved = self.moved
+        is_egress = self.direction is Direction.TX
         if moved is STILL and not skipped_bytes:
             return
         # Classes count drops in packets. Large packets are dropped first, so a mean that ACKs lower would be too small.

@@ -44,7 +44,8 @@ _COLUMNS = (
 
 def run(session: Session) -> int:
     """Check one node, or each in turn."""
-    arguments, agents = session.arguments, session.kubectl.agents()
+    arguments = session.arguments
+    agents = session.kubectl.agents()
     if not agents or (arguments.node and arguments.node not in agents):
         raise session.kubectl.no_agent_on(arguments.node)
     ready = sorted(node for node, agent in agents.items() if is_ready(agent))
@@ -105,7 +106,8 @@ def _peer(node: str, ready: list[str]) -> str:
 
 
 def _check_node(session: Session, result: Json, agents: dict[str, Json], *, peer: str) -> None:
-    agent, receiver = agents[result["node"]], session.arguments.receiver
+    agent = agents[result["node"]]
+    receiver = session.arguments.receiver
     result["receiver"] = f"node {peer}" if peer else receiver[0]
     session.note(
         f"checking node {result['node']} against {result['receiver']}; this takes about half a minute"

@@ -83,7 +83,8 @@ def _receive(peer: socket.socket) -> int:
     buffer = bytearray(8 << 20)
 
     def read_for(seconds: float) -> tuple[int, float]:
-        received, end_s = 0, time.monotonic() + seconds
+        received = 0
+        end_s = time.monotonic() + seconds
         while True:
             is_over = time.monotonic() >= end_s
             if select.select([peer], [], [], 0 if is_over else 0.05)[0]:

@@ -26,7 +26,8 @@ def address(value: str) -> tuple[str, int]:
 
 def run(session: Session) -> int:
     """Answer measurements until the time is over."""
-    (host, port), seconds = session.arguments.listen, session.arguments.duration
+    (host, port) = session.arguments.listen
+    seconds = session.arguments.duration
     try:
         server = probe.listen(host, port)
     except OSError as problem:

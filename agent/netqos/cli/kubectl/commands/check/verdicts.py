@@ -12,8 +12,14 @@ MAX_SHARE, MIN_SHARE = 1.25, 0.5
 HEADROOM = 1.5
 """Without a limit the pod must exceed a limit by this factor. Otherwise the network itself could be the limit."""
 
-HOLDS, EXCEEDED, TOO_LOW, INCONCLUSIVE, BASELINE = "holds", "exceeded", "too low", "inconclusive", "ok"
-COUNTED, NOT_COUNTED, NOT_CHECKED = "counted", "not counted", "not checked"
+HOLDS = "holds"
+EXCEEDED = "exceeded"
+TOO_LOW = "too low"
+INCONCLUSIVE = "inconclusive"
+BASELINE = "ok"
+COUNTED = "counted"
+NOT_COUNTED = "not counted"
+NOT_CHECKED = "not checked"
 FAILURES = frozenset({EXCEEDED, TOO_LOW, INCONCLUSIVE, NOT_COUNTED})
 
 

@@ -49,7 +49,8 @@ def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direct
         direction: round_down_bps(result["carried_bps"] * MARGIN_PERCENT // 100)
         for direction, result in link_limited.items()
     }
-    notes, command = list(_doubts(results)), ""
+    notes = list(_doubts(results))
+    command = ""
     verdicts = dict.fromkeys(filter(None, map(_verdict, link_limited.values())))
     if not verdicts:
         notes += (
@@ -82,7 +83,8 @@ def format_measured(bps: float) -> str:
 
 def _verdict(result: Json) -> str:
     """Say what is wrong with the total of a direction whose rate was found; empty if nothing is."""
-    total_bps, carried_bps = result["total_bps"], result["carried_bps"]
+    total_bps = result["total_bps"]
+    carried_bps = result["carried_bps"]
     if total_bps is None:
         return "The total is unknown, so the levels cannot be enforced."
     if total_bps > MAX_DIFFERENCE * carried_bps:

@@ -38,7 +38,8 @@ _COLUMNS = (
 
 def run(session: Session) -> int:
     """Ask, measure, and print the result."""
-    node, agents = session.arguments.node, session.kubectl.agents()
+    node = session.arguments.node
+    agents = session.kubectl.agents()
     peers = _choose_peers(session, agents)
     steps = schedule.plan(peers)
     _confirm(session, peers, steps[-1].end_s)
@@ -62,7 +63,8 @@ def run(session: Session) -> int:
 
 
 def _choose_peers(session: Session, agents: Mapping[str, Json]) -> list[str]:
-    node, named = session.arguments.node, list(dict.fromkeys(session.arguments.peers))
+    node = session.arguments.node
+    named = list(dict.fromkeys(session.arguments.peers))
     for name in (node, *named):
         if name not in agents:
             raise session.kubectl.no_agent_on(name)

@@ -133,7 +133,8 @@ def _settings(readings: Readings, direction: Direction, rates: _Rates) -> Iterat
 
     The record alone is not enough: an older agent has none, and it does not cover a CNI's limits or terway-qos.
     """
-    limit, is_enforcing = readings.load_pod["limits"][direction.pod_word], readings.after["mode"] == "enforce"
+    limit = readings.load_pod["limits"][direction.pod_word]
+    is_enforcing = readings.after["mode"] == "enforce"
     # An observing agent records what would have held the pod.
     shares = limit.get("held_shares", {}) if is_enforcing else {}
     causes = {cause for cause in Cause if shares.get(cause.value, 0) >= MIN_HELD_SHARE}

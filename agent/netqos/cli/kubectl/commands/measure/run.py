@@ -55,7 +55,8 @@ class Readings:
 
 def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequence[Step]) -> Readings:
     """Run the steps between a node and the other nodes of `agents`."""
-    kubectl, agent = session.kubectl, agents[node]
+    kubectl = session.kubectl
+    agent = agents[node]
     environment = {traffic.TOKEN_VARIABLE: secrets.token_hex(16)}
     program = Program(_source("traffic.py"), ("serve", str(PORT), str(LIFETIME_S)), environment)
     with probe_pods(session, program) as pods:
@@ -64,7 +65,8 @@ def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequ
         run.confirm_levels()
         before = kubectl.ask(agent, "status")
         loads, requests_s, uplinks = run.follow(steps, before["directions"]["tx"]["devices"])
-        load_pod, after = run.explain_load(), kubectl.ask(agent, "status")
+        load_pod = run.explain_load()
+        after = kubectl.ask(agent, "status")
     since = f"--since={round(steps[-1].end_s + _SPARE_S)}s"
     decisions = (
         kubectl.ask(agent, "history", "--all", "--direction=ingress", since)["decisions"]
@@ -89,7 +91,10 @@ class _Run:
     """Two pods on each node: one in L2 for the load, and one in L1 for the requests."""
 
     def __init__(self, session: Session, pods: ProbePods, agents: Mapping[str, Json], node: str) -> None:
-        self._session, self._pods, self._agent, self._node = session, pods, agents[node], node
+        self._session = session
+        self._pods = pods
+        self._agent = agents[node]
+        self._node = node
         loads = {name: pods.create(agent, {NET_QOS_CLASS: "l2"}) for name, agent in agents.items()}
         services = {name: pods.create(agent, {NET_QOS_CLASS: "l1"}) for name, agent in agents.items()}
         self._loads = {name: pods.wait_running(pod) for name, pod in loads.items()}
@@ -132,7 +137,8 @@ class _Run:
         asked_s = time.monotonic()
         clocks = self._in_pod(self._client, "clocks", *hosts)
         delay_s = START_DELAY_S + 2 * (time.monotonic() - asked_s)
-        start_s, node_start_s = time.monotonic() + delay_s, clocks["now_s"] + delay_s
+        start_s = time.monotonic() + delay_s
+        node_start_s = clocks["now_s"] + delay_s
         extra_s = delay_s + steps[-1].end_s
 
         def phases(node: str) -> list[traffic.Phase]:

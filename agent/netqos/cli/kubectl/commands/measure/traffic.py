@@ -24,10 +24,12 @@ from typing import Any, NamedTuple
 TOKEN_VARIABLE = "NETQOS_TOKEN"  # noqa: S105 - its name
 FLOWS = 4
 """For each peer, also alone. More flows alone would make a limit on each flow look like a shared link."""
-TIMEOUT_S, SILENCE_S = 10.0, 60.0
+TIMEOUT_S = 10.0
+SILENCE_S = 60.0
 REQUEST_GAP_S = 0.01
 
-_LOAD, _REQUESTS = b"l", b"r"
+_LOAD = b"l"
+_REQUESTS = b"r"
 _CLOCK = struct.Struct("!d")
 _CHUNK_BYTES = 1 << 20
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
@@ -83,7 +85,8 @@ def _answer(client: socket.socket) -> None:
 
 def read_clocks(hosts: Iterable[str], port: int) -> dict[str, Any]:
     """Return this pod's time, and how far each server's is ahead. A new pod's process and routes can lag."""
-    ahead_s, end_s = {}, time.monotonic() + TIMEOUT_S
+    ahead_s = {}
+    end_s = time.monotonic() + TIMEOUT_S
     for host in hosts:
         while host not in ahead_s:
             try:
@@ -124,14 +127,15 @@ def _send_phase(phase: Phase, port: int, payload: int) -> dict[str, float]:
     with contextlib.ExitStack() as stack:
         flows = [stack.enter_context(_connect(host, port, _LOAD)) for host in [*phase.hosts] * FLOWS]
         _send_until(flows, payload, phase.from_s)
-        from_s, cpu_s, cpus, before = time.monotonic(), time.process_time(), _read_cpus(), _read_flows(flows)
+        from_s = time.monotonic()
+        cpu_s = time.process_time()
+        cpus = _read_cpus()
+        before = _read_flows(flows)
         if flows and from_s > (phase.from_s + phase.until_s) / 2:
             raise TimeoutError("the load started too late; try again")
         _send_until(flows, payload, phase.until_s)
-        seconds, moved = (
-            max(1e-6, time.monotonic() - from_s),
-            _Flows(*map(float.__sub__, _read_flows(flows), before)),
-        )
+        seconds = max(1e-6, time.monotonic() - from_s)
+        moved = _Flows(*map(float.__sub__, _read_flows(flows), before))
         result = {
             "rate_bps": 8 * moved.wire_bytes / seconds,
             "loss_share": moved.retransmitted / max(1, moved.segments),
@@ -156,7 +160,8 @@ def _read_flows(flows: Iterable[socket.socket]) -> _Flows:
         info = flow.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         mss, sacked, retransmissions, acked_bytes, sent, busy_us, *by_buffers_us = _TCP_INFO.unpack(info)
         wire_bytes += (acked_bytes / mss + sacked) * (mss + _HEADER_BYTES[flow.family])
-        segments, retransmitted = segments + sent, retransmitted + retransmissions
+        segments = segments + sent
+        retransmitted = retransmitted + retransmissions
         sending_s += (busy_us - sum(by_buffers_us)) / 1e6
     return _Flows(wire_bytes, segments, retransmitted, sending_s)
 
@@ -206,7 +211,8 @@ def _token() -> bytes:
 def main(role: str, *arguments: str) -> None:
     """Run `serve PORT SECONDS`, `clocks PORT HOST...`, `requests PORT HOST PHASES` or `load PORT PHASES`."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # a container's process 1 has no default handler
-    port, rest = int(arguments[0]), arguments[1:]
+    port = int(arguments[0])
+    rest = arguments[1:]
     result: object
     try:
         if role == "serve":

@@ -31,7 +31,8 @@ from netqos.model.levels import Direction
 from netqos.model.quantities import rounded
 from netqos.settings.values import Settings
 
-_MIN_WINDOW_S, _MAX_WINDOW_S = 600, 31 * 86_400
+_MIN_WINDOW_S = 600
+_MAX_WINDOW_S = 31 * 86_400
 _MAX_NAMES = 3
 _OBSERVING = "on nodes in observe mode, where no limit is enforced and rates include traffic within the node"
 _COLUMNS = (
@@ -75,7 +76,8 @@ def _window(text: str) -> int:
 
 def run(session: Session) -> int:
     """Suggest limits for the workloads of a namespace, or of all. Nothing is changed."""
-    arguments, kubectl = session.arguments, session.kubectl
+    arguments = session.arguments
+    kubectl = session.kubectl
     namespace = "" if arguments.all_namespaces else session.namespace()
     prometheus = Prometheus(kubectl, arguments.prometheus, credentials.load(arguments))
     with ThreadPoolExecutor(1) as pool:
@@ -138,7 +140,8 @@ def _read_cluster(session: Session, namespace: str) -> tuple[View, Settings, set
 
 def _add_quotas(session: Session, view: View) -> None:
     try:
-        projects, quotas = session.kubectl.items(PROJECTS), session.kubectl.items(QUOTAS)
+        projects = session.kubectl.items(PROJECTS)
+        quotas = session.kubectl.items(QUOTAS)
     except NotFound:  # the controller is optional
         return
     except Forbidden:

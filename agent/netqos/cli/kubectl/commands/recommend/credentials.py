@@ -58,7 +58,8 @@ def check(arguments: argparse.Namespace) -> str:
 
 def load(arguments: argparse.Namespace) -> Credentials:
     """Read the files that the flags name. Raises `InputRejected` if one is unusable."""
-    headers, ca_file = dict(arguments.prometheus_header), arguments.prometheus_ca_file
+    headers = dict(arguments.prometheus_header)
+    ca_file = arguments.prometheus_ca_file
     if arguments.prometheus_token_file is not None:
         headers["Authorization"] = f"Bearer {_read_token(arguments.prometheus_token_file)}"
     try:

@@ -41,9 +41,11 @@ def script(kubectl: Kubectl, advice: Iterable[Advice], namespace: str, settings:
         record = workload_advice.records[0]
         paths: list[Path]
         if isinstance(record, Pod):
-            resource, paths = PODS, [()] if record.owner is None else []
+            resource = PODS
+            paths = [()] if record.owner is None else []
         else:
-            resource, paths = record.resource, [part.template_path for part in record.parts]
+            resource = record.resource
+            paths = [part.template_path for part in record.parts]
         # The template of a Job cannot be changed, and a merge patch would replace a whole list.
         if len(paths) != 1 or resource == JOBS or any(isinstance(step, int) for step in paths[0]):
             yield _comment(workload_advice, "set that where its pods are defined")

@@ -57,7 +57,9 @@ def suggest(
     With `keeps_bursts`, the limit leaves room for the workload's regular one-second peaks. `opposite` is the use
     in the other direction.
     """
-    p95_bps, peak_bps, needed_s = use.p95_bps, use.peak_bps, min(MIN_OBSERVED_S, window_s / 2)
+    p95_bps = use.p95_bps
+    peak_bps = use.peak_bps
+    needed_s = min(MIN_OBSERVED_S, window_s / 2)
     if p95_bps is None or peak_bps is None or use.observed_s(window_s) < needed_s:
         return Suggestion(None, "too little data", _explain_lack(use, window_s, needed_s))
     if keeps_bursts:

@@ -39,7 +39,8 @@ MIN_LEVEL_HELD_S, MIN_LEVEL_HELD_SHARE = RATE_S / 10, 0.01
 """A pod's wait for its level counts from this time, and this share of its periods. Any download causes a short one."""
 
 _PARALLEL = 4
-_HOUR_S, _MIN_PERIODS = 3600, 48
+_HOUR_S = 3600
+_MIN_PERIODS = 48
 
 
 class Owner(NamedTuple):
@@ -189,7 +190,8 @@ def _read_pods(
     """Yield the use of each pod, in order."""
     limit = f'max by (uid, direction) (netqos_pod_limit_bits_per_second{{{scope}, source!="override"}})'
     limits = {_key(series): round(series.values[0]) for series in prometheus.query(limit)}
-    running, uids = _read_running(prometheus, scope, matchers), list(map(_uid, pods))
+    running = _read_running(prometheus, scope, matchers)
+    uids = list(map(_uid, pods))
     scopes = [f"{scope}, uid=~{json.dumps(batch)}" for batch in batches(uids, window_s)]
     # The window ends by Prometheus's clock, because the user's can be wrong.
     read = partial(_read_batch, prometheus, window_s=window_s, end_s=math.floor(pods[0].times_s[0]))
@@ -211,7 +213,9 @@ def _read_pods(
             use.add_bursts(zip(series.times_s, series.values, strict=True))
         if _uid(pod) in running:
             level, mode = running[_uid(pod)]
-            use.levels, use.modes, use.recent_s = {level}, {mode}, result.recent_s
+            use.levels = {level}
+            use.modes = {mode}
+            use.recent_s = result.recent_s
         return use
 
     for pod in pods:

@@ -97,7 +97,8 @@ def _suggestion(
     no_bursts: str,
 ) -> Suggestion:
     """Suggest one direction's limit, and for a service its burst."""
-    use, opposite = uses[direction], uses[Direction.RX if direction is Direction.TX else Direction.TX]
+    use = uses[direction]
+    opposite = uses[Direction.RX if direction is Direction.TX else Direction.TX]
     is_service = not _is_batch(claims, use)
     suggestion = suggest(use, limit_bps, window_s, keeps_bursts=is_service, opposite=opposite)
     if not is_service:
@@ -135,7 +136,8 @@ def freed(view: View, advice: Collection[Advice], exempt: Collection[str], now_s
             if (quota := view.quotas.get(name)) and quota.spec:
                 group = ALL if name in project.grants.quotas else name
                 holder = "(shared)" if quota.spec.scope == "Shared" else view.project_name(namespace) or ""
-                old, new = share(before, group), share(after, group)
+                old = share(before, group)
+                new = share(after, group)
                 totals[name, holder].update({key: old[key] - new[key] for key in quota.spec.hard})
     return [
         {"name": name, "project": holder, "freed_bps": dict(sorted(amounts.items()))}
@@ -155,7 +157,8 @@ def _tree(view: View, namespace: str, now_s: float) -> OwnerTree:
 
 def _index(tree: OwnerTree) -> tuple[dict[Owner, list[Record]], dict[Owner, Owner]]:
     """Return the records of each top owner, and the top owner of every name that a metric can carry."""
-    records, tops = defaultdict(list), {}
+    records = defaultdict(list)
+    tops = {}
     for record in tree.tops():
         top = _name(record)
         records[top].append(record)
