@@ -84,10 +84,11 @@ def _run_phases(
         }
         clients = {name: start(sum(map(sum, schedule.values()))) for name, start in starts.items()}
         end_s = time.monotonic()
-        stack.enter_context(_transferring(rig, scenario.steady))
+        stack.enter_context(_transferring(rig, scenario.steady, scenario.total_bps))
         for phase, (settle_s, length_s) in schedule.items():
             start_s, end_s = windows[phase] = (end_s + settle_s, end_s + settle_s + length_s)
-            with _transferring(rig, scenario.temporary if phase is Phase.DURING else ()):
+            temporary = scenario.temporary if phase is Phase.DURING else ()
+            with _transferring(rig, temporary, scenario.total_bps):
                 # A status request takes CPU time, so none falls into a window.
                 while time.monotonic() + _POLL_S < start_s:
                     warnings |= read_warnings()
@@ -121,7 +122,7 @@ def _serving(rig: Rig, service: Service) -> AbstractContextManager[Callable[[flo
     return thin_flow(rig.wire, pod, pod.address, exchange)
 
 
-def _transferring(rig: Rig, transfers: Sequence[Transfer]) -> AbstractContextManager[None]:
+def _transferring(rig: Rig, transfers: Sequence[Transfer], total_bps: int) -> AbstractContextManager[None]:
     jobs = [
         (
             Job(transfer.flows, transfer.congestion, is_upload=transfer.direction is Direction.TX),
@@ -129,4 +130,4 @@ def _transferring(rig: Rig, transfers: Sequence[Transfer]) -> AbstractContextMan
         )
         for transfer in transfers
     ]
-    return batch_jobs(jobs, rig.wire) if jobs else nullcontext()
+    return batch_jobs(jobs, rig.wire, max_flow_bps=total_bps) if jobs else nullcontext()

@@ -20,7 +20,7 @@ _CHUNK_BYTES = 1 << 18
 _ENDLESS_BYTES = 1 << 50
 _MAX_S = 300
 _PAUSE_S = 0.002
-"""Waking up for each packet would saturate an emulated CPU. The socket buffers outlast this pause."""
+"""Waking up for each packet would saturate an emulated CPU. Up to 1G a flow, the socket buffers outlast this pause."""
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
@@ -50,9 +50,10 @@ def batch_job(job, pods, peer):
 
 
 @contextlib.contextmanager
-def batch_jobs(jobs, peer):
-    """Run several pairs of a job and its pods in one process."""
-    call = Call(lambda: _Transfers(jobs, peer).run())
+def batch_jobs(jobs, peer, *, max_flow_bps=1_000_000_000):
+    """Run several pairs of a job and its pods in one process, which can feed each flow with `max_flow_bps`."""
+    pause_s = min(_PAUSE_S, 8 * _CHUNK_BYTES / max_flow_bps)
+    call = Call(lambda: _Transfers(jobs, peer).run(pause_s))
     try:
         yield
     finally:
@@ -75,10 +76,10 @@ class _Transfers:
             for receiver, address in itertools.islice(itertools.cycle(routes), job.flows):
                 self._connect_when_due(receiver, address, job)
 
-    def run(self):
+    def run(self, pause_s):
         end_s = time.monotonic() + _MAX_S
         while time.monotonic() < end_s:
-            time.sleep(_PAUSE_S)
+            time.sleep(pause_s)
             next_connect_s = self._connects.run(blocking=False)
             for descriptor, _ in self._poll.poll(1 if next_connect_s is None else next_connect_s):
                 with contextlib.suppress(BlockingIOError):
