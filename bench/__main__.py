@@ -16,51 +16,51 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import netqos
-from bench import picture
-from bench.bbr import bbr
-from bench.bottleneck import bottleneck
-from bench.burst import burst
+from bench.accuracy.measure import measure
+from bench.accuracy.predictions import predictions
+from bench.agent_cost.lateness import lateness
+from bench.agent_cost.link_storm import link_storm
+from bench.agent_cost.loop_cost.states import loop_cost
+from bench.agent_cost.many import many
+from bench.agent_cost.queries import queries
+from bench.agent_cost.streams import streams
 from bench.cluster.expander import cluster_expander
 from bench.cluster.placement import cluster_placement, cluster_writes
 from bench.cluster.quota import cluster_quota
 from bench.cluster.reviews import cluster_reviews
 from bench.cluster.scale import cluster_scale
 from bench.compare import command as comparison
-from bench.connections import host_connections
-from bench.contention import onset
-from bench.duplex import duplex
-from bench.ebpf.cost import ebpf_packet_cost, ebpf_program
-from bench.ebpf.guarantees import ebpf_guarantee
-from bench.ebpf.limits import ebpf_limits
-from bench.edgecost import edge_cost
-from bench.fast_nic import fast_nic
-from bench.figures import Figure, markdown, table
-from bench.harm import harm
-from bench.kubefaults import kube_outage
-from bench.kubelatency import kube_latency
-from bench.kubenamespaces import kube_namespaces
-from bench.lateness import lateness
-from bench.linkstorm import link_storm
-from bench.livechanges import live_changes
-from bench.longpath import long_path
-from bench.loopcost.states import loop_cost
-from bench.loss import take_over
-from bench.many import many
-from bench.measure import measure
-from bench.nodepods import node_pods
-from bench.observe import observe_switch
-from bench.options import Options, print_error, say, trace
-from bench.outputs import require_writable, save
-from bench.packetcost import packet_cost
-from bench.predictions import predictions
-from bench.queries import queries
-from bench.repair import repair
+from bench.guarantees import bottleneck_picture
+from bench.guarantees.bbr import bbr
+from bench.guarantees.bottleneck import bottleneck
+from bench.guarantees.burst import burst
+from bench.guarantees.duplex import duplex
+from bench.guarantees.ebpf_guarantee import ebpf_guarantee
+from bench.guarantees.ebpf_limits import ebpf_limits
+from bench.guarantees.host_connections import host_connections
+from bench.guarantees.live_changes import live_changes
+from bench.guarantees.onset import onset
+from bench.guarantees.wake_up import wake_up
+from bench.harm.long_path import long_path
+from bench.harm.ordinary_traffic import harm
+from bench.harm.take_over import take_over
+from bench.harness.figures import Figure, markdown, table
+from bench.harness.options import Options, print_error, say, trace
+from bench.harness.outputs import require_writable, save
+from bench.packet_cost.ebpf import ebpf_packet_cost, ebpf_program
+from bench.packet_cost.edge_cost import edge_cost
+from bench.packet_cost.fast_nic import fast_nic
+from bench.packet_cost.shaping_cost import shaping_cost
+from bench.packet_cost.tc import packet_cost
+from bench.reaction.kube_latency import kube_latency
+from bench.reaction.kube_namespaces import kube_namespaces
+from bench.reaction.kube_outage import kube_outage
+from bench.reaction.node_pods import node_pods
+from bench.reaction.observe_switch import observe_switch
+from bench.reaction.repair import repair
 from bench.scenarios.cases import scenarios
 from bench.service import timeline
 from bench.service.cases import service
-from bench.shaping import shaping_cost
-from bench.streams import streams
-from bench.wake import wake_up
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.rig.namespaces import reexec_in_user_namespace
@@ -148,7 +148,7 @@ COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
     "compare": comparison.main,
     "diff": comparison.diff,
     "show": comparison.show,
-    "picture": picture.main,
+    "picture": bottleneck_picture.main,
     "timeline": timeline.main,
 }
 

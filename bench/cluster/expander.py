@@ -6,8 +6,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.figures import Figure, at_most
-from bench.options import Options
+from bench.harness.figures import Figure, at_most
+from bench.harness.options import Options
 from testbed.apiserver.kube import NODES, pods_path
 from testbed.cluster.autoscaler import NEW, OLD, authority, best_options, encode_request, encoded
 from testbed.cluster.controllers import Controllers

@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.figures import Figure, Target, at_least, at_most
-from bench.options import Options, say
+from bench.harness.figures import Figure, Target, at_least, at_most
+from bench.harness.options import Options, say
 from netqos.cluster.model.documents import quantity
 from netqos.cluster.model.keys import MBPS
 from testbed.apiserver.kube import NODES, pods_path

@@ -7,8 +7,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.figures import Figure
-from bench.options import Options, say
+from bench.harness.figures import Figure
+from bench.harness.options import Options, say
 from testbed.apiserver.kube import pods_path
 from testbed.cluster.controllers import Controllers
 from testbed.cluster.objects import Objects, pod

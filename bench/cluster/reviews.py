@@ -12,8 +12,8 @@ from pathlib import Path
 
 import aiohttp
 
-from bench.figures import Figure, at_most
-from bench.options import Options
+from bench.harness.figures import Figure, at_most
+from bench.harness.options import Options
 from netqos.rig.analysis import percentile
 from testbed.apiserver.kube import pods_path
 from testbed.cluster.autoscaler import authority

@@ -12,8 +12,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.figures import Figure, at_most
-from bench.options import Options, say
+from bench.harness.figures import Figure, at_most
+from bench.harness.options import Options, say
 from netqos.cluster.model.documents import format_micro_time
 from netqos.cluster.model.keys import LOAD_ANNOTATION, MBPS
 from netqos.cluster.model.resources import DEPLOYMENTS, LEASES, PODS, REPLICA_SETS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 from bench.compare.surface import Policy, Reading
-from bench.options import say
+from bench.harness.options import say
 from netqos.errors import Unsupported
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections

@@ -15,8 +15,8 @@ from bench.compare.runner import CASES, LEVELS, Job, run
 from bench.compare.script import Times
 from bench.compare.static import NaiveTree, Nothing, PodLimits, StaticTree, UplinkTree
 from bench.compare.surface import Enforcer, load
-from bench.options import congestions, print_error, print_result, say
-from bench.outputs import Output, require_writable, save
+from bench.harness.options import congestions, print_error, print_result, say
+from bench.harness.outputs import Output, require_writable, save
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.rig.namespaces import reexec_in_user_namespace

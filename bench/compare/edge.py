@@ -12,8 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from bench.compare.surface import RECEIVERS, Enforcer, M, OtherPod, Policy, usual_bands
-from bench.line import add_line
-from bench.timing import longest_gap_s
+from bench.harness.timing import longest_gap_s
 from netqos.host.cgroups.lookup import Cgroups
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.rig.analysis import Series, summarize
@@ -23,6 +22,7 @@ from netqos.rig.node import Rig
 from netqos.rig.session import Session
 from netqos.rig.traffic import Traffic, arriving
 from testbed import features
+from testbed.namespaces.hop_line import add_line
 
 LINE_BPS = 200 * M
 TOTAL_BPS = 196 * M

@@ -9,7 +9,7 @@ from bench.compare.rows import PERCENTS, SHORT_PERCENTS
 from bench.compare.script import NODE, Mark, source_name
 from bench.compare.session import Recording
 from bench.compare.surface import Policy
-from bench.timing import STEP_S, arrived_s, departed_s, held_after_s, steady_after_s
+from bench.harness.timing import STEP_S, arrived_s, departed_s, held_after_s, steady_after_s
 from netqos.engine.control.allocate import shares_bps
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.analysis import Series, percentile, settled_after_s, summarize

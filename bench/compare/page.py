@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from bench.compare.judge import MIN_RUNS, Change, Comparison, compare_runs
 from bench.compare.results import Contestant, Result
 from bench.compare.rows import MEASURES, Measure
-from bench.figures import number
-from bench.timing import BIN_S
+from bench.harness.figures import number
+from bench.harness.timing import BIN_S
 
 NETQOS = "netqos"
 STATIC = "static HTB"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from bench.timing import STEP_S
+from bench.harness.timing import STEP_S
 from netqos.model.levels import Direction, Level
 
 

@@ -15,8 +15,8 @@ from bench.compare.results import Contestant, Picture, Result, picture_of, polic
 from bench.compare.script import Times
 from bench.compare.session import record
 from bench.compare.surface import Enforcer, Policy, usual_policy
-from bench.options import say, trace
-from bench.timing import longest_gap_s
+from bench.harness.options import say, trace
+from bench.harness.timing import longest_gap_s
 
 _STALL_S, _REPEATS = 0.25, 2
 """A stall is five missed readings. At most two runs per job are repeated, which bounds its duration."""

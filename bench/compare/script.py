@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from functools import partial
 
-from bench.compare.shortflows import Server, start_flows
+from bench.compare.short_flows import Server, start_flows
 from bench.compare.surface import ASKER, RECEIVERS, SENDERS, Policy
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.rig.meter import Source, udp_framing

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bench.compare.script import METER_S, Mark, Script, Times, short_flows, sources
 from bench.compare.surface import ASKER, Enforcer, Policy, Reading
-from bench.cost import cpu_s, resident_mib
+from bench.harness.process_cost import cpu_s, resident_mib
 from netqos.model.levels import PerDirection
 from netqos.rig.analysis import Series
 from netqos.rig.checks.kernel_events import Watch

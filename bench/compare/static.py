@@ -4,11 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from bench.baseline import batch, classify, direct_device, install_on_uplink, install_plain, install_static
 from bench.compare.surface import KernelOnly, Policy
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.node import Rig
+from testbed.namespaces.static_shapers import (
+    batch,
+    classify,
+    direct_device,
+    install_on_uplink,
+    install_plain,
+    install_static,
+)
 
 _LEVEL_CLASS = {Level.L0: "1:10", Level.L1: "1:11", Level.L2: "1:12"}
 _BURST_S = 0.01

@@ -17,13 +17,13 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from bench.baseline import batch, direct_device, inner_burst, queue_bytes
 from bench.compare.static import classify_by_level, level_class
 from bench.compare.surface import Policy, Reading
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call, run_tool
+from testbed.namespaces.static_shapers import batch, direct_device, inner_burst, queue_bytes
 
 STEP_S = 1.0
 _AVERAGE_BIAS = 8 / 9

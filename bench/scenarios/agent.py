@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from bench import crowd
-from bench.kubenode import cluster
+from bench.harness import crowd
 from bench.scenarios.model import HOST, Scenario, Service, Transfer
-from bench.shapers import running
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, Document, workload
@@ -16,6 +14,8 @@ from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.setups.daemon import running
+from testbed.setups.watching_node import cluster
 
 _SHARED_NAMESPACE = "team"
 _LEVEL_ANNOTATION = "koordinator.sh/net-qos-class"

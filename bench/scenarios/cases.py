@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.figures import Figure, at_most
-from bench.options import Options, say
+from bench.harness.figures import Figure, at_most
+from bench.harness.options import Options, say
 from bench.scenarios.drawing import draw, with_own_service
 from bench.scenarios.judging import TOLERANCES, Check, Violation, judge, summary
 from bench.scenarios.running import run
-from bench.shapers import M
 from testbed.features import find
+from testbed.setups.daemon import M
 
 _SEEDS = {"tc": 60, "ebpf": 8}
 _FAST_SEEDS = 16

@@ -8,8 +8,8 @@ from random import Random
 
 from bench.scenarios.model import HOST, Phase, Scenario, Service, Transfer
 from bench.scenarios.shares import fair_shares
-from bench.shapers import M
 from netqos.model.levels import Direction, Level
+from testbed.setups.daemon import M
 
 LIGHT_FRACTION = 0.07
 """The part of the total that the services may use together."""

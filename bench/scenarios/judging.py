@@ -12,14 +12,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise, product
 
-from bench.figures import number
+from bench.harness.figures import number
 from bench.scenarios.model import Phase, Scenario
 from bench.scenarios.shares import fair_shares
-from bench.shapers import M
 from netqos.model.levels import Direction
 from netqos.rig.analysis import Series, median, percentile
 from netqos.rig.probes import Delays
 from netqos.rig.stalls import Stall, is_disturbed
+from testbed.setups.daemon import M
 
 TOLERANCES = {"tc": 0.10, "ebpf": 0.25}
 """The part of its share by which a pod's rate may differ, by backend."""

@@ -8,9 +8,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import replace
 
-from bench import baseline, crowd
-from bench.line import add_line, network_for
-from bench.options import say
+from bench.harness import crowd
+from bench.harness.options import say
 from bench.scenarios import agent
 from bench.scenarios.judging import Run, Window, column
 from bench.scenarios.model import HOST, Phase, Scenario, Service, Transfer
@@ -22,8 +21,10 @@ from netqos.rig.processes import Call
 from netqos.rig.stalls import StallWitness
 from netqos.rig.traffic import arriving
 from testbed.features import find
-from testbed.namespaces.batchjobs import Job, batch_jobs
-from testbed.namespaces.thinflows import Exchange, thin_flow
+from testbed.namespaces import static_shapers
+from testbed.namespaces.batch_jobs import Job, batch_jobs
+from testbed.namespaces.hop_line import add_line, network_for
+from testbed.namespaces.thin_flows import Exchange, thin_flow
 
 Schedule = Mapping[Phase, tuple[float, float]]
 """For each phase, the seconds before its window, and the window's length."""
@@ -66,9 +67,9 @@ def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
 
 @contextmanager
 def _stock_node(rig: Rig, line_bps: int) -> Iterator[None]:
-    baseline.install_stock(rig, line_bps=line_bps)
+    static_shapers.install_stock(rig, line_bps=line_bps)
     yield
-    baseline.batch(rig, [f"qdisc del dev {rig.uplink} root"])
+    static_shapers.batch(rig, [f"qdisc del dev {rig.uplink} root"])
 
 
 def _run_phases(

@@ -5,17 +5,17 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-from bench.figures import Target, at_most
+from bench.harness.figures import Target, at_most
 from bench.service import redis
 from bench.service.latency import REQUESTS, SMALL_READ, STARTED_S, Quantity, node
-from bench.shapers import M
 from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
 from netqos.rig.analysis import percentile
 from netqos.rig.probes import Delays
 from netqos.rig.processes import Call
-from testbed.namespaces.batchjobs import Job
+from testbed.namespaces.batch_jobs import Job
 from testbed.namespaces.bursts import delays_in_bursts
+from testbed.setups.daemon import M
 
 _BURSTS = 6
 _FIRST = (f"{SMALL_READ}, p50 in the first burst", "ms")

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import product
 
-from bench.figures import Figure, Target, at_least, at_most
-from bench.options import Options, congestions, say
+from bench.harness.figures import Figure, Target, at_least, at_most
+from bench.harness.options import Options, congestions, say
 from bench.service import bursts, cut_totals, latency, own_ingress, own_traffic, pulls, same_level, settings
 from bench.service.latency import Quantity
 from bench.service.shapers import BACKENDS, CAKE, HOLD, STATIC, STOCK, TBF, TC, UNSHAPED, missing
-from bench.shapers import M
 from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
-from testbed.namespaces.batchjobs import Job
+from testbed.namespaces.batch_jobs import Job
+from testbed.setups.daemon import M
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,11 +7,11 @@ import time
 from bench.service import redis
 from bench.service.latency import REQUESTS, SMALL_READ, Quantity, node, node_with, time_beside
 from bench.service.shapers import Setup
-from bench.shapers import M
 from netqos.model.levels import Level
 from netqos.rig.daemon import Paths, StatusClient
-from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.cut_totals import losing_every_40th_packet
+from testbed.setups.daemon import M
 
 CUT = ("cut of the total", "%")
 

@@ -9,17 +9,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 
-from bench import crowd
-from bench.line import add_line, network_for, set_path_mtu
+from bench.harness import crowd
 from bench.service import redis
 from bench.service.shapers import Setup, shaped
-from bench.shapers import M
 from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
 from testbed.features import find
-from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.hop_line import add_line, network_for, set_path_mtu
+from testbed.setups.daemon import M
 
 Quantity = tuple[str, str]
 """A name and a unit."""

@@ -9,7 +9,6 @@ from dataclasses import replace
 from bench.service import quic, redis
 from bench.service.latency import Quantity, node, node_with, total_for
 from bench.service.shapers import Setup
-from bench.shapers import M
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import summarize
 from netqos.rig.meter import Meter, udp_framing
@@ -17,8 +16,9 @@ from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
 from netqos.rig.traffic import arriving
 from testbed.namespaces import closed_loop
-from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.closed_loop import Clients
+from testbed.setups.daemon import M
 
 LINE_BPS = 200 * M
 P50 = ("p50", "ms")

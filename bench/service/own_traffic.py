@@ -5,19 +5,19 @@ from __future__ import annotations
 import statistics
 import time
 
-from bench.line import add_line
 from bench.service import redis
 from bench.service.latency import BATCH_PODS, SMALL_READ, Quantity, node, node_with, time_beside, total_for
 from bench.service.shapers import Setup, shaped
-from bench.shapers import M
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import summarize
 from netqos.rig.meter import Meter, tcp_framing
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import arriving
-from testbed.namespaces.batchjobs import Job, batch_jobs
+from testbed.namespaces.batch_jobs import Job, batch_jobs
+from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.short_transfers import lost_in_bursts, upload_seconds
+from testbed.setups.daemon import M
 
 LOST = ("bursts of 60 datagrams, lost", "%")
 TIME = ("time", "s")

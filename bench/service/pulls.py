@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from bench.figures import at_least, at_most
+from bench.harness.figures import at_least, at_most
 from bench.service.latency import SMALL_READ, STARTED_S, USE, Quantity, added_p95, node, time_beside
 from netqos.model.quantities import format_bandwidth
-from testbed.namespaces.batchjobs import Job
+from testbed.namespaces.batch_jobs import Job
 
 _HTTPS_PORT = 443
 _PULL_RATE = ("the pull's use of the line", "%")

@@ -6,14 +6,14 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from bench import crowd
-from bench.figures import Target, at_least, at_most
+from bench.harness import crowd
+from bench.harness.figures import Target, at_least, at_most
 from bench.service import redis
 from bench.service.latency import REQUESTS, SMALL_READ, STARTED_S, USE, Quantity, added_p95, node, time_beside
 from bench.service.shapers import TC
 from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
-from testbed.namespaces.batchjobs import Job
+from testbed.namespaces.batch_jobs import Job
 
 _NODE_PODS = 110
 _LIGHT_PODS = 50

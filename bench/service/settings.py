@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 
-from bench.line import add_line
 from bench.service import redis
 from bench.service.shapers import Setup, shaped
-from bench.shapers import M
 from netqos.model.levels import Level
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
+from testbed.namespaces.hop_line import add_line
+from testbed.setups.daemon import M
 
 _LEVELS = {redis.POD: Level.L1, "batch": Level.L2}
 _LINE_BPS = 100 * M

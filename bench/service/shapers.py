@@ -6,8 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from bench import baseline, crowd
-from bench.shapers import running
+from bench.harness import crowd
 from netqos.errors import Unsupported
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
@@ -15,7 +14,9 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
 from testbed.features import find
+from testbed.namespaces import static_shapers
 from testbed.namespaces.cut_totals import store_ingress_cut
+from testbed.setups.daemon import running
 
 UNSHAPED = "no shaping"
 STATIC = "uplink HTB"
@@ -65,12 +66,12 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
     if shaper == STATIC:
         _install_static(rig, setup)
     elif shaper == STOCK:  # it needs no margin, so it has the whole line
-        baseline.install_stock(rig, line_bps=setup.total_bps * 100 // 98)
+        static_shapers.install_stock(rig, line_bps=setup.total_bps * 100 // 98)
     elif shaper == CAKE:
-        baseline.install_cake(rig, total_bps=setup.total_bps)
+        static_shapers.install_cake(rig, total_bps=setup.total_bps)
     elif shaper == TBF:
         for name, limit_bps in setup.ingress_limits_bps.items():
-            baseline.install_tbf(rig, rig.pod(name).link, rate_bps=limit_bps)
+            static_shapers.install_tbf(rig, rig.pod(name).link, rate_bps=limit_bps)
     yield
 
 
@@ -117,4 +118,6 @@ def _install_static(rig: Rig, setup: Setup) -> None:
         leaves = {
             rig.pod(name).address: (level, limits_bps.get(name)) for name, level in setup.levels.items()
         }
-        baseline.install_on_uplink(rig, leaves, total_bps=setup.total_bps, bands=bands, direction=direction)
+        static_shapers.install_on_uplink(
+            rig, leaves, total_bps=setup.total_bps, bands=bands, direction=direction
+        )

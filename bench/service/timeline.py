@@ -9,14 +9,14 @@ import math
 import time
 from collections.abc import Iterator, Mapping, Sequence
 
-from bench.options import print_result, say
-from bench.outputs import draw_to_file
+from bench.harness.options import print_result, say
+from bench.harness.outputs import draw_to_file
 from bench.service import latency, redis
 from bench.service.shapers import TC, UNSHAPED
-from bench.shapers import M
 from netqos.model.levels import Level
 from netqos.rig.probes import Delays
-from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.setups.daemon import M
 
 _LINE_BPS = 200 * M
 _JOB = Job(64, "cubic")

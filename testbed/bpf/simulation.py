@@ -40,7 +40,7 @@ class Flow:
 
 
 class Simulation:
-    """A shaper, and behind it a line like that of `bench.line`."""
+    """A shaper, and behind it a line like that of `testbed.namespaces.hop_line`."""
 
     def __init__(self, datapath, line_bps, direction=Direction.TX):
         self._datapath = datapath

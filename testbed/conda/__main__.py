@@ -6,7 +6,7 @@ import asyncio
 import sys
 from pathlib import Path
 
-from testbed.conda.lockfile import ENVIRONMENTS, Package, write_lock
+from testbed.conda.lock_file import ENVIRONMENTS, Package, write_lock
 from testbed.conda.programs import PROGRAMS, program
 from testbed.environment import Unavailable, cache_folder
 

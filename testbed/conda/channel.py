@@ -9,7 +9,7 @@ from pathlib import Path
 
 import rattler
 
-from testbed.conda.lockfile import CHANNEL, PLATFORM, Package
+from testbed.conda.lock_file import CHANNEL, PLATFORM, Package
 
 # Debian 12's glibc: the lock must not depend on the machine that writes it.
 _SYSTEM = {"__glibc": "2.36", "__unix": "0"}

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from testbed.conda.lockfile import CHANNEL, PLATFORM, Package, read_lock
+from testbed.conda.lock_file import CHANNEL, PLATFORM, Package, read_lock
 from testbed.environment import ROOT, Unavailable, cache_folder
 
 # Name: its environment in conda.lock and its file in that environment's bin folder.

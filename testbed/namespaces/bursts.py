@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
 from netqos.rig.processes import Call
-from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.batch_jobs import Job, batch_job
 
 _LEAD_S = 0.2
 """The job needs this long to open its sockets."""

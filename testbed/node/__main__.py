@@ -26,7 +26,7 @@ from testbed.node.agent import SOCKET, Agent
 from testbed.node.branches import sweep_branches
 from testbed.node.machine import enter_command
 from testbed.node.programs import find_node_programs
-from testbed.node.realnode import NAME, RealNode
+from testbed.node.real_node import NAME, RealNode
 from testbed.node.runtime import Restarter
 
 PORTS = range(5201, 5209)

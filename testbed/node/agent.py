@@ -10,7 +10,7 @@ from typing import Any
 
 from netqos.rig.daemon import NotReachable, StatusClient, replace_text
 from testbed.apiserver.client import Document
-from testbed.node.realnode import RealNode
+from testbed.node.real_node import RealNode
 from testbed.node.runtime import Service
 
 CONFIGURATION = "/etc/netqos/netqos.yaml"

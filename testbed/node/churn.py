@@ -17,7 +17,7 @@ from typing import Any
 
 from netqos.kube.cni_result import CniResult, parse_result
 from testbed.apiserver.kube import pods_path
-from testbed.node.realnode import RealNode, wait_until
+from testbed.node.real_node import RealNode, wait_until
 from testbed.node.scene import Scene
 
 CLASSES: tuple[Mapping[str, Any], ...] = (

@@ -19,7 +19,7 @@ from testbed.manifests import is_for_cleanup
 from testbed.node.agent import SOCKET
 from testbed.node.managers import Managers
 from testbed.node.pods import BURSTABLE, Pods
-from testbed.node.realnode import RealNode, wait_until
+from testbed.node.real_node import RealNode, wait_until
 
 NAMESPACE = "netqos-system"
 DAEMONSET = f"/apis/apps/v1/namespaces/{NAMESPACE}/daemonsets/netqos"

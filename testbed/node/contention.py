@@ -11,7 +11,7 @@ from typing import Any
 from netqos.model.levels import Level
 from testbed.node.load import RX, TX, Key, Load
 from testbed.node.policies import Guarantees, M
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from testbed.node.scene import Scene
 
 CLASS = "koordinator.sh/net-qos-class"

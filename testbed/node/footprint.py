@@ -10,7 +10,7 @@ from pathlib import Path
 
 from netqos.errors import NetqosError
 from testbed.node.machine import SHELL_UNIT
-from testbed.node.realnode import RealNode, wait_until
+from testbed.node.real_node import RealNode, wait_until
 
 FOLDERS = (
     "/run/netqos",

@@ -18,7 +18,7 @@ from testbed.namespaces.line import limit_line
 from testbed.node.cni import Network
 from testbed.node.programs import NodePrograms
 from testbed.node.reachable import joined_node
-from testbed.node.realnode import WIRE_DEVICE, RealNode
+from testbed.node.real_node import WIRE_DEVICE, RealNode
 from testbed.node.runtime import Containerd
 
 _WIRE_END = "198.19.0.1"

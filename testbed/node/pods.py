@@ -11,8 +11,8 @@ from typing import Any
 from netqos.rig.namespaces import NamespaceHandle
 from testbed.apiserver.client import ApiError, Document
 from testbed.apiserver.kube import Kube, Texts, pods_path
-from testbed.node.podimage import NAME
-from testbed.node.realnode import RealNode, wait_until
+from testbed.node.pod_image import NAME
+from testbed.node.real_node import RealNode, wait_until
 
 RUNNING_S = 60.0
 GONE_S = 90.0

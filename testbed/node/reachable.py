@@ -17,7 +17,7 @@ from testbed.environment import ROOT
 from testbed.node.cni import NETWORKS, Network
 from testbed.node.machine import Machine
 from testbed.node.programs import NodePrograms
-from testbed.node.realnode import RealNode, service_rules
+from testbed.node.real_node import RealNode, service_rules
 from testbed.node.runtime import Containerd, kubelet
 from testbed.node.service_proxy import apiserver_flags
 

@@ -12,7 +12,7 @@ from typing import Protocol
 from netqos.errors import NetqosError
 from testbed.node.cni import Network
 from testbed.node.machine import Machine, Process
-from testbed.node.podimage import PAUSE
+from testbed.node.pod_image import PAUSE
 from testbed.node.programs import CNI_FOLDER
 
 CONTAINERD_SOCKET = "/run/containerd/containerd.sock"

@@ -12,7 +12,7 @@ from testbed.node.agent import Agent
 from testbed.node.cni import NETWORKS
 from testbed.node.footprint import footprint, wait_as_before
 from testbed.node.pods import BURSTABLE, GUARANTEED, Pods
-from testbed.node.realnode import WIRE_DEVICE, RealNode, wait_until
+from testbed.node.real_node import WIRE_DEVICE, RealNode, wait_until
 
 Document = Mapping[str, Any]
 

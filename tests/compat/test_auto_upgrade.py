@@ -8,7 +8,7 @@ from netqos.rig.networks import NETWORKS, Network
 from netqos.rig.node import Rig
 from netqos.rig.session import Session
 from testbed.environment import ROOT
-from testbed.podnetworks.catalog import POD_NETWORKS, outside
+from testbed.pod_networks.catalog import POD_NETWORKS, outside
 from testbed.rates import about, assert_rates, at_least
 from testbed.waiting import wait_until, wait_until_applied
 from tests.compat.release import BEFORE_AUTO, LATEST, RELEASES

@@ -7,7 +7,7 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
-from testbed.namespaces.thinflows import Exchange, thin_flow
+from testbed.namespaces.thin_flows import Exchange, thin_flow
 from testbed.waiting import wait_until_applied
 from tests.compat.release import Release
 

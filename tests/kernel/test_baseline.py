@@ -4,10 +4,6 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from bench.bottleneck import NETWORK, status_of
-from bench.burst import GUARANTEE, PODS, applied_bps, competing, document, set_line
-from bench.line import add_line
-from bench.shapers import M, running
 from netqos.model.levels import Direction
 from netqos.rig import devices
 from netqos.rig.bpffs import backend_sections
@@ -17,7 +13,11 @@ from netqos.rig.networks import NETWORKS, OUTSIDE, SECOND_WIRE, second_addresses
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
 from netqos.rig.traffic import Datagrams, TcpFlow, Traffic
+from testbed.namespaces.hop_line import add_line
 from testbed.rates import assert_rates, at_least
+from testbed.setups.bottleneck import NETWORK, status_of
+from testbed.setups.burstable_line import GUARANTEE, PODS, applied_bps, competing, document, set_line
+from testbed.setups.daemon import M, running
 from testbed.waiting import pause, wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bridge", "tool:iperf3"), pytest.mark.serial]

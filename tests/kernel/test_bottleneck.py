@@ -10,18 +10,6 @@ from typing import Any
 
 import pytest
 
-from bench.bottleneck import (
-    GUARANTEES,
-    NETWORK,
-    PODS,
-    TOTAL_BPS,
-    Path,
-    contended,
-    document,
-    path_of,
-    status_of,
-)
-from bench.shapers import M, running
 from netqos.host.network.loss_counter import TABLE, LossCounter
 from netqos.linux.nftables import Nftables
 from netqos.model.ids import IfName
@@ -32,6 +20,18 @@ from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from testbed.rates import assert_rates, assert_unless_stalled, at_least
+from testbed.setups.bottleneck import (
+    GUARANTEES,
+    NETWORK,
+    PODS,
+    TOTAL_BPS,
+    Path,
+    contended,
+    document,
+    path_of,
+    status_of,
+)
+from testbed.setups.daemon import M, running
 from testbed.waiting import eventually
 
 pytestmark = [

@@ -3,7 +3,7 @@
 import pytest
 
 from netqos.rig.node import Rig
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "nft")

@@ -12,7 +12,7 @@ from netqos.rig.daemon import Daemon, document
 from netqos.rig.node import Rig
 from netqos_tc.kernel.tc import bpf_classifier
 from netqos_tc.model.specs import RedirectSpec
-from testbed.namespaces.tcnode import shaped_node
+from testbed.namespaces.tc_node import shaped_node
 
 pytestmark = [
     pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "ifb", "clsact", "cls-bpf"),

@@ -22,7 +22,7 @@ from netqos.rig.node import Rig
 from netqos.rig.probes import Path, outward
 from netqos_tc.model import handles
 from testbed.namespaces import foreign
-from testbed.namespaces.tcnode import ShapedNode, send, shaped_node
+from testbed.namespaces.tc_node import ShapedNode, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 TO_IPVS = (

@@ -24,8 +24,8 @@ from netqos_tc.model.keys import ElementKey, ElementMap, TableKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ElementSpec, TableSpec
 from testbed.namespaces.ruleset import without_flows
-from testbed.namespaces.tchost import UPLINK, UplinkHost
-from testbed.namespaces.tcnode import connect
+from testbed.namespaces.tc_host import UPLINK, UplinkHost
+from testbed.namespaces.tc_node import connect
 from testbed.waiting import eventually
 from tests.kernel.drifts import TX_DRIFTS
 

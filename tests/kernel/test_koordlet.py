@@ -12,7 +12,7 @@ from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
 from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.plan.koordlet import CODE
-from testbed.namespaces.tcnode import shaped_node
+from testbed.namespaces.tc_node import shaped_node
 from testbed.rates import about, at_least
 from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood

@@ -14,7 +14,6 @@ from functools import partial
 
 import pytest
 
-from bench.livechanges import ALL, BELOW_L0, CHANGES, PODS, START, DirectionPolicy, shaped
 from netqos.linux.netlink import open_socket
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import bits_per_s
@@ -25,6 +24,7 @@ from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from testbed.rates import Bounds, assert_rates, at_most
+from testbed.setups.live_changes import ALL, BELOW_L0, CHANGES, PODS, START, DirectionPolicy, shaped
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from bench.predicted import API, BATCH, CASES, RX, TX, WEB, Case, case, pod
-from bench.predictions import played, pods_of, predicted_bps, text_of
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
 from testbed.rates import GSO_BYTES, assert_rates, shares
+from testbed.setups.simulated_cases import API, BATCH, CASES, RX, TX, WEB, Case, case, pod
+from testbed.setups.simulated_traffic import played, pods_of, predicted_bps, text_of
 
 pytestmark = pytest.mark.kernel("veth", "htb", "ifb", "nft", "nft-fib", "nft-socket", "tool:iperf3")
 

@@ -15,8 +15,8 @@ from netqos.rig.traffic import Datagrams, Traffic
 from netqos.runtime.backends.registry import build_backends
 from netqos.settings.loader import parse_documents
 from testbed.bpf.node import ifindex
-from testbed.namespaces.bulkflows import BulkFlows
-from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
+from testbed.namespaces.bulk_flows import BulkFlows
+from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause
 from tests.system.edgenode import M, datapaths

@@ -17,7 +17,7 @@ from netqos.model.levels import Level
 from netqos.rig.processes import run_tool
 from netqos.testing import states
 from netqos_tc.model import handles
-from testbed.namespaces.tcnode import ShapedNode, connect, send, shaped_node
+from testbed.namespaces.tc_node import ShapedNode, connect, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 

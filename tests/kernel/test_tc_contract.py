@@ -11,7 +11,7 @@ from netqos.model.desired import DesiredState
 from netqos.testing.contract import BackendContract
 from netqos.testing.harness import Harness
 from netqos.testing.strategies import desired_states
-from testbed.namespaces.tchost import UPLINK, UplinkHost
+from testbed.namespaces.tc_host import UPLINK, UplinkHost
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 

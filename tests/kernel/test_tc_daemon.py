@@ -19,7 +19,7 @@ from netqos.rig.probes import start_echo
 from netqos.rig.stalls import StallWitness
 from netqos_tc.model.handles import IFB_NAME as IFB
 from testbed.namespaces.ruleset import without_flows
-from testbed.namespaces.tcnode import send
+from testbed.namespaces.tc_node import send
 from testbed.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")

@@ -23,7 +23,7 @@ from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, SHOWN_S, Watch, 
 from netqos_tc.model import handles
 from netqos_tc.model.edits import rebuilt_devices
 from netqos_tc.model.observed import TcObserved
-from testbed.namespaces.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
+from testbed.namespaces.tc_node import WIRE_PORT, ShapedNode, send, shaped_node
 from testbed.waiting import wait_until
 from tests.kernel.test_tc_unknown_traffic import disable_rp_filter, forge, take_over
 

@@ -8,7 +8,7 @@ from netqos.model.levels import Direction, Level
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
-from testbed.namespaces.tcnode import id_of, shaped_node
+from testbed.namespaces.tc_node import id_of, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact", "tbf")
 

@@ -16,8 +16,8 @@ from netqos.testing.harness import expect_settled
 from netqos.testing.states import M
 from netqos_tc.classifier.edge_table import MAX_CONNECTIONS
 from netqos_tc.model.keys import EdgeKey
-from testbed.namespaces.tchost import make_backend
-from testbed.namespaces.tcnode import shaped_node
+from testbed.namespaces.tc_host import make_backend
+from testbed.namespaces.tc_node import shaped_node
 from testbed.waiting import eventually, pause
 
 pytestmark = pytest.mark.kernel("veth", "macvlan", "htb", "u32", "ifb", "nft-fib", "nft-socket", "nft-egress")

@@ -11,8 +11,8 @@ from netqos.testing.harness import converge, expect_settled
 from netqos_tc.kernel import token_debt
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, QueueKey
-from testbed.namespaces.tchost import make_backend
-from testbed.namespaces.tcnode import WIRE_PORT, id_of, send, shaped_node
+from testbed.namespaces.tc_host import make_backend
+from testbed.namespaces.tc_node import WIRE_PORT, id_of, send, shaped_node
 from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.kernel(

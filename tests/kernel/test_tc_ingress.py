@@ -31,8 +31,8 @@ from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.specs import ElementSpec, RedirectSpec
 from testbed.namespaces.ruleset import without_flows
-from testbed.namespaces.tchost import make_backend
-from testbed.namespaces.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
+from testbed.namespaces.tc_host import make_backend
+from testbed.namespaces.tc_node import WIRE_PORT, ShapedNode, send, shaped_node
 from testbed.rates import assert_unless_stalled
 from testbed.waiting import pause
 from tests.kernel.drifts import RX_DRIFTS

@@ -22,7 +22,7 @@ from netqos.testing.filehosts import MemoryState
 from netqos.testing.harness import converge
 from netqos.testing.states import M
 from testbed.namespaces.ruleset import without_flows
-from testbed.namespaces.tchost import UPLINK, UPLINK_INDEX, UplinkHost, make_backend
+from testbed.namespaces.tc_host import UPLINK, UPLINK_INDEX, UplinkHost, make_backend
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 

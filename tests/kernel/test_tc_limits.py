@@ -13,8 +13,8 @@ from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
-from testbed.namespaces.bulkflows import BulkFlows
-from testbed.namespaces.tcnode import shaped_node
+from testbed.namespaces.bulk_flows import BulkFlows
+from testbed.namespaces.tc_node import shaped_node
 from testbed.rates import GSO_BYTES, Bounds, about, assert_rates, at_least
 from testbed.waiting import pause, wait_until
 

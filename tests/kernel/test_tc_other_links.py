@@ -16,9 +16,9 @@ from netqos.testing.harness import expect_settled
 from netqos.testing.states import M
 from netqos_tc.kernel.other_nic_queues import OtherNicQueues
 from netqos_tc.model import handles
-from testbed.namespaces.eksnode import add_second_nic
-from testbed.namespaces.ordinarynode import add_private_nic
-from testbed.namespaces.tcnode import send, shaped_node
+from testbed.namespaces.eks_node import add_second_nic
+from testbed.namespaces.ordinary_node import add_private_nic
+from testbed.namespaces.tc_node import send, shaped_node
 from testbed.waiting import pause, wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")

@@ -6,13 +6,13 @@ import time
 
 import pytest
 
-from bench.line import add_line
 from netqos.model.levels import Level
 from netqos.rig.networks import Network
-from testbed.namespaces.batchjobs import Job, batch_jobs
+from testbed.namespaces.batch_jobs import Job, batch_jobs
+from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.short_transfers import lost_in_bursts, upload_seconds
-from testbed.namespaces.tcnode import WIRE_PORT, shaped_node
-from testbed.namespaces.thinflows import Exchange, thin_flow
+from testbed.namespaces.tc_node import WIRE_PORT, shaped_node
+from testbed.namespaces.thin_flows import Exchange, thin_flow
 from testbed.rates import about, assert_rates, assert_unless_stalled, shares
 
 pytestmark = [

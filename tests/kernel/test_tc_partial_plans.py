@@ -20,7 +20,7 @@ from netqos_tc.model.edits import Edit
 from netqos_tc.model.handles import is_pod_minor
 from netqos_tc.model.keys import ClassKey, Key, RootKey, RulesKey, SetKey
 from netqos_tc.model.specs import ElementSpec, Spec
-from testbed.namespaces.tchost import UPLINK, UPLINK_INDEX, UplinkHost, only
+from testbed.namespaces.tc_host import UPLINK, UPLINK_INDEX, UplinkHost, only
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 

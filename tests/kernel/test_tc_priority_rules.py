@@ -10,7 +10,7 @@ import pytest
 from netqos.model.health import Finding
 from netqos.model.levels import Level
 from netqos_tc.plan.priority_rules import CODE
-from testbed.namespaces.tcnode import ShapedNode, shaped_node
+from testbed.namespaces.tc_node import ShapedNode, shaped_node
 
 pytestmark = pytest.mark.kernel(
     "htb", "nft", "u32", "nft-fib", "nft-socket", "clsact", "nft-egress", "nft-bridge"

@@ -6,7 +6,7 @@ import pytest
 
 from netqos.model.levels import Direction, Level
 from netqos_tc.model import handles
-from testbed.namespaces.tcnode import id_of, send, shaped_node
+from testbed.namespaces.tc_node import id_of, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 

@@ -32,7 +32,7 @@ from netqos_tc.model.keys import ClassKey
 from netqos_tc.model.specs import ClassSpec
 from netqos_tc.sampler import SETTLED_S
 from testbed.namespaces.ruleset import without_flows
-from testbed.namespaces.tchost import UPLINK, UPLINK_INDEX, UplinkHost
+from testbed.namespaces.tc_host import UPLINK, UPLINK_INDEX, UplinkHost
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 

@@ -17,7 +17,7 @@ from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos.testing.harness import converge
 from netqos.testing.states import M
-from testbed.namespaces.tchost import UPLINK, UPLINK_INDEX, UplinkHost, make_backend, only
+from testbed.namespaces.tc_host import UPLINK, UPLINK_INDEX, UplinkHost, make_backend, only
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "tbf")
 

@@ -26,8 +26,8 @@ from netqos_tc.htb.classids import names_of
 from netqos_tc.model import handles, keys
 from netqos_tc.model.keys import RulesKey
 from netqos_tc.model.specs import RulesSpec
-from testbed.namespaces.tchost import make_backend
-from testbed.namespaces.tcnode import ShapedNode, shaped_node
+from testbed.namespaces.tc_host import make_backend
+from testbed.namespaces.tc_node import ShapedNode, shaped_node
 from testbed.rates import Counters, about, assert_rates, at_least, at_most
 from testbed.waiting import pause
 

@@ -22,8 +22,8 @@ from netqos_tc.htb import params
 from netqos_tc.kernel.tc.htb import HtbClass
 from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
-from testbed.namespaces.tchost import make_backend
-from testbed.namespaces.tcnode import ShapedNode, id_of, send, shaped_node, take_all, transfers
+from testbed.namespaces.tc_host import make_backend
+from testbed.namespaces.tc_node import ShapedNode, id_of, send, shaped_node, take_all, transfers
 from testbed.waiting import pause, wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")

@@ -15,7 +15,7 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
-from testbed.namespaces.tcnode import send, shaped_node
+from testbed.namespaces.tc_node import send, shaped_node
 from testbed.rates import about, assert_rates, shares
 from testbed.waiting import wait_until
 from tests.kernel.ebpf.shaped import REMOTE, towards_remote_pod

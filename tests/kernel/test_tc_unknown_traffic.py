@@ -12,7 +12,7 @@ from netqos.model.levels import Direction, Level
 from netqos.rig.namespaces import Namespace
 from netqos.rig.networks import NETWORKS
 from netqos_tc.model import handles
-from testbed.namespaces.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
+from testbed.namespaces.tc_node import WIRE_PORT, ShapedNode, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 

@@ -19,8 +19,8 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
-from testbed.namespaces.tchost import make_backend
-from testbed.namespaces.tcnode import connect, send, shaped_node
+from testbed.namespaces.tc_host import make_backend
+from testbed.namespaces.tc_node import connect, send, shaped_node
 from testbed.rates import GSO_BYTES, about, assert_rates, at_least
 from testbed.waiting import wait_until
 

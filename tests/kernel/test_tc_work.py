@@ -18,8 +18,8 @@ from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.reader import Reader
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
-from testbed.namespaces import tchost
-from testbed.namespaces.tcnode import send, shaped_node
+from testbed.namespaces import tc_host
+from testbed.namespaces.tc_node import send, shaped_node
 from tests.calls import Calls
 
 pytestmark = pytest.mark.kernel("veth", "htb", "tbf", "u32", "ifb", "nft", "nft-fib", "nft-socket")
@@ -27,9 +27,9 @@ pytestmark = pytest.mark.kernel("veth", "htb", "tbf", "u32", "ifb", "nft", "nft-
 
 @pytest.fixture
 def clock(monkeypatch):
-    clock, make_context = FakeClock(), tchost.make_context
+    clock, make_context = FakeClock(), tc_host.make_context
     monkeypatch.setattr(
-        tchost,
+        tc_host,
         "make_context",
         lambda *arguments: replace(make_context(*arguments), monotonic=clock.monotonic),
     )
@@ -61,7 +61,7 @@ async def reconcile(node, desired):
 
 
 async def assert_like_a_fresh_start(node, desired, plan):
-    fresh = tchost.make_backend(node.rig.node, node.state)
+    fresh = tc_host.make_backend(node.rig.node, node.state)
     try:
         cached, observed = await node.backend.observe(), await fresh.observe()
         assert (cached.specs, cached.hooks, cached.roots) == (observed.specs, observed.hooks, observed.roots)

@@ -7,13 +7,13 @@ import time
 
 import pytest
 
-from bench.baseline import install_static, static_class
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.meter import TCP, Meter, Source, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.probes import listen, start_connects, start_echo
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
+from testbed.namespaces.static_shapers import install_static, static_class
 from testbed.rates import about, assert_rates
 from testbed.waiting import wait_until
 

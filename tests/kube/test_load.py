@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.kubefaults import outage, recovery
-from bench.kubenode import KubeNode
 from netqos.rig.daemon import Daemon
 from testbed.apiserver.kube import FIRST_ADDRESS, Kube, pods_path
 from testbed.apiserver.server import ApiServer
+from testbed.setups.api_outage import outage, recovery
+from testbed.setups.watching_node import KubeNode
 from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
 

@@ -15,7 +15,7 @@ from testbed.node.cluster import NAMESPACE, Cluster
 from testbed.node.footprint import footprint, wait_as_before
 from testbed.node.pods import Pods
 from testbed.node.programs import NodePrograms
-from testbed.node.realnode import RealNode
+from testbed.node.real_node import RealNode
 from tests.apiserver.fixtures import needed
 from tools.image import built_image, previous_image
 

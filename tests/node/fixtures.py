@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from testbed.node.programs import NodePrograms, find_node_programs
-from testbed.node.realnode import RealNode
+from testbed.node.real_node import RealNode
 from testbed.node.scene import Scene, warm_up
 from tests.apiserver.fixtures import needed, own_timeout
 

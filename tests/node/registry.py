@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from testbed import debian
-from testbed.node.podimage import write_image
-from testbed.node.realnode import RealNode, wait_until
+from testbed.node.pod_image import write_image
+from testbed.node.real_node import RealNode, wait_until
 from testbed.node.runtime import REGISTRY_HOSTS
 from tests.apiserver.fixtures import needed
 

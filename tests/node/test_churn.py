@@ -11,7 +11,7 @@ from testbed.node.churn import AddressWatcher, churn
 from testbed.node.contention import SENDERS, Contention
 from testbed.node.load import TX
 from testbed.node.policies import PROPOSAL, PROPOSED
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from testbed.node.scene import Scene
 
 PODS_AT_ONCE, SECONDS = 20, 15.0  # `./dev bench node-pods` churns more pods for longer

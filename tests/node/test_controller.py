@@ -19,7 +19,7 @@ from testbed.environment import ROOT
 from testbed.manifests import CHART
 from testbed.node.cluster import NAMESPACE, Cluster
 from testbed.node.pods import Pods
-from testbed.node.realnode import RealNode, wait_until
+from testbed.node.real_node import RealNode, wait_until
 from testbed.node.service_proxy import apiserver_flags
 
 CONTROLLERS = ("deployment", "replicaset", "endpoint", "endpointslice")

@@ -20,7 +20,7 @@ from testbed.manifests import helm, is_for_cleanup, kustomize
 from testbed.node.cluster import DAEMONSET, NAMESPACE, Cluster
 from testbed.node.load import Load
 from testbed.node.pods import Pods
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from tests.losses import assert_no_loss
 
 NET_ADMIN, PERFMON, BPF = 1 << 12, 1 << 38, 1 << 39

@@ -7,7 +7,7 @@ import pytest
 from testbed.node.agent import NET
 from testbed.node.contention import CLASS
 from testbed.node.policies import PROPOSAL, UPSTREAM, M
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from testbed.node.scene import Scene
 from tests.node.filereader import FileReader
 from tests.node.test_limits import EGRESS

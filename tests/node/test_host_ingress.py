@@ -10,7 +10,7 @@ import pytest
 
 from netqos.rig.meter import Meter, Source
 from testbed.node.pods import IDLE, SENDING
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from testbed.rates import assert_rates
 from tests.node.registry import PORT, registry_on_wire
 from tests.system.edgenode import M, tcp_limit

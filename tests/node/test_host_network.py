@@ -8,7 +8,7 @@ from testbed.node.contention import CLASS
 from testbed.node.load import TX, Load
 from testbed.node.pods import SENDING
 from testbed.node.policies import PROPOSAL, M
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from testbed.node.scene import Scene
 from testbed.rates import about, at_least
 from tests.node.test_limits import EGRESS

@@ -19,7 +19,7 @@ import pytest
 from netqos import __version__
 from netqos.rig.namespaces import sweep
 from testbed.environment import ROOT
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from tests.node.test_killed import descendants, leftovers, running
 from tools.image import build
 

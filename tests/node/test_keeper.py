@@ -12,7 +12,7 @@ import pytest
 
 from testbed.environment import ROOT
 from testbed.node.programs import NodePrograms
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from tests.node.test_killed import leftovers
 
 pytestmark = pytest.mark.timeout(240)

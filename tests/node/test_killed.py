@@ -16,7 +16,7 @@ from netqos.rig.namespaces import find_orphans, sweep
 from testbed.environment import ROOT
 from testbed.node.branches import hierarchies, sweep_branches
 from testbed.node.programs import NodePrograms
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 
 _OWNER = """
 import signal

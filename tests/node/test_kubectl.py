@@ -18,7 +18,7 @@ from testbed.manifests import kustomize
 from testbed.node.cluster import Cluster
 from testbed.node.pods import Pods
 from testbed.node.reachable import SECOND, reachable_node, second_node
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from tests.apiserver.fixtures import needed
 
 BULK = {"koordinator.sh/qosClass": "BE"}

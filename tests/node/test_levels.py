@@ -13,7 +13,7 @@ from testbed.node.contention import CLASS, SENDERS, Contention
 from testbed.node.load import RX, TX
 from testbed.node.pods import BURSTABLE, GUARANTEED, SENDING
 from testbed.node.policies import PROPOSAL, PROPOSED, UPSTREAM, UPSTREAMED, M
-from testbed.node.realnode import RealNode, wait_until
+from testbed.node.real_node import RealNode, wait_until
 from testbed.node.scene import Scene
 
 QOS = "koordinator.sh/qosClass"

@@ -16,9 +16,9 @@ from testbed.apiserver.client import Document
 from testbed.manifests import kustomize, with_component
 from testbed.node.branches import hierarchies
 from testbed.node.cluster import Cluster
-from testbed.node.podimage import NAME
+from testbed.node.pod_image import NAME
 from testbed.node.pods import Pods
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from tests.losses import assert_no_loss
 
 MANIFEST = "/etc/kubernetes/manifests/static.json"

@@ -13,7 +13,7 @@ from testbed.node.agent import Agent
 from testbed.node.load import RX, TX, Load
 from testbed.node.pods import Pod
 from testbed.node.policies import PROPOSAL, M
-from testbed.node.realnode import RealNode, wait_until
+from testbed.node.real_node import RealNode, wait_until
 from testbed.node.scene import Scene
 
 EGRESS, INGRESS = "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth"

@@ -17,7 +17,7 @@ from testbed.manifests import kustomize
 from testbed.node.cluster import Cluster
 from testbed.node.peers import peers_behind_line
 from testbed.node.reachable import reachable_node
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 
 M = 10**6
 LINE_BPS, SLOW_BPS = 60 * M, 20 * M

@@ -7,7 +7,7 @@ import pytest
 from testbed.node.contention import CLASS, Contention
 from testbed.node.load import RX, TX, Load
 from testbed.node.policies import PROPOSAL, PROPOSED, M
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 from testbed.node.scene import Scene
 
 K8S_EGRESS, K8S_INGRESS = "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth"

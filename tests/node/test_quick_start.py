@@ -23,7 +23,7 @@ from testbed.node.footprint import footprint
 from testbed.node.peers import peers_behind_line
 from testbed.node.pods import IDLE, Pods
 from testbed.node.reachable import reachable_node
-from testbed.node.realnode import WIRE_DEVICE
+from testbed.node.real_node import WIRE_DEVICE
 from testbed.waiting import eventually, pause, wait_until
 from tests.node.registry import PORT, registry_on_wire
 from tests.release.registry import registry

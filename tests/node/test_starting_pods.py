@@ -4,10 +4,10 @@ import pytest
 
 from testbed.apiserver.kube import pods_path
 from testbed.node.load import TX, Load
-from testbed.node.podimage import NAME
+from testbed.node.pod_image import NAME
 from testbed.node.pods import SENDING
 from testbed.node.policies import PROPOSAL, M
-from testbed.node.realnode import wait_until
+from testbed.node.real_node import wait_until
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -4,7 +4,7 @@ import contextlib
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import installed
 

@@ -14,7 +14,7 @@ from netqos.rig.daemon import netqosctl, workload
 from netqos.rig.meter import Meter, Source, tcp_framing, udp_framing
 from netqos.rig.networks import FAMILIES, NETWORKS, OUTSIDE, SERVICES, WIRE
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.line import MAX_PACKET_BYTES, limit_gso, small_tcp_window
 from testbed.node.programs import CNI_FOLDER
 from testbed.rates import GSO_BYTES, about, assert_rates, at_least, shares

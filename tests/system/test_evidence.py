@@ -20,7 +20,7 @@ from netqos.rig.traffic import Datagrams, Traffic
 from testbed.bpf.node import ifindex
 from testbed.bpf.programs import compiled
 from testbed.environment import ROOT
-from testbed.podnetworks.cilium import cilium_node
+from testbed.pod_networks.cilium import cilium_node
 from testbed.waiting import wait_until
 from tests.system.test_bypass_diagnostics import send_direct_packets
 
@@ -253,7 +253,7 @@ def test_filters_add_no_qdisc_return_after_removal_and_go_with_cleanup():
 
 
 def test_ingress_past_the_host_side_device_is_not_shown_as_enforced(tmp_path):
-    programs = compiled(ROOT / "testbed/podnetworks/cilium.bpf.c", tmp_path)
+    programs = compiled(ROOT / "testbed/pod_networks/cilium.bpf.c", tmp_path)
     with (
         cilium_node(programs, ("limited",), kind="clsact", host_routing=True) as rig,
         agent_on(rig, "ebpf", rights="+all") as agent,

@@ -7,8 +7,8 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.node import Rig
-from testbed.namespaces.batchjobs import Job, batch_job
-from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.waiting import wait_until
 from tests.system.edgenode import NEEDS, M
 from tests.system.test_same_level import egress_class, own_rate_bps

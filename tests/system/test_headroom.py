@@ -8,18 +8,18 @@ import time
 
 import pytest
 
-from bench.line import add_line
 from netqos.model.levels import Level
 from netqos.rig import devices
 from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
-from testbed.namespaces.batchjobs import Job, batch_job
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.bursts import delays_in_bursts
-from testbed.namespaces.ordinarynode import running_agent
-from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
+from testbed.namespaces.hop_line import add_line
+from testbed.namespaces.ordinary_node import running_agent
+from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import M, datapaths

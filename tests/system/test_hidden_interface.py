@@ -7,7 +7,7 @@ import pytest
 from netqos.rig.daemon import running
 from netqos.rig.devices import End, batch, create_veth, mac
 from netqos.rig.node import Rig
-from testbed.namespaces.eksnode import (
+from testbed.namespaces.eks_node import (
     EGRESS_BPS,
     INGRESS_BPS,
     PORT,

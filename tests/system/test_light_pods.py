@@ -4,14 +4,14 @@ import socket
 
 import pytest
 
-from bench.line import add_line
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from testbed.namespaces.bulkflows import BulkFlows
-from testbed.namespaces.ordinarynode import running_agent
-from testbed.namespaces.thinflows import HEARTBEAT, Exchange, thin_flow
+from testbed.namespaces.bulk_flows import BulkFlows
+from testbed.namespaces.hop_line import add_line
+from testbed.namespaces.ordinary_node import running_agent
+from testbed.namespaces.thin_flows import HEARTBEAT, Exchange, thin_flow
 from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause
 from tests.system.edgenode import NEEDS, M

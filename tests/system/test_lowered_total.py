@@ -5,18 +5,18 @@ import socket
 
 import pytest
 
-from bench.bottleneck import path_of
-from bench.line import add_line
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from testbed.namespaces.batchjobs import Job, batch_job
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.cut_totals import losing_every_40th_packet, store_ingress_cut
-from testbed.namespaces.ordinarynode import running_agent
-from testbed.namespaces.thinflows import HEARTBEAT, Exchange, thin_flow
+from testbed.namespaces.hop_line import add_line
+from testbed.namespaces.ordinary_node import running_agent
+from testbed.namespaces.thin_flows import HEARTBEAT, Exchange, thin_flow
 from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
+from testbed.setups.bottleneck import path_of
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import NEEDS, M
 

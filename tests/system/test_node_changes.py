@@ -11,7 +11,7 @@ import pytest
 
 from netqos.rig.daemon import DEADLINE_S, netqosctl
 from netqos.rig.node import Rig
-from testbed.podnetworks.catalog import Peer
+from testbed.pod_networks.catalog import Peer
 from testbed.rates import assert_unless_stalled, at_most
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import LIMIT_BPS, installed, limited

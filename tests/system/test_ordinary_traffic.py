@@ -15,10 +15,10 @@ from netqos.rig.networks import FAMILIES, NODE, OUTSIDE, WIRE, Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from netqos_tc.diagnostics.checks import POLL_S
-from testbed.namespaces.bulkflows import BulkFlows
-from testbed.namespaces.eksnode import backend_codes
+from testbed.namespaces.bulk_flows import BulkFlows
+from testbed.namespaces.eks_node import backend_codes
 from testbed.namespaces.line import limit_line
-from testbed.namespaces.ordinarynode import (
+from testbed.namespaces.ordinary_node import (
     NODE_PORT,
     OVERLAY_NODE_PORT,
     add_node_ports,
@@ -26,7 +26,7 @@ from testbed.namespaces.ordinarynode import (
     private_address,
     running_agent,
 )
-from testbed.namespaces.thinflows import DNS, thin_flow
+from testbed.namespaces.thin_flows import DNS, thin_flow
 from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import M, datapaths

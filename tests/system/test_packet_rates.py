@@ -18,7 +18,7 @@ from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import entered
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from testbed.namespaces.ordinarynode import add_private_nic
+from testbed.namespaces.ordinary_node import add_private_nic
 from testbed.rates import GSO_BYTES, about, assert_rates
 from testbed.waiting import wait_until
 from tests.system.lacking import environment_without

@@ -12,10 +12,10 @@ from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS, Network
 from netqos.rig.node import Rig
 from netqos.rig.session import Session
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.line import limit_line
-from testbed.namespaces.ordinarynode import NODE_PORT, add_node_ports, running_agent
-from testbed.podnetworks.catalog import POD_NETWORKS
+from testbed.namespaces.ordinary_node import NODE_PORT, add_node_ports, running_agent
+from testbed.pod_networks.catalog import POD_NETWORKS
 from testbed.waiting import wait_until
 from tests.kernel.ebpf.tunnels import TUNNEL, process_tunnel
 from tests.system.edgenode import NEEDS, M, datapaths

@@ -7,15 +7,15 @@ import time
 
 import pytest
 
-from bench.line import add_line
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.networks import NETWORKS, Network
 from netqos.rig.node import Rig
-from testbed.namespaces.batchjobs import Job, batch_job
-from testbed.namespaces.bulkflows import BulkFlows
-from testbed.namespaces.ordinarynode import running_agent
-from testbed.namespaces.thinflows import DNS, Exchange, thin_flow
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.bulk_flows import BulkFlows
+from testbed.namespaces.hop_line import add_line
+from testbed.namespaces.ordinary_node import running_agent
+from testbed.namespaces.thin_flows import DNS, Exchange, thin_flow
 from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import NEEDS, M

@@ -9,7 +9,7 @@ import pytest
 from netqos.rig.daemon import running
 from netqos.rig.networks import OUTSIDE, SECOND_WIRE
 from netqos.rig.node import Rig
-from testbed.namespaces.eksnode import (
+from testbed.namespaces.eks_node import (
     EGRESS_BPS,
     INGRESS_BPS,
     add_second_nic,

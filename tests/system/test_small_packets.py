@@ -5,9 +5,9 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
 from netqos.rig.node import Rig
-from testbed.namespaces.batchjobs import Job, batch_job
-from testbed.namespaces.ordinarynode import running_agent
-from testbed.namespaces.thinflows import DNS, thin_flow
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.ordinary_node import running_agent
+from testbed.namespaces.thin_flows import DNS, thin_flow
 from testbed.rates import assert_unless_stalled
 from testbed.waiting import pause
 from tests.system.edgenode import M, datapaths

@@ -10,16 +10,16 @@ import urllib.request
 
 import pytest
 
-from bench.line import add_line
 from netqos.model.levels import Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, document, workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from testbed.namespaces.batchjobs import Job, batch_job
-from testbed.namespaces.ordinarynode import running_agent
-from testbed.namespaces.thinflows import Exchange, thin_flow
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.hop_line import add_line
+from testbed.namespaces.ordinary_node import running_agent
+from testbed.namespaces.thin_flows import Exchange, thin_flow
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import M, datapaths
 

@@ -5,7 +5,7 @@ import pytest
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.node import Rig
-from testbed.namespaces.eksnode import backend_codes
+from testbed.namespaces.eks_node import backend_codes
 from tests.system.lacking import environment_without
 
 

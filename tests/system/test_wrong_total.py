@@ -6,9 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from bench.burst import set_line
-from bench.line import add_line
-from bench.measure import Case, measured
 from netqos.host.network.loss_counter import LossCounter
 from netqos.linux.nftables import Nftables
 from netqos.model.levels import Direction, Level
@@ -19,11 +16,14 @@ from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
 from netqos.rig.traffic import Datagrams, Traffic
 from testbed.bpf.programs import compiled
-from testbed.namespaces.batchjobs import Job, batch_job
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.line import limit_line
-from testbed.namespaces.thinflows import HEARTBEAT, thin_flow
-from testbed.podnetworks import cilium
+from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
+from testbed.pod_networks import cilium
 from testbed.rates import assert_unless_stalled
+from testbed.setups.burstable_line import set_line
+from testbed.setups.measure_steps import Case, measured
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import M, datapaths
 

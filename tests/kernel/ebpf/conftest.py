@@ -1,7 +1,7 @@
 import pytest
 
 from testbed.bpf.programs import compiled
-from testbed.podnetworks.cilium import SOURCE
+from testbed.pod_networks.cilium import SOURCE
 
 
 @pytest.fixture(scope="session")

@@ -18,7 +18,7 @@ from netqos_ebpf.backend import EbpfBackend
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import Slot
 from netqos_ebpf.plan.objects import LookupKey, RulesKey, SlotKey
-from testbed.namespaces.tchost import UPLINK_INDEX, make_context
+from testbed.namespaces.tc_host import UPLINK_INDEX, make_context
 
 UPLINK = states.uplink(index=UPLINK_INDEX)
 _WRITES = {

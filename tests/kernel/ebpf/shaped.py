@@ -15,7 +15,7 @@ from netqos.testing.harness import converge, expect_settled
 from netqos_ebpf.backend import EbpfBackend
 from netqos_ebpf.kernel.datapath import Datapath
 from testbed.bpf.node import ifindex
-from testbed.namespaces.tchost import make_context
+from testbed.namespaces.tc_host import make_context
 
 REMOTE = REMOTE_PODS.host(REMOTE_POD, 4)
 """The address of a pod on another node, which the rig's wire stands for."""

@@ -16,7 +16,7 @@ from netqos.testing.harness import converge, expect_settled
 from netqos.testing.states import M
 from netqos_ebpf.backend import EbpfBackend
 from testbed.bpf.node import deliver
-from testbed.namespaces.tchost import make_context
+from testbed.namespaces.tc_host import make_context
 from tests.kernel.ebpf.shaped import node, pod, shaped
 
 pytestmark = pytest.mark.kernel("veth", "bpf", "fq", "bond", "tbf")

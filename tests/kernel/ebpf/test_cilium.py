@@ -16,7 +16,7 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing.states import M
 from testbed.bpf.node import deliver
 from testbed.bpf.stand_ins import Programs
-from testbed.podnetworks.cilium import DENIED_PORT, add_ipsec, cilium_node
+from testbed.pod_networks.cilium import DENIED_PORT, add_ipsec, cilium_node
 from testbed.rates import about, assert_rates
 from tests.kernel.ebpf.shaped import REMOTE, node, pod, shaped, towards_remote_pod
 from tests.kernel.ebpf.tunnels import TUNNEL, add_wireguard, sent_bytes, tunnel_of

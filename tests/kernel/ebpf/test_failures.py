@@ -27,7 +27,7 @@ from netqos_ebpf.kernel.hooks import has_tcx
 from netqos_ebpf.kernel.values import UNKNOWN_SLOT, Program
 from netqos_ebpf.plan.objects import HookKey
 from netqos_ebpf.plan.slots import CAPACITY
-from testbed.namespaces.tchost import make_context
+from testbed.namespaces.tc_host import make_context
 
 pytestmark = pytest.mark.kernel("veth", "bpf")
 

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from bench.line import add_line
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import private_bpffs
 from netqos.rig.networks import Network
@@ -16,9 +15,10 @@ from netqos_ebpf.kernel.values import Mode, Policy
 from testbed.bpf.node import add_fq, attach_all
 from testbed.bpf.programs import M, bands, slot
 from testbed.namespaces import closed_loop
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.closed_loop import Clients
-from testbed.namespaces.thinflows import Exchange, thin_flow
+from testbed.namespaces.hop_line import add_line
+from testbed.namespaces.thin_flows import Exchange, thin_flow
 from testbed.rates import about, assert_rates, assert_unless_stalled
 from testbed.waiting import pause
 

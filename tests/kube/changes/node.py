@@ -8,7 +8,7 @@ from netqos.rig.faults.relay import Relay
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from testbed.apiserver.launch import write_kubeconfig
-from testbed.podnetworks.catalog import Peer
+from testbed.pod_networks.catalog import Peer
 from testbed.rates import at_most
 from tests.kube.changes.kubelet import Kubelet
 from tests.system.podnetworks.installation import LIMIT_BPS, installed

@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 import yaml
 
-from bench.measure import run_steps
 from netqos.cli.kubectl.commands.measure import schedule
 from netqos.cli.kubectl.commands.measure.results import direction_result
 from netqos.model.levels import Direction
@@ -15,8 +14,9 @@ from netqos.rig import daemon as daemons
 from netqos.rig.networks import Attachment, Network
 from netqos.rig.node import Rig
 from testbed.environment import ROOT
-from testbed.namespaces.bulkflows import BulkFlows
+from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.rates import GSO_BYTES, about, assert_rates, at_least, at_most
+from testbed.setups.measure_steps import run_steps
 from testbed.waiting import wait_until
 from tests.kube.changes.kubelet import Stage
 from tests.kube.changes.node import KERNEL

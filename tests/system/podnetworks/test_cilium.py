@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from testbed.podnetworks.catalog import POD_NETWORKS
+from testbed.pod_networks.catalog import POD_NETWORKS
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import LIMIT_BPS, installed, limited
 from tests.system.podnetworks.streams import Streams

@@ -13,7 +13,7 @@ from netqos.rig.meter import Meter, Source, tcp_framing
 from netqos.rig.networks import OUTSIDE, SERVICES
 from netqos.rig.traffic import TcpDownload, TcpFlow
 from testbed.features import find
-from testbed.podnetworks.catalog import POD_NETWORKS, outside
+from testbed.pod_networks.catalog import POD_NETWORKS, outside
 from testbed.rates import assert_rates, at_least, at_most
 from testbed.waiting import eventually, wait_until
 from tests.system.lacking import AZURE_LINUX, environment_without

@@ -6,7 +6,7 @@ from netqos.cli.kubectl.commands.health import findings_of
 from netqos.rig.daemon import DEADLINE_S, netqosctl
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from testbed.podnetworks import calico
+from testbed.pod_networks import calico
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import installed, limited
 

@@ -11,8 +11,8 @@ from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS, REMOTE_POD, REMOTE_PODS
 from netqos.rig.node import Rig
 from testbed.bpf.programs import compiled
-from testbed.podnetworks import cilium
-from testbed.podnetworks.catalog import POD_NETWORKS, Peer, outside
+from testbed.pod_networks import cilium
+from testbed.pod_networks.catalog import POD_NETWORKS, Peer, outside
 from testbed.rates import about, assert_rates, at_least
 from testbed.waiting import wait_until
 from tests.kernel.ebpf.tunnels import TUNNEL, process_tunnel, route_pods

@@ -2,7 +2,7 @@ import pytest
 
 from bench import __main__ as bench
 from bench.compare import command, edge
-from bench.options import Options
+from bench.harness.options import Options
 from netqos.errors import Rejected, Unsupported
 
 CASES = ("tc, margin 2%", "tc, margin 5%", "ebpf, margin 2%")

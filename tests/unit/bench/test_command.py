@@ -11,7 +11,7 @@ from bench.compare.results import Contestant, Result, as_text, policy_json
 from bench.compare.runner import turns
 from bench.compare.script import Times
 from bench.compare.surface import Enforcer, load, usual_policy
-from bench.options import trace
+from bench.harness.options import trace
 from netqos.errors import Rejected
 from netqos.model.levels import Direction
 from tests.unit.bench.runs import POLICY, recording

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from bench.figures import Figure, at_least, at_most, markdown, number, table
+from bench.harness.figures import Figure, at_least, at_most, markdown, number, table
 
 KEPT = Figure(
     bench="guarantee",

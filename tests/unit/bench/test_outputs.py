@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.outputs import require_writable, save, write
+from bench.harness.outputs import require_writable, save, write
 from netqos.errors import NetqosError, Rejected
 
 

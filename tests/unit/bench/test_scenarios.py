@@ -2,7 +2,7 @@ from dataclasses import replace
 
 import pytest
 
-from bench.options import Options
+from bench.harness.options import Options
 from bench.scenarios import drawing
 from bench.scenarios.cases import Case, figures
 from bench.scenarios.judging import Check, Run, Violation, column, judge

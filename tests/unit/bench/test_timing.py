@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.timing import arrived_s, departed_s, held_after_s, longest_gap_s, steady_after_s
+from bench.harness.timing import arrived_s, departed_s, held_after_s, longest_gap_s, steady_after_s
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
 from tests.unit.bench.runs import MARKS, series, steady

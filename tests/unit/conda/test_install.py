@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from testbed.conda.lockfile import ENVIRONMENTS, LOCK, Package, read_lock, write_lock
+from testbed.conda.lock_file import ENVIRONMENTS, LOCK, Package, read_lock, write_lock
 from testbed.conda.programs import PROGRAMS, client_folder, installed, program
 from testbed.environment import Unavailable, cache_folder
 

@@ -1,0 +1,1 @@
+"""Are the results of `kubectl netqos measure` and `netqosctl simulate` true?"""

@@ -1,0 +1,1 @@
+"""Do guarantees and limits hold, and how soon after a change of the traffic or the path?"""

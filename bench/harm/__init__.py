@@ -1,0 +1,1 @@
+"""Does a pod or the host lose anything because netqos is there?"""

@@ -1,0 +1,1 @@
+"""What all benchmarks share: options, figures, output files, shapers and loads."""

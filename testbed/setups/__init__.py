@@ -1,0 +1,1 @@
+"""Nodes and loads that a benchmark measures and a test asserts on."""
