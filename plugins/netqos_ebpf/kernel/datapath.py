@@ -40,7 +40,6 @@ from netqos_ebpf.kernel.values import (
     SlotRule,
 )
 
-DEFAULT_ROOT: Final = Path("/sys/fs/bpf/netqos")
 OBJECT_FILE: Final = Path(__file__).parent.parent / "netqos.bpf.o"
 
 _BUILT_IN_SLOTS: Final = {

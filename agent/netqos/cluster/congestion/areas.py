@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from netqos.cluster.model.kinds import Watermark
 from netqos.cluster.model.records import NodeLoad
-from netqos.cluster.model.resources import NODES, Ref
+from netqos.cluster.model.resources import Ref
 from netqos.cluster.state.view import View
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, Level, PerDirection
@@ -23,11 +23,6 @@ class Area:
     watermark: Watermark
     nodes: frozenset[str]
     capacity_bps: PerDirection[int | None] = NO_LIMITS
-
-    @property
-    def is_node(self) -> bool:
-        """Whether this is a single node, whose watermark comes from its policy."""
-        return self.ref.kind == NODES.kind
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

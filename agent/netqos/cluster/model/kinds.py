@@ -143,7 +143,6 @@ class Custom(Generic[S]):
     ref: Ref
     version: str = ""
     generation: int = 0
-    is_deleting: bool = False
     spec: S | None
     error: str = ""
     status: Json = field(default_factory=dict)
@@ -209,7 +208,6 @@ def _parse(document: object, resource: Resource, model: type[S]) -> Custom[S]:
         ref=resource.ref(text(metadata, "name"), uid=text(metadata, "uid")),
         version=text(metadata, "resourceVersion"),
         generation=count(metadata, "generation") or 0,
-        is_deleting=metadata.get("deletionTimestamp") is not None,
         spec=spec,
         error=error,
         status=mapping(document, "status"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from netqos.engine.evidence import WINDOW_BYTES
@@ -59,11 +59,6 @@ class EvidenceMonitor(Monitor):
         self._last: DeviceReading | None = None
         self._inputs: object = None
         self._used_nics: set[int] = set()
-
-    @property
-    def counted_devices(self) -> Collection[int]:
-        """The devices whose packets pass the counting programs."""
-        return self._programs.attached
 
     async def check(self, sources: Sources) -> float:
         """Take a reading if one is due. Unless the agent enforces, nothing of the check stays in the kernel."""
