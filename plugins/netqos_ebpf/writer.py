@@ -127,7 +127,7 @@ class Writer:
             if edit.before is None and root == edit.root and (root is None or root.is_default):
                 self.state.delete(document)  # a document for each pod's device would outlive the pod
             else:
-                takeover.save(self.state, edit.device, found=root, planned=edit.root)
+                takeover.save(self.state, edit.device, observed=root, planned=edit.root)
                 if root is not None:
                     self.saved_roots.note_replaced(ifindex, edit.device, root)
         await fq.install(self.route, ifindex, per_queue=edit.is_uplink)

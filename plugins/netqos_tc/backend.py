@@ -216,7 +216,7 @@ class TcBackend:
                 self._scope.edge, has_table=EdgeKey() in inventory.specs
             ),
             last_pod_devices=self._scope.edge.pod_devices,
-            rewrites=kernel.priority_scanner.found,
+            rewrites=kernel.priority_scanner.rewrites,
             findings=(*kernel.bypass.findings(inventory), *self._saved_roots.findings),
         )
         self._leaf_counters = None

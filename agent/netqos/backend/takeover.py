@@ -52,11 +52,11 @@ def findings(root: Root, device: str) -> list[Finding]:
     return [warning("taken-over-root", device, message)]
 
 
-def save(state: StateStore, device: str, *, found: Root | None, planned: Root | None) -> None:
+def save(state: StateStore, device: str, *, observed: Root | None, planned: Root | None) -> None:
     """Persist the root qdisc that is about to be replaced. Raises `Retryable` if it is not the planned one."""
-    if found != planned:
+    if observed != planned:
         raise Retryable("the root qdisc changed after the plan was made; retrying")
-    state.save(document_name(device), to_document(found or Root(kind="noop", handle=0)))
+    state.save(document_name(device), to_document(observed or Root(kind="noop", handle=0)))
 
 
 async def restore(

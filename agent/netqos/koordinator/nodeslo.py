@@ -82,4 +82,4 @@ def node_policy(shape: ParsedPolicy, *, source: str, backends: tuple[str, ...] |
 
 
 def _findings(issues: Issues, subject: str) -> tuple[Finding, ...]:
-    return tuple(issue.finding(subject) for issue in issues.found())
+    return tuple(issue.finding(subject) for issue in issues.collected())

@@ -123,7 +123,7 @@ def _both(tx: _ParsedItems, rx: _ParsedItems, issues: Issues) -> ParsedRules:
     return ParsedRules(
         rules=PerDirection(tx=tx.rules, rx=rx.rules),
         limits=PerDirection(tx=tx.limit, rx=rx.limit),
-        issues=(*issues.found(), *rx.issues, *tx.issues),
+        issues=(*issues.collected(), *rx.issues, *tx.issues),
         amounts=(*rx.amounts, *tx.amounts),
     )
 
@@ -147,7 +147,7 @@ def _parse_items(trees: object, path: Path) -> _ParsedItems:
     return _ParsedItems(
         rules=None if errors else tuple(rules),
         limit=limit,
-        issues=(*errors.found(), *notes.found()),
+        issues=(*errors.collected(), *notes.collected()),
         amounts=tuple(amounts),
     )
 
@@ -186,7 +186,7 @@ def _whole_pod_limit(item: Item, issues: Issues, *, before: WholePodLimit | None
     bps = own.attempt(Code.LIMIT, maximum.path, parse_limit, maximum.value)
     issues.extend(own)
     text = maximum.value if isinstance(maximum.value, str) else format_value(maximum.value)
-    return WholePodLimit(bps=bps, text=text, issue=next(iter(own.found()), None))
+    return WholePodLimit(bps=bps, text=text, issue=next(iter(own.collected()), None))
 
 
 def _rule(item: Item, issues: Issues) -> Rule:

@@ -91,7 +91,7 @@ class Issues:
         """Append the issues of another collector."""
         self._issues.extend(others._issues)
 
-    def found(self) -> tuple[Issue, ...]:
+    def collected(self) -> tuple[Issue, ...]:
         """Return all issues in the order recorded."""
         return tuple(self._issues)
 

@@ -141,7 +141,7 @@ class Difference:
 
     line: int
     unix_s: float
-    one: DecisionContext
+    baseline: DecisionContext
     other: DecisionContext
 
 
@@ -221,7 +221,7 @@ class Replay:
 
     def __init__(self, change: Change | None = None) -> None:
         """Start a replay. `change` maps the recorded policies to those to compare with, if any."""
-        self.found = ReplayResult()
+        self.comparison = ReplayResult()
         self._own = _Run()
         self._other = _Run(change) if change is not None else None
         self._differing: set[Unit] = set()
@@ -230,9 +230,9 @@ class Replay:
         """Process the next entry. Raises `Rejected` for values that the control step cannot process."""
         match entry:
             case Header():
-                self.found.heads.append(entry)
+                self.comparison.heads.append(entry)
             case Gap():
-                self.found.gaps.append(entry)
+                self.comparison.gaps.append(entry)
             case RecordedRound():
                 try:
                     self._round(entry)
@@ -242,14 +242,14 @@ class Replay:
 
     def _round(self, entry: RecordedRound) -> None:
         own = self._own.run(entry)
-        self.found.rounds += 1
-        self.found.decisions += len(entry.decisions)
-        self.found.policies |= entry.policies
+        self.comparison.rounds += 1
+        self.comparison.decisions += len(entry.decisions)
+        self.comparison.policies |= entry.policies
         self._compare(entry, tuple(context.decision for context in own))
-        _tally(self.found.recorded, entry.decisions)
+        _tally(self.comparison.recorded, entry.decisions)
         if self._other is not None:
             other = self._other.run(entry)
-            _tally(self.found.other, tuple(context.decision for context in other))
+            _tally(self.comparison.other, tuple(context.decision for context in other))
             self._record_differences(entry.line, own, other)
 
     def _compare(self, entry: RecordedRound, again: tuple[Decision, ...]) -> None:
@@ -257,9 +257,9 @@ class Replay:
             return
         for recorded, replayed in _paired(entry.decisions, again):
             if recorded != replayed:
-                self.found.unequal_count += 1
-                if len(self.found.unequal) < MAX_SHOWN:
-                    self.found.unequal.append(Mismatch(entry.line, recorded, replayed))
+                self.comparison.unequal_count += 1
+                if len(self.comparison.unequal) < MAX_SHOWN:
+                    self.comparison.unequal.append(Mismatch(entry.line, recorded, replayed))
 
     def _record_differences(
         self, line: int, own: tuple[DecisionContext, ...], other: tuple[DecisionContext, ...]
@@ -271,11 +271,11 @@ class Replay:
             if alternative is None or _outcome(baseline.decision) == _outcome(alternative.decision):
                 self._differing.discard(unit)
                 continue
-            self.found.differing += 1
+            self.comparison.differing += 1
             is_new = unit not in self._differing or baseline.decision.changed or alternative.decision.changed
-            if is_new and len(self.found.differences) < MAX_SHOWN:
-                unix_s = _unix_time(self.found.heads[-1], baseline.decision)
-                self.found.differences.append(Difference(line, unix_s, baseline, alternative))
+            if is_new and len(self.comparison.differences) < MAX_SHOWN:
+                unix_s = _unix_time(self.comparison.heads[-1], baseline.decision)
+                self.comparison.differences.append(Difference(line, unix_s, baseline, alternative))
             self._differing.add(unit)
 
 

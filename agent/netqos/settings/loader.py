@@ -133,7 +133,7 @@ def _check_trees(root: Node) -> Iterator[Issue]:
     spec = policy.plain() if policy is not None else {}
     if isinstance(spec, dict):
         parse_nodeslo_format(spec, issues)
-    yield from issues.found()
+    yield from issues.collected()
     for index, workload in enumerate(root.items_at(("workloads",))):
         rules = workload.get("rules")
         tree = rules.plain() if rules is not None else {}

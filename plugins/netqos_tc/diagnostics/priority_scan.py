@@ -56,7 +56,7 @@ class PriorityScanner:
         self._in_legacy: tuple[PriorityRewrite, ...] = ()
 
     @property
-    def found(self) -> tuple[PriorityRewrite, ...]:
+    def rewrites(self) -> tuple[PriorityRewrite, ...]:
         """The rules of nftables, then those of iptables-legacy."""
         return self._in_nftables + self._in_legacy
 
@@ -72,10 +72,10 @@ class PriorityScanner:
 
     async def scan(self, generation: int, monotonic: Callable[[], float]) -> bool:
         """Scan if that is due, and return whether `found` changed. A scan that fails is repeated at a later call."""
-        before = self.found
+        before = self.rewrites
         await self._poll_nftables(generation, monotonic)
         self._poll_legacy(monotonic())
-        return self.found != before
+        return self.rewrites != before
 
     def _poll_legacy(self, now_s: float) -> None:
         if now_s >= self._next_legacy_s:

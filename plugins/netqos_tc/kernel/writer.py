@@ -238,7 +238,7 @@ class Writer:
         observed_root = await self._tools.reader.foreign_root(ifindex)
         # Without the device, the write fails with ENODEV, which names the real cause.
         if observed_root == edit.original_root or await self._tools.reader.link(ifindex) is not None:
-            takeover.save(self._tools.state, edit.device, found=observed_root, planned=edit.original_root)
+            takeover.save(self._tools.state, edit.device, observed=observed_root, planned=edit.original_root)
 
     async def _restore_root(self, job: Job) -> None:
         edit = job.edit

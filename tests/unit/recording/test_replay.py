@@ -35,7 +35,7 @@ def replayed(lines: list[str], change: object = None) -> Replay:
 @given(courses(), st.integers(0, 9))
 def test_the_recorded_policies_reproduce_the_decisions(course: list[Taken], missed: int) -> None:
     skips = (missed,) if 0 < missed < len(course) else ()
-    comparison = replayed(written(course, skips=skips), dict).found
+    comparison = replayed(written(course, skips=skips), dict).comparison
     assert (comparison.unequal, comparison.unequal_count) == ([], 0)
     assert comparison.decisions == sum(
         len(taken.decisions) for index, taken in enumerate(course) if index not in skips
@@ -49,7 +49,9 @@ def test_a_difference_is_timed_by_its_own_header() -> None:
     """One file holds two recordings of a node, which rebooted between them."""
     lines = written(busy_course())
     later = [header_line(replace(HEAD, at_s=HEAD.at_s - 900, unix_s=HEAD.unix_s + 100)), *lines[1:]]
-    comparisons = [replayed(recording, more_for_l2).found for recording in (lines, later, [*lines, *later])]
+    comparisons = [
+        replayed(recording, more_for_l2).comparison for recording in (lines, later, [*lines, *later])
+    ]
     earlier, other, both = (
         {round(difference.unix_s, 3) for difference in every.differences} for every in comparisons
     )
@@ -85,7 +87,7 @@ def test_an_edited_decision_is_detected() -> None:
             replay.take(replace(entry, decisions=(other,)))
         else:
             replay.take(entry)
-    (unequal,) = replay.found.unequal
+    (unequal,) = replay.comparison.unequal
     assert unequal.recorded is not None
     assert unequal.again is not None
     assert (unequal.recorded.contention, unequal.again.contention) == (False, True)
@@ -101,7 +103,7 @@ def more_for_l2(recorded: Policies) -> Policies:
 
 
 def test_a_different_policy_gives_statistics_and_the_first_difference() -> None:
-    comparison = replayed(written(busy_course()), more_for_l2).found
+    comparison = replayed(written(busy_course()), more_for_l2).comparison
     recorded, other = comparison.recorded[UNIT], comparison.other[UNIT]
     assert (recorded.decisions, other.decisions) == (100, 100)
     assert (recorded.lowest_bps, other.lowest_bps) == (
@@ -114,12 +116,15 @@ def test_a_different_policy_gives_statistics_and_the_first_difference() -> None:
     assert other.mean_bps(Level.L0) == pytest.approx(840 * M, rel=0.02)
     assert (recorded.changes, other.changes) == ([3, 0, 0], [3, 0, 0])
     first, *_ = comparison.differences
-    assert (first.one.decision.ceilings_bps.l0, first.other.decision.ceilings_bps.l0) == (800 * M, 600 * M)
+    assert (first.baseline.decision.ceilings_bps.l0, first.other.decision.ceilings_bps.l0) == (
+        800 * M,
+        600 * M,
+    )
     assert comparison.differing == 37
 
 
 def test_a_gap_is_reported_and_the_comparison_continues() -> None:
-    comparison = replayed(written(busy_course(), skips=range(30, 40)), more_for_l2).found
+    comparison = replayed(written(busy_course(), skips=range(30, 40)), more_for_l2).comparison
     assert comparison.gaps == [Gap(why="the reader was too slow for 10 rounds", rounds=10)]
     assert comparison.unequal_count == 0
     assert comparison.other[UNIT].lowest_bps[0] == 600 * M
@@ -213,5 +218,5 @@ def test_a_disabled_policy_is_rejected() -> None:
 
 def test_reattaching_does_not_count_as_a_change() -> None:
     quiet = written(busy_course()[:10])
-    tally = replayed([*quiet, *quiet]).found.recorded[UNIT]
+    tally = replayed([*quiet, *quiet]).comparison.recorded[UNIT]
     assert (tally.writes, tally.changes) == (0, [0, 0, 0])

@@ -87,15 +87,15 @@ def run(call: Call) -> int:
                 progress.update(path.name, lines.share)
         except Rejected as problem:
             raise InputRejected(f"{path} {problem.subject}: {problem.message}", hint=problem.hint) from None
-    if not replay.found.heads:
+    if not replay.comparison.heads:
         raise InputRejected(f"{path} is empty", hint="netqosctl record FILE makes one")
     if lines.cut_off:
         call.screen.note(f"{path} line {lines.cut_off} is truncated; replaying the lines before it")
     if call.wants_json:
-        call.screen.json("replay", as_json(replay.found, compares=policy is not None))
+        call.screen.json("replay", as_json(replay.comparison, compares=policy is not None))
     else:
-        show(call.screen, replay.found, compares=policy is not None, limit=call.arguments.most)
-    return FAILED if replay.found.unequal_count else DONE
+        show(call.screen, replay.comparison, compares=policy is not None, limit=call.arguments.most)
+    return FAILED if replay.comparison.unequal_count else DONE
 
 
 def _policy_change(name: str) -> Change:

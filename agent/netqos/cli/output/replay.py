@@ -116,11 +116,11 @@ def _show_differences(screen: Screen, result: ReplayResult, limit: int) -> None:
         hang=2,
     )
     for difference in result.differences[:limit]:
-        decision = difference.one.decision
+        decision = difference.baseline.decision
         when = clock(difference.unix_s)
         unit = f"{DIRECTION_NAMES[decision.unit.direction.value]} {decision.unit.device}"
         screen.prose(f"  {when}  ", Span(unit, "head"), f"  (line {difference.line})", hang=4)
-        screen.prose(f"    recorded  {_describe(difference.one)}", hang=14)
+        screen.prose(f"    recorded  {_describe(difference.baseline)}", hang=14)
         screen.prose(f"    other     {_describe(difference.other)}", hang=14)
 
 
@@ -186,13 +186,13 @@ def _tally_json(tally: UnitStatistics) -> Json:
 
 
 def _difference_json(difference: Difference) -> Json:
-    decision = difference.one.decision
+    decision = difference.baseline.decision
     return {
         "line": difference.line,
         "unix_s": round(difference.unix_s, 6),
         "device": decision.unit.device,
         "direction": decision.unit.direction.value,
-        "recorded": _context_json(difference.one),
+        "recorded": _context_json(difference.baseline),
         "other": _context_json(difference.other),
     }
 

@@ -63,7 +63,7 @@ def _slo_issues(root: Node) -> Iterator[Issue]:
     spec = section(tree, "spec", (), issues)
     if not spec and len(issues) == before:
         issues.add(Code.POLICY, ("spec",), "the spec is empty", hint="see docs/kubernetes.md")
-    yield from issues.found()
+    yield from issues.collected()
     yield from slo_spec_issues(spec, ("spec",))
 
 
@@ -78,7 +78,7 @@ def slo_spec_issues(spec: Tree, path: Path) -> Iterator[Issue]:
             check_keys(values, known, (*path, *below), issues)
     shape = parse_spec(spec, path, issues)
     backends = parse_backend(spec, path, issues)
-    yield from dict.fromkeys(issues.found())
+    yield from dict.fromkeys(issues.collected())
     yield from _slo_policy_issues(node_policy(shape, source=SOURCE, backends=backends), path)
 
 

@@ -150,7 +150,7 @@ async def test_the_ruleset_is_scanned_once_per_generation() -> None:
     scanner = PriorityScanner(ruleset, cpu_time=ruleset.cpu_time)
     assert not scanner.has_scanned
     assert await scanner.scan(1, ruleset.monotonic)
-    assert scanner.found == (rewrite(WEB),)
+    assert scanner.rewrites == (rewrite(WEB),)
     asked = ruleset.asked
     for _ in range(100):
         assert not await scanner.scan(1, ruleset.monotonic)
@@ -159,7 +159,7 @@ async def test_the_ruleset_is_scanned_once_per_generation() -> None:
     assert ruleset.asked == 2 * asked
     ruleset.rules = []
     assert await scanner.scan(3, ruleset.monotonic)
-    assert not scanner.found
+    assert not scanner.rewrites
 
 
 async def test_scanning_a_busy_ruleset_takes_one_percent_of_the_time() -> None:

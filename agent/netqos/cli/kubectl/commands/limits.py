@@ -48,16 +48,16 @@ def run(session: Session) -> int:
         "unreachable": errors,
     }
     with expect_schema():
-        session.emit(answer, partial(_show, session=session, found=node_overrides))
+        session.emit(answer, partial(_show, session=session, node_overrides=node_overrides))
     return session.report_unreachable(results)
 
 
-def _show(_: Screen, answer: Json, *, session: Session, found: list[tuple[str, Json]]) -> None:
-    if not found and not answer["unreachable"]:
+def _show(_: Screen, answer: Json, *, session: Session, node_overrides: list[tuple[str, Json]]) -> None:
+    if not node_overrides and not answer["unreachable"]:
         session.note("there are no overrides")
     more = _WIDE if session.is_wide else ()
     rows = []
-    for node, override in found:
+    for node, override in node_overrides:
         *cells, set_by = override_row(override)
         rows.append([*cells, *(node, format_time(override["expires_unix_s"]))[: len(more)], set_by])
     session.table([*COLUMNS[:-1], *more, COLUMNS[-1]], rows)
