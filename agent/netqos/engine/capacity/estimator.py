@@ -1,20 +1,37 @@
 """Detect a bottleneck beyond the node, and find a limit just below it by probing.
 
-Guarantees hold only while the unit's own queue is the bottleneck, because a queue further along the path does not
-know the levels. The estimator takes one window at a time:
+The node divides a configured link capacity, the *total*, among three priority levels. Their guarantees hold
+only while the node's own queue is the bottleneck, because a queue further along the path does not know the
+levels. If the path carries less than the total, the estimator replaces the total with a lower *limit*. It
+cannot see the remote queue, so it *probes*: it applies another total for a few seconds and watches the effect.
 
-- It suspects a bottleneck when the total rate is on a plateau that the unit does not cause, and either packets are
-  lost beyond the node or a level is below its guarantee while another exceeds its own. Loss and a deficit in the
-  same level suffice without a plateau, since aggressive flows fill the unit's queue too.
-- A downward probe applies a limit slightly below the plateau. The limit is confirmed if the unit's queue becomes the
-  bottleneck and either the losses stop or, in two probes, the starved level recovers. Traffic limited by its
-  endpoints shows neither; the total is then restored and the next probe is delayed. If the unit's queue was busy
-  before the probe, the end of a starved level's losses counts only if that level also recovers.
-- An upward probe raises a limit at which traffic queues. Guarantees in use are reserved meanwhile, so bandwidth that
-  a level yields is not borrowed, the remote queue drains, and the total rate measures the path.
+Each *unit* (one direction of one device) has its own estimate, which advances by one *window*, half a second
+of traffic, at a time. A *plateau* is a flat rate that the unit's own queue does not cause. A level has a
+*deficit* if it is below its guarantee while another exceeds its own, and is *starved* if it also loses packets
+beyond the node.
 
-This module starts probes and `netqos.engine.capacity.probes` evaluates them. A bottleneck below `floor_bps` is only
-reported. Rates are bits per second.
+- A bottleneck is suspected on a plateau with losses beyond the node, or with a deficit although nothing
+  queues on the node. A starved level suffices without a plateau, since aggressive flows fill the unit's queue
+  too.
+- A downward probe applies a limit slightly below the plateau. The limit is confirmed if the unit's queue
+  becomes the bottleneck and either the losses stop or, in two probes, the starved level recovers. Traffic
+  limited by its endpoints shows neither; the total is then restored and the next probe is delayed. If the
+  unit's queue was busy before the probe, the end of a starved level's losses counts only if that level also
+  recovers.
+- An upward probe raises a limit at which traffic queues. Guarantees in use are *reserved* meanwhile: no other
+  level may borrow them. If a level yields bandwidth, the remote queue therefore drains, and the total rate
+  measures the path.
+
+For example, the egress total is 200 Mbit/s, but a switch carries 194:
+
+1. Six windows show a flat 194 with some losses and no queue on the node. A downward probe applies 96% of
+   that, 186.2.
+2. In three windows under the probe, packets queue on the node and the losses stop. 186.2 becomes the limit.
+3. After 30 s, an upward probe applies 6% more, 197.4. The rate stays at 194, so the limit stays too, and the
+   next upward probe waits 60 s.
+
+This module starts probes and `netqos.engine.capacity.probes` evaluates them. A bottleneck below the policy's
+`floor_bps` is only reported. Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -50,19 +67,21 @@ from netqos.model.levels import Level
 SETTLE_S = 0.7
 """The time for a new limit to reach the kernel and for senders to adapt to it."""
 
-STARVED_MARGIN_PERCENT = 95
-"""The probe's percentage of a rate that is not a plateau. Aggressive flows inflate that rate by what they lose."""
-
-OVERSHOOT = 1.03
-"""From this multiple of the applied total, the node itself has overfilled the path, and its losses show no bottleneck.
-
-That happens with departure times when a level starts: the packets of the others have their times already.
-"""
-
 IDLE = 0.02
 """Below this fraction of the total the unit is idle, and its windows are discarded."""
 
-COUNT_LOSSES_S, COUNT_LOSSES_EVERY_S = 4.5, 20.0
+OVERSHOOT = 1.03
+"""From this multiple of the applied total, the node itself has overfilled the path: losses show no bottleneck.
+
+That happens when a backend shapes by departure times and a level starts to send: the packets of the other
+levels have their times already.
+"""
+
+STARVED_MARGIN_PERCENT = 95
+"""The probe's percentage of a rate that is no plateau. Aggressive flows inflate that rate by what they lose."""
+
+COUNT_LOSSES_S = 4.5
+COUNT_LOSSES_EVERY_S = 20.0
 """Once a deficit or a loss-free plateau has lasted long, losses are counted for only `COUNT_LOSSES_S` in every
 `COUNT_LOSSES_EVERY_S`.
 """
@@ -74,159 +93,250 @@ NEW_LOAD = 0.2
 """A load is new if the levels' rates have together moved by this fraction of it. Random requests move them less."""
 
 Outcome = tuple[PathState, LimitChange | None]
-
-
-def wants_losses(state: PathState, policy: PathPolicy) -> bool:
-    """Return whether to count losses in the next window, which is done only while they can affect a decision."""
-    recent, applied = state.windows[-2:], state.applied_bps(policy.total_bps)
-    if state.probe is not None or len(recent) < 2:
-        return state.probe is not None
-    signals, now_s = summarize(recent), recent[-1].at_s
-    is_counting_period, is_long = (
-        now_s % COUNT_LOSSES_EVERY_S < COUNT_LOSSES_S,
-        len(state.windows) == MAX_WINDOWS,
-    )
-    if signals.is_on_plateau(applied, policy):
-        all_windows = summarize(state.windows)
-        # A rate that the local queue limits stays near the threshold of a plateau, so a crossing is no new plateau.
-        is_local = all_windows.backlog_share > BACKLOG_PARTIAL and signals.backlog_share > BACKLOG_LOW
-        is_lasting = is_long and (is_local or all_windows.is_on_plateau(applied, policy))
-        return is_counting_period or not is_lasting or all_windows.is_losing
-    if signals.sum_bps < MIN_PLATEAU * applied:
-        return is_long and summarize(state.windows).is_on_plateau(applied, policy)
-    if (
-        state.limit_bps is not None
-        and now_s >= state.raise_at_s - COUNT_LOSSES_S
-        and signals.is_limited_locally(applied)
-    ):
-        return True
-    guarantees = policy.guarantees_at(applied)
-    is_too_soon = state.inconclusive is not None and now_s < state.inconclusive.retry_from_s
-    if is_too_soon or not signals.is_limited_locally(applied) or not signals.deficits(guarantees):
-        return False
-    return is_counting_period or not is_long or not summarize(state.windows[:2]).deficits(guarantees)
-
-
-def wants_ticks(state: PathState, policy: PathPolicy) -> bool:
-    """Return whether the next window needs the control loop's full pace, to show whether the levels compete.
-
-    Steady services are as flat as a bottleneck. So a plateau is examined while it is new, and after that only if its
-    levels vary at each other's expense, between ticks or between windows.
-    """
-    if not state.windows:
-        return False
-    recent = summarize(state.windows[-FLAT_WINDOWS:])
-    if recent.sum_bps < MIN_COMPETING_PLATEAU * policy.total_bps:
-        return False
-    # After an idle time, half of the windows suffice for a shortfall, so none can be spent on waiting for a flat rate.
-    if len(state.windows) < MAX_WINDOWS or recent.variance_ratio <= COMPETING_VARIANCE_RATIO:
-        return True
-    if recent.spread > MAX_SPREAD:
-        return False
-    oldest = summarize(state.windows[:FLAT_WINDOWS])
-    moved_bps = sum(abs(recent.rates_bps[level] - oldest.rates_bps[level]) for level in Level)
-    if moved_bps > NEW_LOAD * recent.sum_bps:
-        return True
-    return summarize(state.windows).variance_ratio <= COMPETING_VARIANCE_RATIO
+"""The next state, and the record of the change if a probe or a limit started or ended."""
 
 
 def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
-    """Process one window. A window that began before the last change had settled is ignored."""
+    """Process one window, which may start or end a probe."""
     if state.policy != policy:
         state, record = _switch_policy(policy, state, window.at_s)
         if record is not None:
             return state, record
-    if window.at_s - window.span_s < state.settled_from_s:
+
+    # A window that began before the last change had settled still shows the previous total.
+    began_s = window.at_s - window.span_s
+    if began_s < state.settled_from_s:
         return state, None
+
+    # Reservations outlast their upward probe until now, so that the queue it built beyond the node could drain.
     if state.reserved and state.probe is None:
         state = replace(state, reserved=frozenset())
-    if window.sum_bps < IDLE * policy.total_bps and not state.is_active:
-        return (replace(state, windows=()) if state.windows else state), None
-    # Loss reports arrive up to a window after their cause.
-    highest_bps = max(recent.sum_bps for recent in (*state.windows[-1:], window))
-    if not policy.is_ingress and highest_bps >= OVERSHOOT * state.applied_bps(policy.total_bps):
-        window = replace(window, losses=None)
+
+    is_idle = window.sum_bps < IDLE * policy.total_bps
+    if is_idle and not state.is_active:
+        if state.windows:
+            state = replace(state, windows=())
+        return state, None
+
+    window = _without_own_losses(window, state, policy)
     state = replace(state, windows=(*state.windows, window)[-MAX_WINDOWS:])
     state = replace(state, shortfall=update_shortfall(state, window, policy))
+
     if state.probe is None:
         change = _start_probe(state, window.at_s, policy)
-    elif len(state.windows) < PROBE_WINDOWS and not should_abort(state, state.probe, policy):
-        change = None
     else:
-        evaluate = evaluate_upward if state.probe.is_up else evaluate_downward
-        change = evaluate(state, state.probe, window.at_s, policy)
-    return (state, None) if change is None else _record_change(state, change, window.at_s, policy)
+        change = _evaluate_probe(state, state.probe, window.at_s, policy)
+    if change is None:
+        return state, None
+    return _record_change(state, change, window.at_s, policy)
 
 
 def _switch_policy(policy: PathPolicy, state: PathState, at_s: float) -> Outcome:
     """Switch to a new policy: cancel any probe, and keep the limit only if the policy allows it.
 
-    The shortfall is cleared, because the operator may have lowered the total in response. It is reported again if it
-    persists.
+    The shortfall (the reported bottleneck) is cleared, because the operator may have lowered the total in
+    response. It is reported again if it persists.
     """
     after = replace(state, policy=policy, probe=None, reserved=frozenset(), recovery_bps=None, shortfall=None)
     if state.limit_bps is not None and not policy.floor_bps <= state.limit_bps < policy.total_bps:
-        return _record_change(state, (replace(after, limit_bps=None), Reason.OUT_OF_RANGE), at_s, policy)
+        without_limit = replace(after, limit_bps=None)
+        return _record_change(state, (without_limit, Reason.OUT_OF_RANGE), at_s, policy)
     if state.probe is not None:
         return _record_change(state, (after, Reason.OTHER_POLICY), at_s, policy)
-    if state.policy is None:
+    is_first_step = state.policy is None
+    if is_first_step:
         return after, None
-    return replace(after, windows=(), settled_from_s=at_s + SETTLE_S), None
+    return _discard_windows(after, at_s), None
+
+
+def _without_own_losses(window: Window, state: PathState, policy: PathPolicy) -> Window:
+    """Drop the window's loss counts if the node caused the losses by sending more than the applied total."""
+    if policy.is_ingress:
+        return window
+    # Loss reports arrive up to a window after their cause, so the previous window counts too.
+    highest_bps = max(recent.sum_bps for recent in (*state.windows[-1:], window))
+    if highest_bps >= OVERSHOOT * state.applied_bps(policy.total_bps):
+        return replace(window, losses=None)
+    return window
 
 
 def _start_probe(state: PathState, now_s: float, policy: PathPolicy) -> Change | None:
+    """Start a downward probe if a bottleneck is suspected, or else an upward probe if one is due."""
     if len(state.windows) < MIN_WINDOWS:
         return None
-    signals, applied = summarize(state.windows[-MIN_WINDOWS:]), state.applied_bps(policy.total_bps)
-    probe = None if _is_backing_off(state, signals, policy) else _downward_probe(signals, state, policy)
-    if probe is not None:
-        return replace(state, probe=probe, inconclusive=None), Reason.TRY_LOWER
-    if state.limit_bps is None or now_s < state.raise_at_s or not signals.is_limited_locally(applied):
+    signals = summarize(state.windows[-MIN_WINDOWS:])
+
+    if not _is_backing_off(state, signals, policy):
+        downward = _downward_probe(signals, state, policy)
+        if downward is not None:
+            return replace(state, probe=downward, inconclusive=None), Reason.TRY_LOWER
+
+    # Only traffic that queues at the limit can show whether the path carries more.
+    applied_bps = state.applied_bps(policy.total_bps)
+    is_raise_due = state.limit_bps is not None and now_s >= state.raise_at_s
+    if not is_raise_due or not signals.is_limited_locally(applied_bps):
         return None
-    raised = min(policy.total_bps, applied + applied * state.raise_percent // 100)
-    probe = Probe(applied_bps=raised, before=signals, loss_share=signals.loss_share, is_up=True)
-    reserved = summarize(state.windows).served_levels(policy.guarantees_at(applied))
-    return replace(state, probe=probe, reserved=reserved), Reason.TRY_HIGHER
+    raised_bps = min(policy.total_bps, applied_bps + applied_bps * state.raise_percent // 100)
+    upward = Probe(applied_bps=raised_bps, before=signals, loss_share=signals.loss_share, is_up=True)
+    reserved = summarize(state.windows).served_levels(policy.guarantees_at(applied_bps))
+    return replace(state, probe=upward, reserved=reserved), Reason.TRY_HIGHER
 
 
 def _is_backing_off(state: PathState, signals: PathSignals, policy: PathPolicy) -> bool:
-    """Return whether it is too early for a downward probe. A level that became worse off shortens the delay."""
-    now_s, last = state.windows[-1].at_s, state.inconclusive
-    if last is not None and now_s >= last.retry_from_s:
+    """Return whether it is too early for a downward probe.
+
+    An inconclusive probe says nothing about different traffic, such as a service that starts after a batch
+    job. So a level that has become worse off since then shortens the delay.
+    """
+    now_s = state.windows[-1].at_s
+    last_probe = state.inconclusive
+    if last_probe is not None and now_s >= last_probe.retry_from_s:
         guarantees = policy.guarantees_at(state.applied_bps(policy.total_bps))
-        if (
-            signals.starved_levels(guarantees) - last.starved_levels
-            or signals.deficits(guarantees).keys() & last.served_levels
-        ):
+        newly_starved = signals.starved_levels(guarantees) - last_probe.starved_levels
+        if newly_starved:
+            return False
+        no_longer_served = signals.deficits(guarantees).keys() & last_probe.served_levels
+        if no_longer_served:
             return False
     return now_s < state.backoff_until_s
 
 
 def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) -> Probe | None:
     """Return the downward probe to start, if the signals suggest a bottleneck."""
-    applied = state.applied_bps(policy.total_bps)
-    guarantees = policy.guarantees_at(applied)
-    is_plateau = signals.is_on_plateau(applied, policy) and (
+    applied_bps = state.applied_bps(policy.total_bps)
+    guarantees = policy.guarantees_at(applied_bps)
+    # Steady senders also cause a plateau, so a plateau is suspect only with losses or a deficit.
+    is_suspect_plateau = signals.is_on_plateau(applied_bps, policy) and (
         signals.is_losing or signals.has_deficit_without_backlog(guarantees)
     )
-    if not is_plateau and not signals.starved_levels(guarantees):
+    if is_suspect_plateau:
+        percent = MARGIN_PERCENT
+    elif signals.starved_levels(guarantees):
+        percent = STARVED_MARGIN_PERCENT
+    else:
         return None
-    percent = MARGIN_PERCENT if is_plateau else STARVED_MARGIN_PERCENT
-    target = target_bps(signals, applied, policy, percent=percent, recovery_bps=state.recovery_bps)
-    # A new total starts without headroom, so a cut that is smaller than the headroom would let more arrive.
-    if target is None or applied - target <= state.windows[-1].headroom_bps:
+
+    lower_bps = target_bps(signals, applied_bps, policy, percent=percent, recovery_bps=state.recovery_bps)
+    if lower_bps is None:
         return None
-    return Probe(applied_bps=target, before=signals, loss_share=signals.loss_share)
+    # The control loop may already withhold a part of the ingress total, the headroom. A new total starts
+    # without headroom, so a cut that is smaller than the headroom would let more arrive.
+    cut_bps = applied_bps - lower_bps
+    if cut_bps <= state.windows[-1].headroom_bps:
+        return None
+    return Probe(applied_bps=lower_bps, before=signals, loss_share=signals.loss_share)
+
+
+def _evaluate_probe(state: PathState, probe: Probe, now_s: float, policy: PathPolicy) -> Change | None:
+    """Evaluate the running probe once it has enough windows, or earlier if it does harm."""
+    if len(state.windows) < PROBE_WINDOWS and not should_abort(state, probe, policy):
+        return None
+    if probe.is_up:
+        return evaluate_upward(state, probe, now_s, policy)
+    return evaluate_downward(state, probe, now_s, policy)
 
 
 def _record_change(before: PathState, change: Change, at_s: float, policy: PathPolicy) -> Outcome:
     """Record a change of the applied total, and discard the windows collected under the previous one."""
     after, reason = change
-    settled = replace(after, windows=(), settled_from_s=at_s + SETTLE_S)
     record = LimitChange(
         at_s=at_s,
         reason=reason,
         before_bps=before.applied_bps(policy.total_bps),
         after_bps=after.applied_bps(policy.total_bps),
     )
-    return settled, record
+    return _discard_windows(after, at_s), record
+
+
+def _discard_windows(state: PathState, changed_at_s: float) -> PathState:
+    """Discard the collected windows, and have `step` ignore new ones until the change has settled."""
+    return replace(state, windows=(), settled_from_s=changed_at_s + SETTLE_S)
+
+
+# Two measurements cost CPU time: counting losses, and running the control loop at its full pace. After each
+# step, the caller asks the functions below whether the next window needs them.
+
+
+def wants_losses(state: PathState, policy: PathPolicy) -> bool:
+    """Return whether to count losses in the next window, which is done only while they can affect a decision."""
+    if state.probe is not None:
+        return True
+    if len(state.windows) < 2:
+        return False
+    recent = summarize(state.windows[-2:])
+    applied_bps = state.applied_bps(policy.total_bps)
+    if recent.is_on_plateau(applied_bps, policy):
+        return _wants_losses_on_plateau(state, recent, policy)
+
+    # So low a rate is a plateau only if the levels compete, and it can take all windows to show that.
+    if recent.sum_bps < MIN_PLATEAU * applied_bps:
+        return _has_all_windows(state) and summarize(state.windows).is_on_plateau(applied_bps, policy)
+
+    # Without a plateau, losses matter only while the unit's own queue is the bottleneck.
+    return recent.is_limited_locally(applied_bps) and _wants_losses_at_own_queue(state, recent, policy)
+
+
+def _wants_losses_on_plateau(state: PathState, recent: PathSignals, policy: PathPolicy) -> bool:
+    """Count all the time on a plateau that is new or loses packets, and periodically on any other."""
+    applied_bps = state.applied_bps(policy.total_bps)
+    overall = summarize(state.windows)
+    # A rate that the local queue limits stays near the threshold of a plateau, so a crossing is no new plateau.
+    is_local = overall.backlog_share > BACKLOG_PARTIAL and recent.backlog_share > BACKLOG_LOW
+    is_lasting = _has_all_windows(state) and (is_local or overall.is_on_plateau(applied_bps, policy))
+    return not is_lasting or overall.is_losing or _is_periodic_count_due(state)
+
+
+def _wants_losses_at_own_queue(state: PathState, recent: PathSignals, policy: PathPolicy) -> bool:
+    """Count before an upward probe, all the time at a new deficit, and periodically at a lasting one."""
+    now_s = state.windows[-1].at_s
+    # An upward probe fails on new losses, so it needs the earlier loss rate for comparison.
+    is_raise_near = state.limit_bps is not None and now_s >= state.raise_at_s - COUNT_LOSSES_S
+    if is_raise_near:
+        return True
+
+    # Losses would show that a level with a deficit is starved, which matters only if a probe may start.
+    is_too_soon = state.inconclusive is not None and now_s < state.inconclusive.retry_from_s
+    guarantees = policy.guarantees_at(state.applied_bps(policy.total_bps))
+    if is_too_soon or not recent.deficits(guarantees):
+        return False
+    if _is_periodic_count_due(state) or not _has_all_windows(state):
+        return True
+    oldest = summarize(state.windows[:2])
+    is_lasting = bool(oldest.deficits(guarantees))
+    return not is_lasting
+
+
+def _has_all_windows(state: PathState) -> bool:
+    return len(state.windows) == MAX_WINDOWS
+
+
+def _is_periodic_count_due(state: PathState) -> bool:
+    return state.windows[-1].at_s % COUNT_LOSSES_EVERY_S < COUNT_LOSSES_S
+
+
+def wants_ticks(state: PathState, policy: PathPolicy) -> bool:
+    """Return whether the next window needs the control loop's full pace, to show whether the levels compete.
+
+    Steady services are as flat as a bottleneck. So a plateau is examined while it is new, and after that only
+    if its levels vary at each other's expense, between the loop's ticks or between windows.
+    """
+    if not state.windows:
+        return False
+    recent = summarize(state.windows[-FLAT_WINDOWS:])
+    if recent.sum_bps < MIN_COMPETING_PLATEAU * policy.total_bps:
+        return False
+
+    # After an idle time, half of the windows suffice for a shortfall, so none can be spent on waiting for a
+    # flat rate.
+    has_just_started = len(state.windows) < MAX_WINDOWS
+    is_competing = recent.variance_ratio <= COMPETING_VARIANCE_RATIO
+    if has_just_started or is_competing:
+        return True
+
+    is_flat = recent.spread <= MAX_SPREAD
+    if not is_flat:
+        return False
+    oldest = summarize(state.windows[:FLAT_WINDOWS])
+    moved_bps = sum(abs(recent.rates_bps[level] - oldest.rates_bps[level]) for level in Level)
+    is_new_load = moved_bps > NEW_LOAD * recent.sum_bps
+    return is_new_load or summarize(state.windows).variance_ratio <= COMPETING_VARIANCE_RATIO

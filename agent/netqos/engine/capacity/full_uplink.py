@@ -1,8 +1,15 @@
 """Lower the ingress total while one of several uplinks is full.
 
-Ingress is shaped for all uplinks together. If most of it arrives on one, that link fills before the total is reached:
-packets then queue upstream, where nothing knows the levels. So the total is lowered to what the full uplink and the
-others' present traffic can deliver. Rates are bits per second.
+Ingress is shaped for all uplinks together: one link capacity, the *total*, is divided among the priority
+levels. If most of the traffic arrives on one uplink, that link fills before the total is reached. Packets then
+queue upstream, where nothing knows the levels. So the total is lowered to what the full uplink and the others'
+present traffic can deliver.
+
+For example, two uplinks of 45 Mbit/s give a total of 90. The first is full, the second receives 10, and a level
+is below its guarantee. The total becomes 45 + 10 = 55, and then follows the traffic. It returns to 90 once both
+uplinks have been below 85% of their capacity for 3 s.
+
+A *window* is half a second of traffic. Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -13,8 +20,11 @@ from dataclasses import dataclass, replace
 from netqos.engine.capacity.signals import DEFICIT_FRACTION, PathPolicy, Window
 from netqos.model.ids import IfName
 
-FULL, BUSY = 0.97, 0.85
-"""An uplink is full from the first fraction of its capacity on, and stays so down to the second."""
+FULL = 0.97
+"""From this fraction of its capacity on, an uplink can cause a lower total."""
+
+BUSY = 0.85
+"""From this fraction of its capacity on, an uplink keeps the total lowered."""
 
 HOLD_S = 3.0
 """How long no uplink must be busy before the total is restored."""
@@ -22,10 +32,9 @@ HOLD_S = 3.0
 STEP = 0.04
 """The smallest change of the total, as a fraction of the full uplink's capacity. Each change costs a reconcile."""
 
-RECHECK_S, RECHECK_FROM = 30.0, 0.2
-"""The lowered total also holds back the other uplinks' traffic. While that exceeds the fraction `RECHECK_FROM` of it,
-the total is restored every `RECHECK_S`, and lowered again only if a level then falls below its guarantee.
-"""
+RECHECK_S = 30.0
+RECHECK_FROM = 0.2
+"""While the other uplinks carry more than this fraction of the lowered total, it is restored every `RECHECK_S`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,28 +65,39 @@ def step(
     state: FullUplink | None, uplinks: Sequence[UplinkLoad], window: Window, policy: PathPolicy
 ) -> FullUplink | None:
     """Process one window of the ingress shaping point. None means that the configured total applies."""
-    fullest, now_s = max(uplinks, key=lambda one: one.load), window.at_s
-    total_bps, step_bps = _deliverable_bps(uplinks), STEP * fullest.capacity_bps
-    if total_bps > policy.total_bps - step_bps:
+    now_s = window.at_s
+    fullest = max(uplinks, key=lambda uplink: uplink.load)
+    total_bps = _deliverable_bps(uplinks)
+    step_bps = STEP * fullest.capacity_bps
+    is_near_configured_total = total_bps > policy.total_bps - step_bps
+    if is_near_configured_total:
         return None
+
+    # A full uplink does no harm while every active level gets its guarantee.
     if state is None:
         if fullest.load < FULL or not _has_deficit(window, policy, total_bps):
             return None
         return FullUplink(name=fullest.name, total_bps=total_bps, since_s=now_s, busy_s=now_s)
-    others_bps = sum(one.rate_bps for one in uplinks if one is not fullest)
+
+    # The lowered total also holds back the other uplinks' traffic. So it is restored from time to time, and
+    # lowered again only if a level then falls below its guarantee.
+    others_bps = sum(uplink.rate_bps for uplink in uplinks if uplink is not fullest)
     if others_bps > RECHECK_FROM * state.total_bps and now_s - state.since_s >= RECHECK_S:
         return None
+
     if fullest.load >= BUSY:
         state = replace(state, name=fullest.name, busy_s=now_s)
     elif now_s - state.busy_s >= HOLD_S:
         return None
-    return state if abs(total_bps - state.total_bps) < step_bps else replace(state, total_bps=total_bps)
+    is_small_change = abs(total_bps - state.total_bps) < step_bps
+    return state if is_small_change else replace(state, total_bps=total_bps)
 
 
 def _deliverable_bps(uplinks: Sequence[UplinkLoad]) -> int:
     """Return the highest total that overloads no uplink, whichever of them the additional traffic arrives on."""
-    carried_bps = sum(min(one.rate_bps, one.capacity_bps) for one in uplinks)
-    return carried_bps + min(max(0, one.capacity_bps - one.rate_bps) for one in uplinks)
+    carried_bps = sum(min(uplink.rate_bps, uplink.capacity_bps) for uplink in uplinks)
+    least_spare_bps = min(max(0, uplink.capacity_bps - uplink.rate_bps) for uplink in uplinks)
+    return carried_bps + least_spare_bps
 
 
 def _has_deficit(window: Window, policy: PathPolicy, total_bps: int) -> bool:

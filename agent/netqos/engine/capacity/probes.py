@@ -1,5 +1,23 @@
 """Choose the limit for a capacity probe, and evaluate the windows collected under it.
 
+The node cannot see a queue beyond it. To learn whether the path carries less than the configured link capacity
+(the *total*), it runs a *probe*: it shapes to another rate for a few half-second *windows*, and compares them
+with the traffic before. A rate that proves right stays as the *limit*. A *downward* probe tests whether a
+lower rate moves the queue onto the node; an *upward* probe tests whether the path carries more than the limit.
+
+The traffic is *limited locally* if it reaches the applied rate and queues on the node. A priority level has a
+*deficit* if it is below its guarantee while another exceeds its own, and is *starved* if it also loses packets
+beyond the node. During an upward probe the guarantees in use are *reserved*: no other level may borrow them.
+
+For example, the egress total is 200 Mbit/s and may be lowered to 125:
+
+1. The node sends a flat 170 with some losses. `target_bps` aims at 96% of that, 163.2, but one step is at most
+   12% of the total, so the first probe applies 176.
+2. The rate stays at 170 and nothing queues on the node, so the path is slower still. The next probe applies
+   163.2. Now packets queue on the node and the losses stop, which confirms that limit.
+3. Later the path recovers. An upward probe applies 6% more, 173.0, and the path carries it without new losses.
+   The limit becomes 96% of that, 166.1, and the next upward step is 12%.
+
 `netqos.engine.capacity.estimator` decides when a probe starts. Rates are bits per second.
 """
 
@@ -41,6 +59,9 @@ STEP_PERCENT = 12
 HEAVY_STEP_PERCENT = 8
 """Under heavy loss the sent rate overstates the path, so a probe goes this percentage of the total below it."""
 
+STEADY_DEMAND_FRACTION = 0.9
+"""Demand has lasted if the rate is at least this fraction of the earlier rate or the probe, whichever is lower."""
+
 MAX_BACKOFF_S = 3600.0
 """The delay after an inconclusive downward probe doubles each time, up to this."""
 
@@ -53,17 +74,57 @@ SHORT_DELAY_FRACTION = 1 / 30
 MIN_GAIN = 1.01
 """The smallest factor by which a limit is raised; less is noise."""
 
-FULL_TOTAL_WINDOWS, FULL_TOTAL_UTILISATION = 8, 0.995
-"""The configured total leaves no margin, so returning to it needs stronger evidence.
-
-The probe lasts this many windows, because 1% of excess fills a queue slowly, and its utilisation must reach this
-fraction of the utilisation under the limit.
-"""
-
 MAX_RAISE_PERCENT = 20
 """The upward step doubles after each success, up to this percentage of the limit."""
 
+FULL_TOTAL_WINDOWS = 8
+"""A probe of the configured total lasts this many windows, because 1% of excess fills a queue slowly."""
+
+FULL_TOTAL_UTILISATION = 0.995
+"""To return to the configured total, its utilisation must reach this fraction of that under the limit."""
+
 Change = tuple[PathState, Reason]
+"""The state after a probe has started or ended, and the reason to show to users."""
+
+
+def target_bps(
+    signals: PathSignals,
+    applied: int,
+    policy: PathPolicy,
+    *,
+    percent: int = MARGIN_PERCENT,
+    recovery_bps: int | None = None,
+) -> int | None:
+    """Return the limit for a downward probe; None if no allowed limit is below the measured rate and `applied`.
+
+    `applied` is the total that applies now. For egress, the limit aims at `percent` of the measured rate.
+    `recovery_bps` is a limit under which a level has recovered once.
+    """
+    has_margin_above_floor = signals.sum_bps * MARGIN_PERCENT // 100 >= policy.floor_bps
+    if not has_margin_above_floor:
+        return None
+    desired_bps = _below_path_bps(signals, policy, percent)
+    # The range down to `recovery_bps` has been tested, so a repeated probe may go there in one step.
+    max_step_bps = policy.total_bps * STEP_PERCENT // 100
+    lowest_bps = applied - max_step_bps if recovery_bps is None else recovery_bps
+    limit_bps = max(desired_bps, lowest_bps, policy.floor_bps)
+    return limit_bps if limit_bps < applied else None
+
+
+def _below_path_bps(signals: PathSignals, policy: PathPolicy, percent: int) -> int:
+    """Return a rate just below the rate that the path delivers."""
+    lossy_bps = signals.sum_bps * LOSSY_MARGIN_PERCENT // 100
+    # For ingress the measured rate is already the delivered rate, so losses do not lower the target.
+    if policy.is_ingress:
+        return lossy_bps
+
+    # The measured egress rate includes the packets that the path drops.
+    rate_bps = signals.sum_bps * percent // 100
+    if signals.is_losing:
+        rate_bps = min(rate_bps, lossy_bps)
+    if signals.loss_share >= LOSS_HEAVY:
+        rate_bps = min(rate_bps, signals.sum_bps - policy.total_bps * HEAVY_STEP_PERCENT // 100)
+    return rate_bps
 
 
 def evaluate_downward(state: PathState, probe: Probe, now_s: float, policy: PathPolicy) -> Change | None:
@@ -71,82 +132,70 @@ def evaluate_downward(state: PathState, probe: Probe, now_s: float, policy: Path
     windows = _usable_windows(state, probe, policy)
     if len(windows) < PROBE_WINDOWS:
         return None
-    signals, before = summarize(windows), probe.before
+    signals = summarize(windows)
+    before = probe.before
     guarantees = policy.guarantees_at(probe.applied_bps)
+
+    # A probe can help in two ways: the losses stop, or a level with a deficit recovers.
     # Only the margin drains the bottleneck's queue, so it may still overflow during the first window.
     has_eased = signals.have_losses_stopped(before) or summarize(windows[1:]).have_losses_stopped(before)
     recovered_levels = signals.recovered_levels(before, guarantees)
     if _needs_recovery(before, state.limit_bps or policy.total_bps, guarantees):
         recovered_levels &= before.starved_levels(guarantees)
         has_eased = has_eased and bool(recovered_levels)
-    if signals.is_limited_locally(probe.applied_bps) and (has_eased or recovered_levels):
-        if has_eased or state.recovery_bps is not None:
-            return _confirm(state, probe, now_s), Reason.EASED if has_eased else Reason.GAINED_AGAIN
-        recovered = replace(state, probe=None, recovery_bps=probe.applied_bps, backoff_until_s=now_s)
-        return recovered, Reason.GAINED
-    is_path_slower = not signals.is_limited_locally(probe.applied_bps) and signals.sum_bps >= 0.9 * min(
-        before.sum_bps, probe.applied_bps
-    )
-    has_fewer_losses = (
-        before.is_losing
-        and signals.is_losing
-        and signals.loss_share <= LOSS_RATIO_IMPROVED * probe.loss_share
-    )
-    is_better = has_fewer_losses or signals.loss_share >= LOSS_EXTREME
-    target = target_bps(signals, probe.applied_bps, policy)
-    if target is not None and (is_path_slower or is_better):
-        further = replace(probe, applied_bps=target, loss_share=signals.loss_share)
-        return replace(state, probe=further), Reason.TRY_LOWER
+
+    # Either counts only if the queue has moved onto the node.
+    if signals.is_limited_locally(probe.applied_bps):
+        if has_eased:
+            return _confirm(state, probe, now_s), Reason.EASED
+        if recovered_levels:
+            return _count_recovery(state, probe, now_s)
+
+    lower_bps = target_bps(signals, probe.applied_bps, policy)
+    if lower_bps is not None and _may_lower_limit_help(signals, probe):
+        lower_probe = replace(probe, applied_bps=lower_bps, loss_share=signals.loss_share)
+        return replace(state, probe=lower_probe), Reason.TRY_LOWER
     return _back_off(state, signals, guarantees, now_s), Reason.NOT_PROVEN
+
+
+def _usable_windows(state: PathState, probe: Probe, policy: PathPolicy) -> Sequence[Window]:
+    """Select the windows to evaluate. If the starved levels have paused by themselves, wait until they send."""
+    before = probe.before
+    signals = summarize(state.windows)
+    starved_levels = before.starved_levels(policy.guarantees_at(probe.applied_bps))
+    # While packets queue elsewhere or many are lost, a silent level may have been pushed aside instead.
+    is_pause_voluntary = signals.is_limited_locally(probe.applied_bps) and signals.loss_share < LOSS_HEAVY
+    if not starved_levels or not is_pause_voluntary:
+        return state.windows
+
+    def has_starved_sender(window: Window) -> bool:
+        return any(
+            window.rates_bps[level] >= PAUSED_FRACTION * before.rates_bps[level] for level in starved_levels
+        )
+
+    active_windows = [window for window in state.windows if has_starved_sender(window)]
+    has_waited_in_vain = len(active_windows) < PROBE_WINDOWS and signals.count == MAX_WINDOWS
+    return state.windows if has_waited_in_vain else active_windows
 
 
 def _needs_recovery(before: PathSignals, before_bps: int, guarantees: PerLevel[int]) -> bool:
     """Return whether only a starved level that got faster can confirm a probe below the total `before_bps`.
 
-    While the unit's own queue is busy, a light service with a lossy client or reordered packets looks starved, and
-    such losses stop by themselves. But a path a few percent below the total can keep that queue busy too, and cause
-    losses before any level starves.
+    While the node's own queue is busy, a light service with a lossy client or reordered packets looks starved,
+    and such losses stop by themselves. But a path a few percent below the total can keep that queue busy too,
+    and cause losses before any level starves. In that case the end of the losses suffices.
     """
-    if before.backlog_share <= BACKLOG_PARTIAL:
+    was_queue_busy = before.backlog_share > BACKLOG_PARTIAL
+    if not was_queue_busy:
         return False
-    return before.sum_bps >= LIMIT_REACHED * before_bps or bool(before.starved_levels(guarantees))
-
-
-def _usable_windows(state: PathState, probe: Probe, policy: PathPolicy) -> Sequence[Window]:
-    """Select the windows to evaluate. If the starved levels have paused by themselves, wait until they send again."""
-    before, signals = probe.before, summarize(state.windows)
-    starved = before.starved_levels(policy.guarantees_at(probe.applied_bps))
-    if not starved or not signals.is_limited_locally(probe.applied_bps) or signals.loss_share >= LOSS_HEAVY:
-        return state.windows
-    active = [
-        window
-        for window in state.windows
-        if any(window.rates_bps[level] >= PAUSED_FRACTION * before.rates_bps[level] for level in starved)
-    ]
-    return state.windows if len(active) < PROBE_WINDOWS and signals.count == MAX_WINDOWS else active
-
-
-def _back_off(state: PathState, signals: PathSignals, guarantees: PerLevel[int], now_s: float) -> PathState:
-    """End an inconclusive downward probe and back off."""
-    retry_from_s = now_s + SHORT_DELAY_FRACTION * state.backoff_s
-    return replace(
-        state,
-        probe=None,
-        recovery_bps=None,
-        inconclusive=InconclusiveProbe(
-            served_levels=signals.served_levels(guarantees),
-            starved_levels=signals.starved_levels(guarantees),
-            retry_from_s=retry_from_s,
-        ),
-        backoff_until_s=now_s + state.backoff_s,
-        backoff_s=min(2 * state.backoff_s, MAX_BACKOFF_S),
-    )
+    was_at_total = before.sum_bps >= LIMIT_REACHED * before_bps
+    return was_at_total or bool(before.starved_levels(guarantees))
 
 
 def _confirm(state: PathState, probe: Probe, now_s: float) -> PathState:
     """Confirm a downward probe's limit and schedule the first upward probe."""
-    is_undone = state.raised_at_s is not None and now_s - state.raised_at_s < MAX_RAISE_DELAY_S
-    delay_s = _doubled_delay_s(state) if is_undone else INITIAL_RAISE_DELAY_S
+    undoes_recent_raise = state.raised_at_s is not None and now_s - state.raised_at_s < MAX_RAISE_DELAY_S
+    delay_s = _doubled_raise_delay_s(state) if undoes_recent_raise else INITIAL_RAISE_DELAY_S
     return replace(
         state,
         limit_bps=probe.applied_bps,
@@ -159,79 +208,122 @@ def _confirm(state: PathState, probe: Probe, now_s: float) -> PathState:
     )
 
 
+def _count_recovery(state: PathState, probe: Probe, now_s: float) -> Change:
+    """Confirm the limit at a level's second recovery. At the first, end the probe and allow another at once.
+
+    A single recovery proves little, because the level's own demand may have risen.
+    """
+    if state.recovery_bps is not None:
+        return _confirm(state, probe, now_s), Reason.GAINED_AGAIN
+    recovered_once = replace(state, probe=None, recovery_bps=probe.applied_bps, backoff_until_s=now_s)
+    return recovered_once, Reason.GAINED
+
+
+def _may_lower_limit_help(signals: PathSignals, probe: Probe) -> bool:
+    """Return whether a probe that has confirmed nothing should go on at a lower limit."""
+    before = probe.before
+    has_steady_demand = signals.sum_bps >= STEADY_DEMAND_FRACTION * min(before.sum_bps, probe.applied_bps)
+    is_path_slower = has_steady_demand and not signals.is_limited_locally(probe.applied_bps)
+
+    is_still_losing = before.is_losing and signals.is_losing
+    has_fewer_losses = is_still_losing and signals.loss_share <= LOSS_RATIO_IMPROVED * probe.loss_share
+
+    is_too_lossy_to_judge = signals.loss_share >= LOSS_EXTREME
+    return is_path_slower or has_fewer_losses or is_too_lossy_to_judge
+
+
+def _back_off(state: PathState, signals: PathSignals, guarantees: PerLevel[int], now_s: float) -> PathState:
+    """End an inconclusive downward probe, note how the levels fared in it, and delay the next one."""
+    inconclusive = InconclusiveProbe(
+        served_levels=signals.served_levels(guarantees),
+        starved_levels=signals.starved_levels(guarantees),
+        retry_from_s=now_s + SHORT_DELAY_FRACTION * state.backoff_s,
+    )
+    return replace(
+        state,
+        probe=None,
+        recovery_bps=None,
+        inconclusive=inconclusive,
+        backoff_until_s=now_s + state.backoff_s,
+        backoff_s=min(2 * state.backoff_s, MAX_BACKOFF_S),
+    )
+
+
+def should_abort(state: PathState, probe: Probe, policy: PathPolicy) -> bool:
+    """Return whether to evaluate a probe early, because it does harm. Only upward probes are aborted."""
+    if not probe.is_up:
+        return False
+    signals = summarize(state.windows)
+    guarantees = policy.guarantees_at(probe.applied_bps)
+
+    # The guarantee of a reserved level that pauses is wasted, since no other level may borrow it.
+    if state.reserved & signals.paused_levels(guarantees):
+        return True
+    has_more_deficits = signals.deficits(guarantees).keys() > probe.before.deficits(guarantees).keys()
+    return has_more_deficits and signals.has_new_losses(probe.before)
+
+
 def evaluate_upward(state: PathState, probe: Probe, now_s: float, policy: PathPolicy) -> Change | None:
     """Evaluate an upward probe: restore the total, raise the limit or keep it. Returns None if it is too early."""
     assert state.limit_bps is not None
     signals = summarize(state.windows)
-    ended, is_limited_locally = replace(state, probe=None), signals.is_limited_locally(probe.applied_bps)
-    guarantees, is_losing = policy.guarantees_at(probe.applied_bps), signals.has_new_losses(probe.before)
-    if state.reserved & signals.paused_levels(guarantees) and not is_losing:
-        return _not_raised(
-            replace(state, reserved=frozenset()), now_s, share=SHORT_DELAY_FRACTION
-        ), Reason.PAUSED
-    is_clean = not is_losing and state.reserved.isdisjoint(signals.deficits(guarantees))
-    if is_clean and is_limited_locally and probe.applied_bps == policy.total_bps:
+    guarantees = policy.guarantees_at(probe.applied_bps)
+    has_new_losses = signals.has_new_losses(probe.before)
+
+    # A reserved level that pauses without new losses just has less to send. The rate then does not measure
+    # the path, so the probe is repeated soon.
+    if state.reserved & signals.paused_levels(guarantees) and not has_new_losses:
+        released = replace(state, reserved=frozenset())
+        return _keep_limit(released, now_s, delay_fraction=SHORT_DELAY_FRACTION), Reason.PAUSED
+
+    has_done_harm = has_new_losses or not state.reserved.isdisjoint(signals.deficits(guarantees))
+    if has_done_harm:
+        return _keep_limit(state, now_s), Reason.NOT_RAISED
+
+    # The configured total leaves no margin, so returning to it needs stronger evidence than a higher limit.
+    if probe.applied_bps == policy.total_bps and signals.is_limited_locally(probe.applied_bps):
         if signals.count < FULL_TOTAL_WINDOWS:
             return None
-        if signals.sum_bps / policy.total_bps >= FULL_TOTAL_UTILISATION * min(
-            1.0, probe.before.sum_bps / state.limit_bps
-        ):
-            restored = replace(ended, limit_bps=None, reserved=frozenset(), shortfall=None, raised_at_s=now_s)
-            return restored, Reason.WHOLE
-    limit_bps = (
-        (probe.applied_bps if is_limited_locally else min(signals.sum_bps, probe.applied_bps))
-        * LOSSY_MARGIN_PERCENT
-        // 100
-    )
-    if is_clean and limit_bps >= MIN_GAIN * state.limit_bps:
-        doubled = min(2 * state.raise_percent, MAX_RAISE_PERCENT)
-        percent = doubled if is_limited_locally else INITIAL_RAISE_PERCENT
-        return replace(ended, limit_bps=limit_bps, raised_at_s=now_s, raise_percent=percent), Reason.RAISED
-    return _not_raised(state, now_s), Reason.NOT_RAISED
+        utilisation = signals.sum_bps / policy.total_bps
+        earlier_utilisation = min(1.0, probe.before.sum_bps / state.limit_bps)
+        if utilisation >= FULL_TOTAL_UTILISATION * earlier_utilisation:
+            return _restore_total(state, now_s), Reason.WHOLE
+    return _raise_limit(state, probe, signals, now_s)
 
 
-def _not_raised(state: PathState, now_s: float, *, share: float = 1.0) -> PathState:
-    delay_s = _doubled_delay_s(state)
+def _keep_limit(state: PathState, now_s: float, *, delay_fraction: float = 1.0) -> PathState:
+    """End an upward probe at the old limit. The delay doubles, and the next probe waits that fraction of it."""
+    delay_s = _doubled_raise_delay_s(state)
     return replace(
         state,
         probe=None,
-        raise_at_s=now_s + share * delay_s,
+        raise_at_s=now_s + delay_fraction * delay_s,
         raise_delay_s=delay_s,
         raise_percent=INITIAL_RAISE_PERCENT,
     )
 
 
-def _doubled_delay_s(state: PathState) -> float:
+def _restore_total(state: PathState, now_s: float) -> PathState:
+    return replace(state, probe=None, limit_bps=None, reserved=frozenset(), shortfall=None, raised_at_s=now_s)
+
+
+def _raise_limit(state: PathState, probe: Probe, signals: PathSignals, now_s: float) -> Change:
+    """Raise the limit to a margin below the rate that the path carried, unless the gain is only noise."""
+    assert state.limit_bps is not None
+    if signals.is_limited_locally(probe.applied_bps):
+        # The path carried all that the probe allowed, so its capacity may be much higher.
+        carried_bps = probe.applied_bps
+        next_percent = min(2 * state.raise_percent, MAX_RAISE_PERCENT)
+    else:
+        carried_bps = min(signals.sum_bps, probe.applied_bps)
+        next_percent = INITIAL_RAISE_PERCENT
+
+    limit_bps = carried_bps * LOSSY_MARGIN_PERCENT // 100
+    if limit_bps < MIN_GAIN * state.limit_bps:
+        return _keep_limit(state, now_s), Reason.NOT_RAISED
+    raised = replace(state, probe=None, limit_bps=limit_bps, raised_at_s=now_s, raise_percent=next_percent)
+    return raised, Reason.RAISED
+
+
+def _doubled_raise_delay_s(state: PathState) -> float:
     return min(2 * state.raise_delay_s, MAX_RAISE_DELAY_S)
-
-
-def should_abort(state: PathState, probe: Probe, policy: PathPolicy) -> bool:
-    """Return whether to abort an upward probe: new losses cost a level its guarantee, or a reserved level is idle."""
-    signals, guarantees = summarize(state.windows), policy.guarantees_at(probe.applied_bps)
-    has_new_deficit = signals.deficits(guarantees).keys() > probe.before.deficits(guarantees).keys()
-    is_idle = bool(state.reserved & signals.paused_levels(guarantees))
-    return probe.is_up and (is_idle or (has_new_deficit and signals.has_new_losses(probe.before)))
-
-
-def target_bps(
-    signals: PathSignals,
-    applied: int,
-    policy: PathPolicy,
-    *,
-    percent: int = MARGIN_PERCENT,
-    recovery_bps: int | None = None,
-) -> int | None:
-    """Return the next limit to probe, or None if no allowed limit lies below both the plateau and `applied`.
-
-    For ingress the measured rate is already the delivered rate, so losses do not lower the target.
-    """
-    if signals.sum_bps * MARGIN_PERCENT // 100 < policy.floor_bps:
-        return None
-    desired = signals.sum_bps * (LOSSY_MARGIN_PERCENT if policy.is_ingress else percent) // 100
-    if signals.is_losing and not policy.is_ingress:
-        desired = min(desired, signals.sum_bps * LOSSY_MARGIN_PERCENT // 100)
-    if signals.loss_share >= LOSS_HEAVY and not policy.is_ingress:
-        desired = min(desired, signals.sum_bps - policy.total_bps * HEAVY_STEP_PERCENT // 100)
-    minimum = applied - policy.total_bps * STEP_PERCENT // 100 if recovery_bps is None else recovery_bps
-    target = max(desired, minimum, policy.floor_bps)
-    return target if target < applied else None

@@ -1,7 +1,25 @@
 """Summarise ticks into half-second windows, and windows into signals of a bottleneck beyond the node.
 
-Rates are bits per second. The thresholds were calibrated on the namespace rig with CUBIC and BBR. A "loss report" is
-a TCP acknowledgement with a SACK option; docs/capacity.md explains the method.
+The node divides a configured link capacity, the *total*, among the priority levels L0, L1 and L2. If the path
+carries less, packets queue where the node cannot see them. The bottleneck must be inferred from the levels'
+rates, from the node's own queue (the *backlog*), and from *loss reports*: TCP acknowledgements with a SACK
+option.
+
+The control loop measures each *unit* (one direction of one device) once per `Tick`. `make_window` combines
+ticks into a `Window`, and `summarize` combines windows into `PathSignals`, whose methods test for these signs:
+
+- A *plateau* is a flat total rate that the unit's own queue does not cause.
+- Levels *compete* if one gains what another loses, so that their sum varies less than they do.
+- A level has a *deficit* if it sends, but stays below its guarantee while another exceeds its own.
+- A level is *starved* if it has a deficit and also loses packets beyond the node.
+
+For example, the total is 200 Mbit/s, with guarantees of 100, 60 and 40. From tick to tick, L0 alternates
+between 10 and 30 and L2 between 170 and 150, without a backlog. The sum is always 180: a plateau. Its variance
+is 0 while the levels' variances add up to 200, so the levels compete. L0 averages 20 and has a deficit of 80;
+the silent L1 has none. With 30 loss reports for 5,000 packets, L0 is also starved.
+
+Rates are bits per second. The thresholds were calibrated on the namespace rig with CUBIC and BBR;
+docs/capacity.md explains the method.
 """
 
 from __future__ import annotations
@@ -18,8 +36,11 @@ ZEROS = PerLevel(0, 0, 0)
 MIN_VARIANCE_TICKS = 4
 """The variances of fewer ticks, as of a settled loop, would show competition by chance."""
 
-MIN_PLATEAU, MIN_COMPETING_PLATEAU = 0.5, 0.05
-"""The lowest plateau, as a fraction of the total, that may be a bottleneck: in general, and when levels compete."""
+MIN_PLATEAU = 0.5
+"""The lowest plateau, as a fraction of the total, that may be a bottleneck."""
+
+MIN_COMPETING_PLATEAU = 0.05
+"""The lowest such plateau if the levels compete."""
 
 LIMIT_REACHED = 0.985
 """At this fraction of a limit the limit counts as reached. Windows vary by less."""
@@ -27,28 +48,28 @@ LIMIT_REACHED = 0.985
 MAX_SPREAD = 0.1
 """The largest range of a plateau's window rates, as a fraction of their median."""
 
-BACKLOG_LOW, BACKLOG_PARTIAL, BACKLOG_HIGH = 0.2, 0.5, 0.7
-"""Fractions of the time with a backlog.
+# Fractions of the time with a backlog.
+BACKLOG_LOW = 0.2  # up to here, the unit's queue limits nothing
+BACKLOG_PARTIAL = 0.5  # up to here, it limits only some of the traffic
+BACKLOG_HIGH = 0.7  # from here on, it is the bottleneck
 
-Up to the first, the unit's queue limits nothing. Up to the second, it limits only some of the traffic. From the
-third on, it is the bottleneck.
-"""
+# Loss reports per packet.
+LOSS_PRESENT = 5e-4  # this or more counts as loss
+LOSS_CLEAR = 5e-3  # this or less counts as recovered
+LOSS_HEAVY = 0.05  # from here on, the sent rate clearly overstates the delivered rate
+LOSS_EXTREME = 0.2  # from here on, the sent rate no longer indicates the delivered rate at all
 
-LOSS_PRESENT, LOSS_CLEAR, LOSS_HEAVY, LOSS_EXTREME = 5e-4, 5e-3, 0.05, 0.2
-"""Loss reports per packet.
+# Losses relative to those before a probe, which is a trial of another total.
+LOSS_RATIO_STOPPED = 0.3  # up to here, they have stopped
+LOSS_RATIO_IMPROVED = 0.9  # up to here, they have improved
+LOSS_RATIO_WORSE = 3.0  # from here on, they are new losses
 
-`LOSS_PRESENT` or more counts as loss, and `LOSS_CLEAR` or less as recovered. From `LOSS_HEAVY` on, the sent rate
-clearly overstates the delivered rate; from `LOSS_EXTREME` on, it no longer indicates that rate at all.
-"""
+COMPETING_VARIANCE_RATIO = 0.7
+"""Up to this `variance_ratio` the levels compete, which distinguishes a common bottleneck from unrelated losses."""
 
-LOSS_RATIO_STOPPED, LOSS_RATIO_IMPROVED, LOSS_RATIO_WORSE = 0.3, 0.9, 3.0
-"""Losses relative to those before a probe: upper bounds for stopped and improved, and a lower bound for new losses."""
-
-COMPETING_VARIANCE_RATIO, MAX_PEAK_RATIO, LONG_WINDOWS = 0.7, 1.025, 12
-"""Two tests that distinguish a common bottleneck from unrelated losses.
-
-Either `variance_ratio` is low, or over `LONG_WINDOWS` the highest rate stays close to the median.
-"""
+LONG_WINDOWS = 12
+MAX_PEAK_RATIO = 1.025
+"""The other test for a common bottleneck: over `LONG_WINDOWS`, the highest rate stays this close to the median."""
 
 STRICT_VARIANCE_RATIO = 0.25
 """The threshold if `variance_ratio` is the only evidence, or is computed from windows instead of ticks."""
@@ -66,19 +87,24 @@ REPORTS_PER_LOSS = 3
 PAUSED_FRACTION = 0.5
 """A level below this fraction of its guarantee in a window has paused."""
 
-DEFICIT_FRACTION, SURPLUS_FRACTION = 0.9, 1.05
+DEFICIT_FRACTION = 0.9
+SURPLUS_FRACTION = 1.05
 """A level has a deficit below the first multiple of its guarantee, while another exceeds the second."""
 
-RECOVERED_DEFICIT, MIN_RECOVERY = 0.3, 0.03
-"""To count as recovered, a level must gain these fractions of its deficit and of the total."""
+RECOVERED_DEFICIT = 0.3
+"""To count as recovered, a level must gain this fraction of its deficit."""
+
+MIN_RECOVERY = 0.03
+"""It must also gain this fraction of the total."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tick:
     """One tick of the control loop: the mean rates over `elapsed_s`, and whether there was a backlog at its end.
 
-    `beside_bps` is the reserve for host traffic, which uses the same path, plus the ingress headroom that waiting
-    packets would have used. `headroom_bps` is the whole headroom.
+    `headroom_bps` is the part of the ingress total that the loop withholds to drain the queue before the node.
+    `beside_bps` is the reserve for host traffic, which uses the same path, plus the headroom if waiting packets
+    would have used it.
     """
 
     elapsed_s: float
@@ -136,36 +162,45 @@ def make_window(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None
     span_s = sum(tick.elapsed_s for tick in ticks)
     if span_s <= 0:
         return None
+    # Too few ticks are reduced to one, whose variances are 0 and so count as unknown.
+    variance_ticks = ticks if len(ticks) >= MIN_VARIANCE_TICKS else ticks[:1]
 
-    def mean(level: Level) -> int:
+    def mean_bps(level: Level) -> int:
         return round(sum(tick.rates_bps[level] * tick.elapsed_s for tick in ticks) / span_s)
 
-    varying = ticks if len(ticks) >= MIN_VARIANCE_TICKS else ticks[:1]
+    def variance_of(level: Level) -> float:
+        return variance([tick.rates_bps[level] for tick in variance_ticks])
+
     return Window(
         at_s=at_s,
         span_s=span_s,
-        rates_bps=PerLevel(*map(mean, Level)),
+        rates_bps=PerLevel(*map(mean_bps, Level)),
         backlog_share=sum(tick.elapsed_s for tick in ticks if tick.has_backlog) / span_s,
         beside_bps=round(sum(tick.beside_bps * tick.elapsed_s for tick in ticks) / span_s),
         headroom_bps=round(sum(tick.headroom_bps * tick.elapsed_s for tick in ticks) / span_s),
-        sum_variance=variance([sum(tick.rates_bps) for tick in varying]),
-        level_variance=sum(variance([tick.rates_bps[level] for tick in varying]) for level in Level),
+        sum_variance=variance([sum(tick.rates_bps) for tick in variance_ticks]),
+        level_variance=sum(map(variance_of, Level)),
         losses=losses,
     )
 
 
 def add_ticks(by_unit: Iterable[Sequence[Tick]]) -> list[Tick]:
     """Add the simultaneous ticks of several units, which also shows levels that compete across uplinks."""
-    return [
-        Tick(
-            elapsed_s=ticks[0].elapsed_s,
-            rates_bps=PerLevel(*(sum(tick.rates_bps[level] for tick in ticks) for level in Level)),
-            has_backlog=any(tick.has_backlog for tick in ticks),
-            beside_bps=sum(tick.beside_bps for tick in ticks),
-            headroom_bps=sum(tick.headroom_bps for tick in ticks),
-        )
-        for ticks in zip(*filter(None, by_unit), strict=False)
-    ]
+    active_units = filter(None, by_unit)
+    return [_add_simultaneous(ticks) for ticks in zip(*active_units, strict=False)]
+
+
+def _add_simultaneous(ticks: Sequence[Tick]) -> Tick:
+    def sum_bps(level: Level) -> int:
+        return sum(tick.rates_bps[level] for tick in ticks)
+
+    return Tick(
+        elapsed_s=ticks[0].elapsed_s,
+        rates_bps=PerLevel(*map(sum_bps, Level)),
+        has_backlog=any(tick.has_backlog for tick in ticks),
+        beside_bps=sum(tick.beside_bps for tick in ticks),
+        headroom_bps=sum(tick.headroom_bps for tick in ticks),
+    )
 
 
 def variance(values: Sequence[int]) -> float:
@@ -194,13 +229,19 @@ class PathPolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathSignals:
-    """A summary of consecutive windows: median rates, the fraction of time with a backlog, and losses.
+    """A summary of `count` consecutive windows.
 
-    - `packets`: the packets whose losses are known. `level_losses`: the loss reports per packet.
-    - `variance_ratio`: the variance of the total rate divided by the sum of the levels' variances. It is about 1 for
-      independent levels, and lower when they compete for one bottleneck.
-    - `peak_ratio`: the highest total rate divided by the median.
-    - `median_variance_ratio`: the median of the single windows' ratios, which one stall of the machine does not spoil.
+    - `sum_bps`: the median of the total rates. `spread` is their range and `peak_ratio` the highest of them,
+      both divided by that median.
+    - `rates_bps`, `lowest_bps`, `latest_bps`: each level's median, lowest and latest rate.
+    - `backlog_share`: the fraction of the time with a backlog.
+    - `packets`: the packets whose losses are known.
+    - `loss_share`, `level_losses`: the loss reports per packet, of all levels together and of each.
+    - `losing_workloads`: the most workloads with loss reports in any one window.
+    - `variance_ratio`: the variance of the total rate divided by the sum of the levels' variances. It is about
+      1 for independent levels, and lower when they compete for one bottleneck.
+    - `median_variance_ratio`: the median of the single windows' ratios, which one stall of the machine does not
+      spoil.
     """
 
     count: int
@@ -313,43 +354,59 @@ class PathSignals:
 
 
 def summarize(windows: Sequence[Window]) -> PathSignals:
-    """Summarise one or more windows."""
-    sums = sorted(window.sum_bps for window in windows)
-    median = sums[len(sums) // 2]
-    losses = [window.losses for window in windows if window.losses is not None]
-    reports = [sum(loss.reports[level] for loss in losses) for level in Level]
-    packets = [sum(loss.packets[level] for loss in losses) for level in Level]
-    shares = [count / sent if sent else 0.0 for count, sent in zip(reports, packets, strict=True)]
-    level_rates = [sorted(rates) for rates in zip(*(window.rates_bps for window in windows), strict=True)]
-    window_ratios = sorted(
+    """Summarise one or more windows. Of an even number, the median is the higher of the middle two."""
+    middle = len(windows) // 2
+    sorted_sums = sorted(window.sum_bps for window in windows)
+    median_bps = sorted_sums[middle]
+    rates_by_level = zip(*(window.rates_bps for window in windows), strict=True)
+    sorted_rates_by_level = [sorted(rates) for rates in rates_by_level]
+    sorted_ratios = sorted(
         window.sum_variance / window.level_variance if window.level_variance else 1.0 for window in windows
     )
+
+    counted_losses = [window.losses for window in windows if window.losses is not None]
+    reports: list[int] = []
+    packets: list[int] = []
+    for level in Level:
+        reports.append(sum(losses.reports[level] for losses in counted_losses))
+        packets.append(sum(losses.packets[level] for losses in counted_losses))
+    level_losses = [count / sent if sent else 0.0 for count, sent in zip(reports, packets, strict=True)]
+
     return PathSignals(
         count=len(windows),
-        sum_bps=median,
-        spread=(sums[-1] - sums[0]) / max(1, median),
-        rates_bps=PerLevel(*(rates[len(windows) // 2] for rates in level_rates)),
-        lowest_bps=PerLevel(*(rates[0] for rates in level_rates)),
+        sum_bps=median_bps,
+        spread=(sorted_sums[-1] - sorted_sums[0]) / max(1, median_bps),
+        rates_bps=PerLevel(*(rates[middle] for rates in sorted_rates_by_level)),
+        lowest_bps=PerLevel(*(rates[0] for rates in sorted_rates_by_level)),
         latest_bps=windows[-1].rates_bps,
         backlog_share=sum(window.backlog_share for window in windows) / len(windows),
         loss_share=sum(reports) / sum(packets) if any(packets) else 0.0,
-        level_losses=PerLevel(*shares),
-        losing_workloads=max((loss.workloads for loss in losses), default=0),
+        level_losses=PerLevel(*level_losses),
+        losing_workloads=max((losses.workloads for losses in counted_losses), default=0),
         packets=PerLevel(*packets),
-        peak_ratio=sums[-1] / max(1, median),
+        peak_ratio=sorted_sums[-1] / max(1, median_bps),
         variance_ratio=_variance_ratio(windows),
-        median_variance_ratio=window_ratios[len(windows) // 2],
+        median_variance_ratio=sorted_ratios[middle],
     )
 
 
 def _variance_ratio(windows: Sequence[Window]) -> float:
-    """Compare variances between ticks, or between windows if most windows have too few ticks."""
-    if 2 * sum(window.level_variance > 0 for window in windows) > len(windows):
-        return sum(window.sum_variance for window in windows) / sum(
-            window.level_variance for window in windows
-        )
+    """Compare variances between ticks, or between windows if most windows have too few ticks.
+
+    Without enough evidence the ratio is 1, as for independent levels.
+    """
+    windows_with_variance = sum(window.level_variance > 0 for window in windows)
+    if 2 * windows_with_variance > len(windows):
+        sum_variance = sum(window.sum_variance for window in windows)
+        level_variance = sum(window.level_variance for window in windows)
+        return sum_variance / level_variance
     if len(windows) < LONG_WINDOWS:
         return 1.0
-    level_variance = sum(variance([window.rates_bps[level] for window in windows]) for level in Level)
+
+    def variance_of(level: Level) -> float:
+        return variance([window.rates_bps[level] for window in windows])
+
     sum_variance = variance([window.sum_bps for window in windows])
-    return sum_variance / level_variance if sum_variance < STRICT_VARIANCE_RATIO * level_variance else 1.0
+    level_variance = sum(map(variance_of, Level))
+    is_clearly_competing = sum_variance < STRICT_VARIANCE_RATIO * level_variance
+    return sum_variance / level_variance if is_clearly_competing else 1.0

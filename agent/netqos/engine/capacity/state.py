@@ -1,6 +1,24 @@
-"""The state of a unit's capacity estimate: the confirmed limit, the running probe and the reported shortfall.
+"""Hold the state of one capacity estimate, and decide when a bottleneck is reported to the operator.
 
-`netqos.engine.capacity.estimator` advances this state. Rates are bits per second.
+The path beyond the node may carry less than the configured link capacity, the *total*. The guarantees of the
+priority levels then fail, because packets queue where the levels are unknown. For each *unit* (one direction
+of one device), `netqos.engine.capacity.estimator` advances a `PathState` by one *window*, half a second of
+traffic, at a time. The state has three main parts:
+
+- The *probe* is another total that is being tried for a few seconds.
+- The *limit* is a lower total that a probe has confirmed.
+- The *shortfall* is the report of a bottleneck. It changes no rate, so it also covers a path that is slower
+  than the lowest allowed limit. `update_shortfall` maintains it.
+
+The evidence for a shortfall is usually a *plateau*, a flat rate that the unit's own queue does not cause, and
+a *starved* level: one that loses packets below its guarantee while another level exceeds its own.
+
+For example, the total is 200 Mbit/s and no limit below 186 is allowed. For six windows the rate stays at 150,
+the levels gain only at each other's expense, L0 is starved, and two workloads lose packets. No probe can go
+that low, but a shortfall of 150 is reported, which proposes a total of 144 (96%). A window above 157.5 (105%)
+clears it, and so do ten minutes without new evidence.
+
+Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -33,12 +51,18 @@ MARGIN_PERCENT = 98
 LOSSY_MARGIN_PERCENT = 96
 """The percentage used instead when packets are lost, because less is delivered than sent.
 
-Ingress always uses it: the upstream queue then drains within a second, and CUBIC flows reach their guarantees after
-6 s, against 11 s at 98%.
+Ingress always uses it: the upstream queue then drains within a second, and CUBIC flows reach their guarantees
+after 6 s, against 11 s at 98%.
 """
 
-INITIAL_BACKOFF_S, INITIAL_RAISE_DELAY_S, INITIAL_RAISE_PERCENT = 60.0, 30.0, 6
-"""The initial delays before another downward and upward probe, and the initial upward step in percent."""
+INITIAL_BACKOFF_S = 60.0
+"""The initial delay between an inconclusive downward probe and the next one."""
+
+INITIAL_RAISE_DELAY_S = 30.0
+"""The initial delay before an upward probe."""
+
+INITIAL_RAISE_PERCENT = 6
+"""The initial step of an upward probe, in percent of the limit."""
 
 MIN_LOSING_WORKLOADS = 2
 """A shortfall needs losses in this many workloads, because a single one may have a slow path of its own."""
@@ -51,6 +75,112 @@ CLEAR_ABOVE = 1.05
 
 SHORTFALL_EXPIRY_S = 600.0
 """A shortfall expires if it is not observed again for this long."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PathState:
+    """The state that one estimator step passes to the next.
+
+    The applied total:
+
+    - `limit_bps`: the confirmed limit; None while the configured total applies.
+    - `probe`: the running probe, whose total overrides the limit.
+    - `reserved`: the levels whose guarantees cannot be borrowed, during an upward probe and until the queue
+      that it built beyond the node has drained.
+
+    The evidence:
+
+    - `windows`: the latest windows since the last change, oldest first.
+    - `policy`: the policy under which `windows` were collected; None before the first step.
+    - `settled_from_s`: windows that began earlier saw a different limit.
+    - `shortfall`: the reported bottleneck, if any.
+
+    The next downward probe, which tries a lower total:
+
+    - `backoff_until_s`: its earliest time.
+    - `backoff_s`: the delay that follows if it is inconclusive.
+    - `inconclusive`: the last downward probe, if it was inconclusive.
+    - `recovery_bps`: a limit under which a level has recovered once. A second recovery confirms a limit.
+
+    The next upward probe, which tries a total above the limit:
+
+    - `raise_at_s`: its earliest time, which was set with the delay `raise_delay_s`.
+    - `raise_percent`: its step above the limit.
+    - `raised_at_s`: the time of the last successful upward probe.
+    """
+
+    policy: PathPolicy | None = None
+    limit_bps: int | None = None
+    probe: Probe | None = None
+    reserved: frozenset[Level] = frozenset()
+    inconclusive: InconclusiveProbe | None = None
+    recovery_bps: int | None = None
+    windows: tuple[Window, ...] = ()
+    settled_from_s: float = 0.0
+    shortfall: Shortfall | None = None
+    backoff_until_s: float = 0.0
+    backoff_s: float = INITIAL_BACKOFF_S
+    raise_at_s: float = 0.0
+    raised_at_s: float | None = None
+    raise_delay_s: float = INITIAL_RAISE_DELAY_S
+    raise_percent: int = INITIAL_RAISE_PERCENT
+
+    @property
+    def is_active(self) -> bool:
+        """Whether there is a limit, a probe, a first recovery or a shortfall. Idle windows then count too."""
+        return any(
+            value is not None for value in (self.limit_bps, self.probe, self.recovery_bps, self.shortfall)
+        )
+
+    def applied_bps(self, total_bps: int) -> int:
+        """Return the total to apply: the probe's, else the confirmed limit, else `total_bps`."""
+        if self.probe is not None:
+            return self.probe.applied_bps
+        return total_bps if self.limit_bps is None else self.limit_bps
+
+    def applied(self, total_bps: int) -> AppliedTotal:
+        """Return the total to apply together with the reserved levels."""
+        return AppliedTotal(self.applied_bps(total_bps), self.reserved)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Probe:
+    """A running probe, which applies the total `applied_bps`.
+
+    A downward probe may go on in several steps, each lower than the last. `before` holds the signals before
+    the first step, and `loss_share` the loss rate just before this one.
+    """
+
+    applied_bps: int
+    before: PathSignals
+    loss_share: float
+    is_up: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InconclusiveProbe:
+    """The result of a downward probe that did not help: which levels used their guarantees, and which starved.
+
+    The result does not apply to different traffic, for which another probe may start at `retry_from_s`.
+    """
+
+    served_levels: frozenset[Level]
+    starved_levels: frozenset[Level]
+    retry_from_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class AppliedTotal:
+    """The total applied in place of the configured one, and the levels whose guarantees must not be borrowed.
+
+    `is_estimate` is false if the total follows from the uplinks' configured capacities, and so needs no floor.
+    With `has_l1_overload`, the downloads of L1 need long queues; see `netqos.engine.capacity.l1_overload`.
+    """
+
+    total_bps: int
+    reserved: frozenset[Level] = frozenset()
+    is_estimate: bool = True
+    has_l1_overload: bool = False
 
 
 class Reason(enum.Enum):
@@ -74,6 +204,16 @@ class Reason(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class LimitChange:
+    """A change of the applied total."""
+
+    at_s: float
+    reason: Reason
+    before_bps: int
+    after_bps: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Shortfall:
     """An observed bottleneck below the total: its plateau, the loss rate and the number of workloads with losses.
 
@@ -92,143 +232,52 @@ class Shortfall:
         return self.plateau_bps * LOSSY_MARGIN_PERCENT // 100
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LimitChange:
-    """A change of the applied total."""
-
-    at_s: float
-    reason: Reason
-    before_bps: int
-    after_bps: int
-
-
-@dataclass(frozen=True, slots=True)
-class AppliedTotal:
-    """The total applied in place of the configured one, and the levels whose guarantees must not be borrowed.
-
-    `is_estimate` is false if the total follows from the uplinks' configured capacities, and so needs no floor.
-    For `has_l1_overload`, see `netqos.engine.capacity.l1_overload`.
-    """
-
-    total_bps: int
-    reserved: frozenset[Level] = frozenset()
-    is_estimate: bool = True
-    has_l1_overload: bool = False
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Probe:
-    """A running probe.
-
-    `before` holds the signals before the first of a series of probes, `loss_share` the loss rate just before this
-    one.
-    """
-
-    applied_bps: int
-    before: PathSignals
-    loss_share: float
-    is_up: bool = False
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class InconclusiveProbe:
-    """The result of an inconclusive downward probe: the levels that were served, and those that stayed starved.
-
-    The result does not apply to different traffic, for which another probe may start at `retry_from_s`.
-    """
-
-    served_levels: frozenset[Level]
-    starved_levels: frozenset[Level]
-    retry_from_s: float
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PathState:
-    """The state that one estimator step passes to the next.
-
-    - `policy`: the policy under which `windows` were collected; None before the first step.
-    - `limit_bps`: the confirmed limit; None while the configured total applies.
-    - `reserved`: the levels whose guarantees cannot be borrowed, during an upward probe and until the queue that it
-      built beyond the node has drained.
-    - `inconclusive`: the last downward probe, if it was inconclusive.
-    - `recovery_bps`: a limit under which a level has recovered once.
-    - `settled_from_s`: windows that began earlier saw a different limit.
-    - `backoff_until_s`, `raise_at_s`: the earliest times of the next downward and upward probe. `backoff_s` and
-      `raise_delay_s` are the current delays.
-    - `raised_at_s`: the time of the last successful upward probe.
-    """
-
-    policy: PathPolicy | None = None
-    limit_bps: int | None = None
-    probe: Probe | None = None
-    reserved: frozenset[Level] = frozenset()
-    inconclusive: InconclusiveProbe | None = None
-    recovery_bps: int | None = None
-    windows: tuple[Window, ...] = ()
-    settled_from_s: float = 0.0
-    shortfall: Shortfall | None = None
-    backoff_until_s: float = 0.0
-    backoff_s: float = INITIAL_BACKOFF_S
-    raise_at_s: float = 0.0
-    raised_at_s: float | None = None
-    raise_delay_s: float = INITIAL_RAISE_DELAY_S
-    raise_percent: int = INITIAL_RAISE_PERCENT
-
-    @property
-    def is_active(self) -> bool:
-        """Whether a limit, a probe or a shortfall is active."""
-        return any(
-            value is not None for value in (self.limit_bps, self.probe, self.recovery_bps, self.shortfall)
-        )
-
-    def applied_bps(self, total_bps: int) -> int:
-        """Return the total to apply: the probe's, else the confirmed limit, else `total_bps`."""
-        if self.probe is not None:
-            return self.probe.applied_bps
-        return total_bps if self.limit_bps is None else self.limit_bps
-
-    def applied(self, total_bps: int) -> AppliedTotal:
-        """Return the total to apply together with the reserved levels."""
-        return AppliedTotal(self.applied_bps(total_bps), self.reserved)
-
-
 def update_shortfall(state: PathState, window: Window, policy: PathPolicy) -> Shortfall | None:
-    """Return the shortfall to report: newly observed, carried over, or None once it is disproved or has expired."""
-    previous, applied = state.shortfall, state.applied_bps(policy.total_bps)
+    """Return the shortfall to report: newly observed, carried over, or None once it is disproved or has expired.
+
+    `state.windows` already ends with `window`.
+    """
+    previous = state.shortfall
     if state.probe is None and len(state.windows) >= MIN_WINDOWS:
-        observed = _detect_shortfall(summarize(state.windows), applied, policy)
+        applied_bps = state.applied_bps(policy.total_bps)
+        observed = _detect_shortfall(summarize(state.windows), applied_bps, policy)
         if observed is not None:
             since_s = window.at_s if previous is None else previous.since_s
             return replace(observed, since_s=since_s, seen_s=window.at_s)
-    if previous is None or state.limit_bps is not None:
+
+    if previous is None:
+        return None
+    # A limit keeps the rate below the bottleneck, so the lack of new evidence means nothing.
+    if state.limit_bps is not None:
         return previous
-    is_over = (
-        window.sum_bps > CLEAR_ABOVE * previous.plateau_bps
-        or window.at_s - previous.seen_s > SHORTFALL_EXPIRY_S
-    )
-    return None if is_over else previous
+    is_disproved = window.sum_bps > CLEAR_ABOVE * previous.plateau_bps
+    has_expired = window.at_s - previous.seen_s > SHORTFALL_EXPIRY_S
+    return None if is_disproved or has_expired else previous
 
 
-def _detect_shortfall(signals: PathSignals, applied: int, policy: PathPolicy) -> Shortfall | None:
-    """Detect a plateau far below the total, or losses so heavy that the sent rate is meaningless.
+def _detect_shortfall(signals: PathSignals, applied_bps: int, policy: PathPolicy) -> Shortfall | None:
+    """Detect a plateau clearly below the total, or losses so heavy that the sent rate is meaningless."""
+    # Far below the applied total, a level may take most of the path without exceeding its guarantee. So the
+    # guarantees are then scaled to the observed rate instead.
+    is_far_below = signals.sum_bps < MIN_PLATEAU * applied_bps
+    guarantees = policy.guarantees_at(signals.sum_bps if is_far_below else applied_bps)
+    is_below_total = signals.sum_bps < REPORT_BELOW * policy.total_bps
+    is_low_plateau = is_below_total and signals.is_on_plateau(applied_bps, policy)
 
-    Far below the total, guarantees are scaled to the observed rate instead of the applied total.
-    """
-    guarantees = policy.guarantees_at(
-        applied if signals.sum_bps >= MIN_PLATEAU * applied else signals.sum_bps
-    )
-    is_low_plateau = signals.sum_bps < REPORT_BELOW * policy.total_bps and signals.is_on_plateau(
-        applied, policy
-    )
+    # A bottleneck may slow its senders without dropping packets.
     if is_low_plateau and signals.is_limited_without_loss(guarantees):
         return Shortfall(plateau_bps=signals.sum_bps, loss_share=0.0, workloads=0)
-    is_limited = is_low_plateau and signals.is_limited_remotely(guarantees)
+
+    # All other evidence rests on losses.
+    if signals.losing_workloads < MIN_LOSING_WORKLOADS:
+        return None
+    is_lossy_plateau = is_low_plateau and signals.is_limited_remotely(guarantees)
     has_extreme_loss = (
         signals.loss_share >= LOSS_EXTREME
-        and signals.starved_levels(guarantees)
-        and not signals.is_limited_locally(applied)
+        and bool(signals.starved_levels(guarantees))
+        and not signals.is_limited_locally(applied_bps)
     )
-    if signals.losing_workloads < MIN_LOSING_WORKLOADS or not (is_limited or has_extreme_loss):
+    if not is_lossy_plateau and not has_extreme_loss:
         return None
     return Shortfall(
         plateau_bps=signals.sum_bps, loss_share=signals.loss_share, workloads=signals.losing_workloads
