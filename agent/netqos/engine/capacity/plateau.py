@@ -65,14 +65,14 @@ class PlateauState:
     - `windows`: the latest windows, oldest first; empty while the link is idle.
     - `since_s`: the start of the present plateau; None while the rate is not on one.
     - `lossy_at_s`: the times of that plateau's latest lossy windows.
-    - `found`: the reported plateau, which may have ended.
+    - `detected`: the reported plateau, which may have ended.
     """
 
     total_bps: int = 0
     windows: tuple[Window, ...] = ()
     since_s: float | None = None
     lossy_at_s: tuple[float, ...] = ()
-    found: Plateau | None = None
+    detected: Plateau | None = None
 
 
 def step(
@@ -106,8 +106,8 @@ def step(
 
 
 def _end_expired_report(state: PlateauState, now_s: float) -> PlateauState:
-    if state.found is not None and now_s - state.found.seen_s > SHORTFALL_EXPIRY_S:
-        return replace(state, found=None)
+    if state.detected is not None and now_s - state.detected.seen_s > SHORTFALL_EXPIRY_S:
+        return replace(state, detected=None)
     return state
 
 
@@ -132,8 +132,8 @@ def _end_plateau(state: PlateauState) -> PlateauState:
 
 
 def _end_disproved_report(state: PlateauState, median_bps: int) -> PlateauState:
-    if state.found is not None and median_bps > CLEAR_ABOVE * state.found.rate_bps:
-        return replace(state, found=None)
+    if state.detected is not None and median_bps > CLEAR_ABOVE * state.detected.rate_bps:
+        return replace(state, detected=None)
     return state
 
 
@@ -148,7 +148,7 @@ def _extend_plateau(state: PlateauState, plateau: Plateau) -> PlateauState:
 
     have_losses_recurred = len(lossy_at_s) == LOSSY_WINDOWS
     if is_lasting(state) and have_losses_recurred:
-        return replace(state, found=plateau)
+        return replace(state, detected=plateau)
     return state
 
 

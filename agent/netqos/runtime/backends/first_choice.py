@@ -15,11 +15,11 @@ from typing import Final, Protocol, runtime_checkable
 from netqos.backend import Backend, StateStore
 from netqos.model.desired import FAST_UPLINK_BPS, DesiredState
 from netqos.model.health import Finding
-from netqos.model.inputs import NO_LIMITS
+from netqos.model.inputs import NO_LIMITS, Toggle
 from netqos.model.quantities import format_bandwidth
 from netqos.runtime.backends.choice import EBPF, TC, Probe, Verdict, describe_errors
 from netqos.runtime.backends.runner import DEADLINE_S
-from netqos.settings.values import Settings, Toggle
+from netqos.settings.values import Settings
 
 DOCUMENT: Final = "first-choice"
 

@@ -198,8 +198,8 @@ class CapacityMonitor:
             unit.direction for unit, state in self._states.items() if state.limit_bps or state.shortfall
         }
         for direction, state in self._plateaus.items():
-            if state.found and direction not in explained:
-                yield plateau_finding(direction, state.found, total_bps=state.total_bps)
+            if state.detected and direction not in explained:
+                yield plateau_finding(direction, state.detected, total_bps=state.total_bps)
 
     def _total_origin(self, unit: Unit) -> TotalSetting | None:
         """Describe where the unit's total is configured; None before the first window."""
@@ -229,7 +229,7 @@ class CapacityMonitor:
         if (
             self._full
             or self._baseline.is_busy()
-            or any(state.windows or state.found for state in self._plateaus.values())
+            or any(state.windows or state.detected for state in self._plateaus.values())
             or any(state.windows or state.is_active for state in self._states.values())
         ):
             return False

@@ -43,7 +43,7 @@ class Link:
                 baseline_bps=self.baseline_bps,
                 was_faster=sustained.was_faster(self.reached, self.uplink),
             )
-        return self.state.found
+        return self.state.detected
 
 
 @pytest.mark.parametrize(("loss_every_s", "within_s"), [(1, 21), (15, 31)])
