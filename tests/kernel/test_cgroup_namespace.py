@@ -37,7 +37,7 @@ from netqos.model.ids import CgroupPath, PodUid
 from netqos.model.levels import Level
 from netqos.testing import states
 from netqos_tc.backend import TcBackend
-from testbed.namespaces.tchost import make_context
+from testbed.namespaces.tc_host import make_context
 
 # Once it had a link-local address, up0 would send MLD reports and router solicitations through the host's leaf.
 for command in ("link set lo up", "link add up0 type veth peer name far0", "link set up0 addrgenmode none",

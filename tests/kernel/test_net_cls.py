@@ -27,7 +27,7 @@ from netqos.model.levels import Level
 from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos_tc.backend import TcBackend
-from testbed.namespaces.tchost import make_context
+from testbed.namespaces.tc_host import make_context
 
 root = Path(sys.argv[1])
 # Once it had a link-local address, up0 would send MLD reports and router solicitations through the host's leaf.

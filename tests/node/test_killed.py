@@ -24,7 +24,7 @@ from testbed.apiserver.kube import Kube
 from testbed.node.load import RX, TX, Load
 from testbed.node.pods import Pods
 from testbed.node.programs import find_node_programs
-from testbed.node.realnode import RealNode
+from testbed.node.real_node import RealNode
 
 with RealNode(find_node_programs()) as node:
     pods = Pods(node, Kube(node.api, "held", node=node.name))
