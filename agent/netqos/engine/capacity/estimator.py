@@ -14,13 +14,14 @@ beyond the node.
   queues on the node. A starved level suffices without a plateau, since aggressive flows fill the unit's queue
   too.
 - A downward probe applies a limit slightly below the plateau. The limit is confirmed if the unit's queue
-  becomes the bottleneck and either the losses stop or, in two probes, the starved level recovers. Traffic
-  limited by its endpoints shows neither; the total is then restored and the next probe is delayed. If the
-  unit's queue was busy before the probe, the end of a starved level's losses counts only if that level also
-  recovers.
+  becomes the bottleneck and either the losses stop or, in two probes, a level with a deficit recovers. Traffic
+  limited by its endpoints shows neither; the total is then restored and the next probe is delayed.
+- The test is stricter if a level was starved while the unit's queue was already busy, because a light service
+  with one lossy client looks the same. Only a starved level's recovery then counts, and the end of the losses
+  confirms the limit only together with such a recovery.
 - An upward probe raises a limit at which traffic queues. Guarantees in use are *reserved* meanwhile: no other
-  level may borrow them. If a level yields bandwidth, the remote queue therefore drains, and the total rate
-  measures the path.
+  level may borrow them. If a level yields bandwidth, the remote queue therefore drains, and the combined rate
+  of the levels measures the path.
 
 For example, the egress total is 200 Mbit/s, but a switch carries 194:
 
@@ -73,12 +74,15 @@ IDLE = 0.02
 OVERSHOOT = 1.03
 """From this multiple of the applied total, the node itself has overfilled the path: losses show no bottleneck.
 
-That happens when a backend shapes by departure times and a level starts to send: the packets of the other
-levels have their times already.
+That happens when a backend shapes by departure times and a level starts to send. The packets of the other
+levels already have their departure times, so the new traffic comes on top of them.
 """
 
 STARVED_MARGIN_PERCENT = 95
-"""The probe's percentage of a rate that is no plateau. Aggressive flows inflate that rate by what they lose."""
+"""If a level is starved without a plateau, an egress probe aims at this percentage of the measured rate.
+
+It is lower than `MARGIN_PERCENT`, because aggressive flows inflate that rate by the packets that they lose.
+"""
 
 COUNT_LOSSES_S = 4.5
 COUNT_LOSSES_EVERY_S = 20.0
@@ -87,10 +91,13 @@ COUNT_LOSSES_EVERY_S = 20.0
 """
 
 FLAT_WINDOWS = 3
-"""A total rate that is flat for this many windows may be a plateau. Enough windows remain for its single ticks."""
+"""After this many windows at a flat rate, `wants_ticks` suspects a plateau and asks for frequent measurements.
+
+The number is well below `MAX_WINDOWS`, so that most windows of the plateau are still measured that closely.
+"""
 
 NEW_LOAD = 0.2
-"""A load is new if the levels' rates have together moved by this fraction of it. Random requests move them less."""
+"""A load is new if the changes of the levels' rates add up to this fraction of it. Random requests change them less."""
 
 Outcome = tuple[PathState, LimitChange | None]
 """The next state, and the record of the change if a probe or a limit started or ended."""
@@ -253,8 +260,9 @@ def _discard_windows(state: PathState, changed_at_s: float) -> PathState:
     return replace(state, windows=(), settled_from_s=changed_at_s + SETTLE_S)
 
 
-# Two measurements cost CPU time: counting losses, and running the control loop at its full pace. After each
-# step, the caller asks the functions below whether the next window needs them.
+# Two measurements cost CPU time: counting losses, and running the control loop at its full pace, that is, with
+# the shortest time between its measurements (*ticks*). After each step, the caller asks the functions below whether
+# the next window needs them.
 
 
 def wants_losses(state: PathState, policy: PathPolicy) -> bool:
@@ -268,7 +276,7 @@ def wants_losses(state: PathState, policy: PathPolicy) -> bool:
     if recent.is_on_plateau(applied_bps, policy):
         return _wants_losses_on_plateau(state, recent, policy)
 
-    # So low a rate is a plateau only if the levels compete, and it can take all windows to show that.
+    # So low a rate is a plateau only if the levels gain at each other's expense. It can take all windows to show that.
     if recent.sum_bps < MIN_PLATEAU * applied_bps:
         return _has_all_windows(state) and summarize(state.windows).is_on_plateau(applied_bps, policy)
 
@@ -277,17 +285,18 @@ def wants_losses(state: PathState, policy: PathPolicy) -> bool:
 
 
 def _wants_losses_on_plateau(state: PathState, recent: PathSignals, policy: PathPolicy) -> bool:
-    """Count all the time on a plateau that is new or loses packets, and periodically on any other."""
+    """Count losses all the time on a plateau that is new or loses packets, and periodically on any other."""
     applied_bps = state.applied_bps(policy.total_bps)
     overall = summarize(state.windows)
-    # A rate that the local queue limits stays near the threshold of a plateau, so a crossing is no new plateau.
+    # A rate that the unit's own queue limits sags below the applied total now and then, and passes for a plateau
+    # each time. Taking each sag for a new plateau would keep the count running, so such a rate counts as lasting.
     is_local = overall.backlog_share > BACKLOG_PARTIAL and recent.backlog_share > BACKLOG_LOW
     is_lasting = _has_all_windows(state) and (is_local or overall.is_on_plateau(applied_bps, policy))
     return not is_lasting or overall.is_losing or _is_periodic_count_due(state)
 
 
 def _wants_losses_at_own_queue(state: PathState, recent: PathSignals, policy: PathPolicy) -> bool:
-    """Count before an upward probe, all the time at a new deficit, and periodically at a lasting one."""
+    """Count losses before an upward probe, all the time at a new deficit, and periodically at a lasting one."""
     now_s = state.windows[-1].at_s
     # An upward probe fails on new losses, so it needs the earlier loss rate for comparison.
     is_raise_near = state.limit_bps is not None and now_s >= state.raise_at_s - COUNT_LOSSES_S
@@ -326,8 +335,8 @@ def wants_ticks(state: PathState, policy: PathPolicy) -> bool:
     if recent.sum_bps < MIN_COMPETING_PLATEAU * policy.total_bps:
         return False
 
-    # After an idle time, half of the windows suffice for a shortfall, so none can be spent on waiting for a
-    # flat rate.
+    # After an idle time the windows are collected anew, and the first `MIN_WINDOWS` can already show a shortfall.
+    # They need the full pace for that, so it starts at once, without waiting for the rate to prove flat.
     has_just_started = len(state.windows) < MAX_WINDOWS
     is_competing = recent.variance_ratio <= COMPETING_VARIANCE_RATIO
     if has_just_started or is_competing:

@@ -1,17 +1,23 @@
 """Detect when the downloads of L1 overload a slow path, so that they need long queues under a lowered total.
 
 Behind a slow path, the node lowers the ingress capacity (the *total*) that it divides among the priority levels
-L0, L1 and L2. That does not slow senders that ignore drops, such as BBR. They keep the path's own queue full,
-and another level stays below its guarantee. A long queue on the node slows them by delay, so L2 always gets
-one. But L1 has services, whose requests would wait behind their own downloads. It gets long queues only while
-another level needs that.
+L0, L1 and L2. The estimator first tries the lower total for a few seconds, in a *probe*. A lower total does not
+slow senders that ignore drops, such as BBR. They keep the path's own queue full, and another level stays below
+its guarantee.
+
+Such senders do slow down if their packets are delayed. So the tc backend can give a workload a *long queue*, in
+which packets wait up to 400 ms instead of 20 ms. Under a lowered total, the workloads of L2 always get one. But L1
+has services, whose requests would wait behind their own downloads. It gets long queues only while another level
+needs that.
 
 A level is *short* if it is below its guarantee while L1 exceeds its own, and *starved* if it also loses
-packets. A level that L1 is found to harm is a *victim*, and L1 has long queues while there is one.
+packets. It is *busy* if it uses more than half of its guarantee. A level that L1 is found to harm is a *victim*.
+While there is a victim, there is an *overload*, and L1 has long queues.
 
-For example, the total is lowered to 186 Mbit/s, of which L0 is guaranteed 93. 16 BBR downloads in L1 take 162,
-and leave one download in L0 24, with losses. L0 becomes L1's victim, and then recovers. The overload lasts as
-long as both go on, and for another minute. Four downloads in L1 that harm no other level cause none.
+For example, the total is lowered to 186 Mbit/s, of which L0 is guaranteed 93 and L1 55.8. Sixteen BBR downloads
+in L1 take 162. One download in L0 gets only 24, and loses packets. L0 becomes L1's victim, and recovers once L1 has
+long queues. The overload lasts as long as both levels are busy, and for another minute. Downloads in L1 that harm
+no other level cause no overload.
 """
 
 from __future__ import annotations
@@ -25,20 +31,26 @@ from netqos.model.desired import DesiredDirection
 from netqos.model.levels import Level
 
 WINDOWS: Final = 3
-"""The half-second windows evaluated: half of what a probe needs, so the queues are long when the total falls."""
+"""The number of half-second windows that are evaluated together.
+
+The estimator needs six to start a probe. So an overload is known first, and the probe starts with long queues.
+"""
 
 PROBING_S: Final = 10.0
-"""The time for the probes that find a lower total. A level that then stays below its guarantee is just light."""
+"""An overload that is noted before the total is lowered lasts this long, which leaves time for the probes.
+
+It is extended only if a victim recovers meanwhile. A level that stays below its guarantee just has little to send.
+"""
 
 HOLD_S: Final = 60.0
-"""An overload ends this long after its cause."""
+"""Under a lowered total, an overload ends this long after it began, or after L1 and a victim were last both busy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class L1Overload:
-    """The recent windows, and the levels that L1 has pushed below their guarantees, which count until `until_s`.
+    """The recent windows, and the victims of the present overload, which ends at `until_s` unless it is extended.
 
-    With `wants_losses`, only the losses of the next windows can tell whether there is such a victim.
+    `wants_losses` asks the caller to count losses: a level is short, and only its losses can show it to be a victim.
     """
 
     windows: tuple[Window, ...] = ()
@@ -77,21 +89,26 @@ def step(
     state = replace(state, windows=windows, wants_losses=False) if is_lasting else L1Overload(windows=windows)
 
     if lowered_bps is None:
-        # A probe of a lower total fails if L1 ignores it, so victims are noted ahead of the probe. On a path
-        # with a deep queue, a level can be short without any loss.
+        # A probe fails if the senders in L1 do not slow down, so victims are noted ahead of it. A path with a deep
+        # queue can keep a level short without any loss, so being short suffices while nothing queues on the node.
         victims = short_levels if signals.has_deficit_without_backlog(guarantees) else starved_levels
         return _with_victims(state, victims, until_s=now_s + PROBING_S) if victims else state
 
     if starved_levels:
-        # The losses from before a probe last into it, so they do not prolong the overload.
+        # A starved level starts an overload, but does not extend a running one. During a probe, its losses may
+        # still be those from before the total was lowered.
         until_s = state.until_s if is_lasting else now_s + HOLD_S
         state = _with_victims(state, starved_levels, until_s=until_s)
 
-    # A long queue hides whether it is still needed, so it stays while L1 and a victim share the path. A try
-    # without it cost L0 nine tenths of its guarantee for seconds.
+    # Long queues hide whether they are still needed, so they stay while L1 and a victim are both busy. Removing them
+    # as a test can cost the victim nine tenths of its guarantee for seconds.
     busy_levels = {level for level in Level if signals.rates_bps[level] > PAUSED_FRACTION * guarantees[level]}
-    has_only_probed = state.until_s <= now_s + PROBING_S
-    if has_only_probed:  # a level that the long queues have not helped just sends little
+
+    # An overload that was noted ahead of a probe has at most `PROBING_S` left until it is first extended. Only a
+    # victim that is no longer short may extend it: a level that the long queues have not helped just sends little.
+    # The state records only the deadline, so the same rule applies in the last `PROBING_S` of any other overload.
+    is_ending_soon = state.until_s <= now_s + PROBING_S
+    if is_ending_soon:
         busy_levels -= short_levels
     if Level.L1 in busy_levels and state.victims & busy_levels:
         return replace(state, until_s=now_s + HOLD_S)

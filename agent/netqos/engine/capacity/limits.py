@@ -38,13 +38,19 @@ from netqos.model.traffic import Unit
 from netqos.settings.values import Settings
 
 TRIM_PERCENT = 93
-"""The floor of a total that is not `auto`. It covers differences in overhead accounting, plus a limit's margin."""
+"""The floor of a total that is not `auto`, in percent of it.
+
+It leaves room for a path that counts packet overhead differently, and for the margin of a limit below the path's rate.
+"""
 
 AUTO_PERCENT = 50
-"""The floor of a total that is `auto`."""
+"""The floor of a total that is `auto`, in percent of it."""
 
 ALL_UPLINKS = IfName("*")
-"""The device of a limit on all uplinks together, as at the baseline: the rate that a cloud machine sustains."""
+"""The device of a limit on all uplinks together.
+
+Such a limit is set when a cloud machine falls from its burst rate to its *baseline*, the rate that it can sustain.
+"""
 
 MEASURED = "measured"
 """The source that status shows for a lowered total."""
@@ -61,7 +67,8 @@ def limit_composition(composed: Composition, limits: Limits, settings: Settings)
     device_limits = {unit: limit for unit, limit in limits.items() if unit.device != ALL_UPLINKS}
     desired = limit_desired_state(composed.desired, device_limits, settings)
 
-    # A limit on all uplinks has no floor. It applies while a baseline is configured and it does not exceed that.
+    # A limit on all uplinks may be arbitrarily low. It applies while a baseline is configured and the limit does not
+    # exceed it. `baseline_policy` returns the baseline in `floor_bps`, so here that field is an upper bound.
     baseline_units = limits.keys() - device_limits.keys()
     for unit in baseline_units:
         policy = baseline_policy(composed, unit.direction)
@@ -109,14 +116,15 @@ def _is_allowed(configured_state: DesiredState, unit: Unit, limit: AppliedTotal,
 def path_policy(configured_state: DesiredState, unit: Unit, settings: Settings) -> PathPolicy | None:
     """Return a unit's total, floor and guarantees for the estimator, or None if its path is not estimated.
 
-    That is the case without levels, on a device that is no longer an uplink, and on uplinks that share a total,
-    whose shares change all the time.
+    A path is not estimated if the direction is not shaped by level, if the device is no longer an uplink, or if
+    it shares a total with other uplinks, because its share then changes all the time.
     """
     is_former_uplink = unit.direction is Direction.TX and all(
         uplink.name != unit.device for uplink in configured_state.uplinks
     )
     if is_former_uplink:
         return None
+    # `lends` says whether the backend lends unused bandwidth between levels. No field that is read here depends on it.
     policy = loop_policy(configured_state, unit, settings.loop, lends=True)
     if policy is None or policy.is_shared:
         return None
@@ -186,6 +194,8 @@ def _limit_direction(
     if bands is not None:
         bands = reserve_guarantees(bands, reserved, total_bps=total_bps)
 
+    # `cut_bps` is the amount by which an estimate has lowered the total. The control loop may also withhold a part of
+    # the ingress total (its headroom), and subtracts the cut from the most that it may withhold.
     is_estimate = all(limit.is_estimate for limit in device_limits.values())
     return DesiredDirection(
         total_bps=total_bps,
@@ -228,9 +238,13 @@ def baseline_policy(composed: Composition, direction: Direction) -> PathPolicy |
 
 
 def _limit_all_uplinks(state: DesiredState, direction: Direction, limit: AppliedTotal) -> DesiredState:
-    """Lower the node's total in one direction. Several uplinks share it by demand, also if each had its own."""
+    """Lower the node's total in one direction, for all uplinks together.
+
+    Several uplinks then share the lowered total by demand, even if each was configured with a total of its own.
+    """
     total_bps = limit.total_bps
     shaped_uplinks = [uplink for uplink in state.uplinks if uplink.total_bps[direction] is not None]
+    # An uplink's `pool_bps` is the capacity that it shares with other uplinks. A single uplink shares nothing.
     pool_bps = total_bps if len(shaped_uplinks) > 1 else None
     field_name = direction.value  # "tx" or "rx", as in `PerDirection`
 
@@ -271,5 +285,8 @@ def to_stored(limits: Limits) -> tuple[PathLimit, ...]:
 
 
 def from_stored(stored: tuple[PathLimit, ...]) -> Limits:
-    """Convert stored limits back; the inverse of `to_stored`."""
+    """Convert stored limits back.
+
+    Only the rate is stored, so `reserved`, `is_estimate` and `has_l1_overload` return to their defaults.
+    """
     return {Unit(limit.direction, limit.device): AppliedTotal(limit.limit_bps) for limit in stored}

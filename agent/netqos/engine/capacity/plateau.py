@@ -1,12 +1,16 @@
 """Notice a link that stays at one rate far below its total, while packets are lost beyond the node.
 
-Such a rate, a *plateau*, suggests that the link carries less than its configured capacity, the *total*. The
-estimator and the baseline lower a total only if several tenants suffer, so that one cannot slow a node. This
-module accepts weaker evidence, which a single pod with a slow path of its own also gives. So its plateau is
-only reported, and changes no rate.
+Such a rate, a *plateau*, suggests that the link carries less than its configured capacity, the *total*. But a
+single pod with a slow path of its own gives the same evidence, and one tenant must not be able to slow a node.
+So this module only reports its plateau, and changes no rate.
 
-For example, the total is 1000 Mbit/s and one pod uploads at a steady 60. After nine *windows* of half a second
-the rate counts as a plateau, and losses are counted. A window is *lossy* if the workloads that lose packets
+The modules that do lower a total ask for more. `estimator` does not count tenants, but needs a trial of the lower
+total to help, and never goes below a floor. `baseline` needs evidence from several namespaces before it lowers the
+total to the *baseline*, the rate that a burstable cloud machine is configured to sustain.
+
+For example, the total is 1000 Mbit/s and one pod uploads at a steady 60. The link has not been clearly faster
+within the last day; if it had, only a rate near the baseline could be a plateau. After nine *windows* of half a
+second the rate counts as a plateau, and losses are counted. A window is *lossy* if the workloads that lose packets
 carry at least 12, a fifth of the plateau. Once the plateau is 15 s old and has had two lossy windows within a
 minute, it is reported. The report outlasts the upload: it ends when the median rate exceeds 63 (105%), when
 the total changes, or ten minutes after the plateau.
@@ -50,7 +54,7 @@ LOSSY_WITHIN_S = 60.0
 class Plateau:
     """A plateau that is reported. It was last seen at `seen_s`.
 
-    It `is_at_baseline` if it is near the rate that a burstable machine is configured to sustain.
+    It `is_at_baseline` if it is near the machine's configured baseline.
     """
 
     rate_bps: int
@@ -80,7 +84,8 @@ def step(
 ) -> PlateauState:
     """Process one window under the configured total.
 
-    `was_faster` says whether the link has carried clearly more within the last day.
+    `baseline_bps` is the machine's baseline, if one is configured. `was_faster` says whether the link has carried
+    clearly more within the last day.
     """
     # A new total ends the report, because it may be the operator's response.
     if total_bps != state.total_bps:

@@ -69,7 +69,7 @@ MAX_RAISE_DELAY_S = 600.0
 """The delay before an upward probe doubles, up to this, after one that failed or was undone within this time."""
 
 SHORT_DELAY_FRACTION = 1 / 30
-"""The fraction of a delay that still applies when the traffic has changed."""
+"""The next probe waits only this fraction of its delay if the traffic has changed during or since the last one."""
 
 MIN_GAIN = 1.01
 """The smallest factor by which a limit is raised; less is noise."""
@@ -78,10 +78,10 @@ MAX_RAISE_PERCENT = 20
 """The upward step doubles after each success, up to this percentage of the limit."""
 
 FULL_TOTAL_WINDOWS = 8
-"""A probe of the configured total lasts this many windows, because 1% of excess fills a queue slowly."""
+"""A probe of the configured total lasts this many windows, because a rate 1% above the path's fills a queue slowly."""
 
 FULL_TOTAL_UTILISATION = 0.995
-"""To return to the configured total, its utilisation must reach this fraction of that under the limit."""
+"""To return to the configured total, traffic must fill it this well, relative to how well it filled the limit."""
 
 Change = tuple[PathState, Reason]
 """The state after a probe has started or ended, and the reason to show to users."""
@@ -97,8 +97,8 @@ def target_bps(
 ) -> int | None:
     """Return the limit for a downward probe; None if no allowed limit is below the measured rate and `applied`.
 
-    `applied` is the total that applies now. For egress, the limit aims at `percent` of the measured rate.
-    `recovery_bps` is a limit under which a level has recovered once.
+    `applied` is the total that applies now. For egress, the limit aims at `percent` of the measured rate, or lower
+    if packets are lost. `recovery_bps` is the total of the previous downward probe, if a level recovered under it.
     """
     has_margin_above_floor = signals.sum_bps * MARGIN_PERCENT // 100 >= policy.floor_bps
     if not has_margin_above_floor:
@@ -114,7 +114,8 @@ def target_bps(
 def _below_path_bps(signals: PathSignals, policy: PathPolicy, percent: int) -> int:
     """Return a rate just below the rate that the path delivers."""
     lossy_bps = signals.sum_bps * LOSSY_MARGIN_PERCENT // 100
-    # For ingress the measured rate is already the delivered rate, so losses do not lower the target.
+    # For ingress the measured rate is already the delivered rate, so the margin does not depend on the losses.
+    # It is always the wider one, which drains the upstream queue sooner.
     if policy.is_ingress:
         return lossy_bps
 
@@ -137,7 +138,8 @@ def evaluate_downward(state: PathState, probe: Probe, now_s: float, policy: Path
     guarantees = policy.guarantees_at(probe.applied_bps)
 
     # A probe can help in two ways: the losses stop, or a level with a deficit recovers.
-    # Only the margin drains the bottleneck's queue, so it may still overflow during the first window.
+    # The probe is only slightly slower than the path, so the bottleneck's queue drains slowly and may still overflow
+    # during the first window. The losses are therefore also judged without that window.
     has_eased = signals.have_losses_stopped(before) or summarize(windows[1:]).have_losses_stopped(before)
     recovered_levels = signals.recovered_levels(before, guarantees)
     if _needs_recovery(before, state.limit_bps or policy.total_bps, guarantees):
@@ -179,15 +181,17 @@ def _usable_windows(state: PathState, probe: Probe, policy: PathPolicy) -> Seque
 
 
 def _needs_recovery(before: PathSignals, before_bps: int, guarantees: PerLevel[int]) -> bool:
-    """Return whether only a starved level that got faster can confirm a probe below the total `before_bps`.
+    """Return whether a probe can be confirmed only if a starved level recovers, and not just because losses stop.
 
-    While the node's own queue is busy, a light service with a lossy client or reordered packets looks starved,
-    and such losses stop by themselves. But a path a few percent below the total can keep that queue busy too,
-    and cause losses before any level starves. In that case the end of the losses suffices.
+    `before` holds the signals before the probe, and `before_bps` the total that applied then. The stricter test is
+    for a node whose own queue was busy. A light service with a lossy client or reordered packets then looks starved,
+    and such losses stop by themselves.
     """
     was_queue_busy = before.backlog_share > BACKLOG_PARTIAL
     if not was_queue_busy:
         return False
+    # A path a few percent slower than the total can keep the queue busy too, and cause losses before any level
+    # starves. So if the rate was below the total and no level was starved, the end of the losses still suffices.
     was_at_total = before.sum_bps >= LIMIT_REACHED * before_bps
     return was_at_total or bool(before.starved_levels(guarantees))
 
@@ -209,9 +213,10 @@ def _confirm(state: PathState, probe: Probe, now_s: float) -> PathState:
 
 
 def _count_recovery(state: PathState, probe: Probe, now_s: float) -> Change:
-    """Confirm the limit at a level's second recovery. At the first, end the probe and allow another at once.
+    """Handle a downward probe in which a level recovered: confirm the limit if the previous one also had a recovery.
 
-    A single recovery proves little, because the level's own demand may have risen.
+    The two recoveries need not be of the same level. A single one proves little, because the level's own demand may
+    have risen. So the first only ends its probe, and allows another at once.
     """
     if state.recovery_bps is not None:
         return _confirm(state, probe, now_s), Reason.GAINED_AGAIN

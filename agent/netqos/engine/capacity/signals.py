@@ -5,10 +5,13 @@ carries less, packets queue where the node cannot see them. The bottleneck must 
 rates, from the node's own queue (the *backlog*), and from *loss reports*: TCP acknowledgements with a SACK
 option.
 
+The node tests a suspicion with a *probe*, which applies another total for a few seconds. A lower total that a
+probe confirms stays as the *limit*. The *applied* total is the probe's, else the limit, else the configured one.
+
 The control loop measures each *unit* (one direction of one device) once per `Tick`. `make_window` combines
 ticks into a `Window`, and `summarize` combines windows into `PathSignals`, whose methods test for these signs:
 
-- A *plateau* is a flat total rate that the unit's own queue does not cause.
+- A *plateau* is a flat *combined rate* (the measured sum of all traffic) that the unit's own queue does not cause.
 - Levels *compete* if one gains what another loses, so that their sum varies less than they do.
 - A level has a *deficit* if it sends, but stays below its guarantee while another exceeds its own.
 - A level is *starved* if it has a deficit and also loses packets beyond the node.
@@ -18,8 +21,8 @@ between 10 and 30 and L2 between 170 and 150, without a backlog. The sum is alwa
 is 0 while the levels' variances add up to 200, so the levels compete. L0 averages 20 and has a deficit of 80;
 the silent L1 has none. With 30 loss reports for 5,000 packets, L0 is also starved.
 
-Rates are bits per second. The thresholds were calibrated on the namespace rig with CUBIC and BBR;
-docs/capacity.md explains the method.
+Rates are bits per second. The thresholds were calibrated with CUBIC and BBR on a test node built from network
+namespaces (docs/rig.md). docs/capacity.md explains the method.
 """
 
 from __future__ import annotations
@@ -34,7 +37,10 @@ WINDOW_S = 0.5
 ZEROS = PerLevel(0, 0, 0)
 
 MIN_VARIANCE_TICKS = 4
-"""The variances of fewer ticks, as of a settled loop, would show competition by chance."""
+"""A window needs this many ticks for its variances to count, because fewer would show competition by chance.
+
+Windows can have fewer while the control loop ticks slowly to save CPU time (`netqos.engine.control.settling`).
+"""
 
 MIN_PLATEAU = 0.5
 """The lowest plateau, as a fraction of the total, that may be a bottleneck."""
@@ -53,13 +59,14 @@ BACKLOG_LOW = 0.2  # up to here, the unit's queue limits nothing
 BACKLOG_PARTIAL = 0.5  # up to here, it limits only some of the traffic
 BACKLOG_HIGH = 0.7  # from here on, it is the bottleneck
 
-# Loss reports per packet.
-LOSS_PRESENT = 5e-4  # this or more counts as loss
-LOSS_CLEAR = 5e-3  # this or less counts as recovered
+# Loss reports per packet. `LOSS_CLEAR` is above `LOSS_PRESENT`, so heavy losses can count as stopped while a few
+# remain. They must then also have fallen to `LOSS_RATIO_STOPPED` of what they were.
+LOSS_PRESENT = 5e-4  # from here on, the path counts as losing packets
+LOSS_CLEAR = 5e-3  # above this, losses never count as stopped, however far they have fallen
 LOSS_HEAVY = 0.05  # from here on, the sent rate clearly overstates the delivered rate
 LOSS_EXTREME = 0.2  # from here on, the sent rate no longer indicates the delivered rate at all
 
-# Losses relative to those before a probe, which is a trial of another total.
+# Losses during a probe, as a multiple of those before it.
 LOSS_RATIO_STOPPED = 0.3  # up to here, they have stopped
 LOSS_RATIO_IMPROVED = 0.9  # up to here, they have improved
 LOSS_RATIO_WORSE = 3.0  # from here on, they are new losses
@@ -69,7 +76,7 @@ COMPETING_VARIANCE_RATIO = 0.7
 
 LONG_WINDOWS = 12
 MAX_PEAK_RATIO = 1.025
-"""The other test for a common bottleneck: over `LONG_WINDOWS`, the highest rate stays this close to the median."""
+"""A common bottleneck also shows if the highest rate of `LONG_WINDOWS` is at most this multiple of their median."""
 
 STRICT_VARIANCE_RATIO = 0.25
 """The threshold if `variance_ratio` is the only evidence, or is computed from windows instead of ticks."""
@@ -95,16 +102,19 @@ RECOVERED_DEFICIT = 0.3
 """To count as recovered, a level must gain this fraction of its deficit."""
 
 MIN_RECOVERY = 0.03
-"""It must also gain this fraction of the total."""
+"""To count as recovered, a level must also gain this fraction of the sum of all levels' guarantees."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tick:
     """One tick of the control loop: the mean rates over `elapsed_s`, and whether there was a backlog at its end.
 
-    `headroom_bps` is the part of the ingress total that the loop withholds to drain the queue before the node.
-    `beside_bps` is the reserve for host traffic, which uses the same path, plus the headroom if waiting packets
-    would have used it.
+    `headroom_bps` is the *headroom*: the part of the ingress total that the loop withholds, so that the queue
+    upstream of the node drains.
+
+    `beside_bps` is added to the levels' rates to give the combined rate. It always holds the bandwidth that the loop
+    reserves for the host's own traffic, which uses the same path. If there is a backlog, it also holds the headroom:
+    the waiting packets would have used that bandwidth, so leaving it unused is no sign of a slow path.
     """
 
     elapsed_s: float
@@ -119,8 +129,9 @@ class Losses:
     """Packets and loss reports by level, for the workloads whose own queues dropped nothing.
 
     One lost packet may cause many reports. `workloads` counts the workloads with at least one report.
-    A workload outside Kubernetes counts as a namespace of its own. `losing_bytes` is the traffic of the workloads that
-    lost a packet and do not wait on this node, and `queued_bytes` that of all which do wait.
+    `losing_bytes` is the traffic of the workloads that lost a packet and do not queue on this node. `queued_bytes` is
+    the traffic of all workloads that do queue here, with or without drops. The namespaces are those of Kubernetes; a
+    workload outside Kubernetes counts as a namespace of its own.
     """
 
     reports: PerLevel[int] = ZEROS
@@ -137,7 +148,7 @@ class Window:
     """The traffic of one unit over about half a second.
 
     `backlog_share` is the fraction of the time with a backlog. `beside_bps` and `headroom_bps` are the ticks' means.
-    `sum_variance` is the variance of the ticks' total rates, `level_variance` the sum of the levels' variances.
+    `sum_variance` is the variance of the levels' sum from tick to tick, `level_variance` the sum of their variances.
     `losses` is None if losses were not counted.
     """
 
@@ -153,7 +164,7 @@ class Window:
 
     @property
     def sum_bps(self) -> int:
-        """The total rate on the path: all levels plus host traffic."""
+        """The combined rate: all levels, plus the reserve for host traffic and any headroom in `beside_bps`."""
         return sum(self.rates_bps) + self.beside_bps
 
 
@@ -211,7 +222,7 @@ def variance(values: Sequence[int]) -> float:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathPolicy:
-    """A unit's configured total, the lowest limit allowed in its place, and the guarantees at that total.
+    """A unit's configured total, the lowest limit that may replace it (the *floor*), and the guarantees at that total.
 
     `is_ingress` is true for ingress, where the counted traffic has already crossed the path. Counted egress traffic may
     still be lost on it.
@@ -231,14 +242,14 @@ class PathPolicy:
 class PathSignals:
     """A summary of `count` consecutive windows.
 
-    - `sum_bps`: the median of the total rates. `spread` is their range and `peak_ratio` the highest of them,
+    - `sum_bps`: the median of the combined rates. `spread` is their range and `peak_ratio` the highest of them,
       both divided by that median.
     - `rates_bps`, `lowest_bps`, `latest_bps`: each level's median, lowest and latest rate.
     - `backlog_share`: the fraction of the time with a backlog.
     - `packets`: the packets whose losses are known.
     - `loss_share`, `level_losses`: the loss reports per packet, of all levels together and of each.
     - `losing_workloads`: the most workloads with loss reports in any one window.
-    - `variance_ratio`: the variance of the total rate divided by the sum of the levels' variances. It is about
+    - `variance_ratio`: the variance of the combined rate divided by the sum of the levels' variances. It is about
       1 for independent levels, and lower when they compete for one bottleneck.
     - `median_variance_ratio`: the median of the single windows' ratios, which one stall of the machine does not
       spoil.
@@ -264,7 +275,7 @@ class PathSignals:
         return self.backlog_share >= BACKLOG_HIGH and self.sum_bps >= LIMIT_REACHED * applied_bps
 
     def is_on_plateau(self, applied_bps: int, policy: PathPolicy) -> bool:
-        """Return whether the total rate is on a plateau that the unit's own queue does not cause."""
+        """Return whether the combined rate is on a plateau that the unit's own queue does not cause."""
         is_local = self.backlog_share > BACKLOG_PARTIAL and self.sum_bps >= LIMIT_REACHED * applied_bps
         minimum = MIN_COMPETING_PLATEAU if self.variance_ratio <= COMPETING_VARIANCE_RATIO else MIN_PLATEAU
         return self.sum_bps >= minimum * policy.total_bps and self.spread <= MAX_SPREAD and not is_local
@@ -275,7 +286,7 @@ class PathSignals:
         return self.loss_share >= LOSS_PRESENT
 
     def is_limited_remotely(self, guarantees: PerLevel[int]) -> bool:
-        """Return whether a level is starved while a bottleneck beyond the node limits the total rate."""
+        """Return whether a level is starved while a bottleneck beyond the node limits the combined rate."""
         is_limited = self.variance_ratio <= COMPETING_VARIANCE_RATIO or (
             self.count >= LONG_WINDOWS and self.peak_ratio <= MAX_PEAK_RATIO
         )
@@ -291,14 +302,18 @@ class PathSignals:
         return is_competing and not self.is_losing and self.has_deficit_without_backlog(guarantees)
 
     def have_losses_stopped(self, before: PathSignals) -> bool:
-        """Return whether earlier losses have stopped. Each level is compared with itself, as some never had any."""
+        """Return whether the losses from `before` a probe have stopped.
+
+        The reports are compared with those that each level's earlier loss rate would cause for its present packets.
+        Otherwise more traffic in a level that never had losses would look like an improvement.
+        """
         expected = sum(self.packets[level] * before.level_losses[level] for level in Level)
         observed = sum(self.packets[level] * self.level_losses[level] for level in Level)
         maximum = min(LOSS_RATIO_STOPPED * expected, LOSS_CLEAR * sum(self.packets))
         return before.is_losing and expected >= MIN_LOSS_REPORTS and observed <= maximum
 
     def has_new_losses(self, before: PathSignals) -> bool:
-        """Return whether new losses have appeared. CUBIC keeps a queue full with very few."""
+        """Return whether new losses have appeared. Even a low loss rate counts: CUBIC keeps a queue full with that."""
         return (
             self.loss_share * sum(self.packets) >= MIN_LOSS_REPORTS
             and self.loss_share >= LOSS_RATIO_WORSE * before.loss_share
@@ -339,15 +354,19 @@ class PathSignals:
         )
 
     def recovered_levels(self, before: PathSignals, guarantees: PerLevel[int]) -> frozenset[Level]:
-        """Return the levels that recovered much of their deficits, and at least halved any loss rate that they had.
+        """Return the levels that had a deficit `before` a probe, and have recovered under the probe.
 
-        A level that was as fast in the last window of `before`, as when its transfer began, owes nothing to the probe.
+        A level has recovered if it has gained enough, and has at least halved any loss rate that it had. A level
+        that had already made that gain in the last window before the probe, for example because its transfer had
+        just begun, does not count: the probe did not cause its gain.
         """
         recovered = set()
         for level, deficit_bps in before.deficits(guarantees).items():
             gain_bps = max(RECOVERED_DEFICIT * deficit_bps, MIN_RECOVERY * sum(guarantees))
             recovered_bps = before.rates_bps[level] + gain_bps
+            # The level lost packets before the probe, and its loss rate is still more than half of what it was.
             is_still_losing = LOSS_PRESENT <= before.level_losses[level] < 2 * self.level_losses[level]
+            # The level was below `recovered_bps` just before the probe, and reaches it now.
             if before.latest_bps[level] < recovered_bps <= self.rates_bps[level] and not is_still_losing:
                 recovered.add(level)
         return frozenset(recovered)
@@ -391,8 +410,9 @@ def summarize(windows: Sequence[Window]) -> PathSignals:
 
 
 def _variance_ratio(windows: Sequence[Window]) -> float:
-    """Compare variances between ticks, or between windows if most windows have too few ticks.
+    """Return the variance of the combined rate divided by the sum of the levels' variances.
 
+    The variances are those between ticks, or between windows if at least half of the windows have none of their own.
     Without enough evidence the ratio is 1, as for independent levels.
     """
     windows_with_variance = sum(window.level_variance > 0 for window in windows)

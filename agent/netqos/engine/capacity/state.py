@@ -11,12 +11,13 @@ traffic, at a time. The state has three main parts:
   than the lowest allowed limit. `update_shortfall` maintains it.
 
 The evidence for a shortfall is usually a *plateau*, a flat rate that the unit's own queue does not cause, and
-a *starved* level: one that loses packets below its guarantee while another level exceeds its own.
+a *starved* level. A level has a *deficit* if it is below its guarantee while another level exceeds its own, and
+is starved if it also loses packets beyond the node.
 
 For example, the total is 200 Mbit/s and no limit below 186 is allowed. For six windows the rate stays at 150,
 the levels gain only at each other's expense, L0 is starved, and two workloads lose packets. No probe can go
-that low, but a shortfall of 150 is reported, which proposes a total of 144 (96%). A window above 157.5 (105%)
-clears it, and so do ten minutes without new evidence.
+that low, but a shortfall of 150 is reported, which proposes a total of 144 (96%). As no limit is set, a window
+above 157.5 (105%) clears it, and so do ten minutes without new evidence.
 
 Rates are bits per second.
 """
@@ -65,16 +66,23 @@ INITIAL_RAISE_PERCENT = 6
 """The initial step of an upward probe, in percent of the limit."""
 
 MIN_LOSING_WORKLOADS = 2
-"""A shortfall needs losses in this many workloads, because a single one may have a slow path of its own."""
+"""Losses show a shortfall only if at least this many workloads have them, as one may have a slow path of its own.
+
+A plateau without losses is reported on other evidence: a deficit, and levels that clearly gain at each other's expense.
+"""
 
 REPORT_BELOW = 0.95
-"""A shortfall is reported below this fraction of the total. Any total may be trimmed by a smaller difference."""
+"""A plateau is reported only below this fraction of the total.
+
+A smaller difference needs no operator, because even a fixed total may be lowered far enough to follow such a path
+(`netqos.engine.capacity.limits.TRIM_PERCENT`).
+"""
 
 CLEAR_ABOVE = 1.05
-"""A rate of this multiple of the plateau clears the shortfall."""
+"""While no limit is set, a rate above this multiple of the plateau clears the shortfall."""
 
 SHORTFALL_EXPIRY_S = 600.0
-"""A shortfall expires if it is not observed again for this long."""
+"""While no limit is set, a shortfall expires if it is not observed again for this long."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,7 +108,8 @@ class PathState:
     - `backoff_until_s`: its earliest time.
     - `backoff_s`: the delay that follows if it is inconclusive.
     - `inconclusive`: the last downward probe, if it was inconclusive.
-    - `recovery_bps`: a limit under which a level has recovered once. A second recovery confirms a limit.
+    - `recovery_bps`: the total of the last downward probe, if a level with a deficit recovered under it. A recovery
+      in the next one then confirms a limit.
 
     The next upward probe, which tries a total above the limit:
 
@@ -127,7 +136,7 @@ class PathState:
 
     @property
     def is_active(self) -> bool:
-        """Whether there is a limit, a probe, a first recovery or a shortfall. Idle windows then count too."""
+        """Whether there is a limit, a probe, a first recovery or a shortfall. If so, idle windows are kept too."""
         return any(
             value is not None for value in (self.limit_bps, self.probe, self.recovery_bps, self.shortfall)
         )
@@ -173,8 +182,9 @@ class InconclusiveProbe:
 class AppliedTotal:
     """The total applied in place of the configured one, and the levels whose guarantees must not be borrowed.
 
-    `is_estimate` is false if the total follows from the uplinks' configured capacities, and so needs no floor.
-    With `has_l1_overload`, the downloads of L1 need long queues; see `netqos.engine.capacity.l1_overload`.
+    `is_estimate` is false if the total follows from the uplinks' configured capacities. Such a total may be lower
+    than the lowest limit allowed for an estimate. With `has_l1_overload`, the downloads of L1 need longer queues
+    to slow them down; see `netqos.engine.capacity.l1_overload`.
     """
 
     total_bps: int
@@ -188,6 +198,7 @@ class Reason(enum.Enum):
 
     TRY_LOWER = "throughput appears to be limited beyond the node: probing a lower total"
     EASED = "losses beyond the node stopped at the lower total: bottleneck confirmed"
+    # Despite their wording, the next two apply to any level that had a deficit, whether or not it lost packets.
     GAINED = "a starved level recovered at the lower total: repeating the probe"
     GAINED_AGAIN = "a starved level recovered twice at the lower total: bottleneck confirmed"
     NOT_PROVEN = "a lower total did not help: the endpoints limit the traffic, or the losses occur elsewhere"
@@ -247,7 +258,7 @@ def update_shortfall(state: PathState, window: Window, policy: PathPolicy) -> Sh
 
     if previous is None:
         return None
-    # A limit keeps the rate below the bottleneck, so the lack of new evidence means nothing.
+    # A limit keeps the rate below the bottleneck, which hides it. So the report is neither cleared nor left to expire.
     if state.limit_bps is not None:
         return previous
     is_disproved = window.sum_bps > CLEAR_ABOVE * previous.plateau_bps
