@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Queue a packet in a level or a shared limit, so that each busy pod gets an equal share and a light pod does not wait.
+/* Queue a packet in a level or a shared limit, so that busy pods get equal shares and a light pod does not wait.
  *
  * A priority level, or the limit that a namespace's pods share, is a rate for many pods. In one FIFO, a pod's share
  * would follow its bytes in flight, and a short message would wait behind all of them. No packets are stored here: the
@@ -8,18 +8,28 @@
  *
  *   backlog   the data that the queue has accepted and not yet served. fluid.h divides it among the pods.
  *   member    a pod's state in one queue. A slot is the number of a pod, or of one of its traffic rules.
- *   horizon   the longest wait, beyond which packets are dropped.
+ *   horizon   the longest turn, beyond which packets are dropped. A pod that overloads the ingress gets two horizons.
  *   turn      how long a packet waits for its own pod's backlog, which drains at an equal share of the rate.
  *   calendar  the departure times that are taken (calendar.h). A packet gets the first free one from its turn on.
  *   light     said of a pod that stays below 7/8 of an equal share, apart from a burst of one message.
  *
- * Example: at 1 Gbit/s with a horizon of 40 ms, three greedy pods have a backlog of 10 ms each. Each drains at a third of
- * the rate, so a pod's next packet waits 30 ms. The horizon has 10 ms of room left, and a pod whose backlog exceeds that
- * room loses packets. Now a fourth pod sends one packet of 64 KiB, which is 0.5 ms. That pod is light, so the packet
- * leaves at once. Its 0.5 ms are still added to the backlog.
+ * Example: at 1 Gbit/s with a horizon of 40 ms, three greedy pods have a backlog of 10 ms each. Each drains at a third
+ * of the rate, so a pod's next packet waits 30 ms. The horizon has 10 ms of room left, and a pod whose backlog exceeds
+ * that room loses packets. Now a fourth pod sends one packet of 64 KiB, which is 0.5 ms. That pod is light, so the
+ * packet leaves at once. Its 0.5 ms are still added to the backlog.
  *
- * There are two entry points, each below its helpers. find_turn() decides, and is needed only if there is a backlog.
- * take_turn() charges, once no other limit can drop the packet.
+ * A clock is the time at which the data charged to it will have been served. A budget is a clock that serves as a token
+ * bucket. clock.h has these tools for them:
+ *
+ *   book()      adds a packet's time to a clock. A clock that has fallen behind first catches up.
+ *   spend()     checks whether a budget has anything left, and charges the packet only if it has.
+ *   conforms()  checks whether a packet fits a budget's burst, and charges it even if it does not. So a sender that
+ *               stays above the budget's rate gets nothing.
+ *   MAX_DEBT    is 10 s. It bounds a charge by spend(), and a pod's backlog as this file reads it.
+ *
+ * There are three entry points, each below its helpers. The first two are needed only if there is a backlog.
+ * spend_express() decides whether a packet such as a bare ACK skips the queue. find_turn() decides for a packet that
+ * does not skip it in this way. take_turn() charges the packet, once no other limit can drop it.
  */
 #pragma once
 
@@ -27,8 +37,9 @@
 #include "fluid.h"
 #include "packet.h"
 
-/* In place of a wait, for a packet that skips the other pods' packets. The callers choose the first two instead of
- * calling find_turn(), for such packets as bare ACKs and those of thin flows.
+/* These values replace the turn of a packet that skips the other pods' packets. The callers choose the first two
+ * instead of calling find_turn(), for such packets as bare ACKs and those of thin flows. A thin flow is one that sends
+ * little, such as DNS queries or heartbeats (thin.h).
  */
 #define TURN_FREE (-2)  /* leaves now, on top of its pod's share */
 #define TURN_THIN (-3)  /* leaves now, and counts towards its pod's share */
@@ -42,16 +53,20 @@
 /* A light pod leaves at least this part of an equal share unused, after a burst of one message. */
 #define UNUSED_PART 8
 
-/* All light pods together use at most this part of the rate, after a burst of one message plus this time. Their packets
- * leave beside those that already have a departure time, so a longer burst would queue outside the node.
+/* All light pods together use at most this part of the rate, after a burst of one message plus this time. Their
+ * packets leave beside those that already have a departure time, so a longer burst would queue outside the node.
  */
 #define ALL_LIGHT_PART 3
 #define ALL_LIGHT_BURST (2 * MILLISECOND)
 
-/* While this many pods wait, the light ones get half of that part. Most are then the start of another burst. */
+/* While at least this many pods wait, the light pods together get only half as much: a sixth of the rate. In such a
+ * crowd, most pods that look light are only at the start of a burst.
+ */
 #define CROWD 8
 
-/* The packets that skip the queue without being a light pod's use at most this part of the rate together. */
+/* Express packets are those with TURN_FREE or TURN_THIN that spend_express() admits. Together they use at most this
+ * part of the rate.
+ */
 #define EXPRESS_PART 2
 
 /* A packet at a fair queue. */
@@ -73,7 +88,9 @@ static __always_inline __s64 wait_alone(const struct arrival *arrival)
 	return clamp(ONCE(arrival->member->alone) - arrival->now, 0, arrival->wait);
 }
 
-/* Return the time that a light pod is charged for sending this long: 8/7 of it, so that 7/8 of a share costs it all. */
+/* Return the time that a light pod is charged for sending this long. It is 8/7 of it, so that a pod which sends 7/8 of
+ * an equal share is charged the whole share.
+ */
 static __always_inline __s64 with_unused_part(__u64 time)
 {
 	return time + time / (UNUSED_PART - 1);
@@ -102,15 +119,16 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
 		member->queue_id = arrival->queue_id;
 	}
 
-	/* Forgive the backlog of a pod that has passed nothing for a horizon, if it is paid for at the shares that the pod had
-	 * when it sent. A crowd that arrives later would otherwise turn it into seconds of drops.
+	/* `paid` is when the pod's backlog would have ended at the shares that the pod had when it sent. A crowd that
+	 * arrives later shrinks the share, and would stretch that backlog into seconds of drops. So forgive the
+	 * backlog once `paid` has passed, and the pod's last packet (by `alone` and `departure`) left a horizon ago.
 	 */
 	if (arrival->now > max(ONCE(member->paid), max(ONCE(member->alone), ONCE(member->departure)) + arrival->horizon))
 		ONCE(member->finish) = 0;
 	return queue;
 }
 
-/* Return how many times faster the queue is than a waiting member of weight 1, where WHOLE means once.
+/* Return how many times faster the queue is than a waiting member of weight 1, in fixed point: WHOLE stands for 1.
  *
  * That is about the number of waiting pods, as a recent average. It is at least the weight of the packet's own slot.
  */
@@ -120,7 +138,7 @@ static __always_inline __u64 slowdown(const struct arrival *arrival, const struc
 		   weight_of(arrival->slot) * WHOLE);
 }
 
-/* Check whether a light pod's packet skips the other pods' packets, and charge the budget of all light pods for that. */
+/* Check whether a light pod's packet skips the other pods' packets, and charge the budget of all light pods for it. */
 static __always_inline bool overtakes(const struct arrival *arrival, struct fair_queue *queue, __s64 message_time)
 {
 	__s64 part = slowdown(arrival, queue) >= CROWD * WHOLE ? 2 * ALL_LIGHT_PART : ALL_LIGHT_PART;
@@ -130,11 +148,13 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 	if (wait_alone(arrival) >= arrival->wait || ONCE(arrival->member->departure) > now + arrival->wait)
 		return false;
 
-	/* A pod that waits anyway for longer than a message takes, mostly for its limit, does not skip if:
-	 * - such pods together exceed the budget. They have a clock of their own for what they exceed, or a crowd of them
-	 *   would keep sending on top of the level;
-	 * - the full part of the calendar ends before the packet can leave; or
-	 * - half of the budget is spent. These pods leave the other half to the rest.
+	/* Some packets must wait anyway for longer than a message takes, mostly for their pod's limit. Such a packet
+	 * does not skip in three cases, in the order of the condition:
+	 * - These packets together exceed the rate of the light pods' budget. Their own clock, `delayed_light`, also
+	 *   counts those that are refused here. Otherwise a crowd of such pods would keep sending on top of the level.
+	 * - By the time the packet can leave, the calendar is no longer full (`full_until`).
+	 * - More than half of the budget of all light pods (`queue->light`) is spent. The other half is kept for the
+	 *   packets without such a wait.
 	 */
 	if (arrival->min_wait > message_time &&
 	    (!conforms(&queue->delayed_light, now, arrival->time * part, burst) ||
@@ -143,8 +163,8 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 	return conforms(&queue->light, now, arrival->time * part, burst);
 }
 
-/* Return the wait of a packet at its pod's share of the queue's rate, TURN_LIGHT or DROP. `cost` is the queue's time for
- * a byte. This charges the budgets for being light and for skipping, but no backlog.
+/* Return the wait of a packet at its pod's share of the queue's rate, TURN_LIGHT or DROP. `cost` is the queue's time
+ * for a byte. This charges the budgets for being light and for skipping, but no backlog.
  */
 static __always_inline __s64 find_turn(const struct arrival *arrival, const struct packet *packet, __u64 cost)
 {
@@ -157,15 +177,15 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	if (!queue)
 		return arrival->wait;
 
-	/* 1. Is the pod light? `served` is what a pod has had if it was always waiting. So a budget that refills with
-	 * `served`, and not with real time, compares the pod with an equal share.
+	/* 1. Is the pod light? `served` is the service that a pod has had if it was always waiting. The pod's budget,
+	 * `member->light`, refills with `served` and not with real time, so it compares the pod with an equal share.
 	 */
 	served = ONCE(queue->served);
 	is_light = !packet->is_ack &&
 		   conforms(&member->light, served, with_unused_part(arrival->time), with_unused_part(message_time));
 
-	/* 2. A light pod may skip a backlog of up to one and a half horizons. What skips a longer backlog would queue outside
-	 * the node, and delay every level.
+	/* 2. A light pod may skip a backlog of up to one and a half horizons. Packets that skipped a longer backlog
+	 * would queue outside the node, and delay every level.
 	 */
 	if (is_light && 2 * (arrival->wait + arrival->time) <= 3 * horizon && overtakes(arrival, queue, message_time))
 		return TURN_LIGHT;
@@ -174,11 +194,13 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	pod_backlog = clamp(ONCE(member->finish) - served, 0, MAX_DEBT);
 	share_wait = (__u64)pod_backlog * slowdown(arrival, queue) >> FRACTION_SHIFT;
 
-	/* 4. A pod may queue no more than the room that is left, and its wait plus its backlog must fit the horizon. So n
-	 * greedy pods wait for n / (n + 1) of the horizon, and a flood cannot keep the others out.
+	/* 4. The room is what the whole backlog leaves of the horizon. A pod's backlog must fit that room, and its wait
+	 * plus its backlog must fit the horizon. So n greedy pods wait for n / (n + 1) of the horizon, and a flood
+	 * cannot keep the others out.
 	 *
-	 * A pod that the agent has marked as overloading the ingress gets two horizons, which is what the shifts do. While its
-	 * packets may be waiting, every pod's room is measured against two horizons as well.
+	 * A pod that the agent has marked as overloading the ingress gets two horizons: `horizon << flag` doubles the
+	 * horizon if the flag is set. While that pod's packets may be waiting, every pod's room is measured against
+	 * two horizons as well.
 	 */
 	if (packet->is_overloading)
 		ONCE(queue->overloaded_until) = arrival->now + 2 * horizon;
@@ -186,8 +208,12 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	if (pod_backlog > room || share_wait + pod_backlog > horizon << packet->is_overloading)
 		return DROP;
 
-	/* 5. A light pod's packet or a bare ACK that could not skip waits only for the calendar. For the others, the wait
-	 * counts from `updated`, the time of `served`. It is at least 1, by which take_turn() tells the two kinds apart.
+	/* 5. A light pod's packet or a bare ACK that could not skip gets a turn of 0, and waits only for the calendar.
+	 * Any other packet's turn is at least 1, so that take_turn() can tell the two kinds apart. Its `share_wait`
+	 * counts from `updated`, the time at which `served` was computed.
+	 *
+	 * `last_turn` is when the last packet with such a turn will have left. Until then, a level lends none of its
+	 * rate to the other levels (lending.h).
 	 */
 	if (is_light || packet->is_ack)
 		return 0;
@@ -195,7 +221,7 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	return max(ONCE(queue->updated) + share_wait - arrival->now, 1);
 }
 
-/* Add a packet to its pod's backlog. A member of weight 4 is charged a quarter of the time, and so gets four shares. */
+/* Add a packet to its pod's backlog. A member of weight 4 is charged a quarter of the time, so it gets four shares. */
 static __always_inline void add_to_member(const struct arrival *arrival, __s64 turn)
 {
 	struct fair_queue *queue = join(arrival);
@@ -206,42 +232,45 @@ static __always_inline void add_to_member(const struct arrival *arrival, __s64 t
 	if (!queue)
 		return;
 
-	/* find_turn() has not seen this packet. Without it, the rest of a busy pod's traffic would look light. */
+	/* A thin packet has bypassed find_turn(), so charge the pod's budget for being light here. Otherwise only the
+	 * rest of a busy pod's traffic would count, and the pod could look light.
+	 */
 	if (turn == TURN_THIN)
 		book(&member->light, ONCE(queue->served), with_unused_part(arrival->time));
 	book(&member->finish, ONCE(queue->served), charge);
 
-	/* Note for join() when the backlog will be paid for. Each packet adds its time at the present share, but the whole
-	 * backlog takes no longer than it would at that share.
+	/* Update `paid`, which join() reads. Each packet moves it on by the time that the packet takes at the pod's
+	 * present share. But it is never later than the pod's whole backlog would end at that share.
 	 */
 	pod_backlog = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
 	pod_slowdown = slowdown(arrival, queue);
 	ONCE(member->paid) = min(max(ONCE(member->paid), arrival->now) + (charge * pod_slowdown >> FRACTION_SHIFT),
 				 arrival->now + (pod_backlog * pod_slowdown >> FRACTION_SHIFT));
 
-	/* Mark the pod as waiting, for fluid.h. If another CPU overwrites the bit, the pod's next packet sets it again. */
+	/* Mark the pod as waiting, for fluid.h. If another CPU overwrites the bit, the next packet sets it again. */
 	waiting_word = &queue->waiting[arrival->slot % SLOTS / 32];
 	if (!(ONCE(*waiting_word) & bit))
 		ONCE(*waiting_word) |= bit;
 }
 
 /* Charge a packet, and return its wait. `turn` is a result of find_turn(), another TURN_ value, or 0 if there was no
- * backlog. A policed packet is never delayed, so it needs no time in the calendar.
+ * backlog. A policed packet is dropped or passed but never delayed, so it needs no time in the calendar.
  */
 static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn, bool is_policed)
 {
 	__s64 now = arrival->now, alone_wait = wait_alone(arrival), calendar_wait = 0;
-	/* Whether the packet waits for one that this queue has delayed, rather than for a limit. It then needs a time in the
-	 * calendar even after the backlog has ended, or all such packets would leave together.
+	/* A packet is following if it must wait anyway, but not beyond the pod's last packet that this queue has
+	 * delayed. It then waits to stay behind that packet, and not for a limit. It needs a time in the calendar even
+	 * after the backlog has ended, or all such packets would leave together.
 	 */
 	bool is_following = arrival->min_wait && now + arrival->min_wait <= ONCE(arrival->member->departure);
 
-	/* A packet that finds no backlog should cost little, so it only leaves a note for catch_up(). */
+	/* A packet that finds no backlog should cost little CPU time, so it only leaves a note for catch_up(). */
 	if (!arrival->wait)
 		ONCE(arrival->backlog->began) = now;
 	if (arrival->wait || is_following) {
-		/* 1. Reserve a departure time. A packet that skips the queue (turn < 0) takes the first free time too, which
-		 * lets the link catch up.
+		/* 1. Reserve a departure time. A packet that skips the queue (turn < 0) does not wait for that time.
+		 * It still takes the first free one, so that no other packet does and the link can catch up.
 		 */
 		if (!is_policed)
 			calendar_wait = reserve(arrival->queue_id, now, turn < 0 ? now : now + max(turn, arrival->min_wait),
@@ -251,8 +280,10 @@ static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn
 		if (turn != TURN_FREE)
 			add_to_member(arrival, turn);
 
-		/* 3. Record the departure if this queue delays the packet: by its turn, or behind an earlier packet. fluid.h
-		 * keeps a share for the pod until about then, which would go unused if the pod waited for its limit instead.
+		/* 3. Record the departure if this queue is what delays the packet. A following packet is delayed
+		 * unless it skips the queue. Any other is delayed if it has a turn to wait for, and its limits hold it
+		 * no longer than that. fluid.h keeps a share for the pod until about this departure. That share would
+		 * go unused if the pod waited for its limit instead.
 		 */
 		if (is_following ? turn >= 0 : turn > 0 && turn >= arrival->min_wait)
 			ONCE(arrival->member->departure) = now + max(calendar_wait, arrival->min_wait);
