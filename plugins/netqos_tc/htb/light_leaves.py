@@ -5,11 +5,12 @@ bandwidth to spare, its leaves take turns, and a service's message waits behind 
 two apart from the leaves' counters, about once a second. `netqos_tc.htb.own_rates` then gives the service an *own
 rate*, which HTB serves before the turns.
 
-- A level or a class with a limit is *full* if a leaf below it waits, while it is at its guarantee or limit.
+- A leaf *waits* if it drops packets or has a backlog. Its *recent rate* is its peak rate, fading over a few seconds.
+- A level or a class with a limit is *full* if it has reached its guarantee or limit, and a leaf below it waits.
 - The *share* of a full class is the rate that a busy leaf gets in it.
 - A leaf is *light* if its recent rate is below three quarters of its share (`LIGHT_SHARE`).
-- The *shortfall* of a leaf with a limit is how far it is below its share. A low limit has a short queue or quantum,
-  and so short turns.
+- The *shortfall* of a leaf with a limit is how far it is below its share. A low limit gives the leaf a short queue or
+  a small quantum, so it sends less in a turn than the others.
 
 Example: a level is guaranteed 7.5 MB/s of a link of 25 MB/s. Two jobs send 12 MB/s each and have a backlog, and a
 service sends 1 MB/s. The jobs wait while the level is beyond its guarantee, so the level is full, with a share of
@@ -36,9 +37,10 @@ REACHED: Final = 0.9
 """The fraction from which a ceiling or a guarantee counts as reached."""
 
 HALF_LIFE_S: Final = 2.0
-"""A leaf's recent rate follows a rise at once, and a fall at this pace.
+"""A leaf's *recent rate* follows a rise of its rate at once. After a fall, it halves in this time.
 
-So a pod that has used its own rate on top of its share loses as much again before it counts as light.
+The slow fall keeps a pod from gaining by being light and greedy in turn. After sending its own rate on top of its
+share, the pod must stay below the share for a while to count as light again. That costs it as much as it has gained.
 """
 
 HOLD_S: Final = 4.0
@@ -51,7 +53,10 @@ WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
 """The host's leaves, which have the share of several pods."""
 
 _NEAR_SHARE: Final = 0.25
-"""Above this fraction of its share, a leaf's turns and the rate of a light leaf can add up to more than the share."""
+"""A busy leaf above this fraction of its share could exceed the share if it got the own rate of a light leaf.
+
+`_is_slowed_by_its_quantum` finds such leaves, and derives the number.
+"""
 
 _IDLE_RATE: Final = 100
 """A silent leaf is forgotten once its recent rate has fallen below this."""
@@ -187,7 +192,8 @@ def _cause_of_wait(leaf: int, tree: Hierarchy, rates_below: Mapping[int, Mapping
         if has_limit and sum(rates_below[minor].values()) >= REACHED * ceil:
             return None if minor == leaf else minor
 
-    # Within its guarantee a level waits only for its own bursts.
+    # No limit is reached, which leaves the level. A level below its guarantee has bandwidth to spare, so it
+    # is not full: its leaves have waited only because their own packets came in a burst.
     level = tree.ancestors[leaf][-1]
     guarantee = tree.classes[level].rate
     return level if sum(rates_below[level].values()) >= REACHED * guarantee else None
@@ -195,7 +201,7 @@ def _cause_of_wait(leaf: int, tree: Hierarchy, rates_below: Mapping[int, Mapping
 
 def _share(minor: int, leaf_rates: Mapping[int, float], traffic: Mapping[int, LeafTraffic]) -> float:
     """Return the share of a busy leaf below the full class `minor`, whose leaves sent at `leaf_rates`."""
-    # A leaf gets by taking turns whatever it sends beyond its own rate.
+    # A leaf's own rate is served first. Only the traffic beyond that rate is borrowed, by taking turns.
     borrowed_rates = {leaf: max(rate - traffic[leaf].own_rate, 0) for leaf, rate in leaf_rates.items()}
     pod_rates = [rate for leaf, rate in borrowed_rates.items() if leaf not in WEIGHTED]
     host_rates = [rate for leaf, rate in borrowed_rates.items() if leaf in WEIGHTED]
@@ -225,7 +231,8 @@ def _recent_shares(
     }
     for minor, share_rate in shares.items():
         earlier_rate = recent_shares[minor].rate if minor in recent_shares else 0
-        # The end of a burst understates the share, so it falls only while the class is seen to be full.
+        # An interval in which a job's burst ends understates the share. So the remembered share decays only
+        # in the intervals in which the class is seen to be full.
         if full_at_s[minor] == now_s:
             earlier_rate *= decay
         recent_shares[minor] = RecentShare(max(share_rate, earlier_rate), full_at_s[minor])
@@ -246,13 +253,15 @@ def _is_slowed_by_its_quantum(
 ) -> bool:
     """Check for a busy leaf that only looks light, because its namespace's shared limit shortens its turns.
 
-    It gets just its shortfall. Twice its rate, on top of its turns, would exceed its share.
+    Such a leaf must get only its shortfall. As a light leaf it would get twice its rate on top of what its turns give
+    it, and so three times its rate in all. That exceeds the share if the leaf is above a third of it. But `own_rates`
+    also rounds up by a factor of up to 1.41, which makes it nearly four times. So `_NEAR_SHARE` is a quarter.
     """
     sample = traffic.get(leaf)
     if sample is None or not sample.has_waited:
         return False  # not busy
     if sample.own_rate or sample.rate <= _NEAR_SHARE * share:
-        return False  # it has more than its turns already, or is too slow to exceed its share
+        return False  # it has an own rate already, or is so slow that one would not lift it above its share
 
     # Its turns are short if another active pod of its level has a larger quantum.
     level = tree.ancestors[leaf][-1]

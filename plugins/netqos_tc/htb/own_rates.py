@@ -5,10 +5,13 @@ leaves borrow nearly everything and take turns. In a full level, a service's mes
 batch jobs. But HTB serves a leaf within its rate before any leaf that borrows. So two kinds of leaf get an *own rate*,
 which is added to the planned one. `netqos_tc.htb.light_leaves` finds both:
 
-- A *light* leaf uses well below its *share*, which is what a busy leaf gets. It gets at least twice its recent rate
-  and, in L0 and L1, a burst. If it turns greedy, it loses both at the next decision.
-- In any level, a low limit can give a leaf too short a queue to fill its turn. Such a leaf gets a *top-up*: the rate
-  that it lacks of its share.
+- A *light* leaf uses well below its *share*, which is what a busy leaf gets. It asks for at least twice its recent
+  rate. In L0 and L1 it also gets a burst. If it turns greedy, it loses both at the next decision.
+- In any level, a low limit can give a leaf too short a queue to fill its turn. Such a leaf asks for a *top-up*: the
+  rate that it lacks of its share.
+
+Not every light leaf gets an own rate. The host's leaves get none, nor do L2 leaves without a limit, and each level
+admits only so many leaves. A leaf can also get less than it asks for, because of its ceiling or a parent's budget.
 
 A leaf within its rate also ignores its parents. So each parent has a *budget* for all the rates below it: half of a
 level's guarantee, or the whole of a limit. The planned rates, which include the minimums of the pods' traffic rules,
@@ -21,8 +24,9 @@ Five leaves are light. Rates are rounded up to a power of the square root of 2.
     one service      1,000 kB/s     2,097 kB/s   2,097 kB/s   2,097 kB/s   140 kB
     four quiet pods     10 kB/s        23 kB/s     524 kB/s     262 kB/s    26 kB
 
-The quiet pods desire `MESSAGE_RATE` for the sake of its burst. The desired rates add up to 4,194 kB/s, which does not
-fit. So the quiet pods get half of theirs, which is still more than they need.
+A leaf *needs* twice its recent rate. It *desires* at least `MESSAGE_RATE`, whose burst holds a whole message. Here the
+desired rates add up to 4,194 kB/s, which does not fit. So the quiet pods get half of theirs, which is still more than
+they need.
 
 Rates are bytes per second, and a class is identified by the minor of its classid. `netqos_tc.balancer` writes the
 rates. When a leaf first gets one, its token debt may be cleared too (`netqos_tc.kernel.token_debt`).
@@ -47,7 +51,10 @@ MARGIN: Final = 2
 """A light leaf needs this multiple of its recent rate, so that it has tokens for most of its messages."""
 
 BURST_S: Final = 0.1
-"""A burst holds this much of its own rate. With the default guarantees, L1's add up to at most 15 ms of the link."""
+"""A leaf's burst is what its own rate sends in this time, up to `MAX_BURST_BYTES`.
+
+With the default guarantees, the bursts of L1 add up to at most 15 ms of the link.
+"""
 
 MAX_BURST_BYTES: Final = 140_000
 
@@ -95,8 +102,8 @@ def grant(tree: Hierarchy, history: History, applied: Mapping[int, ClassSpec]) -
 def _admit_light_leaves(tree: Hierarchy, history: History, granted: Set[int]) -> dict[int, float]:
     """Return the recent rates of the light leaves that may have an own rate. The `granted` leaves have one now.
 
-    A leaf with any tokens sends one whole packet beyond its burst. In each level, these packets together may take as
-    long as the bursts.
+    HTB lets a leaf with any tokens send a whole packet, so each admitted leaf can exceed its burst by one packet. In
+    each level, these packets may add up to as many bytes as the bursts may: `BURST_S` of the level's budget.
     """
 
     def rank(leaf: int) -> float:
@@ -109,8 +116,8 @@ def _admit_light_leaves(tree: Hierarchy, history: History, granted: Set[int]) ->
     for leaf in sorted(history.light_rates, key=rank, reverse=True):
         recent_rate = history.light_rates[leaf]
         level = tree.ancestors[leaf][-1]
-        # The quantum is the size of the leaf's largest packet. A quiet leaf is expected to send less than
-        # that: a second of its traffic.
+        # The quantum is the size of the leaf's largest packet. A quiet leaf is expected to send less at once:
+        # the bytes of one second at its recent rate.
         largest_bytes = tree.classes[leaf].quantum or 0
         packet_bytes = min(max(recent_rate, _MIN_PACKET_SHARE * largest_bytes), largest_bytes)
         if _can_gain(leaf, tree) and packet_bytes <= spare_bytes[level]:
@@ -209,8 +216,8 @@ def _fit(
     if sum(needs.values()) > spare_rate:
         return _cap_highest(needs, spare_rate)
 
-    # The needs fit. A leaf that needs less than the allowance keeps up to the allowance, which halves until
-    # the sum fits too.
+    # The needs fit, so only the rates beyond them are cut. Each leaf keeps its need or a common allowance,
+    # whichever is higher. The allowance halves until the sum fits.
     fitted = rates
     allowance = float(MESSAGE_RATE)
     while sum(fitted.values()) > spare_rate:

@@ -3,20 +3,23 @@
 A *shared limit* caps what the pods of one namespace send or receive together in a priority level. It is a class between
 the level and the pods' leaves. But a class within its rate ignores its parents, which has two consequences:
 
-- The limit is only the class's ceiling. As its rate, it would be taken from other levels.
+- The limit is the class's ceiling, and the class's rate is close to zero. If the limit were its rate, the pods could
+  send that much even when their level has nothing left, at the expense of the other levels.
 - The planned rates of the leaves stay within half of the limit, as those below a level stay within half of its
   guarantee.
 
 So the leaves are built as if their level's *band*, its guarantee and ceiling, ended at the limit. That also sizes their
 queues for the limit.
 
-Example: a level is guaranteed 300 Mbit/s and may use 1 Gbit/s. A namespace in it has three pods and a shared limit of
-30 Mbit/s. The limit's class gets a ceiling of 30 Mbit/s, and a rate of only 256 bit/s.
+Example: L1 is guaranteed 300 Mbit/s and may use 1 Gbit/s. A namespace in it has three pods and a shared limit of
+30 Mbit/s. The limit's class gets a ceiling of 30 Mbit/s. Its rate is only 256 bit/s, the lowest that a leaf can have
+(`params.smallest_leaf_bps`). An L1 leaf is planned at 1/8192 of its band's guarantee, but at no less than 8 kbit/s
+(`params.leaf_rates`).
 
-                         other pods of the level    the three pods
-    band                 300 Mbit/s to 1 Gbit/s     30 Mbit/s to 30 Mbit/s
-    the leaf's rate      37 kbit/s                  8 kbit/s
-    the leaf's quantum   68 KiB, one GSO packet     7,500 bytes, which is 2 ms of the limit
+                         other pods of the level        the three pods
+    band                 300 Mbit/s to 1 Gbit/s         30 Mbit/s to 30 Mbit/s
+    the leaf's rate      300 Mbit/s / 8192 = 37 kbit/s  8 kbit/s, because 30 Mbit/s / 8192 is less
+    the leaf's quantum   68 KiB, one GSO packet         7,500 bytes, which is 2 ms of the limit
 """
 
 from __future__ import annotations
@@ -62,6 +65,7 @@ def factory_below(
         quanta = quanta.map(lambda quantum: min(quantum, turn_bytes))
 
     # 3. The budget of the whole level still applies, so no leaf or rule gets more than outside the limit.
+    # `admitted` is the fraction of its minimum rate that each traffic rule gets, if not all minimums fit.
     rates = _lower_rates(limit_factory.rates, tree_factory.rates)
     admitted = _lower_fractions(limit_factory.admitted, tree_factory.admitted)
     return replace(limit_factory, shared=shared, quanta=quanta, rates=rates, admitted=admitted)
@@ -71,11 +75,13 @@ def shared_class(shared: SharedClass, tree_factory: LeafFactory, limit_factory: 
     """Build the class of a shared limit. `limit_factory` is the result of `factory_below`."""
     ceiling_bps = limit_factory.parameters.ceiling_bps(shared.level)
 
-    # Asking for no rate gives the lowest one. In any level, the burst is an L1 leaf's, which is small enough
-    # for that rate.
+    # A rate of 0 yields the lowest rate that a leaf can have. The kernel stores a burst as a time at that
+    # rate, of at most 275 s. The two frames of an L1 leaf's burst fit, but L0's 16 KiB would not. So the
+    # class is shaped like an L1 leaf, whatever its level.
     shape = params.leaf_shape(Level.L1, 0, ceiling_bps, mtu=tree_factory.parameters.mtu)
 
-    # The cburst is that of any class below the level, which lets it reach its ceiling in a full level.
+    # In a full level the class sends only in its leaves' turns. To reach its ceiling, it must save up the
+    # ceiling's tokens between them. So it gets the cburst of any class below the level, which covers two turns.
     cbuffer = tree_factory.shape(shared.level, 0, ceiling_bps).cbuffer
     return class_spec(tree_factory.parent(shared.level), replace(shape, cbuffer=cbuffer))
 

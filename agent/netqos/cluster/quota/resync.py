@@ -6,7 +6,11 @@ shrink or are deleted later. So the leader keeps counting what exists, and corre
 - The *view* is this replica's cache of the watched objects.
 - A *project* (NetworkProject) is a set of namespaces. Its *usage* is the bandwidth charged for their pods and
   workloads, as `OwnerTree` computes it.
-- A *ledger* is the status of a project or a NetworkQuota: each cluster's usage, and the open reservations.
+- A *ledger* is the status of a project or a NetworkQuota: each cluster's usage, and the open reservations. Its
+  `counted()` is the usage of all clusters, which decides the condition `Exceeded`. Its `total()` adds the reservations.
+- The *placement mode* says how far the pods' bandwidth decides on which nodes they run. Charges depend on it.
+- A cluster's *report* is its entry in a quota's ledger that says when it last counted, and in which placement mode.
+  `kubectl netqos quota` shows it.
 - A *binding* applies a quota to a project, or to one application group of the project's pods.
 - A *declared kind* is a custom workload kind from the configuration. It is *never listed* until its first list
   succeeds, which a broken conversion webhook can prevent while all other kinds work.
@@ -99,7 +103,7 @@ class QuotaResync:
             view.namespaces,
             view.nodes,
             view.limit_ranges,
-            view.revisions,
+            view.revisions,  # ControllerRevisions, which have a StatefulSet's old pod template
         ]
         """The stores without which nothing can be counted. Those of declared kinds are not among them."""
         self._never_listed: list[Resource] = []
@@ -144,8 +148,9 @@ class QuotaResync:
     def _ledger_edits(self) -> dict[LedgerRef, Callable[[Ledger], None]]:
         """Return the function that brings each ledger up to date.
 
-        An edit runs on the watched copy of its ledger, and again for the write if that copy changes. By then the
-        project or quota may have been deleted.
+        An edit first runs on the watched copy of its ledger, to see whether it changes anything. If so, the writer
+        runs it again on the latest version, and again after each conflict. By then the project or quota may have been
+        deleted.
         """
         context = self._context
         edits: dict[LedgerRef, Callable[[Ledger], None]] = {}
@@ -210,14 +215,17 @@ class QuotaResync:
         if not self._never_listed:
             return counted
 
-        # The view lacks the objects of a never-listed kind, and has only their children, such as pods. The kind keeps
-        # the usage that an earlier leader stored: with 700M stored and 500M counted, the missing 200M stay charged.
+        # The view lacks the objects of a never-listed kind, and has only their children, such as pods. So the kind
+        # keeps the usage that an earlier leader stored. `children` is the part of `counted` that is the kind's.
+        # With 700M stored and 500M counted, of which 300M are children, the kind keeps 300M + 200M. If its children
+        # then grow to 400M, they only use more of those 500M, and the usage stays at 700M.
         children = add_up(share(self.census.of_never_listed(project), group) for project, group in payers)
         stored = self._ledgers.stored_usage(ledger)
         usage = self._held.complete(ref, stored=stored, counted=counted, children=children)
         if ref.resource == QUOTAS:
-            # A project that is bound during the outage has the kinds' usage only in its own ledger. So the quota
-            # counts at least the sum of its projects (`|` keeps the larger amount of each resource).
+            # If a project was bound to the quota after the kind became unreadable, the quota's stored usage lacks
+            # that project's part. Only the project's own ledger has it. So the quota counts at least the sum of
+            # its projects (`|` keeps the larger amount of each resource).
             usage |= add_up(self._project_usage(project) for project, group in payers if group == ALL)
         return usage
 
@@ -240,17 +248,18 @@ class QuotaResync:
         return highest
 
     def _note_report(self, ledger: Ledger) -> None:
-        """Record in which placement mode this cluster has counted and, if it shares the ledger, when."""
+        """Write this cluster's report: its placement mode and, if it shares the ledger, the time."""
         context = self._context
         cluster = context.options.cluster_name
         note_mode(ledger, cluster, context.view.placement.mode)
-        # A cluster by itself writes nothing while it is idle. The hub is the cluster that stores the ledgers.
+        # A cluster that stores the ledger and is its only user leaves the time out, so it writes nothing while idle.
+        # `home` is this cluster, and `hub` is the cluster that stores the ledgers.
         shares_ledger = context.hub is not context.home or len(ledger.used) > 1
         if shares_ledger and all(store.is_fresh for store in self.stores):
             note_time(ledger, cluster, time.time())
 
     def _publish_metrics(self) -> None:
-        """Publish the limits of each bound quota, and the total that its watched ledger has, with reservations."""
+        """Publish the limits of each bound quota, and the usage plus reservations in its watched ledger."""
         metrics = self._context.metrics
         clear_metrics(self._context)
 
@@ -360,7 +369,7 @@ class Census:
         self.is_cleared = False
 
     def expire(self, now_s: float) -> None:
-        """Count those namespaces again in which a pod's `deletionTimestamp` has passed."""
+        """Drop the cached counts of the namespaces in which a pod's `deletionTimestamp` has passed."""
         expired = [namespace for namespace, until_s in self._valid_until_s.items() if until_s <= now_s]
         for namespace in expired:
             del self._valid_until_s[namespace]
@@ -371,7 +380,7 @@ class Census:
         return min(self._valid_until_s.values(), default=math.inf)
 
     def clear(self) -> None:
-        """Count everything again at the next use."""
+        """Drop all cached counts. `of` or `count_all` makes them again."""
         self.is_cleared = True
         self._usage.clear()
         self._never_listed_usage.clear()

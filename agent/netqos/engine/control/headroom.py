@@ -7,6 +7,8 @@ cure is to deliver less, until the arrivals fit the line.
 - The *room* is the total less the host's unshaped traffic.
 - The *headroom* is the part of the room that the levels L0, L1 and L2 may not borrow. Their guarantees still hold.
 - A *window* is the time over which arrivals are measured. Its *load* is the arriving rate as a fraction of the room.
+- A *long queue* is a larger queue on the node, for a pod whose downloads cause heavy drops. It slows their senders by
+  delay instead. `netqos.engine.usage.overload` chooses these pods.
 
 The headroom grows quickly while more than the room arrives, and shrinks slowly otherwise. It costs throughput, so it is
 given back at once on an idle link, and in two cases in which it does not help:
@@ -15,10 +17,11 @@ given back at once on an idle link, and in two cases in which it does not help:
 - A *flood* keeps the line full even at the largest headroom.
 
 For example, the room is 1000 Mbit/s, a window takes 20 ms, and the line carries 1020 Mbit/s. A job's senders keep
-sending 100 Mbit/s more than is delivered, so the line is full. The headroom grows by 20 Mbit/s in each window. After
-five of them 900 are delivered and 1000 arrive, and the queue drains. That took more than 9% of the room, so the trial
-has succeeded. The headroom now shrinks by 1 Mbit/s in each window. At 96, 95 and 94 more than 1003 arrive, so it grows
-to 114, and then keeps moving between 94 and 114.
+sending 100 Mbit/s more than is delivered, so every window is full. The first two change nothing. From the third on, the
+headroom grows by 20 Mbit/s in each window. After five such steps 900 are delivered and 1000 arrive, and the queue
+drains. That took more than 9% of the room, so the trial has succeeded. The headroom now shrinks by 1 Mbit/s in each
+window. At 96, 95 and 94 more than 1003 arrive, which makes three full windows again. So it grows to 114, and then keeps
+moving between 94 and 114.
 
 Rates are bits per second. For loads that are too short for all this, see `netqos.engine.control.bursts`.
 """
@@ -64,11 +67,17 @@ IDLE_LOAD = 0.5
 
 QUEUE_SIGN = 0.09
 QUEUE_SIGN_S = 60.0
-"""A line that stays full until `QUEUE_SIGN` of the room is taken has a standing queue, which counts this long."""
+"""A line that stays full until the headroom reaches `QUEUE_SIGN` of the room is a sign of a standing queue.
+
+The sign is valid for `QUEUE_SIGN_S`.
+"""
 
 LULL = 0.05
 LULL_S = 1.0
-"""Arrivals that stay `LULL` of the room below what may be delivered show senders that burst, which counts this long."""
+"""Arrivals that are `LULL` of the room below what may be delivered are a sign of senders that burst.
+
+The sign is valid for `LULL_S`.
+"""
 
 MIN_TRIAL_BPS = 50_000_000
 """A smaller room gets its headroom without a trial.
@@ -83,8 +92,10 @@ FAST_LINE = 1.2
 """A full line pins arrivals just above the total. Arrivals of this multiple of the total show a faster line."""
 
 MIN_LENT = 0.02
-"""The fraction of the room that is always lent. An HTB root that is slower than the guarantees in use runs up a debt
-of tokens, and then lends nothing for up to a minute.
+"""The fraction of the room that headroom leaves for borrowing, on top of what the levels use within their guarantees.
+
+Headroom lowers the rate of the HTB root. A root that is slower than the guarantees in use runs up a debt of tokens,
+and then lends nothing for up to a minute.
 """
 
 FLOOD_LOAD = 0.99
@@ -93,7 +104,7 @@ FLOOD_LOAD = 0.99
 FLOOD_S = 3.0
 """Headroom that is useless for this long shows a flood.
 
-The long queues that overloading pods get (`netqos.engine.usage.overload`) need up to 2 s to slow BBR.
+It is this long because a pod's long queue needs up to 2 s to slow senders that use BBR.
 """
 
 MIN_BACKOFF_S = 5.0
@@ -101,10 +112,10 @@ MAX_BACKOFF_S = 20.0
 """The bounds of the pause after a flood. A longer one would let a tenant turn the headroom off with a rare flood."""
 
 LONG_QUEUE_MARGIN = 0.08
-"""The fraction of the total that stays unused while a pod has a long queue. It reaches `update` as `min_bps`.
+"""While a pod has a long queue, the headroom stops decaying at this fraction of the total.
 
-That pod's senders lose nothing, so arrivals look harmless. But their TCP windows are large, and their bursts queue on a
-full line.
+It reaches `update` as `min_bps`, and does not raise a smaller headroom. That pod's senders lose nothing, so arrivals
+look harmless. But their TCP windows are large, and their bursts queue on a full line.
 """
 
 _NO_RATES = PerLevel(0, 0, 0)
@@ -204,15 +215,16 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
     if _shows_faster_line(state, load, room_bps=room_bps, host_bps=host_bps):
         state = replace(state, retry_at_s=now_s + RETRY_S)
 
-    # 3. Find the most that may be taken now. Guarantees come first, so only lent bandwidth counts.
-    limit_bps = min(max_bps, half_room_bps, _lent_bps(state.mean_rates_bps, bands, room_bps))
+    # 3. Find the most that may be taken now. Guarantees come first, so only bandwidth beyond them counts.
+    limit_bps = min(max_bps, half_room_bps, _takeable_bps(state.mean_rates_bps, bands, room_bps))
 
     # 4. A burst is over before the headroom has grown, so keep all of it ready while another is expected.
     job_bursts = _note_bursts(state, base, sample, load=load, room_bps=room_bps, limit_bps=limit_bps)
     expects_burst = keeps_headroom and now_s < job_bursts.standby_until_s
     state = replace(state, bursts=job_bursts, standby_bps=max(0, limit_bps) if expects_burst else 0)
 
-    # 5. Give the headroom back if no queue needed it. A pod's long queue (`min_bps`) needs it without any sign.
+    # 5. Give the headroom back if its trial has failed. While a pod has a long queue, `min_bps` is set, and the
+    # headroom counts as needed without any sign.
     state = _note_need(state, load, room_bps, now_s)
     if not min_bps and _has_trial_failed(state, load, room_bps=room_bps, limit_bps=limit_bps, now_s=now_s):
         return replace(state, bps=0, flooded_s=0.0, retry_at_s=now_s + RETRY_S)
@@ -229,10 +241,11 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
 
 
 def _start_over(state: HeadroomState, max_bps: int) -> HeadroomState:
-    """Start without headroom under a new limit, which follows from every new total. Only a flood's pause remains.
+    """Start without headroom under a new `max_bps`, which changes with every new total. Only a flood's pause remains.
 
-    So headroom in use proves that the path carries the current total. It cannot hide a slow path from the capacity
-    estimator (`netqos.engine.capacity.estimator`) for longer than a burst.
+    The capacity estimator (`netqos.engine.capacity.estimator`) looks for a path that is slower than the total, and
+    counts headroom as used. Headroom left over from another total could hide such a path. After this reset, headroom
+    is taken only once the path has been seen to carry the new total. So it hides a slow path no longer than a burst.
     """
     return HeadroomState(max_bps=max_bps, paused_until_s=state.paused_until_s, backoff_s=state.backoff_s)
 
@@ -269,10 +282,10 @@ def _shows_faster_line(state: HeadroomState, load: float, *, room_bps: int, host
     return arriving_bps >= FAST_LINE * total_bps
 
 
-def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) -> int:
-    """Return the part of the room that can be taken, because no level uses it within its guarantee.
+def _takeable_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) -> int:
+    """Return the most that headroom can take: the room, less `MIN_LENT` and the levels' use within their guarantees.
 
-    It is negative if the levels' guaranteed use leaves less than `MIN_LENT`.
+    It is negative if that use leaves less than `MIN_LENT` of the room.
     """
     guaranteed_use_bps = sum(min(rates_bps[level], bands[level].guarantee_bps) for level in Level)
     return round((1 - MIN_LENT) * room_bps) - guaranteed_use_bps
@@ -281,12 +294,18 @@ def _lent_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int) ->
 def _note_bursts(
     state: HeadroomState, base: UnitSample, sample: UnitSample, *, load: float, room_bps: int, limit_bps: int
 ) -> JobBursts:
-    """Describe the window to `bursts.update`, which defines "busy" and "held back"."""
+    """Tell `bursts.update` whether the link was busy in this window, and whether the headroom held traffic back.
+
+    The link is busy if the arrivals reach the rate that the largest headroom, `limit_bps`, would leave. Traffic is
+    held back if they reach the rate that the applied headroom leaves, and packets have waited or been dropped.
+    """
     now_s = sample.taken_at_s
     window_s = now_s - base.taken_at_s
-    # A calm loop's window is longer than some bursts, so assume that all of it arrived within one of those.
+    # On a quiet link the control loop samples only every 250 ms, and so long a window dilutes a short burst.
+    # So assume that all of its bytes arrived within `PAUSE_S`, 100 ms: a load of 0.3 then counts as 0.75.
     peak_load = load * max(1, window_s / bursts.PAUSE_S)
-    # Arrivals that come within `LULL` of a rate count as reaching it.
+    # This much of the room was unused at that peak. `LULL` is subtracted as a tolerance, so arrivals that
+    # come within 5% of the room of a rate count as reaching it.
     unused_bps = (1 - LULL - peak_load) * room_bps
     has_waited = sample.has_backlog or sample.dropped > base.dropped
     return bursts.update(

@@ -14,8 +14,9 @@ A program is attached in one of two ways:
 - Without tcx, as a filter on a clsact qdisc that exists anyway: a new qdisc would keep a CNI from adding its `ingress`
   qdisc. A filter outlives a killed daemon, so the next start or `netqosctl cleanup` removes it.
 
-The rest of netqos sees neither kind (`bpf.UNLISTED`, `tc.without_counting`), so the programs pass for no foreign ones
-and keep no qdisc alive.
+When the rest of netqos lists a device's programs and filters, these are left out (`bpf.UNLISTED`,
+`tc.without_counting`). Otherwise netqos would mistake them for another tool's programs. It would also keep a clsact
+qdisc of its own that it no longer needs, because it deletes one only if no filter is left on it.
 """
 
 from __future__ import annotations

@@ -16,8 +16,8 @@ closest to the bottleneck. That device is the route's *shaping point*:
 | other tunnel, with another default route | that route's device | the encapsulated packets leave there |
 | any other tunnel | itself | |
 
-An *external* port is one that does not lead to workloads, as a veth or a tap does. The *carriers* of a device are all
-the devices below it: its lower device, its ports or members, and theirs in turn.
+Some ports of a bridge, such as veths and taps, lead to workloads. The others, such as a NIC, are *external*. The
+*carriers* of a device are all the devices below it: its lower device, its ports or members, and theirs in turn.
 
 Example: default routes use wg0, eth0.100 and eth0.200, and both VLANs are on eth0, a NIC of 10 Gbit/s.
 
@@ -57,8 +57,9 @@ def shaping_points(
 ) -> tuple[ShapingPoint, ...]:
     """Choose the devices to shape, from those of the active (`routed`) and standby (`beyond`) default routes.
 
-    `known` maps ifindexes to their lower devices, bridge ports and bond members. `by_rule` are the devices of other
-    tables' default routes; a tunnel is assumed to leave by the main table first.
+    `known` maps each ifindex to that device's own `Link`. It must include the routes' lower devices, bridge ports,
+    bonds and bond members. `by_rule` are the devices of the default routes in other routing tables. A tunnel's packets
+    are assumed to leave by a route of the main table, if there is one that is not a tunnel.
     """
     # A standby route needs no shaping point of its own, but a tunnel's packets may leave by it.
     active = list(dict.fromkeys((*routed, *by_rule)))
@@ -107,7 +108,8 @@ def _shaped_instead(link: Link, defaults: Sequence[Link], known: Mapping[int, Li
     if link.kind == "bridge":
         external = [port for port in known.values() if port.master == link.index and _is_external(port)]
         return external[0] if len(external) == 1 else None
-    # Only an Open vSwitch bridge has such ports. Every other device is shaped itself.
+    # An Open vSwitch bridge is shaped at its NIC, if it has exactly one. For any other device `switch_nics`
+    # is empty, so the device is shaped itself.
     nics = switch_nics(link, known)
     return nics[0] if len(nics) == 1 else None
 

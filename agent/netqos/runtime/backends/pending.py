@@ -9,9 +9,13 @@ without end. So a change can wait, for one of three reasons:
   depends (`is_vital`) are never backed off, nor are those after an ordinary event, such as a firewall reload.
 - It is deferred until a source of the desired state has delivered. The backend decides that (`Plan.deferred`).
 
-Operations wait by *incident*: the group of those with one cause, such as a deleted root qdisc and the classes that
-went with it. So no child is created without its parent. An operation's *concerns* are the pods and devices that are
-not enforced until it is applied; an operation without any concerns the whole backend.
+An operation's *subject* names the object that it changes, such as `class 4e51:1001 on eth0`. Operations wait by
+*incident*: the group of those with one cause, such as a deleted root qdisc and the classes that went with it. So no
+child is created without its parent. An operation can also depend on other incidents, which it *awaits*: it waits while
+any of them does.
+
+An operation's *concerns* are the pods and devices that are not enforced until it is applied. If that list is empty,
+the operation affects the whole backend.
 
 Example: another process deletes a pod's class at 0 s, 5 s and 10 s. The first two repairs run at once. The third
 within a minute waits 10 s: `admit` leaves it out of the plan, `state` is "degraded", and `findings` names the pod. At
@@ -48,7 +52,7 @@ class PendingChanges:
         """Start with an empty plan."""
         self.plan = Plan(backend=backend)
         self.counts: Mapping[str, int] = {}
-        """The number of differences that the last read-back left, by reason."""
+        """The number of differences that the last reconcile left, by reason: "failed", "backoff" or "deferred"."""
         self._clock = clock
         self._log = get_logger("netqos.runner").bind(backend=backend)
         self._backoff = RepairBackoff()
@@ -99,7 +103,8 @@ class PendingChanges:
             latest = planned.get(failure.operation.subject)
             if latest is None:
                 continue
-            # Retry timers are kept by incident, and `admit` looks them up by the incidents of the newer plans.
+            # Retry timers are kept by incident, and `admit` looks them up by the incidents of the newer plans. So
+            # take the operation's own incident, and those that it awaits, from the latest plan.
             regrouped = replace(failure.operation, incident=latest.incident, awaits=latest.awaits)
             remaining.append(replace(failure, operation=regrouped))
         return tuple(remaining)
