@@ -4,8 +4,8 @@
  * fq holds a number of packets, but the horizon bounds a time. At 10 Gbit/s, 20 ms are 380 GSO packets, or 250,000 of
  * 100 bytes. So a slot's waiting packets are counted in blocks, and each full block takes one of its shaping point's
  * tickets until its last packet has left. A slot gets a ticket only while it has fewer than are free, and cannot start
- * another block without one. So one flood gets half of the tickets, and two get a third each. Some tickets count as free
- * only for the higher levels.
+ * another block without one. So one flood gets half of the tickets, and two get a third each. The last free tickets
+ * are only for the higher levels.
  */
 #pragma once
 
@@ -73,8 +73,8 @@ VERIFIED_ONCE int take_ticket(__u32 point_index, __u32 slot, __s64 now, __s64 le
 	for (__u32 i = 0; i < TICKETS; i++)
 		tally.word = count_ticket(tally.word, point_index * TICKETS + i, slot, now);
 	ticket = element(&nq_tickets, tally.free_index);
-	free_tickets = TICKETS - tally.taken - settings->level * RESERVED_TICKETS;
-	if (!ticket || tally.own >= free_tickets)
+	free_tickets = TICKETS - tally.taken;
+	if (!ticket || tally.own >= free_tickets || free_tickets <= settings->level * RESERVED_TICKETS)
 		return false;
 	ONCE(*ticket) = ticket_for(slot, leave);
 	return true;
