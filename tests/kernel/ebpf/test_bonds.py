@@ -35,7 +35,8 @@ def qdiscs(rig):
 
 
 def with_fq(rig):
-    return {qdisc["dev"] for qdisc in qdiscs(rig) if qdisc["kind"] == "fq"}
+    """Return the devices with fq, apart from the pod's, whose ingress is queued because it is in L2."""
+    return {qdisc["dev"] for qdisc in qdiscs(rig) if qdisc["kind"] == "fq"} - {rig.pod("batch").link}
 
 
 def roots(rig):
