@@ -88,10 +88,10 @@ sent = {line.split()[2]: int(lines[at + 1].split()[3]) for at, line in enumerate
 print(json.dumps({
     "own": cgroups.own(),
     "critical": [path for path, _ in cgroups.critical()],
-    "host": [one.code for one in cgroups.findings()],
+    "host": [finding.code for finding in cgroups.findings()],
     "begins_at": cgroups.hierarchy.begins_at,
-    "tc": [one.code for one in capabilities.findings],
-    "plan": [[one.code, one.subject] for one in plan.findings],
+    "tc": [finding.code for finding in capabilities.findings],
+    "plan": [[finding.code, finding.subject] for finding in plan.findings],
     "again": len(again.operations),
     "leaves": sorted(count for name, count in sent.items() if int(name.split(":")[1], 16) >= 0x1000),
     "host_leaf": sent["4e51:10d"] + sent["4e51:10f"],

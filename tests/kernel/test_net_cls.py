@@ -93,7 +93,7 @@ async def main():
     backend = make()
     assert (await backend.probe()).available
     plan = await apply_state(backend, node)
-    report["findings"] = [[one.code, one.subject] for one in plan.findings]
+    report["findings"] = [[finding.code, finding.subject] for finding in plan.findings]
     (managed / "new").mkdir()
     for folder, count in ((managed / "ctr", 3), (managed / "new", 4), (foreign, 11)):
         send_from(folder, count)
@@ -114,7 +114,7 @@ async def main():
     await apply_state(again, node)
     report["left"] = read(late)
     await apply_state(again, NOTHING)
-    report["cleaned"] = [read(one) for one in (managed, managed / "ctr", managed / "new", foreign)]
+    report["cleaned"] = [read(group) for group in (managed, managed / "ctr", managed / "new", foreign)]
     await again.close()
     return report
 

@@ -183,8 +183,8 @@ DRIFTS = {
         tc class add dev up0 parent 4e51: classid 4e51:{leaf} htb rate 8kbit
     """,
     "level at the root": """
-        for one in $(tc class show dev up0 | grep "parent 4e51:12 " | cut -d" " -f3); do
-            tc class del dev up0 classid $one
+        for classid in $(tc class show dev up0 | grep "parent 4e51:12 " | cut -d" " -f3); do
+            tc class del dev up0 classid $classid
         done
         tc class del dev up0 classid 4e51:12
         tc class add dev up0 parent 4e51: classid 4e51:12 htb rate 1mbit

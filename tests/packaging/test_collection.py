@@ -23,7 +23,7 @@ import json, sys, pytest
 class Lister:
     def pytest_collection_finish(self, session):
         with open(sys.argv[1], "w") as file:
-            json.dump({one.nodeid: [mark.name for mark in one.iter_markers()] for one in session.items}, file)
+            json.dump({test.nodeid: [mark.name for mark in test.iter_markers()] for test in session.items}, file)
 
 sys.exit(pytest.main(["--collect-only", "-qqq", "-p", "no:randomly"], plugins=[Lister()]))
 """

@@ -11,7 +11,7 @@ import os, threading, time
 from netqos.host.scheduling import disable_realtime, enable_realtime
 end = threading.Event()
 def policies():
-    return {os.sched_getscheduler(int(one)) for one in os.listdir("/proc/self/task")}
+    return {os.sched_getscheduler(int(task)) for task in os.listdir("/proc/self/task")}
 early = threading.Thread(target=end.wait); early.start()
 problem = enable_realtime()
 late = threading.Thread(target=end.wait); late.start()

@@ -335,7 +335,7 @@ def wants_ticks(state: PathState, policy: PathPolicy) -> bool:
     if recent.sum_bps < MIN_COMPETING_PLATEAU * policy.total_bps:
         return False
 
-    # After an idle time the windows are collected anew, and the first `MIN_WINDOWS` can already show a shortfall.
+    # After an idle time the windows are collected again, and the first `MIN_WINDOWS` can already show a shortfall.
     # They need the full pace for that, so it starts at once, without waiting for the rate to prove flat.
     has_just_started = len(state.windows) < MAX_WINDOWS
     is_competing = recent.variance_ratio <= COMPETING_VARIANCE_RATIO
