@@ -75,6 +75,14 @@ def test_a_flood_on_a_held_connection_cannot_fill_fq(path):
     assert not results[-1].tstamp
 
 
+def test_data_that_waits_for_the_pods_egress_limit_is_not_held_too(path):
+    """Held packets fill the socket's buffer, so the pod would send less than its limit."""
+    path.set_slot(POD, replace(slot(), limit_bps=PerDirection(tx=M, rx=M)))
+    download(path, incoming(protocol=UDP))
+    departures_ns = [send(path, data=outgoing(protocol=UDP), wire_bytes=1250).tstamp for _ in range(20)]
+    assert departures_ns[-1] - departures_ns[-2] == pytest.approx(10 * MS, rel=0.01)
+
+
 def test_a_held_reply_takes_no_room_in_fq_from_the_pods_uploads(path):
     path.set_slot(POD, replace(slot(), limit_bps=PerDirection(tx=1000 * M, rx=M)))
     download(path, incoming())
