@@ -144,7 +144,7 @@ def test_fq_moves_from_a_bond_to_its_members_and_back(v030, require_kernel):
             with Streams(rig, {"web": outside(rig)[0]}) as streams, Session(rig.pod("quiet"), rig.wire):
                 assert with_fq() == {"up0"}
                 upgrade(daemon, "ebpf")
-                assert with_fq() == {"up0a", "up0b"}
+                assert with_fq() == {"up0a", "up0b", rig.pod("web").link}
                 streams.assert_limited()
                 assert daemon.stop() == 0
                 daemon.start(env=v030)
