@@ -27,6 +27,19 @@
  *               stays above the budget's rate gets nothing.
  *   MAX_DEBT    is 10 s. It bounds a charge by spend(), and a pod's backlog as this file reads it.
  *
+ * The clocks run in two kinds of time. Virtual time is the queue's `served`: what a pod has been served if it always
+ * waited. It advances at a pod's share of real time.
+ *
+ *   virtual   member->finish     where the pod's backlog ends
+ *             member->light      the pod's budget for counting as light
+ *   real      backlog->clock     when the whole backlog ends
+ *             member->alone      when it would end without the other pods
+ *             member->paid       when the pod's backlog would end at the shares that the pod had when it sent
+ *             member->departure  when the pod's latest packet leaves that waited for its share
+ *             queue->light       the budget of all light pods together for skipping the others
+ *
+ * A turn is a wait in nanoseconds, or else one of the negative codes below.
+ *
  * There are three entry points, each below its helpers. The first two are needed only if there is a backlog.
  * spend_express() decides whether a packet such as a bare ACK skips the queue. find_turn() decides for a packet that
  * does not skip it in this way. take_turn() charges the packet, once no other limit can drop it.

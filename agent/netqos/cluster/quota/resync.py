@@ -217,8 +217,9 @@ class QuotaResync:
 
         # The view lacks the objects of a never-listed kind, and has only their children, such as pods. So the kind
         # keeps the usage that an earlier leader stored. `children` is the part of `counted` that is the kind's.
-        # With 700M stored and 500M counted, of which 300M are children, the kind keeps 300M + 200M. If its children
-        # then grow to 400M, they only use more of those 500M, and the usage stays at 700M.
+        # Suppose that 700M are stored and 500M counted. The missing 200M can only be the kind's, as for pods that it
+        # has yet to create. With 300M of children, the kind therefore keeps 500M, which `_held` remembers. If its
+        # children then grow to 400M, they only use more of those 500M, and the usage stays at 700M.
         children = add_up(share(self.census.of_never_listed(project), group) for project, group in payers)
         stored = self._ledgers.stored_usage(ledger)
         usage = self._held.complete(ref, stored=stored, counted=counted, children=children)

@@ -69,7 +69,7 @@ SETTLE_S = 0.7
 """The time for a new limit to reach the kernel and for senders to adapt to it."""
 
 IDLE = 0.02
-"""Below this fraction of the total the unit is idle, and its windows are discarded."""
+"""Below this fraction of the total the unit is idle. Its windows are then discarded, unless `PathState.is_active`."""
 
 OVERSHOOT = 1.03
 """From this multiple of the applied total, the node itself has overfilled the path: losses show no bottleneck.
@@ -91,7 +91,7 @@ COUNT_LOSSES_EVERY_S = 20.0
 """
 
 FLAT_WINDOWS = 3
-"""After this many windows at a flat rate, `wants_ticks` suspects a plateau and asks for frequent measurements.
+"""`wants_ticks` judges by this many windows whether the rate is flat, and whether the load is new.
 
 The number is well below `MAX_WINDOWS`, so that most windows of the plateau are still measured that closely.
 """
@@ -266,7 +266,13 @@ def _discard_windows(state: PathState, changed_at_s: float) -> PathState:
 
 
 def wants_losses(state: PathState, policy: PathPolicy) -> bool:
-    """Return whether to count losses in the next window, which is done only while they can affect a decision."""
+    """Return whether to count losses in the next window, which is done only while they can affect a decision.
+
+    They are counted all the time during a probe, shortly before an upward one, and on a plateau that loses packets.
+    Two signs of a bottleneck can also be harmless and last for hours: a plateau without losses, and a level below its
+    guarantee while the unit's own queue is full. For those they are counted while the sign is new, and then
+    periodically. A plateau below half of the total is counted for as long as all windows show it.
+    """
     if state.probe is not None:
         return True
     if len(state.windows) < 2:

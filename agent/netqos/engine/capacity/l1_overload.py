@@ -37,9 +37,10 @@ The estimator needs six to start a probe. So an overload is known first, and the
 """
 
 PROBING_S: Final = 10.0
-"""An overload that is noted before the total is lowered lasts this long, which leaves time for the probes.
+"""While the total is not lowered, an overload ends this long after a victim was last seen, which leaves time to probe.
 
-It is extended only if a victim recovers meanwhile. A level that stays below its guarantee just has little to send.
+Once the total is lowered, the overload goes on only if a victim recovers within that time. A level that stays below
+its guarantee just has little to send.
 """
 
 HOLD_S: Final = 60.0
@@ -67,7 +68,15 @@ def step(
     lowered_bps: int | None,
     can_count_losses: bool,
 ) -> L1Overload:
-    """Add a window of all uplinks' ingress. `lowered_bps` is the lowered total, or None at the configured one."""
+    """Add a window of all uplinks' ingress. `lowered_bps` is the lowered total, or None at the configured one.
+
+    A level is *short* if it is below its guarantee while L1 is above its own, and *starved* if it also loses packets.
+    Three rules move the overload's deadline, in this order:
+
+    1. At the configured total, a victim sets it to `PROBING_S` from now.
+    2. At a lowered total without an overload, a starved level sets it to `HOLD_S` from now.
+    3. At a lowered total, so does a victim that is busy beside L1. Near the deadline it must also not be short.
+    """
     now_s = window.at_s
     windows = (*state.windows, window)[-WINDOWS:]
     signals = summarize(windows)

@@ -13,7 +13,7 @@ cure is to deliver less, until the arrivals fit the line.
 The headroom grows quickly while more than the room arrives, and shrinks slowly otherwise. It costs throughput, so it is
 given back at once on an idle link, and in two cases in which it does not help:
 
-- Headroom starts as a *trial*. The trial fails if arrivals fall before any sign that they were queueing.
+- Headroom starts as a *trial*. The trial fails if arrivals fall before any sign of a queue or of bursts.
 - A *flood* keeps the line full even at the largest headroom.
 
 For example, the room is 1000 Mbit/s, a window takes 20 ms, and the line carries 1020 Mbit/s. A job's senders keep

@@ -179,7 +179,7 @@ class CountingPrograms:
         self._origins = dict(origins)
 
     async def _attach_all(self, devices: list[int]) -> None:
-        """Attach until `BUDGET_S` is spent. The remaining devices get no problem, so the next `watch` takes them."""
+        """Attach until `BUDGET_S` is spent. The next `watch` takes the remaining devices, unless they await a retry."""
         qdiscs = await Clsact(self._route).qdiscs() if devices and not self._has_tcx else {}
         deadline_s = self._monotonic() + BUDGET_S
         for index in devices:
