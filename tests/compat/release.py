@@ -44,7 +44,9 @@ class Release:
         return needed("released source", lambda: unpack(self.commit, folder))
 
 
-RELEASES = tuple(map(Release, ("cbf69af", "03da3cfd", "a445c34c", "e739aefa", "5c80f287", "c8efe12c")))
+RELEASES = tuple(
+    map(Release, ("cbf69af", "03da3cfd", "a445c34c", "e739aefa", "5c80f287", "c8efe12c", "e985fdaa"))
+)
 """Oldest first. The controller, `kubectl netqos` and the ebpf backend came with the second."""
 
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
@@ -52,6 +54,8 @@ BEFORE_AUTO = RELEASES[2]
 """0.2.0, the last release whose default backend is tc."""
 BEFORE_SPLITTING = RELEASES[:5]
 """The releases up to 0.4.0, in which a level with a low ceiling does not split GSO packets."""
+BEFORE_FAST_UPLINKS = RELEASES[5]
+"""0.5.0, the last release that gives tc to a new node with a fast uplink."""
 
 
 def each_of(releases):

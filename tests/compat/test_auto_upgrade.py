@@ -11,7 +11,7 @@ from testbed.environment import ROOT
 from testbed.pod_networks.catalog import POD_NETWORKS, outside
 from testbed.rates import about, assert_rates, at_least
 from testbed.waiting import wait_until, wait_until_applied
-from tests.compat.release import BEFORE_AUTO, LATEST, RELEASES
+from tests.compat.release import BEFORE_AUTO, BEFORE_FAST_UPLINKS, RELEASES
 from tests.losses import assert_no_loss
 from tests.system.podnetworks.installation import LIMIT_BPS, capabilities_in, installed, limited
 from tests.system.podnetworks.streams import Streams
@@ -67,7 +67,7 @@ def test_a_node_that_stays_on_tc_loses_no_packet(start_released):
 def test_a_fast_node_keeps_the_tc_with_which_a_release_enforced_before_it_observed(tmp_path):
     node = {"name": "rig", "bandwidth": {"tx": "10G", "rx": "10G"}}
     with Rig(["web"], network=Network(uplink_queues=4)) as rig, installed(rig, node=node) as daemon:
-        daemon.start(env=LATEST.unpack(tmp_path))
+        daemon.start(env=BEFORE_FAST_UPLINKS.unpack(tmp_path))
         assert daemon.runs("tc")
         daemon.configure({"node": node | {"mode": "observe"}})
         wait_until(lambda: "tc" not in (daemon.paths.state / "backends-used.json").read_text())
