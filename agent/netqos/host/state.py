@@ -51,7 +51,7 @@ def serialize_document(document: object) -> bytes:
 
 
 def serialize_items(items: Iterable[object]) -> bytes:
-    """Serialize a list like `wrapped`, one item at a time, to bound memory use and the time that the GIL is held."""
+    """Serialize a list like `serialize_document`, but item by item, to bound memory use and GIL hold time."""
     content = bytearray(b'{"document":[')
     for position, item in enumerate(items):
         encoded_item = canonical_json(item)

@@ -24,7 +24,7 @@ _MAX_VALUE_BYTES = 8 << 20
 
 
 def scan_list(pieces: Iterable[bytes], kind: str, on_item: Callable[[object], None]) -> Mapping[str, object]:
-    """Pass each item of a list to `each` and return the list's metadata.
+    """Pass each item of a list to `on_item` and return the list's metadata.
 
     Raise `ValueError` or `RecursionError` unless the input is a list of this kind. Only the top level is parsed here;
     the C decoder parses the values.
@@ -209,7 +209,7 @@ class WatchEvent:
 def read_page(
     pieces: Iterable[bytes], kind: str, on_item: Callable[[object], None], *, has_version: bool = True
 ) -> ListMeta:
-    """Pass each item to `each` as it arrives. Raise `RequestFailed` unless the response is a list of `kind`.
+    """Pass each item to `on_item` as it arrives. Raise `RequestFailed` unless the response is a list of `kind`.
 
     The items are valid only once this function returns. Only the kubelet's lists need `has_version=False`.
     """

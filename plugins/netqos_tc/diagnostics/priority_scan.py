@@ -71,7 +71,7 @@ class PriorityScanner:
         return self._generation is not None
 
     async def scan(self, generation: int, monotonic: Callable[[], float]) -> bool:
-        """Scan if that is due, and return whether `found` changed. A scan that fails is repeated at a later call."""
+        """Scan if that is due, and return whether `rewrites` changed. A failed scan is repeated at a later call."""
         before = self.rewrites
         await self._poll_nftables(generation, monotonic)
         self._poll_legacy(monotonic())

@@ -236,9 +236,9 @@ class Reader:
         return inventory
 
     async def update_pod_device(self, inventory: Inventory, ifindex: int) -> bool:
-        """Read one device into `found`, as `inventory` would. The device may be gone.
+        """Read one device into `inventory`, as `self.inventory()` would. The device may be gone.
 
-        Return False if it has or had more than a redirect, or is one of the backend's own. That needs `inventory`.
+        Return False if it has or had more than a redirect, or is one of the backend's own. That needs a full read.
         """
         is_own = ifindex == handles.IFB_INDEX or ifindex > handles.LIMITER_IFB_BASE
         had_more = ifindex in inventory.links or any(key.ifindex == ifindex for key in inventory.attached)

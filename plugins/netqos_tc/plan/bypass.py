@@ -48,7 +48,7 @@ def findings(
 
 
 def without_redundant(others: Iterable[Finding], bypass_findings: Iterable[Finding]) -> Iterator[Finding]:
-    """Drop the findings about workloads that `found` already reports as bypassed entirely."""
+    """Drop the findings about workloads that `bypass_findings` already reports as bypassed entirely."""
     bypassed = {finding.subject for finding in bypass_findings if finding.code == CODE}
     return (finding for finding in others if finding.subject not in bypassed)
 

@@ -1,7 +1,7 @@
 """Build findings about totals, with configuration snippets that the user can paste.
 
 A snippet preserves the neighbouring settings: the other direction, the other uplinks, and the start value of `auto`.
-`follows` determines whether a total is set to `auto`.
+`is_auto_total` determines whether a total is set to `auto`.
 """
 
 from __future__ import annotations
