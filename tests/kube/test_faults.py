@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -28,6 +29,7 @@ from netqos.rig.faults.replies import (
     gone,
     status,
 )
+from netqos.runtime.startup.supervisor import YOUNG_OBJECTS
 from testbed.apiserver.kube import NODES, Kube
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.apiserver.server import ApiServer
@@ -413,6 +415,16 @@ def test_kubeconfig_may_appear_later(apiserver: ApiServer, kube: Kube, tmp_path:
         followed.ready()
 
 
+@pytest.fixture
+def daemon_gc_threshold() -> Iterator[None]:
+    """Collect garbage as often as the daemon. At a test worker's threshold, uncollected cycles look like a leak."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(YOUNG_OBJECTS)
+    yield
+    gc.set_threshold(*thresholds)
+
+
+@pytest.mark.usefixtures("daemon_gc_threshold")
 def test_reconnects_leak_nothing(follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy) -> None:
     """Check threads, descriptors and memory while all three watches reconnect repeatedly."""
     pace = ReflectorTiming(first_s=0.001, unreachable_backoff_max_s=0.002)
