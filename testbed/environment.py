@@ -28,3 +28,8 @@ def is_real_root() -> bool:
     """Return whether this is root in the initial user namespace, which maps all UIDs (user_namespaces(7))."""
     uid_map = Path("/proc/self/uid_map").read_text(encoding="ascii").split()
     return os.geteuid() == 0 and uid_map == ["0", "0", "4294967295"]
+
+
+def is_virtual_time() -> bool:
+    """Return whether this is a guest of `./dev vm --virtual-time`."""
+    return "User Mode Linux" in Path("/proc/cpuinfo").read_text(encoding="utf-8")

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from testbed.environment import Unavailable, is_real_root
+from testbed.environment import Unavailable, is_real_root, is_virtual_time
 from testbed.releases import exceeds_verifier_limit
 
 _VETH = "ip link add probe0 type veth peer name probe1"
@@ -122,7 +122,12 @@ class Finding:
 
 @cache
 def find(feature: str) -> Finding:
-    """Probe a feature from `_PROBES`, `tool:NAME` for a program on PATH, or `ebpf:COMMIT` for a release's programs."""
+    """Probe a feature from `_PROBES`, or `virtual-time`.
+
+    `tool:NAME` stands for a program on PATH, and `ebpf:COMMIT` for a release's programs.
+    """
+    if feature == "virtual-time":
+        return Finding(is_present=is_virtual_time(), reason="needs `./dev vm --virtual-time`")
     kind, _, name = feature.rpartition(":")
     if kind == "ebpf":
         return _find_released_programs(name)

@@ -1,1 +1,1 @@
-"""Debian's kernel in an emulated machine."""
+"""Other kernels for tests: Debian's under QEMU, and User-Mode Linux in virtual time."""

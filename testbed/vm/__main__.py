@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import argparse
-import compileall
 import sys
-import sysconfig
 
 from testbed import debian
-from testbed.environment import ROOT, Unavailable
-from testbed.vm import guest, kernels
+from testbed.environment import Unavailable
+from testbed.vm import guest, kernels, qemu, uml, uml_build
 
 
 def main() -> int:
@@ -30,23 +28,33 @@ def main() -> int:
         action="store_true",
         help="give the guest a CPU that is four times as fast, for rates of 10G",
     )
+    parser.add_argument(
+        "--virtual-time",
+        action="store_true",
+        help="use User-Mode Linux, whose clock stands still while the CPU works; the first use builds it",
+    )
     parser.add_argument("program", help="program to run as root in the guest: pytest, sh, netqosctl")
     parser.add_argument("arguments", nargs=argparse.REMAINDER)
     options = parser.parse_args()
+    if options.virtual_time and (options.steady or options.fast or options.kernel != kernels.DEFAULT_PACKAGE):
+        parser.error("--kernel, --steady and --fast apply only to QEMU; remove them, or --virtual-time")
     try:
-        kernel = kernels.fetched(options.kernel)
-        for package in debian.OVN_PACKAGES:  # the guest has no network
-            debian.unpacked(package)
-        debian.ngtcp2()
-        # Compile on the host: the guest is twenty times slower and discards its writes.
-        for sources in (ROOT / "agent", ROOT / "plugins", sysconfig.get_path("purelib")):
-            compileall.compile_dir(sources, quiet=2)
-        command = [options.program, *options.arguments]
-        return guest.run(kernel, command, is_steady=options.steady, is_fast=options.fast)
+        return _run(options)
     except Unavailable as problem:
         sys.exit(f"dev vm: {problem}")
     except KeyboardInterrupt:
         return 130
+
+
+def _run(options: argparse.Namespace) -> int:
+    for package in debian.OVN_PACKAGES:  # the guest has no network
+        debian.unpacked(package)
+    debian.ngtcp2()
+    guest.compile_python()
+    command = [options.program, *options.arguments]
+    if options.virtual_time:
+        return uml.run(uml_build.built(), command)
+    return qemu.run(kernels.fetched(options.kernel), command, is_steady=options.steady, is_fast=options.fast)
 
 
 if __name__ == "__main__":

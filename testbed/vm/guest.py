@@ -1,85 +1,60 @@
-"""Run a command under another kernel, in an emulated machine that can read but not modify the host's files.
+"""What both kinds of guest share: the initramfs that runs a command, and that command's exit code.
 
-The guest has no external network. Its clock advances one nanosecond per instruction, so its programs see the same
-slow machine however busy the host is. While the guest is idle, its clock follows the host's.
+A guest works in a temporary folder of the host, where it leaves its kernel's `log` and the command's exit `code`.
 """
 
 from __future__ import annotations
 
+import compileall
 import os
 import shlex
 import shutil
 import subprocess
-import sys
-import tempfile
+import sysconfig
 from collections.abc import Sequence
 from pathlib import Path
 
-from testbed.environment import Unavailable
-from testbed.vm.kernels import Kernel
+from testbed.environment import ROOT, Unavailable
 
-_ROOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
-_PASSED_ON = ("PATH", "HOME", "CI", "VIRTUAL_ENV")
-# With address randomization, QEMU would retranslate a program each time it starts.
-_KERNEL_OPTIONS = "console=ttyS0 quiet panic=-1 oops=panic mitigations=off norandmaps init_on_alloc=0"
+DIES_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 
-# QEMU counts at least a nanosecond for an instruction. So a fast guest gets a slow clock instead: its kernel is told
-# that the TSC runs at 4 GHz instead of 1, and the divisor of the APIC's timer is raised from 16 to 64 to match.
-_FAST_KERNEL_OPTIONS = "tsc_early_khz=4000000 tsc=reliable iomem=relaxed nohz=off"
-_SLOW_DOWN_TIMER = "busybox devmem 0xfee003e0 32 9"
+_PASSED_ON = ("PATH", "HOME", "CI", "VIRTUAL_ENV", "NETQOS_CACHE", "XDG_CACHE_HOME")
 
 
-def run(kernel: Kernel, command: Sequence[str], *, is_steady: bool = False, is_fast: bool = False) -> int:
-    """Run a command as root in the guest, forwarding its output; return its exit code.
-
-    With `is_steady`, the guest is never idle. With `is_fast`, it runs four instructions a nanosecond. Raises
-    `Unavailable`, with the end of the kernel log, if the guest exits before the command does.
-    """
-    with tempfile.TemporaryDirectory(prefix="netqos-vm-") as name:
-        folder = Path(name)
-        _pack(kernel, _job(command, is_steady=is_steady, is_fast=is_fast), folder)
-        for port in ("log", "code"):
-            (folder / port).touch()
-        subprocess.run(_qemu(kernel, is_fast=is_fast), cwd=folder, stdin=subprocess.DEVNULL, check=False)
-        if code := (folder / "code").read_text(encoding="ascii").strip():
-            return int(code)
-        log = (folder / "log").read_text(encoding="utf-8", errors="replace")
-        raise Unavailable(f"the guest ended before its command; its kernel's log ends with\n{log[-4000:]}")
+def compile_python() -> None:
+    """Write the bytecode on the host, because a guest is slower and discards its writes."""
+    for sources in ("agent", "plugins", "bench", "testbed", sysconfig.get_path("purelib")):
+        compileall.compile_dir(ROOT / sources, quiet=2)
 
 
-def _pack(kernel: Kernel, job: str, folder: Path) -> None:
-    """Write `initramfs`, with the job and the files that `init` needs to mount the host's file system."""
+def job_for(command: Sequence[str]) -> str:
+    """Return the shell line that runs a command in this process's folder and environment."""
+    variables = [f"{name}={os.environ[name]}" for name in _PASSED_ON if name in os.environ]
+    return shlex.join(["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/tmp", "NO_COLOR=1", *variables, *command])
+
+
+def pack(folder: Path, *, init: str, job: str, host_folder: Path, modules: Sequence[Path] = ()) -> None:
+    """Write `initramfs` into the folder. `init` names the script that is PID 1, which reads `host_folder`."""
     root = folder / "root"
     for part in ("bin", "modules"):
         (root / part).mkdir(parents=True)
     shutil.copy("/bin/busybox", root / "bin")
-    shutil.copy(Path(__file__).with_name("init"), root)
-    for place, module in enumerate(kernel.modules(*_ROOT_MODULES)):
+    shutil.copy(Path(__file__).with_name(init), root / "init")
+    shutil.copy(Path(__file__).with_name("mount-root"), root)
+    for place, module in enumerate(modules):
         shutil.copy(module, root / "modules" / f"{place:02}-{module.name}")
-    (root / "kernel").write_text(str(kernel.folder.resolve()), encoding="utf-8")
+    (root / "host-folder").write_text(str(host_folder.resolve()), encoding="utf-8")
     (root / "job").write_text(job, encoding="utf-8")
     names = "\n".join(str(path.relative_to(root)) for path in sorted(root.rglob("*")))
     archive = ["busybox", "cpio", "-o", "-H", "newc", "-F", "../initramfs"]
     subprocess.run(archive, input=names, cwd=root, text=True, check=True, capture_output=True)
+    for name in ("log", "code"):
+        (folder / name).touch()
 
 
-def _job(command: Sequence[str], *, is_steady: bool, is_fast: bool) -> str:
-    variables = [f"{name}={os.environ[name]}" for name in _PASSED_ON if name in os.environ]
-    job = shlex.join(["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/tmp", "NO_COLOR=1", *variables, *command])
-    spin = shlex.join([sys.executable, "-IS", str(Path(__file__).with_name("spin.py"))])
-    if is_fast:
-        job = f"{_SLOW_DOWN_TIMER} && {job}"
-    return f"{spin} &\n{job}" if is_steady else job
-
-
-def _qemu(kernel: Kernel, *, is_fast: bool) -> list[str]:
-    options = f"{_KERNEL_OPTIONS} {_FAST_KERNEL_OPTIONS}" if is_fast else _KERNEL_OPTIONS
-    return [
-        *("setpriv", "--pdeathsig", "KILL"),
-        *("qemu-system-x86_64", "-nodefaults", "-no-reboot", "-display", "none", "-m", "2G"),
-        *("-accel", "tcg", "-icount", "shift=0"),
-        *("-cpu", "Nehalem"),  # x86-64-v2, which some Python wheels need and QEMU's default lacks
-        *("-kernel", str(kernel.image), "-initrd", "initramfs", "-append", options),
-        *("-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"),
-        *("-serial", "file:log", "-serial", "stdio", "-serial", "file:code"),
-    ]
+def exit_code(folder: Path) -> int:
+    """Return the command's exit code. Raises `Unavailable`, with the end of the kernel's log, if there is none."""
+    if code := (folder / "code").read_text(encoding="ascii").strip():
+        return int(code)
+    log = (folder / "log").read_text(encoding="utf-8", errors="replace")
+    raise Unavailable(f"the guest ended before its command; its kernel's log ends with\n{log[-4000:]}")

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from netqos_ebpf.kernel.values import Program
-from testbed.vm import guest, kernels
+from testbed.vm import kernels, qemu
 
 pytestmark = [
     pytest.mark.extended,
@@ -20,7 +20,7 @@ BUDGET = 300_000
 
 @pytest.mark.parametrize("version", ["5.10", "6.1", "6.12", "6.18"])
 def test_no_program_exceeds_the_budget(version, capfd):
-    exit_code = guest.run(kernels.fetched(version), [sys.executable, "-m", "testbed.bpf.verifier"])
+    exit_code = qemu.run(kernels.fetched(version), [sys.executable, "-m", "testbed.bpf.verifier"])
     output = capfd.readouterr().out
     assert exit_code == 0, output
     counts = dict(line.split() for line in output.splitlines())
