@@ -52,6 +52,7 @@ from bench.packet_cost.edge_cost import edge_cost
 from bench.packet_cost.fast_nic import fast_nic
 from bench.packet_cost.shaping_cost import shaping_cost
 from bench.packet_cost.tc import packet_cost
+from bench.rack.cases import rack
 from bench.reaction.kube_latency import kube_latency
 from bench.reaction.kube_namespaces import kube_namespaces
 from bench.reaction.kube_outage import kube_outage
@@ -64,9 +65,11 @@ from bench.service.cases import service
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.rig.namespaces import reexec_in_user_namespace
+from testbed.environment import Unavailable
 
 BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "service": service,
+    "rack": rack,
     "scenarios": scenarios,
     "onset": onset,
     "predictions": predictions,
@@ -119,6 +122,7 @@ LONG = frozenset(
         "long-path",
         "loop-cost",
         "node-pods",
+        "rack",
         "scenarios",
     }
 )
@@ -137,6 +141,7 @@ WITH_CASES = (
     "measure",
     "node-pods",
     "onset",
+    "rack",
     "scenarios",
     "service",
 )
@@ -233,9 +238,9 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument(
         "--base",
-        default=Options().base,
         metavar="COMMIT",
-        help="the commit that loop-cost runs beside the working tree (default: %(default)s, which is 0.4.0)",
+        help="a commit to run beside the working tree: its ebpf in rack and service, "
+        "and its daemon in loop-cost (default there: 0.4.0)",
     )
     parser.add_argument(
         "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"
@@ -267,7 +272,7 @@ def _run(name: str, options: Options) -> list[Figure] | None:
     say(f"{name} ...")
     try:
         return BENCHES[name](options)
-    except (Rejected, Unsupported) as problem:
+    except (Rejected, Unsupported, Unavailable) as problem:
         print_error(f"bench: {name}: {problem}")
         return None
     except Exception:  # noqa: BLE001 - a failing benchmark must not stop the others

@@ -22,14 +22,14 @@ class Options:
     """Repetition counts. A figure is the median of `runs` measurements.
 
     `minutes` sets the length of `kube-outage`; None selects its default. `cases` holds the
-    patterns of `--case`, and `base` is the commit to compare with.
+    patterns of `--case`, and `base` is the commit to compare with, if one was named.
     """
 
     runs: int = 3
     onsets: int = 10
     minutes: int | None = None
     cases: tuple[str, ...] = ()
-    base: str = "5c80f287"
+    base: str | None = None
 
     def chosen(self, cases: Iterable[T]) -> list[T]:
         """Return the cases whose text contains one of the patterns, or all of them without a pattern.

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from bench.harness import crowd
-from bench.scenarios.model import HOST, Scenario, Service, Transfer
+from bench.scenarios.model import HOST, BusyService, Scenario, Service, Transfer
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, Document, workload
@@ -72,7 +72,7 @@ def total_changes(daemon: Daemon) -> list[str]:
     ]
 
 
-def _limits(pod: Service | Transfer) -> dict[str, int]:
+def _limits(pod: Service | BusyService | Transfer) -> dict[str, int]:
     return {pod.direction.pod_word: pod.limit_bps} if isinstance(pod, Transfer) and pod.limit_bps else {}
 
 

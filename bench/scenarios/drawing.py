@@ -6,9 +6,12 @@ from dataclasses import replace
 from itertools import product
 from random import Random
 
-from bench.scenarios.model import HOST, Phase, Scenario, Service, Transfer
+from bench.scenarios.model import HOST, BusyService, Phase, Scenario, Service, Transfer
 from bench.scenarios.shares import fair_shares
+from bench.service.latency import total_for
 from netqos.model.levels import Direction, Level
+from testbed.namespaces.open_loop import Demand
+from testbed.namespaces.rack_lines import Line
 from testbed.setups.daemon import M
 
 LIGHT_FRACTION = 0.07
@@ -63,6 +66,22 @@ def draw(seed: int, *, max_total_bps: int = 1000 * M, fixed_total_bps: int | Non
         temporary=tuple(temporary),
     )
     return _feasible(scenario, max_without_gso_bps=max_total_bps // 5)
+
+
+def draw_on_line(seed: int, line: Line) -> Scenario:
+    """Return a seed's transfers on a data centre's line, beside a busy service below half of its equal share.
+
+    There is no shared limit, whose API server cannot run in virtual time.
+    """
+    drawn = draw(seed, fixed_total_bps=total_for(line.rate_bps))
+    transfers = tuple(replace(transfer, is_under_shared_limit=False) for transfer in drawn.transfers)
+    scenario = Scenario(total_bps=drawn.total_bps, line=line, idle_pods=drawn.idle_pods, temporary=transfers)
+    random = Random(seed)
+    direction = random.choice(transfers).direction
+    greedy = Transfer(name="greedy", direction=direction)
+    share_bps = fair_shares(replace(scenario, steady=(greedy,)), Phase.DURING, direction)[greedy.name]
+    demand = Demand(direction=direction, rate_bps=round(share_bps * random.uniform(0.2, 0.45), -6))
+    return replace(scenario, services=(BusyService(demand=demand, seed=seed),))
 
 
 def with_own_service(scenario: Scenario) -> Scenario:

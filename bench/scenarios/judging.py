@@ -11,9 +11,10 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise, product
+from typing import NamedTuple
 
 from bench.harness.figures import number
-from bench.scenarios.model import Phase, Scenario
+from bench.scenarios.model import BusyService, Phase, Scenario, Service
 from bench.scenarios.shares import fair_shares
 from netqos.model.levels import Direction
 from netqos.rig.analysis import Series, median, percentile
@@ -26,7 +27,6 @@ TOLERANCES = {"tc": 0.10, "ebpf": 0.25}
 
 _MIN_USE = 0.95
 _MAX_HEADROOM = 0.2
-_MAX_ADDED_MS = 2
 _PARTS = 3
 """A rate is the median of this many parts of its window, because BBR pauses for 0.2 s in every ten."""
 _GSO_BITS = 8 * 68_000
@@ -34,6 +34,19 @@ _STALL_EFFECT_S = 0.2
 
 Window = tuple[float, float]
 """A start and an end, by `time.monotonic`."""
+
+
+class _DelayBound(NamedTuple):
+    """The percentile that is a service's tail, and how much netqos may add to it."""
+
+    percent: int
+    added_ms: int
+
+
+_DELAY_BOUNDS = {
+    Service: _DelayBound(percent=95, added_ms=2),
+    BusyService: _DelayBound(percent=99, added_ms=5),
+}
 
 
 class Check(enum.Enum):
@@ -119,14 +132,14 @@ def summary(scenario: Scenario, *, shaped: Run, unshaped: Run) -> Iterator[str]:
     """Describe the rates and the delays of each phase in one line."""
     shaped = replace(shaped, stalls=())
     unshaped = replace(unshaped, stalls=())
-    for phase in Phase:
+    for phase in shaped.windows:
         rates = [
             f"{transfer.name} {_mbps(_rate_bps(shaped, phase, [column(transfer.name, transfer.direction)]))}"
             for transfer in scenario.active(phase)
         ]
         delays = [
-            f"{service.name} {number(_p95_ms(shaped, phase, service.name))} ms "
-            f"(unshaped {number(_p95_ms(unshaped, _same_load(phase), service.name))})"
+            f"{service.name} {number(_tail_ms(shaped, phase, service))} ms "
+            f"(unshaped {number(_tail_ms(unshaped, _same_load(phase), service))})"
             for service in scenario.all_services
         ]
         yield f"{phase.value}: {', '.join([*rates, *delays])}"
@@ -136,7 +149,7 @@ def summary(scenario: Scenario, *, shaped: Run, unshaped: Run) -> Iterator[str]:
 
 
 def _rates(scenario: Scenario, run: Run, tolerance: float) -> Iterator[Violation]:
-    for phase, direction in product(Phase, Direction):
+    for phase, direction in product(run.windows, Direction):
         yield from _shares(scenario, run, phase, direction, tolerance=tolerance)
     for transfer in scenario.steady:
         name = column(transfer.name, transfer.direction)
@@ -173,18 +186,19 @@ def _shares(
 
 
 def _delays(scenario: Scenario, run: Run, unshaped: Run) -> Iterator[Violation]:
-    for name in (service.name for service in scenario.all_services):
-        p95_ms = {phase: _p95_ms(run, phase, name) for phase in Phase}
-        for phase in Phase:
-            unshaped_ms = _p95_ms(unshaped, _same_load(phase), name)
-            if p95_ms[phase] > unshaped_ms + _MAX_ADDED_MS:
-                detail = f"p95 {number(p95_ms[phase])} ms, and {number(unshaped_ms)} without netqos"
-                yield Violation(check=Check.DELAY, subject=f"{name}, {phase.value}", detail=detail)
-        before_ms = p95_ms[Phase.BEFORE]
-        after_ms = p95_ms[Phase.AFTER]
-        if after_ms > before_ms + _MAX_ADDED_MS:
-            detail = f"p95 {number(after_ms)} ms after the load, and {number(before_ms)} before"
-            yield Violation(check=Check.RECOVERY, subject=name, detail=detail)
+    for service in scenario.all_services:
+        percent, added_ms = _DELAY_BOUNDS[type(service)]
+        tails_ms = {phase: _tail_ms(run, phase, service) for phase in run.windows}
+        for phase, tail_ms in tails_ms.items():
+            unshaped_ms = _tail_ms(unshaped, _same_load(phase), service)
+            if tail_ms > unshaped_ms + added_ms:
+                detail = f"p{percent} {number(tail_ms)} ms, and {number(unshaped_ms)} without netqos"
+                yield Violation(check=Check.DELAY, subject=f"{service.name}, {phase.value}", detail=detail)
+        before_ms = tails_ms.get(Phase.BEFORE, math.nan)
+        after_ms = tails_ms.get(Phase.AFTER, math.nan)
+        if after_ms > before_ms + added_ms:
+            detail = f"p{percent} {number(after_ms)} ms after the load, and {number(before_ms)} before"
+            yield Violation(check=Check.RECOVERY, subject=service.name, detail=detail)
 
 
 def _same_load(phase: Phase) -> Phase:
@@ -212,10 +226,10 @@ def _resolution_bps(run: Run, phase: Phase) -> float:
     return _GSO_BITS * _PARTS / (end_s - start_s)
 
 
-def _p95_ms(run: Run, phase: Phase, name: str) -> float:
-    """Return the p95 of the undisturbed requests that overlap the window, or NaN if those are under half of all."""
+def _tail_ms(run: Run, phase: Phase, service: Service | BusyService) -> float:
+    """Return the tail of the undisturbed requests that overlap the window, or NaN if those are under half of all."""
     start_s, end_s = run.windows[phase]
-    delays = run.delays[name]
+    delays = run.delays[service.name]
     requests = [
         (sent_s, sent_s + seconds)
         for sent_s, seconds in zip(delays.sent_at_s, delays.seconds, strict=True)
@@ -226,7 +240,8 @@ def _p95_ms(run: Run, phase: Phase, name: str) -> float:
         for sent_s, answered_s in requests
         if not is_disturbed(run.stalls, sent_s, answered_s, after_s=_STALL_EFFECT_S)
     ]
-    return 1000 * percentile(undisturbed_s, 95) if 2 * len(undisturbed_s) >= len(requests) else math.nan
+    percent = _DELAY_BOUNDS[type(service)].percent
+    return 1000 * percentile(undisturbed_s, percent) if 2 * len(undisturbed_s) >= len(requests) else math.nan
 
 
 def _mbps(bps: float) -> str:

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth
+from testbed.namespaces.open_loop import Demand
+from testbed.namespaces.rack_lines import Line
 
 HOST = "host"
 """The name of the node's own traffic. Its downloads are in L1, and its egress is in L0."""
@@ -69,24 +71,39 @@ class Service:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class BusyService:
+    """A pod without a limit whose requests, of mixed sizes, arrive at random times. The small ones are judged."""
+
+    name: str = "busy"
+    level: Level = Level.L1
+    demand: Demand
+    seed: int
+
+    def __str__(self) -> str:
+        rate = format_bandwidth(round(self.demand.rate_bps))
+        return f"{self.name}: in {self.level.name}, {rate} of {self.demand.direction.pod_word}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
     """A node with the default policy. The total and the shared limit apply to each direction.
 
     The pods under the shared limit are all in one level and one namespace. Each of `own_services` runs in the pod
-    of the steady upload whose name it has.
+    of the steady upload whose name it has. A data centre's `line` replaces the usual one, whose queue holds 20 ms.
     """
 
     total_bps: int
+    line: Line | None = None
     round_trip_ms: int = 0
     idle_pods: int = 0
     shared_limit_bps: int | None = None
-    services: tuple[Service, ...] = ()
+    services: tuple[Service | BusyService, ...] = ()
     own_services: tuple[Service, ...] = ()
     steady: tuple[Transfer, ...] = ()
     temporary: tuple[Transfer, ...] = ()
 
     @property
-    def all_services(self) -> tuple[Service, ...]:
+    def all_services(self) -> tuple[Service | BusyService, ...]:
         """The light services, and those that run beside their own pod's uploads."""
         return self.services + self.own_services
 
@@ -96,7 +113,7 @@ class Scenario:
         return self.steady + self.temporary
 
     @property
-    def pods(self) -> tuple[Service | Transfer, ...]:
+    def pods(self) -> tuple[Service | BusyService | Transfer, ...]:
         """The pods that have traffic in some phase."""
         return (*self.services, *(transfer for transfer in self.transfers if transfer.name != HOST))
 
@@ -105,8 +122,8 @@ class Scenario:
         return self.transfers if phase is Phase.DURING else self.steady
 
     def __str__(self) -> str:
-        node = f"total {format_bandwidth(self.total_bps)}, round trip {self.round_trip_ms} ms"
-        node += f", {self.idle_pods} idle pods"
+        path = self.line or f"round trip {self.round_trip_ms} ms"
+        node = f"total {format_bandwidth(self.total_bps)}, {path}, {self.idle_pods} idle pods"
         if self.shared_limit_bps:
             node += f", shared limit {format_bandwidth(self.shared_limit_bps)}"
         groups = {

@@ -12,18 +12,18 @@ from bench.harness import crowd
 from bench.harness.options import say
 from bench.scenarios import agent
 from bench.scenarios.judging import Run, Window, column
-from bench.scenarios.model import HOST, Phase, Scenario, Service, Transfer
+from bench.scenarios.model import HOST, BusyService, Phase, Scenario, Service, Transfer
 from netqos.model.levels import Direction
 from netqos.rig.meter import TCP_WITH_ACKS, Meter, Source
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
-from netqos.rig.processes import Call
 from netqos.rig.stalls import StallWitness
 from netqos.rig.traffic import arriving
 from testbed.features import find
-from testbed.namespaces import static_shapers
+from testbed.namespaces import open_loop, static_shapers
 from testbed.namespaces.batch_jobs import Job, batch_jobs
 from testbed.namespaces.hop_line import add_line, network_for
+from testbed.namespaces.rack_lines import add_rack_line
 from testbed.namespaces.thin_flows import Exchange, thin_flow
 
 Schedule = Mapping[Phase, tuple[float, float]]
@@ -31,6 +31,9 @@ Schedule = Mapping[Phase, tuple[float, float]]
 
 _UNSHAPED: Schedule = {Phase.BEFORE: (0.7, 1.3), Phase.DURING: (0.7, 1.3)}
 _SHAPED: Schedule = {Phase.BEFORE: (3, 2.1), Phase.DURING: (3, 2.4), Phase.AFTER: (10, 2.1)}
+_UNSHAPED_ON_LINE: Schedule = {Phase.DURING: (0.5, 0.9)}
+_SHAPED_ON_LINE: Schedule = {Phase.DURING: (1.5, 1.5)}
+"""A second on a data centre's line takes about ten to simulate, so such a scenario has only one phase."""
 _POLL_S = 1
 
 
@@ -41,7 +44,10 @@ def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
     """
     line_bps = scenario.total_bps * 102 // 100
     with Rig(pods=[pod.name for pod in scenario.pods], network=network_for(line_bps)) as rig:
-        add_line(rig, line_bps, delay_ms=scenario.round_trip_ms)
+        if scenario.line:
+            add_rack_line(rig, scenario.line)
+        else:
+            add_line(rig, line_bps, delay_ms=scenario.round_trip_ms)
         if scenario.idle_pods:
             rig.add_pod(crowd.NAME)
             crowd.add_devices(rig, scenario.idle_pods)
@@ -52,17 +58,24 @@ def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
             # Where BBR is the default, the client would pace its requests by what earlier phases have taught it.
             route = f"{rig.pod(service.name).address} via {rig.node.address} congctl cubic"
             rig.wire.run(f"ip route replace {route}".split())
-        with _stock_node(rig, line_bps) if find("fq_codel").is_present else nullcontext():
-            unshaped = _run_phases(rig, scenario, _UNSHAPED, dict)
+        unshaped = _run_unshaped(rig, scenario, line_bps)
         with agent.shaping(rig, scenario, backend) as daemon:
             # Warnings on the idle node describe this machine, such as a feature that its kernel lacks.
             expected = agent.warnings(daemon)
-            shaped = _run_phases(rig, scenario, _SHAPED, lambda: agent.warnings(daemon))
+            schedule = _SHAPED_ON_LINE if scenario.line else _SHAPED
+            shaped = _run_phases(rig, scenario, schedule, lambda: agent.warnings(daemon))
             cuts_bps = agent.cuts_bps(daemon)
             for line in agent.total_changes(daemon):
                 say(f"  {line}")
     warnings = {subject: message for subject, message in shaped.warnings.items() if subject not in expected}
     return unshaped, replace(shaped, warnings=warnings, cuts_bps=cuts_bps)
+
+
+def _run_unshaped(rig: Rig, scenario: Scenario, line_bps: int) -> Run:
+    if scenario.line:  # it has the stock node's fq_codel, if the NIC is the bottleneck
+        return _run_phases(rig, scenario, _UNSHAPED_ON_LINE, dict)
+    with _stock_node(rig, line_bps) if find("fq_codel").is_present else nullcontext():
+        return _run_phases(rig, scenario, _UNSHAPED, dict)
 
 
 @contextmanager
@@ -80,10 +93,11 @@ def _run_phases(
     with ExitStack() as stack:
         witness = stack.enter_context(StallWitness())
         meter = stack.enter_context(Meter(rig.wire, _sources(rig, scenario), interval_s=0.1))
-        starts = {
-            service.name: stack.enter_context(_serving(rig, service)) for service in scenario.all_services
+        seconds = sum(map(sum, schedule.values()))
+        clients = {
+            service.name: stack.enter_context(_serving(rig, service, seconds))
+            for service in scenario.all_services
         }
-        clients = {name: start(sum(map(sum, schedule.values()))) for name, start in starts.items()}
         end_s = time.monotonic()
         stack.enter_context(_transferring(rig, scenario.steady, scenario.total_bps))
         for phase, (settle_s, length_s) in schedule.items():
@@ -95,7 +109,7 @@ def _run_phases(
                     warnings |= read_warnings()
                     time.sleep(_POLL_S)
                 time.sleep(max(0, end_s - time.monotonic()))
-        delays = {name: client.result() for name, client in clients.items()}
+        delays = {name: wait_for_delays() for name, wait_for_delays in clients.items()}
         warnings |= read_warnings()
         time.sleep(0.1)  # for a reading after the last window
     return Run(
@@ -117,10 +131,17 @@ def _sources(rig: Rig, scenario: Scenario) -> dict[str, Source]:
     }
 
 
-def _serving(rig: Rig, service: Service) -> AbstractContextManager[Callable[[float], Call[Delays]]]:
+@contextmanager
+def _serving(rig: Rig, service: Service | BusyService, seconds: float) -> Iterator[Callable[[], Delays]]:
+    """Start a service's requests, and yield a function that waits for their times."""
     pod = rig.pod(service.name)
+    if isinstance(service, BusyService):
+        with open_loop.serving(service.demand, [pod], rig.wire, seed=service.seed, seconds=seconds) as call:
+            yield lambda: call.result().delays[open_loop.SMALL_BYTES]
+        return
     exchange = Exchange(socket.SOCK_STREAM, service.request_bytes, service.response_bytes, service.gap_s)
-    return thin_flow(rig.wire, pod, pod.address, exchange)
+    with thin_flow(rig.wire, pod, pod.address, exchange) as start:
+        yield start(seconds).result
 
 
 def _transferring(rig: Rig, transfers: Sequence[Transfer], total_bps: int) -> AbstractContextManager[None]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import product
 
@@ -11,10 +11,20 @@ from bench.harness.figures import Figure, Target, at_least, at_most
 from bench.harness.options import Options, congestions, say
 from bench.service import bursts, cut_totals, latency, own_ingress, own_traffic, pulls, same_level, settings
 from bench.service.latency import Quantity
-from bench.service.shapers import BACKENDS, CAKE, HOLD, STATIC, STOCK, TBF, TC, UNSHAPED, missing
-from netqos.model.levels import Level
+from bench.service.shapers import (
+    BACKENDS,
+    CAKE,
+    EBPF,
+    HOLD,
+    STATIC,
+    STOCK,
+    TBF,
+    TC,
+    UNSHAPED,
+    ebpf_at,
+    missing,
+)
 from netqos.model.quantities import format_bandwidth
-from testbed.namespaces.batch_jobs import Job
 from testbed.setups.daemon import M
 
 
@@ -34,9 +44,14 @@ class Case:
 def service(options: Options) -> list[Figure]:
     """Measure Redis beside each load, with netqos and under each baseline."""
     if skipped := missing():
-        say(f"this kernel cannot run {' or '.join(skipped)}; use ./dev vm --steady python -m bench service")
+        say(
+            f"this kernel cannot run {' or '.join(skipped)}; use ./dev vm --virtual-time python -m bench service"
+        )
     figures: list[Figure] = []
-    for case in options.chosen(case for case in _cases() if case.shaper not in skipped):
+    cases = [case for case in _cases() if case.shaper not in skipped]
+    if options.base:
+        cases += [replace(case, shaper=ebpf_at(options.base)) for case in cases if case.shaper == EBPF]
+    for case in options.chosen(cases):
         say(str(case))
         runs = [case.measure(case.shaper) for _ in range(options.runs)]
         figures += (
@@ -69,7 +84,6 @@ def _cases() -> Iterator[Case]:
     yield from _own_traffic_cases(200 * M, added_ms=2)
     yield from _own_traffic_cases(1000 * M, added_ms=5)  # packets are not split
     yield from _own_ingress_cases()
-    yield from _fast_line_cases()
     yield from _burst_cases()
     yield from _cut_total_cases()
     for shaper in (UNSHAPED, STATIC, *BACKENDS):
@@ -106,16 +120,6 @@ def _own_ingress_cases() -> Iterator[Case]:
     for shaper in (UNSHAPED, *BACKENDS):
         fetches = own_ingress.fetches_beside_downloads
         yield Case(f"{name}, fetches of 8 kB", shaper, fetches, {own_ingress.TIMEOUTS: at_most(0)})
-
-
-def _fast_line_cases() -> Iterator[Case]:
-    """Four pods fill a line of 10G. An emulated CPU cannot carry that in many short flows."""
-    delay = latency.added_p95(latency.SMALL_READ)
-    for is_upload, level, congestion in product((True, False), (Level.L1, Level.L2), congestions()):
-        load = latency.Load(latency.FAST_LINE_BPS, Job(8, congestion, is_upload=is_upload), level)
-        targets = {delay: at_most(5), latency.USE: at_least(93 if is_upload else 85)}
-        for shaper in (STOCK if is_upload else UNSHAPED, *BACKENDS):
-            yield Case(str(load), shaper, partial(latency.beside, load), targets)
 
 
 def _burst_cases() -> Iterator[Case]:

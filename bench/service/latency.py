@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from bench.harness import crowd
 from bench.service import redis
 from bench.service.shapers import Setup, shaped
-from netqos.model.levels import Level
+from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
@@ -25,8 +25,6 @@ Quantity = tuple[str, str]
 """A name and a unit."""
 
 USE = ("use of the line", "%")
-
-FAST_LINE_BPS = 10_000 * M
 
 BATCH_PODS = ("batch1", "batch2", "batch3", "batch4")
 _SMALL_BYTES = 1000
@@ -168,7 +166,7 @@ def time_beside(rig: Rig, job: Job, pods: Sequence[str], *, empty_s: float = 1) 
 
 
 def _delivered_bits(rig: Rig, job: Job, *, is_hosts: bool) -> float:
-    """Count what has reached the job's far side, in full frames. A veth counts a GSO packet's headers once."""
+    """Count what has reached the job's far side, in full frames."""
     if is_hosts:
         sockets = rig.node.run(["ss", "--tcp", "--info", "dport", str(job.port)]).stdout
         return (
@@ -176,7 +174,12 @@ def _delivered_bits(rig: Rig, job: Job, *, is_hosts: bool) -> float:
             * sum(map(int, re.findall(r"bytes_received:(\d+)", sockets)))
             * (1 + _HEADER_BYTES / _SEGMENT_BYTES)
         )
-    namespace, side = (rig.wire, "rx") if job.is_upload else (rig.node, "tx")
+    return pod_bits(rig, Direction.TX if job.is_upload else Direction.RX)
+
+
+def pod_bits(rig: Rig, direction: Direction) -> float:
+    """Count the pods' traffic where it arrives, in full frames. A veth counts a GSO packet's headers once."""
+    namespace, side = (rig.wire, "rx") if direction is Direction.TX else (rig.node, "tx")
     links = json.loads(namespace.run(["ip", "-json", "-statistics", "link", "show", "type", "veth"]).stdout)
     counters = [link["stats64"][side] for link in links if link["ifname"] != rig.uplink]
     payload: int = sum(counter["bytes"] - _HEADER_BYTES * counter["packets"] for counter in counters)

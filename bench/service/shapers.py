@@ -13,6 +13,7 @@ from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
+from testbed import releases
 from testbed.features import find
 from testbed.namespaces import static_shapers
 from testbed.namespaces.cut_totals import store_ingress_cut
@@ -27,6 +28,7 @@ STOCK = "stock node"
 TBF = "plain tbf"
 HOLD = "ebpf with hold"
 BACKENDS = {TC: "tc", EBPF: "ebpf"}
+_EBPF_AT = "ebpf at "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,8 +45,14 @@ class Setup:
     limits_bps: Mapping[str, int] = field(default_factory=dict)
     ingress_limits_bps: Mapping[str, int] = field(default_factory=dict)
     burst: str | None = None
+    cake_options: str = ""
     ingress_cut_bps: int | None = None
     level_settings: Mapping[str, object] = field(default_factory=dict)
+
+
+def ebpf_at(commit: str) -> str:
+    """Name the shaper that is another commit's daemon with its ebpf backend."""
+    return _EBPF_AT + commit
 
 
 def missing() -> list[str]:
@@ -58,8 +66,12 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
     """Shape the rig's node."""
     if setup.ingress_cut_bps:
         store_ingress_cut(rig, setup.ingress_cut_bps)
+    env = None
+    if shaper.startswith(_EBPF_AT):
+        env = releases.unpack(shaper.removeprefix(_EBPF_AT), rig.folder / "base")
+        shaper = EBPF
     if shaper in {*BACKENDS, HOLD}:
-        with _backend(shaper) as sections, running(rig, _config(rig, setup) | sections) as daemon:
+        with _backend(shaper) as sections, running(rig, _config(rig, setup) | sections, env=env) as daemon:
             _check_enforcing(daemon)
             yield
         return
@@ -68,7 +80,7 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
     elif shaper == STOCK:  # it needs no margin, so it has the whole line
         static_shapers.install_stock(rig, line_bps=setup.total_bps * 100 // 98)
     elif shaper == CAKE:
-        static_shapers.install_cake(rig, total_bps=setup.total_bps)
+        static_shapers.install_cake(rig, total_bps=setup.total_bps, options=setup.cake_options)
     elif shaper == TBF:
         for name, limit_bps in setup.ingress_limits_bps.items():
             static_shapers.install_tbf(rig, rig.pod(name).link, rate_bps=limit_bps)

@@ -104,9 +104,9 @@ def install_plain(rig: Rig, *, total_bps: int, direction: Direction = Direction.
     _batch(rig, device, lines)
 
 
-def install_cake(rig: Rig, *, total_bps: int) -> None:
+def install_cake(rig: Rig, *, total_bps: int, options: str = "") -> None:
     """Shape both directions of the uplink with CAKE, which shares the total equally among the pods."""
-    cake = f"root cake bandwidth {total_bps}bit besteffort"
+    cake = f"root cake bandwidth {total_bps}bit besteffort {options}"
     ifb = _add_ifb(rig, [rig.uplink], hook="ingress")
     batch(
         rig,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from netqos.rig.daemon import Daemon, Document
@@ -13,10 +13,10 @@ M = 1_000_000
 
 
 @contextmanager
-def running(rig: Rig, document: Document) -> Iterator[Daemon]:
+def running(rig: Rig, document: Document, *, env: Mapping[str, str] | None = None) -> Iterator[Daemon]:
     """Run a daemon with any configuration, and kill it when the block ends."""
     daemon = Daemon(rig, document)
-    daemon.start()
+    daemon.start(env=env)
     try:
         yield daemon
     finally:

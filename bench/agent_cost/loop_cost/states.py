@@ -23,6 +23,8 @@ from testbed.setups.watching_node import cluster
 _SETTLE_S, _FIRST_SETTLE_S = 8, 25
 """A new daemon needs the longer time to finish its first scans."""
 
+_DEFAULT_BASE = "5c80f287"  # 0.4.0
+
 _WINDOW_S = 30
 """One scrape falls into each window."""
 
@@ -60,9 +62,10 @@ class _Cost(NamedTuple):
 def loop_cost(options: Options) -> list[Figure]:
     """Measure `--base` with tc, and the working tree with tc, with ebpf and while it observes."""
     figures: list[Figure] = []
+    base = options.base or _DEFAULT_BASE
     with scratch_folder("base") as folder:
         builds = [
-            Build(options.base, env=unpack(options.base, folder)),
+            Build(base, env=unpack(base, folder)),
             Build("tc"),
             *([Build("ebpf", backend="ebpf")] if is_real_root() else []),
             Build("observe", mode="observe"),
@@ -76,7 +79,7 @@ def loop_cost(options: Options) -> list[Figure]:
                 time.sleep(_FIRST_SETTLE_S - _SETTLE_S)
                 for state in states:
                     say(f"loop-cost: {state}")
-                    figures += _figures(state, _measure(nodes, state, options.runs), options.base)
+                    figures += _figures(state, _measure(nodes, state, options.runs), base)
     return figures
 
 

@@ -12,6 +12,7 @@ from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
 from netqos.rig.probes import Delays
 from netqos.rig.stalls import Stall
+from testbed.namespaces.rack_lines import RACK
 
 M = 1_000_000
 TX, RX = Direction.TX, Direction.RX
@@ -179,3 +180,26 @@ def test_figures_name_the_seeds():
 def test_a_pattern_selects_a_seed_or_a_range(pattern, seeds):
     chosen = Options(cases=(pattern,)).chosen(Case("tc", seed) for seed in range(60))
     assert [case.seed for case in chosen] == list(seeds)
+
+
+@pytest.mark.parametrize("seed", range(28))
+def test_a_busy_service_stays_below_half_of_its_equal_share(seed):
+    scenario = drawing.draw_on_line(seed, RACK)
+    (service,) = scenario.services
+    direction = service.demand.direction
+    doubled_bps = {service.name: 2 * service.demand.rate_bps}
+    assert (
+        fair_shares(scenario, Phase.DURING, direction, light_bps=doubled_bps).items() >= doubled_bps.items()
+    )
+    assert direction in {transfer.direction for transfer in scenario.transfers}
+
+
+@pytest.mark.parametrize(("slowest_ms", "checks"), [(5.9, []), (6.1, [Check.DELAY])])
+def test_a_busy_services_p99_may_be_5_ms_above_the_stock_nodes(slowest_ms, checks):
+    def run_with(tail_ms):
+        delays = Delays(seconds=(0.001,) * 98 + (tail_ms / 1000,) * 2, sent_at_s=(1.5,) * 100)
+        return Run(windows={Phase.DURING: (1, 2)}, series=None, delays={"busy": delays}, warnings={})
+
+    scenario = replace(drawing.draw_on_line(0, RACK), temporary=())
+    violations = judge(scenario, shaped=run_with(slowest_ms), unshaped=run_with(1), tolerance=0.25)
+    assert [violation.check for violation in violations] == checks

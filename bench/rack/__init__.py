@@ -1,0 +1,1 @@
+"""A busy service on a data centre's line, beside jobs."""

@@ -1,0 +1,57 @@
+"""The lines of a data centre: fast, with a short round trip, and with a small queue or none. They need netem."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from netqos.model.quantities import format_bandwidth
+from netqos.rig import devices
+from netqos.rig.node import Rig
+
+_G = 1_000_000_000
+_PEERS_FACTOR = 4
+"""The peers together send this many times as fast as the line, so their bursts meet in its queue."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Line:
+    """A line whose FIFO holds `buffer_bytes` in each direction, or whose policer has a bucket of that size.
+
+    With `has_fq_codel`, egress has that qdisc instead, which stands for the node's own NIC.
+    """
+
+    kind: str
+    rate_bps: int
+    round_trip_us: int
+    buffer_bytes: int
+    has_fq_codel: bool = False
+    is_policed: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.kind} {format_bandwidth(self.rate_bps)}"
+
+
+RACK = Line(kind="rack", rate_bps=10 * _G, round_trip_us=100, buffer_bytes=2_000_000, has_fq_codel=True)
+RACK_1G = replace(RACK, rate_bps=_G, round_trip_us=200, buffer_bytes=700_000)
+RACK_25G = replace(RACK, rate_bps=25 * _G, buffer_bytes=4_000_000)
+CLOUD = Line(kind="cloud", rate_bps=10 * _G, round_trip_us=300, buffer_bytes=6_000_000)
+POLICED = Line(kind="policed", rate_bps=_G, round_trip_us=300, buffer_bytes=1_000_000, is_policed=True)
+
+
+def add_rack_line(rig: Rig, line: Line) -> None:
+    """Turn the rig's hop into the line. It drops whole GSO packets, and lasts as long as the rig."""
+    assert rig.hop is not None
+    commands = [command for port in (devices.NEAR, devices.FAR) for command in _limit(port, line)]
+    if line.has_fq_codel:
+        commands.append(f"qdisc add dev {devices.FAR} parent 1:1 fq_codel")
+    rig.hop.run(["tc", "-batch", "-"], text="\n".join(commands) + "\n")
+    netem = f"netem delay {line.round_trip_us}us rate {_PEERS_FACTOR * line.rate_bps}bit limit 100000"
+    rig.wire.run(f"tc qdisc add dev wire0 root {netem}".split())
+
+
+def _limit(port: str, line: Line) -> list[str]:
+    rate = f"rate {line.rate_bps}bit"
+    if not line.is_policed:
+        return [f"qdisc add dev {port} root handle 1: tbf {rate} burst 72k limit {line.buffer_bytes}"]
+    police = f"police {rate} burst {line.buffer_bytes} mtu 72k drop"
+    return [f"qdisc add dev {port} clsact", f"filter add dev {port} egress matchall action {police}"]
