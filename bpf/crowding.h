@@ -2,29 +2,37 @@
 /* Keep a flood of small packets from filling fq, which would then drop the packets of every level.
  *
  * fq holds a number of packets, but the horizon bounds a time. At 10 Gbit/s, 20 ms are 380 GSO packets, or 250,000 of
- * 100 bytes. So a slot's waiting packets are counted in blocks, and each full block takes one of its shaping point's
- * tickets until its last packet has left. A slot gets a ticket only while it has fewer than are free, and cannot start
- * another block without one. So one flood gets half of the tickets, and two get a third each. The last free tickets
- * are only for the higher levels.
+ * 100 bytes. So a slot's waiting packets are counted in blocks, and each full block takes one of its fq's tickets until
+ * its last packet has left. A slot cannot start another block without a ticket. Egress shares the uplink's tickets,
+ * and each pod has its own for ingress, which waits on the pod's device.
+ *
+ * Each level has some tickets that the others cannot take, and a slot leaves some to the other slots of its level. For
+ * example, 64 of the 96 are open to L1. One flood there gets 48, and ten get about 6 each. L2 still has 16.
  */
 #pragma once
 
 #include "clock.h"
+#include "slots.h"
 
 /* TICKETS blocks are 12,288 of the 20,000 packets that fq holds. The rest is for the blocks that are not full yet. */
 #define BLOCK_PACKETS 128
 
-/* A level leaves this many tickets to each level above it. */
+/* A level leaves this many tickets to each other level. */
 #define RESERVED_TICKETS 16
 
-/* A slot that was refused asks again after this time. */
-#define RETRY_TIME (MILLISECOND / 10)
+/* A slot may hold up to this many times the tickets that are still open to its level. */
+#define OWN_TICKETS_FACTOR 3
+
+/* A slot that was refused asks again in the next tick, which is about 0.1 ms. */
+#define RETRY_TICK_SHIFT 17
+
+#define UPLINK_TICKETS (DOMAINS * 2 * TICKETS)
 
 /* What a search of the tickets has seen so far. It is one word, because a VERIFIED_ONCE function takes only scalars. */
 union tally {
 	struct {
-		__u16 taken;
-		__u16 own;        /* those of the slot that asks */
+		__u8 taken[LEVELS];
+		__u8 own;         /* those of the slot that asks */
 		__u32 free_index; /* of any free ticket */
 	};
 	__u64 word;
@@ -38,25 +46,35 @@ static __always_inline __u32 held_replies_of(__u32 slot)
 	return SLOTS + slot;
 }
 
-/* A ticket is the departure of its block's last packet, with the slot in place of the lowest bits. */
-static __always_inline __s64 ticket_for(__u32 slot, __s64 leave)
+/* A ticket is the departure of its block's last packet, with the level and the slot in place of the lowest bits. */
+#define TICKET_LEVELS 4
+
+static __always_inline __s64 ticket_for(__u32 slot, __u32 level, __s64 leave)
 {
-	return (leave & -BLOCK_OWNERS) | slot;
+	return (leave & -(TICKET_LEVELS * BLOCK_OWNERS)) | level * BLOCK_OWNERS | slot;
+}
+
+/* The pods' tickets are numbered after the uplinks'. */
+static __always_inline __s64 *find_ticket(__u32 index)
+{
+	return index < UPLINK_TICKETS ? element(&nq_tickets, index) : element(&nq_pod_tickets, index - UPLINK_TICKETS);
 }
 
 /* Return the tally with one more ticket in it. With these branches in the loop below, Linux 6.1 would follow every path. */
 VERIFIED_ONCE __u64 count_ticket(__u64 tally_word, __u32 ticket_index, __u32 slot, __s64 now)
 {
-	const __s64 *ticket = element(&nq_tickets, ticket_index);
+	const __s64 *found = find_ticket(ticket_index);
 	union tally tally = { .word = tally_word };
+	__u64 ticket = found ? ONCE(*found) : 0;
 
-	if (!ticket || ONCE(*ticket) <= now) {
+	if (ticket <= now) {
 		tally.free_index = ticket_index;
 		return tally.word;
 	}
-	tally.taken++;
-	if ((ONCE(*ticket) & (BLOCK_OWNERS - 1)) == slot)
-		tally.own++;
+#pragma unroll
+	for (int level = 0; level < LEVELS; level++)
+		tally.taken[level] += level == min(ticket / BLOCK_OWNERS % TICKET_LEVELS, LEVELS - 1);
+	tally.own += ticket % BLOCK_OWNERS == slot;
 	return tally.word;
 }
 
@@ -64,19 +82,21 @@ VERIFIED_ONCE __u64 count_ticket(__u64 tally_word, __u32 ticket_index, __u32 slo
 VERIFIED_ONCE int take_ticket(__u32 point_index, __u32 slot, __s64 now, __s64 leave)
 {
 	const struct slot *settings = element(&nq_slots, index_of(slot % SLOTS, point_index & 1));
+	__u32 first = (point_index & 1) == TX ? point_index * TICKETS : UPLINK_TICKETS + pod_of(slot) * TICKETS;
+	__s64 open_tickets = TICKETS, *ticket;
 	union tally tally = {};
-	__s64 *ticket;
-	int free_tickets;
 
 	if (!settings)
 		return false;
 	for (__u32 i = 0; i < TICKETS; i++)
-		tally.word = count_ticket(tally.word, point_index * TICKETS + i, slot, now);
-	ticket = element(&nq_tickets, tally.free_index);
-	free_tickets = TICKETS - tally.taken;
-	if (!ticket || tally.own >= free_tickets || free_tickets <= settings->level * RESERVED_TICKETS)
+		tally.word = count_ticket(tally.word, first + i, slot, now);
+#pragma unroll
+	for (int level = 0; level < LEVELS; level++)
+		open_tickets -= max(tally.taken[level], level == settings->level ? 0 : RESERVED_TICKETS);
+	ticket = find_ticket(tally.free_index);
+	if (!ticket || tally.own >= OWN_TICKETS_FACTOR * open_tickets)
 		return false;
-	ONCE(*ticket) = ticket_for(slot, leave);
+	ONCE(*ticket) = ticket_for(slot, settings->level, leave);
 	return true;
 }
 
@@ -84,18 +104,21 @@ VERIFIED_ONCE int take_ticket(__u32 point_index, __u32 slot, __s64 now, __s64 le
 VERIFIED_ONCE int crowds_fq(__u32 point_index, __u32 slot, __s64 now)
 {
 	struct block *block = element(&nq_blocks, index_of(slot, point_index & 1));
+	__u32 tick = now >> RETRY_TICK_SHIFT;
 
 	if (!block || ONCE(block->packets) < BLOCK_PACKETS)
 		return false;
-	if (ONCE(block->end) > now) {
-		if (ONCE(block->retry_at) > now)
-			return true;
-		if (!take_ticket(point_index, slot, now, ONCE(block->end))) {
-			ONCE(block->retry_at) = now + RETRY_TIME;
-			return true;
-		}
+	if (ONCE(block->first_half_end) <= now) {
+		/* Forget the packets that have left. So a slot with a short queue needs no ticket, however fast it sends. */
+		ONCE(block->packets) = ONCE(block->end) > now ? BLOCK_PACKETS / 2 : 0;
+		ONCE(block->first_half_end) = ONCE(block->end);
+	} else if (ONCE(block->refused_tick) != tick && take_ticket(point_index, slot, now, ONCE(block->end))) {
+		ONCE(block->packets) = 0;
+	} else {
+		ONCE(block->refused_tick) = tick;
+		return true;
 	}
-	ONCE(block->packets) = 0;
+	ONCE(block->refused_tick) = 0; /* older programs read it as a part of `packets` */
 	return false;
 }
 
@@ -108,4 +131,6 @@ static __always_inline void count_waiting(__u32 queue_index, __s64 leave)
 		return;
 	__sync_fetch_and_add(&block->packets, 1);
 	raise_to(&block->end, leave);
+	if (ONCE(block->packets) <= BLOCK_PACKETS / 2)
+		raise_to(&block->first_half_end, leave);
 }

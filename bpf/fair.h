@@ -11,7 +11,8 @@
  *   horizon   the longest turn, beyond which packets are dropped. A pod that overloads the ingress gets two horizons.
  *   turn      how long a packet waits for its own pod's backlog, which drains at an equal share of the rate.
  *   calendar  the departure times that are taken (calendar.h). A packet gets the first free one from its turn on.
- *   light     said of a pod that stays below 7/8 of an equal share, apart from a burst of one message.
+ *   light     said of a pod that stays below 7/8 of an equal share, apart from one message (demand.h).
+ *             A pod that is a few large messages ahead is bursting, and any other is greedy.
  *
  * Example: at 1 Gbit/s with a horizon of 40 ms, three greedy pods have a backlog of 10 ms each. Each drains at a third
  * of the rate, so a pod's next packet waits 30 ms. The horizon has 10 ms of room left, and a pod whose backlog exceeds
@@ -31,7 +32,7 @@
  * waited. It advances at a pod's share of real time.
  *
  *   virtual   member->finish        where the pod's backlog ends
- *             member->light         the pod's budget for counting as light
+ *             member->light         the pod's budget for counting as light or bursting
  *   real      backlog->clock        when the whole backlog ends
  *             member->alone         when it would end without the other pods
  *             member->promised_end  when the pod's backlog would end at the shares that the pod had when it sent
@@ -47,6 +48,7 @@
 #pragma once
 
 #include "calendar.h"
+#include "demand.h"
 #include "fluid.h"
 #include "packet.h"
 
@@ -62,13 +64,9 @@
 #define TURN_THIN (-3)    /* leaves now, and counts towards its pod's share */
 #define TURN_LIGHT (-4)   /* waits only for its pod's earlier packets */
 
-/* A message of 128 KiB with its headers, and some small packets beside it. */
-#define MESSAGE_BYTES (160 << 10)
+#define SHORTEST_TURN 1
 
 /* Each _PART below is a divisor: 8 means an eighth. A budget of 1/n of the rate charges n times a packet's time. */
-
-/* A light pod leaves at least this part of an equal share unused, after a burst of one message. */
-#define UNUSED_PART 8
 
 /* All light pods together use at most this part of the rate, after a burst of one message plus this time. Their
  * packets leave beside those that already have a departure time, so a longer burst would queue outside the node.
@@ -80,6 +78,9 @@
  * crowd, most pods that look light are only at the start of a burst.
  */
 #define CROWD 8
+
+/* After a burst, a pod has at most the backlog that its share serves in this part of the horizon. */
+#define BURST_DEBT_PART 4
 
 /* Express packets are those with TURN_FREE or TURN_THIN that spend_express() admits. Together they use at most this
  * part of the rate.
@@ -103,14 +104,6 @@ struct arrival {
 static __always_inline __s64 wait_alone(const struct arrival *arrival)
 {
 	return clamp(ONCE(arrival->member->alone) - arrival->now, 0, arrival->fifo_wait);
-}
-
-/* Return the time that a light pod is charged for sending this long. It is 8/7 of it, so that a pod which sends 7/8 of
- * an equal share is charged the whole share.
- */
-static __always_inline __s64 with_unused_part(__u64 time)
-{
-	return time + time / (UNUSED_PART - 1);
 }
 
 /* Check whether a packet may have TURN_FREE or TURN_THIN within the budget that such packets share, and charge it. */
@@ -199,6 +192,21 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 	return conforms(&queue->light, now, arrival->duration * part, burst);
 }
 
+/* Return the turn of a burst's packet, which takes the calendar's first free time and so adds no queue outside the node.
+ *
+ * The turn is positive, so that fluid.h keeps a share for the pod while it waits. A pod with a small window would
+ * otherwise never get beyond bursting.
+ */
+static __always_inline __s64 burst_turn(const struct arrival *arrival, struct fair_queue *queue)
+{
+	/* Should the pod turn greedy, its packets wait for this backlog. Behind a whole burst they would be dropped. */
+	__s64 max_backlog = ((__u64)arrival->horizon / BURST_DEBT_PART << FRACTION_SHIFT) / slowdown(arrival, queue);
+
+	ONCE(arrival->member->finish) = min(ONCE(arrival->member->finish), ONCE(queue->served) + max_backlog);
+	raise_to(&queue->last_turn, arrival->now + arrival->fifo_wait + arrival->duration);
+	return SHORTEST_TURN;
+}
+
 /* Return the wait of a packet at its pod's share of the queue's rate, TURN_FIRST_FREE, TURN_LIGHT or DROP. `cost` is
  * the queue's time for a byte. This charges the budgets for being light and for skipping, but no backlog.
  */
@@ -207,31 +215,31 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	struct fair_queue *queue = join(arrival);
 	struct member *member = arrival->member;
 	__s64 message_time = time_of(MESSAGE_BYTES, cost), horizon = arrival->horizon;
-	__s64 served, pod_backlog, share_wait, room;
-	bool is_light;
+	__s64 pod_backlog, share_wait, room;
+	enum demand demand;
 
 	if (!queue)
 		return arrival->fifo_wait;
 
-	/* 1. Is the pod light? `served` is the service that a pod has had if it was always waiting. The pod's budget,
-	 * `member->light`, refills with `served` and not with real time, so it compares the pod with an equal share.
-	 */
-	served = ONCE(queue->served);
-	is_light = !packet->is_ack &&
-		   conforms(&member->light, served, with_unused_part(arrival->duration), with_unused_part(message_time));
+	/* 1. Is the pod light, bursting or greedy? A bare ACK that gets here has spent its own budget. */
+	demand = packet->is_ack ? GREEDY : charge_demand(arrival->queue_id, arrival->slot, arrival->duration, message_time);
 
 	/* 2. A light pod may skip a backlog of up to one and a half horizons. Packets that skipped a longer backlog
 	 * would queue outside the node, and delay every level.
 	 */
-	if (is_light && 2 * (arrival->fifo_wait + arrival->duration) <= 3 * horizon &&
+	if (demand == LIGHT && 2 * (arrival->fifo_wait + arrival->duration) <= 3 * horizon &&
 	    overtakes(arrival, queue, message_time))
 		return TURN_LIGHT;
 
-	/* 3. Any other packet finds its own pod's backlog ahead of it, which drains at the pod's share. */
-	pod_backlog = clamp(ONCE(member->finish) - served, 0, MAX_DEBT);
+	/* 3. A burst is not slowed to its pod's share, unless the backlog is long, as in a crowd or beside a flood. */
+	if (demand == BURSTING && 2 * arrival->fifo_wait <= horizon)
+		return burst_turn(arrival, queue);
+
+	/* 4. Any other packet finds its own pod's backlog ahead of it, which drains at the pod's share. */
+	pod_backlog = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
 	share_wait = (__u64)pod_backlog * slowdown(arrival, queue) >> FRACTION_SHIFT;
 
-	/* 4. The room is what the whole backlog leaves of the horizon. A pod's backlog must fit that room, and its wait
+	/* 5. The room is what the whole backlog leaves of the horizon. A pod's backlog must fit that room, and its wait
 	 * plus its backlog must fit the horizon. So n greedy pods wait for n / (n + 1) of the horizon, and a flood
 	 * cannot keep the others out.
 	 *
@@ -245,17 +253,17 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	if (pod_backlog > room || share_wait + pod_backlog > horizon << packet->is_overloading)
 		return DROP;
 
-	/* 5. A light pod's packet or a bare ACK that could not skip waits only for the calendar.
-	 * Any other packet's turn is at least 1, so that take_turn() can tell the two kinds apart. Its `share_wait`
+	/* 6. A light pod's packet or a bare ACK that could not skip waits only for the calendar.
+	 * Any other packet's turn is positive, so that take_turn() can tell the two kinds apart. Its `share_wait`
 	 * counts from `updated`, the time at which `served` was computed.
 	 *
 	 * `last_turn` is when the last packet with such a turn will have left. Until then, a level lends none of its
 	 * rate to the other levels (lending.h).
 	 */
-	if (is_light || packet->is_ack)
+	if (demand == LIGHT || packet->is_ack)
 		return TURN_FIRST_FREE;
 	ONCE(queue->last_turn) = max(ONCE(queue->last_turn), ONCE(queue->updated) + share_wait + arrival->duration);
-	return max(ONCE(queue->updated) + share_wait - arrival->now, 1);
+	return max(ONCE(queue->updated) + share_wait - arrival->now, SHORTEST_TURN);
 }
 
 /* Add a packet to its pod's backlog. A member of weight 4 is charged a quarter of the time, so it gets four shares. */

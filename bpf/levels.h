@@ -63,6 +63,7 @@ VERIFIED_ONCE __s64 enter_level(__u64 queue_and_sharer, PACKET_WORDS)
 	arrival.duration = time_of(packet->bytes + packet->added_bytes, cost);
 	arrival.min_wait = packet->min_wait;
 	arrival.horizon = packet->horizon = policy->horizon;
+	keep_in_memory(&arrival);
 	if (arrival.fifo_wait) {
 		struct queue *queue = element(&nq_queues, index_of(packet->slot, point_index & 1));
 

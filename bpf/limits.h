@@ -14,6 +14,21 @@
 /* A shorter wait for a pod's limit only spaces out its packets, and does not count as a hit. */
 #define MIN_LIMIT_WAIT MILLISECOND
 
+/* A limit's queue holds this time, up to this many bytes, like a level at that rate. */
+#define LIMIT_HORIZON (40 * MILLISECOND)
+#define MAX_LIMIT_BYTES (64 << 20)
+
+/* Return the horizon of a slot's limit and packet rate. The level's default shrinks on a fast link to bound its bytes,
+ * which is no reason for a low limit to lose a burst.
+ */
+static __always_inline __s64 horizon_of_limits(const struct policy *policy, const struct slot *slot)
+{
+	/* Time a KiB first, because all the bytes would overflow at a low limit. */
+	__s64 longest = slot->limit_cost ? time_of(1 << 10, slot->limit_cost) * (MAX_LIMIT_BYTES >> 10) : LIMIT_HORIZON;
+
+	return policy->explicit_horizon ?: max(policy->horizon, min(LIMIT_HORIZON, longest));
+}
+
 /* Return how long a limit delays the packet, or DROP. */
 static __always_inline __s64 limit_wait(const struct packet *packet, const struct slot *slot, struct queue *queue,
 					bool is_guaranteed)
@@ -78,7 +93,7 @@ VERIFIED_ONCE __s64 rule_wait(__u32 point_index, PACKET_WORDS)
 
 	if (!policy || !rule || !queue)
 		return 0;
-	packet.horizon = policy->horizon << packet.is_overloading;
+	packet.horizon = horizon_of_limits(policy, rule) << packet.is_overloading;
 	return limit_wait(&packet, rule, queue, false);
 }
 
@@ -118,7 +133,7 @@ VERIFIED_ONCE __s64 pod_wait(__u32 point_index, PACKET_WORDS)
 
 	if (!policy || !pod || !queue)
 		return 0;
-	packet.horizon = policy->horizon << packet.is_overloading;
+	packet.horizon = horizon_of_limits(policy, pod) << packet.is_overloading;
 	wait = limit_wait(&packet, pod, queue, packet.slot != packet.pod && packet.is_within_minimum);
 	find_allowance(&allowance, pod, index, packet.segments);
 	if (!allowance.packet_time || wait == DROP)

@@ -20,7 +20,7 @@
 #define MAX_RULES 64
 #define SENDERS 32768
 #define PERIODS 256 /* of a calendar */
-#define TICKETS 96 /* of a shaping point, for blocks of packets in fq */
+#define TICKETS 96 /* of an uplink or a pod's device, for blocks of packets in its fq */
 #define BLOCK_OWNERS (2 * SLOTS) /* each slot, and its held replies */
 
 /* The fair queues of the levels come before those of the shared limits. */
@@ -72,7 +72,9 @@ struct policy {
 	__s64 guarantee[LEVELS];
 	__s64 ceiling[LEVELS];
 	__u64 protected_cost; /* the express budget of SLOT_CRITICAL and of SLOT_CONTROL */
-	__u64 requested[10];  /* user space only: the values before rounding */
+	__u64 requested_total;  /* user space only: the value before rounding */
+	__u64 explicit_horizon; /* 0 unless the user has set the horizon */
+	__u64 requested[8];     /* user space only */
 };
 
 /* The part of a total that is not lent. It expires, so that a daemon that was killed leaves none behind. */
@@ -185,7 +187,10 @@ struct backlog {
 
 struct level {
 	struct backlog backlog;
-	__u64 padding[10];
+	__u64 padding1[2];
+	__s64 has_service_until;
+	__u64 service_slot; /* the pod that set that time */
+	__u64 padding2[6];
 };
 
 /* A shaping point: one direction of one domain. */
@@ -269,9 +274,10 @@ struct noted_hold {
 
 /* A slot's latest packets that wait in fq. */
 struct block {
-	__u64 packets;
-	__s64 end;      /* the latest departure */
-	__s64 retry_at; /* when a full block may ask for a ticket again */
+	__u32 packets;
+	__u32 refused_tick;   /* when a full block was refused a ticket */
+	__s64 end;            /* the latest departure */
+	__s64 first_half_end; /* that of the first half of its packets */
 };
 
 /* The virtual queue of one slot in one direction. */
@@ -279,7 +285,9 @@ struct queue {
 	__s64 limit;      /* clock of the slot's limit */
 	__s64 last;       /* departure of the latest delayed packet */
 	__s64 hold;       /* ingress: the latest hold of the slot's connections */
-	__u64 reserved[3]; /* older programs write these */
+	__s64 drop_gap;   /* after the next early drop. Up to 0.4.0, these three held other short-lived times */
+	__s64 drop_at;    /* the next early drop, if its backlog stays long */
+	__s64 service_from; /* from when its bursts count as those of a service */
 	__s64 small;       /* budgets */
 	__s64 level_acks;
 	__s64 limit_acks;
@@ -367,12 +375,14 @@ MAP(nq_flows, BPF_MAP_TYPE_LRU_HASH, struct flow_key, struct flow, 65536, 0);
 /* By a flow's hash: the clocks of each that the host sends, and those of any slot. Only the programs use them. */
 MAP(nq_senders, BPF_MAP_TYPE_ARRAY, __u32, __s64, SENDERS, 0);
 MAP(nq_waiting, BPF_MAP_TYPE_ARRAY, __u32, struct waiting_flow, SENDERS, 0);
+MAP(nq_bulk_ends, BPF_MAP_TYPE_ARRAY, __u32, __s64, SENDERS, 0); /* departure of its latest full packet */
 
 /* Only the programs use these. hold.h and crowding.h have their indices. */
 MAP(nq_connections, BPF_MAP_TYPE_ARRAY, __u32, struct connection, SENDERS, 0);
 MAP(nq_noted_hold, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct noted_hold, 1, 0);
 MAP(nq_blocks, BPF_MAP_TYPE_ARRAY, __u32, struct block, BLOCK_OWNERS * 2, 0);
 MAP(nq_tickets, BPF_MAP_TYPE_ARRAY, __u32, __s64, DOMAINS * 2 * TICKETS, 0);
+MAP(nq_pod_tickets, BPF_MAP_TYPE_ARRAY, __u32, __s64, SLOTS * TICKETS, 0);
 
 /* Rules, by the id in nq_rule_ids. */
 MAP(nq_rule_sets, BPF_MAP_TYPE_HASH, __u32, struct rule_set, SLOTS * 4, BPF_F_NO_PREALLOC);

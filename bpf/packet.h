@@ -49,9 +49,9 @@ static __always_inline struct packet packet_of(PACKET_WORDS)
 }
 
 /* Save stack space: clang would otherwise spill each field to eight bytes of its own around a call. */
-static __always_inline void keep_in_memory(struct packet *packet)
+static __always_inline void keep_in_memory(void *structure)
 {
-	asm volatile("" : : "r"(packet) : "memory");
+	asm volatile("" : : "r"(structure) : "memory");
 }
 
 /* Read one of the words. A cast would break C's aliasing rules. */

@@ -6,6 +6,7 @@
 
 #include <linux/pkt_cls.h>
 
+#include "early_drops.h"
 #include "hold.h"
 #include "lending.h"
 #include "levels.h"
@@ -48,6 +49,9 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 		/* A rule in its pod's level uses the pod's share, or a pod would get one more with every rule. */
 		__u32 sharer = pod->level == slot->level ? packet->pod : packet->slot;
 
+		if (may_drop_early(packet) &&
+		    drops_early(level_queue(point_index, slot->level), sharer, packet->now, packet->bytes))
+			return DROP;
 		if (slot->is_sharing) {
 			advance_shared(point_index, packet->slot, packet->now);
 			turn = find_shared_turn(point_index, WORDS_OF(packet));
@@ -72,7 +76,7 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 	return max(max(wait, own_wait), level_wait);
 }
 
-/* A slot's data keeps its order; ACKs and control frames need not. */
+/* A slot's data keeps its order; control frames need not, and ACKs follow only their own flow. */
 static __always_inline bool keeps_order(const struct packet *packet)
 {
 	return !packet->is_ack && !packet->may_overtake && packet->slot != SLOT_CONTROL;
@@ -84,7 +88,13 @@ static __always_inline __s64 follow(struct __sk_buff *skb, struct packet *packet
 {
 	__s64 last = ONCE(queue->last), after;
 
-	if (last <= packet->now || !keeps_order(packet))
+	if (last <= packet->now)
+		return 0;
+	if (packet->is_ack) {
+		after = find_ack_predecessor(index_of(packet->slot, direction), bpf_get_hash_recalc(skb));
+		return max(after - packet->now, 0);
+	}
+	if (!keeps_order(packet))
 		return 0;
 	after = find_predecessor(index_of(packet->slot, direction), bpf_get_hash_recalc(skb), packet->bytes, packet->now);
 	packet->is_thin = after < last;
@@ -95,9 +105,9 @@ static __always_inline __s64 follow(struct __sk_buff *skb, struct packet *packet
 /* Check whether a packet will wait behind others of its slot. */
 static __always_inline bool joins_backlog(const struct packet *packet, const struct queue *queue, __s64 order_wait)
 {
-	if (!packet->is_ack)
+	if (!packet->is_ack || order_wait)
 		return order_wait && !packet->is_thin;
-	/* A bare ACK waits only for a packet rate, or once its budget in the level or under the limit is spent. */
+	/* Any other bare ACK waits only for a packet rate, or once its budget in the level or under the limit is spent. */
 	return max(ONCE(queue->packets), max(ONCE(queue->level_acks), ONCE(queue->limit_acks))) > packet->now;
 }
 

@@ -129,14 +129,35 @@ VERIFIED_ONCE __s64 find_predecessor(__u32 queue_index, __u32 hash, __u32 bytes,
 	struct waiting_flow *flow = waiting_flow(queue_index, hash);
 	struct queue *queue = element(&nq_queues, queue_index);
 	__s64 slot_last, flow_last;
+	bool is_small_message;
 
 	if (!flow || !queue)
 		return 0;
 	slot_last = ONCE(queue->last);
 	flow_last = ONCE(flow->last);
-	if (is_bulk(flow, queue, bytes, now) || flow_last >= slot_last)
+	/* In a connection pool, every flow has lately carried a large reply. Its next small one must not wait for that. */
+	is_small_message = bytes < FULL_PACKET_BYTES && flow_last <= now;
+	if ((is_bulk(flow, queue, bytes, now) && !is_small_message) || flow_last >= slot_last)
 		return slot_last;
 	return spend_thin(queue, bytes, flow_last <= now) ? flow_last : slot_last;
+}
+
+static __always_inline __s64 *bulk_departure(__u32 queue_index, __u32 hash)
+{
+	return element(&nq_bulk_ends, (hash + queue_index) % SENDERS);
+}
+
+/* Return the departure that a bare ACK must follow: that of its flow's last full packet in the slot's queue.
+ *
+ * TCP discards a segment whose acknowledgement is more than a window older than one that it has seen (RFC 5961). So ACKs
+ * that overtake can void a whole upload. A download's small requests are not worth delaying its ACKs for.
+ * is_bulk() cannot decide this, because a flow gets a new hash with each timeout, and then sends too little.
+ */
+VERIFIED_ONCE __s64 find_ack_predecessor(__u32 queue_index, __u32 hash)
+{
+	const __s64 *bulk_end = bulk_departure(queue_index, hash);
+
+	return bulk_end ? ONCE(*bulk_end) : 0;
 }
 
 /* Record the departure of a delayed packet that adds `bulk_bytes` to its slot's queue, and return 0. */
@@ -144,10 +165,13 @@ VERIFIED_ONCE int note_departure(__u32 queue_index, __u32 hash, __u32 bulk_bytes
 {
 	struct waiting_flow *flow = waiting_flow(queue_index, hash);
 	struct queue *queue = element(&nq_queues, queue_index);
+	__s64 *bulk_end = bulk_departure(queue_index, hash);
 	__s64 earned = bulk_bytes / THIN_PART;
 
-	if (!flow || !queue)
+	if (!flow || !queue || !bulk_end)
 		return 0;
+	if (bulk_bytes >= FULL_PACKET_BYTES)
+		raise_to(bulk_end, leave);
 	raise_to(&flow->last, leave);
 	raise_to(&queue->last, leave);
 	__sync_fetch_and_add(&queue->thin_earned, earned);

@@ -25,7 +25,10 @@ from testbed.namespaces.rack_lines import add_rack_line
 MIN_REQUESTS = 500
 """Of each size, over all seeds."""
 
+_ALONE_S = 1.2
+"""The service runs for this long before the first job starts."""
 _WARM_UP_S = 0.5
+"""Requests count from this long after a job's start."""
 _MIN_MEASURED_S = 1
 _CAKE_OPTIONS = "rtt 5ms no-split-gso"
 """CAKE's defaults suit an internet line: they aim at a queue of 5 ms, and split every GSO packet."""
@@ -63,6 +66,8 @@ def measure(load: Load, shaper: str, *, seeds: int = 3, requests: int = MIN_REQU
     rates_bps = []
     with _node(load, shaper) as rig:
         pods = [rig.pod(name) for name in _service_pods(load)]
+        with open_loop.serving(load.demand, pods, rig.wire, seed=seeds, seconds=_ALONE_S) as service:
+            service.result()
         for seed in range(seeds):
             seconds = _seconds_for(load, math.ceil(requests / seeds), seed)
             serving = open_loop.serving(
@@ -71,7 +76,7 @@ def measure(load: Load, shaper: str, *, seeds: int = 3, requests: int = MIN_REQU
             with serving as service:
                 measured_from_s = time.monotonic() + _WARM_UP_S
                 with _job(rig, load, seed):
-                    time.sleep(measured_from_s - time.monotonic())
+                    time.sleep(max(0, measured_from_s - time.monotonic()))
                     rates_bps.append(_rate_bps(rig, load.direction, seconds - _WARM_UP_S))
                     outcomes.append(service.result())
     return Result(outcomes, 100 * fmean(rates_bps) / load.line.rate_bps)

@@ -105,20 +105,22 @@ class BulkFlows:
 
 
 @contextlib.contextmanager
-def duplex_flow(client, server):
-    """Send in both directions of one connection, as fast as TCP allows."""
+def duplex_flow(client, server, *, receive_buffer_bytes=None):
+    """Send in both directions of one connection, as fast as TCP allows, and yield the client's socket."""
     with contextlib.ExitStack() as stack:
         with server.entered():
             listener = stack.enter_context(socket.create_server((server.address, 0)))
         with client.entered():
             near = stack.enter_context(socket.create_connection(listener.getsockname()))
         far = stack.enter_context(listener.accept()[0])
+        if receive_buffer_bytes:
+            near.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer_bytes)
         for end in (near, far):
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"cubic")
             end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             stack.callback(Call(functools.partial(_send_forever, end)).kill)
             stack.callback(Call(functools.partial(_discard, end)).kill)
-        yield
+        yield near
 
 
 def _send_forever(connection):

@@ -31,9 +31,6 @@ MEDIUM_BYTES = 32_000
 LARGE_BYTES = 1_000_000
 MIXED_SIZES = {SMALL_BYTES: 0.6, MEDIUM_BYTES: 0.3, LARGE_BYTES: 0.1}
 
-_CONNECTING_S = 0.25
-"""Long enough to open all connections over an idle line in a data centre."""
-
 _CONNECTIONS = 512
 _ENVELOPE_BYTES = 100
 """The size of a request whose response has the data, or the reverse."""
@@ -106,10 +103,11 @@ def serving(
     warm_up_s: float = 0,
 ) -> Iterator[Call[Outcome]]:
     """Serve the `arrivals` of `seconds` from the block's start. The outcome leaves out the warm-up."""
-    start_s = time.monotonic() + _CONNECTING_S
+    connected_reader, connected_writer = os.pipe()
 
     def serve() -> Outcome:
-        service = _Service(demand, pods, peer, start_s)
+        service = _Service(demand, pods, peer)
+        os.close(connected_writer)
         counted = []
         earlier_timeouts = 0.0
         for request in arrivals(demand, seed=seed, pods=len(pods)):
@@ -123,16 +121,18 @@ def serving(
             service.submit(request)
         service.work_until(seconds + _GRACE_S, ends_when_idle=True)
         return Outcome(
-            delays={size: _delays(counted, size, start_s) for size in demand.sizes},
+            delays={size: _delays(counted, size, service.start_s) for size in demand.sizes},
             unfinished=sum(request.took_s is None for request in counted),
             timeouts=service.count_timeouts() - earlier_timeouts,
         )
 
     call = Call(serve)
+    os.close(connected_writer)
     try:
-        time.sleep(_CONNECTING_S)
+        os.read(connected_reader, 1)
         yield call
     finally:
+        os.close(connected_reader)
         call.kill()
 
 
@@ -161,11 +161,10 @@ class _End:
 class _Service:
     """A pool of connections for each pod. A request takes the most recently used, which are warm."""
 
-    def __init__(self, demand: Demand, pods: Sequence[Namespace], peer: Namespace, start_s: float) -> None:
+    def __init__(self, demand: Demand, pods: Sequence[Namespace], peer: Namespace) -> None:
         _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
         self._demand = demand
-        self._start_s = start_s
         self._poll = select.epoll()
         self._ends: dict[int, _End] = {}
         self._sink = bytearray(4 * _CHUNK_BYTES)
@@ -175,6 +174,7 @@ class _Service:
         self._idle = [self._connect(pod, peer, _CONNECTIONS // len(pods)) for pod in pods]
         self._queued = [deque[Request]() for _ in pods]
         self._open_requests = 0
+        self.start_s = time.monotonic()
 
     def submit(self, request: Request) -> None:
         self._open_requests += 1
@@ -182,7 +182,7 @@ class _Service:
         self._begin_queued(request.pod_index)
 
     def work_until(self, until_s: float, *, ends_when_idle: bool = False) -> None:
-        while (left_s := self._start_s + until_s - time.monotonic()) > 0:
+        while (left_s := self.start_s + until_s - time.monotonic()) > 0:
             if ends_when_idle and not self._open_requests:
                 return
             # epoll's own timeout has whole milliseconds.
@@ -263,7 +263,7 @@ class _Service:
         request = client.request
         request.open_parts -= 1
         if not request.open_parts:
-            request.took_s = time.monotonic() - self._start_s - request.due_s
+            request.took_s = time.monotonic() - self.start_s - request.due_s
             self._open_requests -= 1
         self._idle[request.pod_index].append(client)
         self._begin_queued(request.pod_index)

@@ -79,11 +79,13 @@ MAPS: Final = {
     "nq_flows": MapShape(LRU_HASH, 40, 32, 65536),
     "nq_senders": MapShape(ARRAY, 4, 8, 32768),
     "nq_waiting": MapShape(ARRAY, 4, 16, 32768),
+    "nq_bulk_ends": MapShape(ARRAY, 4, 8, 32768),
     "nq_fq_devices": MapShape(HASH, 4, 4, 2048),
     "nq_connections": MapShape(ARRAY, 4, 16, 32768),
     "nq_noted_hold": MapShape(PERCPU_ARRAY, 4, 16, 1),
     "nq_blocks": MapShape(ARRAY, 4, 24, SLOTS * 4),
     "nq_tickets": MapShape(ARRAY, 4, 8, DOMAINS * 2 * 96),
+    "nq_pod_tickets": MapShape(ARRAY, 4, 8, SLOTS * 96),
     "nq_rule_sets": MapShape(HASH, 4, RULE_SET.size, SLOTS * 4),
     "nq_matches": MapShape(LPM_TRIE, MATCH_KEY.size, 8, 262144),
     "nq_owners": MapShape(HASH, 4, _OWNER_BYTES, SLOTS),
@@ -101,11 +103,13 @@ ADDED_MAPS: Final = frozenset(
         "nq_calendars",
         "nq_members",
         "nq_waiting",
+        "nq_bulk_ends",
         "nq_fq_devices",
         "nq_connections",
         "nq_noted_hold",
         "nq_blocks",
         "nq_tickets",
+        "nq_pod_tickets",
     }
 )
 """The maps that the first release of this layout lacks. Its pins are complete without them."""

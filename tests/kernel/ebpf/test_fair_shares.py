@@ -124,7 +124,10 @@ def test_a_pods_requests_are_not_dropped_beside_its_own_downloads(node):
 
 
 def test_a_connection_that_sends_both_ways_fills_the_egress_while_its_download_is_held(node):
-    """Holding its data would leave it a quarter of that for good. Its first burst is held, so it starts slowly."""
+    """Holding its data would leave it a quarter of that for good. Its first burst is held, so it starts slowly.
+
+    So can its download, whose ACKs wait behind the upload.
+    """
     expected = {Direction.TX: about(TOTAL_BPS, 0.1), Direction.RX: about(TOTAL_BPS / 4, 0.25)}
 
     def passed():
@@ -132,7 +135,7 @@ def test_a_connection_that_sends_both_ways_fills_the_egress_while_its_download_i
 
     downloads = node.sending(dict.fromkeys(CROWD[:3], 1), Direction.RX)
     with downloads, duplex_flow(node.rig.wire, node.rig.pod("service")):
-        assert_rates(passed, expected, settle_s=5, windows=1, window_s=3)
+        assert_rates(passed, expected, within_s=10, settle_s=3, windows=1, window_s=3)
 
 
 def test_requests_whose_acks_ride_on_the_responses_are_slowed_and_not_dropped(node):

@@ -33,6 +33,20 @@ def path(whole_path_object):
         yield datapath
 
 
+@pytest.fixture(scope="session")
+def virtual_time_object(tmp_path_factory):
+    return compiled("virtual_time.bpf.c", tmp_path_factory.mktemp("bpf"))
+
+
+@pytest.fixture
+def simulated_path(virtual_time_object):
+    """Programs for a `Simulation`, with unlimited pods of L1 in the first 60 slots."""
+    with Datapath.open(None, object_file=virtual_time_object) as datapath:
+        for number in range(FIRST_SLOT, FIRST_SLOT + 60):
+            datapath.set_slot(number, slot())
+        yield datapath
+
+
 @pytest.fixture
 def root():
     with private_bpffs() as folder:

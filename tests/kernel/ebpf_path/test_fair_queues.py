@@ -6,7 +6,6 @@ from dataclasses import replace
 import pytest
 
 from netqos.model.levels import Direction, Level, PerDirection
-from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import (
     CRITICAL_SLOT,
     DOWNLOADS_SLOT,
@@ -17,7 +16,7 @@ from netqos_ebpf.kernel.values import (
     Policy,
 )
 from netqos_ebpf.plan.objects import FQ_LIMIT
-from testbed.bpf.programs import G, M, bands, compiled, slot
+from testbed.bpf.programs import G, M, bands, slot
 from testbed.bpf.simulation import FRAME, GSO, Simulation
 
 TX, RX = Direction
@@ -27,17 +26,9 @@ MESSAGE = (15_140, 18_500)
 START_S, END_S = 2, 4
 
 
-@pytest.fixture(scope="module")
-def virtual_time_object(tmp_path_factory):
-    return compiled("virtual_time.bpf.c", tmp_path_factory.mktemp("bpf"))
-
-
 @pytest.fixture
-def path(virtual_time_object):
-    with Datapath.open(None, object_file=virtual_time_object) as datapath:
-        for number in (SERVICE, *PODS):
-            datapath.set_slot(number, slot())
-        yield datapath
+def path(simulated_path):
+    return simulated_path
 
 
 def set_total(path, direction, total_bps, mode):
@@ -346,6 +337,34 @@ def test_floods_of_a_whole_node_in_l2_leave_room_in_fq_for_a_busy_pod_in_l0(path
     node.run(0.08)
     assert most_waiting([service, *floods]) < FQ_LIMIT
     assert service.drops == 0
+
+
+@pytest.mark.parametrize("direction", Direction)
+@pytest.mark.parametrize("level", [Level.L1, Level.L2])
+def test_small_frames_that_wait_for_low_limits_leave_room_in_fq_for_another_pod(path, direction, level):
+    for number in PODS[:10]:
+        path.set_slot(number, slot(limit_bps=M))
+    path.set_slot(SERVICE, slot(level))
+    node = simulate(path, direction, G, mode=Mode.EDT)
+    for number in PODS[:10]:
+        node.messages(number, [100] * 100, 0.005)
+    # The pod's ingress has an fq of its own.
+    upload = node.window(SERVICE, 250 if direction is TX else 4000, 500, start_s=0.08)
+    node.run(0.11)
+    assert upload.sent
+    assert upload.drops == 0
+
+
+def test_a_pod_with_a_short_queue_needs_no_room_that_floods_have_taken(path):
+    for number in PODS:
+        path.set_slot(number, slot(limit_bps=M))
+    node = simulate(path, total_bps=G)
+    for number in PODS:
+        node.messages(number, [100] * 50, 0.005)
+    upload = node.window(SERVICE, 16, 15_000, start_s=0.04)
+    node.run(0.08)
+    assert len(upload.sent) > 256
+    assert upload.drops == 0
 
 
 def test_a_pod_without_gso_keeps_its_share_of_a_fast_link(path):

@@ -1,0 +1,44 @@
+"""How much a limit queues, whatever the total. The senders are simulated, on a virtual clock."""
+
+import pytest
+
+from netqos.model.levels import Direction, PerDirection
+from netqos_ebpf.kernel.values import Mode, Policy
+from testbed.bpf.programs import MS, G, M, slot
+from testbed.bpf.simulation import GSO
+from tests.kernel.ebpf_path.test_fair_queues import PODS, SERVICE, TX, simulate
+
+KEY_FRAME = [1200] * 150
+LIMITS = {
+    "limit": slot(limit_bps=50 * M),
+    "rule": slot(limit_bps=50 * M, parent=PODS[0]),
+    "packet rate": slot(packet_rate=PerDirection(tx=4000, rx=4000)),
+}
+
+
+@pytest.mark.parametrize("kind", LIMITS)
+@pytest.mark.parametrize("total_bps", [9800 * M, 24_500 * M, 98 * G])
+def test_a_videos_key_frames_lose_nothing_under_any_total(simulated_path, kind, total_bps):
+    simulated_path.set_slot(SERVICE, LIMITS[kind])
+    for direction in Direction:
+        node = simulate(simulated_path, direction, total_bps, mode=Mode.EDT)
+        video = node.messages(SERVICE, KEY_FRAME, 1)
+        node.run(1.5)
+        assert len(video.sent) == 2 * len(KEY_FRAME)
+
+
+def test_a_high_limit_queues_at_most_64_mib(simulated_path):
+    simulated_path.set_slot(SERVICE, slot(limit_bps=20 * G))
+    node = simulate(simulated_path, total_bps=98 * G)
+    flood = node.messages(SERVICE, [GSO] * 8, 100e-6)
+    node.run(0.1)
+    assert flood.delay_ms(100) / 1000 * 20 * G / 8 == pytest.approx(64 << 20, rel=0.02)
+
+
+def test_an_explicit_horizon_bounds_a_limits_queue_too(simulated_path):
+    simulated_path.set_slot(SERVICE, slot(limit_bps=G))
+    node = simulate(simulated_path, total_bps=10 * G)
+    simulated_path.set_policy(0, TX, Policy(mode=Mode.EDT, horizon_ns=6 * MS))
+    flood = node.messages(SERVICE, [GSO] * 100, 1)
+    node.run(0.1)
+    assert flood.delay_ms(100) == pytest.approx(6, abs=0.6)
