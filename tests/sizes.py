@@ -52,6 +52,14 @@ def _runs_by_default(item: pytest.Function) -> bool:
     return item.nodeid.startswith((*MAIN_PATHS.values(), *_CONTRACTS))
 
 
+def _suits_virtual_time(item: pytest.Function) -> bool:
+    """Check whether a test belongs to the stage `virtual-time`, in which an API server would hang."""
+    features = {feature for marker in item.iter_markers("kernel") for feature in marker.args}
+    if "apiserver_programs" in getattr(item, "fixturenames", ()) or item.get_closest_marker("real_clock"):
+        return False
+    return not features.isdisjoint({"fq", "fq_codel", "virtual-time"})
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[None]:
     for item in items:  # before `-m` selects
@@ -66,6 +74,8 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[Non
         )
         if (is_real or suite in _PROGRAM_FOLDERS) and not is_hypothesis_test(item.obj):
             item.add_marker("real_processes")
+        if _suits_virtual_time(item):
+            item.add_marker("virtual_time")
         if not is_real:
             continue
         if _runs_by_default(item):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from pathlib import Path
 
 import pytest
@@ -63,12 +63,18 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--list-lacking", type=Path, metavar="FILE", help="list the tests that need another kernel"
     )
+    parser.addoption("--list-selected", type=Path, metavar="FILE", help="list the selected tests")
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
     if path := session.config.getoption("list_lacking"):
-        lines = sorted(f"{item.nodeid}\n" for item in session.items if _needs_another_kernel(item))
-        path.write_text("".join(lines), encoding="utf-8")
+        _write_ids(path, filter(_needs_another_kernel, session.items))
+    if path := session.config.getoption("list_selected"):
+        _write_ids(path, session.items)
+
+
+def _write_ids(path: Path, items: Iterable[pytest.Item]) -> None:
+    path.write_text("".join(f"{item.nodeid}\n" for item in items), encoding="utf-8")
 
 
 def _needs_another_kernel(item: pytest.Item) -> bool:

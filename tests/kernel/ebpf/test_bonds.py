@@ -17,6 +17,7 @@ from netqos.testing.states import M
 from netqos_ebpf.backend import EbpfBackend
 from testbed.bpf.node import deliver
 from testbed.namespaces.tc_host import make_context
+from testbed.waiting import wait_until
 from tests.kernel.ebpf.shaped import node, pod, shaped
 
 pytestmark = pytest.mark.kernel("veth", "bpf", "fq", "bond", "tbf")
@@ -27,7 +28,14 @@ MEMBERS = {"up0a", "up0b"}
 @pytest.fixture
 def rig():
     with Rig(["batch"], network=NETWORKS["bond"]) as rig:
+        wait_until(lambda: has_carrier(rig.node) and has_carrier(rig.wire))
         yield rig
+
+
+def has_carrier(namespace):
+    """A bond checks its members' links only every 50 ms."""
+    links = namespace.run(["ip", "-details", "link"]).stdout
+    return "mii_status DOWN" not in links and "NO-CARRIER" not in links
 
 
 def qdiscs(rig):
