@@ -4,7 +4,7 @@
  * fq holds a number of packets, but the horizon bounds a time. At 10 Gbit/s, 20 ms are 380 GSO packets, or 250,000 of
  * 100 bytes. So a slot's waiting packets are counted in blocks, and each full block takes one of its fq's tickets until
  * its last packet has left. A slot cannot start another block without a ticket. Egress shares the uplink's tickets,
- * and each pod has its own for ingress, which waits on the pod's device.
+ * and each pod has its own for ingress, which waits on the pod's device. Forwarded ingress counts as one more pod.
  *
  * Each level has some tickets that the others cannot take, and a slot leaves some to the other slots of its level. For
  * example, 64 of the 96 are open to L1. One flood there gets 48, and ten get about 6 each. L2 still has 16.
@@ -23,8 +23,11 @@
 /* A slot may hold up to this many times the tickets that are still open to its level. */
 #define OWN_TICKETS_FACTOR 3
 
-/* A slot that was refused asks again in the next tick, which is about 0.1 ms. */
-#define RETRY_TICK_SHIFT 17
+/* A slot that was refused asks again after this time. */
+#define RETRY_TIME (MILLISECOND / 10)
+
+/* A block's ticks are about a microsecond, to fit 32 bits. */
+#define BLOCK_TICK_SHIFT 10
 
 #define UPLINK_TICKETS (DOMAINS * 2 * TICKETS)
 
@@ -104,21 +107,24 @@ VERIFIED_ONCE int take_ticket(__u32 point_index, __u32 slot, __s64 now, __s64 le
 VERIFIED_ONCE int crowds_fq(__u32 point_index, __u32 slot, __s64 now)
 {
 	struct block *block = element(&nq_blocks, index_of(slot, point_index & 1));
-	__u32 tick = now >> RETRY_TICK_SHIFT;
 
 	if (!block || ONCE(block->packets) < BLOCK_PACKETS)
 		return false;
-	if (ONCE(block->first_half_end) <= now) {
-		/* Forget the packets that have left. So a slot with a short queue needs no ticket, however fast it sends. */
-		ONCE(block->packets) = ONCE(block->end) > now ? BLOCK_PACKETS / 2 : 0;
-		ONCE(block->first_half_end) = ONCE(block->end);
-	} else if (ONCE(block->refused_tick) != tick && take_ticket(point_index, slot, now, ONCE(block->end))) {
-		ONCE(block->packets) = 0;
-	} else {
-		ONCE(block->refused_tick) = tick;
-		return true;
+	if (ONCE(block->end) > now) {
+		/* Forget a half that has left. So a slot with a short queue needs no ticket, however fast it sends. */
+		if ((__s32)(ONCE(block->first_half_end) - (now >> BLOCK_TICK_SHIFT)) < 0) {
+			ONCE(block->packets) = BLOCK_PACKETS / 2;
+			ONCE(block->first_half_end) = ONCE(block->end) >> BLOCK_TICK_SHIFT;
+			return false;
+		}
+		if (ONCE(block->retry_at) > now)
+			return true;
+		if (!take_ticket(point_index, slot, now, ONCE(block->end))) {
+			ONCE(block->retry_at) = now + RETRY_TIME;
+			return true;
+		}
 	}
-	ONCE(block->refused_tick) = 0; /* older programs read it as a part of `packets` */
+	ONCE(block->packets) = 0;
 	return false;
 }
 
@@ -132,5 +138,5 @@ static __always_inline void count_waiting(__u32 queue_index, __s64 leave)
 	__sync_fetch_and_add(&block->packets, 1);
 	raise_to(&block->end, leave);
 	if (ONCE(block->packets) <= BLOCK_PACKETS / 2)
-		raise_to(&block->first_half_end, leave);
+		ONCE(block->first_half_end) = ONCE(block->end) >> BLOCK_TICK_SHIFT;
 }

@@ -44,25 +44,11 @@ static __always_inline bool may_drop_early(const struct packet *packet)
 	return packet->bytes >= FULL_PACKET_BYTES && !packet->is_thin && !packet->is_within_minimum;
 }
 
-/* Return the least time between early drops of packets of this size, or 0 if the pod's backlog is not long.
- *
- * Only the level's own backlog and delay count, so the queue of a limit stays as long as it is.
- */
-VERIFIED_ONCE __s64 min_drop_gap(__u32 queue_id, __u32 slot, __s64 now, __u32 bytes, __u64 cost)
+/* Only the level's own backlog and delay count, so the queue of a limit stays as long as it is. */
+static __always_inline bool has_long_backlog(const struct member *member, __s64 served, __s64 now, __u64 cost)
 {
-	const struct fair_queue *queue = element(&nq_fair_queues, queue_id);
-	const struct member *member = member_of(queue_id, slot);
-	__s64 backlog, wait;
-	__u64 packet_spacing;
-
-	if (!queue || !member)
-		return 0;
-	backlog = ONCE(member->finish) - ONCE(queue->served);
-	wait = ONCE(member->departure) - now;
-	if (wait <= TARGET_WAIT || backlog <= time_of(TARGET_BYTES, cost))
-		return 0;
-	packet_spacing = time_of(bytes, cost) * wait / (__u64)backlog;
-	return max(MIN_DROP_GAP, MIN_DROP_GAP_PACKETS * packet_spacing);
+	return member && ONCE(member->departure) - now > TARGET_WAIT &&
+	       ONCE(member->finish) - served > time_of(TARGET_BYTES, cost);
 }
 
 /* Check whether to drop a packet early. `slot` is the one whose share of the level it uses. */
@@ -70,31 +56,34 @@ VERIFIED_ONCE int drops_early(__u32 queue_id, __u32 slot, __s64 now, __u32 bytes
 {
 	__u32 point_index = queue_id / LEVEL_QUEUES_PER_POINT;
 	const struct policy *policy = element(&nq_policies, point_index);
+	const struct fair_queue *fair_queue = element(&nq_fair_queues, queue_id);
 	struct queue *queue = element(&nq_queues, index_of(slot, point_index & 1));
 	struct point *point = element(&nq_points, point_index);
 	__u64 level = level_index(queue_id % LEVEL_QUEUES_PER_POINT), cost;
 	enum demand demand;
-	__s64 min_gap = 0;
+	__s64 time_at_share;
 
 	/* A user who sets the horizon has chosen when packets are dropped. */
-	if (!policy || !queue || !point || policy->explicit_horizon)
+	if (!policy || !fair_queue || !queue || !point || policy->explicit_horizon)
 		return false;
 	cost = ONCE(point->cost[level]);
-	demand = charge_demand(queue_id, slot, 0, time_of(MESSAGE_BYTES, cost));
+	time_at_share = (__u64)min(time_of(bytes, cost), MAX_DEBT) * slowdown(fair_queue, slot) >> FRACTION_SHIFT;
+
+	demand = lasting_demand(queue_id, slot, ONCE(fair_queue->served), time_of(MESSAGE_BYTES, cost));
 	if (demand == BURSTING)
 		note_burst(&point->levels[level], queue, slot, now);
-	if (demand == GREEDY) {
-		note_greed(&point->levels[level], queue, slot, now, time_of(bytes, cost));
-		if (yields_to_service(point, policy, level, now))
-			min_gap = min_drop_gap(queue_id, slot, now, bytes, cost);
-	}
-	if (!min_gap) {
+	if (demand == GREEDY)
+		note_greed(&point->levels[level], queue, slot, now, time_at_share);
+
+	/* The backlog stands only while every packet finds a reason to shorten it. */
+	if (demand != GREEDY || !yields_to_service(point, policy, level, now) ||
+	    !has_long_backlog(member_of(queue_id, slot), ONCE(fair_queue->served), now, cost)) {
 		ONCE(queue->drop_at) = now + STANDING_TIME;
 		ONCE(queue->drop_gap) = FIRST_DROP_GAP;
 	}
 	if (now < ONCE(queue->drop_at))
 		return false;
-	ONCE(queue->drop_at) = now + max(min_gap, ONCE(queue->drop_gap));
+	ONCE(queue->drop_at) = now + max(ONCE(queue->drop_gap), max(MIN_DROP_GAP, MIN_DROP_GAP_PACKETS * time_at_share));
 	ONCE(queue->drop_gap) >>= 1;
 	return true;
 }

@@ -32,7 +32,7 @@
  * waited. It advances at a pod's share of real time.
  *
  *   virtual   member->finish        where the pod's backlog ends
- *             member->light         the pod's budget for counting as light or bursting
+ *             member->light         the pod's budget for counting as light
  *   real      backlog->clock        when the whole backlog ends
  *             member->alone         when it would end without the other pods
  *             member->promised_end  when the pod's backlog would end at the shares that the pod had when it sent
@@ -140,16 +140,6 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
 	return queue;
 }
 
-/* Return how many times faster the queue is than a waiting member of weight 1, in fixed point: WHOLE stands for 1.
- *
- * That is about the number of waiting pods, as a recent average. It is at least the weight of the packet's own slot.
- */
-static __always_inline __u64 slowdown(const struct arrival *arrival, const struct fair_queue *queue)
-{
-	return max((__u64)FULL_SPEED * WHOLE / max(ONCE(queue->speed), FULL_SPEED / (2 * SLOTS)),
-		   weight_of(arrival->slot) * WHOLE);
-}
-
 /* Check whether a light pod's packet may skip although it has a long wait anyway, mostly for the pod's own rate limit.
  *
  * For example, that limit holds it for 3 ms, and the other pods' packets fill the next 30 ms. Skipping saves 27 ms. But
@@ -180,7 +170,7 @@ static __always_inline bool may_skip_despite_wait(const struct arrival *arrival,
 /* Check whether a light pod's packet skips the other pods' packets, and charge the budget of all light pods for it. */
 static __always_inline bool overtakes(const struct arrival *arrival, struct fair_queue *queue, __s64 message_time)
 {
-	__s64 part = slowdown(arrival, queue) >= CROWD * WHOLE ? 2 * ALL_LIGHT_PART : ALL_LIGHT_PART;
+	__s64 part = slowdown(queue, arrival->slot) >= CROWD * WHOLE ? 2 * ALL_LIGHT_PART : ALL_LIGHT_PART;
 	__s64 now = arrival->now, burst = (message_time + ALL_LIGHT_BURST) * part;
 
 	/* Skipping gains nothing if the backlog is the pod's own, or ends before the pod's earlier packets leave. */
@@ -200,7 +190,7 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 static __always_inline __s64 burst_turn(const struct arrival *arrival, struct fair_queue *queue)
 {
 	/* Should the pod turn greedy, its packets wait for this backlog. Behind a whole burst they would be dropped. */
-	__s64 max_backlog = ((__u64)arrival->horizon / BURST_DEBT_PART << FRACTION_SHIFT) / slowdown(arrival, queue);
+	__s64 max_backlog = ((__u64)arrival->horizon / BURST_DEBT_PART << FRACTION_SHIFT) / slowdown(queue, arrival->slot);
 
 	ONCE(arrival->member->finish) = min(ONCE(arrival->member->finish), ONCE(queue->served) + max_backlog);
 	raise_to(&queue->last_turn, arrival->now + arrival->fifo_wait + arrival->duration);
@@ -216,13 +206,14 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 	struct member *member = arrival->member;
 	__s64 message_time = time_of(MESSAGE_BYTES, cost), horizon = arrival->horizon;
 	__s64 pod_backlog, share_wait, room;
-	enum demand demand;
+	enum demand demand = GREEDY;
 
 	if (!queue)
 		return arrival->fifo_wait;
 
 	/* 1. Is the pod light, bursting or greedy? A bare ACK that gets here has spent its own budget. */
-	demand = packet->is_ack ? GREEDY : charge_demand(arrival->queue_id, arrival->slot, arrival->duration, message_time);
+	if (!packet->is_ack)
+		demand = charge_demand(arrival->queue_id, arrival->slot, arrival->duration, message_time);
 
 	/* 2. A light pod may skip a backlog of up to one and a half horizons. Packets that skipped a longer backlog
 	 * would queue outside the node, and delay every level.
@@ -237,7 +228,7 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 
 	/* 4. Any other packet finds its own pod's backlog ahead of it, which drains at the pod's share. */
 	pod_backlog = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
-	share_wait = (__u64)pod_backlog * slowdown(arrival, queue) >> FRACTION_SHIFT;
+	share_wait = (__u64)pod_backlog * slowdown(queue, arrival->slot) >> FRACTION_SHIFT;
 
 	/* 5. The room is what the whole backlog leaves of the horizon. A pod's backlog must fit that room, and its wait
 	 * plus its backlog must fit the horizon. So n greedy pods wait for n / (n + 1) of the horizon, and a flood
@@ -277,18 +268,23 @@ static __always_inline void add_to_member(const struct arrival *arrival, __s64 t
 	if (!queue)
 		return;
 
-	/* A thin packet has bypassed find_turn(), so charge the pod's budget for being light here. Otherwise only the
+	/* A thin packet has bypassed find_turn(), so charge the pod's demand here. Otherwise only the
 	 * rest of a busy pod's traffic would count, and the pod could look light.
 	 */
-	if (turn == TURN_THIN)
+	if (turn == TURN_THIN) {
+		__s64 *burst = burst_budget(arrival->queue_id, arrival->slot);
+
 		book(&member->light, ONCE(queue->served), with_unused_part(arrival->duration));
+		if (burst)
+			book(burst, ONCE(queue->served), with_unused_part(arrival->duration));
+	}
 	book(&member->finish, ONCE(queue->served), charge);
 
 	/* Update `promised_end`, which join() reads. Each packet moves it on by the time that the packet takes at the
 	 * pod's present share. If that share has grown, the whole backlog ends sooner, which min() picks up.
 	 */
 	pod_backlog = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
-	pod_slowdown = slowdown(arrival, queue);
+	pod_slowdown = slowdown(queue, arrival->slot);
 	ONCE(member->promised_end) =
 		min(max(ONCE(member->promised_end), arrival->now) + (charge * pod_slowdown >> FRACTION_SHIFT),
 		    arrival->now + (pod_backlog * pod_slowdown >> FRACTION_SHIFT));

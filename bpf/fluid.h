@@ -30,6 +30,16 @@ static __always_inline __u64 weight_of(__u32 slot)
 	return slot == SLOT_DOWNLOADS ? DOWNLOADS_WEIGHT : 1;
 }
 
+/* Return how many times faster the queue is than a waiting member of weight 1, in fixed point: WHOLE stands for 1.
+ *
+ * That is about the number of waiting pods, as a recent average. It is at least the weight of `slot`.
+ */
+static __always_inline __u64 slowdown(const struct fair_queue *queue, __u32 slot)
+{
+	return max((__u64)FULL_SPEED * WHOLE / max(ONCE(queue->speed), FULL_SPEED / (2 * SLOTS)),
+		   weight_of(slot) * WHOLE);
+}
+
 static __always_inline __u32 level_queue(__u32 point_index, __u32 level)
 {
 	return point_index * LEVEL_QUEUES_PER_POINT + level;

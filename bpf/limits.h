@@ -14,19 +14,24 @@
 /* A shorter wait for a pod's limit only spaces out its packets, and does not count as a hit. */
 #define MIN_LIMIT_WAIT MILLISECOND
 
-/* A limit's queue holds this time, up to this many bytes, like a level at that rate. */
+/* A limit's queue holds at least this time, or these bytes if they take less. layout.py has the same for a level. */
 #define LIMIT_HORIZON (40 * MILLISECOND)
-#define MAX_LIMIT_BYTES (64 << 20)
+#define LIMIT_QUEUE_BYTES (64 << 20)
+#define FRAME_BYTES 1514
 
-/* Return the horizon of a slot's limit and packet rate. The level's default shrinks on a fast link to bound its bytes,
- * which is no reason for a low limit to lose a burst.
+/* Return the horizon of a limit or a packet rate, at which a full frame takes `frame_time`. The level's default shrinks
+ * on a fast link to bound its bytes, which is no reason for a low limit to lose a burst.
  */
-static __always_inline __s64 horizon_of_limits(const struct policy *policy, const struct slot *slot)
+static __always_inline __s64 horizon_at(const struct policy *policy, __s64 frame_time)
 {
-	/* Time a KiB first, because all the bytes would overflow at a low limit. */
-	__s64 longest = slot->limit_cost ? time_of(1 << 10, slot->limit_cost) * (MAX_LIMIT_BYTES >> 10) : LIMIT_HORIZON;
+	__s64 own_horizon = min(LIMIT_HORIZON, LIMIT_QUEUE_BYTES / FRAME_BYTES * frame_time);
 
-	return policy->explicit_horizon ?: max(policy->horizon, min(LIMIT_HORIZON, longest));
+	return policy->explicit_horizon ?: max(policy->horizon, own_horizon);
+}
+
+static __always_inline __s64 horizon_of_limit(const struct policy *policy, const struct slot *slot)
+{
+	return horizon_at(policy, time_of(FRAME_BYTES, slot->limit_cost));
 }
 
 /* Return how long a limit delays the packet, or DROP. */
@@ -93,7 +98,7 @@ VERIFIED_ONCE __s64 rule_wait(__u32 point_index, PACKET_WORDS)
 
 	if (!policy || !rule || !queue)
 		return 0;
-	packet.horizon = horizon_of_limits(policy, rule) << packet.is_overloading;
+	packet.horizon = horizon_of_limit(policy, rule) << packet.is_overloading;
 	return limit_wait(&packet, rule, queue, false);
 }
 
@@ -133,11 +138,12 @@ VERIFIED_ONCE __s64 pod_wait(__u32 point_index, PACKET_WORDS)
 
 	if (!policy || !pod || !queue)
 		return 0;
-	packet.horizon = horizon_of_limits(policy, pod) << packet.is_overloading;
+	packet.horizon = horizon_of_limit(policy, pod) << packet.is_overloading;
 	wait = limit_wait(&packet, pod, queue, packet.slot != packet.pod && packet.is_within_minimum);
 	find_allowance(&allowance, pod, index, packet.segments);
 	if (!allowance.packet_time || wait == DROP)
 		return wait;
+	packet.horizon = horizon_at(policy, (__u64)allowance.packet_time / packet.segments) << packet.is_overloading;
 	packet_wait = ONCE(queue->packets) - packet.now;
 	return packet_wait > max(allowance.packet_horizon, packet.horizon) ? DROP : max(wait, packet_wait);
 }

@@ -32,7 +32,7 @@ static __always_inline void find_side(struct side *side, __u32 number, enum dire
 	if (!policy || !side->queue || !side->counters)
 		return;
 	/* Traffic through the uplink shares the clock, and would be shut out by a longer queue than its own. */
-	side->horizon = horizon_of_limits(policy, slot);
+	side->horizon = horizon_of_limit(policy, slot);
 	find_allowance(&allowance, slot, index_of(number, direction), 0);
 	side->burst = allowance.burst;
 	side->slot = slot;

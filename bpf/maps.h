@@ -275,9 +275,9 @@ struct noted_hold {
 /* A slot's latest packets that wait in fq. */
 struct block {
 	__u32 packets;
-	__u32 refused_tick;   /* when a full block was refused a ticket */
+	__u32 first_half_end; /* the latest departure of its first half, in ticks. Older programs take it for a full block */
 	__s64 end;            /* the latest departure */
-	__s64 first_half_end; /* that of the first half of its packets */
+	__s64 retry_at;       /* when a full block may ask for a ticket again */
 };
 
 /* The virtual queue of one slot in one direction. */
@@ -285,8 +285,9 @@ struct queue {
 	__s64 limit;      /* clock of the slot's limit */
 	__s64 last;       /* departure of the latest delayed packet */
 	__s64 hold;       /* ingress: the latest hold of the slot's connections */
-	__s64 drop_gap;   /* after the next early drop. Up to 0.4.0, these three held other short-lived times */
-	__s64 drop_at;    /* the next early drop, if its backlog stays long */
+	/* Older programs write times of their own to the next three, which the slot's next packets correct. */
+	__s64 drop_gap;     /* from the next early drop to the one after it */
+	__s64 drop_at;      /* the next early drop, if its backlog stays long */
 	__s64 service_from; /* from when its bursts count as those of a service */
 	__s64 small;       /* budgets */
 	__s64 level_acks;
@@ -354,10 +355,11 @@ MAP(nq_counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counters, SLOTS * 2, 0
 MAP(nq_shared, BPF_MAP_TYPE_ARRAY, __u32, struct shared_limit, SLOTS * 2, 0);
 MAP(nq_rule_ids, BPF_MAP_TYPE_ARRAY, __u32, __u32, SLOTS * 2, 0); /* 0: no rules */
 
-/* Only the programs use these. fluid.h has their indices. */
+/* Only the programs use these. fluid.h and demand.h have their indices. */
 MAP(nq_fair_queues, BPF_MAP_TYPE_ARRAY, __u32, struct fair_queue, LEVEL_QUEUES + SLOTS * 2, 0);
 MAP(nq_calendars, BPF_MAP_TYPE_ARRAY, __u32, struct calendar, LEVEL_QUEUES + SLOTS * 2, 0);
 MAP(nq_members, BPF_MAP_TYPE_ARRAY, __u32, struct member, (DOMAINS * 2 + 2) * SLOTS, 0);
+MAP(nq_bursts, BPF_MAP_TYPE_ARRAY, __u32, __s64, LEVEL_QUEUES * SLOTS, 0);
 
 /* Classification: an ifindex, an address or a cgroup id gives a slot. */
 MAP(nq_uplinks, BPF_MAP_TYPE_HASH, __u32, struct uplink, 64, 0);

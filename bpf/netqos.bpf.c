@@ -162,8 +162,8 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 	/* Cilium encrypts by redirecting from the uplink's egress hook, where the packet has been charged. */
 	if (!tunnel || !is_charged)
 		verdict = shape(skb, &packet, uplink->tx_domain, TX, true);
-	else if (!packet.is_ack)
-		restore_departure(skb, slot);
+	else
+		restore_departure(skb, slot, packet.is_ack);
 	if (verdict == PASS)
 		hold_reply(skb, slot, packet.is_ack, packet.min_wait && !packet.is_thin);
 	if (tunnel == TUNNEL_WIREGUARD)

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /* Recognise the levels that have a busy service: a pod that is bursting (demand.h) again and again, and hardly greedy.
+ * Kubernetes Services play no part in this.
  *
  * Only such a pod is worth the cost of early drops (early_drops.h). A long transfer is bursting too, while it starts and
  * after a loss. So each pod has a time, `service_from`, before which its bursts do not count.
  *
  * Example: a pod sends 1 MB ten times a second. Its first burst sets that time to a second later, and each burst from
- * then on marks its level for two seconds. Another pod starts an upload, and is greedy before its second is over. Its
+ * then on marks its level for ten seconds. Another pod starts an upload, and is greedy before its second is over. Its
  * packets then push the time up to ten seconds ahead.
  */
 #pragma once
@@ -15,27 +16,28 @@
 /* A pod's bursts count from this long after its first. That outlasts TCP's slow start over most paths. */
 #define SERVICE_DELAY SECOND
 
-/* A level has a service for this long after a burst that counts. */
-#define SERVICE_TIME (2 * SECOND)
-
 /* A pod's past bursts and greed matter for at most this time. */
 #define POD_MEMORY (10 * SECOND)
 
-/* A greedy packet postpones `service_from` by this multiple of its time. So a service's rare excess costs it little. */
-#define GREED_FACTOR 32
+/* A greedy packet postpones `service_from` by this multiple of its time at its pod's share. So a service's rare
+ * excess costs it little.
+ */
+#define GREED_FACTOR 8
 
 /* CUBIC keeps this much of its window after a loss. */
 #define CUBIC_PERCENT 70
 
-/* Note a packet of a bursting pod. */
+/* Note a packet of a bursting pod. The host does not count, or its replies to monitoring would mark every node. */
 static __always_inline void note_burst(struct level *level, struct queue *queue, __u32 slot, __s64 now)
 {
+	if (slot < SLOT_FIRST_POD)
+		return;
 	if (now > ONCE(queue->service_from) + POD_MEMORY)
 		ONCE(queue->service_from) = now + SERVICE_DELAY;
 	if (now < ONCE(queue->service_from))
 		return;
 	ONCE(queue->service_from) = now;
-	ONCE(level->has_service_until) = now + SERVICE_TIME;
+	ONCE(level->has_service_until) = now + POD_MEMORY;
 	ONCE(level->service_slot) = slot;
 }
 

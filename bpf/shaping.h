@@ -200,13 +200,15 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 }
 
 /* Give a packet that was just shaped its departure time again, which a redirect has cleared (__bpf_tx_skb()). */
-static __always_inline void restore_departure(struct __sk_buff *skb, __u16 number)
+static __always_inline void restore_departure(struct __sk_buff *skb, __u16 number, bool is_ack)
 {
 	struct queue *queue;
 
 	if (!resolve(&number, TX))
 		return;
 	queue = element(&nq_queues, index_of(number, TX));
-	if (queue)
+	if (is_ack)
+		postpone(skb, find_ack_predecessor(index_of(number, TX), bpf_get_hash_recalc(skb)));
+	else if (queue)
 		postpone(skb, ONCE(queue->last));
 }

@@ -156,8 +156,10 @@ static __always_inline __s64 *bulk_departure(__u32 queue_index, __u32 hash)
 VERIFIED_ONCE __s64 find_ack_predecessor(__u32 queue_index, __u32 hash)
 {
 	const __s64 *bulk_end = bulk_departure(queue_index, hash);
+	const struct queue *queue = element(&nq_queues, queue_index);
 
-	return bulk_end ? ONCE(*bulk_end) : 0;
+	/* A flow of another slot, with a far longer queue, can have the same entry. */
+	return bulk_end && queue ? min(ONCE(*bulk_end), ONCE(queue->last)) : 0;
 }
 
 /* Record the departure of a delayed packet that adds `bulk_bytes` to its slot's queue, and return 0. */

@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
     ids=str,
 )
 def test_a_service_with_large_messages_does_not_wait_behind_the_jobs_of_its_level(load):
-    result = measure(load, EBPF, seeds=1, requests=300)
+    result = measure(load, EBPF)
     for size, target_ms in LOADS[load].items():
         assert result.percentile_ms(size, 99) <= target_ms
     assert result.use_percent >= MIN_USE_PERCENT

@@ -3,7 +3,7 @@
 import pytest
 
 from netqos.model.levels import Direction, Level
-from netqos_ebpf.kernel.values import Mode, Policy
+from netqos_ebpf.kernel.values import HOST_SLOT, Mode, Policy
 from testbed.bpf.programs import MS, G, M, bands, slot
 from testbed.bpf.simulation import GSO
 from tests.kernel.ebpf_path.test_fair_queues import PODS, SERVICE, TX, share_limit, simulate
@@ -26,8 +26,8 @@ def drops_of_a_steady_window(node, packets=16):
     return job.drops
 
 
-def with_service(path):
-    node = simulate(path, total_bps=TOTAL_BPS)
+def with_service(path, direction=TX):
+    node = simulate(path, direction, TOTAL_BPS)
     node.messages(SERVICE, REPLY[:6], 0.05)
     return node
 
@@ -80,6 +80,36 @@ def test_neither_small_requests_nor_a_starting_transfer_cause_early_drops(path):
     assert drops_of_a_steady_window(node) == 0
 
 
+def test_the_hosts_bursts_cause_no_early_drops(path):
+    node = simulate(path, total_bps=TOTAL_BPS)
+    node.messages(HOST_SLOT, REPLY[:6], 0.05)
+    assert drops_of_a_steady_window(node) == 0
+
+
+def test_an_overloading_pod_keeps_its_long_queue(path):
+    path.set_slot(JOB, slot(is_overloading=True))
+    assert drops_of_a_steady_window(with_service(path, Direction.RX)) == 0
+
+
+def test_a_reply_every_few_seconds_keeps_the_queue_short(path):
+    """A reply takes 8.3 ms at this total. The job begins with 16 ms of backlog."""
+    node = simulate(path, total_bps=G)
+    node.window(JOB, 30, grows=True)
+    replies = node.messages(SERVICE, REPLY, 3, start_s=0.1)
+    node.run(6.2)
+    assert replies.delay_ms(100, start_s=6) < 12
+
+
+def test_a_pod_is_light_again_soon_after_a_transfer(path):
+    node = simulate(path, total_bps=G)
+    for number in PODS[:4]:
+        node.window(number, 11)
+    node.window(SERVICE, 8, end_s=2)
+    replies = node.messages(SERVICE, [32_000], 0.01, start_s=2.05)
+    node.run(2.2)
+    assert replies.delay_ms(100) < 1
+
+
 def test_an_explicit_horizon_alone_decides_on_drops(path):
     node = with_service(path)
     path.set_policy(
@@ -90,10 +120,11 @@ def test_an_explicit_horizon_alone_decides_on_drops(path):
 
 @pytest.mark.parametrize("is_shared", [False, True], ids=["limit", "shared limit"])
 def test_the_queue_of_a_limit_is_not_shortened(path, is_shared):
+    """The limit is above 7/8 of an equal share, so its pod counts as greedy."""
     if is_shared:
-        share_limit(path, 500 * M, [JOB])
+        share_limit(path, 900 * M, [JOB])
     else:
-        path.set_slot(JOB, slot(limit_bps=500 * M))
+        path.set_slot(JOB, slot(limit_bps=900 * M))
     node = with_service(path)
     node.window(OTHER, 16)
     assert drops_of_a_steady_window(node) == 0
