@@ -66,6 +66,7 @@ from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.rig.namespaces import reexec_in_user_namespace
 from testbed.environment import Unavailable
+from testbed.releases import has_commit
 
 BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "service": service,
@@ -234,11 +235,12 @@ def _parser() -> argparse.ArgumentParser:
         default=[],
         metavar="TEXT",
         help="run only the cases whose name contains TEXT, in which * matches anything (repeatable); "
-        f"for {', '.join(WITH_CASES)}",
+        f"for {', '.join(WITH_CASES)}. rack then chooses among more cases than it runs by default",
     )
     parser.add_argument(
         "--base",
         metavar="COMMIT",
+        type=_commit,
         help="a commit to run beside the working tree: its ebpf in rack and service, "
         "and its daemon in loop-cost (default there: 0.4.0)",
     )
@@ -257,6 +259,12 @@ def _parser() -> argparse.ArgumentParser:
 def _name(text: str) -> str:
     if text not in BENCHES and text != ALL:
         raise argparse.ArgumentTypeError(f"{text!r} is not one of {', '.join([*COMMANDS, ALL, *BENCHES])}")
+    return text
+
+
+def _commit(text: str) -> str:
+    if not has_commit(text):
+        raise argparse.ArgumentTypeError(f"{text!r} is no commit of this checkout; `git log` lists them")
     return text
 
 

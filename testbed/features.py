@@ -127,7 +127,10 @@ def find(feature: str) -> Finding:
     `tool:NAME` stands for a program on PATH, and `ebpf:COMMIT` for a release's programs.
     """
     if feature == "virtual-time":
-        return Finding(is_present=is_virtual_time(), reason="needs `./dev vm --virtual-time`")
+        return Finding(
+            is_present=is_virtual_time(),
+            reason="left to the stages in virtual time (`./dev vm --virtual-time`)",
+        )
     kind, _, name = feature.rpartition(":")
     if kind == "ebpf":
         return _find_released_programs(name)

@@ -10,15 +10,22 @@ from netqos.linux.ebpf.errors import VerifierRefused
 from testbed.bpf.verifier import processed_instructions
 from testbed.environment import ROOT, Unavailable
 
+_GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))
+
+
+def has_commit(commit: str) -> bool:
+    """Check whether a commit is in this checkout's history."""
+    command = [*_GIT, "cat-file", "-e", f"{commit}^{{commit}}"]
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
 
 def unpack(commit: str, folder: Path, *, whole: bool = False) -> dict[str, str]:
     """Unpack the released source into `folder`, and return the environment in which Python imports it.
 
     `whole` adds the rest of the repository, such as the benchmarks.
     """
-    git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
     paths = () if whole else ("agent", "plugins", "docs", "daemonset")
-    archive = subprocess.run([*git, "archive", commit, *paths], capture_output=True, check=False)
+    archive = subprocess.run([*_GIT, "archive", commit, *paths], capture_output=True, check=False)
     if archive.returncode:
         raise Unavailable(f"the released commit {commit} is not in this checkout's history")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:

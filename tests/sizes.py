@@ -55,7 +55,7 @@ def _runs_by_default(item: pytest.Function) -> bool:
 def _suits_virtual_time(item: pytest.Function) -> bool:
     """Check whether a test belongs to the stage `virtual-time`, in which an API server would hang."""
     features = {feature for marker in item.iter_markers("kernel") for feature in marker.args}
-    if "apiserver_programs" in getattr(item, "fixturenames", ()) or item.get_closest_marker("real_clock"):
+    if "apiserver_programs" in getattr(item, "fixturenames", ()) or item.get_closest_marker("needs_qemu"):
         return False
     return not features.isdisjoint({"fq", "fq_codel", "virtual-time"})
 

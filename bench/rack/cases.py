@@ -38,6 +38,7 @@ LOADS = {
     Load(RACK, Work.SENDS, Neighbour.NONE, percent=60): {SMALL_BYTES: 3, LARGE_BYTES: 16},
     Load(RACK, Work.RECEIVES, Neighbour.NONE, percent=60): {},
     Load(RACK, Work.SENDS, percent=1): {},
+    Load(RACK, Work.SENDS, is_new_service=True): {},
     Load(RACK, Work.SENDS, level=Level.L2): {},
     Load(CLOUD, Work.RECEIVES, level=Level.L2): {},
     Load(POLICED, Work.SENDS, level=Level.L2): {},

@@ -40,7 +40,7 @@ class Load:
     """A line, a service and its neighbour. `level` and `congestion` are the job's.
 
     The `services` pods together use `percent` of the line. With `has_small_packets`, no sender's GSO packets have more
-    than two segments, as if GRO hardly merged them.
+    than two segments, as if GRO hardly merged them. With `is_new_service`, the service starts with the first job.
     """
 
     line: Line
@@ -51,6 +51,7 @@ class Load:
     percent: int = 10
     services: int = 1
     has_small_packets: bool = False
+    is_new_service: bool = False
 
     @property
     def direction(self) -> Direction:
@@ -85,6 +86,8 @@ class Load:
             service += f" in {self.services} pods"
         if self.has_small_packets:
             service += " in small packets"
+        if self.is_new_service:
+            service += " from its start"
         job = self.neighbour.value
         if self.neighbour is not Neighbour.NONE:
             job += f" {self.congestion} {self.level.name}"

@@ -26,7 +26,7 @@ MIN_REQUESTS = 500
 """Of each size, over all seeds."""
 
 _ALONE_S = 1.2
-"""The service runs for this long before the first job starts."""
+"""The service runs for this long before the first job starts. ebpf needs a second to recognise a new service."""
 _WARM_UP_S = 0.5
 """Requests count from this long after a job's start."""
 _MIN_MEASURED_S = 1
@@ -56,7 +56,7 @@ class Result:
 
     @property
     def unfinished(self) -> int:
-        """The requests that count with their age."""
+        """The number of requests that never finished."""
         return sum(outcome.unfinished for outcome in self.outcomes)
 
 
@@ -66,8 +66,9 @@ def measure(load: Load, shaper: str, *, seeds: int = 3, requests: int = MIN_REQU
     rates_bps = []
     with _node(load, shaper) as rig:
         pods = [rig.pod(name) for name in _service_pods(load)]
-        with open_loop.serving(load.demand, pods, rig.wire, seed=seeds, seconds=_ALONE_S) as service:
-            service.result()
+        if not load.is_new_service:
+            with open_loop.serving(load.demand, pods, rig.wire, seed=seeds, seconds=_ALONE_S) as service:
+                service.result()
         for seed in range(seeds):
             seconds = _seconds_for(load, math.ceil(requests / seeds), seed)
             serving = open_loop.serving(

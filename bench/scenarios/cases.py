@@ -11,10 +11,11 @@ from pathlib import Path
 
 from bench.harness.figures import Figure, at_most
 from bench.harness.options import Options, say
-from bench.scenarios.drawing import draw, draw_on_line, with_own_service
+from bench.scenarios.drawing import draw, draw_on_line, with_own_service, without_shared_limit
 from bench.scenarios.judging import TOLERANCES, Check, Violation, judge, summary
 from bench.scenarios.model import Scenario
 from bench.scenarios.running import run
+from testbed.environment import is_virtual_time
 from testbed.features import find
 from testbed.namespaces.rack_lines import CLOUD, POLICED, RACK, RACK_1G, RACK_25G, Line
 from testbed.setups.daemon import M
@@ -37,7 +38,7 @@ class Case:
     """A backend and a seed. `--case 'tc 07'` selects one, and `--case 'tc [0-2]?'` the first thirty.
 
     A case that `is_fast` has a line of 10G, and a NIC with several queues. One on a data centre's `line` has a busy
-    service, and always runs in virtual time.
+    service, and always runs in virtual time: `--case 'ebpf on'`.
     """
 
     backend: str
@@ -66,7 +67,8 @@ def scenarios(options: Options) -> list[Figure]:
         )
     cases = [Case(backend, seed) for backend in backends for seed in range(_SEEDS[backend])]
     cases += [Case(backend, seed, is_fast=True) for backend in backends for seed in range(_FAST_SEEDS)]
-    if options.cases:  # they may need to build a kernel
+    # The cases on lines run only if named, because they may need to build a kernel.
+    if any("on" in pattern for pattern in options.cases):
         for backend, (line, seeds) in product(_SEEDS, _SEEDS_BY_LINE.items()):
             cases += [Case(backend, seed, line=line) for seed in seeds]
     chosen = options.chosen(cases)
@@ -121,6 +123,8 @@ def _draw(case: Case) -> Scenario:
         max_total_bps=200 * M if _is_emulated() else 1000 * M,
         fixed_total_bps=_FAST_TOTAL_BPS if case.is_fast else None,
     )
+    if is_virtual_time():
+        scenario = without_shared_limit(scenario)
     return with_own_service(scenario) if find("fq_codel").is_present else scenario
 
 

@@ -69,12 +69,9 @@ def draw(seed: int, *, max_total_bps: int = 1000 * M, fixed_total_bps: int | Non
 
 
 def draw_on_line(seed: int, line: Line) -> Scenario:
-    """Return a seed's transfers on a data centre's line, beside a busy service below half of its equal share.
-
-    There is no shared limit, whose API server cannot run in virtual time.
-    """
-    drawn = draw(seed, fixed_total_bps=total_for(line.rate_bps))
-    transfers = tuple(replace(transfer, is_under_shared_limit=False) for transfer in drawn.transfers)
+    """Return a seed's transfers on a data centre's line, beside a busy service below half of its equal share."""
+    drawn = without_shared_limit(draw(seed, fixed_total_bps=total_for(line.rate_bps)))
+    transfers = drawn.transfers
     scenario = Scenario(total_bps=drawn.total_bps, line=line, idle_pods=drawn.idle_pods, temporary=transfers)
     random = Random(seed)
     direction = random.choice(transfers).direction
@@ -82,6 +79,17 @@ def draw_on_line(seed: int, line: Line) -> Scenario:
     share_bps = fair_shares(replace(scenario, steady=(greedy,)), Phase.DURING, direction)[greedy.name]
     demand = Demand(direction=direction, rate_bps=round(share_bps * random.uniform(0.2, 0.45), -6))
     return replace(scenario, services=(BusyService(demand=demand, seed=seed),))
+
+
+def without_shared_limit(scenario: Scenario) -> Scenario:
+    """Remove the shared limit, whose API server cannot run in virtual time."""
+
+    def freed(transfers: tuple[Transfer, ...]) -> tuple[Transfer, ...]:
+        return tuple(replace(transfer, is_under_shared_limit=False) for transfer in transfers)
+
+    return replace(
+        scenario, shared_limit_bps=None, steady=freed(scenario.steady), temporary=freed(scenario.temporary)
+    )
 
 
 def with_own_service(scenario: Scenario) -> Scenario:

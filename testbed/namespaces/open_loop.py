@@ -131,6 +131,8 @@ def serving(
     try:
         os.read(connected_reader, 1)
         yield call
+        if call.has_ended:
+            call.result()  # raises the error of a load that ended early
     finally:
         os.close(connected_reader)
         call.kill()

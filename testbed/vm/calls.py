@@ -8,6 +8,7 @@ from __future__ import annotations
 import multiprocessing
 import os
 import pickle
+import signal
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -31,8 +32,15 @@ def in_virtual_time(functions: Sequence[Callable[[], T]]) -> Iterator[T]:
     kernel = uml_build.built()
     guest.compile_python()
     fitting_guests = psutil.virtual_memory().available // uml.MEMORY_BYTES
-    with multiprocessing.Pool(max(1, min(len(os.sched_getaffinity(0)), fitting_guests))) as pool:
+    guests = max(1, min(len(os.sched_getaffinity(0)), fitting_guests))
+    with multiprocessing.Pool(guests, initializer=_end_cleanly) as pool:
         yield from pool.imap(partial(_call, kernel), functions)
+
+
+def _end_cleanly() -> None:
+    """Leave Ctrl-C to the parent, and remove the guest and its folder when the parent ends this worker."""
+    signal.signal(signal.SIGINT, lambda *_: None)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 
 
 def _call(kernel: Path, function: Callable[[], T]) -> T:
@@ -40,7 +48,7 @@ def _call(kernel: Path, function: Callable[[], T]) -> T:
         folder = Path(name)
         (folder / "function").write_bytes(pickle.dumps(function))
         if uml.run_in(folder, kernel, [sys.executable, "-m", __name__], output=sys.stderr.buffer):
-            raise Unavailable("a measurement in virtual time failed; its error is above")
+            raise Unavailable(f"the error above ended {function!r} in virtual time")
         return pickle.loads((folder / "result").read_bytes())
 
 

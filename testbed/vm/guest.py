@@ -30,7 +30,9 @@ def compile_python() -> None:
 def job_for(command: Sequence[str]) -> str:
     """Return the shell line that runs a command in this process's folder and environment."""
     variables = [f"{name}={os.environ[name]}" for name in _PASSED_ON if name in os.environ]
-    return shlex.join(["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/tmp", "NO_COLOR=1", *variables, *command])
+    env = ["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/vm", "NO_COLOR=1", *variables]
+    # With the owner's group, a process without CAP_DAC_OVERRIDE can enter a home folder of mode 750.
+    return shlex.join(["/usr/bin/setpriv", f"--groups=0,{ROOT.stat().st_gid}", *env, *command])
 
 
 def pack(folder: Path, *, init: str, job: str, host_folder: Path, modules: Sequence[Path] = ()) -> None:

@@ -65,11 +65,20 @@ def _boot(kernel: Path, folder: Path) -> subprocess.Popen[bytes]:
         return subprocess.Popen(
             [*guest.DIES_WITH_PARENT, str(kernel), f"mem={MEMORY_BYTES}", *_KERNEL_OPTIONS.split()],
             cwd=folder,
+            env={**os.environ, "TMPDIR": str(_memory_folder(folder))},
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
             start_new_session=True,  # the kernel signals its whole process group when it ends
         )
+
+
+def _memory_folder(fallback: Path) -> Path:
+    """Return the folder for the file with the guest's memory. In a container, /dev/shm is small and `noexec`."""
+    shared_memory = Path("/dev/shm")
+    mount = os.statvfs(shared_memory)
+    has_room = mount.f_bavail * mount.f_frsize >= MEMORY_BYTES
+    return shared_memory if has_room and not mount.f_flag & os.ST_NOEXEC else fallback
 
 
 def _follow(process: subprocess.Popen[bytes], folder: Path, output: BinaryIO) -> None:

@@ -8,7 +8,9 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import os
+import platform
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -28,17 +30,22 @@ _ESSENTIAL_OPTIONS = ("UML_TIME_TRAVEL_SUPPORT", "DEBUG_INFO_BTF")
 
 
 def cached() -> Path | None:
-    """Return the kernel that was built from today's configuration, if any. Its name ends with its release."""
+    """Return the kernel that was built from this checkout's uml.config, if any. Its name ends with its release."""
     return next(_folder().glob("linux-*"), None)
 
 
 def built() -> Path:
-    """Name and return the cached kernel, after building it if needed. Raises `Unavailable` if that fails."""
+    """Return the kernel and print its name, after building it if needed. Raises `Unavailable` if that fails."""
+    if platform.machine() != "x86_64":
+        raise Unavailable(f"User-Mode Linux does not run on {platform.machine()}; use an amd64 machine")
     _folder().mkdir(parents=True, exist_ok=True)
     with (_folder() / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         kernel = cached() or _build()
     print(f"dev vm: {kernel.name}, in virtual time", file=sys.stderr)
+    if not kernel.name.startswith(f"linux-{KNOWN_SERIES}."):
+        untested = f"apt did not offer the tested series, {KNOWN_SERIES}; to ask again, delete {kernel}"
+        print(f"dev vm: {untested}", file=sys.stderr)
     return kernel
 
 
@@ -59,6 +66,8 @@ def _folder() -> Path:
 
 
 def _build() -> Path:
+    for killed_build in _folder().glob("tmp*"):
+        shutil.rmtree(killed_build)
     with tempfile.TemporaryDirectory(dir=_folder()) as scratch:
         source = _fetch_source(Path(scratch))
         _make(source, f"KCONFIG_ALLCONFIG={_CONFIG}", "allnoconfig")
@@ -72,8 +81,6 @@ def _build() -> Path:
 def _fetch_source(scratch: Path) -> Path:
     with all_suites() as apt_options:
         series = choose_series(run("apt-cache", *apt_options, "pkgnames", _SOURCE).split())
-        if series != KNOWN_SERIES:
-            print(f"dev vm: Debian no longer offers Linux {KNOWN_SERIES}, the tested series", file=sys.stderr)
         print(f"dev vm: building User-Mode Linux {series} once, in about 30 CPU minutes", file=sys.stderr)
         files = extract([_SOURCE + series], scratch, apt_options)
     run("tar", "--extract", f"--file={files}/usr/src/{_SOURCE}{series}.tar.xz", cwd=scratch)

@@ -130,7 +130,7 @@ def test_a_node_in_calicos_ebpf_mode_switches_and_keeps_its_connections(v030, re
 
 @pytest.mark.emulable
 @pytest.mark.kernel("bond", "fq")
-@pytest.mark.real_clock  # newer kernels refuse the programs of 0.3.0
+@pytest.mark.needs_qemu  # newer kernels refuse the programs of 0.3.0
 def test_fq_moves_from_a_bond_to_its_members_and_back(v030, require_kernel):
     require_kernel(V030.ebpf_feature)
 

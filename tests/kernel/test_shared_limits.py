@@ -213,7 +213,7 @@ def rule(action, value):
     ],
     ids=["burst", "minimum", "level"],
 )
-@pytest.mark.real_clock  # it writes rules
+@pytest.mark.needs_qemu  # in virtual time, the kernel does not refill the memory for the map of rules
 def test_nothing_that_a_pod_asks_for_lifts_the_limit(node, annotations):
     node.apply(annotations=annotations)
     with node.sending(CROWD[:2], is_download=False) as received:

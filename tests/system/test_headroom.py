@@ -119,7 +119,7 @@ def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath):
 
 @on_both
 @pytest.mark.kernel("bbr")
-@pytest.mark.real_clock  # in virtual time these windows outgrow the long queues: see the benchmarks' known misses
+@pytest.mark.needs_qemu  # in virtual time these windows outgrow the long queues: see the benchmarks' known misses
 def test_long_queues_drain_the_line_where_headroom_alone_cannot(datapath):
     """BBR remembers its highest rate for ten round trips. In the long queues these take up to 4 s."""
     with node(datapath) as daemon, downloading(daemon.rig, Job(128, "bbr")):

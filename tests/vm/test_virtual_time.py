@@ -1,5 +1,7 @@
 """The guest in virtual time, seen from its host. The stage `virtual-time` builds the kernel."""
 
+import platform
+import subprocess
 import sys
 from functools import partial
 
@@ -9,7 +11,11 @@ from testbed.environment import Unavailable, is_virtual_time
 from testbed.vm import uml, uml_build
 from testbed.vm.calls import in_virtual_time
 
-pytestmark = [pytest.mark.extended, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.timeout(3600),
+    pytest.mark.skipif(platform.machine() != "x86_64", reason="User-Mode Linux runs only on amd64"),
+]
 
 
 @pytest.fixture(scope="module")
@@ -22,6 +28,16 @@ def test_a_commands_output_and_exit_code_arrive_but_not_its_writes(kernel, tmp_p
     assert uml.run(kernel, ["sh", "-c", script]) == 7
     assert capfd.readouterr().out == "one\ntwo\n"
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_guest_boots_beside_the_dev_shm_of_a_container():
+    script = (
+        'mount -t tmpfs -o size=64m,noexec shm /dev/shm && exec "$0" -m testbed.vm --virtual-time echo booted'
+    )
+    assert (
+        subprocess.check_output(["unshare", "-rm", "sh", "-c", script, sys.executable], text=True)
+        == "booted\n"
+    )
 
 
 def test_a_busy_wait_is_ended(kernel, monkeypatch):

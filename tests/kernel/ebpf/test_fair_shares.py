@@ -126,7 +126,7 @@ def test_a_pods_requests_are_not_dropped_beside_its_own_downloads(node):
 def test_a_connection_that_sends_both_ways_fills_the_egress_while_its_download_is_held(node):
     """Holding its data would leave it a quarter of that for good. Its first burst is held, so it starts slowly.
 
-    So can its download, whose ACKs wait behind the upload.
+    Its download can start slowly too, because those ACKs wait behind the upload.
     """
     expected = {Direction.TX: about(TOTAL_BPS, 0.1), Direction.RX: about(TOTAL_BPS / 4, 0.25)}
 
