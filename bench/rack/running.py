@@ -29,7 +29,8 @@ _ALONE_S = 1.2
 """The service runs for this long before the first job starts. ebpf needs a second to recognise a new service."""
 _WARM_UP_S = 0.5
 """Requests count from this long after a job's start."""
-_MIN_MEASURED_S = 1
+_MIN_MEASURED_S = {Direction.TX: 1, Direction.RX: 2.2}
+"""The agent takes a download of under 2 s for a burst, and then keeps the whole ingress headroom."""
 _CAKE_OPTIONS = "rtt 5ms no-split-gso"
 """CAKE's defaults suit an internet line: they aim at a queue of 5 ms, and split every GSO packet."""
 
@@ -96,7 +97,7 @@ def _seconds_for(load: Load, requests: int, seed: int) -> float:
         if request.due_s >= _WARM_UP_S:
             missing[request.size] -= 1
         if max(missing.values()) <= 0:
-            return max(request.due_s, _WARM_UP_S + _MIN_MEASURED_S)
+            return max(request.due_s, _WARM_UP_S + _MIN_MEASURED_S[load.direction])
 
 
 @contextmanager
