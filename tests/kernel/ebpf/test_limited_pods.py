@@ -66,7 +66,7 @@ def acked_bytes_and_timeouts(connection):
 
 
 def test_a_connection_that_sends_both_ways_keeps_its_part_of_its_pods_limit():
-    """Its peer discards data that its own ACKs have overtaken by more than its small window, and sends a challenge ACK."""
+    """Its peer discards data that ACKs have overtaken by more than a window, and sends a challenge ACK."""
     with (
         node({"pod": Level.L1}, {"pod": LIMIT_BPS}) as rig,
         batch_job(UPLOADS, [rig.pod("pod")], rig.wire),

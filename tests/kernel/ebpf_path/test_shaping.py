@@ -310,3 +310,14 @@ def test_rules_in_their_pods_level_have_one_share_together(path, pod_level, queu
         send(path, number, wire_bytes=4000)
     admitted_s = path.level_counters(0, TX).l1.bytes * 8 / (10 * M)
     assert queued_s - 0.05 < admitted_s < queued_s + 0.05 + 2 * seconds_since(start_ns)
+
+
+@pytest.mark.parametrize("direction", Direction)
+def test_an_ack_stays_behind_the_full_packets_of_its_own_flow_only(path, direction):
+    path.set_policy(0, direction, Policy(mode=Mode.EDT, horizon_ns=SECOND))
+    path.set_slot(POD, slot(limit_bps=M))
+    upload = frame(protocol=TCP, payload=1400)
+    last_data = [send(path, data=upload, direction=direction, wire_bytes=60_000) for _ in range(3)][-1]
+    other_ack = frame(protocol=TCP, payload=0, ports=(3, 4))
+    assert send(path, data=BARE_ACK, direction=direction).tstamp == last_data.tstamp > 0
+    assert send(path, data=other_ack, direction=direction).tstamp == 0
