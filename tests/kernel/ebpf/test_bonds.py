@@ -59,7 +59,8 @@ def send_flows(rig):
 
 def busy_queues(rig):
     """Return the fq qdiscs that have sent at least an eighth of `send_flows`."""
-    return [qdisc["dev"] for qdisc in qdiscs(rig) if qdisc["kind"] == "fq" and qdisc["packets"] >= 8]
+    busy = [qdisc["dev"] for qdisc in qdiscs(rig) if qdisc["kind"] == "fq" and qdisc["packets"] >= 8]
+    return [device for device in busy if device != rig.pod("batch").link]  # the pod gets the ICMP errors
 
 
 def test_flows_spread_over_the_members_fq_and_a_limit_delays_them(rig):

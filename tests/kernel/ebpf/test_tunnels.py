@@ -13,6 +13,7 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing import states
 from netqos.testing.states import M
+from testbed.bpf.node import deliver
 from testbed.rates import GSO_BYTES, about, assert_rates, shares
 from testbed.waiting import wait_until
 from tests.kernel.ebpf.shaped import node, pod, shaped, towards_remote_pod
@@ -75,6 +76,7 @@ def test_limits_and_levels_hold_through_wireguard(direction):
         )
         desired = replace(desired, uplinks=(uplink,), tunnels=(tunnel_of(rig, "wireguard"),))
         remote = towards_remote_pod(rig)
+        deliver(rig.pod("web"), remote.wire, 1)  # waits for the handshake, which is repeated only after 5 s
         sources = {name: arriving(remote, name, direction, framing=framing) for name in rig.pods}
         with shaped(rig, desired) as backend, Traffic(remote) as traffic, Meter(rig.wire, sources) as meter:
             assert backend.plan.findings == ()
