@@ -29,7 +29,7 @@ enum demand {
 /* A pod that is not greedy leaves at least an eighth of an equal share unused. */
 #define UNUSED_PART 8
 
-/* Return the time that a pod's lead grows by if it sends this long. It is 8/7 of it, so that a pod which sends 7/8 of
+/* Return the time that a pod's budgets are charged for sending this long. It is 8/7 of it, so that a pod which sends 7/8 of
  * an equal share is charged the whole share.
  */
 static __always_inline __s64 with_unused_part(__u64 time)

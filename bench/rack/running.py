@@ -22,7 +22,7 @@ from testbed.namespaces.hop_line import network_for
 from testbed.namespaces.open_loop import Outcome
 from testbed.namespaces.rack_lines import add_rack_line
 
-MIN_REQUESTS = 500
+_MIN_REQUESTS = 500
 """Of each size, over all seeds."""
 
 _ALONE_S = 1.2
@@ -61,7 +61,7 @@ class Result:
         return sum(outcome.unfinished for outcome in self.outcomes)
 
 
-def measure(load: Load, shaper: str, *, seeds: int = 3, requests: int = MIN_REQUESTS) -> Result:
+def measure(load: Load, shaper: str, *, seeds: int = 3) -> Result:
     """Run the load on one node. Each seed has its own arrivals, and new connections for the service and the job."""
     outcomes = []
     rates_bps = []
@@ -71,7 +71,7 @@ def measure(load: Load, shaper: str, *, seeds: int = 3, requests: int = MIN_REQU
             with open_loop.serving(load.demand, pods, rig.wire, seed=seeds, seconds=_ALONE_S) as service:
                 service.result()
         for seed in range(seeds):
-            seconds = _seconds_for(load, math.ceil(requests / seeds), seed)
+            seconds = _seconds_for(load, math.ceil(_MIN_REQUESTS / seeds), seed)
             serving = open_loop.serving(
                 load.demand, pods, rig.wire, seed=seed, seconds=seconds, warm_up_s=_WARM_UP_S
             )

@@ -20,7 +20,7 @@ _ROOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 # With address randomization, QEMU would retranslate a program each time it starts.
 _KERNEL_OPTIONS = "console=ttyS0 quiet panic=-1 oops=panic mitigations=off norandmaps init_on_alloc=0"
 
-# QEMU counts at least a nanosecond for an instruction. So a fast guest gets a slow clock instead: its kernel is told
+# QEMU counts at least a nanosecond for an instruction. So a fast guest gets a slow clock instead: its kernel assumes
 # that the TSC runs at 4 GHz instead of 1, and the divisor of the APIC's timer is raised from 16 to 64 to match.
 _FAST_KERNEL_OPTIONS = "tsc_early_khz=4000000 tsc=reliable iomem=relaxed nohz=off"
 _SLOW_DOWN_TIMER = "busybox devmem 0xfee003e0 32 9"
