@@ -44,9 +44,8 @@ class Release:
         return needed("released source", lambda: unpack(self.commit, folder))
 
 
-RELEASES = tuple(
-    map(Release, ("cbf69af", "03da3cfd", "a445c34c", "e739aefa", "5c80f287", "c8efe12c", "e985fdaa"))
-)
+_COMMITS = ("cbf69af", "03da3cfd", "a445c34c", "e739aefa", "5c80f287", "c8efe12c", "e985fdaa", "9cf26383")
+RELEASES = tuple(map(Release, _COMMITS))
 """Oldest first. The controller, `kubectl netqos` and the ebpf backend came with the second."""
 
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
