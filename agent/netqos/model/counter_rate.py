@@ -1,0 +1,133 @@
+"""Turn the readings of a device's counter into a rate, however rarely its driver updates it.
+
+Many drivers copy their counters from the NIC on a timer. With a timer of 2 s, a steady 600 Mbit/s reads as 0 in one
+second and as 1200 in the next. So the rate of such a *slow* counter is measured between the moments at which it moved:
+
+    read at   1.95   2.00   ...   3.95   4.00   (seconds)
+    counter   0      150    ...   150    300    (MB)
+
+The moves are at most 2.05 s apart, which gives at least 585 Mbit/s. Further moves narrow the period down to 2 s.
+
+A counter that moves several times in quick succession has no such timer. It is *live* from then on, whatever pauses
+its traffic makes, and any two readings give its rate.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from itertools import pairwise
+from statistics import median_low
+from typing import Final, NamedTuple
+
+POLL_S: Final = 0.05
+"""How often to read a counter while it `may_be_slow`."""
+
+MAX_PERIOD_S: Final = 12.0
+"""A counter that stands still for longer has no traffic. The slowest known timer is 10 s."""
+
+_QUICK_S: Final = 0.4
+_QUICK_GAPS: Final = 3
+"""A live counter shows this many gaps below `_QUICK_S` in twice as many. `ethtool -S` can cause one on a slow one."""
+
+_MAX_UNCERTAINTY_S: Final = 0.3
+_MIN_BUSY_BYTES: Final = 20_000
+"""Smaller moves distort no rate that matters, and are not worth frequent readings."""
+
+_OVERDUE_PERIODS: Final = 1.1
+_KEPT_MOVES: Final = 16
+
+
+class Count(NamedTuple):
+    """One direction of a device's counters, or their increase."""
+
+    bytes: int
+    packets: int
+
+
+class Rate(NamedTuple):
+    """The mean rate of a time that lies between `start_s` and `end_s`."""
+
+    start_s: float
+    end_s: float
+    bps: float
+    packets_per_s: float
+
+
+class _Move(NamedTuple):
+    """An increase at some moment between two readings."""
+
+    earliest_s: float
+    latest_s: float
+    increase: Count
+
+
+class CounterRate:
+    """Follows one direction of one device. Follow a bond's members singly, because each has its own timer."""
+
+    def __init__(self) -> None:
+        """Start without a reading."""
+        self.is_live = False
+        self._count: Count | None = None
+        self._read_s = 0.0
+        self._busy_s = -math.inf
+        self._moves: deque[_Move] = deque(maxlen=_KEPT_MOVES)
+
+    def add(self, at_s: float, count: Count) -> None:
+        """Add a reading, taken at a monotonic time."""
+        last = self._count or count
+        increase = Count(count.bytes - last.bytes, count.packets - last.packets)
+        if increase.bytes < 0:  # the driver has reset the counter
+            self._moves.clear()
+        elif increase.bytes and not self.is_live:
+            self._moves.append(_Move(self._read_s, at_s, increase))
+            recent_gaps_s = self._longest_gaps_s()[-2 * _QUICK_GAPS :]
+            self.is_live = sum(gap_s < _QUICK_S for gap_s in recent_gaps_s) >= _QUICK_GAPS
+        if abs(increase.bytes) >= _MIN_BUSY_BYTES:
+            self._busy_s = at_s
+        self._count = count
+        self._read_s = at_s
+
+    @property
+    def may_be_slow(self) -> bool:
+        """Whether the difference of two readings could mislead: the counter has traffic and has not proved live."""
+        return not self.is_live and self._read_s - self._busy_s <= MAX_PERIOD_S
+
+    def between_moves(self) -> Rate | None:
+        """Return the rate between the last two moves, or a rate of 0 once the next is overdue.
+
+        The result is None for a live counter, and unless frequent readings have timed both moves.
+        """
+        if self.is_live or len(self._moves) < 2:
+            return None
+        previous = self._moves[-2]
+        last = self._moves[-1]
+        if self._read_s - last.latest_s > _OVERDUE_PERIODS * median_low(self._longest_gaps_s()):
+            return Rate(last.latest_s, self._read_s, bps=0, packets_per_s=0)
+        if any(move.latest_s - move.earliest_s > _MAX_UNCERTAINTY_S for move in (previous, last)):
+            return None
+        # A late timer or a pause in the traffic makes a gap longer than the period.
+        seconds = max(self._longest_period_s(), last.earliest_s - previous.latest_s)
+        return Rate(
+            previous.earliest_s,
+            last.latest_s,
+            bps=8 * last.increase.bytes / seconds,
+            packets_per_s=last.increase.packets / seconds,
+        )
+
+    def carried(self, counted: Count, seconds: float) -> Count | None:
+        """Return the traffic of the last `seconds`, in which the counter rose by `counted`; None if it is unknown."""
+        if not self.may_be_slow:
+            return counted
+        rate = self.between_moves()
+        if rate is None:
+            return None
+        return Count(round(rate.bps * seconds / 8), round(rate.packets_per_s * seconds))
+
+    def _longest_gaps_s(self) -> list[float]:
+        return [later.latest_s - earlier.earliest_s for earlier, later in pairwise(self._moves)]
+
+    def _longest_period_s(self) -> float:
+        """Return the longest period that fits the moves, so that an uncertain time lowers the rate."""
+        last, *earlier = reversed(self._moves)
+        return min((last.latest_s - move.earliest_s) / gaps for gaps, move in enumerate(earlier, start=1))
