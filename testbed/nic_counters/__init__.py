@@ -1,0 +1,1 @@
+"""The counters of real NICs, modelled on a veth."""

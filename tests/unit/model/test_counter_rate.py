@@ -1,0 +1,76 @@
+"""Rates from the counters of the modelled drivers."""
+
+import pytest
+
+from netqos.model.counter_rate import POLL_S, Count, CounterRate
+from testbed.nic_counters.drivers import BNXT, IAVF, IDPF, VETH
+
+BPS = 600e6
+slow_drivers = pytest.mark.parametrize("driver", [BNXT, IAVF, IDPF], ids=str)
+
+
+def polls(end_s):
+    return [0.013 + step * POLL_S for step in range(round(end_s / POLL_S))]
+
+
+def rates(driver, times, busy_s=lambda at_s: at_s):
+    """Return the rate at each reading, as a fraction of `BPS`. `busy_s` gives the time with traffic so far."""
+    counter = CounterRate()
+    result = {}
+    last_s = last_bytes = 0
+    for at_s in times:
+        size = round(busy_s(driver.updated_s(at_s)) * BPS / 8)
+        counter.add(at_s, Count(size, 0))
+        carried = counter.carried(Count(size - last_bytes, 0), at_s - last_s)
+        result[at_s] = carried and 8 * carried.bytes / (at_s - last_s) / BPS
+        last_s = at_s
+        last_bytes = size
+    return result
+
+
+def after(start_s, by_time):
+    return [rate for at_s, rate in by_time.items() if at_s > start_s]
+
+
+@slow_drivers
+def test_a_steady_rate_is_approached_from_below(driver):
+    measured = rates(driver, polls(20 * driver.period_s))
+    assert max(filter(None, measured.values())) <= 1.001
+    assert min(after(2.1 * driver.period_s, measured)) > 0.9
+    assert min(after(8 * driver.period_s, measured)) > 0.99
+
+
+@slow_drivers
+def test_one_move_gives_no_rate(driver):
+    assert set(after(driver.period_s, rates(driver, polls(1.9 * driver.period_s)))) == {None}
+
+
+@slow_drivers
+@pytest.mark.parametrize("periods", [5.01, 5.3, 5.99])
+def test_an_idle_link_shows_within_two_periods(driver, periods):
+    stop_s = periods * driver.period_s
+    measured = rates(driver, polls(10 * driver.period_s), lambda at_s: min(at_s, stop_s))
+    assert max(after(stop_s + 2 * driver.period_s, measured)) < 0.02
+
+
+@pytest.mark.parametrize("stall_s", [0.2, 0.7, 2.5])
+def test_a_stalled_reader_never_overestimates(stall_s):
+    measured = rates(BNXT, [at_s for at_s in polls(20) if not 5 < at_s < 5 + stall_s])
+    assert max(filter(None, measured.values())) <= 1.001
+    assert min(after(18, measured)) > 0.98
+
+
+def test_a_reset_is_no_traffic():
+    measured = rates(BNXT, polls(10), lambda at_s: at_s % 6)
+    assert all(0.9 < rate <= 1.001 for rate in filter(None, measured.values()))
+
+
+@pytest.mark.parametrize("period_s", [1.0, 2.0, 10.0])
+@pytest.mark.parametrize("burst_s", [0.07, 0.5])
+def test_periodic_bursts_on_a_live_counter_keep_their_height(period_s, burst_s):
+    def busy_s(at_s):
+        return at_s // period_s * burst_s + min(at_s % period_s, burst_s)
+
+    measured = after(4 * period_s, rates(VETH, polls(8 * period_s), busy_s))
+    assert min(measured) == 0
+    assert max(measured) == pytest.approx(1)
