@@ -47,21 +47,19 @@ static __always_inline __s64 side_wait(struct packet *packet, const struct side 
 }
 
 /* Count the packet where it waits or is dropped, and charge it unless either side dropped it. */
-static __always_inline void settle(const struct packet *packet, const struct side *side, __u32 segments, __s64 wait,
-				   bool is_dropped)
+static __always_inline void settle(const struct packet *packet, const struct side *side, __s64 wait, bool is_dropped)
 {
 	if (!side->slot || (is_dropped && wait != DROP))
 		return;
 	if (!is_dropped)
 		charge_limit(side->slot, side->queue, packet->bytes, packet->now - side->burst);
-	count(side->counters, packet->bytes, segments, wait);
+	count(side->counters, packet->bytes, packet->segments, wait);
 }
 
 /* Shape a packet from the slot `sender` to `packet->slot`, and return the verdict. It waits if an fq follows. */
 static __always_inline int shape_local(struct __sk_buff *skb, struct packet *packet, __u32 sender, bool can_stamp)
 {
 	struct side from = {}, to = {};
-	__u32 segments = skb->gso_segs ?: 1;
 	__s64 egress_wait, ingress_wait;
 	bool is_dropped;
 
@@ -73,8 +71,8 @@ static __always_inline int shape_local(struct __sk_buff *skb, struct packet *pac
 	egress_wait = side_wait(packet, &from);
 	ingress_wait = side_wait(packet, &to);
 	is_dropped = egress_wait == DROP || ingress_wait == DROP;
-	settle(packet, &from, segments, egress_wait, is_dropped);
-	settle(packet, &to, segments, ingress_wait, is_dropped);
+	settle(packet, &from, egress_wait, is_dropped);
+	settle(packet, &to, ingress_wait, is_dropped);
 	if (is_dropped)
 		return TC_ACT_SHOT;
 	if (can_stamp && (egress_wait || ingress_wait))

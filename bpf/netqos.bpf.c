@@ -72,8 +72,9 @@ static __always_inline int shape_forwarded(struct __sk_buff *skb)
 	parse_inner(skb, &headers);
 	if (headers.protocol != IPPROTO_TCP)
 		return PASS;
+	packet.header_bytes = uplink->header_bytes;
 	/* Leave out the headers of an overlay that the packet has just entered. */
-	packet.bytes = skb->wire_len - (skb->gso_segs ?: 1) * (headers.network_offset - ETH_HLEN);
+	packet.bytes = skb->wire_len - count_segments(skb, packet.header_bytes) * (headers.network_offset - ETH_HLEN);
 	packet.is_ack = headers.is_ack;
 	return shape(skb, &packet, tag - SLOT_FROM_WIRE, RX, true);
 }
@@ -147,13 +148,14 @@ static __always_inline int to_wire(struct __sk_buff *skb)
 		return PASS;
 	packet.slot = slot = tag % SLOTS;
 	packet.is_ack = tag & TAG_ACK;
+	packet.header_bytes = uplink->header_bytes;
 	if (tunnel == TUNNEL_PROCESS && slot < SLOT_FIRST_POD) {
 		if (slot == SLOT_DOWNLOADS)
 			postpone(skb, slot_hold(slot));
 		return PASS;
 	}
 	if (tunnel) { /* count the frame as the pod sent it */
-		__u32 segments = skb->gso_segs ?: 1;
+		__u32 segments = count_segments(skb, packet.header_bytes);
 
 		packet.bytes += segments * (ETH_HLEN - uplink->header_bytes);
 		packet.added_bytes = segments * (WIREGUARD_BYTES - ETH_HLEN);
@@ -264,10 +266,10 @@ static __always_inline int to_sibling(struct __sk_buff *skb)
 	return shape_without_device(skb, &headers, receiver->slot % SLOTS, skb->wire_len, tag - SLOT_FROM_WIRE);
 }
 
-/* Shape a packet that reaches a pod from within the node. */
-VERIFIED_ONCE int between_pods(struct __sk_buff *skb, __u32 tag, __u32 is_inside_pod)
+/* Shape a packet that reaches a pod from within the node. Counting its segments here would exceed the stack. */
+VERIFIED_ONCE int between_pods(struct __sk_buff *skb, __u32 tag, __u32 is_inside_pod, __u32 segments)
 {
-	struct packet packet = { .bytes = skb->wire_len, .is_ack = tag & TAG_ACK };
+	struct packet packet = { .bytes = skb->wire_len, .segments = segments, .is_ack = tag & TAG_ACK };
 	__u32 sender = tag % SLOTS;
 	struct headers headers;
 
@@ -307,7 +309,9 @@ static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
 	if (!is_from_wire(tag)) {
 		bool is_from_host = is_inside_pod ? !tag : !ONCE(skb->ingress_ifindex);
 
-		return is_from_host || tag == SLOT_CHARGED ? PASS : between_pods(skb, tag, is_inside_pod);
+		if (is_from_host || tag == SLOT_CHARGED)
+			return PASS;
+		return between_pods(skb, tag, is_inside_pod, count_segments(skb, ETH_HLEN));
 	}
 	set_tag(skb, SLOT_NONE); /* so that a second hook on the path does not charge the packet again */
 

@@ -27,7 +27,7 @@ struct packet {
 	bool may_overtake; /* it need not leave after its slot's earlier packets */
 	bool must_wait;    /* ingress whose ACKs cannot be held, so that MODE_HOLD works like MODE_EDT */
 	bool skips_level;
-	__u8 header_bytes; /* ingress: of the link layer */
+	__u8 header_bytes; /* of the link layer */
 };
 
 #define MAX_MIN_WAIT 0xffffffffLL

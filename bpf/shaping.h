@@ -11,6 +11,7 @@
 #include "lending.h"
 #include "levels.h"
 #include "limits.h"
+#include "segments.h"
 #include "shared_limits.h"
 #include "thin.h"
 
@@ -173,7 +174,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	const struct slot *slot = resolve(&packet->slot, direction);
 	struct queue *queue = element(&nq_queues, index_of(packet->slot, direction));
 	struct counters *counters = element(&nq_counters, index_of(packet->slot, direction));
-	__u32 segments = skb->gso_segs ?: 1;
+	__u32 segments = count_segments(skb, packet->header_bytes);
 	__s64 wait = 0, order_wait = 0;
 	__u64 level, mode;
 
