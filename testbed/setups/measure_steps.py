@@ -6,14 +6,14 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 from typing import Any, NamedTuple
 
 from netqos.cli.kubectl.commands.measure import schedule, traffic, uplinks
 from netqos.cli.kubectl.commands.measure.results import direction_result
-from netqos.cli.kubectl.commands.measure.run import Readings
+from netqos.cli.kubectl.commands.measure.run import START_DELAY_S, Readings
 from netqos.model.levels import Direction
 from netqos.rig.namespaces import Namespace
 from netqos.rig.networks import Network
@@ -21,11 +21,13 @@ from netqos.rig.node import Rig
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.rack_lines import POLICED, RACK, Line, add_rack_line
+from testbed.nic_counters.drivers import HOOK, VETH, Driver, counting_like
 from testbed.setups.daemon import M
 
 _PORT = "9471"
 _PYTHON = ("env", f"{traffic.TOKEN_VARIABLE}=token", sys.executable, "-I")
 _PROGRAMS = 6
+_NODE = "worker-1"
 _PEERS = ("first", "second")
 STEPS = schedule.plan(_PEERS)
 _OBSERVING = {
@@ -58,7 +60,7 @@ class Case(NamedTuple):
         return (f"{self.line_bps // M}M" if self.line_bps else "no line") + (", busy" if self.is_busy else "")
 
 
-def measured(case: Case) -> dict[Direction, dict[str, Any]]:
+def measured(case: Case, driver: Driver = VETH) -> dict[Direction, dict[str, Any]]:
     """Return the command's result for each direction."""
     with (
         Rig(("load", "service", "other"), network=Network(hop=bool(case.line_bps))) as rig,
@@ -68,7 +70,7 @@ def measured(case: Case) -> dict[Direction, dict[str, Any]]:
             add_line(rig, case.line_bps)
         for is_upload in (False, True) if case.is_busy else ():
             stack.enter_context(batch_job(Job(8, is_upload=is_upload), [rig.pod("other")], rig.wire))
-        readings = run_steps(rig, STEPS)
+        readings = run_steps(rig, STEPS, driver)
     return results_of(readings)
 
 
@@ -85,13 +87,18 @@ def behind(line: Line) -> Iterator[Rig]:
         yield rig
 
 
-def run_steps(rig: Rig, steps: Sequence[schedule.Step] = STEPS) -> Readings:
+def run_steps(rig: Rig, steps: Sequence[schedule.Step] = STEPS, driver: Driver = VETH) -> Readings:
     """Run the load between the pod `load` and the wire, and the requests from the pod `service` if there is one.
 
-    The readings are those of a node that observes.
+    The readings are those of a node that observes, and whose uplink counts like `driver`.
     """
-    with _serving(rig.pod("load")), _serving(rig.wire), ThreadPoolExecutor(_PROGRAMS) as pool:
-        return _follow(rig, steps, pool)
+    with (
+        counting_like(driver, rig) as env,
+        _serving(rig.pod("load")),
+        _serving(rig.wire),
+        ThreadPoolExecutor(_PROGRAMS) as pool,
+    ):
+        return _follow(rig, steps, pool, env)
 
 
 @contextlib.contextmanager
@@ -103,16 +110,21 @@ def _serving(namespace: Namespace) -> Iterator[None]:
             server.kill()
 
 
-def _follow(rig: Rig, steps: Sequence[schedule.Step], pool: ThreadPoolExecutor) -> Readings:
+def _follow(
+    rig: Rig, steps: Sequence[schedule.Step], pool: ThreadPoolExecutor, env: Mapping[str, str]
+) -> Readings:
     pod = rig.pod("load")
     receivers = {Direction.TX: rig.wire.address, Direction.RX: pod.address}
     pod.run(
         [*_PYTHON, traffic.__file__, "clocks", _PORT, *receivers.values()], timeout_s=60
     )  # waits for the servers
-    zero_s = time.monotonic() + 1
+    zero_s = time.monotonic() + START_DELAY_S
 
     def run(namespace: Namespace, *arguments: str) -> Any:
-        return json.loads(namespace.run([*_PYTHON, *arguments], timeout_s=60).stdout)["result"]
+        variables = [f"{name}={value}" for name, value in env.items()]
+        return json.loads(namespace.run(["env", *variables, *_PYTHON, *arguments], timeout_s=60).stdout)[
+            "result"
+        ]
 
     def start(namespace: Namespace, role: str, *arguments: str) -> Future[Any]:
         return pool.submit(run, namespace, traffic.__file__, role, _PORT, *arguments)
@@ -126,7 +138,9 @@ def _follow(rig: Rig, steps: Sequence[schedule.Step], pool: ThreadPoolExecutor) 
     def large_plan(direction: Direction) -> str:
         servers = dict.fromkeys(_PEERS, rig.wire.address)
         by_peer = dict.fromkeys(_PEERS, receivers[direction])
-        return json.dumps(schedule.plan_large(steps, direction, zero_s, servers=servers, receivers=by_peer))
+        return json.dumps(
+            schedule.plan_large(steps, direction, zero_s, servers=servers, receivers=by_peer, total_bps=None)
+        )
 
     sent = start(pod, "load", phases(Direction.TX))
     received = start(rig.wire, "load", phases(Direction.RX))
@@ -135,18 +149,16 @@ def _follow(rig: Rig, steps: Sequence[schedule.Step], pool: ThreadPoolExecutor) 
     if service := rig.pods.get("service"):
         small = dict.fromkeys(_PEERS, start(service, "requests", rig.wire.address, phases(Direction.TX)))
         large = {direction: start(service, "large", large_plan(direction)) for direction in Direction}
-    times = [time_s for step in steps for time_s in step.phase(zero_s)[1:3]]
-    counters = run(rig.node, uplinks.__file__, json.dumps(times), rig.uplink)
+    counters = run(rig.node, str(HOOK), uplinks.__file__, str(zero_s), str(steps[-1].end_s), rig.uplink)
     return Readings(
-        node="node",
+        node=_NODE,
         steps=steps,
-        loads={"node": sent.result(), "wire": received.result()},
-        requests_s={peer: timed.result() for peer, timed in small.items()},
+        loads={_NODE: sent.result(), "wire": received.result()},
+        requests={peer: timed.result() for peer, timed in small.items()},
         large_requests={direction: timed.result() for direction, timed in large.items()},
-        uplinks=list(zip(counters[::2], counters[1::2], strict=True)),
+        uplinks=counters,
         before=_OBSERVING,
         after=_OBSERVING,
         load_pod=_NO_LIMITS,
         headroom_bps=0,
-        mtus=counters[0]["mtus"],
     )

@@ -9,6 +9,8 @@ import pytest
 
 from netqos.cli.kubectl.commands.measure import traffic
 from netqos.cli.kubectl.commands.measure.advice import advise
+from netqos.cli.kubectl.commands.measure.counters import counted_rates
+from netqos.cli.kubectl.commands.measure.run import START_DELAY_S
 from netqos.model.levels import Direction
 from testbed.namespaces.rack_lines import POLICED
 from testbed.setups.measure_steps import (
@@ -26,6 +28,7 @@ pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
 M = 10**6
 POLICED_100M = replace(POLICED, rate_bps=100 * M, buffer_bytes=200_000)
 STALL_S = 0.5
+HANG_S = 3
 
 
 def advice(readings):
@@ -58,7 +61,7 @@ def test_the_result_leads_with_the_losses_that_a_small_request_does_not_show(lin
 def test_the_request_stays_beside_a_load_that_leaves_room(line):
     with behind(line) as rig:
         hold_load(rig, 40 * M)
-        assert "request stays at" in advice(run_steps(rig))["summary"]
+        assert "kB stays at" in advice(run_steps(rig))["summary"]
 
 
 def stall_servers(after_s):
@@ -78,13 +81,32 @@ def test_one_stall_of_a_cpu_does_not_decide():
     *_, together = (step for step in STEPS if step.direction is Direction.TX)
     with behind(SMALL_QUEUE) as rig, ThreadPoolExecutor() as pool:
         hold_load(rig, 40 * M)
-        stall = pool.submit(stall_servers, together.end_s - 1)
+        stall = pool.submit(stall_servers, START_DELAY_S + together.end_s - 2)
         readings = run_steps(rig)
         stall.result()
     loaded, _idle = readings.large_requests[Direction.TX]["timings"]
-    are_delayed = [done_s - sent_s > STALL_S / 10 for sent_s, done_s in loaded]
+    are_delayed = [traffic.Timing(*fields).seconds > STALL_S / 10 for fields in loaded]
     assert sum(are_delayed) > 0.05 * len(are_delayed)
-    assert "request stays at" in advice(readings)["summary"]
+    assert "kB stays at" in advice(readings)["summary"]
+
+
+def drop_large_packets(pod, after_s):
+    time.sleep(after_s)
+    chain = "chain out { type filter hook output priority 0; meta length > 1000 drop; }"
+    pod.run(["nft", "-f", "-"], text=f"table inet hang {{ {chain}; }}")
+    time.sleep(HANG_S)
+    pod.run(["nft", "delete", "table", "inet", "hang"])
+
+
+def test_a_hang_of_only_the_large_requests_decides():
+    *_, together = (step for step in STEPS if step.direction is Direction.TX)
+    with behind(SMALL_QUEUE) as rig, ThreadPoolExecutor() as pool:
+        hold_load(rig, 40 * M)
+        hang = pool.submit(drop_large_packets, rig.pod("service"), START_DELAY_S + together.end_s - HANG_S)
+        readings = run_steps(rig)
+        hang.result()
+    assert results_of(readings)[Direction.TX]["large_request_loaded_s"]["p95"] > HANG_S / 2
+    assert "kB takes" in advice(readings)["summary"]
 
 
 def test_the_total_behind_a_policer_is_its_rate_and_not_its_burst():
@@ -96,7 +118,7 @@ def test_the_total_behind_a_policer_is_its_rate_and_not_its_burst():
 def test_the_requests_are_light_on_a_slow_line_that_allows_bursts():
     with behind(SLOW_POLICED) as rig:
         readings = run_steps(rig)
-    first, last = readings.uplinks[-1]  # the last step has only the requests, at their pace under load
     for direction in Direction:
-        sent_bytes = last[direction.value][rig.uplink][0] - first[direction.value][rig.uplink][0]
-        assert 0.02 < 8 * sent_bytes / STEPS[-1].seconds / SLOW_POLICED.rate_bps < 0.06
+        # The last step has only the requests, at their pace under load.
+        *_, last = counted_rates(readings.uplinks, STEPS, direction)
+        assert 0.02 < last.bps / SLOW_POLICED.rate_bps < 0.06

@@ -88,7 +88,7 @@ def test_measure_finds_the_shared_limit_in_the_agents_record(make_node):
     assert (result["limited_by"], "shared limit of 20M held" in result["reason"]) == ("pod-limit", True), (
         result
     )
-    assert readings.uplinks[0][0]["drivers"] == ["veth"]
+    assert readings.uplinks["drivers"] == ["veth"]
 
 
 def test_observe_mode_lists_a_namespace_whose_pods_are_above_the_limit_together(make_node):

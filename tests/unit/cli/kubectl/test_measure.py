@@ -48,32 +48,30 @@ def readings(
     drivers=("veth",),
     unread_steps=(),
     late_s=0,
+    stall=None,
     **rest,
 ):
     """Rates are Mbit/s: of the load with all peers and with each alone, and of the uplink with all.
 
     A time of None is a phase without requests. The uplink's counters were read only after the `unread_steps`.
-    `large_ms` has each connection's large requests under load, a second apart.
+    `large_ms` has each connection's large requests under load, a second apart. `stall` is one more small request.
     """
     steps = schedule.plan(["a", "b"][: len(alone) or 1])
     rates = [0, *[*alone, own] * 2, 0]
     idle = [CALM | {"rate_bps": 0}] * len(steps)
 
-    def pair(rate):
-        counted = {"eth0": [max(0, rate) * M // 2, max(0, rate) * M // 2 // 1514]}
-        return [
-            {"at_s": at_s, "due_s": due_s, "tx": counters, "rx": counters, "drivers": drivers}
-            for due_s, at_s, counters in ((0, 0, {"eth0": [0, 0]}), (4, 4 + late_s, counted))
-        ]
-
     def samples(milliseconds):
-        return [] if milliseconds is None else [milliseconds / 1000]
+        return [] if milliseconds is None else [(0, milliseconds / 1000)] * 50
 
-    uplinks = [
-        pair(rate + (uplink - own if others is None else others(rate))) for rate in rates[: len(steps)]
-    ]
-    for number in unread_steps:
-        uplinks[number][0] = uplinks[number][1]
+    counted = [(at_s / 10, 50 + at_s, 1) for at_s in range(-10, 0)]  # these show that the counter is live
+    for number, step in enumerate(steps):
+        phase = step.phase(0)
+        rate = rates[number] + (uplink - own if others is None else others(rates[number]))
+        _, before, _ = counted[-1]
+        after = before + int(max(0, rate) * M * step.seconds / 8)
+        if number not in unread_steps:
+            counted.append((phase.from_s, before, before // 1514))
+        counted.append((phase.until_s + late_s, after, after // 1514))
     limits = {"bps": None, "source": "default", "packet_rate_enforced": False} | (limit or {})
     large = [(sent_s, sent_s + time_ms / 1000) for times in large_ms for sent_s, time_ms in enumerate(times)]
     return Readings(
@@ -84,18 +82,18 @@ def readings(
             "a": idle,
             "b": idle,
         },
-        requests_s={
-            "a": [samples(idle_ms), *[samples(loaded_ms)] * len(steps)],
-            "b": [[0.001, 0.002, 0.009]] * len(steps),
+        requests={
+            "a": [samples(idle_ms), *[samples(loaded_ms) + ([stall] if stall else [])] * len(steps)],
+            "b": [[(0, 0.001), (0, 0.002), (0, 0.009)]] * len(steps),
         },
         large_requests={
-            direction: {"bytes": large_bytes, "timings": [large, [(0, 0.001)]]} for direction in Direction
+            direction: {"peer": "a", "bytes": large_bytes, "timings": [large, samples(idle_ms and 1)]}
+            for direction in Direction
         },
-        uplinks=uplinks,
+        uplinks={"drivers": drivers, "nics": {"eth0": {"mtu": 1500, "tx": counted, "rx": counted}}},
         before=node or status(),
         after=node or status(),
         load_pod={"limits": {"egress": limits, "ingress": limits}},
-        mtus={f"eth{number}": 1500 for number in range(len(drivers))},
         **{"headroom_bps": 0} | rest,
     )
 
@@ -306,16 +304,51 @@ def test_a_phase_without_requests_is_named_and_gives_no_verdict(idle_ms, loaded_
     [
         (0.3, [5] * 18 + [240] * 2, "request of 32 kB takes 240 ms instead of 1 ms (p95),"),
         (50, [5] * 18 + [240] * 2, "request of 32 kB takes 240 ms"),
-        (50, [20] * 20, "request takes 50 ms instead of 0.3 ms,"),
-        (0.3, [5] * 5 + [900], "request stays at 0.3 ms"),
+        (50, [20] * 20, "request of 32 kB takes 20 ms instead of 1 ms (p95),"),
+        (11, [12] * 20, "32 kB takes 12 ms instead of 1 ms (p95) and its small request takes 11 ms"),
+        (0.3, [12] * 20, "request of 32 kB stays at 12 ms (p95),"),
         (0.3, [4000], "request of 32 kB takes 4"),
     ],
-    ids=["losses", "losses and a queue", "a queue", "one stall", "no answer"],
+    ids=["losses", "losses and a queue", "a queue", "a short queue", "protected", "no answer"],
 )
-def test_the_result_leads_with_the_figure_that_suffers_most(loaded_ms, large_ms, words):
+def test_the_result_always_leads_with_the_large_requests_tail(loaded_ms, large_ms, words):
     _, text = conclusion(node=status("enforce", 60), loaded_ms=loaded_ms, large_ms=[large_ms] * 4)
     assert words in text
     assert ("was slow" in text) == ("takes" in words)
+
+
+@pytest.mark.parametrize("slower", Direction)
+def test_an_asymmetric_link_always_names_the_same_size(slower):
+    results = {
+        direction: result(direction, large_bytes=size, large_ms=[[200 if direction is slower else 100]])
+        for direction, size in ((TX, 32_000), (RX, 256_000))
+    }
+    assert (
+        "service's request of 32 kB" in advise("node", results, dict.fromkeys(Direction, "file"))["summary"]
+    )
+
+
+def test_headroom_does_not_change_the_requests_size_and_neither_does_a_wrong_total():
+    assert traffic.large_bytes(3700 * M, 4850 * M) == traffic.large_bytes(4780 * M)
+    assert traffic.large_bytes(57 * M, 10_000 * M) == traffic.large_bytes(57 * M)
+
+
+@pytest.mark.parametrize(
+    ("stall", "is_answered", "p95_s"),
+    [
+        ((5.01, 8), True, 0.005),
+        (None, True, 3),
+        ((1, 4), True, 3),
+        ((5, 5.2), True, 3),
+        ((5.01, 8), False, 3),
+    ],
+    ids=["a stall", "no stall", "an earlier stall", "a short stall", "no answer"],
+)
+def test_a_hang_is_excused_only_if_the_small_request_stalled_too(stall, is_answered, p95_s):
+    given = readings(loaded_ms=0.3, large_ms=[[5] * 5] * 4, stall=stall)
+    loaded, _idle = given.large_requests[TX]["timings"]
+    loaded += [(5, 8, is_answered)] * 4
+    assert direction_result(given, TX)["large_request_loaded_s"]["p95"] == p95_s
 
 
 def test_timeouts_at_different_moments_are_no_stall():
@@ -360,14 +393,14 @@ def test_a_node_that_protects_the_request_gets_the_result_first_and_no_caveat(pr
     answer = json.loads(printed("-o", "json", **given))
     assert answer["notes"] == []
     assert " ".join(first.split()) == answer["summary"]
-    assert "stays at 0.5 ms" in answer["summary"]
+    assert "stays at 5 ms" in answer["summary"]
     assert ("batch jobs get 60 Mbit/s" in answer["summary"]) == (own == 60)
     assert " ".join(table.split()).endswith("ingress 32 kB 1 ms, 1 ms 5 ms, 5 ms")
 
 
 def test_an_observing_node_gets_the_result_first_and_the_command_last(printed):
     first, _, rest = printed().partition("node (observing)")
-    assert "takes 50 ms instead of 0.3 ms" in " ".join(first.split())
+    assert "takes 50 ms instead of 0.3 ms (p50)" in " ".join(first.split())
     assert rest.splitlines()[-1].startswith("  kubectl annotate node node ")
 
 
@@ -380,7 +413,7 @@ def test_the_result_calls_the_link_full_only_if_the_load_filled_it(given, is_ful
 @pytest.mark.parametrize(
     ("limits", "totals", "start"),
     [
-        (("total", "total"), (58.1, 58.1), "At the total of 58.1M, a service's request stays at"),
+        (("total", "total"), (58.1, 58.1), "At the total of 58.1M, a service's request of 32 kB stays at"),
         (("total", "total"), (6, 58.1), "At the total of 6M out and 58.1M in, a"),
         (("link", "total"), (100, 6), "At the total of 6M in, a"),
         (("total", "total"), (None, None), "At the total, a"),
@@ -430,6 +463,21 @@ def test_the_server_sends_only_for_the_token(port, token, answered):
     with socket.create_connection(("127.0.0.1", port), 5) as client:
         client.sendall(token + b"r" + b"?" * bool(answered))
         assert len(client.recv(100)) == answered
+
+
+@pytest.mark.parametrize("is_listening", [True, False], ids=["hangs", "refuses"])
+def test_a_request_without_an_answer_counts_for_every_turn_that_it_blocks(monkeypatch, is_listening):
+    monkeypatch.setenv(traffic.TOKEN_VARIABLE, "secret")
+    monkeypatch.setattr(traffic, "time", SimpleNamespace(monotonic=lambda: 0, sleep=lambda _: None))
+    request = traffic._LargeRequest("127.0.0.1", sent_bytes=0, response_bytes=1, gap_s=0.01)
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        if is_listening:
+            server.listen()
+        timings = traffic._time_connection(
+            request, server.getsockname()[1], traffic.Phase(0, 0.01, 0.1, 0.2), turn=1
+        )
+    assert timings == [(0, 0.2, False)] * 10
 
 
 @pytest.mark.parametrize("idle_ms", [0.3, None])

@@ -12,10 +12,12 @@ from netqos.cli.kubectl.commands.measure import run, schedule
 
 STEPS = schedule.plan(["peer"])
 RESULTS = {
-    "status": {"mode": "enforce", "directions": {"tx": {"devices": []}}},
+    "status": {
+        "mode": "enforce",
+        "directions": {key: {"devices": [], "total_bps": None} for key in ("tx", "rx")},
+    },
     "history": {"decisions": [{"headroom_bps": 7}]},
     "clocks": {"now_s": 0, "ahead_s": {"192.0.2.1": 0}},
-    "uplinks": [{"mtus": {}}] * 2 * len(STEPS),
 }
 
 
@@ -77,7 +79,7 @@ def test_one_timeout_keeps_the_result_and_repeats_the_load_only_for_its_rate(
     readings = measure(cluster, monkeypatch)
     assert (set(readings.loads), readings.headroom_bps) == ({"node", "peer"}, 7)
     assert cluster.calls["uplinks"] == rounds
-    assert len(readings.requests_s) + len(readings.large_requests) == timers
+    assert len(readings.requests) + len(readings.large_requests) == timers
 
 
 def test_the_link_is_not_filled_a_third_time(monkeypatch):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from netqos.cli.client import Json
+from netqos.cli.kubectl.commands.measure.counters import LATE_READING, SLOW_COUNTERS
 from netqos.cli.kubectl.commands.measure.delays import delays, is_timed
 from netqos.cli.kubectl.commands.measure.results import FAST_UNTIL_S, LINK, SLOW_FROM_S
 from netqos.cli.kubectl.commands.measure.summary import EXPECTED_LIMITS, summarize, was_busy, was_idle
@@ -29,7 +30,8 @@ _NEXT_STEPS = {
     "ceiling": _OBSERVE,
     "pod-limit": "Choose a namespace without that limit with -n.",
     "cpu": "Take the total from the NIC's speed or from your provider.",
-    "late-reading": "Measure again.",
+    LATE_READING: "Measure again.",
+    SLOW_COUNTERS: "If the node was quiet and its peers are as fast, take that rate as the total.",
     "unsteady": "Measure again, or take the total from your provider.",
     "peer": "Use two peers that are together faster than the node (--peer). If the peer's link is like the node's, "
     "that rate is the node's too.",
@@ -109,6 +111,8 @@ def _doubts(results: Mapping[Direction, Json]) -> Iterator[str]:
     yield from (step for limit, step in _NEXT_STEPS.items() if limit in _limits(results))
     if missing := list(_missing_figures(results)):
         yield f"Not measured, probably because a CPU or the API server was busy: {', '.join(missing)}. Measure again."
+    if not all(result["is_idle_measured"] for result in results.values()):
+        yield "Not measured, because the uplinks' counters move rarely or were read late: the traffic before the load."
     queued = [
         direction
         for direction, result in results.items()
@@ -123,8 +127,6 @@ def _doubts(results: Mapping[Direction, Json]) -> Iterator[str]:
 def _missing_figures(results: Mapping[Direction, Json]) -> Iterator[str]:
     if any(result["request_idle_s"]["p50"] is None for result in results.values()):
         yield "the request's time without load"
-    if not all(result["is_idle_measured"] for result in results.values()):
-        yield "the traffic before the load"
     for direction, result in results.items():
         if result["request_loaded_s"]["p50"] is None:
             yield f"the request's time under {direction.pod_word} load"

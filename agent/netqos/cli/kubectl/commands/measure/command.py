@@ -15,7 +15,7 @@ from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.commands.measure import schedule
 from netqos.cli.kubectl.commands.measure.advice import advise, format_measured
 from netqos.cli.kubectl.commands.measure.results import direction_result
-from netqos.cli.kubectl.commands.measure.run import measure
+from netqos.cli.kubectl.commands.measure.run import Readings, measure
 from netqos.cli.kubectl.commands.measure.summary import format_size, format_time
 from netqos.cli.kubectl.probe_pods import next_nodes
 from netqos.cli.kubectl.session import Session
@@ -52,21 +52,25 @@ def run(session: Session) -> int:
     _confirm(session, peers, steps[-1].end_s)
     with expect_schema():
         readings = measure(session, {name: agents[name] for name in (node, *peers)}, node, steps)
-        results = {direction: direction_result(readings, direction) for direction in Direction}
-        status = readings.before
-        sources = {
-            direction: status["directions"][direction.value]["total_source"] for direction in Direction
-        }
-        answer = {
-            "node": node,
-            "mode": status["mode"],
-            "peers": peers,
-            "directions": {direction.pod_word: result for direction, result in results.items()},
-            **advise(node, results, sources),
-        }
-        answer["notes"][:0] = _not_enforced(readings.after)
+        answer = conclude(readings, peers)
     session.emit(answer, partial(_show, session=session))
     return 0
+
+
+def conclude(readings: Readings, peers: Sequence[str]) -> Json:
+    """Return the command's JSON output."""
+    results = {direction: direction_result(readings, direction) for direction in Direction}
+    status = readings.before
+    sources = {direction: status["directions"][direction.value]["total_source"] for direction in Direction}
+    answer = {
+        "node": readings.node,
+        "mode": status["mode"],
+        "peers": peers,
+        "directions": {direction.pod_word: result for direction, result in results.items()},
+        **advise(readings.node, results, sources),
+    }
+    answer["notes"][:0] = _not_enforced(readings.after)
+    return answer
 
 
 def _choose_peers(session: Session, agents: Mapping[str, Json]) -> list[str]:
@@ -122,7 +126,14 @@ def _not_enforced(status: Json) -> list[str]:
 
 
 def _show(screen: Screen, answer: Json, *, session: Session) -> None:
-    rows = [
+    if session.arguments.no_headers:
+        session.table(_COLUMNS, _rows(answer))
+    else:
+        show_all(screen, answer)
+
+
+def _rows(answer: Json) -> list[list[str]]:
+    return [
         [
             direction,
             format_measured(result["carried_bps"]),
@@ -132,14 +143,15 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
         ]
         for direction, result in answer["directions"].items()
     ]
-    if session.arguments.no_headers:
-        session.table(_COLUMNS, rows)
-        return
+
+
+def show_all(screen: Screen, answer: Json) -> None:
+    """Print the summary, both tables and the advice."""
     screen.prose(answer["summary"])
     screen.line()
     mode = "observing" if answer["mode"] == "observe" else "enforcing"
     screen.prose(Span(answer["node"], "head"), f" ({mode}), with {' and '.join(answer['peers'])}")
-    screen.table(_COLUMNS, rows, indent=2)
+    screen.table(_COLUMNS, _rows(answer), indent=2)
     screen.table(_LARGE_COLUMNS, _large_rows(answer), indent=2)
     for note in answer["notes"]:
         screen.prose(note)

@@ -6,15 +6,15 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from statistics import median
+from typing import Any
 
 from netqos.cli.client import Json, Problem
+from netqos.cli.kubectl.commands.measure.counters import LATE_READING, SLOW_COUNTERS, Counted, counted_rates
 from netqos.cli.kubectl.commands.measure.run import Readings
-from netqos.cli.kubectl.commands.measure.schedule import TAIL_S
 from netqos.cli.kubectl.commands.measure.traffic import Timing, large_bytes
 from netqos.cli.output.decisions import short
 from netqos.engine.usage.record import Cause
 from netqos.model.levels import Direction
-from netqos.model.traffic import counter_increase, wire_bytes
 
 LINK = "link"
 """The value of `limited_by` if nothing but the node's link explains the rate."""
@@ -52,8 +52,7 @@ FAST_UNTIL_S, SLOW_FROM_S = 0.003, 0.01
 
 MIN_LOAD_BPS = 100_000
 
-_MAX_OVERRUN_SHARE = 0.15
-"""Readings that outlast a load by more than this part of their span would look as if it had missed the uplinks."""
+_SLOW_COUNTERS_REASON = "the uplinks' driver updates its counters too rarely to show the other pods' traffic"
 
 _MAX_RATE_ERROR = 8
 _FRAME_BITS = 8 * 1514
@@ -61,12 +60,16 @@ _FRAME_BITS = 8 * 1514
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Rates:
-    """`own_bps` arrived of the load, of which `loss_share` was sent again. `uplinks_bps` is all that they counted."""
+    """`own_bps` arrived of the load, of which `loss_share` was sent again. `uplinks_bps` is all that they counted.
+
+    `counter_problem` is empty unless that is unknown.
+    """
 
     own_bps: float
     loss_share: float
     uplinks_bps: float
     carried_bps: float
+    counter_problem: str
 
     @property
     def sent_bps(self) -> float:
@@ -80,20 +83,26 @@ def direction_result(readings: Readings, direction: Direction) -> Json:
     `idle_bps` is 0 unless `is_idle_measured`.
     """
     *alone, together = (number for number, step in enumerate(readings.steps) if step.direction is direction)
-    rates = _rates(readings, together, direction)
-    by_peer = {readings.steps[number].peers[0]: _rates(readings, number, direction) for number in alone}
+    counted = counted_rates(readings.uplinks, readings.steps, direction)
+    rates = _rates(readings, together, direction, counted[together])
+    by_peer = {
+        readings.steps[number].peers[0]: _rates(readings, number, direction, counted[number])
+        for number in alone
+    }
     # A slow peer's own link is full too, so the requests to the faster one show this node's queue.
     fastest = max(by_peer, key=lambda peer: by_peer[peer].own_bps, default=readings.steps[together].peers[0])
-    requests_s = readings.requests_s.get(fastest)
     settings = list(_settings(readings, direction, rates))
     limits = (
         *settings,
         *_machines(readings, together),
-        *_missed_counters(readings, [together, *alone]),
+        *_missed_counters(readings, rates, list(by_peer.values())),
         *_path(readings, direction, rates, list(by_peer.values())),
     )
     limited_by, reason = next(iter(limits), (LINK, ""))
-    idle_s, loaded_s = (requests_s[number] if requests_s else () for number in (0, together))
+    idle_s, loaded_s = (
+        [request.seconds for request in _small_requests(readings, fastest, number)]
+        for number in (0, together)
+    )
     # Without idle samples the requests may all have queued, so only their whole time can show a clear line.
     unqueued_s = min([*idle_s, *loaded_s]) if idle_s else 0
     # If a setting held the load and nothing queued on the line, the losses were the shaper's, ahead of the uplinks.
@@ -101,40 +110,58 @@ def direction_result(readings: Readings, direction: Direction) -> Json:
     return {
         "carried_bps": round(rates.sent_bps if is_line_clear else rates.carried_bps),
         "total_bps": readings.before["directions"][direction.value]["total_bps"],
-        "idle_bps": round(_uplinks_bps(readings, 0, direction)),
-        "is_idle_measured": _has_counters(readings, 0),
+        "idle_bps": round(counted[0].bps),
+        "is_idle_measured": not counted[0].problem,
         "headroom_bps": _headroom_bps(readings, direction),
         "limited_by": limited_by,
         "reason": reason,
         "request_idle_s": _percentiles(idle_s),
         "request_loaded_s": _percentiles(loaded_s),
-        **_large_requests(readings.large_requests.get(direction), rates.own_bps),
+        **_large_requests(readings, direction, together, rates.own_bps),
     }
 
 
-def _large_requests(timed: Json | None, load_bps: float) -> Json:
+def _small_requests(readings: Readings, peer: str, number: int) -> list[Timing]:
+    by_step = readings.requests.get(peer)
+    return [Timing(*fields) for fields in by_step[number]] if by_step else []
+
+
+def _large_requests(readings: Readings, direction: Direction, loaded_step: int, load_bps: float) -> Json:
+    timed = readings.large_requests.get(direction)
     # If their program misjudged the load's rate, the requests are too small and too few to show losses.
     if timed and timed["bytes"] < large_bytes(load_bps / _MAX_RATE_ERROR):
         timed = None
+
+    def percentiles(timings: Sequence[Any], number: int) -> Json:
+        small = _small_requests(readings, timed["peer"], number) if timed else ()
+        return _percentiles(_without_a_stall([Timing(*fields) for fields in timings], small))
+
     loaded, idle = timed["timings"] if timed else ((), ())
     return {
         "large_request_bytes": timed["bytes"] if timed else None,
-        "large_request_idle_s": _percentiles(_without_a_stall([Timing(*pair) for pair in idle])),
-        "large_request_loaded_s": _percentiles(_without_a_stall([Timing(*pair) for pair in loaded])),
+        "large_request_idle_s": percentiles(idle, len(readings.steps) - 1),
+        "large_request_loaded_s": percentiles(loaded, loaded_step),
     }
 
 
-def _without_a_stall(requests: Sequence[Timing]) -> list[float]:
-    """Return the requests' times, except those pending at the worst moment, which one stall of a CPU could explain."""
+def _without_a_stall(large: Sequence[Timing], small: Sequence[Timing]) -> list[float]:
+    """Return the large requests' times, except those that one stall of a CPU explains.
 
-    def times_except_at(moment_s: float) -> list[float]:
-        return [request.seconds for request in requests if not request.sent_s <= moment_s < request.done_s]
+    A stall also holds the small request between the same pods. It explains an answer that spent most of its time in it.
+    """
+    all_s = [request.seconds for request in large]
+    stall = max(small, key=lambda request: request.seconds, default=None)
+    if not stall or stall.seconds < median(request.seconds for request in small) + SLOW_FROM_S:
+        return all_s
 
-    candidates = [times_except_at(request.sent_s) for request in requests]
-    return min(candidates, key=math.fsum, default=[]) or [request.seconds for request in requests]
+    def is_excused(request: Timing) -> bool:
+        overlap_s = min(request.done_s, stall.done_s) - max(request.sent_s, stall.sent_s)
+        return request.is_answered and stall.is_answered and overlap_s > request.seconds / 2
+
+    return [request.seconds for request in large if not is_excused(request)] or all_s
 
 
-def _rates(readings: Readings, number: int, direction: Direction) -> _Rates:
+def _rates(readings: Readings, number: int, direction: Direction, counted: Counted) -> _Rates:
     loads = [by_step[number] for by_step in readings.loads.values()]
     own_bps = sum(load["rate_bps"] for load in loads)
     if own_bps < MIN_LOAD_BPS:
@@ -144,35 +171,16 @@ def _rates(readings: Readings, number: int, direction: Direction) -> _Rates:
             hint="check the MTU of the pod network, and whether a flood fills the link",
         )
     loss_share = sum(load["loss_share"] * load["rate_bps"] for load in loads) / own_bps
-    uplinks_bps = _uplinks_bps(readings, number, direction)
+    uplinks_bps = counted.bps
     # An uplink also counts the egress that the line then drops. All traffic in that queue loses about the same share.
     arrived_bps = uplinks_bps * (1 - loss_share) if direction is Direction.TX else uplinks_bps
     return _Rates(
-        own_bps=own_bps, loss_share=loss_share, uplinks_bps=uplinks_bps, carried_bps=max(own_bps, arrived_bps)
+        own_bps=own_bps,
+        loss_share=loss_share,
+        uplinks_bps=uplinks_bps,
+        carried_bps=max(own_bps, arrived_bps),
+        counter_problem=counted.problem,
     )
-
-
-def _has_counters(readings: Readings, number: int) -> bool:
-    """Check whether the uplinks' two readings span half of a step, and end with it. On busy CPUs, both can be late."""
-    first, last = readings.uplinks[number]
-    span_s: float = last["at_s"] - first["at_s"]
-    overrun_s: float = last["at_s"] - last["due_s"] - TAIL_S
-    return span_s >= readings.steps[number].seconds / 2 and overrun_s <= _MAX_OVERRUN_SHARE * span_s
-
-
-def _uplinks_bps(readings: Readings, number: int, direction: Direction) -> float:
-    if not _has_counters(readings, number):
-        return 0
-    first, last = readings.uplinks[number]
-    uplink_bytes = sum(
-        wire_bytes(
-            *map(counter_increase, counters, last[direction.value].get(name, counters)),
-            mtu=readings.mtus[name],
-        )
-        for name, counters in first[direction.value].items()
-    )
-    seconds: float = last["at_s"] - first["at_s"]
-    return 8 * uplink_bytes / seconds
 
 
 def _headroom_bps(readings: Readings, direction: Direction) -> int:
@@ -249,12 +257,16 @@ def _machines(readings: Readings, number: int) -> Iterator[tuple[str, str]]:
             yield "cpu", f"the flows from {node} waited for a CPU or for their socket buffers"
 
 
-def _missed_counters(readings: Readings, numbers: Sequence[int]) -> Iterator[tuple[str, str]]:
-    if not all(_has_counters(readings, number) for number in numbers):
+def _missed_counters(
+    readings: Readings, together: _Rates, alone: Sequence[_Rates]
+) -> Iterator[tuple[str, str]]:
+    if any(rates.counter_problem == LATE_READING for rates in (together, *alone)):
         yield (
-            "late-reading",
+            LATE_READING,
             f"the uplinks' counters were read too late, probably because a CPU of {readings.node} was busy",
         )
+    if together.counter_problem == SLOW_COUNTERS:
+        yield SLOW_COUNTERS, _SLOW_COUNTERS_REASON
 
 
 def _path(
@@ -264,7 +276,8 @@ def _path(
     peers = [node for node in readings.loads if node != readings.node]
     if rates.uplinks_bps < MIN_ON_UPLINKS * rates.own_bps:
         yield "uplinks", "the load did not pass the node's uplinks"
-    if len(readings.mtus) > 1 and set(readings.uplinks[0][0]["drivers"]) != {EC2_DRIVER}:
+    drivers = readings.uplinks["drivers"]
+    if len(drivers) > 1 and set(drivers) != {EC2_DRIVER}:
         yield "uplinks", "the load may not have filled each of the node's uplinks"
     has_other_traffic = rates.own_bps < (1 - MAX_OTHER_SHARE) * rates.carried_bps
     if direction is Direction.TX and has_other_traffic and rates.loss_share > MAX_LOSS_SHARE:
@@ -275,6 +288,8 @@ def _path(
     if not alone:
         yield "peer", f"the limit may be that of {peers[0]}, the only peer"
     elif not _share_a_bottleneck(rates, alone):
+        if has_other_traffic and any(peer.counter_problem for peer in alone):
+            yield SLOW_COUNTERS, _SLOW_COUNTERS_REASON
         yield (
             "peer",
             f"{' and '.join(peers)} were no faster alone, so the limits may be theirs or each flow's",

@@ -37,25 +37,24 @@ _BLOCKED_HINT = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Readings:
-    """What a run saw. `uplinks`, and each node's `loads` and `requests_s`, have an entry for each step.
+    """What a run saw. Each node's `loads` and `requests` have an entry for each step.
 
-    `loads` are the results of `traffic.send_load` by node, and `uplinks` the two readings around the step. `before`
+    `loads` are the results of `traffic.send_load` by node, and `uplinks` is that of `uplinks.sample`. `before`
     and `after` are the node's status. `load_pod` is the agent's explanation of its L2 pod after the load.
-    `mtus` has each uplink. `large_requests` are the results of `traffic.time_large_requests`. They and `requests_s`
+    `large_requests` are the results of `traffic.time_large_requests`. They and `requests`
     lack the entry of a `kubectl exec` that timed out.
     """
 
     node: str
     steps: Sequence[Step]
     loads: Mapping[str, Sequence[Json]]
-    requests_s: Mapping[str, Sequence[Sequence[float]]]
+    requests: Mapping[str, Sequence[Sequence[Any]]]
     large_requests: Mapping[Direction, Json]
-    uplinks: Sequence[tuple[Json, Json]]
+    uplinks: Json
     before: Json
     after: Json
     load_pod: Json
     headroom_bps: int
-    mtus: Mapping[str, int]
 
 
 class _Round(NamedTuple):
@@ -63,7 +62,7 @@ class _Round(NamedTuple):
 
     start_s: float
     loads: Mapping[str, Sequence[Json]]
-    uplinks: Sequence[Json]
+    uplinks: Json
     requests: Mapping[str, Future[Any]]
     large_requests: Mapping[Direction, Future[Any]]
 
@@ -81,7 +80,7 @@ def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequ
         run = _Run(session, pods, agents, node)
         run.confirm_levels()
         before = run.ask("status")
-        done = _with_retry(session, lambda: run.follow(steps, before["directions"]["tx"]["devices"]))
+        done = _with_retry(session, lambda: run.follow(steps, before["directions"]))
         # The agent's record covers only a minute, so it is read before the wait for the requests' results.
         load_pod = run.explain_load()
         after = run.ask("status")
@@ -90,19 +89,18 @@ def measure(session: Session, agents: Mapping[str, Json], node: str, steps: Sequ
         decisions = (
             run.ask("history", "--all", "--direction=ingress", since)["decisions"] if is_enforcing else ()
         )
-        requests_s = _without_timeouts(session, done.requests)
+        requests = _without_timeouts(session, done.requests)
         large_requests = _without_timeouts(session, done.large_requests)
     return Readings(
         node=node,
         steps=steps,
         loads=done.loads,
-        requests_s=requests_s,
+        requests=requests,
         large_requests=large_requests,
-        uplinks=list(zip(done.uplinks[::2], done.uplinks[1::2], strict=True)),
+        uplinks=done.uplinks,
         before=before,
         after=after,
         load_pod=load_pod,
-        mtus=done.uplinks[0]["mtus"],
         headroom_bps=max((decision["headroom_bps"] for decision in decisions), default=0),
     )
 
@@ -155,8 +153,8 @@ class _Run:
                 )
             time.sleep(0.5)
 
-    def follow(self, steps: Sequence[Step], devices: Sequence[str]) -> _Round:
-        """Run the steps and show the progress."""
+    def follow(self, steps: Sequence[Step], directions: Json) -> _Round:
+        """Run the steps and show the progress. `directions` is from the node's status."""
         hosts = [_address(pod) for pod in (*self._loads.values(), *self._servers.values())]
         asked_s = time.monotonic()
         clocks = self._in_pod(self._client, "clocks", *hosts)
@@ -180,11 +178,15 @@ class _Run:
         }
         large_requests = {
             direction: submit(
-                self._client, "large", json.dumps(self._plan_large(steps, direction, own[0].start_s))
+                self._client,
+                "large",
+                json.dumps(self._plan_large(steps, direction, own[0].start_s, directions)),
             )
             for direction in Direction
         }
-        uplinks = _in_background(lambda: self._read_uplinks(own, devices, extra_s=extra_s))
+        uplinks = _in_background(
+            lambda: self._read_uplinks(own, directions["tx"]["devices"], extra_s=extra_s)
+        )
         running = [*loads.values(), *requests.values(), *large_requests.values(), uplinks]
         for step in steps:
             _raise_if_failed(running, timeout_s=max(0, start_s + step.start_s - time.monotonic()))
@@ -193,12 +195,15 @@ class _Run:
         sent = {node: load.result() for node, load in loads.items()}
         return _Round(start_s, sent, uplinks.result(), requests, large_requests)
 
-    def _plan_large(self, steps: Sequence[Step], direction: Direction, zero_s: float) -> traffic.LargePlan:
+    def _plan_large(
+        self, steps: Sequence[Step], direction: Direction, zero_s: float, directions: Json
+    ) -> traffic.LargePlan:
         servers = {peer: _address(pod) for peer, pod in self._servers.items()}
         receivers = {
             peer: _address(self._loads[peer if direction is Direction.TX else self._node]) for peer in servers
         }
-        return plan_large(steps, direction, zero_s, servers=servers, receivers=receivers)
+        total_bps = directions[direction.value]["total_bps"]
+        return plan_large(steps, direction, zero_s, servers=servers, receivers=receivers, total_bps=total_bps)
 
     def _receivers(self, step: Step, sender: str) -> list[str]:
         if step.direction is Direction.TX:
@@ -222,8 +227,9 @@ class _Run:
     def _read_uplinks(
         self, phases: Sequence[traffic.Phase], devices: Sequence[str], *, extra_s: float
     ) -> Any:
-        times = json.dumps([time_s for phase in phases for time_s in (phase.from_s, phase.until_s)])
-        command = ("python3", "-I", "-c", _source("uplinks.py"), times, *devices)
+        zero_s = phases[0].start_s
+        seconds = phases[-1].end_s - zero_s
+        command = ("python3", "-I", "-c", _source("uplinks.py"), str(zero_s), str(seconds), *devices)
         return _result(lambda: self._session.kubectl.in_agent(self._agent, *command, extra_s=extra_s))
 
 

@@ -60,6 +60,7 @@ def plan_large(
     *,
     servers: Mapping[str, str],
     receivers: Mapping[str, str],
+    total_bps: int | None,
 ) -> LargePlan:
     """Plan a direction's large requests: under the load with all peers, and then on the idle link.
 
@@ -74,6 +75,7 @@ def plan_large(
             from_s=loaded.start_s + third_s, until_s=loaded.from_s - third_s
         )
     trials = [
-        Trial(servers[peer], receivers[peer], phase.from_s, phase.until_s) for peer, phase in by_peer.items()
+        Trial(peer, servers[peer], receivers[peer], phase.from_s, phase.until_s)
+        for peer, phase in by_peer.items()
     ]
-    return LargePlan(direction is Direction.TX, trials, [loaded, steps[-1].phase(zero_s)])
+    return LargePlan(direction is Direction.TX, trials, [loaded, steps[-1].phase(zero_s)], total_bps)

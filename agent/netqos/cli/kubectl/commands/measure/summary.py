@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from netqos.cli.client import Json
-from netqos.cli.kubectl.commands.measure.delays import MEDIAN, Delay, delays, is_timed
+from netqos.cli.kubectl.commands.measure.delays import Delay, delays, is_timed
 from netqos.cli.kubectl.commands.measure.results import LINK
 from netqos.cli.output.decisions import short
 from netqos.cli.output.format import milliseconds, rate
@@ -21,7 +21,7 @@ _MEGABYTE = 1_000_000
 
 
 def summarize(results: Mapping[Direction, Json]) -> str:
-    """Return the request's time that suffered most, and the rates beside it."""
+    """Return the large request's tail, and the rates beside it."""
     load = _load(results)
     # The rates include other pods' traffic, whose level is not known.
     users = "batch jobs" if was_idle(results) else "all pods together"
@@ -77,23 +77,34 @@ def _load(results: Mapping[Direction, Json]) -> str:
 
 
 def _request(results: Mapping[Direction, Json]) -> str:
-    """Describe the figure to which the load added most. It is empty if none suffered but a missing one may have."""
+    """Describe the large request's tail, so that two runs compare. If only another figure suffered, add that one.
+
+    The text is empty if none suffered but a missing one may have.
+    """
     is_link_idle = was_idle(results)
     figures = [delay for result in results.values() for delay in delays(result)]
-    if suffering := [delay for delay in figures if not delay.stayed(is_link_idle=is_link_idle)]:
-        worst = max(suffering, key=lambda delay: delay.added_s(is_link_idle=is_link_idle))
-        return _describe(worst, is_link_idle=is_link_idle)
-    if not all(is_timed(result) and is_timed(result, "large_request") for result in results.values()):
-        return ""
-    median_s = max(delay.loaded_s for delay in figures if delay.rank == MEDIAN)
-    return f"request stays at {format_time(median_s)}"
+    suffering = [delay for delay in figures if not delay.stayed(is_link_idle=is_link_idle)]
+    # On an asymmetric link the sizes differ. Choosing by time would then name another request in each run.
+    size = min((delay.large_bytes for delay in figures if delay.large_bytes), default=0)
+    tails = [delay for delay in figures if delay.large_bytes == size]
+    lead = max(tails, key=lambda delay: (delay in suffering, delay.loaded_s), default=None)
+    if suffering:
+        named = [lead] if lead else []
+        if lead not in suffering:
+            named.append(max(suffering, key=lambda delay: delay.added_s(is_link_idle=is_link_idle)))
+        return " and its ".join(_describe(delay, is_link_idle=is_link_idle) for delay in named)
+    if lead and all(is_timed(result) and is_timed(result, "large_request") for result in results.values()):
+        return f"{_name(lead)} stays at {format_time(lead.loaded_s)} ({lead.rank})"
+    return ""
 
 
 def _describe(delay: Delay, *, is_link_idle: bool) -> str:
-    size = f" of {format_size(delay.large_bytes)}" if delay.large_bytes else ""
     idle = f" instead of {format_time(delay.idle_s)}" if is_link_idle and delay.idle_s is not None else ""
-    rank = "" if delay.rank == MEDIAN else f" ({delay.rank})"
-    return f"request{size} takes {format_time(delay.loaded_s)}{idle}{rank}"
+    return f"{_name(delay)} takes {format_time(delay.loaded_s)}{idle} ({delay.rank})"
+
+
+def _name(delay: Delay) -> str:
+    return f"request of {format_size(delay.large_bytes)}" if delay.large_bytes else "small request"
 
 
 def _rate(result: Json) -> str:

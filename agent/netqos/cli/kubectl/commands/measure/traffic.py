@@ -37,6 +37,8 @@ LARGE_SHARE = 0.04
 LARGE_BYTES_FROM_BPS = {0: 2_000, 4e6: 8_000, 30e6: 32_000, 600e6: 256_000, 4e9: 1_000_000}
 """Their size by the load's rate. A larger request meets more losses, but fewer fit into that fraction."""
 MAX_LARGE_GAP_S = 1.0
+NEAR_TOTAL = 0.7
+"""From this fraction of the total, the total gives the size. Otherwise enforcing could change the size."""
 
 _LOAD = b"l"
 _LOAD_COUNT = b"c"
@@ -67,10 +69,11 @@ class Phase(NamedTuple):
 
 
 class Timing(NamedTuple):
-    """When a request was sent, and when it ended."""
+    """When a request was sent, and when its answer came or the wait for it ended."""
 
     sent_s: float
     done_s: float
+    is_answered: bool = True
 
     @property
     def seconds(self) -> float:
@@ -79,8 +82,9 @@ class Timing(NamedTuple):
 
 
 class Trial(NamedTuple):
-    """A time in which only one peer has a load, which goes to `receiver`. That peer answers requests at `server`."""
+    """A time in which only `peer` has a load, which goes to `receiver`. That peer answers requests at `server`."""
 
+    peer: str
     server: str
     receiver: str
     from_s: float
@@ -93,6 +97,7 @@ class LargePlan(NamedTuple):
     is_upload: bool
     trials: Sequence[Trial]
     phases: Sequence[Phase]
+    total_bps: int | None
 
 
 class _LargeRequest(NamedTuple):
@@ -163,46 +168,44 @@ def read_clocks(hosts: Iterable[str], port: int) -> dict[str, Any]:
     return {"now_s": time.monotonic(), "ahead_s": ahead_s}
 
 
-def time_requests(host: str, port: int, phases: Sequence[Phase]) -> list[list[float]]:
-    """Return, for each phase, the seconds that its requests took."""
+def time_requests(host: str, port: int, phases: Sequence[Phase]) -> list[list[Timing]]:
+    """Return the small requests of each phase."""
     requests = []
     with _connect(host, port, _REQUESTS) as server:
         while (sent_s := time.monotonic()) < phases[-1].until_s:
             server.settimeout(phases[-1].end_s + TIMEOUT_S - sent_s)
-            with contextlib.suppress(TimeoutError):  # it then counts with the time that it has waited
+            is_answered = False
+            with contextlib.suppress(TimeoutError):
                 _request(server)
-            requests.append((sent_s, time.monotonic()))
+                is_answered = True
+            requests.append(Timing(sent_s, time.monotonic(), is_answered))
             time.sleep(REQUEST_GAP_S)
-    return [_durations_s(requests, phase) for phase in phases]
+    return [_within(requests, phase) for phase in phases]
 
 
-def _durations_s(requests: Iterable[tuple[float, float]], phase: Phase) -> list[float]:
-    return [request.seconds for request in _within(requests, phase)]
-
-
-def _within(requests: Iterable[tuple[float, float]], phase: Phase) -> list[Timing]:
+def _within(requests: Iterable[Timing], phase: Phase) -> list[Timing]:
     return [
-        Timing(sent_s, done_s)
-        for sent_s, done_s in requests
-        if done_s > phase.from_s and sent_s < phase.until_s
+        request for request in requests if request.done_s > phase.from_s and request.sent_s < phase.until_s
     ]
 
 
-def large_bytes(rate_bps: float) -> int:
+def large_bytes(rate_bps: float, total_bps: int | None = None) -> int:
     """Return the size of the large requests beside a load of this rate."""
+    if total_bps and NEAR_TOTAL * total_bps <= rate_bps < total_bps:
+        rate_bps = total_bps
     return max(size for from_bps, size in LARGE_BYTES_FROM_BPS.items() if rate_bps >= from_bps)
 
 
 def time_large_requests(port: int, plan: LargePlan) -> dict[str, Any]:
-    """Return the requests' size, and their timings by phase.
+    """Return the requests' peer and size, and their timings by phase.
 
     Size and pace follow the load's rate. A request's own time would not show the rate of a line that allows bursts.
     """
-    rate_bps, server = max((_load_bps(trial, port), trial.server) for trial in plan.trials)
-    size = large_bytes(rate_bps)
+    rate_bps, fastest = max((_load_bps(trial, port), trial) for trial in plan.trials)
+    size = large_bytes(rate_bps, plan.total_bps)
     gap_s = CONNECTIONS * 8 * size / max(1, LARGE_SHARE * rate_bps)
     request = _LargeRequest(
-        server=server,
+        server=fastest.server,
         sent_bytes=size if plan.is_upload else 0,
         response_bytes=1 if plan.is_upload else size,
         gap_s=min(max(gap_s, CONNECTIONS * REQUEST_GAP_S), MAX_LARGE_GAP_S),
@@ -216,7 +219,7 @@ def time_large_requests(port: int, plan: LargePlan) -> dict[str, Any]:
                 pool.submit(_time_connection, request, port, started, turn) for turn in range(CONNECTIONS)
             ]
             timings.append([timing for connection in running for timing in connection.result()])
-    return {"bytes": size, "timings": timings}
+    return {"peer": fastest.peer, "bytes": size, "timings": timings}
 
 
 def _load_bps(trial: Trial, port: int) -> float:
@@ -235,24 +238,39 @@ def _load_bps(trial: Trial, port: int) -> float:
 
 
 def _time_connection(request: _LargeRequest, port: int, phase: Phase, turn: int) -> list[Timing]:
-    """Time one connection's requests. One that fails or outlasts the phase counts with the time that it has waited."""
+    """Time one connection's requests. After a failure, the request counts as waiting until the end of the phase.
+
+    A slow request counts again for each turn that it blocks. Otherwise a hang of seconds would be one sample among
+    hundreds, and no percentile would show it.
+    """
     message = _SIZES.pack(request.sent_bytes, request.response_bytes) + bytes(request.sent_bytes)
+    turns_s = list(_turns_s(phase, request.gap_s, turn))
     requests = []
-    with contextlib.suppress(OSError), _connect(request.server, port, _LARGE_REQUESTS) as server:
-        for due_s in _turns_s(phase, request.gap_s, turn):
-            _sleep_until(due_s)
-            server.settimeout(phase.end_s - due_s)
-            sent_s = time.monotonic()
-            try:
+    sent_s = time.monotonic()
+    try:
+        with _connect(request.server, port, _LARGE_REQUESTS) as server:
+            for due_s in turns_s:
+                if due_s <= time.monotonic():
+                    continue
+                _sleep_until(due_s)
+                server.settimeout(phase.end_s - due_s)
+                sent_s = time.monotonic()
                 server.sendall(message)
                 _discard(server, request.response_bytes)
-            finally:
-                requests.append((sent_s, time.monotonic()))
-    return _within(requests, phase)
+                requests.append(Timing(sent_s, time.monotonic()))
+    except OSError:
+        requests.append(Timing(sent_s, max(time.monotonic(), phase.end_s), is_answered=False))
+    blocked = [
+        timing
+        for timing in requests
+        for due_s in turns_s
+        if max(timing.sent_s, phase.from_s) < due_s < timing.done_s
+    ]
+    return [*_within(requests, phase), *blocked]
 
 
 def _turns_s(phase: Phase, gap_s: float, turn: int) -> Iterator[float]:
-    """Yield a connection's times to send, except those that have passed.
+    """Yield a connection's times to send.
 
     The connections take turns, so that their requests do not delay each other. A random offset keeps them out of step
     with the load.
@@ -260,8 +278,7 @@ def _turns_s(phase: Phase, gap_s: float, turn: int) -> Iterator[float]:
     turn_s = gap_s / CONNECTIONS
     start_s = phase.start_s + turn * turn_s
     while (due_s := start_s + random.uniform(0, turn_s / 2)) < phase.until_s:  # noqa: S311 - no secret
-        if due_s > time.monotonic():
-            yield due_s
+        yield due_s
         start_s += gap_s
 
 
@@ -366,8 +383,10 @@ def _sleep_until(at_s: float) -> None:
 
 
 def _decode_plan(text: str) -> LargePlan:
-    is_upload, trials, phases = json.loads(text)
-    return LargePlan(is_upload, [Trial(*trial) for trial in trials], [Phase(*phase) for phase in phases])
+    is_upload, trials, phases, total_bps = json.loads(text)
+    return LargePlan(
+        is_upload, [Trial(*trial) for trial in trials], [Phase(*phase) for phase in phases], total_bps
+    )
 
 
 def _token() -> bytes:
