@@ -1,11 +1,13 @@
 """Detect a mismatch between a device's byte counter and the counters of its HTB classes.
 
 A mismatch reveals traffic that the classes do not see: a program that bypasses the qdisc, a driver that drops
-packets, or an external device that is not an uplink. The comparison allows for two differences in accounting:
+packets, or an external device that is not an uplink. The comparison allows for these differences in accounting:
 
 - HTB counts a GSO packet as its segments, each with headers; a virtual device counts it once. The classes may
   therefore be ahead by one set of headers for each extra packet that they counted.
 - A NIC may count the frame checksum, a VLAN tag that it inserts, and padding to 60 bytes.
+- A VLAN and some drivers count a received packet without its Ethernet header.
+- A slow counter (`netqos.model.counter_rate`) lags by up to its period, so it gets longer windows and that tolerance.
 
 A window closes once it is long enough and has carried enough bytes. Two consecutive mismatches of the same sign raise
 the finding, and three consecutive matches clear it, so noise cannot make it flap.
@@ -16,8 +18,12 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
+from netqos.model.counter_rate import MAX_PERIOD_S
+
 WINDOW_S: Final = 2.0
 """The counters are read milliseconds apart, which causes an error far below 1% of this window."""
+
+SLOW_WINDOW_S: Final = 10 * MAX_PERIOD_S
 
 MIN_WINDOW_BYTES: Final = 2_000_000
 RAISE_SHARE: Final = 0.02
@@ -41,13 +47,17 @@ _MIN_FRAME_BYTES: Final = 60
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reading:
-    """Cumulative counters of the classes and of the device (or the sum of several devices)."""
+    """Cumulative counters of the classes and of the device (or the sum of several devices).
+
+    The device may omit `omitted_header_bytes` of each packet.
+    """
 
     at_s: float
     class_bytes: int
     class_packets: int
     device_bytes: int
     device_packets: int
+    omitted_header_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +80,8 @@ class CounterCheck:
     """The comparison state of one device.
 
     `began` starts the current window. `suspects` counts consecutive mismatches of the sign `side`, and `agreed`
-    consecutive matches. `told` is the reported mismatch, last confirmed at `told_s`.
+    consecutive matches. `told` is the reported mismatch, last confirmed at `told_s`. `is_slow` is set once the device
+    has been seen to lag.
     """
 
     began: Reading | None = None
@@ -79,6 +90,7 @@ class CounterCheck:
     agreed: int = 0
     told: Gap | None = None
     told_s: float = 0.0
+    is_slow: bool = False
 
 
 def gap(before: Reading, after: Reading, *, is_whole: bool = True) -> Gap:
@@ -87,7 +99,7 @@ def gap(before: Reading, after: Reading, *, is_whole: bool = True) -> Gap:
     device = after.device_bytes - before.device_bytes
     packets = after.device_packets - before.device_packets
     merged = max(0, after.class_packets - before.class_packets - packets)
-    lower_bound = classes - merged * MAX_HEADER_BYTES
+    lower_bound = classes - merged * MAX_HEADER_BYTES - packets * after.omitted_header_bytes
     padding = max(0, packets * (_MIN_FRAME_BYTES + _TRAILER_BYTES) - device) if packets else 0
     upper_bound = classes - merged * MIN_HEADER_BYTES + packets * _TRAILER_BYTES + padding
     excess = max(0, device - upper_bound) if is_whole else 0
@@ -109,15 +121,22 @@ def step(
     if account.told is not None and reading.at_s - account.told_s >= EXPIRY_S:
         account = replace(account, told=None)
     window = gap(began, reading, is_whole=is_whole)
-    if window.span_s < WINDOW_S or max(window.class_bytes, window.device_bytes) < enough_bytes:
+    enough_s = SLOW_WINDOW_S if account.is_slow else WINDOW_S
+    if window.span_s < enough_s or max(window.class_bytes, window.device_bytes) < enough_bytes:
         return account
     return _evaluate(replace(account, began=reading), window, reading.at_s)
 
 
+def lags(before: Reading, after: Reading) -> bool:
+    """Check whether the device missed most of the classes' traffic between two readings that are moments apart."""
+    return 2 * (after.device_bytes - before.device_bytes) < after.class_bytes - before.class_bytes
+
+
 def _evaluate(account: CounterCheck, window: Gap, at_s: float) -> CounterCheck:
-    side = (window.share > RAISE_SHARE) - (window.share < -RAISE_SHARE)
+    lag_share = MAX_PERIOD_S / window.span_s if account.is_slow else 0
+    side = (window.share > RAISE_SHARE + lag_share) - (window.share < -RAISE_SHARE - lag_share)
     suspects = (account.suspects + 1 if side == account.side else 1) if side else 0
-    agreed = account.agreed + 1 if abs(window.share) < CLEAR_SHARE else 0
+    agreed = account.agreed + 1 if abs(window.share) < CLEAR_SHARE + lag_share else 0
     account = replace(account, suspects=suspects, side=side, agreed=agreed)
     if suspects >= RAISE_AFTER:
         return replace(account, told=window, told_s=at_s)

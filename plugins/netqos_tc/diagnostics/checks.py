@@ -17,6 +17,7 @@ For the last two signs, the counters must differ by more than 2% twice in a row.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
@@ -26,9 +27,11 @@ from netqos.engine.debounce import Debounce, Streak
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
 from netqos.linux.network import links
 from netqos.linux.traffic_control.tc import Counters
+from netqos.model import counter_rate
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos_tc.diagnostics.unclassified import UnclassifiedCount, UnclassifiedPods, Watch, pods_by_address
+from netqos_tc.htb.params import ETHERNET_BYTES
 from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
@@ -253,25 +256,33 @@ class CounterChecks:
     async def _tree_account(self, ifindex: int, receivers: tuple[int, ...], now_s: float) -> CounterCheck:
         """Compare the total class with what the device sent or, for the IFB, with what the uplinks received."""
         _name, account = self._tree_accounts.get(ifindex, ("", CounterCheck()))
-        is_ifb = ifindex == handles.IFB_INDEX
         try:
-            total = await self._class_counters(ifindex, handles.TOTAL)
-            stats = [
-                await self._route.get(links.get_traffic(device))
-                for device in (receivers if is_ifb else (ifindex,))
-            ]
+            reading = await self._read_tree(ifindex, receivers, now_s)
+            account = counter_check.step(account, reading, is_whole=ifindex != handles.IFB_INDEX)
+            is_new_mismatch = account.suspects and account.began is reading
+            if is_new_mismatch and not account.is_slow:
+                await asyncio.sleep(counter_rate.POLL_S)
+                if counter_check.lags(reading, await self._read_tree(ifindex, receivers, now_s)):
+                    return CounterCheck(began=reading, is_slow=True)
         except RequestFailed:  # a device or the tree is gone
             return CounterCheck()
+        return account
+
+    async def _read_tree(self, ifindex: int, receivers: tuple[int, ...], now_s: float) -> Reading:
+        is_ifb = ifindex == handles.IFB_INDEX
+        total = await self._class_counters(ifindex, handles.TOTAL)
+        devices = receivers if is_ifb else (ifindex,)
+        stats = [await self._route.get(links.get_traffic(device)) for device in devices]
         both_directions = (links.decode_traffic(reply.body) for reply in stats)
         traffic = [received if is_ifb else sent for received, sent in both_directions]
-        reading = Reading(
+        return Reading(
             at_s=now_s,
             class_bytes=total.sent_bytes,
             class_packets=total.sent_packets,
             device_bytes=sum(size for size, _packets in traffic),
             device_packets=sum(packets for _size, packets in traffic),
+            omitted_header_bytes=ETHERNET_BYTES if is_ifb else 0,
         )
-        return counter_check.step(account, reading, is_whole=not is_ifb)
 
     async def _unknown_account(self, ifindex: int, now_s: float) -> CounterCheck:
         """Check that the leaf for unknown traffic counted no more than the stack sent unclassified.

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from netqos.engine import counter_check
 from netqos.engine.counter_check import CounterCheck, Gap, Reading
+from testbed.nic_counters.drivers import BNXT, IDPF
 
 ZERO = Reading(at_s=0.0, class_bytes=0, class_packets=0, device_bytes=0, device_packets=0)
 FRAME = 1514
@@ -138,3 +139,18 @@ def test_accounting_differences_are_never_reported(windows: list[tuple[int, int,
         )
         account = counter_check.step(account, total)
         assert account.told is None
+
+
+@pytest.mark.parametrize("driver", [BNXT, IDPF], ids=str)
+@pytest.mark.parametrize(("device_frames_per_s", "is_reported"), [(1000, False), (1400, True)])
+def test_a_slow_counter_is_compared_over_long_windows(driver, device_frames_per_s, is_reported):
+    account = CounterCheck(began=ZERO, is_slow=True)
+    reports = []
+    for step in range(1, 200):
+        at_s = 2.1 * step
+        shaped = round(1000 * at_s)
+        sent = round(device_frames_per_s * driver.updated_s(at_s))
+        now = reading(at_s, classes=(shaped * FRAME, shaped), device=(sent * FRAME, sent))
+        account = counter_check.step(account, now)
+        reports.append(account.told)
+    assert any(reports) == is_reported
