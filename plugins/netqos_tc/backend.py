@@ -18,6 +18,7 @@ from netqos.backend.saved_roots import SavedRoots
 from netqos.engine.reconcile import still_expected
 from netqos.errors import Unsupported
 from netqos.linux.netlink import NetlinkSocket
+from netqos.linux.network.topology import members_by_bond
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
@@ -38,6 +39,7 @@ from netqos_tc.kernel.jobs import Tools
 from netqos_tc.kernel.monitor import TopologyMonitor
 from netqos_tc.kernel.net_cls import NetClsHierarchy, NetClsSnapshot
 from netqos_tc.kernel.reader import Inventory, Reader
+from netqos_tc.kernel.received_bytes import ReceivedBytes
 from netqos_tc.kernel.sandboxes import SandboxDetector
 from netqos_tc.kernel.tc.bpf_classifier import BpfClassifier
 from netqos_tc.kernel.writer import Writer
@@ -48,6 +50,7 @@ from netqos_tc.model.specs import Spec
 from netqos_tc.plan.desired import KernelFeatures, PlanScope, TcPlan, make_plan
 from netqos_tc.plan.findings import is_obstructed
 from netqos_tc.plan.verification import LastPlan
+from netqos_tc.sampler import IngressSources
 
 TRUSTED_S: Final = 0.3
 """How long the agent may plan from an observation without a drift check: one drift poll interval."""
@@ -129,6 +132,7 @@ class TcBackend:
     def __init__(self, context: BackendContext) -> None:
         """Parse the options without touching the kernel. Raises `Rejected` with every problem in them."""
         self._context = context
+        self._received = ReceivedBytes()
         self._options = options.parse(context.options)
         self._features = KernelFeatures()
         self._missing_features: tuple[Finding, ...] = ()
@@ -306,7 +310,11 @@ class TcBackend:
             self._scope.uplinks,
             self._context.monotonic,
             has_edge=has_edge,
-            other_nic_leaves=lambda: self._scope.other_nic_leaves,
+            ingress=IngressSources(
+                other_nic_leaves=lambda: self._scope.other_nic_leaves,
+                members_by_bond=members_by_bond(self._observed.devices),
+                received=self._received,
+            ),
         )
         if not path.units:
             path.close()

@@ -16,7 +16,7 @@ from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
-from netqos_tc.sampler import TreeSampler, existing_trees
+from netqos_tc.sampler import IngressSources, TreeSampler, existing_trees
 
 
 class TcFastPath:
@@ -29,11 +29,11 @@ class TcFastPath:
         monotonic: Callable[[], float],
         *,
         has_edge: bool = False,
-        other_nic_leaves: Callable[[], tuple[int, ...]],
+        ingress: IngressSources,
     ) -> None:
         """Open a socket in the calling thread's namespace, and read the planned trees that exist.
 
-        With `has_edge`, the counters of the edge table are read too. The loop's thread calls `other_nic_leaves`.
+        With `has_edge`, the counters of the edge table are read too.
         """
         self._socket = netlink.open_socket()
         self._netfilter = netlink.open_socket(NETLINK_NETFILTER) if has_edge else None
@@ -41,9 +41,7 @@ class TcFastPath:
         self._trees = {tree.unit: tree for tree in existing_trees(self._socket, planned, uplinks)}
         self._written = {unit: tree.initially for unit, tree in self._trees.items()}
         self._samplers = {
-            unit: TreeSampler(
-                self._socket, tree, monotonic, self._netfilter, other_nic_leaves=other_nic_leaves
-            )
+            unit: TreeSampler(self._socket, tree, monotonic, self._netfilter, ingress=ingress)
             for unit, tree in self._trees.items()
         }
 

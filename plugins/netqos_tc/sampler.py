@@ -17,6 +17,7 @@ from netqos.errors import Retryable
 from netqos.linux.netlink import Message
 from netqos.linux.network import links
 from netqos.linux.traffic_control import tc
+from netqos.model.counter_rate import Count
 from netqos.model.ids import IfName
 from netqos.model.levels import Level, PerLevel
 from netqos.model.quantities import bits_per_s
@@ -30,6 +31,7 @@ from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.nftables.edge_traffic import EdgeReading, EdgeTotals
 from netqos_tc.kernel.other_nic_queues import OtherNicQueues
 from netqos_tc.kernel.query import Query
+from netqos_tc.kernel.received_bytes import ReceivedBytes
 from netqos_tc.kernel.tc import htb, redirect
 from netqos_tc.model import handles
 
@@ -59,6 +61,15 @@ class Tree:
     def unit(self) -> Unit:
         """The tree's shaping point."""
         return Unit(handles.kind_on(self.ifindex).direction, self.name)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IngressSources:
+    """What the IFB's sampler needs beside the tree. The loop's thread calls `other_nic_leaves`."""
+
+    other_nic_leaves: Callable[[], tuple[int, ...]]
+    members_by_bond: Mapping[int, tuple[int, ...]]
+    received: ReceivedBytes
 
 
 def existing_trees(
@@ -92,7 +103,7 @@ class TreeSampler:
         monotonic: Callable[[], float],
         netfilter: socket.socket | None = None,
         *,
-        other_nic_leaves: Callable[[], tuple[int, ...]],
+        ingress: IngressSources,
     ) -> None:
         """Encode the requests. Nothing is sent yet. With `netfilter`, the edge table's counters are read too."""
         self._tree = tree
@@ -104,8 +115,9 @@ class TreeSampler:
         self._root = tc.Counters()
         self._local = tc.Counters()
         """The IFB's leaf for traffic within the node, which is not shaped. Zero on other devices."""
-        self._offered_bytes = 0
-        self._root_when_offered: tc.Counters | None = None
+        self._mirred_bytes = 0
+        self._beside_total_bytes = 0
+        self._root_when_read: tc.Counters | None = None
         self._last_seen: dict[int, bytes] = {}
         # Unless the total is shared between uplinks, a foreign change to it does not matter to the loop.
         self._minors = (*_LEVELS, handles.TOTAL) if tree.planned.parts > 1 else _LEVELS
@@ -117,11 +129,16 @@ class TreeSampler:
             requests.append(htb.get_class(tree.ifindex, handles.LOCAL))
         self._counters = Query(sock, requests)
         self._receivers = Query(sock, [links.get_traffic(ifindex) for ifindex in tree.receivers])
+        self._bonds = ingress.members_by_bond.keys() & tree.receivers
+        members = [
+            links.get_traffic(index) for bond in self._bonds for index in ingress.members_by_bond[bond]
+        ]
+        self._members = Query(sock, members, optional=True) if members else None
         self._actions = Query(sock, redirect.get_actions(), optional=True)
-        self._other_nics = OtherNicQueues(sock, other_nic_leaves)
+        self._other_nics = OtherNicQueues(sock, ingress.other_nic_leaves)
         counters = [nft.get_counter(name, nft.EDGE) for name in edge_table.COUNTERS]
         self._edge_counters = None if netfilter is None else Query(netfilter, counters, optional=True)
-        self._edge_totals = EdgeTotals()
+        self._edge_totals = EdgeTotals(ingress.received)
         mtu = tree.planned.mtu
         splits = any(rounds.must_split(bits_per_s(level.ceil), mtu=mtu) for level in tree.planned.levels)
         self._dropped = DroppedBytes(mtu, splits=splits)
@@ -133,21 +150,16 @@ class TreeSampler:
             self._other_nics.read_backlog()
         now_s = self._read_tree(written)
         arrived_bytes = self._read_arrived_bytes() if self._tree.receivers else None
-        device_bytes = None
         if ends_window:
             self._window_end_s = now_s + DEVICE_WINDOW_S
-            device_bytes = sum(links.decode_traffic(reply.body)[0][0] for reply in self._receivers.run())
-            if self._edge_counters is None:
-                self._read_offered_bytes()
-            else:
-                device_bytes = self._read_with_edge(self._edge_counters, device_bytes, now_s)
+            self._read_window(now_s)
         return UnitSample(
             unit=self._unit,
             taken_at_s=now_s,
             level_bytes=self._level_bytes,
             backlogged=self._root.backlog_packets > self._local.backlog_packets,
-            device_bytes=device_bytes,
-            offered_bytes=self._offered_bytes if self._tree.receivers else None,
+            device_bytes=self._edge_totals.device_bytes if ends_window else None,
+            offered_bytes=self._edge_totals.offered_bytes if self._tree.receivers else None,
             dropped=max(0, self._root.drops - self._local.drops),
             arrived_bytes=arrived_bytes,
         )
@@ -175,10 +187,8 @@ class TreeSampler:
         """Return the bytes that the levels sent, hold or dropped. Only possible drops cost a read."""
         if self._dropped.is_outdated(self._root):
             redirected = sum(map(redirect.read_action_bytes, self._actions.run()))
-            replies = self._edge_counters.run() if self._edge_counters is not None else []
-            if len(replies) == len(edge_table.COUNTERS):
-                forwarded, _thin = map(nft.read_counter, replies)
-                redirected += with_segment_headers(*forwarded, mtu=self._tree.planned.mtu)
+            forwarded = self._read_edge()[edge_table.REDIRECTED]
+            redirected += with_segment_headers(*forwarded, mtu=self._tree.planned.mtu)
             self._dropped.add(self._root, redirected, other_nic_bytes=self._other_nics.sent_bytes())
         queued = self._root.backlog_bytes - self._local.backlog_bytes
         return sum(self._level_bytes) + queued + self._dropped.total
@@ -188,32 +198,36 @@ class TreeSampler:
         other_nic_bytes = self._other_nics.sent_bytes() + self._other_nics.backlog_bytes
         return self._local.sent_bytes + self._local.backlog_bytes + other_nic_bytes
 
-    def _read_offered_bytes(self) -> None:
-        """Read the bytes redirected to the IFB, unless no packet has reached it since the last time."""
-        if self._root != self._root_when_offered:
-            redirected = sum(map(redirect.read_action_bytes, self._actions.run()))
-            self._offered_bytes = max(0, redirected - self._bytes_beside_total())
-            self._root_when_offered = self._root
+    def _read_edge(self) -> dict[str, Count]:
+        """Read the edge table's counters. They are zero without the table, as is the last in a table of 0.7.0."""
+        replies = self._edge_counters.run() if self._edge_counters is not None else []
+        counts = (Count(*nft.read_counter(reply)) for reply in replies)
+        return {name: next(counts, Count(0, 0)) for name in edge_table.COUNTERS}
 
-    def _read_with_edge(self, counters: Query, received_bytes: int, now_s: float) -> int:
-        """Read the bytes that tc and the edge table redirected, and return the device bytes to report."""
+    def _read_window(self, now_s: float) -> None:
+        """Read the bytes that the uplinks received, and those that tc and the edge table redirected."""
+        uplinks = _read_received(self._receivers)
+        edge = self._read_edge()
+        if self._root != self._root_when_read:  # otherwise no packet has reached the IFB
+            self._mirred_bytes = sum(map(redirect.read_action_bytes, self._actions.run()))
+            self._beside_total_bytes = self._bytes_beside_total()
+            self._root_when_read = self._root
+        nics = {index: count for index, count in uplinks.items() if index not in self._bonds}
+        if self._members is not None:
+            nics |= _read_received(self._members)
         # At the ingress hook, nftables counts a packet without its Ethernet header.
-        counts = [size + ETHERNET_BYTES * packets for size, packets in map(nft.read_counter, counters.run())]
-        forwarded, thin = counts if len(counts) == len(edge_table.COUNTERS) else (0, 0)
-        local = self._bytes_beside_total()
-        self._edge_totals.add(
-            EdgeReading(
-                at_s=now_s,
-                mirred=sum(map(redirect.read_action_bytes, self._actions.run())),
-                forwarded=forwarded,
-                accepted=self._root.sent_bytes + self._root.backlog_bytes - local,
-                thin=thin,
-                device=received_bytes,
-                beside_total=local,
-            )
+        edge_bytes = {name: count.bytes + ETHERNET_BYTES * count.packets for name, count in edge.items()}
+        reading = EdgeReading(
+            at_s=now_s,
+            mirred=self._mirred_bytes,
+            forwarded=edge_bytes[edge_table.REDIRECTED],
+            accepted=self._root.sent_bytes + self._root.backlog_bytes - self._beside_total_bytes,
+            thin=edge_bytes[edge_table.THIN],
+            seen=edge_bytes[edge_table.RECEIVED],
+            device=sum(count.bytes for count in uplinks.values()),
+            beside_total=self._beside_total_bytes,
         )
-        self._offered_bytes = self._edge_totals.offered_bytes
-        return self._edge_totals.device_bytes
+        self._edge_totals.add(reading, nics)
 
     def _check_classes(self, replies: Sequence[Message], written: AdjustableClasses, now_s: float) -> None:
         """Detect a foreign change, which the drift check misses if the value is in the loop's range."""
@@ -226,3 +240,12 @@ class TreeSampler:
             elif now_s >= self._settled_s:
                 name = handles.text(handles.class_id(minor, self._tree.ifindex))
                 raise Retryable(f"another process changed class {name} on {self._tree.name}")
+
+
+def _read_received(query: Query) -> dict[int, Count]:
+    """Read the links' receive counters, by ifindex."""
+    counts = {}
+    for reply in query.run():
+        received, _sent = links.decode_traffic(reply.body)
+        counts[links.link_index(reply.body)] = Count(*received)
+    return counts

@@ -25,8 +25,7 @@ def removal_text() -> str:
 
 def creation_text(spec: EdgeSpec, table: str = _TABLE) -> str:
     """Return the commands that create the table."""
-    counters = (f"add counter {table} {name}" for name in edge_table.COUNTERS)
-    return "\n".join([f"add table {table}", *counters, *_additions(EdgeSpec(), spec, table), ""])
+    return "\n".join([f"add table {table}", *_additions(EdgeSpec(), spec, table), ""])
 
 
 def can_change(before: EdgeSpec) -> bool:
@@ -87,6 +86,8 @@ def _comments(spec: EdgeSpec) -> dict[str, list[str]]:
 
 
 def _additions(before: EdgeSpec, after: EdgeSpec, table: str) -> Iterator[str]:
+    if before.rules != after.rules or not before.sets:  # adding a counter that exists keeps its value
+        yield from (f"add counter {table} {name}" for name in edge_table.COUNTERS)
     for name, (kind, body) in edge_table.SETS.items():
         if name not in before.sets:
             yield f"add {kind} {table} {name} {{ {body} }}"

@@ -43,8 +43,12 @@ SIBLINGS: Final = {4: "siblings4", 6: "siblings6"}
 
 REDIRECTED: Final = "redirected"
 THIN: Final = "thin"
-COUNTERS: Final = (REDIRECTED, THIN)
-"""These count the packets sent to the IFB, and those of the host's connections that are too slow to be shaped."""
+RECEIVED: Final = "received"
+COUNTERS: Final = (REDIRECTED, THIN, RECEIVED)
+"""The packets that were sent to the IFB, that belong to the host's thin connections, and that the uplinks received."""
+
+_NOT_IPSEC: Final = "meta l4proto != 50 th dport != 4500"
+"""Excludes ESP, also in UDP. In tunnel mode, the decrypted packet passes the uplink's hook a second time."""
 
 INGRESS_HOOK, EGRESS_HOOK = 0, 1  # NF_NETDEV_INGRESS and NF_NETDEV_EGRESS
 _FIRST: Final = -150
@@ -224,6 +228,9 @@ def _outgoing(traffic: EdgeTraffic, device: HookedDevice) -> Iterator[str]:
 
 
 def _incoming(traffic: EdgeTraffic, device: HookedDevice) -> Iterator[str]:
+    # macvlan passes traffic within the node through its parent's hook, so the count would be too high there.
+    if traffic.has_connections and device.is_uplink and not traffic.addresses.rx and not traffic.local_macs:
+        yield f"{_NOT_IPSEC} counter name {RECEIVED}"
     if traffic.addresses.rx and device.is_uplink:
         yield from _by_address(Direction.RX, "goto pod_in")
     for name, condition, version in _flow_maps() if traffic.workloads else ():

@@ -148,3 +148,12 @@ class Topology(Protocol):
 
     def device_name(self, ifindex: int, /) -> str:
         """Return a device's name for a message."""
+
+
+def members_by_bond(devices: Mapping[int, Device]) -> dict[int, tuple[int, ...]]:
+    """Return the members of each bond, whose counters are the sums of theirs."""
+    return {
+        bond: tuple(index for index, member in devices.items() if member.master == bond)
+        for bond, device in devices.items()
+        if device.kind == "bond"
+    }

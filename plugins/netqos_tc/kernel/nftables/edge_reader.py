@@ -18,6 +18,8 @@ from netqos_tc.model import handles
 from netqos_tc.model.specs import EdgeElement, EdgeSpec, ForeignNftObject
 
 _COUNTERS: Final = frozenset(ForeignNftObject("counter", name) for name in edge_table.COUNTERS)
+_ADDED_IN_PLACE: Final = frozenset({ForeignNftObject("counter", edge_table.RECEIVED)})
+"""A table of 0.7.0 lacks these. Replacing it would forget the recorded connections."""
 _ADDRESS_KEYED: Final = frozenset({*edge_table.ADDRESS_SETS, *edge_table.SIBLINGS.values()})
 
 
@@ -56,7 +58,9 @@ class EdgeReader:
             chains=frozenset(filter(None, chains)),
             rules=tuple(sorted(rules, key=lambda rule: rule.chain)),
             elements=frozenset(elements),
-            is_damaged=nft.is_dormant(table) or objects != _COUNTERS or bool(nft.outdated_sets(sets)),
+            is_damaged=nft.is_dormant(table)
+            or objects | _ADDED_IN_PLACE != _COUNTERS
+            or bool(nft.outdated_sets(sets)),
         )
 
     async def matches(self) -> frozenset[tuple[Direction, str]]:

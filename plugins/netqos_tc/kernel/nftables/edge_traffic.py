@@ -1,11 +1,15 @@
-"""Turn the edge table's counters into the byte counts of the control loop. No I/O.
+"""Turn the counters of the uplinks and of the edge table into the byte counts of the control loop. No I/O.
 
 The loop reserves capacity for the bytes that the uplinks received and that were not offered to the IFB.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple
+
+from netqos.model.counter_rate import Count
+from netqos_tc.kernel.received_bytes import ReceivedBytes
 
 THIN_AVERAGE_S: Final = 2.0
 """The time over which the bytes of the host's thin connections are spread.
@@ -19,8 +23,8 @@ class EdgeReading(NamedTuple):
     """Cumulative byte counts, read together.
 
     `mirred` and `forwarded` were redirected to the IFB by tc and by the edge table, and `accepted` were sent by the
-    IFB's levels or wait there. `thin` passed the edge unshaped, and `device` is all that the uplinks received.
-    `beside_total` is the part of the redirected bytes that crossed no uplink.
+    IFB's levels or wait there. `thin` passed the edge unshaped, and `seen` is all that reached it. `device` is
+    what the uplinks' drivers have counted. `beside_total` is the part of the redirected bytes that crossed no uplink.
     """
 
     at_s: float
@@ -30,26 +34,35 @@ class EdgeReading(NamedTuple):
     thin: int
     device: int
     beside_total: int = 0
+    seen: int = 0
 
 
 class EdgeTotals:
     """`offered_bytes` and `device_bytes` as in `UnitSample`. They never fall, even if a kernel counter restarts."""
 
-    def __init__(self) -> None:
+    def __init__(self, received: ReceivedBytes) -> None:
         """Start without a reading."""
         self.offered_bytes = self.device_bytes = 0
+        self._received = received
         self._deferred_bytes = 0
         self._last: EdgeReading | None = None
 
-    def add(self, now: EdgeReading) -> None:
-        """Add the traffic since the last reading."""
+    def add(self, now: EdgeReading, nics: Mapping[int, Count]) -> None:
+        """Add the traffic since the last reading. `nics` is as in `ReceivedBytes.in_window`."""
         last = self._last or now
         self._last = now
         redirected = max(0, now.mirred - last.mirred) + max(0, now.forwarded - last.forwarded)
         redirected = max(0, redirected - max(0, now.beside_total - last.beside_total))
         # nftables counts one set of headers for a GRO packet. HTB counts them all, but not the packets that it drops.
-        self.offered_bytes += max(redirected, now.accepted - last.accepted)
-        received = max(0, now.device - last.device)
+        offered = max(redirected, now.accepted - last.accepted)
+        self.offered_bytes += offered
+        received = self._received.in_window(
+            last.at_s,
+            now.at_s,
+            own_bytes=max(offered, now.seen - last.seen),
+            counted_bytes=max(0, now.device - last.device),
+            nics=nics,
+        )
         thin = min(received, max(0, now.thin - last.thin))
         released = round((self._deferred_bytes + thin) * min(1.0, (now.at_s - last.at_s) / THIN_AVERAGE_S))
         self._deferred_bytes += thin - released

@@ -5,17 +5,18 @@ import itertools
 import pytest
 
 from netqos_tc.kernel.nftables.edge_traffic import EdgeReading, EdgeTotals
+from netqos_tc.kernel.received_bytes import ReceivedBytes
 
 
 def unshaped(*windows):
     """Return the unshaped bytes of each window of 0.1 s, given the increase of each counter in it."""
-    totals, reading, cumulative_bytes = EdgeTotals(), EdgeReading(0.0, 0, 0, 0, 0, 0), [0]
-    totals.add(reading)
+    totals, reading, cumulative_bytes = EdgeTotals(ReceivedBytes()), EdgeReading(0.0, 0, 0, 0, 0, 0), [0]
+    totals.add(reading, {})
     for window in windows:
         reading = reading._replace(
             **{key: getattr(reading, key) + increase for key, increase in {"at_s": 0.1, **window}.items()}
         )
-        totals.add(reading)
+        totals.add(reading, {})
         cumulative_bytes.append(totals.device_bytes - totals.offered_bytes)
     return [after - before for before, after in itertools.pairwise(cumulative_bytes)]
 
@@ -44,7 +45,9 @@ def test_a_recreated_table_does_not_look_like_unshaped_traffic():
 
 
 def test_bytes_that_crossed_no_uplink_are_not_offered_also_if_nftables_redirected_them():
-    totals, start = EdgeTotals(), EdgeReading(0, 0, 0, 0, 0, 0)
-    totals.add(start)
-    totals.add(start._replace(at_s=1, mirred=100, forwarded=900, beside_total=900, accepted=100, device=500))
+    totals, start = EdgeTotals(ReceivedBytes()), EdgeReading(0, 0, 0, 0, 0, 0)
+    totals.add(start, {})
+    totals.add(
+        start._replace(at_s=1, mirred=100, forwarded=900, beside_total=900, accepted=100, device=500), {}
+    )
     assert totals.offered_bytes == 100

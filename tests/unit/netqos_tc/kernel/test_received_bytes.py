@@ -1,0 +1,76 @@
+"""The host's traffic as the control loop sees it, on the modelled drivers. Rates are bytes per second."""
+
+import pytest
+
+from netqos.model.counter_rate import Count
+from netqos_tc.kernel.received_bytes import ReceivedBytes
+from testbed.nic_counters.drivers import BNXT, ENA, IAVF, IDPF, VETH, Driver
+
+RATE = 10_000_000
+FRAME_BYTES = 250
+WINDOW_S = 0.11
+SLOW = [[BNXT], [IAVF], [IDPF], [BNXT, Driver("another timer", period_s=1.1)], [VETH, VETH, BNXT]]
+
+
+def each_of(cases):
+    return pytest.mark.parametrize("drivers", cases, ids=lambda drivers: "+".join(map(str, drivers)))
+
+
+def steady(at_s):
+    return at_s * RATE
+
+
+def bursts(at_s):
+    return (at_s // 7 * 3 + min(at_s % 7, 3)) * RATE
+
+
+def idle(_at_s):
+    return 0
+
+
+def host_rates(drivers, *, pods, host, has_edge, from_s):
+    """Spread the bytes of `pods` and `host` evenly over the NICs, and return the host's rate by the window's end."""
+
+    def counted(driver, at_s):
+        updated_s = driver.updated_s(at_s)
+        packets = round((pods(updated_s) + host(updated_s)) / FRAME_BYTES / len(drivers))
+        return Count(packets * (FRAME_BYTES - driver.missing_bytes), packets)
+
+    received = ReceivedBytes()
+    rates = {}
+    for step in range(1000):
+        start_s = step * WINDOW_S
+        end_s = (step + 1) * WINDOW_S
+        pod_bytes = pods(end_s) - pods(start_s)
+        size = received.in_window(
+            start_s,
+            end_s,
+            own_bytes=round(pod_bytes + has_edge * (host(end_s) - host(start_s))),
+            counted_bytes=sum(counted(nic, end_s).bytes - counted(nic, start_s).bytes for nic in drivers),
+            nics={index: counted(nic, end_s) for index, nic in enumerate(drivers)},
+        )
+        if start_s >= from_s:
+            rates[end_s] = (size - pod_bytes) / WINDOW_S
+    return rates
+
+
+@each_of([[VETH], *SLOW])
+@pytest.mark.parametrize("pods", [steady, bursts])
+def test_the_pods_traffic_is_not_taken_for_the_hosts(drivers, pods):
+    rates = host_rates(drivers, pods=pods, host=idle, has_edge=False, from_s=2.5)
+    assert max(rates.values()) < 0.02 * RATE
+
+
+@pytest.mark.parametrize(
+    ("driver", "has_edge"), [(VETH, False), (VETH, True), (ENA, True), (BNXT, True), (IDPF, True)], ids=str
+)
+def test_the_hosts_bursts_show_in_their_own_windows(driver, has_edge):
+    rates = host_rates([driver], pods=steady, host=bursts, has_edge=has_edge, from_s=0.3)
+    true_rates = {end_s: (bursts(end_s) - bursts(end_s - WINDOW_S)) / WINDOW_S for end_s in rates}
+    assert rates == pytest.approx(true_rates, abs=0.02 * RATE)
+
+
+@each_of(SLOW)
+def test_traffic_that_only_the_nics_count_is_found(drivers):
+    rates = host_rates(drivers, pods=steady, host=steady, has_edge=False, from_s=50)
+    assert rates == pytest.approx(dict.fromkeys(rates, RATE), rel=0.03)
