@@ -59,6 +59,18 @@ class Counters:
         """Read only these links, of which a missing one is left out. Raises one of `READ_ERRORS`."""
         return await self._traffic.read_links(indexes)
 
+    async def raw_links(self, indexes: Iterable[int]) -> Mapping[int, LinkTraffic]:
+        """Read like `links`, but leave the jumps of a slow counter as they are."""
+        return await self._traffic.read_raw_links(indexes)
+
+    async def follow_uplinks(self) -> bool:
+        """Read the uplinks, and return whether their counters need frequent readings."""
+        composition = self._reconciler.composition
+        try:
+            return composition is not None and await self._traffic.follow_uplinks(composition.desired)
+        except READ_ERRORS:
+            return False
+
     def _current_epoch(self) -> int:
         reconciler = self._reconciler
         uplinks = reconciler.composition.desired.uplinks if reconciler.composition is not None else ()

@@ -22,13 +22,6 @@ BY_SERVICE = Moved(FULL, {CRUNCH: 0, WEB: 125 * M})
 BY_HOST = Moved(FULL, {CRUNCH: 0, WEB: 0})
 
 
-def every_two_seconds(load):
-    """Return two seconds of the job, on an uplink whose counter changes once."""
-    count = round(load * DESIRED.directions.rx.total_bps / 8)
-    pods = {CRUNCH: count, WEB: 0}
-    return [Moved({}, pods), Moved(dict.fromkeys(FULL, 2 * count), pods)]
-
-
 def after(seconds, samples=()):
     state = observation.Observation()
     for moved in seconds:
@@ -55,7 +48,6 @@ def output(view, capsys, line):
         ([BY_JOB] * 15 + [IDLE] * 285, "ingress for 5% of the last 5 minutes: batch in L2 had 80%"),
         ([BY_HOST] * 10, "for 100% of the last 10 seconds: the host had 100%"),
         ([BY_JOB] * 10 + [BY_SERVICE] * 90, "for 10% of the last 100 seconds: batch in L2 had 80%"),
-        (every_two_seconds(1) * 10, "batch in L2 had 100%"),
         ([Moved(FULL, None)] * 10, "cannot tell who"),
     ],
 )
@@ -73,9 +65,8 @@ def test_explain_begins_with_a_link_that_others_filled(capsys, seconds, expected
         [BY_JOB] * 60 + [IDLE] * 300,
         [BY_SERVICE] * 60,
         [BY_JOB],
-        every_two_seconds(0.6) * 30,
     ],
-    ids=["rarely", "long ago", "by itself", "for a moment", "only by a coarse counter"],
+    ids=["rarely", "long ago", "by itself", "for a moment"],
 )
 def test_explain_blames_nobody_if_the_link_was_filled(capsys, seconds):
     assert "mode=enforce" not in output(after(seconds), capsys, f"explain {WEB}")

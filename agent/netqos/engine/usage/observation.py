@@ -7,7 +7,6 @@ Uplink traffic that no pod's device explains is the host's.
 from __future__ import annotations
 
 import math
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -36,14 +35,18 @@ SharedKey = tuple[str, Level, Direction]
 class Moved(NamedTuple):
     """The bytes of one direction in one interval, by uplink ifindex and by pod. Pods without a device are left out.
 
-    `pods` is None if their devices do not see this direction.
+    `pods` is None if their devices do not see this direction. If the uplinks' counters lag, `past_pods` has the pods'
+    bytes of the time that they show.
     """
 
     uplinks: Mapping[int, int]
     pods: Mapping[PodUid, int] | None
+    past_pods: Mapping[PodUid, int] | None = None
 
-
-_NOTHING_MOVED = Moved(uplinks={}, pods={})
+    @property
+    def link_pods(self) -> Mapping[PodUid, int]:
+        """The pods' bytes to compare with the uplinks'."""
+        return self.past_pods or self.pods or {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,8 +67,6 @@ class LinkUse:
     total_known_s: float = 0.0
     idle_s: float = math.inf
     minutes: Minutes = ()
-    last_moved: Moved = _NOTHING_MOVED
-    last_s: float = 0.0
 
 
 class Excess(NamedTuple):
@@ -157,7 +158,7 @@ def _shared_limits(desired: DesiredState, moved: PerDirection[Moved]) -> Iterato
     for limit, pods in desired.shared_limits.items():
         for direction in Direction:
             if limit_bps := limit.bps[direction]:
-                pod_bytes = sum((moved[direction].pods or {}).get(pod.uid, 0) for pod in pods)
+                pod_bytes = sum(moved[direction].link_pods.get(pod.uid, 0) for pod in pods)
                 link_bytes = sum(moved[direction].uplinks.values())
                 yield (limit.namespace, limit.level, direction), limit_bps, min(pod_bytes, link_bytes)
 
@@ -185,7 +186,9 @@ def _link_use(
     has_total = link_load is not None
     is_full = (link_load or 0) >= FULL_FRACTION
     could_hold_a_burst = (link_load or 0) * elapsed_s >= FULL_FRACTION * SHORT_INTERVAL_S
-    interval = _recent_interval(use, desired, direction, moved, elapsed_s=elapsed_s)
+    interval = FullTime(seconds=elapsed_s)
+    if is_full:
+        interval = full_time.full_interval(elapsed_s, user_bytes(desired, direction, moved))
     rate_bps = 8 * sum(moved.uplinks.values()) / elapsed_s
     is_at_baseline = is_near(rate_bps, baseline_bps)
     return LinkUse(
@@ -198,23 +201,7 @@ def _link_use(
         full_bytes=_add(use.full_bytes, level_bytes) if is_full else use.full_bytes,
         idle_s=0 if could_hold_a_burst else use.idle_s + elapsed_s,
         minutes=full_time.extended(use.minutes, interval) if has_total else (),
-        last_moved=moved,
-        last_s=elapsed_s,
     )
-
-
-def _recent_interval(
-    use: LinkUse, desired: DesiredState, direction: Direction, moved: Moved, *, elapsed_s: float
-) -> FullTime:
-    """Judge an interval together with the last one, for `LinkUse.minutes`.
-
-    Some drivers update their counters only every two seconds. At a load of 60%, every other second then looks full.
-    """
-    uplinks = Counter(use.last_moved.uplinks) + Counter(moved.uplinks)
-    if (load(desired, direction, uplinks, use.last_s + elapsed_s) or 0) < FULL_FRACTION:
-        return FullTime(seconds=elapsed_s)
-    pods = None if moved.pods is None else Counter(use.last_moved.pods or {}) + Counter(moved.pods)
-    return full_time.full_interval(elapsed_s, user_bytes(desired, direction, Moved(uplinks, pods)))
 
 
 def _level_bytes(desired: DesiredState, direction: Direction, moved: Moved) -> PerLevel[int]:
@@ -236,7 +223,7 @@ def _pod_bytes(desired: DesiredState, moved: Moved) -> Iterator[tuple[DesiredPod
     """Yield the active pods. None sent more through the link than it carried, however busy it is within the node."""
     link_bytes = sum(moved.uplinks.values())
     for pod in desired.pods:
-        if moved.pods and (count := moved.pods.get(pod.uid)):
+        if count := moved.link_pods.get(pod.uid):
             yield pod, min(link_bytes, count)
 
 

@@ -14,12 +14,14 @@ from dataclasses import dataclass, field
 from pydantic import TypeAdapter
 
 from netqos.host.checkpoints import PersistedValue, Store
+from netqos.host.network.even_counters import EvenCounters
 from netqos.linux import bpf
-from netqos.linux.network.links import Link, LinkTraffic
+from netqos.linux.network.links import Link, LinkTraffic, as_device
 from netqos.linux.network.peer_addresses import PeerAddresses
 from netqos.linux.network.pod_devices import bind, pod_pairs
 from netqos.linux.network.topology import Routes
 from netqos.linux.reader import NetworkReader
+from netqos.model.counter_rate import Rate
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -34,6 +36,9 @@ LINKS_PER_S = 100
 MIN_ANSWERS = 100
 """The packets that the pods must have sent before it counts that they received few."""
 
+_PROOF_READINGS = 4
+_PROOF_PAUSE_S = 0.005
+
 _Saved = dict[str, dict[str, int]]
 """The name and ifindex of a pod's devices, by its UID and addresses. After a reboot an ifindex alone would mislead."""
 
@@ -42,7 +47,8 @@ _Saved = dict[str, dict[str, int]]
 class DeviceReading:
     """The counters of all links at the monotonic time `at_s`. `devices` has the pods that have their own.
 
-    Counters start again from zero when a device is replaced.
+    Counters start again from zero when a device is replaced. Those of the uplinks are `EvenCounters`, and `slow_rates`
+    has their `slow_rate`.
     """
 
     at_s: float
@@ -52,6 +58,7 @@ class DeviceReading:
     devices: Mapping[PodUid, tuple[int, ...]]
     routes: Routes = field(default_factory=Routes)
     has_ingress_program: bool = False
+    slow_rates: Mapping[Direction, Rate | None] = field(default_factory=dict)
 
     @property
     def hides_ingress(self) -> bool:
@@ -110,6 +117,7 @@ class PodTraffic:
         self._devices: Mapping[PodUid, tuple[int, ...]] = {}
         self._routes = Routes()
         self._has_ingress_program = False
+        self._even = EvenCounters()
         self._inputs: object = None
         self._looked_up_s = self._due_s = -math.inf
 
@@ -123,13 +131,50 @@ class PodTraffic:
         async with self._lock:
             return await self._read(desired)
 
+    async def follow_uplinks(self, desired: DesiredState) -> bool:
+        """Read the uplinks, and return whether they need frequent readings. Raises one of `READ_ERRORS`."""
+        async with self._lock:
+            if self._monotonic() >= self._due_s:
+                await self._read(desired)  # finds bonds and VLANs
+            self._follow(desired)
+            await self._read_evenly(self._even.indexes)
+            return self._even.may_be_slow
+
     async def read_links(self, indexes: Iterable[int]) -> Mapping[int, LinkTraffic]:
-        """Read only these links. Raises one of `READ_ERRORS`."""
+        """Read only these links, of which uplinks and bond members rise evenly. Raises one of `READ_ERRORS`."""
+        wanted = frozenset(indexes)
+        async with self._lock:
+            traffic = await self._read_evenly(wanted | self._even.indexes)
+        return {index: traffic[index] for index in wanted.intersection(traffic)}
+
+    async def read_known_ingress(self, indexes: Iterable[int]) -> Mapping[int, LinkTraffic]:
+        """Read like `read_links`, but leave out an uplink whose receive rate is unknown."""
+        traffic = await self.read_links(indexes)
+        return {index: traffic[index] for index in traffic if self._even.is_known(index, Direction.RX)}
+
+    async def read_raw_links(self, indexes: Iterable[int]) -> Mapping[int, LinkTraffic]:
+        """Read these links as their drivers count. Raises one of `READ_ERRORS`."""
         async with self._lock:
             return await self._reader.traffic(indexes)
 
+    def _follow(self, desired: DesiredState) -> None:
+        self._even.follow(uplink.index for uplink in desired.uplinks if uplink.index > 0)
+
+    async def _read_evenly(self, indexes: Collection[int] | None) -> Mapping[int, LinkTraffic]:
+        """Read these links, or all. The first traffic on a live counter takes a few readings, which prove it live."""
+        traffic = await self._reader.traffic(indexes)
+        self._even.add(self._monotonic(), traffic)
+        for _ in range(_PROOF_READINGS):
+            if not self._even.awaits_proof:
+                break
+            await asyncio.sleep(_PROOF_PAUSE_S)
+            traffic = await self._reader.traffic(indexes)
+            self._even.add(self._monotonic(), traffic)
+        return traffic | self._even.traffic
+
     async def _read(self, desired: DesiredState) -> DeviceReading:
-        traffic = await self._reader.traffic()
+        self._follow(desired)
+        traffic = await self._read_evenly(None)
         at_s = self._monotonic()
         existing = frozenset(traffic)
         uplinks = existing.intersection(uplink.index for uplink in desired.uplinks)
@@ -152,6 +197,7 @@ class PodTraffic:
             devices=devices,
             routes=self._routes,
             has_ingress_program=self._has_ingress_program,
+            slow_rates={direction: self._even.slow_rate(uplinks, direction) for direction in Direction},
         )
 
     async def _look_up(
@@ -175,6 +221,7 @@ class PodTraffic:
             behind = await self._peers.read({index: pairs[index] for index in unbound})
             devices_by_pod = bind(pods, pairs, routed=routed, earlier=earlier, behind=behind)
         self._links = links
+        self._even.set_devices({index: as_device(link) for index, link in links.items()})
         self._devices = devices_by_pod
         saved = ({} if is_complete else self._saved) | {
             keys[uid]: {links[index].name: index for index in own}

@@ -21,7 +21,6 @@ from netqos.model.quantities import format_bandwidth
 from netqos.runtime.monitors.base import Monitor, Sources
 
 INTERVAL_S = 10.0
-"""This is long, because some drivers update their counters only once a second."""
 
 FULL = 0.9
 """From this fraction on, a member's speed or an uplink's total counts as reached."""

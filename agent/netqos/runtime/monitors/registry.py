@@ -18,6 +18,7 @@ from netqos.runtime.monitors.guarantees import GuaranteeMonitor
 from netqos.runtime.monitors.headroom import HeadroomMonitor
 from netqos.runtime.monitors.host_downloads import DownloadsMonitor
 from netqos.runtime.monitors.short_intervals import ShortIntervalMonitor
+from netqos.runtime.monitors.slow_counters import SlowCounterMonitor
 from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.monitors.tunnel_carriers import TunnelCarrierMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
@@ -47,6 +48,7 @@ class Monitors:
         self.allowances = self._add("allowances", AllowanceMonitor())
         self._add("balancing", BalancingMonitor(self.usage, controls))
         self._add("bonds", BondMemberMonitor())
+        self._add("counters", SlowCounterMonitor())
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.excess = self._add("excess", ExcessMonitor())

@@ -122,7 +122,7 @@ async def _read_halves(sources: Sources, desired: DesiredState, due_s: float) ->
             await asyncio.sleep(due_s - sources.clock.monotonic())
         earliest_s = sources.clock.monotonic()
         try:
-            traffic = await sources.counters.links(indexes)
+            traffic = await sources.counters.raw_links(indexes)
         except READ_ERRORS:
             return None
         latest_s = sources.clock.monotonic()

@@ -11,6 +11,7 @@ from netqos.engine.usage import crowding, history, observation, record
 from netqos.engine.usage.crowding import Crowd
 from netqos.engine.usage.history import History
 from netqos.engine.usage.observation import Moved, Observation
+from netqos.engine.usage.past_pods import PastPods, PodBytes
 from netqos.engine.usage.peaks import Peaks
 from netqos.engine.usage.record import Cause, Interval, Link
 from netqos.host.network.pod_traffic import DeviceReading
@@ -88,6 +89,7 @@ class UsageMonitor(Monitor):
         self.findings = ()
         self._is_observing = is_observing
         self._last = None
+        self._past_pods = PerDirection(tx=PastPods(), rx=PastPods())
         self._crowds: dict[Direction, Crowd | None] = dict.fromkeys(Direction)
 
     def _pause_s(self, pod_count: int) -> float:
@@ -128,9 +130,7 @@ class UsageMonitor(Monitor):
     def _observe(
         self, composition: Composition, last: DeviceReading, now: DeviceReading
     ) -> dict[Direction, Link]:
-        moved = PerDirection(
-            tx=moved_between(last, now, Direction.TX), rx=moved_between(last, now, Direction.RX)
-        )
+        moved = PerDirection(tx=self._moved(last, now, Direction.TX), rx=self._moved(last, now, Direction.RX))
         earlier = self.observation
         links = {}
         self.observation = observation.step(
@@ -143,6 +143,12 @@ class UsageMonitor(Monitor):
             for level in Level:
                 self._rates.add_bytes(direction, level, new.sent_bytes[level] - old.sent_bytes[level])
         return links
+
+    def _moved(self, last: DeviceReading, now: DeviceReading, direction: Direction) -> Moved:
+        moved = moved_between(last, now, direction)
+        interval = PodBytes(last.at_s, now.at_s, moved.pods or {})
+        past_pods = self._past_pods[direction].add(interval, now.slow_rates.get(direction))
+        return moved._replace(past_pods=past_pods)
 
 
 def moved_between(before: DeviceReading, now: DeviceReading, direction: Direction) -> Moved:

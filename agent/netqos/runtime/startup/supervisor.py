@@ -12,7 +12,6 @@ import math
 import signal
 import sys
 from collections.abc import AsyncIterator
-from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,7 +21,6 @@ from netqos.host.clock import Clock, SystemClock
 from netqos.host.lock import InstanceLock
 from netqos.host.network.pod_traffic import PodTraffic
 from netqos.host.scheduling import disable_realtime, enable_realtime
-from netqos.linux.reader import NetworkReader
 from netqos.model.composed import EMPTY_COMPOSITION
 from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
@@ -254,14 +252,11 @@ class Supervisor:
             reading = await self._counters.get(0)  # local drops must not be older than the loss reports
             return reading.leaves if reading else {}
 
-        with closing(NetworkReader()) as links:
-            await capacity.run(
-                lambda: (
-                    reconciler.unlimited_composition if reconciler.mode.is_enforcing else EMPTY_COMPOSITION
-                ),
-                leaves,
-                links.traffic,
-            )
+        await capacity.run(
+            lambda: reconciler.unlimited_composition if reconciler.mode.is_enforcing else EMPTY_COMPOSITION,
+            leaves,
+            self._traffic.read_known_ingress,
+        )
 
     async def _follow_configuration(self) -> None:
         async for snapshot in self._snapshots:

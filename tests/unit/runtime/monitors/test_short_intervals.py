@@ -64,7 +64,7 @@ class Agent:
         self.reads += 1
         return self.reading()
 
-    async def links(self, _indexes):
+    async def raw_links(self, _indexes):
         return {UPLINK.index: (await self.devices()).traffic[UPLINK.index]}
 
     async def sleep(self, seconds):

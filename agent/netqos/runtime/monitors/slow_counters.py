@@ -1,0 +1,22 @@
+"""Time the moves of the uplinks' slow counters, from which every other monitor gets their rates."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from netqos.model.counter_rate import POLL_S
+from netqos.runtime.monitors.base import Monitor, Sources
+
+_IDLE_PAUSE_S: Final = 1.0
+
+
+class SlowCounterMonitor(Monitor):
+    """Reads often only while a counter has traffic and has not proved live."""
+
+    def reset(self) -> None:
+        """Keep the readings, which belong to `Sources.counters`."""
+
+    async def check(self, sources: Sources) -> float:
+        """Read the uplinks."""
+        may_be_slow = await sources.counters.follow_uplinks()
+        return POLL_S if may_be_slow else _IDLE_PAUSE_S

@@ -1,0 +1,68 @@
+"""The uplinks' counters as the monitors get them."""
+
+from itertools import pairwise
+
+import pytest
+
+from netqos.host.network.even_counters import EvenCounters
+from netqos.linux.network.topology import Device
+from netqos.model.counter_rate import POLL_S
+from netqos.model.levels import Direction
+from testbed.nic_counters.drivers import BNXT, IAVF, IDPF, VETH
+
+MB = 1_000_000
+UPLINK = 1
+
+
+def received(size):
+    return (round(size), round(size / 1000)), (0, 0)
+
+
+def following(kind="", members=()):
+    even = EvenCounters()
+    devices = {index: Device(name=f"nic{index}", master=UPLINK) for index in members}
+    even.set_devices({UPLINK: Device(name="up0", kind=kind), **devices})
+    even.follow([UPLINK])
+    return even
+
+
+def received_bytes(even):
+    (size, _packets), _sent = even.traffic[UPLINK]
+    return size
+
+
+@pytest.mark.parametrize("driver", [VETH, BNXT, IAVF, IDPF], ids=str)
+@pytest.mark.parametrize("offset_s", [0, 0.2, 0.5])
+def test_a_bond_rises_evenly_whatever_the_phases_of_its_members(driver, offset_s):
+    even = following("bond", members=(2, 3))
+    sizes = []
+    for step in range(round(60 / POLL_S)):
+        at_s = step * POLL_S
+        first = 8 * MB * driver.updated_s(at_s)
+        second = 2 * MB * driver.updated_s(at_s + offset_s)
+        even.add(at_s, {UPLINK: received(first + second), 2: received(first), 3: received(second)})
+        sizes.append(received_bytes(even))
+    rates = [(after - before) / (10 * POLL_S) for before, after in pairwise(sizes[::10])]
+    assert max(rates) < 10.1 * MB
+    assert min(rates[len(rates) // 2 :]) > 9.8 * MB
+
+
+@pytest.mark.parametrize("is_live", [True, False])
+def test_the_first_traffic_counts_only_if_quick_readings_prove_the_counter_live(is_live):
+    even = following()
+    even.add(0, {UPLINK: received(0)})
+    even.add(1, {UPLINK: received(MB)})
+    for step in range(1, 5):
+        assert even.awaits_proof
+        even.add(1 + step * 0.005, {UPLINK: received(MB + is_live * step * 5000)})
+    assert even.is_known(UPLINK, Direction.RX) == is_live
+    assert even.may_be_slow != is_live
+    assert received_bytes(even) == (MB + 20_000 if is_live else 0)
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("veth", 10_000), ("vlan", 10_140)])
+def test_a_vlan_gets_its_ethernet_headers_back(kind, expected):
+    even = following(kind)
+    even.add(0, {UPLINK: received(0)})
+    even.add(1, {UPLINK: received(10_000)})
+    assert received_bytes(even) == expected
