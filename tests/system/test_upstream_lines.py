@@ -3,13 +3,15 @@
 import pytest
 
 from netqos.model.levels import Direction, Level
-from netqos.rig.daemon import document, running
+from netqos.rig.daemon import document
 from netqos.rig.meter import Meter
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic, arriving
 from testbed.namespaces.line import limit_line
+from testbed.nic_counters.drivers import IAVF, VETH, counting_like
 from testbed.rates import GSO_BYTES, assert_rates, at_least
+from testbed.setups.daemon import running
 from testbed.waiting import wait_until
 
 pytestmark = [
@@ -30,13 +32,14 @@ def total_bps(daemon):
 
 @pytest.mark.guarantee
 @pytest.mark.kernel("bridge")
-def test_l0_gets_its_share_of_one_full_nic_among_two():
+@pytest.mark.parametrize("driver", [VETH, IAVF], ids=str)
+def test_l0_gets_its_share_of_one_full_nic_among_two(driver):
     pods = {"web": Level.L0, "batch": Level.L2}
-    with Rig(pods=tuple(pods), network=NETWORKS["second-uplink"]) as rig:
+    with Rig(pods=tuple(pods), network=NETWORKS["second-uplink"]) as rig, counting_like(driver, rig) as env:
         uplinks = [{"name": name, "bandwidth": {"tx": "45M", "rx": "45M"}} for name in rig.uplinks]
         for wire in ("wire0", "wire1"):
             limit_line(rig.wire, wire, 50 * M)
-        with running(rig, document(rig, pods, node={"uplinks": uplinks})) as daemon:
+        with running(rig, document(rig, pods, node={"uplinks": uplinks}), env=env) as daemon:
             sources = {pod: arriving(rig, pod, Direction.RX) for pod in pods}
             with Traffic(rig) as traffic, Meter(rig.wire, sources) as meter:
                 traffic.tcp("batch", towards_pod=True, streams=8).start()
