@@ -7,8 +7,9 @@ uplinks' counters also have the traffic that this misses, but many drivers updat
     a live counter   2.5   2.5   2.5   ...   2.5
     a slow counter   0     0     0     ...   25
 
-So the counters apply only while they keep up with the own count. Otherwise the own count applies, plus the rate by
-which the counters exceed it between their moves. An unknown rate adds nothing.
+So a NIC's increase applies only if its counter is live, or moved in the previous window too, which no timer does.
+Otherwise the own count applies, plus the rate by which the counters exceed it between their moves. An unknown rate
+adds nothing.
 """
 
 from __future__ import annotations
@@ -23,6 +24,9 @@ from netqos_tc.htb.params import ETHERNET_BYTES
 
 _BEHIND_FRACTION: Final = 0.5
 """Below this fraction of the own count, missing headers do not explain a counter."""
+
+_MAX_WINDOW_RATIO: Final = 3
+"""After a window that was this much longer, as in a stall, a timer can fire in the next one too."""
 
 
 class _Window(NamedTuple):
@@ -47,7 +51,7 @@ class ReceivedBytes:
         self._windows: deque[_Window] = deque()
         self._surpluses: deque[_Surplus] = deque()
         self._was_behind = False
-        self._slow_until_s = -math.inf
+        self._moved: set[int] = set()
 
     def in_window(
         self, start_s: float, end_s: float, *, own_bytes: int, counted_bytes: int, nics: Mapping[int, Count]
@@ -57,39 +61,44 @@ class ReceivedBytes:
         `nics` has the counters at its end by ifindex, with a bond's members in place of the bond.
         """
         packets = sum(count.packets - self._nics.get(index, count).packets for index, count in nics.items())
-        live_bytes = self._follow(end_s, nics)
+        increases = self._follow(end_s, nics)
         if end_s <= start_s:
             return 0
+        moving = self._still_moving(increases, end_s - start_s)
+        slow = {index for index, rate in self._rates.items() if rate.may_be_slow} - moving
+        live_bytes = sum(size for index, size in increases.items() if index not in slow)
         self._windows.append(_Window(start_s, end_s, own_bytes, live_bytes))
         while self._windows[0].end_s < end_s - 2 * MAX_PERIOD_S:
             self._windows.popleft()
 
-        was_behind = self._was_behind
-        self._was_behind = counted_bytes < _BEHIND_FRACTION * own_bytes
-        rates = [rate.between_moves() for rate in self._rates.values() if rate.may_be_slow]
-        slow_rates = [rate for rate in rates if rate and rate.bps]
-        # A stall between two reads can put a live counter behind once. A live NIC can hide a slow one in the sum.
-        if (was_behind and self._was_behind) or (live_bytes and slow_rates):
-            self._slow_until_s = end_s + MAX_PERIOD_S
-        is_live = all(rate.is_live for rate in self._rates.values())
-        if end_s <= self._slow_until_s and not is_live:
-            return own_bytes + round(self._lasting_surplus_bps(end_s, slow_rates) * (end_s - start_s) / 8)
-        self._surpluses.clear()
-        if was_behind:
+        rates = [self._rates[index].between_moves() for index in slow]
+        surplus_bps = self._lasting_surplus_bps(end_s, [rate for rate in rates if rate and rate.bps])
+        is_behind = counted_bytes < _BEHIND_FRACTION * own_bytes
+        is_catching_up = self._was_behind
+        self._was_behind = is_behind
+        if slow or (is_behind and not all(rate.is_live for rate in self._rates.values())):
+            return max(live_bytes, own_bytes + round(surplus_bps * (end_s - start_s) / 8))
+        if is_catching_up:  # a stall between two reads can put a live counter behind once
             return own_bytes
         # The own count shows whether the driver omits the Ethernet headers.
         return max(counted_bytes, min(own_bytes, counted_bytes + ETHERNET_BYTES * packets))
 
-    def _follow(self, at_s: float, nics: Mapping[int, Count]) -> int:
-        """Add a reading of the NICs, and return the increase of the live ones."""
+    def _follow(self, at_s: float, nics: Mapping[int, Count]) -> dict[int, int]:
+        """Add a reading of the NICs, and return each one's increase in bytes."""
         self._rates = {index: self._rates.get(index) or CounterRate() for index in nics}
-        live_bytes = 0
+        increases = {}
         for index, count in nics.items():
             self._rates[index].add(at_s, count)
-            if self._rates[index].is_live:
-                live_bytes += max(0, count.bytes - self._nics[index].bytes)
+            increases[index] = max(0, count.bytes - self._nics.get(index, count).bytes)
         self._nics = nics
-        return live_bytes
+        return increases
+
+    def _still_moving(self, increases: Mapping[int, int], window_s: float) -> set[int]:
+        """Note the NICs that moved in this window, and return those that moved in the previous one too."""
+        moved_before = self._moved
+        self._moved = {index for index, size in increases.items() if size}
+        previous_s = self._windows[-1].end_s - self._windows[-1].start_s if self._windows else math.inf
+        return self._moved & moved_before if previous_s < _MAX_WINDOW_RATIO * window_s else set()
 
     def _lasting_surplus_bps(self, now_s: float, rates: list[Rate]) -> float:
         """Return the lowest surplus of the last period, because a change in the pods' rate distorts a single one."""

@@ -74,3 +74,34 @@ def test_the_hosts_bursts_show_in_their_own_windows(driver, has_edge):
 def test_traffic_that_only_the_nics_count_is_found(drivers):
     rates = host_rates(drivers, pods=steady, host=steady, has_edge=False, from_s=50)
     assert rates == pytest.approx(dict.fromkeys(rates, RATE), rel=0.03)
+
+
+def short_bursts(at_s):
+    return at_s // 3.3 * 2_000_000
+
+
+def test_a_pods_burst_within_one_window_is_not_taken_for_the_hosts():
+    rates = host_rates([BNXT], pods=short_bursts, host=idle, has_edge=False, from_s=0)
+    assert max(rates.values()) < 0.02 * RATE
+
+
+@each_of(SLOW)
+def test_a_jump_beside_idle_pods_is_spread_over_its_period(drivers):
+    rates = host_rates(drivers, pods=idle, host=steady, has_edge=False, from_s=0)
+    assert max(rates.values()) < 1.03 * RATE
+    assert rates[max(rates)] > 0.97 * RATE
+
+
+@pytest.mark.parametrize("window_s", [WINDOW_S, 0.25], ids=["busy loop", "calm loop"])
+def test_bursts_on_another_nic_do_not_hide_a_live_nics_traffic(window_s):
+    received = ReceivedBytes()
+    nics = {0: Count(0, 0), 1: Count(0, 0)}
+    for step in range(100):
+        host_bytes = 1_000_000 if step > 50 else 1000
+        burst_bytes = 0 if step % 20 else 30_000
+        nics = {0: Count(nics[0].bytes + host_bytes, 0), 1: Count(nics[1].bytes + burst_bytes, 0)}
+        start_s = step * window_s
+        size = received.in_window(
+            start_s, start_s + window_s, own_bytes=0, counted_bytes=host_bytes + burst_bytes, nics=nics
+        )
+        assert size >= host_bytes
