@@ -49,7 +49,7 @@ _MIN_FRAME_BYTES: Final = 60
 class Reading:
     """Cumulative counters of the classes and of the device (or the sum of several devices).
 
-    The device may omit `omitted_header_bytes` of each packet.
+    The device may omit `omitted_header_bytes` of each packet. `bytes_by_device` has the parts of `device_bytes`.
     """
 
     at_s: float
@@ -58,6 +58,7 @@ class Reading:
     device_bytes: int
     device_packets: int
     omitted_header_bytes: int = 0
+    bytes_by_device: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,8 +81,8 @@ class CounterCheck:
     """The comparison state of one device.
 
     `began` starts the current window. `suspects` counts consecutive mismatches of the sign `side`, and `agreed`
-    consecutive matches. `told` is the reported mismatch, last confirmed at `told_s`. `is_slow` is set once the device
-    has been seen to lag.
+    consecutive matches. `told` is the reported mismatch, last confirmed at `told_s`. `is_slow` is set while the device
+    seems to have a slow counter.
     """
 
     began: Reading | None = None
@@ -128,8 +129,13 @@ def step(
 
 
 def lags(before: Reading, after: Reading) -> bool:
-    """Check whether the device missed most of the classes' traffic between two readings that are moments apart."""
+    """Check whether the device missed most of the classes' traffic between two readings."""
     return 2 * (after.device_bytes - before.device_bytes) < after.class_bytes - before.class_bytes
+
+
+def all_moved(before: Reading, after: Reading) -> bool:
+    """Check whether the counter of every device moved between two readings."""
+    return all(old != new for old, new in zip(before.bytes_by_device, after.bytes_by_device, strict=True))
 
 
 def _evaluate(account: CounterCheck, window: Gap, at_s: float) -> CounterCheck:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from netqos.engine import counter_check
@@ -256,14 +257,26 @@ class CounterChecks:
     async def _tree_account(self, ifindex: int, receivers: tuple[int, ...], now_s: float) -> CounterCheck:
         """Compare the total class with what the device sent or, for the IFB, with what the uplinks received."""
         _name, account = self._tree_accounts.get(ifindex, ("", CounterCheck()))
+
+        async def read_again() -> Reading:
+            await asyncio.sleep(counter_rate.POLL_S)
+            return await self._read_tree(ifindex, receivers, now_s)
+
         try:
             reading = await self._read_tree(ifindex, receivers, now_s)
             account = counter_check.step(account, reading, is_whole=ifindex != handles.IFB_INDEX)
             is_new_mismatch = account.suspects and account.began is reading
             if is_new_mismatch and not account.is_slow:
-                await asyncio.sleep(counter_rate.POLL_S)
-                if counter_check.lags(reading, await self._read_tree(ifindex, receivers, now_s)):
+                later = await read_again()
+                if counter_check.lags(reading, later) and not counter_check.all_moved(reading, later):
                     return CounterCheck(began=reading, is_slow=True)
+            elif account.is_slow and counter_check.lags(account.began or reading, reading):
+                # A live counter may have been silent. No timer moves one twice in so short a time.
+                later = await read_again()
+                if counter_check.all_moved(reading, later) and counter_check.all_moved(
+                    later, await read_again()
+                ):
+                    return replace(account, began=reading, is_slow=False)
         except RequestFailed:  # a device or the tree is gone
             return CounterCheck()
         return account
@@ -282,6 +295,7 @@ class CounterChecks:
             device_bytes=sum(size for size, _packets in traffic),
             device_packets=sum(packets for _size, packets in traffic),
             omitted_header_bytes=ETHERNET_BYTES if is_ifb else 0,
+            bytes_by_device=tuple(size for size, _packets in traffic),
         )
 
     async def _unknown_account(self, ifindex: int, now_s: float) -> CounterCheck:
