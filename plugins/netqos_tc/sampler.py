@@ -199,10 +199,10 @@ class TreeSampler:
         return self._local.sent_bytes + self._local.backlog_bytes + other_nic_bytes
 
     def _read_edge(self) -> dict[str, Count]:
-        """Read the edge table's counters. They are zero without the table, as is the last in a table of 0.7.0."""
+        """Read the edge table's counters. A missing one is zero."""
         replies = self._edge_counters.run() if self._edge_counters is not None else []
-        counts = (Count(*nft.read_counter(reply)) for reply in replies)
-        return {name: next(counts, Count(0, 0)) for name in edge_table.COUNTERS}
+        counts = {nft.read_counter_name(reply): Count(*nft.read_counter(reply)) for reply in replies}
+        return dict.fromkeys(edge_table.COUNTERS, Count(0, 0)) | counts
 
     def _read_window(self, now_s: float) -> None:
         """Read the bytes that the uplinks received, and those that tc and the edge table redirected."""

@@ -288,6 +288,11 @@ def read_counter(message: Message) -> tuple[int, int]:
     return number(counter[_COUNTER_BYTES]), number(counter[_COUNTER_PACKETS])
 
 
+def read_counter_name(message: Message) -> str:
+    """Decode the name of a named counter."""
+    return text(nft_attributes(message)[_OBJECT_NAME])
+
+
 def read_element_packets(element: Mapping[int, bytes]) -> int:
     """Decode the packets that an element has counted; 0 if it has no counter."""
     counter = attributes(attributes(element.get(_ELEMENT_EXPRESSION, b"")).get(_EXPRESSION_DATA, b""))
