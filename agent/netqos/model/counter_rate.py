@@ -102,7 +102,9 @@ class CounterRate:
             return None
         previous = self._moves[-2]
         last = self._moves[-1]
-        if self._read_s - last.latest_s > _OVERDUE_PERIODS * median_low(self._longest_gaps_s()):
+        gaps_s = self._longest_gaps_s()
+        # Pauses in the traffic can lengthen the last gap, or most of the earlier ones.
+        if self._read_s - last.latest_s > _OVERDUE_PERIODS * min(gaps_s[-1], median_low(gaps_s)):
             return Rate(last.latest_s, self._read_s, bps=0, packets_per_s=0)
         if any(move.latest_s - move.earliest_s > _MAX_UNCERTAINTY_S for move in (previous, last)):
             return None

@@ -74,3 +74,10 @@ def test_periodic_bursts_on_a_live_counter_keep_their_height(period_s, burst_s):
     measured = after(4 * period_s, rates(VETH, polls(8 * period_s), busy_s))
     assert min(measured) == 0
     assert max(measured) == pytest.approx(1)
+
+
+def test_earlier_pauses_do_not_prolong_a_jobs_rate():
+    def busy_s(at_s):
+        return at_s // 30 * 1e-6 + min(max(0, at_s - 305), 5)
+
+    assert max(after(310 + 2 * BNXT.period_s, rates(BNXT, polls(325), busy_s))) < 0.02

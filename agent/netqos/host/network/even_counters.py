@@ -30,7 +30,10 @@ class _Key(NamedTuple):
 
 
 class _Counter:
-    """One direction of a link. `rise` is the traffic since the previous reading, or None if that is unknown."""
+    """One direction of a link. `rise` is the traffic since the previous reading, or None if that is unknown.
+
+    `withheld` is the increase at an unknown rate within `_PROOF_S`, which counts only if the counter proves live.
+    """
 
     def __init__(self, at_s: float, count: Count) -> None:
         self.rate = CounterRate()
