@@ -46,7 +46,7 @@ class Moved(NamedTuple):
     @property
     def link_pods(self) -> Mapping[PodUid, int]:
         """The pods' bytes to compare with the uplinks'."""
-        return self.past_pods or self.pods or {}
+        return self.past_pods if self.past_pods is not None else self.pods or {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -64,3 +64,8 @@ def test_only_the_time_above_the_current_limit_counts():
     state = observe(node(), *((50, 0, mbps) for mbps in (0, 9.6, 32, 16, 10)))
     assert state.excesses[BATCH] == Excess(10 * M, 2, 32 * M)
     assert observe(node(limit_bps=40 * M), (50, 0, 32), state=state).excesses[BATCH].seconds == 0
+
+
+def test_a_pod_that_has_just_started_has_no_part_in_a_slow_counters_traffic():
+    assert Moved({0: 100}, {"batch": 100}, past_pods={}).link_pods == {}
+    assert Moved({0: 100}, {"batch": 100}).link_pods == {"batch": 100}
