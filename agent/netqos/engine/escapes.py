@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from netqos.engine.debounce import Debounce, Streak
+from netqos.model.counter_rate import MAX_PERIOD_S
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -24,7 +25,6 @@ TOLERANCE = 0.2
 RAISE_AFTER_S = 30.0
 CLEAR_AFTER_S = 12.0
 """A reported escape outlasts a short pause, so that its alert does not start over."""
-_DEBOUNCE = Debounce(raise_s=RAISE_AFTER_S, clear_s=CLEAR_AFTER_S)
 
 _FRAMING = 0.95
 """A class counts the headers of every segment of a GSO packet, and a virtual uplink only those of the packet."""
@@ -50,12 +50,14 @@ class Reading:
     """The counters of one direction at `at_s`.
 
     `classes` covers all pods with addresses, with or without a limit. It is None while no device is above its limit.
+    `uplink_period_s` is the time between the moves of a slow uplink counter.
     """
 
     at_s: float
     uplink_bytes: int
     devices: Mapping[PodUid, PodDevice]
     classes: Mapping[PodUid, PodClasses] | None = None
+    uplink_period_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,7 +118,9 @@ def step(state: EscapeState, reading: Reading) -> EscapeState:
         for uid, streak in state.streaks.items()
         if uid in reading.devices and reading.devices[uid].limit_bps == last.devices[uid].limit_bps
     }
-    streaks = _DEBOUNCE.step(
+    # A slow counter shows a finished job for up to two periods, in which no class accounts for that traffic.
+    lag_s = 2 * min(MAX_PERIOD_S, max(last.uplink_period_s, reading.uplink_period_s))
+    streaks = Debounce(raise_s=RAISE_AFTER_S + lag_s, clear_s=CLEAR_AFTER_S).step(
         same_limit, dict.fromkeys(measured, 1), reading.at_s, span_s=reading.at_s - last.at_s
     )
     latest = dict(state.escapes)

@@ -108,3 +108,18 @@ def test_the_warning_names_both_rates_and_does_not_change_with_noise():
 )
 def test_the_warning_outlasts_a_pause_but_not_its_cause(later, expected):
     assert [bool(escape) for escape in replay(constructed(*[ESCAPING] * 5, *later))[6:]] == expected
+
+
+@pytest.mark.parametrize(("shown_until_s", "is_reported"), [(26, False), (100, True)])
+def test_a_finished_job_that_a_slow_counter_still_shows_is_no_escape(shown_until_s, is_reported):
+    readings = [
+        Reading(
+            at_s=at_s,
+            uplink_bytes=100 * M * min(at_s, shown_until_s),
+            devices={"pod": PodDevice(M, M * at_s, 1000 * at_s)},
+            classes={"pod": PodClasses(0, 0), "job": PodClasses(100 * M * min(at_s, 7), 0)},
+            uplink_period_s=10 if at_s < shown_until_s else 0,
+        )
+        for at_s in range(0, 80, 8)
+    ]
+    assert any(replay(readings)) == is_reported

@@ -40,10 +40,12 @@ class Escapes:
         if last is not None and devices.at_s - last.at_s < MIN_INTERVAL_S:
             return
         for direction, state in self._states.items():
+            slow_rate = devices.slow_rates.get(direction)
             reading = escapes.Reading(
                 at_s=devices.at_s,
                 uplink_bytes=devices.of_uplinks(direction)[0],
                 devices=_limited_devices(pods, tracks, direction),
+                uplink_period_s=slow_rate.end_s - slow_rate.start_s if slow_rate else 0,
             )
             if escapes.suspects(state, reading):
                 reading = replace(reading, classes=classes_of(pods, classes, direction))
