@@ -477,7 +477,8 @@ def test_a_request_without_an_answer_counts_for_every_turn_that_it_blocks(monkey
         timings = traffic._time_connection(
             request, server.getsockname()[1], traffic.Phase(0, 0.01, 0.1, 0.2), turn=1
         )
-    assert timings == [(0, 0.2, False)] * 10
+    blocked = [(pytest.approx(0.003 + 0.01 * turn, abs=0.001), 0.2, False) for turn in range(1, 10)]
+    assert timings == [(0, 0.2, False), *blocked]
 
 
 @pytest.mark.parametrize("idle_ms", [0.3, None])

@@ -81,3 +81,8 @@ def test_a_load_that_misses_the_uplinks_is_still_noticed(driver):
 def test_the_peers_are_not_blamed_if_the_counters_missed_their_steps():
     measured = [results(nic(IAVF, offset), own=200, alone=100) for offset in OFFSETS]
     assert set().union(*map(limits, measured)) - {"link"} == {"slow-counters"}
+
+
+def test_one_burst_on_a_silent_nic_does_not_spoil_the_result():
+    samples = [(at_s, 30_000, 20) if at_s > 5 else (at_s, 0, 0) for at_s in TIMES_S]
+    assert_finds_the_link(results(nic(VETH, 0), {"mtu": 1500, "tx": samples, "rx": samples}))

@@ -25,6 +25,9 @@ SLOW_COUNTERS = "slow-counters"
 _MAX_OVERRUN_SHARE = 0.15
 """Samples that outlast a load by more than this part of their span would look as if it had missed the uplinks."""
 
+_NEGLIGIBLE_SHARE = 0.005
+"""A NIC with less of all uplinks' bytes cannot distort their rate, however its counter moves."""
+
 _SETTLED_S = WARM_UP_S / 3
 """A slow counter's period may include this end of the warm-up, so that one of 2 s always fits into 4 s."""
 
@@ -43,7 +46,13 @@ class _Sample(NamedTuple):
 
 def counted_rates(uplinks: Json, steps: Sequence[Step], direction: Direction) -> list[Counted]:
     """Return all uplinks' rate in each step, from the result of `uplinks.py`."""
-    by_nic = [_nic_rates(nic, steps, direction) for nic in uplinks["nics"].values()]
+    nics = uplinks["nics"].values()
+    samples = [[_Sample(at_s, Count(*fields)) for at_s, *fields in nic[direction.value]] for nic in nics]
+    negligible_bytes = _NEGLIGIBLE_SHARE * sum(map(_increase_bytes, samples))
+    by_nic = [
+        _nic_rates(own, steps, mtu=nic["mtu"], is_negligible=_increase_bytes(own) < negligible_bytes)
+        for nic, own in zip(nics, samples, strict=True)
+    ]
     return [_sum([rates[number] for rates in by_nic]) for number in range(len(steps))]
 
 
@@ -52,8 +61,13 @@ def _sum(rates: Sequence[Counted]) -> Counted:
     return unknown[0] if unknown else Counted(sum(rate.bps for rate in rates))
 
 
-def _nic_rates(nic: Json, steps: Sequence[Step], direction: Direction) -> list[Counted]:
-    samples = [_Sample(at_s, Count(*fields)) for at_s, *fields in nic[direction.value]]
+def _increase_bytes(samples: Sequence[_Sample]) -> int:
+    return counter_increase(samples[0].counted.bytes, samples[-1].counted.bytes) if samples else 0
+
+
+def _nic_rates(
+    samples: Sequence[_Sample], steps: Sequence[Step], *, mtu: int, is_negligible: bool
+) -> list[Counted]:
     counter = CounterRate()
     between_moves = set()
     was_in_doubt = False
@@ -66,9 +80,9 @@ def _nic_rates(nic: Json, steps: Sequence[Step], direction: Direction) -> list[C
     def rate_in(step: Step) -> Counted:
         if not (within := _samples_of(samples, step.phase(0))):
             return Counted(problem=LATE_READING)
-        if was_in_doubt and not counter.is_live:
-            return _slow_rate(between_moves, step, mtu=nic["mtu"])
-        return _live_rate(within, mtu=nic["mtu"])
+        if was_in_doubt and not counter.is_live and not is_negligible:
+            return _slow_rate(between_moves, step, mtu=mtu)
+        return _live_rate(within, mtu=mtu)
 
     return [rate_in(step) for step in steps]
 

@@ -240,7 +240,7 @@ def _load_bps(trial: Trial, port: int) -> float:
 def _time_connection(request: _LargeRequest, port: int, phase: Phase, turn: int) -> list[Timing]:
     """Time one connection's requests. After a failure, the request counts as waiting until the end of the phase.
 
-    A slow request counts again for each turn that it blocks. Otherwise a hang of seconds would be one sample among
+    Each turn that a slow request blocks counts with its wait. Otherwise a hang of seconds would be one sample among
     hundreds, and no percentile would show it.
     """
     message = _SIZES.pack(request.sent_bytes, request.response_bytes) + bytes(request.sent_bytes)
@@ -261,7 +261,7 @@ def _time_connection(request: _LargeRequest, port: int, phase: Phase, turn: int)
     except OSError:
         requests.append(Timing(sent_s, max(time.monotonic(), phase.end_s), is_answered=False))
     blocked = [
-        timing
+        timing._replace(sent_s=due_s)
         for timing in requests
         for due_s in turns_s
         if max(timing.sent_s, phase.from_s) < due_s < timing.done_s
