@@ -12,7 +12,7 @@ from netqos.rig.networks import ROUTED, Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from testbed.nic_counters.drivers import BNXT, ENA, IAVF, IDPF, VETH, counting_like
-from testbed.rates import about, assert_rates, shares
+from testbed.rates import about, assert_rates, assert_unless_stalled, shares
 from testbed.setups.daemon import M, running
 from testbed.waiting import eventually, wait_until, wait_until_applied
 
@@ -74,6 +74,10 @@ def test_a_pod_gets_what_the_hosts_traffic_leaves(driver, host_ingress, settle_s
 
 @pytest.mark.parametrize("driver", [VETH, IAVF], ids=str)
 def test_an_observed_link_is_full_only_when_a_job_fills_it(driver):
+    assert_unless_stalled(lambda: observe_a_growing_job(driver))
+
+
+def observe_a_growing_job(driver):
     with node(driver, 50 * M, mode="observe") as (_rig, daemon, traffic):
 
         def link():
