@@ -106,7 +106,8 @@ def _time_service(rig: Rig, from_s: float, seconds: float) -> list[float]:
 
     def ask() -> list[float]:
         os.environ[requests.TOKEN_VARIABLE] = token
-        return requests.time_requests(service.address, _PORT, [window])[0]
+        (timings,) = requests.time_requests(service.address, _PORT, [window])
+        return [timing.seconds for timing in timings]
 
     with service.entered():
         listener = socket.create_server((service.address, _PORT))
