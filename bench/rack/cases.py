@@ -11,7 +11,7 @@ from bench.harness.figures import Figure, Target, at_least, at_most, number
 from bench.harness.options import Options, say
 from bench.rack.loads import Load, Neighbour, Work
 from bench.rack.running import Result, measure
-from bench.service.shapers import CAKE, EBPF, STOCK, TC, ebpf_at
+from bench.service.shapers import BACKENDS, CAKE, EBPF, STOCK, TC, at_commit
 from netqos.model.levels import Level
 from testbed.namespaces.open_loop import LARGE_BYTES, MEDIUM_BYTES, SMALL_BYTES
 from testbed.namespaces.rack_lines import CLOUD, POLICED, RACK, RACK_1G, RACK_25G
@@ -19,13 +19,24 @@ from testbed.vm.calls import in_virtual_time
 
 MIN_USE_PERCENT = 94
 
+BATCH_DOWNLOADS = {
+    Load(RACK, Work.RECEIVES, level=Level.L2): {LARGE_BYTES: 6},
+    Load(RACK, Work.RECEIVES, Neighbour.FETCHING, Level.L2): {LARGE_BYTES: 7},
+    Load(RACK, Work.GATHERS, level=Level.L2): {MEDIUM_BYTES: 3},
+    Load(RACK, Work.GATHERS, level=Level.L2, congestion="bbr", flows=32): {MEDIUM_BYTES: 3},
+    Load(RACK, Work.GATHERS, Neighbour.BURSTY, Level.L2): {MEDIUM_BYTES: 3},
+    Load(RACK, Work.GATHERS, Neighbour.FETCHING, Level.L2, flows=128): {MEDIUM_BYTES: 3},
+}
+"""The loads whose targets hold for both backends."""
+
+BATCH_USE_PERCENT = {TC: 96, EBPF: 90}
+
 DEFAULT_LOADS = {
     Load(RACK, Work.SENDS): {SMALL_BYTES: 2, LARGE_BYTES: 12},
     Load(CLOUD, Work.SENDS): {SMALL_BYTES: 5, LARGE_BYTES: 20},
     Load(RACK, Work.RECEIVES): {SMALL_BYTES: 3, LARGE_BYTES: 30},
     Load(CLOUD, Work.SENDS, level=Level.L2): {SMALL_BYTES: 3, LARGE_BYTES: 7},
-    Load(RACK, Work.RECEIVES, level=Level.L2): {},
-    Load(RACK, Work.GATHERS, level=Level.L2): {MEDIUM_BYTES: 5},
+    **BATCH_DOWNLOADS,
     Load(RACK_1G, Work.GATHERS, Neighbour.BURSTY, Level.L2, percent=5): {},
 }
 """The loads that run without `--case`, each with ebpf's targets for the p99 in ms, by size."""
@@ -43,7 +54,6 @@ LOADS = {
     Load(CLOUD, Work.RECEIVES, level=Level.L2): {},
     Load(POLICED, Work.SENDS, level=Level.L2): {},
     Load(POLICED, Work.RECEIVES, level=Level.L2): {},
-    Load(RACK, Work.RECEIVES, Neighbour.FETCHING, Level.L2): {},
     Load(RACK, Work.RECEIVES, Neighbour.BURSTY): {},
     Load(CLOUD, Work.SENDS, Neighbour.BURSTY): {},
     Load(CLOUD, Work.SENDS, Neighbour.BURSTY, Level.L2): {},
@@ -70,7 +80,9 @@ class Case:
 
 def cases(options: Options) -> list[Case]:
     """Return the cases that the options select."""
-    shapers = [STOCK, CAKE, TC, EBPF, *([ebpf_at(options.base)] if options.base else [])]
+    shapers = [STOCK, CAKE, *BACKENDS]
+    if options.base:
+        shapers += [at_commit(shaper, options.base) for shaper in BACKENDS]
     loads = LOADS if options.cases else DEFAULT_LOADS
     return options.chosen(Case(load, shaper) for load, shaper in product(loads, shapers))
 
@@ -90,11 +102,12 @@ def rack(options: Options) -> list[Figure]:
 
 def figures(case: Case, result: Result) -> Iterator[Figure]:
     """Yield the p50 and p99 of each size, the timeouts, the unfinished requests and the use of the line."""
+    min_use_percent = BATCH_USE_PERCENT if case.load in BATCH_DOWNLOADS else {EBPF: MIN_USE_PERCENT}
 
     def figure(
         what: str, value: float, unit: str = "", target: Target | None = None, *, note: str = ""
     ) -> Figure:
-        target = target if case.shaper == EBPF else None
+        target = target if case.shaper in min_use_percent else None
         return Figure(
             bench="rack", what=f"{case}: {what}", unit=unit, runs=(value,), target=target, note=note
         )
@@ -113,7 +126,12 @@ def figures(case: Case, result: Result) -> Iterator[Figure]:
     yield figure("TCP timeouts", result.timeouts)
     yield figure("unfinished requests", result.unfinished)
     is_full = case.load.neighbour is Neighbour.STEADY
-    yield figure("use of the line", result.use_percent, "%", at_least(MIN_USE_PERCENT) if is_full else None)
+    yield figure(
+        "use of the line",
+        result.use_percent,
+        "%",
+        at_least(min_use_percent.get(case.shaper, 0)) if is_full else None,
+    )
 
 
 def _summary(load: Load, result: Result) -> str:

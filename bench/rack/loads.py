@@ -37,7 +37,7 @@ class Neighbour(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """A line, a service and its neighbour. `level` and `congestion` are the job's.
+    """A line, a service and its neighbour. `level`, `congestion` and `flows`, if not the usual number, are the job's.
 
     The `services` pods together use `percent` of the line. With `has_small_packets`, no sender's GSO packets have more
     than two segments, as if GRO hardly merged them. With `is_new_service`, the service starts with the first job.
@@ -48,6 +48,7 @@ class Load:
     neighbour: Neighbour = Neighbour.STEADY
     level: Level = Level.L1
     congestion: str = "cubic"
+    flows: int | None = None
     percent: int = 10
     services: int = 1
     has_small_packets: bool = False
@@ -91,4 +92,6 @@ class Load:
         job = self.neighbour.value
         if self.neighbour is not Neighbour.NONE:
             job += f" {self.congestion} {self.level.name}"
+        if self.flows:
+            job += f" with {self.flows} flows"
         return f"{self.line}, {service}, {job}"

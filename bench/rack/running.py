@@ -122,9 +122,9 @@ def _job(rig: Rig, load: Load, seed: int) -> AbstractContextManager[object]:
     if load.neighbour is Neighbour.BURSTY:
         # With the service's own seed, the bursts would follow its requests.
         return open_loop.serving(load.bursts, pods[:1], rig.wire, seed=1000 + seed, seconds=300)
-    job = Job(8, load.congestion, is_upload=load.direction is Direction.TX)
+    job = Job(load.flows or 8, load.congestion, is_upload=load.direction is Direction.TX)
     if load.neighbour is Neighbour.FETCHING:
-        job = job._replace(flows=32, object_bytes=open_loop.LARGE_BYTES)
+        job = job._replace(flows=load.flows or 32, object_bytes=open_loop.LARGE_BYTES)
     return batch_jobs([(job, pods)], rig.wire, max_flow_bps=load.line.rate_bps // 2)
 
 

@@ -21,7 +21,7 @@ from bench.service.shapers import (
     TBF,
     TC,
     UNSHAPED,
-    ebpf_at,
+    at_commit,
     missing,
 )
 from netqos.model.quantities import format_bandwidth
@@ -50,7 +50,9 @@ def service(options: Options) -> list[Figure]:
     figures: list[Figure] = []
     cases = [case for case in _cases() if case.shaper not in skipped]
     if options.base:
-        cases += [replace(case, shaper=ebpf_at(options.base)) for case in cases if case.shaper == EBPF]
+        cases += [
+            replace(case, shaper=at_commit(EBPF, options.base)) for case in cases if case.shaper == EBPF
+        ]
     for case in options.chosen(cases):
         say(str(case))
         runs = [case.measure(case.shaper) for _ in range(options.runs)]

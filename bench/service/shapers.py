@@ -28,7 +28,7 @@ STOCK = "stock node"
 TBF = "plain tbf"
 HOLD = "ebpf with hold"
 BACKENDS = {TC: "tc", EBPF: "ebpf"}
-_EBPF_AT = "ebpf at "
+_AT = " at "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,9 +50,9 @@ class Setup:
     level_settings: Mapping[str, object] = field(default_factory=dict)
 
 
-def ebpf_at(commit: str) -> str:
-    """Name the shaper that is another commit's daemon with its ebpf backend."""
-    return _EBPF_AT + commit
+def at_commit(shaper: str, commit: str) -> str:
+    """Name the shaper that is another commit's daemon, with the backend of `TC` or `EBPF`."""
+    return BACKENDS[shaper] + _AT + commit
 
 
 def missing() -> list[str]:
@@ -67,9 +67,10 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
     if setup.ingress_cut_bps:
         store_ingress_cut(rig, setup.ingress_cut_bps)
     env = None
-    if shaper.startswith(_EBPF_AT):
-        env = releases.unpack(shaper.removeprefix(_EBPF_AT), rig.folder / "base")
-        shaper = EBPF
+    if _AT in shaper:
+        backend, commit = shaper.split(_AT)
+        env = releases.unpack(commit, rig.folder / "base")
+        shaper = TC if backend == BACKENDS[TC] else EBPF
     if shaper in {*BACKENDS, HOLD}:
         with _backend(shaper) as sections, running(rig, _config(rig, setup) | sections, env=env) as daemon:
             _check_enforcing(daemon)
@@ -80,7 +81,10 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
     elif shaper == STOCK:  # it needs no margin, so it has the whole line
         static_shapers.install_stock(rig, line_bps=setup.total_bps * 100 // 98)
     elif shaper == CAKE:
-        static_shapers.install_cake(rig, total_bps=setup.total_bps, options=setup.cake_options)
+        jobs = [name for name, level in setup.levels.items() if level is Level.L2]
+        static_shapers.install_cake(
+            rig, total_bps=setup.total_bps, options=setup.cake_options, bulk_pods=jobs
+        )
     elif shaper == TBF:
         for name, limit_bps in setup.ingress_limits_bps.items():
             static_shapers.install_tbf(rig, rig.pod(name).link, rate_bps=limit_bps)

@@ -104,17 +104,24 @@ def install_plain(rig: Rig, *, total_bps: int, direction: Direction = Direction.
     _batch(rig, device, lines)
 
 
-def install_cake(rig: Rig, *, total_bps: int, options: str = "") -> None:
-    """Shape both directions of the uplink with CAKE, which shares the total equally among the pods."""
-    cake = f"root cake bandwidth {total_bps}bit besteffort {options}"
-    ifb = _add_ifb(rig, [rig.uplink], hook="ingress")
-    batch(
-        rig,
-        [
-            f"qdisc add dev {rig.uplink} {cake} dual-srchost",
-            f"qdisc add dev {ifb} {cake} dual-dsthost ingress",
-        ],
+def install_cake(rig: Rig, *, total_bps: int, options: str = "", bulk_pods: Sequence[str] = ()) -> None:
+    """Shape both directions of the uplink with CAKE. It shares each tin equally among the pods.
+
+    Filters put `bulk_pods` into the Bulk tin, which yields to the others.
+    """
+    cake = (
+        f"root handle 1: cake bandwidth {total_bps}bit {'diffserv3' if bulk_pods else 'besteffort'} {options}"
     )
+    ifb = _add_ifb(rig, [rig.uplink], hook="ingress")
+    commands = [
+        f"qdisc add dev {rig.uplink} {cake} dual-srchost",
+        f"qdisc add dev {ifb} {cake} dual-dsthost ingress",
+    ]
+    for name in bulk_pods:
+        for device, side in ((rig.uplink, "src"), (ifb, "dst")):
+            match = f"protocol ip prio 1 u32 match ip {side} {rig.pod(name).address}/32"
+            commands.append(f"filter add dev {device} parent 1: {match} action skbedit priority 1:1")
+    batch(rig, commands)
 
 
 def install_stock(rig: Rig, *, line_bps: int) -> None:
