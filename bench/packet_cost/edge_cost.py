@@ -46,6 +46,7 @@ class _Nodes:
     used: Rig
     crowded: Rig
     auto: Rig
+    base_auto: Rig | None
 
 
 def backends() -> tuple[str, ...]:
@@ -57,7 +58,7 @@ def edge_cost(options: Options) -> list[Figure]:
     """Measure each kind of pod in each direction, with each backend."""
     figures: list[Figure] = []
     for backend in options.chosen(backends()):
-        with _nodes(backend) as nodes:
+        with _nodes(backend, options.base) as nodes:
             for pod, title in _TITLES.items():
                 say(f"edge-cost: {backend}, {title}")
                 for direction in Direction:
@@ -65,7 +66,24 @@ def edge_cost(options: Options) -> list[Figure]:
                         f"{backend}, {title}, {direction.pod_word}", _turns(nodes, pod, direction, options)
                     )
             figures += (_auto_figure(backend, nodes, direction, options) for direction in Direction)
+            if nodes.base_auto is not None:
+                figures += _base_figures(backend, (nodes.auto, nodes.base_auto), options)
     return figures
+
+
+def _base_figures(backend: str, rigs: tuple[Rig, Rig], options: Options) -> Iterator[Figure]:
+    for direction in Direction:
+        turns = [
+            [rig.place(_VETH).call(_send_ns, rig, _VETH, direction) for rig in rigs]
+            for _ in range(8 * _TURNS * options.runs)
+        ]
+        yield Figure(
+            bench="edge-cost",
+            what=f"{backend}, {_TITLES[_VETH]}, {direction.pod_word}: auto, more than {options.base}",
+            unit="%",
+            runs=(median([100 * (own_ns / base_ns - 1) for own_ns, base_ns in turns]),),
+            target=at_most(5),
+        )
 
 
 def _auto_figure(backend: str, nodes: _Nodes, direction: Direction, options: Options) -> Figure:
@@ -121,9 +139,10 @@ def _figures(what: str, turns: Mapping[str, list[float]]) -> Iterator[Figure]:
 
 
 @contextlib.contextmanager
-def _nodes(backend: str) -> Iterator[_Nodes]:
+def _nodes(backend: str, base: str | None) -> Iterator[_Nodes]:
     with contextlib.ExitStack() as stack:
         release_env = unpack(_RELEASE, stack.enter_context(scratch_folder("release")))
+        base_env = unpack(base, stack.enter_context(scratch_folder("base"))) if base else None
 
         def node(host_ingress: str = "off", *, env: Mapping[str, str] | None = None) -> Rig:
             rig = stack.enter_context(_rig())
@@ -141,6 +160,7 @@ def _nodes(backend: str) -> Iterator[_Nodes]:
             used=node("l1"),
             crowded=node("l1"),
             auto=node("auto"),
+            base_auto=node("auto", env=base_env) if base else None,
         )
 
 
