@@ -98,6 +98,7 @@ nav:
       - ebpf.md
       - bypass.md
       - loop.md
+      - windows.md
       - capacity.md
       - decisions/README.md
       - benchmarks.md

@@ -27,7 +27,7 @@ def processed_instructions(object_file: Path) -> dict[str, int]:
         lambda: ctypes.create_string_buffer(_LOG_BYTES)
     )
     try:
-        descriptors = libbpf.load(object_file.read_bytes(), {}, statistics=logs)
+        descriptors = libbpf.load(object_file.read_bytes(), {}, needs_perfmon=False, statistics=logs)
     except VerifierRefused as refusal:
         for program, log in logs.items():
             refusal.add_note(f"{program}: {log.value.decode()}")

@@ -81,6 +81,7 @@ def test_wheel_includes_the_bpf_object(wheel: zipfile.Path) -> None:
     path = "netqos_ebpf/netqos.bpf.o"
     assert (wheel / path).read_bytes() == (ROOT / "plugins" / path).read_bytes()
     assert (wheel / "netqos/host/evidence/counting.bpf.o").is_file()
+    assert (wheel / "netqos/host/windows/windows.bpf.o").is_file()
 
 
 def test_wheel_includes_the_license(wheel: zipfile.Path) -> None:

@@ -3,7 +3,6 @@
 import contextlib
 import itertools
 import socket
-import sys
 import time
 
 import pytest
@@ -11,7 +10,7 @@ import pytest
 from netqos.linux import bpf
 from netqos.model.levels import Level
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import DEADLINE_S, Daemon, document, netqosctl, workload
+from netqos.rig.daemon import DEADLINE_S, document, netqosctl, workload
 from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
@@ -21,6 +20,7 @@ from testbed.bpf.node import ifindex
 from testbed.bpf.programs import compiled
 from testbed.environment import ROOT
 from testbed.pod_networks.cilium import cilium_node
+from testbed.setups.confined import RIGHTS, ConfinedDaemon
 from testbed.waiting import wait_until
 from tests.system.test_bypass_diagnostics import send_direct_packets
 
@@ -30,25 +30,10 @@ LIMITS = {"egress": "1M", "ingress": "1M"}
 VERIFIED, BYPASSED, SILENT, UNCHECKED = (
     [name] * 2 for name in ("verified", "bypassed", "no-traffic-yet", "not-checked")
 )
-RIGHTS = {"tc": "+net_admin,+dac_override,+bpf", "ebpf": "+net_admin,+dac_override,+bpf,+perfmon"}
-WITHOUT_TCX = (
-    "import runpy; from netqos.linux.ebpf import tcx; tcx.is_supported = lambda: False; "
-    "runpy.run_module('netqos.cli.daemon', run_name='__main__')"
-)
 PORTS = itertools.count(6100)
 
 
-class Agent(Daemon):
-    """netqosd with few capabilities. With `hook` set to clsact, it behaves as on a kernel without tcx."""
-
-    rights, hook = "", "tcx"
-
-    @property
-    def command(self):
-        start = ["-c", WITHOUT_TCX] if self.hook == "clsact" else ["-m", "netqos.cli.daemon"]
-        confined = ["setpriv", f"--bounding-set=-all,{self.rights}"]
-        return [*confined, sys.executable, *start, "--config", str(self.paths.config)]
-
+class Agent(ConfinedDaemon):
     def pod(self, name):
         return self.client.get(f"/v1/explain/workload:{name}")["pod"]
 

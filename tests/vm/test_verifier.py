@@ -1,10 +1,12 @@
 """The BPF programs stay far below the verifier's limit, which each kernel counts differently."""
 
 import platform
+import shlex
 import sys
 
 import pytest
 
+from netqos.host.windows.programs import WindowPrograms
 from netqos_ebpf.kernel.values import Program
 from testbed.vm import kernels, qemu
 
@@ -20,9 +22,16 @@ BUDGET = 300_000
 
 @pytest.mark.parametrize("version", ["5.10", "6.1", "6.12", "6.18"])
 def test_no_program_exceeds_the_budget(version, capfd):
-    exit_code = qemu.run(kernels.fetched(version), [sys.executable, "-m", "testbed.bpf.verifier"])
+    verifier = [sys.executable, "-m", "testbed.bpf.verifier"]
+    # The window programs must also load beside tc, without the capability that relaxes the verifier.
+    confined = ["setpriv", "--bounding-set=-perfmon,-sys_admin", *verifier, str(WindowPrograms.OBJECT_FILE)]
+    exit_code = qemu.run(
+        kernels.fetched(version), ["sh", "-c", f"{shlex.join(verifier)} && {shlex.join(confined)}"]
+    )
     output = capfd.readouterr().out
     assert exit_code == 0, output
     counts = dict(line.split() for line in output.splitlines())
-    assert counts.keys() == {program.value for program in Program}
+    assert counts.keys() == {program.value for program in Program} | {
+        program.name for program in WindowPrograms.PROGRAMS
+    }
     assert max(map(int, counts.values())) <= BUDGET, counts

@@ -32,7 +32,7 @@ _PROG_NAME: Final = slice(64, 80)
 _MAP_NAME: Final = slice(24, 40)
 
 UNLISTED: Final[set[int]] = set()
-"""The ids of the daemon's programs that only count. `attached` leaves them out, because they affect no packet."""
+"""The ids of the daemon's programs that belong to no backend. `attached` leaves them out, as they divert no packet."""
 
 
 def counts_peer_redirects() -> bool:

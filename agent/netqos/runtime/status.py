@@ -113,6 +113,7 @@ class RunningAgent:
             observation=observation,
             short_intervals=dict(monitors.short_intervals.estimates),
             counting_programs=tuple(sorted(bpf.UNLISTED)),
+            window_problems=monitors.windows.problems,
         )
 
     def history(self) -> tuple[ExplainedDecision, ...]:

@@ -67,6 +67,7 @@ def assemble(config: Config) -> Settings:
             enter=loop.enter,
             enter_backlogged=loop.enter_backlogged,
             ingress_headroom=loop.ingress_headroom,
+            receive_windows=loop.receive_windows,
             leave=loop.leave,
             hold_s=loop.hold,
         ),

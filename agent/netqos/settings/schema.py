@@ -169,6 +169,10 @@ class LoopSection(Section):
         default=_LOOP.ingress_headroom,
         description="The largest part of the ingress total left unused beside downloads, up to 50%; 0 for none.",
     )
+    receive_windows: Flag = Field(
+        default=_LOOP.receive_windows,
+        description="Slow the downloads of L2 at their senders, by lowering TCP's receive windows.",
+    )
 
 
 class KubernetesSection(Section):

@@ -62,6 +62,7 @@ class LoopSettings:
     """The control loop's intervals, its contention thresholds, and the hold-down time for leaving contention.
 
     `ingress_headroom` is the largest fraction of the ingress total that the loop may leave unused; 0 for none.
+    `receive_windows` allows lowering the TCP windows of L2's pods.
     """
 
     interval_s: float = 0.05
@@ -71,6 +72,12 @@ class LoopSettings:
     leave: float = 0.85
     hold_s: float = 1.0
     ingress_headroom: float = 0.2
+    receive_windows: bool = True
+
+    @property
+    def lowers_windows(self) -> bool:
+        """Whether receive windows are on. Without headroom they are off too."""
+        return self.receive_windows and self.ingress_headroom > 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -189,6 +189,7 @@ class AgentView:
         default_factory=lambda: dict.fromkeys(Direction, Estimate())
     )
     counting_programs: tuple[int, ...] = ()
+    window_problems: tuple[str, ...] = ()
 
 
 def room_bps(view: AgentView, direction: Direction) -> int | None:

@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from netqos.errors import Rejected
-from netqos.host.evidence import counting
+from netqos.host.evidence.counting import CountingPrograms
+from netqos.host.windows.programs import WindowPrograms
 from netqos.linux.ebpf import libbpf
 from netqos.linux.ebpf.syscall import MapShape
 from netqos.model.levels import Direction, Level, PerDirection
@@ -37,7 +38,11 @@ def ids(datapath):
     return {name: descriptor.id for name, descriptor in datapath.descriptors.items()}
 
 
-@pytest.mark.parametrize("committed", [OBJECT_FILE, counting.OBJECT_FILE], ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    "committed",
+    [OBJECT_FILE, CountingPrograms.OBJECT_FILE, WindowPrograms.OBJECT_FILE],
+    ids=lambda path: path.name,
+)
 def test_committed_object_is_built_from_the_sources(tmp_path, committed):
     compiler = run_tool([str(ROOT / "bpf/build"), "--check"], check=False)
     if compiler.returncode:

@@ -24,9 +24,11 @@ from netqos.cli.local import all_backends, as_problem, load_settings_or_last_goo
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span
 from netqos.errors import Fatal, NetqosError
-from netqos.host.evidence import counting
+from netqos.host.evidence.counting import CountingPrograms
 from netqos.host.lock import InstanceLock
+from netqos.host.pod_programs import PodPrograms
 from netqos.host.state import delete_documents, documents_in
+from netqos.host.windows.programs import WindowPrograms
 from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import NOTHING
@@ -77,7 +79,8 @@ def run(call: Call) -> int:
     with quiet_log(), _exclude_daemon(sockets, bind_socket=not dry_run):
         backends, findings = all_backends(settings)
         results = [_not_loaded(finding) for finding in findings if finding.severity is Severity.ERROR]
-        results += asyncio.run(_remove_counting(dry_run=dry_run))
+        results += asyncio.run(_remove_filters("evidence", CountingPrograms, dry_run=dry_run))
+        results += asyncio.run(_remove_filters("windows", WindowPrograms, dry_run=dry_run))
         results += asyncio.run(_clean_backends(backends, dry_run=dry_run))
         if all(cleanup.is_clean for cleanup in results):
             results += _delete_state(Path(settings.paths.state), dry_run=dry_run)
@@ -149,19 +152,19 @@ async def _clean_backends(backends: list[Backend], *, dry_run: bool) -> list[Cle
     return results
 
 
-async def _remove_counting(*, dry_run: bool) -> list[CleanupResult]:
-    """Remove the counting filters that a killed daemon leaves on a kernel without tcx; return no result if none."""
-    result = CleanupResult(backend="evidence")
+async def _remove_filters(name: str, programs: type[PodPrograms], *, dry_run: bool) -> list[CleanupResult]:
+    """Remove the filters that a killed daemon leaves on a kernel without tcx; return no result if none."""
+    result = CleanupResult(backend=name)
     try:
         with closing(NetlinkSocket.route()) as route:
-            devices = await counting.devices_with_filters(route)
+            devices = await programs.devices_with_filters(route)
             result.operations = [
-                Operation(verb=Verb.DELETE, subject=f"counting filters on ifindex {index}")
+                Operation(verb=Verb.DELETE, subject=f"{programs.PURPOSE} filters on ifindex {index}")
                 for index in devices
             ]
             if devices and not dry_run:
-                await counting.remove_filters(route, devices)
-                result.problem = "filters remain" if await counting.devices_with_filters(route) else ""
+                await programs.remove_filters(route, devices)
+                result.problem = "filters remain" if await programs.devices_with_filters(route) else ""
     except READ_ERRORS as problem:
         result.problem = str(problem)
     return [result] if result.operations or result.problem else []

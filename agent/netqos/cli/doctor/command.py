@@ -53,6 +53,7 @@ def examine(call: Call, where: Host) -> list[Check]:
         (cni_results.NAME, lambda: cni_results.check(where, settings)),
         ("uplinks", lambda: uplink_checks),
         ("backends", lambda: [*chosen, *daemon.backends(settings, links)]),
+        ("receive windows", lambda: daemon.receive_windows(call.client)),
         ("qdiscs", network.qdiscs),
         ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
         ("rp_filter", lambda: network.rp_filter(where)),

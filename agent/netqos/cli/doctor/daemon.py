@@ -95,6 +95,17 @@ def ignore_counting_programs(client: StatusClient) -> None:
         bpf.UNLISTED.update(client.get("/v1/node")["counting_programs"])
 
 
+def receive_windows(client: StatusClient) -> list[Check]:
+    """Report why the daemon cannot lower a pod's receive windows."""
+    hint = "its downloads are still shaped, with more headroom; check the needs in docs/windows.md"
+    with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
+        problems = client.get("/v1/node")["window_problems"]
+        return [
+            warn("receive windows", f"not lowered for a pod in L2: {problem}", hint) for problem in problems
+        ]
+    return []
+
+
 def running(client: StatusClient) -> list[str]:
     """Return the daemon's working backends, which a NodeSLO can select too."""
     with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these

@@ -52,6 +52,16 @@ class Bystanders:
         """Whether more than one pod has received lately. If not, a pod that bursts can look like a bystander itself."""
         return len(self.light.keys() | self.bulk_at_s.keys()) > 1
 
+    @property
+    def may_be_present(self) -> bool:
+        """Whether a bystander is not ruled out. Receive windows cost little, and cannot take back a large offer."""
+        if not self.at_s:
+            return True
+        is_lone_job = not self.has_several_receivers and all(
+            pod.level is Level.L2 for pod in self.light.values()
+        )
+        return (self.is_present or self.has_candidate) and not is_lone_job
+
 
 def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_contended: bool) -> Bystanders:
     """Add an interval. Bulk receivers exist only in contention.
@@ -91,9 +101,11 @@ def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_cont
 def _bursting(receivers: Mapping[PodUid, Use]) -> set[PodUid]:
     """Return the pods that have filled the link for only a part of the interval, so that their level shows no cause.
 
-    Such a pod is not light, and its queue has overflowed although no limit holds it.
+    Such a pod is not light, and its senders were slowed although no limit holds it.
     """
     least_bps = LIGHT_SHARE * busy_rate([use.rate_bps for use in receivers.values()], host_rates=())
     return {
-        uid for uid, use in receivers.items() if use.cause is None and use.drops and use.rate_bps >= least_bps
+        uid
+        for uid, use in receivers.items()
+        if use.cause is None and use.was_slowed and use.rate_bps >= least_bps
     }

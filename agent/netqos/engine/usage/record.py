@@ -59,7 +59,8 @@ class Use(NamedTuple):
     """One pod's traffic in one direction. It waited for `cause` during the fraction `held` of the interval.
 
     A pod that `is_bulk` took all that `cause` allows, even if it was not seen to wait. A pod that `is_at_limit` has
-    reached its own limit, although a shared limit that is no higher may be the cause.
+    reached its own limit, although a shared limit that is no higher may be the cause. A pod that
+    `is_held_by_windows` took all that was due to it at some time, and lowered receive windows kept the rest away.
     """
 
     level: Level
@@ -69,17 +70,24 @@ class Use(NamedTuple):
     held: float = 0.0
     is_bulk: bool = False
     is_at_limit: bool = False
+    is_held_by_windows: bool = False
+
+    @property
+    def was_slowed(self) -> bool:
+        """Whether the node has told the pod's senders to slow down, by drops or by windows."""
+        return self.drops > 0 or self.is_held_by_windows
 
 
 class Link(NamedTuple):
     """One direction of the uplinks. `level_bps` includes traffic that belongs to no pod, such as the host's.
 
-    `observed_bps` is their rate while the agent observes, and else None.
+    `observed_bps` is their rate while the agent observes, and else None. See `Use` for `held_by_windows`.
     """
 
     is_full: bool = False
     level_bps: PerLevel[int] = PerLevel(0, 0, 0)
     observed_bps: float | None = None
+    held_by_windows: frozenset[PodUid] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,7 +114,15 @@ def uses(
 ) -> dict[PodUid, Use]:
     """Judge the increases of an interval. While the agent observes, a pod is held by a limit that it exceeds."""
     measured = [(pod, counters) for pod in _pods(desired) if (counters := moved.get((pod.uid, direction)))]
-    pod_uses = {pod.uid: Use(pod.level, 8 * sums.sent_bytes / seconds, sums.drops) for pod, sums in measured}
+    pod_uses = {
+        pod.uid: Use(
+            pod.level,
+            8 * sums.sent_bytes / seconds,
+            sums.drops,
+            is_held_by_windows=pod.uid in link.held_by_windows,
+        )
+        for pod, sums in measured
+    }
     bands = desired.directions[direction].levels
     group_causes = dict.fromkeys(_in_full_levels(pod_uses, bands, link) if bands else (), Cause.LEVEL)
     for limit, pods in desired.shared_limits.items():
@@ -123,7 +139,7 @@ def uses(
                 else _observed(use, pod, direction)
             )
         # A queue that overflows on a full link shows the level, unless a limit or a rule's maximum explains it.
-        is_overflowing = link.is_full and counters.drops and counters.backlog_bytes
+        is_overflowing = link.is_full and pod_uses[pod.uid].was_slowed and counters.backlog_bytes
         if is_overflowing and pod_uses[pod.uid].cause is None and not pod.rules[direction]:
             pod_uses[pod.uid] = pod_uses[pod.uid]._replace(cause=Cause.LEVEL, held=1.0)
     return pod_uses
@@ -172,7 +188,7 @@ def _in_full_levels(pod_uses: Mapping[PodUid, Use], bands: PerLevel[Band], link:
 
 def _is_busy(use: Use, share_bps: float) -> bool:
     """Check that a pod is not light. Drops can keep a job well below its share, as with a policer or a long path."""
-    least_bps = (BUSY_SHARE if use.drops else LIGHT_SHARE) * share_bps
+    least_bps = (BUSY_SHARE if use.was_slowed else LIGHT_SHARE) * share_bps
     return use.rate_bps > 0 and use.rate_bps >= least_bps
 
 
@@ -218,7 +234,7 @@ def _enforced(
         # A packet that only used up the tokens of the pod's own limit shows no wait for its group.
         by_group = counters.delays - counters.limit_hits > MIN_DELAYED * counters.sent_packets
         is_delayed = counters.delays if loads[own] >= REACHED else by_group
-        has_waited = bool(is_delayed or counters.drops or counters.backlog_bytes)
+        has_waited = bool(is_delayed or use.was_slowed or counters.backlog_bytes)
         return use._replace(held=float(has_waited), is_bulk=True, is_at_limit=loads[Cause.LIMIT] >= REACHED)
     held = _held_in_bursts(counters, loads[own])
     return use._replace(cause=own, held=held) if held >= MIN_HELD else use

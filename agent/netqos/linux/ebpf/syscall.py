@@ -154,10 +154,10 @@ class Map:
                     raise MapFull(self._name, self._shape.entries) from error
                 raise
 
-    def delete(self, key: bytes) -> None:
-        """Delete an entry, if it exists."""
+    def delete(self, key: bytes) -> bool:
+        """Delete an entry, and return whether it existed."""
         with attempting(f"remove an entry of BPF map {self._name}"):
-            self._call(_DELETE, key, None)
+            return self._call(_DELETE, key, None)
 
     def keys(self) -> Iterator[bytes]:
         """Yield all keys, with one system call each. For a trie, which has no batch lookup before Linux 5.13."""

@@ -26,9 +26,10 @@ def is_supported() -> bool:
     return True
 
 
-def attach(program: Descriptor, ifindex: int, hook: str) -> Descriptor:
-    """Attach a program before all others on the hook. It stays while the link is open or pinned."""
-    return Descriptor(call(_LINK_CREATE, "IIII", program.fd, ifindex, _ATTACH_TYPES[hook], _BEFORE_ALL))
+def attach(program: Descriptor, ifindex: int, hook: str, *, runs_first: bool = True) -> Descriptor:
+    """Attach a program before or after all others on the hook. It stays while the link is open or pinned."""
+    position = _BEFORE_ALL if runs_first else 0
+    return Descriptor(call(_LINK_CREATE, "IIII", program.fd, ifindex, _ATTACH_TYPES[hook], position))
 
 
 def swap(link: Descriptor, program: Descriptor) -> None:

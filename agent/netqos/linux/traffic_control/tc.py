@@ -30,7 +30,8 @@ suffix of its name, a redirect by this cookie of its action."""
 
 COUNTING_NAME: Final = "netqos_count"
 COUNTING_HANDLE: Final = 0x4EC0
-"""The filters that only count a pod's traffic, and belong to no backend."""
+WINDOWS_HANDLE: Final = 0x4EC1
+"""The filters that belong to no backend. They share one name, so that earlier releases ignore them all."""
 
 TCMSG: Final = struct.Struct("=B3xiIII")
 """struct tcmsg: family, ifindex, handle, parent, info."""
@@ -234,7 +235,7 @@ def decode_class(body: bytes) -> tuple[int, tuple[int, float]]:
 
 
 def without_counting(entries: Iterable[Filter]) -> list[Filter]:
-    """Leave out of a hook's dump the counting filter, and the entry that heads its preference."""
+    """Leave out of a hook's dump the filters named `COUNTING_NAME`, and the entries that head their preferences."""
     listed = list(entries)
     heads = {(entry.chain, entry.preference, 0) for entry in listed if entry.program == COUNTING_NAME}
     return [

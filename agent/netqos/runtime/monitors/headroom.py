@@ -28,27 +28,27 @@ class HeadroomMonitor(Monitor):
 
     def reset(self) -> None:
         """Forget the pods' traffic."""
-        self._bystanders = Bystanders()
+        self.bystanders = Bystanders()
         self._overload = Overload()
 
     async def check(self, sources: Sources) -> float:
         """Check the control loops' latest decisions, and the latest interval if it is new."""
         contexts = sources.decisions(Direction.RX)
-        before = self._bystanders
+        before = self.bystanders
         is_contended = any(context.decision.contention for context in contexts)
         is_on = sources.reconciler.inputs.settings.value.loop.ingress_headroom > 0
         if is_on and is_contended and self._awaits_reading(sources.clock.monotonic()):
             await self._usage.refresh(sources, URGENT_READING_S)
         interval = self._usage.history.latest
         if contexts and interval.end_s > before.at_s:
-            self._bystanders = bystanders.step(
+            self.bystanders = bystanders.step(
                 before, interval.end_s, interval.uses.rx, is_contended=is_contended
             )
-        bulk = self._bystanders.bulk_at_s.keys()
-        is_present = self._bystanders.is_present
+        bulk = self.bystanders.bulk_at_s.keys()
+        is_present = self.bystanders.is_present
         self._controls.set_headroom(
             has_bystanders=is_present,
-            has_several_receivers=self._bystanders.has_several_receivers,
+            has_several_receivers=self.bystanders.has_several_receivers,
             has_other_senders=not before.bulk_at_s.keys() <= bulk,
         )
         self._overload = overload.step(
@@ -64,4 +64,4 @@ class HeadroomMonitor(Monitor):
     def _awaits_reading(self, now_s: float) -> bool:
         heavy_since_s = self._overload.heavy_since_s
         awaits_causes = heavy_since_s is not None and now_s - heavy_since_s < 2 * overload.CONFIRMATION_S
-        return awaits_causes or (self._bystanders.has_candidate and not self._bystanders.is_present)
+        return awaits_causes or (self.bystanders.has_candidate and not self.bystanders.is_present)

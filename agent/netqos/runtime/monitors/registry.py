@@ -22,6 +22,7 @@ from netqos.runtime.monitors.slow_counters import SlowCounterMonitor
 from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.monitors.tunnel_carriers import TunnelCarrierMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
+from netqos.runtime.monitors.windows import WindowMonitor
 from netqos.status.rates.means import RateLog
 from netqos.telemetry.logs import get_logger
 
@@ -52,9 +53,10 @@ class Monitors:
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.excess = self._add("excess", ExcessMonitor())
-        self._add("headroom", HeadroomMonitor(self.usage, controls))
+        headroom = self._add("headroom", HeadroomMonitor(self.usage, controls))
         self.sustained = self._add("sustained", sustained)
         self._add("tunnels", TunnelCarrierMonitor())
+        self.windows = self._add("windows", WindowMonitor(clock.monotonic, self.usage, headroom))
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the monitors' findings and failures."""

@@ -17,6 +17,7 @@ from netqos.engine.usage.record import Cause, Interval, Link
 from netqos.host.network.pod_traffic import DeviceReading
 from netqos.model.composed import Composition
 from netqos.model.host_ingress import DOWNLOADS_UID
+from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.status.rates.means import RateLog
@@ -89,6 +90,8 @@ class UsageMonitor(Monitor):
         self.findings = ()
         self._is_observing = is_observing
         self._last = None
+        self.held_by_windows: set[PodUid] = set()
+        """The pods that `WindowMonitor` has reported in the current interval."""
         self._past_pods = PerDirection(tx=PastPods(), rx=PastPods())
         self._crowds: dict[Direction, Crowd | None] = dict.fromkeys(Direction)
 
@@ -105,6 +108,9 @@ class UsageMonitor(Monitor):
     ) -> None:
         desired = composition.desired
         moved = now.since(last)
+        ingress = links[Direction.RX]._replace(held_by_windows=frozenset(self.held_by_windows))
+        links = {**links, Direction.RX: ingress}
+        self.held_by_windows.clear()
         tx, rx = (
             record.uses(desired, direction, moved, now.at_s - last.at_s, link=links[direction])
             for direction in Direction

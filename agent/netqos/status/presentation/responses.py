@@ -75,6 +75,7 @@ def node(view: AgentView) -> schema.NodeWire:
         critical_cgroups=[path for path, _ in desired.critical_cgroups] if desired is not None else [],
         findings=convert.findings(view.findings),
         counting_programs=list(view.counting_programs),
+        window_problems=list(view.window_problems),
     )
 
 

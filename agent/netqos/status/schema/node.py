@@ -195,7 +195,8 @@ class UplinkWire:
 class NodeWire:
     """The node's desired state. Until every source has synced, `complete` is false and changes may be deferred.
 
-    `counting_programs` has the ids of the BPF programs with which the daemon verifies the pods' traffic.
+    `counting_programs` has the ids of the BPF programs with which the daemon verifies the pods' traffic or lowers
+    their receive windows. `window_problems` says why it cannot lower those of some pods in L2.
     """
 
     node: str
@@ -206,3 +207,4 @@ class NodeWire:
     critical_cgroups: list[str]
     findings: list[FindingWire]
     counting_programs: list[int]
+    window_problems: list[str]

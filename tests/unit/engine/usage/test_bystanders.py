@@ -64,3 +64,15 @@ def test_one_drop_makes_no_bulk_receiver_of_a_service_beside_downloads_at_their_
     for now_s in range(2):
         state = step(state, now_s, receivers, is_contended=True)
     assert state.is_present
+
+
+@pytest.mark.parametrize("has_service", [True, False])
+def test_bursts_without_drops_keep_the_windows_low_only_for_a_service(has_service):
+    receivers = dict.fromkeys(["job", "other"], Use(L2, 25, is_held_by_windows=True))
+    if has_service:
+        receivers["web"] = Use(L1, 1)
+    state = Bystanders()
+    assert state.may_be_present
+    for now_s in range(1, 20):
+        state = step(state, now_s, receivers, is_contended=True)
+        assert state.may_be_present == has_service

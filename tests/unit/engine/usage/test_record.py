@@ -201,3 +201,20 @@ def test_a_crowded_l1_names_the_busiest_namespaces_and_a_valid_setting():
 )
 def test_no_other_node_is_crowded(periods):
     assert not crowded_after(*periods)
+
+
+@pytest.mark.parametrize(
+    ("pod", "shared", "link", "cause"),
+    [
+        ((L2, 98), None, FULL, Cause.LEVEL),
+        ((L2, 20, 20), None, Link(), Cause.LIMIT),
+        ((L1, 20), 20, Link(), Cause.SHARED_LIMIT),
+        ((L2, 20), None, Link(), None),
+    ],
+)
+def test_a_pod_that_only_its_windows_hold_back_is_throttled_by_the_true_cause(pod, shared, link, cause):
+    desired, (uid,) = node([pod], link, shared)
+    moved = {(uid, TX): PodCounters(pod[1], 100)}
+    assert not uses(desired, TX, moved, 1.0, link=link)[uid].held
+    use = uses(desired, TX, moved, 1.0, link=link._replace(held_by_windows=frozenset({uid})))[uid]
+    assert (use.cause, use.held) == (cause, float(cause is not None))

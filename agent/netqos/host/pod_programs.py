@@ -1,0 +1,239 @@
+"""Attach a pair of BPF programs that belong to no backend to pods' host-side devices.
+
+Such programs count packets or lower windows, and never drop or redirect. A program is attached in one of two ways:
+
+- By a tcx link (Linux 6.6). The link is not pinned, so it ends with the process.
+- Without tcx, as a filter on a clsact qdisc that exists anyway: a new qdisc would keep a CNI from adding its `ingress`
+  qdisc. A filter outlives a killed daemon, so the next start or `netqosctl cleanup` removes it.
+
+When the rest of netqos lists a device's programs and filters, these are left out (`bpf.UNLISTED`,
+`tc.without_counting`). Otherwise netqos would mistake them for another tool's programs. It would also keep a clsact
+qdisc of its own that it no longer needs, because it deletes one only if no filter is left on it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Set as AbstractSet
+from pathlib import Path
+from typing import ClassVar, Final, NamedTuple
+
+from pyroute2.netlink import rtnl
+
+from netqos.errors import NetqosError
+from netqos.host.evidence.origins import Origin
+from netqos.linux import bpf, netlink
+from netqos.linux.ebpf import libbpf, tcx
+from netqos.linux.ebpf.syscall import Descriptor, Map
+from netqos.linux.netlink import NetlinkSocket, Request
+from netqos.linux.traffic_control import tc, tc_requests
+from netqos.linux.traffic_control.clsact import Clsact, direct_action
+
+RETRY_S: Final = 30.0
+"""How often the devices with a problem are tried again."""
+
+BUDGET_S: Final = 2.0
+"""The longest that one call attaches programs. Each tcx link waits for an RCU grace period."""
+
+U32: Final = struct.Struct("=I")
+
+_LATE_PREFERENCE: Final = 65105
+"""Just before the tc backend's redirect."""
+
+
+class Program(NamedTuple):
+    """A program's name, and its hook: what leaves the host-side device by `egress` is what the pod receives."""
+
+    name: str
+    hook: str
+    runs_first: bool = True
+
+
+class PodPrograms(ABC):
+    """Loads the programs when a device first needs them. Devices are given by ifindex."""
+
+    PURPOSE: ClassVar[str]
+    OBJECT_FILE: ClassVar[Path]
+    PROGRAMS: ClassVar[tuple[Program, ...]]
+    FILTER_HANDLE: ClassVar[int]
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        """Open a socket in the current network namespace."""
+        self.attached: set[int] = set()
+        """The devices that have both programs."""
+        self.problems: dict[int, str] = {}
+        """Why a device has no programs."""
+        self._monotonic = monotonic
+        self._route = NetlinkSocket.route()
+        self._has_tcx = tcx.is_supported()
+        self._objects: dict[str, Descriptor] = {}
+        """The programs and maps by name. Empty while they are not loaded."""
+        self._origins: dict[int, Origin] = {}
+        """The contents of the map `nq_origins`."""
+        self._links: dict[int, list[Descriptor]] = {}
+        """The tcx links, if any, of each device on which attaching has begun. `detach` must clean up these devices."""
+        self._next_retry_s = 0.0
+
+    async def remove_leftovers(self) -> None:
+        """Remove the filters of a daemon that was killed."""
+        if not self._has_tcx:
+            await self.remove_filters(self._route, await self.devices_with_filters(self._route))
+
+    async def watch(self, devices: AbstractSet[int], origins: Mapping[int, Origin]) -> None:
+        """Attach the programs to these devices, and detach them from all others.
+
+        `origins` gives the origin of the packets that enter the node through each of its devices.
+        """
+        await self.detach(self._links.keys() - devices)
+        self.problems = {index: text for index, text in self.problems.items() if index in devices}
+
+        to_attach = self._due_for_attaching(devices)
+        try:
+            if to_attach and not self._objects:
+                await self._load()
+            if self._objects and origins != self._origins:
+                self._write_origins(origins)
+        except NetqosError as problem:
+            self.problems |= dict.fromkeys(to_attach, problem.message)
+        else:
+            await self._attach_all(to_attach)
+
+    async def detach(self, devices: Iterable[int]) -> None:
+        """Detach the programs from those of the devices that have them."""
+        leaving = self._links.keys() & devices
+        if not leaving:
+            return
+        # The programs ignore a device without entries. So this takes effect at once, whereas each link takes its time.
+        self.attached -= leaving
+        self._delete_entries(leaving)
+        for index in leaving:
+            if not self._has_tcx:
+                await self.remove_filters(self._route, [index])
+            for link in self._links.pop(index):
+                await asyncio.to_thread(link.close)
+
+    async def detach_lost(self) -> None:
+        """Give up the devices whose filters have gone with their qdisc, so that `watch` attaches them again."""
+        if self.attached and not self._has_tcx:
+            await self.detach(self.attached.difference(await self.devices_with_filters(self._route)))
+
+    async def unload(self) -> None:
+        """Remove the programs and their maps from the kernel."""
+        await self.detach(self._links)
+        for descriptor in self._objects.values():
+            if descriptor.kind == "prog":
+                bpf.UNLISTED.discard(descriptor.id)
+            descriptor.close()
+        self._objects = {}
+        self._origins = {}
+        self.problems = {}
+
+    def close(self) -> None:
+        """Close the socket. Call `unload` first."""
+        self._route.close()
+
+    @classmethod
+    async def devices_with_filters(cls, route: NetlinkSocket) -> list[int]:
+        """Return the devices on which one of the programs is a filter."""
+        devices: set[int] = set()
+        for index in await Clsact(route).qdiscs():
+            for parent in tc.HOOKS.values():
+                for message in await route.dump(tc_requests.dump_filters(index, parent)):
+                    entry = tc.decode_filter(message.body)
+                    if entry.program == tc.COUNTING_NAME and entry.handle == cls.FILTER_HANDLE:
+                        devices.add(index)
+        return sorted(devices)
+
+    @classmethod
+    async def remove_filters(cls, route: NetlinkSocket, devices: Iterable[int]) -> None:
+        """Delete the filters. Failures are ignored, because a filter may have gone with its qdisc or device."""
+        await route.write(
+            [cls._filter_request(index, program) for index in devices for program in cls.PROGRAMS]
+        )
+
+    @abstractmethod
+    def _add_entries(self, index: int) -> None:
+        """Add a device to the maps."""
+
+    @abstractmethod
+    def _delete_entries(self, devices: AbstractSet[int]) -> None:
+        """Delete what the maps hold of these devices, if anything."""
+
+    def _map(self, name: str) -> Map:
+        return Map(self._objects[name])
+
+    def _due_for_attaching(self, devices: AbstractSet[int]) -> list[int]:
+        """Return the devices that lack the programs. Those with a problem are included once in `RETRY_S`."""
+        is_retry_due = self._monotonic() >= self._next_retry_s
+        if is_retry_due:
+            self._next_retry_s = self._monotonic() + RETRY_S
+        return [index for index in devices - self.attached if is_retry_due or index not in self.problems]
+
+    async def _load(self) -> None:
+        """Load the programs and their maps, and hide the programs from the rest of netqos."""
+        code = self.OBJECT_FILE.read_bytes()
+        self._objects = await asyncio.to_thread(libbpf.load, code, {}, needs_perfmon=False)
+        bpf.UNLISTED.update(self._objects[program.name].id for program in self.PROGRAMS)
+
+    def _write_origins(self, origins: Mapping[int, Origin]) -> None:
+        """Write only the entries that differ from the last ones."""
+        origins_map = self._map("nq_origins")
+        for index in self._origins.keys() - origins.keys():
+            origins_map.delete(U32.pack(index))
+        for index, origin in origins.items() - self._origins.items():
+            origins_map.set(U32.pack(index), U32.pack(origin))
+        self._origins = dict(origins)
+
+    async def _attach_all(self, devices: list[int]) -> None:
+        """Attach until `BUDGET_S` is spent. The next `watch` takes the remaining devices, unless they await a retry."""
+        qdiscs = await Clsact(self._route).qdiscs() if devices and not self._has_tcx else {}
+        deadline_s = self._monotonic() + BUDGET_S
+        for index in devices:
+            has_hooks = self._has_tcx or qdiscs.get(index) == "clsact"
+            if not has_hooks:
+                self.problems[index] = "its device has no clsact qdisc, and the kernel no tcx (Linux 6.6)"
+            elif self._monotonic() < deadline_s:
+                try:
+                    await self._attach(index)
+                except (OSError, NetqosError) as problem:
+                    self.problems[index] = f"cannot attach a {self.PURPOSE} program: {problem}"
+                    await self.detach([index])  # the first program may be attached
+
+    async def _attach(self, index: int) -> None:
+        links = self._links.setdefault(index, [])
+        self._add_entries(index)
+        for program in self.PROGRAMS:
+            loaded = self._objects[program.name]
+            if self._has_tcx:
+                links.append(
+                    await asyncio.to_thread(
+                        tcx.attach, loaded, index, program.hook, runs_first=program.runs_first
+                    )
+                )
+            else:
+                await self._add_filter(program, index)
+        self.attached.add(index)
+        self.problems.pop(index, None)
+
+    async def _add_filter(self, program: Program, index: int) -> None:
+        options = direct_action(self._objects[program.name].fd, tc.COUNTING_NAME)
+        (failure,) = await self._route.write([self._filter_request(index, program, options)])
+        if failure is not None:
+            raise OSError(failure.code, failure.message)
+
+    @classmethod
+    def _filter_request(cls, index: int, program: Program, options: bytes = b"") -> Request:
+        """Add the filter, or without `options` delete it. Among the filters of preference 1, the newest runs first."""
+        return tc_requests.request(
+            rtnl.RTM_NEWTFILTER if options else rtnl.RTM_DELTFILTER,
+            netlink.CREATE if options else 0,
+            index,
+            handle=cls.FILTER_HANDLE,
+            parent=tc.HOOKS[program.hook],
+            info=tc_requests.filter_info(1 if program.runs_first else _LATE_PREFERENCE, tc.ALL_PROTOCOLS),
+            kind="bpf",
+            options=options,
+        )

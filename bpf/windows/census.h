@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* Count the active members of a group without a list of them: the pods of L2, or the connections of a pod.
+ *
+ * Each member stores the epoch in which it was last counted. It drops out two epochs later, with no further work.
+ * CPUs do not lock the counts, because an error lasts only that long too.
+ */
+#pragma once
+
+#include "maps.h"
+
+#define EPOCH_SHIFT 14 /* 16 ms */
+
+/* In an epoch. A crowd of light pods must not shrink the bound of one that downloads. */
+#define ACTIVE_POD_BYTES (16 << 10)
+
+static __always_inline void leave(struct census *census, __u32 counted_in)
+{
+	if (counted_in == census->epoch)
+		census->current--;
+	else if (counted_in + 1 == census->epoch)
+		census->previous--;
+}
+
+static __always_inline void add_to_tally(struct tally *tally, __u32 period, __u32 bytes)
+{
+	if (tally->period != period)
+		*tally = (struct tally){ .period = period };
+	tally->bytes += bytes;
+}
+
+/* Another CPU may just have begun the epoch after this one. */
+static __always_inline bool is_behind(const struct census *census, __u32 epoch)
+{
+	return census->epoch != epoch && census->epoch != epoch + 1;
+}
+
+static __always_inline void drop_inactive(struct census *census, __u32 epoch)
+{
+	if (!is_behind(census, epoch))
+		return;
+	census->previous = census->epoch + 1 == epoch ? census->current : 0;
+	census->current = 0;
+	census->epoch = epoch;
+}
+
+static __always_inline void count_active(struct census *census, __u32 *counted_in)
+{
+	if (*counted_in == census->epoch)
+		return;
+	leave(census, *counted_in);
+	census->current++;
+	*counted_in = census->epoch;
+}
+
+/* Count a packet from an uplink, and its pod unless that is a light one. */
+static __always_inline void count_arrival(struct level *level, struct pod *pod, __u32 bytes, __u64 now)
+{
+	__u32 epoch = now >> EPOCH_SHIFT;
+
+	__sync_fetch_and_add(&level->bytes, bytes);
+	__sync_fetch_and_add(&pod->round.bytes, bytes);
+	if (is_behind(&level->pods, epoch)) {
+		level->most_in_last_epoch = level->most_in_epoch;
+		level->most_in_epoch = 0;
+	}
+	drop_inactive(&level->pods, epoch);
+	drop_inactive(&pod->connections, epoch);
+	add_to_tally(&pod->in_epoch, epoch, bytes);
+	level->most_in_epoch = max(level->most_in_epoch, pod->in_epoch.bytes);
+	if (pod->in_epoch.bytes >= ACTIVE_POD_BYTES)
+		count_active(&level->pods, &pod->counted_in);
+}
+
+static __always_inline __u64 active(const struct census *census)
+{
+	return max(census->current + census->previous, 1);
+}

@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* The maps of windows.bpf.c. None is pinned. agent/netqos/host/windows/programs.py mirrors them. */
+#pragma once
+
+#include <stdbool.h>
+#include <linux/bpf.h>
+#include <linux/ip.h>
+#include <linux/ipv6.h>
+#include <linux/tcp.h>
+#include <bpf/bpf_endian.h>
+#include <bpf/bpf_helpers.h>
+
+#define DEVICES 8192
+#define PODS 1024
+#define CONNECTIONS 32768
+#define PATHS 4096
+
+/* All times are microseconds. */
+#define MILLISECOND 1000ULL
+#define SECOND (1000 * MILLISECOND)
+
+/* The least window. With one segment, the sender would wait for a delayed ACK each time. */
+#define MIN_SEGMENTS 2
+
+#define ONCE(value) (*(volatile typeof(value) *)&(value))
+
+static __always_inline __s64 min(__s64 first, __s64 second)
+{
+	return first < second ? first : second;
+}
+
+static __always_inline __s64 max(__s64 first, __s64 second)
+{
+	return first > second ? first : second;
+}
+
+/* Written by the agent. Rates are bytes a millisecond. */
+struct settings {
+	__u64 expires;    /* windows are lowered until then */
+	__u32 total_rate; /* the ingress total */
+	__u32 level_rate; /* what the other levels have lately left for L2 */
+	__u32 queue_time; /* the queue that all windows together may cause */
+};
+
+enum origin { UNKNOWN, UPLINK, OTHER_NIC, POD, IFB };
+
+/* A count of the pods or connections that have received data in this epoch or the last (census.h). */
+struct census {
+	__u32 epoch;
+	__s32 current, previous; /* by the epoch of their latest data */
+};
+
+/* The bytes that have arrived in one epoch or round. */
+struct tally {
+	__u32 period, bytes;
+};
+
+/* All of L2's pods together. */
+struct level {
+	__u64 bytes;
+	struct census pods;
+	__u32 most_in_epoch, most_in_last_epoch; /* the bytes of the fastest pod */
+};
+
+/* What has arrived for a pod since `began`. */
+struct round {
+	__u64 began, level_bytes_before;
+	__u64 bytes, bounded_bytes;
+	__u64 byte_waits; /* the sum of each byte's wait on the node */
+};
+
+/* A pod, by the ifindex of its host-side device. The agent reads `held_rounds` and `is_reached`. */
+struct pod {
+	struct bpf_spin_lock lock; /* for ending a round */
+	__u64 held_rounds; /* in which the pod took all that was due to it */
+	__u64 is_reached;  /* a packet from an uplink has reached the program */
+	__s64 entries;     /* added to nq_connections, less those that the programs have deleted */
+	struct round round;
+	struct census connections;
+	__u32 counted_in;
+	__u32 extra_time;
+	__u32 starved_time, steps; /* bound.h */
+	struct tally in_epoch;
+};
+
+struct path_key {
+	__u32 device;
+	__be32 peer_address[4];
+	__u32 peer_port; /* 0 if the peer opens the connections */
+};
+
+/* The shortest recent handshake between a pod and a peer. */
+struct path {
+	__u64 expires, round_trip;
+};
+
+struct connection_key {
+	__u32 device;
+	__be32 pod_address[4], peer_address[4];
+	__be16 pod_port, peer_port;
+};
+
+/* The agent reads `is_established` and `seen`. */
+struct connection {
+	/* For `ack`, `edge` and `window`. Without CAP_PERFMON, the verifier accepts it only as the first field. */
+	struct bpf_spin_lock lock;
+	__u32 is_established;
+	__u64 seen;
+	__u32 first_sequence; /* the pod's, after its SYN */
+	__u32 ack, edge;      /* the highest ACK and the highest right edge that the pod's packets have carried */
+	__u32 window;         /* in bytes */
+	__u32 round_trip;
+	__u32 counted_in;
+	struct tally in_round;
+	__u32 probe_sequence, probe_began, unprobed_bytes; /* waits.h */
+	__u16 segment_bytes;
+	__u8 scale;
+	__u8 is_accepted;
+};
+
+/* What a SYN's options say. */
+struct options {
+	__u32 offset; /* of the next one to read */
+	__u8 kind, length, value[2];
+	__u16 segment_bytes;
+	__u8 scale;
+	bool has_scale, has_sack, forbids_rewriting;
+};
+
+/* The packet in hand. It is kept off the stack, because without CAP_PERFMON the verifier of Linux 6.1 refuses a narrow
+ * write to a stack slot after a wide one.
+ */
+struct segment {
+	__u64 now;
+	__u32 entry_device, tcp_offset, payload_offset;
+	struct connection_key key;
+	struct tcphdr tcp;
+	union {
+		struct iphdr ipv4;
+		struct ipv6hdr ipv6;
+	};
+	struct ipv6_opt_hdr hop_by_hop;
+	struct options options;
+	struct path_key path_key;
+	struct path path;
+	__u64 empty_connection[sizeof(struct connection) / 8];
+};
+
+#define MAP(name, kind, key_type, value_type, entries)        \
+	struct {                                              \
+		__uint(type, kind);                           \
+		__type(key, key_type);                        \
+		__type(value, value_type);                    \
+		__uint(max_entries, entries);                 \
+	} name SEC(".maps")
+
+MAP(nq_segment, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct segment, 1);
+MAP(nq_settings, BPF_MAP_TYPE_ARRAY, __u32, struct settings, 1);
+MAP(nq_level, BPF_MAP_TYPE_ARRAY, __u32, struct level, 1);
+MAP(nq_origins, BPF_MAP_TYPE_HASH, __u32, __u32, DEVICES);
+MAP(nq_pods, BPF_MAP_TYPE_HASH, __u32, struct pod, PODS);
+MAP(nq_max_entries, BPF_MAP_TYPE_HASH, __u32, __s64, PODS); /* the limit of each pod's `entries` */
+MAP(nq_paths, BPF_MAP_TYPE_LRU_HASH, struct path_key, struct path, PATHS);
+/* This is no LRU map, in which one pod could evict the others' entries. */
+MAP(nq_connections, BPF_MAP_TYPE_HASH, struct connection_key, struct connection, CONNECTIONS);
+
+static __always_inline void *only_entry(void *map)
+{
+	__u64 zero = 0;
+
+	return bpf_map_lookup_elem(map, &zero);
+}

@@ -1,0 +1,113 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* Read a TCP segment's headers and a SYN's options. */
+#pragma once
+
+#include <linux/if_ether.h>
+#include <linux/in.h>
+
+#include "maps.h"
+
+#define IPV4_FRAGMENT_OFFSET 0x1fff
+#define DEFAULT_SEGMENT_BYTES 536
+#define MAX_SCALE 14
+#define MAX_OPTIONS 12
+
+enum option { END, NO_OPERATION, SEGMENT_SIZE, SCALE, SACK_PERMITTED, MD5 = 19, AUTHENTICATION = 29, MULTIPATH = 30 };
+
+enum direction { FROM_POD, TO_POD };
+
+/* Return how far a sequence number is ahead of another. */
+static __always_inline __s32 ahead(__u32 sequence, __u32 other)
+{
+	return sequence - other;
+}
+
+/* Fill in the segment's key, TCP header and offsets. Return false for any other packet. */
+static __always_inline bool parse(struct __sk_buff *skb, struct segment *segment, enum direction direction)
+{
+	struct connection_key *key = &segment->key;
+	__be32 *source = direction == FROM_POD ? key->pod_address : key->peer_address;
+	__be32 *destination = direction == FROM_POD ? key->peer_address : key->pod_address;
+	__u32 offset = ETH_HLEN;
+	__u8 protocol;
+
+	if (skb->protocol == bpf_htons(ETH_P_IP)) {
+		struct iphdr *ip = &segment->ipv4;
+
+		if (bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)) || ip->frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET))
+			return false;
+		source[3] = ip->saddr;
+		destination[3] = ip->daddr;
+		protocol = ip->protocol;
+		offset += ip->ihl * 4;
+	} else if (skb->protocol == bpf_htons(ETH_P_IPV6)) {
+		struct ipv6hdr *ip = &segment->ipv6;
+		struct ipv6_opt_hdr *extension = &segment->hop_by_hop;
+
+		if (bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)))
+			return false;
+		__builtin_memcpy(source, &ip->saddr, sizeof(ip->saddr));
+		__builtin_memcpy(destination, &ip->daddr, sizeof(ip->daddr));
+		protocol = ip->nexthdr;
+		offset += sizeof(*ip);
+		/* BIG TCP adds this header to only some of a connection's packets. */
+		if (protocol == IPPROTO_HOPOPTS && !bpf_skb_load_bytes(skb, offset, extension, sizeof(*extension))) {
+			protocol = extension->nexthdr;
+			offset += (extension->hdrlen + 1) * 8;
+		}
+	} else {
+		return false;
+	}
+	if (protocol != IPPROTO_TCP || bpf_skb_load_bytes(skb, offset, &segment->tcp, sizeof(segment->tcp)))
+		return false;
+	key->pod_port = direction == FROM_POD ? segment->tcp.source : segment->tcp.dest;
+	key->peer_port = direction == FROM_POD ? segment->tcp.dest : segment->tcp.source;
+	segment->tcp_offset = offset;
+	segment->payload_offset = offset + segment->tcp.doff * 4;
+	return true;
+}
+
+/* Read the option at `offset`, and move past it. One that cannot be read leaves `offset` as it is. */
+static __always_inline void read_option(struct __sk_buff *skb, struct options *options, __u32 end)
+{
+	__u32 offset = ONCE(options->offset);
+
+	if (offset >= end || bpf_skb_load_bytes(skb, offset, &options->kind, 1))
+		return;
+	if (options->kind <= NO_OPERATION) {
+		options->offset = options->kind == END ? end : offset + 1;
+		return;
+	}
+	if (bpf_skb_load_bytes(skb, offset + 1, &options->length, 1) || options->length < 2)
+		return;
+	if (options->kind == SEGMENT_SIZE && options->length == 4) {
+		bpf_skb_load_bytes(skb, offset + 2, options->value, 2);
+		options->segment_bytes = options->value[0] << 8 | options->value[1];
+	} else if (options->kind == SCALE && options->length == 3) {
+		bpf_skb_load_bytes(skb, offset + 2, &options->scale, 1);
+		options->has_scale = true;
+	} else if (options->kind == SACK_PERMITTED) {
+		options->has_sack = true;
+	} else if (options->kind == MD5 || options->kind == AUTHENTICATION || options->kind == MULTIPATH) {
+		options->forbids_rewriting = true;
+	}
+	options->offset = offset + options->length;
+}
+
+/* Read a SYN's options, and return whether they allow lower windows.
+ *
+ * A signature covers the window, and MPTCP's subflows share one. Without SACK, a loss in a small window needs a timeout.
+ */
+static __always_inline bool read_options(struct __sk_buff *skb, struct segment *segment)
+{
+	struct options *options = &segment->options;
+
+	*options = (struct options){ .offset = segment->tcp_offset + sizeof(struct tcphdr),
+				     .segment_bytes = DEFAULT_SEGMENT_BYTES };
+#pragma unroll
+	for (int i = 0; i < MAX_OPTIONS; i++)
+		read_option(skb, options, ONCE(segment->payload_offset));
+	if (options->offset != segment->payload_offset)
+		return false;
+	return options->has_sack && !options->forbids_rewriting && options->scale <= MAX_SCALE;
+}

@@ -1,0 +1,219 @@
+"""What the window programs do to single segments. Each call of `send` also checks the checksum."""
+
+import asyncio
+import time
+from random import Random
+
+import pytest
+
+from netqos.host.evidence.origins import Origin
+from netqos.host.windows import programs as window_programs
+from netqos.linux.ebpf.syscall import Map
+from testbed.bpf.programs import ACK, LOOPBACK, SYN, M
+from testbed.bpf.windows import (
+    FIN,
+    POD_INDEX,
+    RST,
+    SEGMENT_BYTES,
+    SEGMENT_SIZE,
+    UPLINK_INDEX,
+    USUAL_OPTIONS,
+    Connection,
+    RunnablePrograms,
+    syn_options,
+)
+from testbed.waiting import pause, wait_until
+
+SOCKETS_FIELD = 60000
+QUOTA = 20
+MD5, AUTHENTICATION, MULTIPATH = (
+    bytes([19, 18, *bytes(16)]),
+    bytes([29, 16, *bytes(14)]),
+    bytes([30, 4, 1, 1]),
+)
+
+
+@pytest.fixture
+def programs(rig, monkeypatch):
+    monkeypatch.setattr(window_programs, "LEASE_S", 600)
+    monkeypatch.setattr(window_programs, "MAX_POD_CONNECTIONS", QUOTA)
+    rig.node.run(["tc", "qdisc", "add", "dev", "lo", "clsact"])
+    with rig.node.entered(), asyncio.Runner() as runner:
+        loaded = RunnablePrograms(time.monotonic)
+        runner.run(loaded.watch({LOOPBACK}, {UPLINK_INDEX: Origin.UPLINK, POD_INDEX: Origin.POD}))
+        assert not loaded.problems
+        # At this total every window has its least size, and the pod has its due at any pace.
+        loaded.lower(total_bps=M, level_bps=0)
+        yield loaded
+        runner.run(loaded.unload())
+        loaded.close()
+
+
+@pytest.fixture(autouse=True)
+def _near_peers(programs):
+    """Let the programs see a short handshake on each path, because a stall would make the peer look far away."""
+
+    def are_all_near():
+        connections = [
+            start(Connection(programs, port=port, family=family))
+            for family in (4, 6)
+            for port, start in enumerate((Connection.connect, Connection.accept), start=1)
+        ]
+        fields = [connection.send() for connection in connections]
+        for connection in connections:
+            connection.send(RST)
+        return max(fields) < SOCKETS_FIELD
+
+    wait_until(are_all_near, timeout_s=20)
+
+
+def settled_field(connection):
+    connection.send()
+    for _ in range(60):
+        connection.receive()
+        field = connection.send()
+    return field
+
+
+@pytest.mark.parametrize("family", [4, 6])
+@pytest.mark.parametrize("start", [Connection.connect, Connection.accept])
+def test_a_window_falls_to_two_segments_and_no_further(programs, family, start):
+    window_bytes = settled_field(start(Connection(programs, family=family))) << 7
+    assert 2 * SEGMENT_BYTES <= window_bytes < 2 * SEGMENT_BYTES + 128
+
+
+def test_a_window_is_not_scaled_unless_both_ends_agree(programs):
+    assert settled_field(Connection(programs).connect(peers=syn_options(None))) == 2 * SEGMENT_BYTES
+
+
+@pytest.mark.parametrize("scale", [0, 7, 10, 14])
+def test_the_edge_never_moves_back_or_passes_the_sockets_also_when_sequence_numbers_wrap(programs, scale):
+    random = Random(scale)
+    connection = Connection(programs, first_sequence=2**32 - 200_000).connect(syn_options(scale))
+    edge = sockets_edge = connection.received
+    lowered = 0
+    for step in range(1000):
+        if step % 100 == 99:
+            programs.release()
+        else:
+            programs.lower(total_bps=random.choice([M, M, M, 100 * M]), level_bps=0)
+        connection.receive(min(random.randrange(3000), edge - connection.received) & ~1)
+        sockets_bytes = max(sockets_edge - connection.received, random.randrange(65000))
+        sockets_field = -(-sockets_bytes >> scale)
+        sockets_edge = connection.received + (sockets_field << scale)
+        field = connection.send(window=sockets_field)
+        assert edge <= connection.received + (field << scale) <= sockets_edge
+        edge = connection.received + (field << scale)
+        lowered += field < sockets_field
+    assert lowered or scale == 14  # a window cannot shrink in steps that are smaller than its unit
+
+
+def test_the_offer_of_a_syn_ack_stands(programs):
+    assert Connection(programs).accept(syn_options(0)).send(window=65000) == SOCKETS_FIELD
+
+
+def test_a_window_that_is_closed_in_the_handshake_opens(programs):
+    connection = Connection(programs)
+    connection.send(SYN | ACK, window=0, options=syn_options(0))
+    connection.receive(0)
+    assert connection.send() == 2 * SEGMENT_BYTES
+
+
+def test_a_pod_that_answers_before_the_handshake_has_ended_is_left_alone(programs):
+    connection = Connection(programs)
+    connection.send(SYN | ACK, options=USUAL_OPTIONS)
+    connection.send()
+    connection.receive(0)
+    assert settled_field(connection) == SOCKETS_FIELD
+
+
+def test_a_distant_peer_behind_the_address_of_a_near_one_is_left_alone(programs):
+    connection = Connection(programs)
+    connection.send(SYN, options=USUAL_OPTIONS)
+    pause(0.03)
+    connection.receive(0, SYN | ACK, options=USUAL_OPTIONS)
+    assert settled_field(connection) == SOCKETS_FIELD
+
+
+def test_a_closed_window_and_its_reopening_pass(programs):
+    connection = Connection(programs).connect()
+    field = settled_field(connection)
+    connection.receive(field << 7)
+    assert [connection.send(window=0), connection.send()] == [0, field]
+
+
+def test_a_duplicate_ack_keeps_its_window_although_the_bound_has_grown(programs):
+    connection = Connection(programs).connect()
+    field = settled_field(connection)
+    programs.lower(total_bps=1000 * M, level_bps=0)
+    assert connection.send() == field
+    connection.receive()
+    assert connection.send() > field
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        USUAL_OPTIONS + MD5,
+        USUAL_OPTIONS + AUTHENTICATION,
+        USUAL_OPTIONS + MULTIPATH,
+        SEGMENT_SIZE,
+        syn_options(15),
+        USUAL_OPTIONS + bytes([77, 0]),
+        USUAL_OPTIONS + bytes([77, 9]),
+        USUAL_OPTIONS + bytes([1] * 12) + MD5,
+    ],
+    ids=["MD5", "AO", "MPTCP", "no SACK", "wrong scale", "no length", "too long", "too many"],
+)
+def test_a_connection_with_doubtful_options_is_left_alone(programs, options):
+    assert settled_field(Connection(programs).connect(own=options)) == SOCKETS_FIELD
+    assert settled_field(Connection(programs).connect(peers=options)) == SOCKETS_FIELD
+    assert settled_field(Connection(programs).accept(own=options)) == SOCKETS_FIELD
+
+
+def test_an_unseen_handshake_and_traffic_within_the_node_are_left_alone(programs):
+    assert settled_field(Connection(programs)) == SOCKETS_FIELD
+    for entry_device in (0, POD_INDEX):
+        assert settled_field(Connection(programs, entry_device=entry_device).connect()) == SOCKETS_FIELD
+
+
+def test_a_reused_port_inherits_nothing(programs):
+    assert settled_field(Connection(programs, first_sequence=10**6).connect(syn_options(10))) == 3
+    assert settled_field(Connection(programs).connect(syn_options(0))) == 2 * SEGMENT_BYTES
+    assert settled_field(Connection(programs).connect(USUAL_OPTIONS + MD5)) == SOCKETS_FIELD
+
+
+def test_a_sender_that_ignores_its_window_is_left_alone(programs):
+    connection = Connection(programs).connect()
+    settled_field(connection)
+    for _ in range(3):
+        connection.receive()
+    assert settled_field(connection) == SOCKETS_FIELD
+
+
+def test_ended_connections_free_their_entries(programs):
+    for port in range(3 * QUOTA):
+        connection = Connection(programs, port=port).connect()
+        assert connection.send() < SOCKETS_FIELD
+        connection.receive(0, [FIN | ACK, RST][port % 2])
+
+
+def test_a_pod_at_its_quota_evicts_nothing_and_regains_the_entries_that_expire(programs):
+    first = Connection(programs).connect()
+    for _ in range(2):
+        for port in range(2 * QUOTA):
+            Connection(programs, port=port).send(SYN, options=USUAL_OPTIONS)
+        assert Connection(programs, port=999).connect().send() == SOCKETS_FIELD
+        programs.expire(time.monotonic() + window_programs.HANDSHAKE_S + 1)
+        later = Connection(programs, port=999).connect()
+        assert max(first.send(), later.send()) < SOCKETS_FIELD
+        later.send(RST)
+
+
+def test_a_full_table_evicts_nothing(programs):
+    first = Connection(programs).connect()
+    table = Map(programs.descriptors["nq_connections"])
+    for device in range(100, 100 + window_programs.CONNECTIONS - 1):
+        table.set(device.to_bytes(4, "little"), b"")
+    assert Connection(programs, port=999).connect().send() == SOCKETS_FIELD
+    assert first.send() < SOCKETS_FIELD
