@@ -63,6 +63,7 @@ from bench.reaction.repair import repair
 from bench.scenarios.cases import scenarios
 from bench.service import timeline
 from bench.service.cases import service
+from bench.windows.report import windows
 from netqos.cli.demo.stage import require_tools
 from netqos.cli.interrupts import repeat_discarded_interrupts
 from netqos.errors import NetqosError, Rejected, Unsupported
@@ -73,6 +74,7 @@ from testbed.releases import has_commit
 BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "service": service,
     "rack": rack,
+    "windows": windows,
     "scenarios": scenarios,
     "onset": onset,
     "predictions": predictions,
@@ -130,6 +132,7 @@ LONG = frozenset(
         "node-pods",
         "rack",
         "scenarios",
+        "windows",
     }
 )
 """Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
@@ -150,6 +153,7 @@ WITH_CASES = (
     "rack",
     "scenarios",
     "service",
+    "windows",
 )
 """Benchmarks whose cases `--case` selects."""
 
@@ -246,8 +250,8 @@ def _parser() -> argparse.ArgumentParser:
         "--base",
         metavar="COMMIT",
         type=_commit,
-        help="a commit to run beside the working tree: its ebpf in rack and service, "
-        "and its daemon in loop-cost (default there: 0.4.0)",
+        help="a commit to run beside the working tree: its ebpf in service, "
+        "and its daemon in rack, edge-cost, windows (default there: 0.7.0) and loop-cost (default there: 0.4.0)",
     )
     parser.add_argument(
         "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 
 from bench.harness import crowd
@@ -22,12 +22,19 @@ _LEVEL_ANNOTATION = "koordinator.sh/net-qos-class"
 
 
 @contextmanager
-def shaping(rig: Rig, scenario: Scenario, backend: str) -> Iterator[Daemon]:
+def shaping(
+    rig: Rig,
+    scenario: Scenario,
+    backend: str,
+    *,
+    env: Mapping[str, str] | None = None,
+    loop: Document | None = None,
+) -> Iterator[Daemon]:
     """Run a ready daemon with the README's settings. The host's downloads are in L1 if the scenario has any."""
     node: Document = {"bandwidth": {"tx": scenario.total_bps, "rx": scenario.total_bps}}
     node["hostIngress"] = "l1" if any(transfer.name == HOST for transfer in scenario.transfers) else "auto"
     with ExitStack() as stack:
-        document: Document = {"node": node, "policy": {"enable": True}}
+        document: Document = {"node": node, "policy": {"enable": True}, "loop": loop or {}}
         document |= stack.enter_context(backend_sections(backend))
         if scenario.shared_limit_bps:
             server, kube = stack.enter_context(cluster())
@@ -43,7 +50,7 @@ def shaping(rig: Rig, scenario: Scenario, backend: str) -> Iterator[Daemon]:
                 *(workload(rig, pod.name, pod.level, limits=_limits(pod)) for pod in scenario.pods),
                 *crowd.workloads(scenario.idle_pods, level=lambda _number: Level.L1),
             ]
-        daemon = stack.enter_context(running(rig, document))
+        daemon = stack.enter_context(running(rig, document, env=env))
         daemon.client.wait_until("/v1/status", lambda status: status["ready"])
         yield daemon
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from netqos.model.quantities import format_bandwidth
@@ -45,10 +46,25 @@ def add_rack_line(rig: Rig, line: Line) -> None:
     if line.has_fq_codel:
         commands.append(f"qdisc add dev {devices.FAR} parent 1:1 fq_codel")
     rig.hop.run(["tc", "-batch", "-"], text="\n".join(commands) + "\n")
-    netem = (
-        f"netem delay {line.round_trip_us}us rate {round(line.peers_factor * line.rate_bps)}bit limit 100000"
-    )
-    rig.wire.run(f"tc qdisc add dev wire0 root {netem}".split())
+    rig.wire.run(f"tc qdisc add dev wire0 root {_netem(line)}".split())
+
+
+def set_distances(rig: Rig, line: Line, delays_ms: Mapping[str, int]) -> None:
+    """Lengthen the round trips of some pods. A later call must name the same pods, and loses no packet."""
+    commands = [
+        f"qdisc replace dev wire0 root handle 1: prio bands {len(delays_ms) + 1} priomap{' 0' * 16}",
+        f"qdisc replace dev wire0 parent 1:1 handle 11: {_netem(line)}",
+    ]
+    for band, (name, delay_ms) in enumerate(delays_ms.items(), start=2):
+        match = f"protocol ip prio {band} u32 match ip dst {rig.pod(name).address}/32"
+        commands.append(f"qdisc replace dev wire0 parent 1:{band} handle 1{band}: {_netem(line, delay_ms)}")
+        commands.append(f"filter add dev wire0 parent 1: {match} flowid 1:{band}")
+    rig.wire.run(["tc", "-batch", "-"], text="\n".join(commands) + "\n")
+
+
+def _netem(line: Line, delay_ms: int = 0) -> str:
+    delay_us = line.round_trip_us + 1000 * delay_ms
+    return f"netem delay {delay_us}us rate {round(line.peers_factor * line.rate_bps)}bit limit 100000"
 
 
 def _limit(port: str, line: Line) -> list[str]:

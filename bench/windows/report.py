@@ -1,0 +1,120 @@
+"""Compare each case with a release that has no receive windows. All figures are means over the seeds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import product
+from statistics import fmean
+from typing import NamedTuple
+
+from bench.harness.figures import Figure, Target, at_least, at_most, number
+from bench.harness.options import Options, say
+from bench.service.shapers import BACKENDS, missing
+from bench.windows.cases import CASES, Case
+from bench.windows.running import Run, measure
+from testbed import debian
+from testbed.setups.daemon import M
+from testbed.vm.calls import in_virtual_time
+
+WITHOUT_WINDOWS = "9cf26383"
+"""The release 0.7.0."""
+
+_KEPT_RATE = 0.9
+
+
+class Comparison(NamedTuple):
+    """A case and the backend that both daemons use."""
+
+    case: Case
+    backend: str
+
+    def __str__(self) -> str:
+        return f"{self.case}, {self.backend}"
+
+
+def windows(options: Options) -> list[Figure]:
+    """Measure the cases in virtual time, and then those in real time with the backends that this kernel suits."""
+    chosen = options.chosen(
+        Comparison(case, BACKENDS[shaper])
+        for case, shaper in product(CASES, BACKENDS)
+        if not (case.is_real_time and shaper in missing())
+    )
+    debian.ngtcp2()  # a guest cannot fetch it
+    base = options.base or WITHOUT_WINDOWS
+    all_figures: list[Figure] = []
+    for is_real_time in (False, True):
+        comparisons = [comparison for comparison in chosen if comparison.case.is_real_time == is_real_time]
+        calls = [
+            partial(measure, *comparison, commit=commit, seeds=options.runs)
+            for comparison, commit in product(comparisons, (base, None))
+        ]
+        results = (call() for call in calls) if is_real_time else in_virtual_time(calls)
+        for comparison in comparisons:
+            own = list(figures(comparison, before=next(results), after=next(results), base=base))
+            say(f"{comparison}: {summary(own)}")
+            all_figures += own
+    return all_figures
+
+
+def figures(
+    comparison: Comparison, *, before: Sequence[Run], after: Sequence[Run], base: str = WITHOUT_WINDOWS
+) -> Iterator[Figure]:
+    """Yield the figures with windows, whose targets follow from those without."""
+    case = comparison.case
+    old = _mean(before)
+    new = _mean(after)
+
+    def figure(what: str, unit: str, value: float, baseline: float, *, target: Target | None) -> Figure:
+        return Figure(
+            bench="windows",
+            what=f"{comparison}: {what}",
+            unit=unit,
+            runs=(value,),
+            target=target,
+            baseline=(baseline,),
+            baseline_name=base,
+        )
+
+    for (delay_ms, size), old_ms in old.fetches_ms.items():
+        round_trip_ms = delay_ms + case.line.round_trip_us / 1000
+        what = f"{size / M:g} MB over {round_trip_ms:g} ms"
+        yield figure(
+            what, "ms", new.fetches_ms[delay_ms, size], old_ms, target=at_most(1.1 * old_ms + round_trip_ms)
+        )
+    if case.is_quiet:
+        return
+
+    yield figure("the service's p99", "ms", new.p99_ms, old.p99_ms, target=at_most(1.25 * old.p99_ms + 1))
+    old_rates = [rate_bps / M for rate_bps in old.rates_bps]
+    new_rates = [rate_bps / M for rate_bps in new.rates_bps]
+    yield figure(
+        "all jobs", "Mbit/s", sum(new_rates), sum(old_rates), target=at_least(_KEPT_RATE * sum(old_rates))
+    )
+    for index, pod in enumerate(case.pods):
+        equal_share = fmean(
+            rate for other, rate in zip(case.pods, old_rates, strict=True) if other.level is pod.level
+        )
+        least = _KEPT_RATE * min(old_rates[index], equal_share)
+        yield figure(f"job {index}", "Mbit/s", new_rates[index], old_rates[index], target=at_least(least))
+    if case.is_real_time:
+        yield figure(
+            "the kernel's CPU time", "ns/byte", new.cpu_ns_per_byte, old.cpu_ns_per_byte, target=None
+        )
+
+
+def summary(case_figures: Sequence[Figure]) -> str:
+    """Give each figure before and after, and mark the misses."""
+    return ", ".join(
+        f"{number(figure.baseline[0])} -> {number(figure.value)}{' MISSED' if figure.is_met is False else ''}"
+        for figure in case_figures
+    )
+
+
+def _mean(runs: Sequence[Run]) -> Run:
+    return Run(
+        p99_ms=fmean(run.p99_ms for run in runs),
+        rates_bps=[fmean(rates) for rates in zip(*(run.rates_bps for run in runs), strict=True)],
+        cpu_ns_per_byte=fmean(run.cpu_ns_per_byte for run in runs),
+        fetches_ms={fetch: fmean(run.fetches_ms[fetch] for run in runs) for fetch in runs[0].fetches_ms},
+    )
