@@ -11,7 +11,16 @@ from bench.harness.figures import Figure, Target, at_least, at_most, number
 from bench.harness.options import Options, say
 from bench.rack.loads import Load, Neighbour, Work
 from bench.rack.running import Result, measure
-from bench.service.shapers import BACKENDS, CAKE, EBPF, STOCK, TC, at_commit
+from bench.service.shapers import (
+    BACKENDS,
+    CAKE,
+    EBPF,
+    EBPF_WINDOWS,
+    STOCK,
+    TC_WINDOWS,
+    WITH_WINDOWS,
+    at_commit,
+)
 from netqos.model.levels import Level
 from testbed.namespaces.open_loop import LARGE_BYTES, MEDIUM_BYTES, SMALL_BYTES
 from testbed.namespaces.rack_lines import CLOUD, POLICED, RACK, RACK_1G, RACK_25G
@@ -27,9 +36,9 @@ BATCH_DOWNLOADS = {
     Load(RACK, Work.GATHERS, Neighbour.BURSTY, Level.L2): {MEDIUM_BYTES: 3},
     Load(RACK, Work.GATHERS, Neighbour.FETCHING, Level.L2, flows=128): {MEDIUM_BYTES: 3},
 }
-"""The loads whose targets hold for both backends."""
+"""The loads whose targets hold for both backends with receive windows."""
 
-BATCH_USE_PERCENT = {TC: 96, EBPF: 90}
+BATCH_USE_PERCENT = {TC_WINDOWS: 96, EBPF_WINDOWS: 90}
 
 DEFAULT_LOADS = {
     Load(RACK, Work.SENDS): {SMALL_BYTES: 2, LARGE_BYTES: 12},
@@ -84,7 +93,8 @@ def cases(options: Options) -> list[Case]:
     if options.base:
         shapers += [at_commit(shaper, options.base) for shaper in BACKENDS]
     loads = LOADS if options.cases else DEFAULT_LOADS
-    return options.chosen(Case(load, shaper) for load, shaper in product(loads, shapers))
+    pairs = [*product(loads, shapers), *product(BATCH_DOWNLOADS, WITH_WINDOWS)]
+    return options.chosen(Case(load, shaper) for load, shaper in pairs)
 
 
 def rack(options: Options) -> list[Figure]:

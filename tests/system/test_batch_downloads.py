@@ -7,16 +7,25 @@ import pytest
 from bench.rack import running as rack
 from bench.rack.cases import BATCH_DOWNLOADS
 from bench.rack.loads import Neighbour
-from bench.service.shapers import BACKENDS
+from bench.scenarios.agent import shaping, total_changes, warnings
+from bench.scenarios.model import BusyService, Scenario, Transfer
+from bench.service.shapers import BACKENDS, WITH_WINDOWS
 from bench.windows.cases import DEAF_SENDER, ENDLESS_CONNECTIONS, GROWING_PATH, LIMITS
 from bench.windows.running import measure
+from netqos.model.levels import Direction, Level
+from netqos.rig.node import Rig
+from testbed.namespaces import open_loop
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.hop_line import add_line, network_for
+from testbed.setups.daemon import M
+from testbed.waiting import eventually, pause
 
 pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
 
 on_both = pytest.mark.parametrize("backend", BACKENDS.values())
 
 
-@pytest.mark.parametrize("shaper", BACKENDS)
+@pytest.mark.parametrize("shaper", WITH_WINDOWS)
 @pytest.mark.parametrize(
     "load", [load for load in BATCH_DOWNLOADS if load.neighbour is not Neighbour.STEADY], ids=str
 )
@@ -33,3 +42,27 @@ def test_the_jobs_fill_the_line_in_equal_shares(case, backend):
     unlimited_bps = [rate for pod, rate in zip(case.pods, run.rates_bps, strict=True) if not pod.limit_bps]
     assert min(unlimited_bps) >= 0.9 * fmean(unlimited_bps)
     assert sum(run.rates_bps) >= 0.85 * case.line.rate_bps
+
+
+@on_both
+@pytest.mark.parametrize(("line_percent", "is_bottleneck"), [(102, False), (80, True)])
+def test_the_estimator_tells_a_slow_line_from_low_windows(backend, line_percent, is_bottleneck):
+    total_bps = 100 * M
+    demand = open_loop.Demand(direction=Direction.RX, rate_bps=10 * M, sizes={open_loop.MEDIUM_BYTES: 1})
+    scenario = Scenario(
+        total_bps=total_bps,
+        services=(BusyService(name="service", demand=demand, seed=0),),
+        steady=(Transfer(name="job", direction=Direction.RX, level=Level.L2),),
+    )
+    with Rig(("service", "job"), network=network_for(total_bps)) as rig:
+        add_line(rig, total_bps * line_percent // 100, delay_ms=1)
+        with (
+            shaping(rig, scenario, backend, loop={"receiveWindows": True}) as daemon,
+            open_loop.serving(demand, [rig.pod("service")], rig.wire, seed=0, seconds=60),
+        ):
+            pause(3)
+            with batch_job(Job(16), [rig.pod("job")], rig.wire):
+                is_suspected = eventually(
+                    lambda: total_changes(daemon) or "total-" in str(warnings(daemon)), 30
+                )
+            assert is_suspected == is_bottleneck, total_changes(daemon)

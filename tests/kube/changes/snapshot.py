@@ -25,7 +25,6 @@ _IGNORED = (
     r"(?<=class htb 4e52:1 ).*|(?<=class htb 4e5[12]:1[012] ).*",  # the control loop's classes
     r".*class fq_codel.*",  # one for each active flow
     r".*netqos_count.*",  # the programs that come and go to verify a pod's traffic
-    r".* pref 65105 bpf .*",  # and to lower its windows
 )
 
 
