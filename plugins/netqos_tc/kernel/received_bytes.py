@@ -7,7 +7,7 @@ uplinks' counters also have the traffic that this misses, but many drivers updat
     a live counter   2.5   2.5   2.5   ...   2.5
     a slow counter   0     0     0     ...   25
 
-So a NIC's increase applies only if its counter is live, or moved in the previous window too, which no timer does.
+So a NIC's increase applies only if its counter is live, moved in the previous window too, or matches the own count.
 Otherwise the own count applies, plus the rate by which the counters exceed it between their moves. An unknown rate
 adds nothing.
 """
@@ -24,6 +24,9 @@ from netqos_tc.htb.params import ETHERNET_BYTES
 
 _BEHIND_FRACTION: Final = 0.5
 """Below this fraction of the own count, missing headers do not explain a counter."""
+
+_MAX_IN_STEP_RATIO: Final = 1.25
+"""A timer's jump is about ten times a window's own count, or more."""
 
 _MAX_WINDOW_RATIO: Final = 3
 """After a window that was this much longer, as in a stall, a timer can fire in the next one too."""
@@ -76,6 +79,10 @@ class ReceivedBytes:
         is_behind = counted_bytes < _BEHIND_FRACTION * own_bytes
         is_catching_up = self._was_behind
         self._was_behind = is_behind
+        is_in_step = own_bytes < counted_bytes <= _MAX_IN_STEP_RATIO * own_bytes
+        # Unproven counters that rose with the own count, and were not behind before, have made no jump.
+        if slow and is_in_step and not live_bytes and not is_catching_up:
+            return counted_bytes
         if slow or (is_behind and not all(rate.is_live for rate in self._rates.values())):
             return max(live_bytes, own_bytes + round(surplus_bps * (end_s - start_s) / 8))
         if is_catching_up:  # a stall between two reads can put a live counter behind once
