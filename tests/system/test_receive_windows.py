@@ -224,3 +224,10 @@ def test_without_cap_bpf_the_node_works_and_doctor_says_why_it_has_no_windows():
         (check,) = (check for check in checks if check["name"] == "receive windows")
         assert check["verdict"] == "warn"
         assert "CAP_BPF" in check["text"]
+
+
+def test_a_backend_that_only_polices_reports_that_it_has_no_windows():
+    with node("ebpf") as (_, daemon):
+        daemon.settings["backendOptions"]["ebpf"]["ingress"] = "police"
+        daemon.configure(daemon.settings)
+        wait_until(lambda: "queue" in str(daemon.client.get("/v1/node")["window_problems"]))

@@ -63,12 +63,14 @@ class WindowMonitor(Monitor):
                 self._has_started = True
             desired = self._desired_with_windows(sources)
             pods = windows.batch_pods(desired) if desired else frozenset()
-            if desired and pods:
+            if desired and pods and self._is_ingress_queued:
                 self._lease(desired)  # first, because attaching and detaching can take long, or fail
                 await self._follow(sources, desired, pods)
                 self._read_pods(sources.clock.monotonic())
             else:
                 self.reset()
+                if pods and sources.decisions(Direction.RX):
+                    self.problems = ("the backend does not queue ingress",)
                 await self._programs.unload()
         return INTERVAL_S
 
@@ -79,7 +81,7 @@ class WindowMonitor(Monitor):
         self._programs.close()
 
     def _desired_with_windows(self, sources: Sources) -> DesiredState | None:
-        """Return the desired state, if windows are switched on and the backend could take headroom."""
+        """Return the desired state, if windows are switched on, and note whether the backend could take headroom."""
         # A loop has no samples while its backend writes, which must not cost the connections their entries.
         if samples := [
             context.state.base for context in sources.decisions(Direction.RX) if context.state.base
@@ -87,7 +89,7 @@ class WindowMonitor(Monitor):
             self._is_ingress_queued = any(sample.arrived_bytes is not None for sample in samples)
         composition = sources.reconciler.enforced_composition
         is_on = sources.reconciler.inputs.settings.value.loop.lowers_windows
-        return composition.desired if composition and is_on and self._is_ingress_queued else None
+        return composition.desired if composition and is_on else None
 
     async def _follow(self, sources: Sources, desired: DesiredState, pods: frozenset[PodUid]) -> None:
         programs = self._programs
