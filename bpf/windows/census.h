@@ -15,10 +15,9 @@
 
 static __always_inline void leave(struct census *census, __u32 counted_in)
 {
-	if (counted_in == census->epoch)
-		census->current--;
-	else if (counted_in + 1 == census->epoch)
-		census->previous--;
+	/* clang turns two branches into a variable offset, which Linux 6.1 refuses without CAP_PERFMON. */
+	census->current -= counted_in == census->epoch;
+	census->previous -= counted_in + 1 == census->epoch;
 }
 
 static __always_inline void add_to_tally(struct tally *tally, __u32 period, __u32 bytes)
