@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 
-_ETHERNET_BYTES = 14
+ETHERNET_BYTES = 14
 _TCP_HEADER_BYTES = 66
 """Ethernet, IPv4, and TCP with timestamps."""
 
@@ -111,5 +111,5 @@ def wire_bytes(counted_bytes: int, packets: int, *, mtu: int) -> int:
     A total counts those of every segment: up to 4.6% more at an MTU of 1500.
     """
     payload_bytes = counted_bytes - packets * _TCP_HEADER_BYTES
-    segments = payload_bytes // (mtu + _ETHERNET_BYTES - _TCP_HEADER_BYTES)
+    segments = payload_bytes // (mtu + ETHERNET_BYTES - _TCP_HEADER_BYTES)
     return counted_bytes + max(0, segments - packets) * _TCP_HEADER_BYTES

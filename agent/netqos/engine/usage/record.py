@@ -74,7 +74,7 @@ class Use(NamedTuple):
 
     @property
     def was_slowed(self) -> bool:
-        """Whether the node has told the pod's senders to slow down, by drops or by windows."""
+        """Whether the node has slowed the pod's senders, by drops or by windows."""
         return self.drops > 0 or self.is_held_by_windows
 
 

@@ -15,12 +15,11 @@ from netqos.linux.network.links import LinkTraffic
 from netqos.linux.network.topology import Device, members_by_bond
 from netqos.model.counter_rate import Count, CounterRate, Rate
 from netqos.model.levels import Direction
-from netqos.model.traffic import counter_increase
+from netqos.model.traffic import ETHERNET_BYTES, counter_increase
 
 _PROOF_S: Final = 0.1
 """If a counter proves live this soon after a move without a rate, that move counts after all."""
 
-_ETHERNET_BYTES: Final = 14
 _NOTHING: Final = Count(0, 0)
 
 
@@ -93,7 +92,7 @@ class EvenCounters:
         for key, counter in self._counters.items():
             rise = _sum(source.rise or _NOTHING for source in self._sources(key))
             if key.ifindex in self._vlans and key.direction is Direction.RX:
-                rise = Count(rise.bytes + _ETHERNET_BYTES * rise.packets, rise.packets)
+                rise = Count(rise.bytes + ETHERNET_BYTES * rise.packets, rise.packets)
             counter.evened = _sum((counter.evened, rise))
 
     @property

@@ -36,7 +36,7 @@ class WindowMonitor(Monitor):
     def __init__(
         self, monotonic: Callable[[], float], usage: UsageMonitor, headroom: HeadroomMonitor
     ) -> None:
-        """`headroom` knows whether a service is active, and `usage` is told which pods the windows hold back."""
+        """Read from `headroom` whether a service is active, and report the throttled pods to `usage`."""
         super().__init__()
         self._programs = WindowPrograms(monotonic)
         self._usage = usage
@@ -100,13 +100,12 @@ class WindowMonitor(Monitor):
             self._inputs = inputs
             self._pods = pods
             self._settled_s = now_s + SETTLING_S
+        has_tried_all = self._devices.keys() <= programs.attached | programs.problems.keys()
         if now_s >= self._upkeep_s:
             self._upkeep_s = now_s + UPKEEP_S
             programs.expire(now_s)
             await programs.detach_lost()
-        elif (
-            now_s >= self._settled_s and self._devices.keys() <= programs.attached | programs.problems.keys()
-        ):
+        elif now_s >= self._settled_s and has_tried_all:
             return
         reading = await sources.counters.devices()
         if reading is None:
