@@ -49,7 +49,7 @@ _MIN_FRAME_BYTES: Final = 60
 class Reading:
     """Cumulative counters of the classes and of the device (or the sum of several devices).
 
-    The device may omit `omitted_header_bytes` of each packet. `bytes_by_device` has the parts of `device_bytes`.
+    The device may omit `omitted_header_bytes` of each packet.
     """
 
     at_s: float
@@ -58,7 +58,6 @@ class Reading:
     device_bytes: int
     device_packets: int
     omitted_header_bytes: int = 0
-    bytes_by_device: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,18 +127,19 @@ def step(
     return _evaluate(replace(account, began=reading), window, reading.at_s)
 
 
-def lags(before: Reading, after: Reading) -> bool:
-    """Check whether the device missed most of the classes' traffic between two readings."""
-    return 2 * (after.device_bytes - before.device_bytes) < after.class_bytes - before.class_bytes
+def is_mismatched(account: CounterCheck, reading: Reading, *, is_whole: bool) -> bool:
+    """Check whether the current window would be a mismatch if it closed with this reading."""
+    window = gap(account.began or reading, reading, is_whole=is_whole)
+    has_enough_bytes = max(window.class_bytes, window.device_bytes) >= MIN_WINDOW_BYTES
+    return has_enough_bytes and abs(window.share) > RAISE_SHARE + _lag_share(account, window)
 
 
-def all_moved(before: Reading, after: Reading) -> bool:
-    """Check whether the counter of every device moved between two readings."""
-    return all(old != new for old, new in zip(before.bytes_by_device, after.bytes_by_device, strict=True))
+def _lag_share(account: CounterCheck, window: Gap) -> float:
+    return MAX_PERIOD_S / max(window.span_s, WINDOW_S) if account.is_slow else 0
 
 
 def _evaluate(account: CounterCheck, window: Gap, at_s: float) -> CounterCheck:
-    lag_share = MAX_PERIOD_S / window.span_s if account.is_slow else 0
+    lag_share = _lag_share(account, window)
     side = (window.share > RAISE_SHARE + lag_share) - (window.share < -RAISE_SHARE - lag_share)
     suspects = (account.suspects + 1 if side == account.side else 1) if side else 0
     agreed = account.agreed + 1 if abs(window.share) < CLEAR_SHARE + lag_share else 0

@@ -9,7 +9,8 @@ second and as 1200 in the next. So the rate of such a *slow* counter is measured
 The moves are at most 2.05 s apart, which gives at least 585 Mbit/s. Further moves narrow the period down to 2 s.
 
 A counter that moves several times in quick succession has no such timer. It is *live* from then on, whatever pauses
-its traffic makes, and any two readings give its rate.
+its traffic makes, and any two readings give its rate. Until then, a caller with a live count of the same traffic can
+add a `Comparison` to a reading. Only this module decides whether a counter is slow.
 """
 
 from __future__ import annotations
@@ -29,6 +30,18 @@ MAX_PERIOD_S: Final = 12.0
 _QUICK_S: Final = 0.4
 _QUICK_GAPS: Final = 3
 """A live counter shows this many gaps below `_QUICK_S` in twice as many. `ethtool -S` can cause one on a slow one."""
+
+PROOF_READINGS: Final = _QUICK_GAPS + 1
+"""This many further readings in quick succession prove a busy counter live."""
+
+_BEHIND_FRACTION: Final = 0.5
+"""Below this fraction of the own count, missing headers do not explain a counter."""
+
+_MAX_IN_STEP_RATIO: Final = 1.25
+"""A timer's jump is about ten times an interval's own count, or more."""
+
+_MAX_INTERVAL_RATIO: Final = 3
+"""After an interval that was this much longer, as in a stall, a timer can fire in the next one too."""
 
 _MAX_UNCERTAINTY_S: Final = 0.3
 _MIN_BUSY_BYTES: Final = 20_000
@@ -54,6 +67,21 @@ class Rate(NamedTuple):
     packets_per_s: float
 
 
+class Comparison(NamedTuple):
+    """The bytes since the previous reading, by netqos's own count and by all devices that carry that traffic."""
+
+    own_bytes: int
+    counted_bytes: int
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the devices missed most of the traffic."""
+        return self.counted_bytes < _BEHIND_FRACTION * self.own_bytes
+
+
+_NO_COMPARISON: Final = Comparison(0, 0)
+
+
 class _Move(NamedTuple):
     """An increase at some moment between two readings."""
 
@@ -71,9 +99,12 @@ class CounterRate:
         self._count: Count | None = None
         self._read_s = 0.0
         self._busy_s = -math.inf
+        self._first_miss_s: float | None = None
+        self._comparison = _NO_COMPARISON
+        self._was_behind = False
         self._moves: deque[_Move] = deque(maxlen=_KEPT_MOVES)
 
-    def add(self, at_s: float, count: Count) -> None:
+    def add(self, at_s: float, count: Count, comparison: Comparison = _NO_COMPARISON) -> None:
         """Add a reading, taken at a monotonic time."""
         last = self._count or count
         increase = Count(count.bytes - last.bytes, count.packets - last.packets)
@@ -85,6 +116,10 @@ class CounterRate:
             self.is_live = sum(gap_s < _QUICK_S for gap_s in recent_gaps_s) >= _QUICK_GAPS
         if abs(increase.bytes) >= _MIN_BUSY_BYTES:
             self._busy_s = at_s
+        if comparison.is_behind and not increase.bytes and self._first_miss_s is None:
+            self._first_miss_s = at_s
+        self._was_behind = self._comparison.is_behind
+        self._comparison = comparison
         self._count = count
         self._read_s = at_s
 
@@ -92,6 +127,26 @@ class CounterRate:
     def may_be_slow(self) -> bool:
         """Whether the difference of two readings could mislead: the counter has traffic and has not proved live."""
         return not self.is_live and self._read_s - self._busy_s <= MAX_PERIOD_S
+
+    @property
+    def seems_slow(self) -> bool:
+        """Whether the counter has stood still during traffic, and has proved neither live nor idle."""
+        if self.is_live or self._first_miss_s is None:
+            return False
+        has_had_traffic = self._busy_s >= self._first_miss_s - MAX_PERIOD_S
+        return has_had_traffic or self._read_s - self._first_miss_s <= MAX_PERIOD_S
+
+    @property
+    def awaits_proof(self) -> bool:
+        """Whether the counter moved at the last reading, and has not proved live."""
+        return not self.is_live and bool(self._moves) and self._moves[-1].latest_s == self._read_s
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the last increase is the traffic between the last two readings, if those are frequent."""
+        if not self.may_be_slow:
+            return self.is_live or not self._comparison.is_behind
+        return self.awaits_proof and (self._moved_twice() or self._rose_with_own_count())
 
     def between_moves(self) -> Rate | None:
         """Return the rate between the last two moves, or a rate of 0 once the next is overdue.
@@ -125,6 +180,21 @@ class CounterRate:
         if rate is None:
             return None
         return Count(round(rate.bps * seconds / 8), round(rate.packets_per_s * seconds))
+
+    def _moved_twice(self) -> bool:
+        if len(self._moves) < 2:
+            return False
+        previous = self._moves[-2]
+        last = self._moves[-1]
+        longest_s = _MAX_INTERVAL_RATIO * (last.latest_s - last.earliest_s)
+        return previous.latest_s == last.earliest_s and previous.latest_s - previous.earliest_s < longest_s
+
+    def _rose_with_own_count(self) -> bool:
+        own_bytes, counted_bytes = self._comparison
+        # Another device's traffic could hide a jump.
+        if self._was_behind or self._moves[-1].increase.bytes < counted_bytes:
+            return False
+        return own_bytes < counted_bytes <= _MAX_IN_STEP_RATIO * own_bytes
 
     def _longest_gaps_s(self) -> list[float]:
         return [later.latest_s - earlier.earliest_s for earlier, later in pairwise(self._moves)]

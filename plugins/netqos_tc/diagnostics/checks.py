@@ -29,6 +29,7 @@ from netqos.linux.netlink import NetlinkSocket, RequestFailed
 from netqos.linux.network import links
 from netqos.linux.traffic_control.tc import Counters
 from netqos.model import counter_rate
+from netqos.model.counter_rate import Comparison, Count, CounterRate
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos_tc.diagnostics.unclassified import UnclassifiedCount, UnclassifiedPods, Watch, pods_by_address
@@ -156,6 +157,8 @@ class CounterChecks:
         self._pods = UnclassifiedPods()
         self._tree_accounts: dict[int, tuple[str, CounterCheck]] = {}
         self._unknown_accounts: dict[int, tuple[str, CounterCheck]] = {}
+        self._rates: dict[int, dict[int, CounterRate]] = {}
+        """The counters that each tree is compared with, by the ifindex of the tree and of the device."""
         self._unknown_leaves: dict[int, Counters] = {}
         self._suspected_s: dict[int, float] = {}
 
@@ -192,9 +195,9 @@ class CounterChecks:
                     (names[count.address], count) for count in unclassified_counts if count.address in names
                 ]
         self._pods.update(counts, now_s)
+        self._rates = {ifindex: self._device_rates(ifindex, receivers) for ifindex in trees}
         self._tree_accounts = {
-            ifindex: (name, await self._tree_account(ifindex, receivers, now_s))
-            for ifindex, name in trees.items()
+            ifindex: (name, await self._tree_account(ifindex, now_s)) for ifindex, name in trees.items()
         }
         self._unknown_accounts = {
             ifindex: (name, await self._unknown_account(ifindex, now_s)) for ifindex, name in uplinks.items()
@@ -254,49 +257,56 @@ class CounterChecks:
             if ifindex in leaves and now_s - since_s < WATCHED_S
         }
 
-    async def _tree_account(self, ifindex: int, receivers: tuple[int, ...], now_s: float) -> CounterCheck:
+    def _device_rates(self, ifindex: int, receivers: tuple[int, ...]) -> dict[int, CounterRate]:
+        known = self._rates.get(ifindex, {})
+        devices = receivers if ifindex == handles.IFB_INDEX else (ifindex,)
+        return {device: known.get(device) or CounterRate() for device in devices}
+
+    async def _tree_account(self, ifindex: int, now_s: float) -> CounterCheck:
         """Compare the total class with what the device sent or, for the IFB, with what the uplinks received."""
         _name, account = self._tree_accounts.get(ifindex, ("", CounterCheck()))
-
-        async def read_again() -> Reading:
-            await asyncio.sleep(counter_rate.POLL_S)
-            return await self._read_tree(ifindex, receivers, now_s)
-
+        rates = self._rates[ifindex].values()
+        is_whole = ifindex != handles.IFB_INDEX
         try:
-            reading = await self._read_tree(ifindex, receivers, now_s)
-            account = counter_check.step(account, reading, is_whole=ifindex != handles.IFB_INDEX)
-            is_new_mismatch = account.suspects and account.began is reading
-            if is_new_mismatch and not account.is_slow:
-                later = await read_again()
-                if counter_check.lags(reading, later) and not counter_check.all_moved(reading, later):
-                    return CounterCheck(began=reading, is_slow=True)
-            elif account.is_slow and counter_check.lags(account.began or reading, reading):
-                # A live counter may have been silent. No timer moves one twice in so short a time.
-                later = await read_again()
-                if counter_check.all_moved(reading, later) and counter_check.all_moved(
-                    later, await read_again()
-                ):
-                    return replace(account, began=reading, is_slow=False)
+            reading = await self._read_tree(ifindex, now_s)
+            is_live = all(rate.is_live for rate in rates)
+            if not is_live and counter_check.is_mismatched(account, reading, is_whole=is_whole):
+                await self._probe(ifindex, reading)
         except RequestFailed:  # a device or the tree is gone
             return CounterCheck()
-        return account
+        is_slow = any(rate.seems_slow for rate in rates)
+        if is_slow and not account.is_slow:
+            return CounterCheck(began=account.began or reading, is_slow=True)
+        return counter_check.step(replace(account, is_slow=is_slow), reading, is_whole=is_whole)
 
-    async def _read_tree(self, ifindex: int, receivers: tuple[int, ...], now_s: float) -> Reading:
+    async def _probe(self, ifindex: int, reading: Reading) -> None:
+        """Take quick readings, because the polls are too far apart to tell a slow counter from a live one."""
+        for _ in range(counter_rate.PROOF_READINGS):
+            await asyncio.sleep(counter_rate.POLL_S)
+            reading = await self._read_tree(ifindex, self._monotonic(), compare_with=reading)
+            if not any(rate.awaits_proof for rate in self._rates[ifindex].values()):
+                break
+
+    async def _read_tree(self, ifindex: int, now_s: float, *, compare_with: Reading | None = None) -> Reading:
+        """Read the total class and the devices, and add the devices' counts to their `CounterRate`."""
         is_ifb = ifindex == handles.IFB_INDEX
         total = await self._class_counters(ifindex, handles.TOTAL)
-        devices = receivers if is_ifb else (ifindex,)
-        stats = [await self._route.get(links.get_traffic(device)) for device in devices]
+        rates = self._rates[ifindex]
+        stats = [await self._route.get(links.get_traffic(device)) for device in rates]
         both_directions = (links.decode_traffic(reply.body) for reply in stats)
         traffic = [received if is_ifb else sent for received, sent in both_directions]
-        return Reading(
+        reading = Reading(
             at_s=now_s,
             class_bytes=total.sent_bytes,
             class_packets=total.sent_packets,
             device_bytes=sum(size for size, _packets in traffic),
             device_packets=sum(packets for _size, packets in traffic),
             omitted_header_bytes=ETHERNET_BYTES if is_ifb else 0,
-            bytes_by_device=tuple(size for size, _packets in traffic),
         )
+        interval = counter_check.gap(compare_with or reading, reading)
+        for rate, count in zip(rates.values(), traffic, strict=True):
+            rate.add(now_s, Count(*count), Comparison(interval.class_bytes, interval.device_bytes))
+        return reading
 
     async def _unknown_account(self, ifindex: int, now_s: float) -> CounterCheck:
         """Check that the leaf for unknown traffic counted no more than the stack sent unclassified.

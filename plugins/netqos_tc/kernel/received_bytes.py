@@ -7,9 +7,8 @@ uplinks' counters also have the traffic that this misses, but many drivers updat
     a live counter   2.5   2.5   2.5   ...   2.5
     a slow counter   0     0     0     ...   25
 
-So a NIC's increase applies only if its counter is live, moved in the previous window too, or matches the own count.
-Otherwise the own count applies, plus the rate by which the counters exceed it between their moves. An unknown rate
-adds nothing.
+So a NIC's increase applies only if `CounterRate.is_current`. Otherwise the own count applies, plus the rate by which
+the counters exceed it between their moves. An unknown rate adds nothing.
 """
 
 from __future__ import annotations
@@ -17,19 +16,10 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from netqos.model.counter_rate import MAX_PERIOD_S, Count, CounterRate, Rate
+from netqos.model.counter_rate import MAX_PERIOD_S, Comparison, Count, CounterRate, Rate
 from netqos_tc.htb.params import ETHERNET_BYTES
-
-_BEHIND_FRACTION: Final = 0.5
-"""Below this fraction of the own count, missing headers do not explain a counter."""
-
-_MAX_IN_STEP_RATIO: Final = 1.25
-"""A timer's jump is about ten times a window's own count, or more."""
-
-_MAX_WINDOW_RATIO: Final = 3
-"""After a window that was this much longer, as in a stall, a timer can fire in the next one too."""
 
 
 class _Window(NamedTuple):
@@ -54,7 +44,6 @@ class ReceivedBytes:
         self._windows: deque[_Window] = deque()
         self._surpluses: deque[_Surplus] = deque()
         self._was_behind = False
-        self._moved: set[int] = set()
 
     def in_window(
         self, start_s: float, end_s: float, *, own_bytes: int, counted_bytes: int, nics: Mapping[int, Count]
@@ -64,11 +53,11 @@ class ReceivedBytes:
         `nics` has the counters at its end by ifindex, with a bond's members in place of the bond.
         """
         packets = sum(count.packets - self._nics.get(index, count).packets for index, count in nics.items())
-        increases = self._follow(end_s, nics)
+        comparison = Comparison(own_bytes, counted_bytes)
+        increases = self._follow(end_s, nics, comparison)
         if end_s <= start_s:
             return 0
-        moving = self._still_moving(increases, end_s - start_s)
-        slow = {index for index, rate in self._rates.items() if rate.may_be_slow} - moving
+        slow = {index for index, rate in self._rates.items() if not rate.is_current}
         live_bytes = sum(size for index, size in increases.items() if index not in slow)
         self._windows.append(_Window(start_s, end_s, own_bytes, live_bytes))
         while self._windows[0].end_s < end_s - 2 * MAX_PERIOD_S:
@@ -76,36 +65,24 @@ class ReceivedBytes:
 
         rates = [self._rates[index].between_moves() for index in slow]
         surplus_bps = self._lasting_surplus_bps(end_s, [rate for rate in rates if rate and rate.bps])
-        is_behind = counted_bytes < _BEHIND_FRACTION * own_bytes
         is_catching_up = self._was_behind
-        self._was_behind = is_behind
-        is_in_step = own_bytes < counted_bytes <= _MAX_IN_STEP_RATIO * own_bytes
-        # Unproven counters that rose with the own count, and were not behind before, have made no jump.
-        if slow and is_in_step and not live_bytes and not is_catching_up:
-            return counted_bytes
-        if slow or (is_behind and not all(rate.is_live for rate in self._rates.values())):
+        self._was_behind = comparison.is_behind
+        if slow:
             return max(live_bytes, own_bytes + round(surplus_bps * (end_s - start_s) / 8))
         if is_catching_up:  # a stall between two reads can put a live counter behind once
             return own_bytes
         # The own count shows whether the driver omits the Ethernet headers.
         return max(counted_bytes, min(own_bytes, counted_bytes + ETHERNET_BYTES * packets))
 
-    def _follow(self, at_s: float, nics: Mapping[int, Count]) -> dict[int, int]:
+    def _follow(self, at_s: float, nics: Mapping[int, Count], comparison: Comparison) -> dict[int, int]:
         """Add a reading of the NICs, and return each one's increase in bytes."""
         self._rates = {index: self._rates.get(index) or CounterRate() for index in nics}
         increases = {}
         for index, count in nics.items():
-            self._rates[index].add(at_s, count)
+            self._rates[index].add(at_s, count, comparison)
             increases[index] = max(0, count.bytes - self._nics.get(index, count).bytes)
         self._nics = nics
         return increases
-
-    def _still_moving(self, increases: Mapping[int, int], window_s: float) -> set[int]:
-        """Note the NICs that moved in this window, and return those that moved in the previous one too."""
-        moved_before = self._moved
-        self._moved = {index for index, size in increases.items() if size}
-        previous_s = self._windows[-1].end_s - self._windows[-1].start_s if self._windows else math.inf
-        return self._moved & moved_before if previous_s < _MAX_WINDOW_RATIO * window_s else set()
 
     def _lasting_surplus_bps(self, now_s: float, rates: list[Rate]) -> float:
         """Return the lowest surplus of the last period, because a change in the pods' rate distorts a single one."""

@@ -50,6 +50,11 @@ def test_traffic_that_missed_a_live_uplink_is_reported_in_seconds(is_reported, s
     assert is_reported(lambda at_s: 100 * max(0, at_s - silent_s))
 
 
+@pytest.mark.parametrize("packets_per_s", [0, 1])
+def test_traffic_that_missed_a_nearly_silent_uplink_is_reported_in_seconds(is_reported, packets_per_s):
+    assert is_reported(lambda at_s: packets_per_s * at_s)
+
+
 @pytest.mark.parametrize("driver", [BNXT, IDPF], ids=str)
 def test_a_slow_uplink_beside_a_live_one_is_not_reported(is_reported, driver):
     assert not is_reported(lambda at_s: PACKETS_PER_S * driver.updated_s(at_s), lambda at_s: 100 * at_s)
