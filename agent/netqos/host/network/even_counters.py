@@ -84,11 +84,14 @@ class EvenCounters:
         earlier = self._counters
         self._counters = {}
         for index in self.indexes.intersection(traffic):
-            for direction in Direction:
-                key = _Key(index, direction)
-                count = Count(*traffic[index][direction is Direction.TX])
-                self._counters[key] = earlier.get(key) or _Counter(at_s, count)
-                self._counters[key].add(at_s, count)
+            keys = [_Key(index, direction) for direction in Direction]
+            # A driver's timer updates both directions, so either one proves that there is none.
+            is_live = any(earlier[key].rate.is_live for key in keys if key in earlier)
+            for key in keys:
+                count = Count(*traffic[index][key.direction is Direction.TX])
+                counter = self._counters[key] = earlier.get(key) or _Counter(at_s, count)
+                counter.rate.is_live = is_live
+                counter.add(at_s, count)
         for key, counter in self._counters.items():
             rise = _sum(source.rise or _NOTHING for source in self._sources(key))
             if key.ifindex in self._vlans and key.direction is Direction.RX:
@@ -103,6 +106,13 @@ class EvenCounters:
             key.ifindex: (received.evened, counters[_Key(key.ifindex, Direction.TX)].evened)
             for key, received in counters.items()
             if key.direction is Direction.RX
+        }
+
+    @property
+    def are_live(self) -> bool:
+        """Whether all followed links have proved live."""
+        return self.indexes <= {
+            key.ifindex for key, counter in self._counters.items() if counter.rate.is_live
         }
 
     @property

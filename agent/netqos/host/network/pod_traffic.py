@@ -21,7 +21,7 @@ from netqos.linux.network.peer_addresses import PeerAddresses
 from netqos.linux.network.pod_devices import bind, pod_pairs
 from netqos.linux.network.topology import Routes
 from netqos.linux.reader import NetworkReader
-from netqos.model.counter_rate import Rate
+from netqos.model.counter_rate import PROOF_READINGS, Rate
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -36,7 +36,6 @@ LINKS_PER_S = 100
 MIN_ANSWERS = 100
 """The packets that the pods must have sent before it counts that they received few."""
 
-_PROOF_READINGS = 4
 _PROOF_PAUSE_S = 0.005
 
 _Saved = dict[str, dict[str, int]]
@@ -132,11 +131,17 @@ class PodTraffic:
             return await self._read(desired)
 
     async def follow_uplinks(self, desired: DesiredState) -> bool:
-        """Read the uplinks, and return whether they need frequent readings. Raises one of `READ_ERRORS`."""
+        """Read the uplinks unless they are live, and return whether they need frequent readings.
+
+        Raises one of `READ_ERRORS`.
+        """
         async with self._lock:
-            if self._monotonic() >= self._due_s:
-                await self._read(desired)  # finds bonds and VLANs
             self._follow(desired)
+            if self._monotonic() >= self._due_s and self._may_have_unknown_devices():
+                await self._read(desired)
+                self._follow(desired)
+            if self._even.are_live:
+                return False
             await self._read_evenly(self._even.indexes)
             return self._even.may_be_slow
 
@@ -160,21 +165,33 @@ class PodTraffic:
     def _follow(self, desired: DesiredState) -> None:
         self._even.follow(uplink.index for uplink in desired.uplinks if uplink.index > 0)
 
-    async def _read_evenly(self, indexes: Collection[int] | None) -> Mapping[int, LinkTraffic]:
-        """Read these links, or all. The first traffic on a live counter takes a few readings, which prove it live."""
-        traffic = await self._reader.traffic(indexes)
-        self._even.add(self._monotonic(), traffic)
-        for _ in range(_PROOF_READINGS):
+    def _may_have_unknown_devices(self) -> bool:
+        """Check for a new uplink, which may be a VLAN or a bond, and for a bond, which may have a new member."""
+        return any(
+            index not in self._links or self._links[index].kind == "bond" for index in self._even.indexes
+        )
+
+    async def _read_evenly(self, indexes: Collection[int]) -> Mapping[int, LinkTraffic]:
+        """Read these links. The first traffic on a live counter takes a few readings, which prove it live."""
+        traffic = await self._read_once(indexes)
+        for _ in range(PROOF_READINGS):
             if not self._even.awaits_proof:
                 break
             await asyncio.sleep(_PROOF_PAUSE_S)
-            traffic = await self._reader.traffic(indexes)
-            self._even.add(self._monotonic(), traffic)
+            traffic = await self._read_once(indexes)
+        return traffic
+
+    async def _read_once(self, indexes: Collection[int] | None) -> Mapping[int, LinkTraffic]:
+        traffic = await self._reader.traffic(indexes)
+        self._even.add(self._monotonic(), traffic)
         return traffic | self._even.traffic
 
     async def _read(self, desired: DesiredState) -> DeviceReading:
         self._follow(desired)
-        traffic = await self._read_evenly(None)
+        if not self._even.are_live:
+            # The proof comes first, so that one dump has the uplinks and the pods at the same moment.
+            await self._read_evenly(self._even.indexes)
+        traffic = await self._read_once(None)
         at_s = self._monotonic()
         existing = frozenset(traffic)
         uplinks = existing.intersection(uplink.index for uplink in desired.uplinks)

@@ -11,7 +11,7 @@ _IDLE_PAUSE_S: Final = 1.0
 
 
 class SlowCounterMonitor(Monitor):
-    """Reads often only while a counter has traffic and has not proved live."""
+    """Reads only until the counters have proved live, and often only while they have traffic."""
 
     def reset(self) -> None:
         """Keep the readings, which belong to `Sources.counters`."""

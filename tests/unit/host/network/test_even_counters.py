@@ -66,3 +66,15 @@ def test_a_vlan_gets_its_ethernet_headers_back(kind, expected):
     even.add(0, {UPLINK: received(0)})
     even.add(1, {UPLINK: received(10_000)})
     assert received_bytes(even) == expected
+
+
+@pytest.mark.parametrize(("driver", "peak_bytes"), [(VETH, MB), (IAVF, MB * POLL_S / 2)], ids=str)
+def test_a_trickle_in_the_other_direction_tells_short_bursts_from_a_timer(driver, peak_bytes):
+    even = following()
+    sizes = []
+    for step in range(round(20 / POLL_S)):
+        updated_s = driver.updated_s(step * POLL_S)
+        bursts, _sent = received(MB * (updated_s // 2))
+        even.add(step * POLL_S, {UPLINK: (bursts, (round(2000 * updated_s), 0))})
+        sizes.append(received_bytes(even))
+    assert max(after - before for before, after in pairwise(sizes)) == pytest.approx(peak_bytes, rel=0.01)

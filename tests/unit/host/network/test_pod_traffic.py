@@ -1,0 +1,50 @@
+"""The netlink requests that a live uplink costs."""
+
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from netqos.host.network.pod_traffic import LOOKUP_INTERVAL_S, PodTraffic
+from netqos.linux.reader import NetworkReader
+from tests.unit.runtime.test_reconciler import Host
+
+LOOPBACK = 1
+DUMP = None
+
+
+def with_uplink(index):
+    return SimpleNamespace(uplinks=[SimpleNamespace(index=index)], pods=(), complete=True)
+
+
+@pytest.fixture
+async def node(monkeypatch):
+    """Provide a node whose busy uplink has been read twice."""
+    host = Host()
+    requests = []
+
+    async def read(_reader, indexes):
+        requests.append(indexes)
+        host.clock.advance(0.005)
+        count = (1_000_000 * len(requests), 1000 * len(requests))
+        return dict.fromkeys(indexes or [LOOPBACK], (count, count))
+
+    monkeypatch.setattr(NetworkReader, "traffic", read)
+    with closing(PodTraffic(host.clock.monotonic, host.state)) as traffic:
+        for _ in range(2):
+            await traffic.read(with_uplink(LOOPBACK))
+        yield SimpleNamespace(traffic=traffic, requests=requests, clock=host.clock)
+
+
+async def test_proving_a_counter_live_takes_no_further_dump(node):
+    assert node.requests.count(DUMP) == 2
+
+
+async def test_a_live_uplink_is_not_polled_but_its_successor_is(node):
+    before = len(node.requests)
+    node.clock.advance(2 * LOOKUP_INTERVAL_S)
+    await node.traffic.follow_uplinks(with_uplink(LOOPBACK))
+    assert node.requests[before:] == []
+
+    await node.traffic.follow_uplinks(with_uplink(99))
+    assert node.requests[-1] == {99}
