@@ -25,8 +25,12 @@ from testbed.namespaces.rack_lines import add_rack_line
 _MIN_REQUESTS = 500
 """Of each size, over all seeds."""
 
-_ALONE_S = 1.2
-"""The service runs for this long before the first job starts. ebpf needs a second to recognise a new service."""
+_ALONE_S = {Direction.TX: 1.2, Direction.RX: 3}
+"""The service runs for this long before the first job starts.
+
+ebpf needs a second to recognise a new service. The agent needs up to three before it watches arrivals, and would take
+the rest of a download that began earlier for a burst.
+"""
 _WARM_UP_S = 0.5
 """Requests count from this long after a job's start."""
 _MIN_MEASURED_S = {Direction.TX: 1, Direction.RX: 2.2}
@@ -68,7 +72,8 @@ def measure(load: Load, shaper: str, *, seeds: int = 3) -> Result:
     with _node(load, shaper) as rig:
         pods = [rig.pod(name) for name in _service_pods(load)]
         if not load.is_new_service:
-            with open_loop.serving(load.demand, pods, rig.wire, seed=seeds, seconds=_ALONE_S) as service:
+            alone_s = _ALONE_S[load.direction]
+            with open_loop.serving(load.demand, pods, rig.wire, seed=seeds, seconds=alone_s) as service:
                 service.result()
         for seed in range(seeds):
             seconds = _seconds_for(load, math.ceil(_MIN_REQUESTS / seeds), seed)
