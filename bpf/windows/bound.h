@@ -30,15 +30,22 @@
 #define STARVED_TIME (24 * MILLISECOND)
 #define STARVED_ROUNDS 3
 
+/* A shorter round counts in part, because a single message of a service can halve its rate. */
+#define FULL_ROUND_TIME (STARVED_TIME / STARVED_ROUNDS)
+
 /* A pod has its due from this percentage of it. */
 #define ENOUGH_PERCENT 97
 
 /* Of several equal pods, one is always a little faster in a single epoch. So only this much of its rate is due. */
 #define FASTEST_PERCENT 93
 
-/* A pod has waited if its bytes spent this part of their flight time on the node, or this many queue times. */
+/* A pod has waited if its bytes spent this part of their flight time on the node. One queue time is enough too, because
+ * the ebpf backend's early drops allow little more, however large the bound is.
+ */
 #define WAITING_PART 4
-#define WAITING_QUEUE_TIMES 4
+
+/* A short queue must last this many queue times, because a few GSO packets also meet on a link with room. */
+#define SHORT_QUEUE_TIMES 4
 
 /* A backend serves a pod one GSO packet at a time. So only a longer queue shows that the pod misses no turn. */
 #define STANDING_BYTES (96 << 10)
@@ -85,10 +92,12 @@ static __always_inline enum queue queue_in(const struct download *download, cons
 {
 	__u64 mean_wait = round->byte_waits / (round->bytes ?: 1);
 	__u64 mean_backlog = round->byte_waits / elapsed; /* Little's law */
+	__u64 part_of_flight = flight_time(download) / WAITING_PART;
+	__u64 queue_time = download->settings->queue_time;
 
-	if (mean_wait <= min(flight_time(download) / WAITING_PART, WAITING_QUEUE_TIMES * download->settings->queue_time))
-		return NO_QUEUE;
-	return mean_backlog > STANDING_BYTES ? STANDING_QUEUE : SHORT_QUEUE;
+	if (mean_wait > min(part_of_flight, queue_time) && mean_backlog > STANDING_BYTES)
+		return STANDING_QUEUE;
+	return mean_wait > min(part_of_flight, SHORT_QUEUE_TIMES * queue_time) ? SHORT_QUEUE : NO_QUEUE;
 }
 
 /* Return the percentage of its due that the pod got in a round. The pod lacks something in three cases:
@@ -114,11 +123,13 @@ static __always_inline void raise_bound(const struct download *download, __u64 g
 {
 	struct pod *pod = download->pod;
 	__u64 divisor = max(got_percent, 50);
+	__u64 lacking_time = flight_time(download) * (100 - divisor) / divisor;
+	__u64 counted_time = min(elapsed, FULL_ROUND_TIME);
 
 	pod->steps = 0;
-	pod->starved_time = min(pod->starved_time + min(elapsed, STARVED_TIME / STARVED_ROUNDS), STARVED_TIME);
+	pod->starved_time = min(pod->starved_time + counted_time, STARVED_TIME);
 	if (pod->starved_time == STARVED_TIME)
-		pod->extra_time = min(pod->extra_time + flight_time(download) * (100 - divisor) / divisor, MAX_ROUND_TIME);
+		pod->extra_time = min(pod->extra_time + lacking_time * counted_time / FULL_ROUND_TIME, MAX_ROUND_TIME);
 }
 
 /* Count a served round. Each takes one step more than the last, so that a bound soon returns from far above the need.

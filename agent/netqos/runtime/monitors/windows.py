@@ -46,7 +46,6 @@ class WindowMonitor(Monitor):
 
     def reset(self) -> None:
         """Look up the devices again."""
-        self._pods: frozenset[PodUid] = frozenset()
         self._inputs: object = None
         self._devices: Mapping[int, PodUid] = {}
         self._held_rounds: dict[int, int] = {}
@@ -64,9 +63,9 @@ class WindowMonitor(Monitor):
             desired = self._desired_with_windows(sources)
             pods = windows.batch_pods(desired) if desired else frozenset()
             if desired and pods and self._is_ingress_queued:
-                self._lease(desired)  # first, because attaching and detaching can take long, or fail
+                self._lease(desired, pods)  # first, because attaching and detaching can take long, or fail
                 await self._follow(sources, desired, pods)
-                self._read_pods(sources.clock.monotonic())
+                self._read_pods(pods, sources.clock.monotonic())
             else:
                 self.reset()
                 if pods and sources.decisions(Direction.RX):
@@ -98,7 +97,6 @@ class WindowMonitor(Monitor):
         inputs = (uplinks, {pod.uid: pod.addresses for pod in desired.pods if pod.uid in pods})
         if inputs != self._inputs:
             self._inputs = inputs
-            self._pods = pods
             self._settled_s = now_s + SETTLING_S
         has_tried_all = self._devices.keys() <= programs.attached | programs.problems.keys()
         if now_s >= self._upkeep_s:
@@ -113,20 +111,20 @@ class WindowMonitor(Monitor):
         self._devices = {index: uid for uid in pods for index in reading.devices.get(uid, ())}
         await programs.watch(self._devices.keys(), origins(reading))
 
-    def _lease(self, desired: DesiredState) -> None:
+    def _lease(self, desired: DesiredState, pods: frozenset[PodUid]) -> None:
         ingress = desired.directions.rx
         if not (self._headroom.bystanders.may_be_present and ingress.total_bps and ingress.levels):
             self._programs.release()
             return
         uses = self._usage.history.latest.uses.rx
-        level_bps = windows.left_for(self._pods, uses, total_bps=ingress.total_bps, band=ingress.levels.l2)
+        level_bps = windows.left_for(pods, uses, total_bps=ingress.total_bps, band=ingress.levels.l2)
         self._programs.lower(total_bps=ingress.total_bps, level_bps=level_bps)
 
-    def _read_pods(self, now_s: float) -> None:
+    def _read_pods(self, pods: frozenset[PodUid], now_s: float) -> None:
         """Pass on which pods are held back, and update `problems`."""
         problems = set(self._programs.problems.values())
         uses = self._usage.history.latest.uses.rx
-        unreached = {uid for uid in self._pods & uses.keys() if uses[uid].rate_bps >= _DOWNLOADING_BPS}
+        unreached = {uid for uid in pods & uses.keys() if uses[uid].rate_bps >= _DOWNLOADING_BPS}
         before = self._held_rounds
         self._held_rounds = {}
         for index in self._programs.attached & self._devices.keys():
