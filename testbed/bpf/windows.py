@@ -50,10 +50,11 @@ class Connection:
         self.receive(0)
         return self
 
-    def receive(self, payload_bytes=SEGMENT_BYTES, flags=ACK, *, options=b""):
+    def receive(self, payload_bytes=SEGMENT_BYTES, flags=ACK, *, options=b"", **context):
+        """`context` may hold `wire_bytes` and the departure time `tstamp`."""
         header = (*self._ports[::-1], self.received % 2**32, 1)
         data = _frame(self._addresses[::-1], header, flags, 1000, options, payload_bytes)
-        result = run(self._programs, "netqos_window_rx", data, ingress_ifindex=self._entry_device)
+        result = run(self._programs, "netqos_window_rx", data, ingress_ifindex=self._entry_device, **context)
         assert result.data == data
         self.received += payload_bytes + bool(flags & SYN)
 

@@ -9,7 +9,7 @@ import pytest
 from netqos.host.evidence.origins import Origin
 from netqos.host.windows import programs as window_programs
 from netqos.linux.ebpf.syscall import Map
-from testbed.bpf.programs import ACK, LOOPBACK, SYN, M
+from testbed.bpf.programs import ACK, LOOPBACK, MS, SYN, G, M
 from testbed.bpf.windows import (
     FIN,
     POD_INDEX,
@@ -80,6 +80,22 @@ def settled_field(connection):
 def test_a_window_falls_to_two_segments_and_no_further(programs, family, start):
     window_bytes = settled_field(start(Connection(programs, family=family))) << 7
     assert 2 * SEGMENT_BYTES <= window_bytes < 2 * SEGMENT_BYTES + 128
+
+
+@pytest.mark.kernel("virtual-time")
+@pytest.mark.parametrize(("wait_ms", "is_held"), [(0, False), (1, True)])
+def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(programs, wait_ms, is_held):
+    programs.lower(total_bps=4 * G, level_bps=4 * G)
+    connection = Connection(programs).connect()
+
+    def receive_below_the_total(wait_ns):
+        for _ in range(1500):
+            connection.receive(wire_bytes=60_000, tstamp=time.monotonic_ns() + wait_ns)
+            pause(0.0002)
+        return programs.read(LOOPBACK).held_rounds
+
+    assert receive_below_the_total(0) == 0
+    assert (receive_below_the_total(wait_ms * MS) > 0) == is_held
 
 
 def test_a_window_is_not_scaled_unless_both_ends_agree(programs):
