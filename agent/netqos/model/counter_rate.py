@@ -99,7 +99,8 @@ class CounterRate:
         self._count: Count | None = None
         self._read_s = 0.0
         self._busy_s = -math.inf
-        self._first_miss_s: float | None = None
+        self._first_miss_s = -math.inf
+        self._last_miss_s = -math.inf
         self._comparison = _NO_COMPARISON
         self._was_behind = False
         self._moves: deque[_Move] = deque(maxlen=_KEPT_MOVES)
@@ -116,8 +117,8 @@ class CounterRate:
             self.is_live = sum(gap_s < _QUICK_S for gap_s in recent_gaps_s) >= _QUICK_GAPS
         if abs(increase.bytes) >= _MIN_BUSY_BYTES:
             self._busy_s = at_s
-        if comparison.is_behind and not increase.bytes and self._first_miss_s is None:
-            self._first_miss_s = at_s
+        if comparison.is_behind:
+            self._note_miss(at_s, has_moved=bool(increase.bytes))
         self._was_behind = self._comparison.is_behind
         self._comparison = comparison
         self._count = count
@@ -131,10 +132,9 @@ class CounterRate:
     @property
     def seems_slow(self) -> bool:
         """Whether the counter has stood still during traffic, and has proved neither live nor idle."""
-        if self.is_live or self._first_miss_s is None:
+        if self.is_live or math.isinf(self._first_miss_s):
             return False
-        has_had_traffic = self._busy_s >= self._first_miss_s - MAX_PERIOD_S
-        return has_had_traffic or self._read_s - self._first_miss_s <= MAX_PERIOD_S
+        return self.may_be_slow or self._read_s - self._first_miss_s <= MAX_PERIOD_S
 
     @property
     def awaits_proof(self) -> bool:
@@ -180,6 +180,21 @@ class CounterRate:
         if rate is None:
             return None
         return Count(round(rate.bps * seconds / 8), round(rate.packets_per_s * seconds))
+
+    def least_carried(self, seconds: float) -> Count:
+        """Return the traffic of `seconds` at the lowest rate that explains the last move."""
+        if not self._moves:
+            return Count(0, 0)
+        last = self._moves[-1]
+        part = seconds / (MAX_PERIOD_S + last.latest_s - last.earliest_s)
+        return Count(round(part * last.increase.bytes), round(part * last.increase.packets))
+
+    def _note_miss(self, at_s: float, *, has_moved: bool) -> None:
+        """A series of misses begins with a counter that stands still, and ends after a period without a miss."""
+        if at_s - self._last_miss_s <= MAX_PERIOD_S:
+            self._last_miss_s = at_s
+        elif not has_moved:
+            self._first_miss_s = self._last_miss_s = at_s
 
     def _moved_twice(self) -> bool:
         if len(self._moves) < 2:

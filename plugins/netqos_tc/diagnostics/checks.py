@@ -27,6 +27,7 @@ from netqos.engine.counter_check import CounterCheck, Gap, Reading
 from netqos.engine.debounce import Debounce, Streak
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
 from netqos.linux.network import links
+from netqos.linux.network.topology import members_by_bond
 from netqos.linux.traffic_control.tc import Counters
 from netqos.model import counter_rate
 from netqos.model.counter_rate import Comparison, Count, CounterRate
@@ -86,6 +87,7 @@ class BypassDetector:
             return False
         # A tunnel's tree is left out: the device counts other bytes than its qdisc, and has no Ethernet header.
         trees = {ifindex: name for ifindex, name in observed.names.items() if ifindex not in scope.tunnels}
+        self._checks.members_by_bond = members_by_bond(observed.devices)
         has_changed = await self._checks.poll(
             trees,
             scope.uplinks,
@@ -159,6 +161,8 @@ class CounterChecks:
         self._unknown_accounts: dict[int, tuple[str, CounterCheck]] = {}
         self._rates: dict[int, dict[int, CounterRate]] = {}
         """The counters that each tree is compared with, by the ifindex of the tree and of the device."""
+        self._readings: dict[int, Reading] = {}
+        self.members_by_bond: Mapping[int, tuple[int, ...]] = {}
         self._unknown_leaves: dict[int, Counters] = {}
         self._suspected_s: dict[int, float] = {}
 
@@ -196,6 +200,7 @@ class CounterChecks:
                 ]
         self._pods.update(counts, now_s)
         self._rates = {ifindex: self._device_rates(ifindex, receivers) for ifindex in trees}
+        self._readings = {ifindex: last for ifindex, last in self._readings.items() if ifindex in trees}
         self._tree_accounts = {
             ifindex: (name, await self._tree_account(ifindex, now_s)) for ifindex, name in trees.items()
         }
@@ -259,7 +264,8 @@ class CounterChecks:
 
     def _device_rates(self, ifindex: int, receivers: tuple[int, ...]) -> dict[int, CounterRate]:
         known = self._rates.get(ifindex, {})
-        devices = receivers if ifindex == handles.IFB_INDEX else (ifindex,)
+        uplinks = receivers if ifindex == handles.IFB_INDEX else (ifindex,)
+        devices = (member for uplink in uplinks for member in self.members_by_bond.get(uplink) or (uplink,))
         return {device: known.get(device) or CounterRate() for device in devices}
 
     async def _tree_account(self, ifindex: int, now_s: float) -> CounterCheck:
@@ -271,23 +277,23 @@ class CounterChecks:
             reading = await self._read_tree(ifindex, now_s)
             is_live = all(rate.is_live for rate in rates)
             if not is_live and counter_check.is_mismatched(account, reading, is_whole=is_whole):
-                await self._probe(ifindex, reading)
+                await self._probe(ifindex)
         except RequestFailed:  # a device or the tree is gone
             return CounterCheck()
         is_slow = any(rate.seems_slow for rate in rates)
         if is_slow and not account.is_slow:
-            return CounterCheck(began=account.began or reading, is_slow=True)
+            return replace(account, began=account.began or reading, suspects=0, is_slow=True)
         return counter_check.step(replace(account, is_slow=is_slow), reading, is_whole=is_whole)
 
-    async def _probe(self, ifindex: int, reading: Reading) -> None:
+    async def _probe(self, ifindex: int) -> None:
         """Take quick readings, because the polls are too far apart to tell a slow counter from a live one."""
         for _ in range(counter_rate.PROOF_READINGS):
             await asyncio.sleep(counter_rate.POLL_S)
-            reading = await self._read_tree(ifindex, self._monotonic(), compare_with=reading)
+            await self._read_tree(ifindex, self._monotonic())
             if not any(rate.awaits_proof for rate in self._rates[ifindex].values()):
                 break
 
-    async def _read_tree(self, ifindex: int, now_s: float, *, compare_with: Reading | None = None) -> Reading:
+    async def _read_tree(self, ifindex: int, now_s: float) -> Reading:
         """Read the total class and the devices, and add the devices' counts to their `CounterRate`."""
         is_ifb = ifindex == handles.IFB_INDEX
         total = await self._class_counters(ifindex, handles.TOTAL)
@@ -303,7 +309,8 @@ class CounterChecks:
             device_packets=sum(packets for _size, packets in traffic),
             omitted_header_bytes=ETHERNET_BYTES if is_ifb else 0,
         )
-        interval = counter_check.gap(compare_with or reading, reading)
+        interval = counter_check.gap(self._readings.get(ifindex, reading), reading)
+        self._readings[ifindex] = reading
         for rate, count in zip(rates.values(), traffic, strict=True):
             rate.add(now_s, Count(*count), Comparison(interval.class_bytes, interval.device_bytes))
         return reading

@@ -1,8 +1,8 @@
 """Make the uplinks' counters rise evenly, so that any two readings give a rate. No I/O.
 
 A live counter stays as it is. A slow one (`netqos.model.counter_rate`) rises at the rate between its last two moves,
-and so shows the traffic of one period ago. While that rate is unknown, it stands still. A bond rises with its members.
-A VLAN gets back the Ethernet headers that its received bytes lack.
+and so shows the traffic of one period ago. While that rate is unknown, it rises at the lowest possible one.
+A bond rises with its members. A VLAN gets back the Ethernet headers that its received bytes lack.
 """
 
 from __future__ import annotations
@@ -32,12 +32,14 @@ class _Counter:
     """One direction of a link. `rise` is the traffic since the previous reading, or None if that is unknown.
 
     `withheld` is the increase at an unknown rate within `_PROOF_S`, which counts only if the counter proves live.
+    After that time, `least_rise` stands in for an unknown `rise`.
     """
 
     def __init__(self, at_s: float, count: Count) -> None:
         self.rate = CounterRate()
         self.evened = count
         self.rise: Count | None = _NOTHING
+        self.least_rise = _NOTHING
         self.withheld = _NOTHING
         self._withheld_s = -math.inf
         self._count = count
@@ -46,7 +48,8 @@ class _Counter:
     def add(self, at_s: float, count: Count) -> None:
         counted = Count(*map(counter_increase, self._count, count))
         self.rate.add(at_s, count)
-        self.rise = self.rate.carried(counted, at_s - self._read_s)
+        seconds = at_s - self._read_s
+        self.rise = self.rate.carried(counted, seconds)
         self._count = count
         self._read_s = at_s
         if not self.withheld.bytes or at_s - self._withheld_s > _PROOF_S:
@@ -58,6 +61,7 @@ class _Counter:
         elif self.rise is None or self.withheld.bytes:
             self.rise = None
             self.withheld = _sum((counted, self.withheld))
+        self.least_rise = _NOTHING if self.withheld.bytes else self.rate.least_carried(seconds)
 
 
 class EvenCounters:
@@ -93,7 +97,7 @@ class EvenCounters:
                 counter.rate.is_live = is_live
                 counter.add(at_s, count)
         for key, counter in self._counters.items():
-            rise = _sum(source.rise or _NOTHING for source in self._sources(key))
+            rise = _sum(source.rise or source.least_rise for source in self._sources(key))
             if key.ifindex in self._vlans and key.direction is Direction.RX:
                 rise = Count(rise.bytes + ETHERNET_BYTES * rise.packets, rise.packets)
             counter.evened = _sum((counter.evened, rise))

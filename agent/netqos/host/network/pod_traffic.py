@@ -163,7 +163,10 @@ class PodTraffic:
             return await self._reader.traffic(indexes)
 
     def _follow(self, desired: DesiredState) -> None:
-        self._even.follow(uplink.index for uplink in desired.uplinks if uplink.index > 0)
+        uplinks = {uplink.index for uplink in desired.uplinks if uplink.index > 0}
+        if not uplinks <= self._even.indexes:
+            self._due_s = -math.inf
+        self._even.follow(uplinks)
 
     def _may_have_unknown_devices(self) -> bool:
         """Check for a new uplink, which may be a VLAN or a bond, and for a bond, which may have a new member."""

@@ -78,3 +78,10 @@ def test_a_trickle_in_the_other_direction_tells_short_bursts_from_a_timer(driver
         even.add(step * POLL_S, {UPLINK: (bursts, (round(2000 * updated_s), 0))})
         sizes.append(received_bytes(even))
     assert max(after - before for before, after in pairwise(sizes)) == pytest.approx(peak_bytes, rel=0.01)
+
+
+def test_rare_bursts_on_a_silent_link_are_counted():
+    even = following()
+    for at_s in range(150):
+        even.add(at_s, {UPLINK: received(10 * MB * (at_s // 15))})
+    assert 80 * MB <= received_bytes(even) <= 90 * MB

@@ -48,3 +48,9 @@ async def test_a_live_uplink_is_not_polled_but_its_successor_is(node):
 
     await node.traffic.follow_uplinks(with_uplink(99))
     assert node.requests[-1] == {99}
+
+
+async def test_a_new_uplink_is_looked_up_at_once(node):
+    node.clock.advance(5)
+    await node.traffic.follow_uplinks(with_uplink(99))
+    assert node.requests.count(DUMP) == 3
