@@ -2,35 +2,24 @@
 
 import socket
 import time
-import urllib.request
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import document, running
 from netqos.rig.node import Rig
 from netqos.server.cache import MAX_AGE_S
+from testbed.setups.metrics import LISTEN, scrape_samples
 from testbed.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb")
 
-LISTEN = "127.0.0.1:9435"
 OVERRIDE = "/v1/overrides/workload:web"
 SENT, DROPPED = "netqos_pod_sent_packets_total", "netqos_pod_dropped_packets_total"
 
 
 def scrape(rig):
-    with (
-        rig.node.entered(),
-        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-            f"http://{LISTEN}/metrics"
-        ) as response,
-    ):
-        families = text_string_to_metric_families(response.read().decode())
-    samples = [
-        sample for family in families for sample in family.samples if sample.labels.get("direction") == "tx"
-    ]
+    samples = scrape_samples(rig, "tx")
     return {sample.name: sample.value for sample in samples if sample.name.startswith("netqos_pod_")}
 
 

@@ -1,12 +1,10 @@
 """Alerts and watermarks read the same load from a job that its receive windows hold back. The clock is simulated."""
 
 import time
-import urllib.request
 from collections import Counter
 from typing import NamedTuple
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from netqos.model.levels import Level
 from netqos.rig.bpffs import backend_sections
@@ -17,11 +15,11 @@ from testbed.namespaces.checked_download import checked_download
 from testbed.namespaces.hop_line import add_line, network_for
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.setups.daemon import M, running
+from testbed.setups.metrics import LISTEN, scrape_samples
 from testbed.waiting import pause
 
 pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
 
-LISTEN = "127.0.0.1:9435"
 TOTAL_BPS = 100 * M
 LEVELS = {"service": Level.L1, "job": Level.L2}
 SAMPLES = 10
@@ -37,13 +35,9 @@ class Signals(NamedTuple):
 
 
 def ingress_sums(rig):
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with rig.node.entered(), opener.open(f"http://{LISTEN}/metrics") as response:
-        families = text_string_to_metric_families(response.read().decode())
     sums = Counter()
-    for sample in (sample for family in families for sample in family.samples):
-        if sample.labels.get("direction") == "rx":
-            sums[sample.name] += sample.value
+    for sample in scrape_samples(rig, "rx"):
+        sums[sample.name] += sample.value
     return sums
 
 
