@@ -13,6 +13,7 @@ import pytest
 from netqos.engine.counter_check import MIN_WINDOW_BYTES
 from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.nftables import Nftables
+from netqos.model.counter_rate import MAX_PERIOD_S
 from netqos.model.desired import NOTHING, DesiredPod
 from netqos.model.health import Finding
 from netqos.model.levels import Direction, Level
@@ -59,6 +60,7 @@ class Watched:
         await self.evidence.poll(
             seen.names,
             (self.node.ifindex,),
+            {},
             lambda direction: pods_by_address(seen.elements, names, direction),
         )
         return self.evidence.findings()
@@ -282,9 +284,24 @@ async def test_more_ingress_than_the_uplinks_received_is_reported() -> None:
         findings: tuple[Finding, ...] = ()
         for _ in range(2):
             fill_ingress_window(node, "other", "web")
+            node.rig.wire.call(send, node.rig.pod("web").address, 1)  # shows that the uplink's counter moves
             findings = await watched_node.poll()
         assert reported(findings) == [("counters-disagree", handles.IFB_NAME)]
         assert "less than headers explain" in findings[0].message
+
+
+async def test_ingress_beside_a_silent_uplink_is_reported_once_no_slow_counter_explains_it() -> None:
+    """Until the slowest driver's timer must have fired, that driver would give the same readings."""
+    with watched("web", "other") as watched_node:
+        node = watched_node.node
+        await node.apply_state(node.both(node.pod("web", Level.L0)))
+        await watched_node.poll()
+        fill_ingress_window(node, "other", "web")
+        findings = await watched_node.poll()
+        for _ in range(round(MAX_PERIOD_S / POLL_S) + 2):
+            fill_ingress_window(node, "other", "web")
+            findings = await watched_node.poll()
+        assert reported(findings) == [("counters-disagree", handles.IFB_NAME)]
 
 
 async def test_the_diagnostic_table_survives_a_flush_and_ends_with_its_owner() -> None:

@@ -5,7 +5,7 @@ There are four signs:
 - HTB sent packets directly, past every class.
 - Packets with a pod's address had no class (`unclassified`).
 - The leaf for unknown traffic counted more than the IP stack sent without a class.
-- A tree's counters disagree with its device's (`netqos.engine.counter_check`). For ingress only a surplus in the
+- A tree's counters disagree with its device's (`tree_check`). For ingress only a surplus in the
   tree counts: the tree does not see packets that the node receives for itself or drops, but it cannot carry more than
   arrived.
 
@@ -17,24 +17,19 @@ For the last two signs, the counters must differ by more than 2% twice in a row.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
 from typing import Final
 
 from netqos.engine import counter_check
 from netqos.engine.counter_check import CounterCheck, Gap, Reading
 from netqos.engine.debounce import Debounce, Streak
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
-from netqos.linux.network import links
 from netqos.linux.network.topology import members_by_bond
 from netqos.linux.traffic_control.tc import Counters
-from netqos.model import counter_rate
-from netqos.model.counter_rate import Comparison, Count, CounterRate
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
+from netqos_tc.diagnostics.tree_check import TreeCheck
 from netqos_tc.diagnostics.unclassified import UnclassifiedCount, UnclassifiedPods, Watch, pods_by_address
-from netqos_tc.htb.params import ETHERNET_BYTES
 from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
@@ -87,10 +82,10 @@ class BypassDetector:
             return False
         # A tunnel's tree is left out: the device counts other bytes than its qdisc, and has no Ethernet header.
         trees = {ifindex: name for ifindex, name in observed.names.items() if ifindex not in scope.tunnels}
-        self._checks.members_by_bond = members_by_bond(observed.devices)
         has_changed = await self._checks.poll(
             trees,
             scope.uplinks,
+            members_by_bond(observed.devices),
             lambda direction: pods_by_address(observed.elements, scope.names, direction),
         )
         counts = {
@@ -157,12 +152,9 @@ class CounterChecks:
         self._polls = 0
         self._polled_s = monotonic()
         self._pods = UnclassifiedPods()
-        self._tree_accounts: dict[int, tuple[str, CounterCheck]] = {}
+        self._tree_names: Mapping[int, str] = {}
+        self._tree_checks: dict[int, TreeCheck] = {}
         self._unknown_accounts: dict[int, tuple[str, CounterCheck]] = {}
-        self._rates: dict[int, dict[int, CounterRate]] = {}
-        """The counters that each tree is compared with, by the ifindex of the tree and of the device."""
-        self._readings: dict[int, Reading] = {}
-        self.members_by_bond: Mapping[int, tuple[int, ...]] = {}
         self._unknown_leaves: dict[int, Counters] = {}
         self._suspected_s: dict[int, float] = {}
 
@@ -175,12 +167,13 @@ class CounterChecks:
         self,
         trees: Mapping[int, str],
         receivers: tuple[int, ...],
+        bonds: Mapping[int, tuple[int, ...]],
         pod_names: Callable[[Direction], Mapping[str, str]],
     ) -> bool:
         """Read the counters of the devices in `trees`, and return whether the findings have changed.
 
-        `receivers` are the uplinks on which pods receive. `pod_names` maps addresses to pods, and is called only if
-        packets were unclassified.
+        `receivers` are the uplinks on which pods receive, and `bonds` gives each bond's members. `pod_names` maps
+        addresses to pods, and is called only if packets were unclassified.
         """
         before = self._summary()
         self._polled_s = now_s = self._monotonic()
@@ -199,11 +192,12 @@ class CounterChecks:
                     (names[count.address], count) for count in unclassified_counts if count.address in names
                 ]
         self._pods.update(counts, now_s)
-        self._rates = {ifindex: self._device_rates(ifindex, receivers) for ifindex in trees}
-        self._readings = {ifindex: last for ifindex, last in self._readings.items() if ifindex in trees}
-        self._tree_accounts = {
-            ifindex: (name, await self._tree_account(ifindex, now_s)) for ifindex, name in trees.items()
+        self._tree_names = trees
+        self._tree_checks = {
+            ifindex: self._tree_checks.get(ifindex) or TreeCheck(self._route, ifindex, self._monotonic)
+            for ifindex in trees
         }
+        await self._poll_trees(receivers, bonds, now_s)
         self._unknown_accounts = {
             ifindex: (name, await self._unknown_account(ifindex, now_s)) for ifindex, name in uplinks.items()
         }
@@ -212,15 +206,17 @@ class CounterChecks:
     def reset(self, devices: Iterable[int]) -> None:
         """Forget the counters of trees that are being recreated, because those restart from zero."""
         for ifindex in devices:
-            for history in (self._tree_accounts, self._unknown_accounts, self._unknown_leaves):
-                history.pop(ifindex, None)
+            self._unknown_accounts.pop(ifindex, None)
+            self._unknown_leaves.pop(ifindex, None)
+            if ifindex in self._tree_checks:
+                self._tree_checks[ifindex].reset()
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the findings as of the last poll."""
         disagreements = [
-            _counters_disagree(name, account.told, is_ifb=ifindex == handles.IFB_INDEX)
-            for ifindex, (name, account) in sorted(self._tree_accounts.items())
-            if account.told is not None
+            _counters_disagree(self._tree_names[ifindex], check.mismatch, is_ifb=ifindex == handles.IFB_INDEX)
+            for ifindex, check in sorted(self._tree_checks.items())
+            if check.mismatch is not None
         ]
         redirected = [
             _bypassed_the_stack(name, account.told)
@@ -262,58 +258,13 @@ class CounterChecks:
             if ifindex in leaves and now_s - since_s < WATCHED_S
         }
 
-    def _device_rates(self, ifindex: int, receivers: tuple[int, ...]) -> dict[int, CounterRate]:
-        known = self._rates.get(ifindex, {})
-        uplinks = receivers if ifindex == handles.IFB_INDEX else (ifindex,)
-        devices = (member for uplink in uplinks for member in self.members_by_bond.get(uplink) or (uplink,))
-        return {device: known.get(device) or CounterRate() for device in devices}
-
-    async def _tree_account(self, ifindex: int, now_s: float) -> CounterCheck:
-        """Compare the total class with what the device sent or, for the IFB, with what the uplinks received."""
-        _name, account = self._tree_accounts.get(ifindex, ("", CounterCheck()))
-        rates = self._rates[ifindex].values()
-        is_whole = ifindex != handles.IFB_INDEX
-        try:
-            reading = await self._read_tree(ifindex, now_s)
-            is_live = all(rate.is_live for rate in rates)
-            if not is_live and counter_check.is_mismatched(account, reading, is_whole=is_whole):
-                await self._probe(ifindex)
-        except RequestFailed:  # a device or the tree is gone
-            return CounterCheck()
-        is_slow = any(rate.seems_slow for rate in rates)
-        if is_slow and not account.is_slow:
-            return replace(account, began=account.began or reading, suspects=0, is_slow=True)
-        return counter_check.step(replace(account, is_slow=is_slow), reading, is_whole=is_whole)
-
-    async def _probe(self, ifindex: int) -> None:
-        """Take quick readings, because the polls are too far apart to tell a slow counter from a live one."""
-        for _ in range(counter_rate.PROOF_READINGS):
-            await asyncio.sleep(counter_rate.POLL_S)
-            await self._read_tree(ifindex, self._monotonic())
-            if not any(rate.awaits_proof for rate in self._rates[ifindex].values()):
-                break
-
-    async def _read_tree(self, ifindex: int, now_s: float) -> Reading:
-        """Read the total class and the devices, and add the devices' counts to their `CounterRate`."""
-        is_ifb = ifindex == handles.IFB_INDEX
-        total = await self._class_counters(ifindex, handles.TOTAL)
-        rates = self._rates[ifindex]
-        stats = [await self._route.get(links.get_traffic(device)) for device in rates]
-        both_directions = (links.decode_traffic(reply.body) for reply in stats)
-        traffic = [received if is_ifb else sent for received, sent in both_directions]
-        reading = Reading(
-            at_s=now_s,
-            class_bytes=total.sent_bytes,
-            class_packets=total.sent_packets,
-            device_bytes=sum(size for size, _packets in traffic),
-            device_packets=sum(packets for _size, packets in traffic),
-            omitted_header_bytes=ETHERNET_BYTES if is_ifb else 0,
-        )
-        interval = counter_check.gap(self._readings.get(ifindex, reading), reading)
-        self._readings[ifindex] = reading
-        for rate, count in zip(rates.values(), traffic, strict=True):
-            rate.add(now_s, Count(*count), Comparison(interval.class_bytes, interval.device_bytes))
-        return reading
+    async def _poll_trees(
+        self, receivers: tuple[int, ...], bonds: Mapping[int, tuple[int, ...]], now_s: float
+    ) -> None:
+        for ifindex, check in self._tree_checks.items():
+            uplinks = receivers if ifindex == handles.IFB_INDEX else (ifindex,)
+            devices = [member for uplink in uplinks for member in bonds.get(uplink) or (uplink,)]
+            await check.poll(devices, now_s)
 
     async def _unknown_account(self, ifindex: int, now_s: float) -> CounterCheck:
         """Check that the leaf for unknown traffic counted no more than the stack sent unclassified.

@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from netqos.linux.traffic_control.tc import Counters
-from netqos_tc.diagnostics import checks
+from netqos_tc.diagnostics import checks, tree_check
+from netqos_tc.kernel.tc import htb
 from netqos_tc.model.handles import IFB_INDEX
 from testbed.nic_counters.drivers import BNXT, IDPF
 
@@ -29,29 +30,28 @@ def reports(monkeypatch):
     async def sleep(seconds):
         clock.now_s += seconds
 
-    async def get(uplink):
-        packets = round(uplink(clock.now_s))
-        return SimpleNamespace(body=((packets * FRAME_BYTES, packets), (0, 0)))
+    async def get(counter):
+        packets = round(counter(clock.now_s))
+        return SimpleNamespace(packets=packets, body=((packets * FRAME_BYTES, packets), (0, 0)))
 
     async def poll(uplinks, *, seconds=20, classes=steady, bonds=None):
-        async def class_counters(*_):
-            packets = round(classes(clock.now_s))
-            return Counters(sent_bytes=packets * FRAME_BYTES, sent_packets=packets)
+        def class_counters(reply):
+            return Counters(sent_bytes=reply.packets * FRAME_BYTES, sent_packets=reply.packets)
 
-        monkeypatch.setattr(checks.CounterChecks, "_class_counters", class_counters)
+        monkeypatch.setattr(htb, "get_class", lambda *_: classes)
+        monkeypatch.setattr(htb, "read_counters", class_counters)
         watch = SimpleNamespace(watch=lambda _: None, poll=lambda: sleep(0), problem=None)
         checker = checks.CounterChecks(SimpleNamespace(get=get), watch, watch, lambda: clock.now_s)
-        checker.members_by_bond = bonds or {}
         verdicts = []
         while clock.now_s < seconds:
-            await checker.poll({IFB_INDEX: "ifb"}, uplinks, lambda _: {})
+            await checker.poll({IFB_INDEX: "ifb"}, uplinks, bonds or {}, lambda _: {})
             await sleep(2.1)
             verdicts.append(bool(checker.findings()))
         return verdicts
 
     links = SimpleNamespace(get_traffic=lambda uplink: uplink, decode_traffic=lambda body: body)
-    monkeypatch.setattr(checks, "links", links)
-    monkeypatch.setattr(checks, "asyncio", SimpleNamespace(sleep=sleep))
+    monkeypatch.setattr(tree_check, "links", links)
+    monkeypatch.setattr(tree_check, "asyncio", SimpleNamespace(sleep=sleep))
     return lambda *uplinks, **options: asyncio.run(poll(uplinks, **options))
 
 
