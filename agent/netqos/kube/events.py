@@ -1,4 +1,4 @@
-"""Build Kubernetes Events about pods, and schedule those for rejected annotations fairly. No I/O.
+"""Build Kubernetes Events about pods and the Node, and schedule those for pods' rejected annotations fairly. No I/O.
 
 An Event's name is a hash of its content, so a restart creates no duplicate: the server responds with 409, which
 counts as sent.
@@ -21,6 +21,7 @@ from netqos.parsing.issues import REASONS
 
 CONTROLLER = "koordinator.sh/netqosd"
 _MAX_NOTE_BYTES = 1024
+_NODE_EVENTS_NAMESPACE = "default"
 
 REPORTED_CODES = frozenset(code for code in REASONS if not code.startswith("address-"))
 """Finding codes that a pod's owner can fix. Address conflicts are not caused by annotations."""
@@ -47,11 +48,14 @@ def rejections(pods: Iterable[PodView]) -> Iterator[Rejection]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PodEvent:
-    """An Event about a pod. `kind` is Normal or Warning; `digest` identifies the Event among the pod's."""
+class KubeEvent:
+    """An Event about a pod, or about the Node if `namespace` is empty.
+
+    `kind` is Normal or Warning; `digest` identifies the Event among the object's.
+    """
 
     namespace: str
-    pod_name: str
+    object_name: str
     uid: str
     digest: str
     kind: str
@@ -63,19 +67,19 @@ class PodEvent:
     @property
     def name(self) -> str:
         """A deterministic name of at most 253 characters."""
-        return f"{self.pod_name[:200].rstrip('.-')}.{self.digest[:16]}"
+        return f"{self.object_name[:200].rstrip('.-')}.{self.digest[:16]}"
 
     @property
     def path(self) -> str:
         """The API path to post it to."""
-        return f"/apis/events.k8s.io/v1/namespaces/{self.namespace}/events"
+        return f"/apis/events.k8s.io/v1/namespaces/{self.namespace or _NODE_EVENTS_NAMESPACE}/events"
 
     def body(self, node: str) -> dict[str, object]:
         """Build the events.k8s.io/v1 object, as reported by the agent on `node`."""
         return {
             "apiVersion": "events.k8s.io/v1",
             "kind": "Event",
-            "metadata": {"name": self.name, "namespace": self.namespace},
+            "metadata": {"name": self.name, "namespace": self.namespace or _NODE_EVENTS_NAMESPACE},
             "eventTime": dt.datetime.fromtimestamp(self.unix_s, dt.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
             "type": self.kind,
             "reason": self.reason,
@@ -83,9 +87,9 @@ class PodEvent:
             "note": _truncate(self.note),
             "regarding": {
                 "apiVersion": "v1",
-                "kind": "Pod",
+                "kind": "Pod" if self.namespace else "Node",
                 "namespace": self.namespace,
-                "name": self.pod_name,
+                "name": self.object_name,
                 "uid": self.uid,
             },
             "reportingController": CONTROLLER,
@@ -93,13 +97,18 @@ class PodEvent:
         }
 
 
-def rejection_event(pod: PodView, finding: Finding, unix_s: float) -> PodEvent:
-    """Build the Event for a rejected annotation."""
-    content = "\0".join((pod.uid, finding.code, finding.message))
-    return PodEvent(
-        namespace=pod.namespace,
-        pod_name=pod.name,
-        uid=pod.uid,
+def rejection_event(pod: PodView, finding: Finding, unix_s: float) -> KubeEvent:
+    """Build the Event for a pod's rejected annotation."""
+    return finding_event(finding, unix_s, namespace=pod.namespace, name=pod.name, uid=pod.uid)
+
+
+def finding_event(finding: Finding, unix_s: float, *, namespace: str = "", name: str, uid: str) -> KubeEvent:
+    """Build the Event for a rejected annotation of a pod or, without a namespace, of the Node."""
+    content = "\0".join((uid, finding.code, finding.message))
+    return KubeEvent(
+        namespace=namespace,
+        object_name=name,
+        uid=uid,
         digest=hashlib.sha256(content.encode()).hexdigest(),
         kind="Warning",
         reason="".join(word.capitalize() for word in finding.code.split("-")),

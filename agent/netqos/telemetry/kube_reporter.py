@@ -1,4 +1,4 @@
-"""Report to the API server: Events about pods and, if enabled, the Node's status annotation.
+"""Report to the API server: Events and, if enabled, the Node's status annotation.
 
 A background thread sends the requests, so callers never block. Failed requests are retried with backoff. An Event
 that already exists (409) counts as sent and does not use up the rate limit.
@@ -10,11 +10,19 @@ import json
 import random
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import Enum, auto
 
 from netqos.host.clock import Clock
-from netqos.kube.events import Backoff, EventScheduler, PodEvent, Rejection, TokenBucket, rejection_event
+from netqos.kube.events import (
+    Backoff,
+    EventScheduler,
+    KubeEvent,
+    Rejection,
+    TokenBucket,
+    finding_event,
+    rejection_event,
+)
 from netqos.kube.node_keys import STATUS_KEY
 from netqos.model.composed import Composition, PodView
 from netqos.model.desired import Band
@@ -70,10 +78,11 @@ class Reporter:
         self._clock = clock
         self._log = log
         self._pods: tuple[PodView, ...] = ()
+        self._node_rejections: set[tuple[str, Finding]] = set()
         self._desired = self._published = ""
         self._bucket = TokenBucket()
         self._queue = EventScheduler(chance)
-        self._outbox: deque[PodEvent] = deque()
+        self._outbox: deque[KubeEvent] = deque()
         self._event_backoff = Backoff(chance)
         self._status_backoff = Backoff(chance)
         self._findings: dict[str, Finding] = {}
@@ -103,7 +112,14 @@ class Reporter:
         if any(pod.findings for pod in pods):
             self._wakeup.set()
 
-    def send_event(self, event: PodEvent) -> None:
+    def set_node(self, uid: str, rejections: Iterable[Finding]) -> None:
+        """Set the current rejections of the Node's annotation, and queue an Event for each new one."""
+        current = {(uid, finding) for finding in rejections}
+        for _, finding in current - self._node_rejections:
+            self.send_event(finding_event(finding, self._clock.wall(), name=self._node, uid=uid))
+        self._node_rejections = current
+
+    def send_event(self, event: KubeEvent) -> None:
         """Queue an Event about an administrator's action. It goes before rejections and is not rate-limited."""
         if len(self._outbox) >= MAX_QUEUED_EVENTS:
             self._log("not_told", path=event.path, problem=f"{MAX_QUEUED_EVENTS} Events are already waiting")

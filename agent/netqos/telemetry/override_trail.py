@@ -6,7 +6,7 @@ import hashlib
 from collections import deque
 from collections.abc import Callable
 
-from netqos.kube.events import PodEvent
+from netqos.kube.events import KubeEvent
 from netqos.model.ids import WORKLOAD_PREFIX
 from netqos.status.override_changes import OverrideChange
 from netqos.telemetry.transitions import Log
@@ -17,7 +17,7 @@ MAX_CHANGES = 256
 class OverrideTrail:
     """Records changes and keeps the latest `MAX_CHANGES`. Use it from one thread."""
 
-    def __init__(self, log: Log, send_event: Callable[[PodEvent], None] | None = None) -> None:
+    def __init__(self, log: Log, send_event: Callable[[KubeEvent], None] | None = None) -> None:
         """`send_event` must not block. It is None outside Kubernetes."""
         self._log = log
         self._send_event = send_event
@@ -39,13 +39,13 @@ class OverrideTrail:
             self._send_event(_event(change, namespace, name))
 
 
-def _event(change: OverrideChange, namespace: str, pod_name: str) -> PodEvent:
+def _event(change: OverrideChange, namespace: str, pod_name: str) -> KubeEvent:
     """Build the Event. Its name depends only on the override, so a retry or a restart creates no duplicate."""
     override = change.override
     identity = f"{override.uid} {change.action} {override.expires_wall_s!r}"
-    return PodEvent(
+    return KubeEvent(
         namespace=namespace,
-        pod_name=pod_name,
+        object_name=pod_name,
         uid=override.uid,
         digest=hashlib.sha256(identity.encode()).hexdigest(),
         kind="Normal",

@@ -7,7 +7,7 @@ above the speed of a paravirtual NIC. The runtime resolves `kubernetes.enable: a
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.errors import Rejected
@@ -34,6 +34,9 @@ NIC_PERCENT = 98
 
 SUSPICIOUS_TOTAL_PERCENT = 5
 """A total under this share of the NIC's speed is probably in the wrong unit."""
+
+_TOO_SMALL = "total-too-small"
+_ANNOTATION_NAME = f"annotation {BANDWIDTH_KEY}"
 
 LastTotals = PerDirection[tuple[int, str] | None]
 
@@ -65,14 +68,12 @@ def resolve_totals(
 ) -> Totals:
     """Choose each direction's total.
 
-    A rejected value falls back to the same source's last good value, and then to the next source. An invalid Node
-    annotation is ignored without such a fallback.
+    A rejected value falls back to the same source's last good value, and then to the next source.
     """
-    annotation_bps, findings = _annotation(node)
+    annotated, findings = _annotation(node, last_good)
     chosen = []
     for direction in Direction:
-        above = () if annotation_bps is None else (Candidate(source=ANNOTATION, bps=annotation_bps),)
-        candidates = (*above, *_candidates(direction, settings, slo, node))
+        candidates = (*annotated, *_candidates(direction, settings, slo, node))
         total, problems = _first_good(
             candidates, direction, last_good[direction], is_small_allowed=settings.allow_small_total
         )
@@ -84,7 +85,7 @@ def resolve_totals(
     return Totals(
         bps=PerDirection(tx=tx.bps, rx=rx.bps),
         sources=PerDirection(tx=tx.source, rx=rx.source),
-        last_good=PerDirection(tx=_next_last_good(tx, last_good.tx), rx=_next_last_good(rx, last_good.rx)),
+        last_good=PerDirection(tx=_next_last_good(tx), rx=_next_last_good(rx)),
         findings=tuple(findings),
         own_bps={uplink.name: _own_total(uplink, tx, rx) for uplink in node.uplinks}
         if len(node.uplinks) > 1
@@ -151,18 +152,33 @@ def speed_mismatch_findings(uplink: UplinkFacts, total_bps: PerDirection[int | N
             )
 
 
-def _annotation(node: NodeFacts) -> tuple[int | None, list[Finding]]:
+def last_annotated_bps(last_good: LastTotals) -> int | None:
+    """Return the annotation's last accepted total, which is the same for both directions."""
+    total = last_good.tx
+    return total[0] if total is not None and total[1] == ANNOTATION else None
+
+
+def annotation_rejections(findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Yield the findings that reject the Node's annotation, each with a message that names it."""
+    for finding in findings:
+        if finding.code == Code.TOTAL.value and finding.message.startswith(_ANNOTATION_NAME):
+            yield finding
+        elif finding.code == _TOO_SMALL and finding.subject == _subject(Direction.TX, ANNOTATION):
+            yield replace(finding, message=f"{_ANNOTATION_NAME}: {finding.message}")
+
+
+def _annotation(node: NodeFacts, last_good: LastTotals) -> tuple[list[Candidate], list[Finding]]:
     if node.bandwidth_annotation is None:
-        return None, []
+        return [], []
     subject = f"node {node.name}"
-    source = f"annotation {BANDWIDTH_KEY}"
     try:
         total_bps = parse_bandwidth(node.bandwidth_annotation, is_total=True)
     except Rejected as problem:
-        message = f"{source}: {problem.message}; it is ignored"
-        return None, [warning(Code.TOTAL.value, subject, message, hint=problem.hint)]
-    finding = separator_warning(node.bandwidth_annotation, subject=subject, source=source)
-    return total_bps, [] if finding is None else [finding]
+        message = f"{_ANNOTATION_NAME}: {problem.message}; {_outcome(last_annotated_bps(last_good))}"
+        rejection = warning(Code.TOTAL.value, subject, message, hint=problem.hint)
+        return [Candidate(source=ANNOTATION, bps=None)], [rejection]
+    finding = separator_warning(node.bandwidth_annotation, subject=subject, source=_ANNOTATION_NAME)
+    return [Candidate(source=ANNOTATION, bps=total_bps)], [] if finding is None else [finding]
 
 
 def _candidates(
@@ -259,26 +275,36 @@ def _first_good(
         is_small = candidate.bps is not None and candidate.bps < MIN_TOTAL_BPS
         if candidate.bps is not None and (is_small_allowed or not is_small):
             return candidate, findings
-        fallback = last if last is not None and last[1] == candidate.source else None
+        fallback_bps = last[0] if last is not None and last[1] == candidate.source else None
         if candidate.bps is not None:
-            findings.append(_too_small(candidate.bps, candidate.source, direction, fallback))
-        if fallback is not None:
-            return Candidate(source=candidate.source, bps=fallback[0]), findings
+            findings.append(_too_small(candidate.bps, candidate.source, direction, fallback_bps))
+        if fallback_bps is not None:
+            return Candidate(source=candidate.source, bps=fallback_bps), findings
     return None, findings
 
 
-def _too_small(bps: int, source: str, direction: Direction, fallback: tuple[int, str] | None) -> Finding:
-    outcome = (
-        f"{format_bandwidth(fallback[0])} stays in use" if fallback is not None else "the next source is used"
+def _outcome(fallback_bps: int | None) -> str:
+    return (
+        "the next source is used"
+        if fallback_bps is None
+        else f"{format_bandwidth(fallback_bps)} stays in use"
     )
+
+
+def _subject(direction: Direction, source: str) -> str:
+    return f"{direction.value} total of {source}"
+
+
+def _too_small(bps: int, source: str, direction: Direction, fallback_bps: int | None) -> Finding:
     return error(
-        "total-too-small",
-        f"{direction.value} total of {source}",
+        _TOO_SMALL,
+        _subject(direction, source),
         f"{format_bandwidth(bps)} is under {format_bandwidth(MIN_TOTAL_BPS)} and could starve the node's own "
-        f"traffic; {outcome}",
+        f"traffic; {_outcome(fallback_bps)}",
         hint="totals are bits per second; set node.allowSmallTotal: true to accept it",
     )
 
 
-def _next_last_good(total: Candidate, last: tuple[int, str] | None) -> tuple[int, str] | None:
-    return last if total.bps is None else (total.bps, total.source)
+def _next_last_good(total: Candidate) -> tuple[int, str] | None:
+    """Forget a total that was removed, so that neither an invalid value nor a restart brings it back."""
+    return None if total.bps is None else (total.bps, total.source)

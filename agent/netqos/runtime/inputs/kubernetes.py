@@ -13,9 +13,10 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
+from netqos.engine.node.totals import annotation_rejections
 from netqos.host.clock import Clock
 from netqos.kube.client import Connection
-from netqos.kube.events import PodEvent
+from netqos.kube.events import KubeEvent
 from netqos.kube.nodes import query_similar_names
 from netqos.kube.reflector import ReflectorTiming
 from netqos.kube.responses import read_object
@@ -208,12 +209,14 @@ class KubeSources:
     def report(self, composition: Composition, view: AgentView) -> None:
         """Schedule Events for rejected annotations and, if enabled, the Node's status annotation. Does not block."""
         self._reporter.set_pods(composition.pods)
+        if uid := self._feeds.node_uid():
+            self._reporter.set_node(uid, annotation_rejections(composition.findings))
         now_s = self._clock.monotonic()
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
             self._publish_at_s = now_s + STATUS_INTERVAL_S
             self._reporter.annotate(status_text(view, composition))
 
-    def send_event(self, event: PodEvent) -> None:
+    def send_event(self, event: KubeEvent) -> None:
         """Queue an Event. Does not block."""
         self._reporter.send_event(event)
 

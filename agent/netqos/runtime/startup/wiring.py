@@ -11,7 +11,7 @@ from netqos.backend import Backend, FastPath
 from netqos.engine.capacity.limits import from_stored
 from netqos.engine.control.reasons import DecisionContext
 from netqos.engine.control.state import LoopPolicy
-from netqos.engine.node.totals import ANNOTATION
+from netqos.engine.node.totals import last_annotated_bps
 from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.clock import Clock
 from netqos.host.network.loss_counter import loss_counter
@@ -148,9 +148,8 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
 
 
 def _saved_annotation(saved: LastGood) -> str | None:
-    """Return the Node's last accepted bandwidth annotation, which is the same for both directions."""
-    total = saved.totals.tx
-    return str(total[0]) if total is not None and total[1] == ANNOTATION else None
+    bps = last_annotated_bps(saved.totals)
+    return None if bps is None else str(bps)
 
 
 def _make_runner(

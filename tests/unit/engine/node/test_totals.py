@@ -83,19 +83,25 @@ def test_a_total_in_a_nodeslo_format_in_the_file_has_the_source_file() -> None:
 
 
 @pytest.mark.parametrize("text", ["fast", "", "-1", "10Gbps", "1e40", "0"])
-def test_an_invalid_annotation_is_ignored_with_a_warning(text: str) -> None:
+def test_an_invalid_annotation_keeps_its_last_good_total_or_else_is_ignored(text: str) -> None:
     node_totals = totals(
         node=replace(NODE, bandwidth_annotation=text),
         requested=OF_SLO,
         last=PerDirection(tx=(4 * G, "annotation"), rx=None),
     )
-    assert (tx(node_totals), rx(node_totals)) == ((6 * G, "nodeslo"), (5 * G, "nodeslo"))
+    assert (tx(node_totals), rx(node_totals)) == ((4 * G, "annotation"), (5 * G, "nodeslo"))
     [finding] = node_totals.findings
     assert (finding.code, finding.severity, finding.subject) == (
         "invalid-total",
         Severity.WARNING,
         "node worker-1",
     )
+
+
+def test_a_removed_annotation_does_not_return_with_an_invalid_one() -> None:
+    removed = totals(node=NO_SPEED, last=totals(node=ANNOTATED).last_good)
+    invalid = totals(node=replace(NO_SPEED, bandwidth_annotation="50Mbit"), last=removed.last_good)
+    assert (removed.last_good, invalid.bps) == (NO_LAST, NO_LIMITS)
 
 
 def test_removing_the_annotation_takes_effect_immediately() -> None:
