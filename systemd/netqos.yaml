@@ -33,6 +33,15 @@ node:
   # instance-network-bandwidth of Karpenter or EKS. The total falls to it while the link is stuck there.
   #baseline: 750M
 
+  # With Kubernetes: totals and baselines by the Node's labels. The first match applies, and wins over the link speed
+  # and the two keys above. An omitted value comes from the next source.
+  #pools:
+  #  - nodeSelector:
+  #      matchLabels: {node.kubernetes.io/instance-type: m5.large}
+  #      matchExpressions: [{key: pool, operator: NotIn, values: [edge]}]
+  #    bandwidth: {tx: 10G, rx: 10G}
+  #    baseline: 750M
+
   # `enforce`, or `observe` to change nothing and only show what enforcement would do. The Node's label
   # netqos.koordinator.sh/mode takes precedence.
   mode: enforce

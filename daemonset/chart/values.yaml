@@ -18,6 +18,11 @@ config: {}
 #    # Recommended: shape the host's downloads from the ports 80, 443 and 5000, such as image pulls, in L1. l1 or l2
 #    # shapes those from any port, such as network storage. The default is off.
 #    hostIngress: auto
+#    # Totals by node labels; the first match applies.
+#    pools:
+#      - nodeSelector: {matchLabels: {node.kubernetes.io/instance-type: m5.large}}
+#        bandwidth: {tx: 10G, rx: 10G}
+#        baseline: 750M
 #  kubernetes:
 #    publishStatus: true   # grants patch on nodes; from Kubernetes 1.30, only of one annotation on its own
 #    publishLoad: true     # grants writing the node's own Lease, for the controller (Kubernetes 1.30)

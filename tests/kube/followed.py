@@ -69,7 +69,7 @@ class Followed:
             slo=Cell(None, wake=wake),
             bandwidth_annotation=Cell(None, wake=wake),
             delivered=Cell(Completeness.NONE, wake=wake),
-            baseline_label=Cell(None, wake=wake),
+            node_labels=Cell(None, wake=wake),
             mode_label=Cell(None, wake=wake),
             overloading=Cell(value=frozenset(), wake=wake),
             path_limits=Cell({}, wake=wake),

@@ -14,6 +14,7 @@ from netqos.model.quantities import MAX_BPS, MIN_BPS, MIN_TOTAL_BPS, RANGE, form
 from netqos.model.texts import join_alternatives
 from netqos.parsing import scalars
 from netqos.parsing.network import DSCP_NAMES
+from netqos.settings.selectors import LABEL_VALUE_FORM
 from tools.chart_schema.ranges import below, within
 
 
@@ -125,6 +126,14 @@ _FORMS = {
     "total": (
         {"anyOf": [text(rf"{_AUTO}\s*"), text(rf"({_AUTO}\s+)?({_QUANTITY})", "number", allOf=[_IN_RANGE])]},
         f"bits per second from {RANGE}, such as 10G; auto; or both, as in auto 10G",
+    ),
+    "fixed_total": (
+        text(_QUANTITY, "number", allOf=[_IN_RANGE]),
+        f"bits per second from {RANGE}, such as 10G",
+    ),
+    "label_value": (
+        text(f"|{scalars.CLASS.pattern}", "number", minimum=0),
+        f"{LABEL_VALUE_FORM}; put true and false in quotes",
     ),
     "baseline": (
         {"anyOf": [text("(?i:auto)"), text(_QUANTITY, "number", allOf=[_IN_RANGE])]},

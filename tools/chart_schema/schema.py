@@ -29,6 +29,7 @@ from netqos.settings.sections import (
     Section,
     SharedLimitsSection,
 )
+from netqos.settings.selectors import VALUES_RULE, Expression
 from testbed.environment import ROOT
 from tools.chart_schema import backends
 from tools.chart_schema.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of, or_null, text
@@ -60,7 +61,16 @@ def _default_level_is_allowed(level: str) -> dict:
 
 
 _LARGE_TOTALS = {"allOf": [_ref("notSmall")], "properties": {"tx": _ref("notSmall"), "rx": _ref("notSmall")}}
+_HAS_VALUES = {"required": ["values"], "properties": {"values": {"type": "array", "minItems": 1}}}
 _RELATIONS = {
+    Expression: explained(
+        {
+            "if": {"properties": {"operator": {"enum": ["In", "NotIn"]}}},
+            "then": _HAS_VALUES,
+            "else": {"not": _HAS_VALUES},
+        },
+        f"an expression in which {VALUES_RULE}",
+    ),
     Config: {  # that format can select the backend itself
         "if": {"required": ["policy"], "properties": {"policy": _given("resourceQOSStrategy")}},
         "else": {"properties": {"backends": {"minItems": 1}}},
@@ -72,6 +82,9 @@ _RELATIONS = {
             "properties": {
                 "bandwidth": _LARGE_TOTALS,
                 "baseline": _ref("notSmall"),
+                "pools": {
+                    "items": {"properties": {"bandwidth": _LARGE_TOTALS, "baseline": _ref("notSmall")}}
+                },
                 "uplinks": {"uniqueItems": True, "items": {"properties": {"bandwidth": _LARGE_TOTALS}}},
             }
         },

@@ -10,7 +10,8 @@ from netqos.kube.client import Connection
 from netqos.kube.node_keys import BANDWIDTH_KEY, key_findings
 from netqos.kube.responses import RequestFailed, read_page
 from netqos.model.health import Finding
-from netqos.model.inputs import BASELINE_LABELS, NodePolicy
+from netqos.model.inputs import NodePolicy
+from netqos.model.labels import Labels
 from netqos.model.mode import MODE_LABEL
 from netqos.model.texts import MAX_ANNOTATION_LENGTH
 
@@ -75,7 +76,7 @@ class ParsedNode:
     """The raw text of a Node's bandwidth annotation and labels, or None, its UID, and findings about its keys."""
 
     bandwidth: str | None
-    baseline: str | None = None
+    labels: Labels = ()
     mode: str | None = None
     uid: str = field(default="", compare=False)
     findings: tuple[Finding, ...] = ()
@@ -99,10 +100,9 @@ def parse_node(document: object) -> tuple[str, ParsedNode | None] | None:
     annotations = _section(metadata, "annotations")
     text = annotations.get(BANDWIDTH_KEY)
     bandwidth = text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None
-    baselines = (_label(labels, key) for key in BASELINE_LABELS)
     return uid, ParsedNode(
         bandwidth=bandwidth,
-        baseline=next((value for value in baselines if value is not None), None),
+        labels=tuple((key, value) for key in sorted(labels) if (value := _label(labels, key)) is not None),
         mode=_label(labels, MODE_LABEL),
         uid=uid,
         findings=tuple(key_findings(_subject("node", metadata), labels, annotations)),

@@ -9,6 +9,7 @@ from netqos.model.desired import NOTHING, DesiredState, SharedLimit
 from netqos.model.health import Finding
 from netqos.model.ids import IfName, PodUid
 from netqos.model.inputs import Amount, NodePolicy, PodOwner
+from netqos.model.labels import Labels
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.rules import Rule
 
@@ -101,6 +102,7 @@ class LastGood:
 
     `limits` and `totals` hold pairs of bits per second and source. `claims` holds each level's last valid policy, and
     `speeds` each uplink's speed when its link was last up. `extras` holds packet rates and bursts by annotation.
+    `node_labels` select the pool and the baseline until the Node has been read; None if it never was.
     """
 
     limits: Mapping[PodUid, PerDirection[tuple[int, str] | None]] = field(default_factory=dict)
@@ -110,6 +112,7 @@ class LastGood:
     claims: Mapping[Direction, PerLevel[LevelClaim | None]] = field(default_factory=dict)
     totals: PerDirection[tuple[int, str] | None] = field(default=PerDirection(tx=None, rx=None))
     speeds: Mapping[IfName, int] = field(default_factory=dict)
+    node_labels: Labels | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,6 +12,7 @@ from fractions import Fraction
 
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName, PodUid
+from netqos.model.labels import Labels
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.routing import RoutedRule
 from netqos.model.rules import Rule
@@ -286,13 +287,14 @@ class NodeFacts:
     """The observed state of the node. `bandwidth_annotation` is the unparsed value of the Node's annotation.
 
     `critical_cgroups` lists (path, id) for sshd, the kubelet, the container runtime and netqosd. `pod_network` names
-    the software that forwards pod traffic past nftables, if there is any.
+    the software that forwards pod traffic past nftables, if there is any. `labels` is None while no Node is known.
     """
 
     name: str
     uplinks: tuple[UplinkFacts, ...] = ()
     bandwidth_annotation: str | None = None
     baseline_label: str | None = None
+    labels: Labels | None = None
     critical_cgroups: tuple[tuple[CgroupPath, int], ...] = ()
     held: CniLimiters = NO_CNI_LIMITERS
     routing: tuple[RoutedRule, ...] = ()

@@ -121,6 +121,16 @@ def total(value: object) -> tuple[int | None, bool]:
     return (parse_bandwidth(rest[0], is_total=True) if rest else None), True
 
 
+def fixed_total(value: object) -> int:
+    """Parse a total that cannot be `auto` into bits per second."""
+    if isinstance(value, str) and value.strip().lower().startswith(AUTO):
+        raise Rejected(
+            f"{format_value(value)}; allowed: a quantity",
+            hint="write one such as 10G; node.bandwidth: auto also adjusts a pool's total",
+        )
+    return parse_bandwidth(value, is_total=True)
+
+
 def baseline(value: object) -> int | Literal["auto"]:
     """Parse `auto`, or a quantity into bits per second."""
     if isinstance(value, str) and value.lower() == AUTO:

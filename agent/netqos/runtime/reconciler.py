@@ -18,6 +18,7 @@ from netqos.engine.backoff import Pacing
 from netqos.engine.capacity.limits import Limits, limit_composition
 from netqos.engine.compose import compose
 from netqos.engine.control.state import LoopPolicy, loop_policy
+from netqos.engine.node.baseline import baseline_label
 from netqos.engine.node.hints import as_observing
 from netqos.engine.node.pulls import with_pulls
 from netqos.engine.pods.cache import PodCache
@@ -29,6 +30,7 @@ from netqos.model.desired import MAX_OVERLOADING_PODS, NOTHING, DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
+from netqos.model.labels import Labels
 from netqos.model.levels import Direction
 from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
@@ -63,7 +65,7 @@ class Inputs:
     pods: Cell[tuple[PodFacts, ...]]
     slo: Cell[NodePolicy | None]
     bandwidth_annotation: Cell[str | None]
-    baseline_label: Cell[str | None]
+    node_labels: Cell[Labels | None]
     delivered: Cell[Completeness]
     mode_label: Cell[ModeLabel | None]
     path_limits: Cell[Limits]
@@ -376,7 +378,7 @@ class Reconciler:
         inputs = self.inputs
         overrides = self.overrides.active()
         cells = (
-            *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods, inputs.baseline_label),
+            *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods, inputs.node_labels),
             *(inputs.node, inputs.bandwidth_annotation, inputs.delivered, inputs.path_limits),
             inputs.overloading,
         )
@@ -396,7 +398,8 @@ class Reconciler:
             node=replace(
                 inputs.node.value,
                 bandwidth_annotation=inputs.bandwidth_annotation.value,
-                baseline_label=inputs.baseline_label.value,
+                baseline_label=baseline_label(inputs.node_labels.value or ()),
+                labels=inputs.node_labels.value,
             ),
             last_good=self.last_good,
             complete=inputs.delivered.value is Completeness.ALL,

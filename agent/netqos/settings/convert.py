@@ -26,6 +26,7 @@ from netqos.settings.values import (
     KubernetesSettings,
     LogSettings,
     LoopSettings,
+    NodePool,
     Settings,
     WorkloadMatch,
     WorkloadSettings,
@@ -48,6 +49,7 @@ def assemble(config: Config) -> Settings:
         bandwidth=_total(node.bandwidth, parsed_policy),
         follows=_auto_directions(node.bandwidth),
         baseline=node.baseline,
+        pools=_pools(node),
         mode=node.mode,
         allow_small_total=node.allow_small_total,
         host_ingress=node.host_ingress,
@@ -160,6 +162,18 @@ def _uplinks(node: NodeSection) -> tuple[ConfiguredUplink, ...] | None:
             follows=_auto_directions(uplink.bandwidth),
         )
         for uplink in node.uplinks
+    )
+
+
+def _pools(node: NodeSection) -> tuple[NodePool, ...]:
+    return tuple(
+        NodePool(
+            key=f"node.pools[{index}]",
+            selector=pool.node_selector.requirements(),
+            bandwidth=PerDirection(tx=pool.bandwidth.tx, rx=pool.bandwidth.rx),
+            baseline=pool.baseline,
+        )
+        for index, pool in enumerate(node.pools)
     )
 
 

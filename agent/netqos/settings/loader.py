@@ -22,7 +22,7 @@ from netqos.parsing.yaml import Mark, Node, merge
 from netqos.settings.convert import assemble, parse_nodeslo_format
 from netqos.settings.locations import amount_locations
 from netqos.settings.namespace_notices import hidden_entries, impossible_patterns
-from netqos.settings.notices import file_notices
+from netqos.settings.notices import file_notices, hidden_pools
 from netqos.settings.schema import Config
 from netqos.settings.schema_errors import INVALID_KEY, issues_of
 from netqos.settings.validation import check_tree, check_values
@@ -73,6 +73,7 @@ def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, li
             *file_notices(root),
             *class_case_warnings(root),
             *impossible_patterns(settings, root),
+            *hidden_pools(settings.pools, root),
             *hidden_entries(settings.namespaces or (), root),
         ),
     )

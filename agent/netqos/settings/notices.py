@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from netqos.koordinator.nodeslo_keys import spec_notices
-from netqos.model.health import Finding
-from netqos.parsing.issues import Path, path_text
+from netqos.model.health import Finding, warning
+from netqos.parsing.issues import Code, Path, path_text
 from netqos.parsing.plain_numbers import plain_number_warning, separator_warning
 from netqos.parsing.yaml import Node
 from netqos.settings.schema import Config
 from netqos.settings.schema_errors import quantity_at
 from netqos.settings.sections import BITS_PER_S
+from netqos.settings.values import NodePool
 
 _RULE_AMOUNTS = ("bandwidth_min", "bandwidth_max")
 
@@ -31,13 +32,27 @@ def file_notices(root: Node) -> tuple[Finding, ...]:
     return tuple(dict.fromkeys(filter(None, notices)))
 
 
+def hidden_pools(pools: Sequence[NodePool], root: Node) -> Iterator[Finding]:
+    """Report each entry of `node.pools` whose selector has all the conditions of an earlier one."""
+    for index, pool in enumerate(pools):
+        if hiding := next((earlier for earlier in pools[:index] if earlier.selector <= pool.selector), None):
+            mark = root.locate(("node", "pools", index))
+            yield warning(
+                Code.POLICY.value,
+                f"{mark.file} line {mark.line}",
+                f"{pool.key} never applies, because {hiding.key} matches its nodes first",
+                hint="move the entry up, or merge the two",
+            )
+
+
 def _numbers(node: Node, path: Path) -> Iterator[tuple[Path, int | str]]:
     """Yield the scalars that may be numbers; of a total such as `auto 10G`, its last word."""
     value = node.value.rpartition(" ")[2] if isinstance(node.value, str) else node.value
     if isinstance(value, int) or (isinstance(value, str) and value[:1].isdigit()):
         yield path, value
     for step, child in node.value.items() if isinstance(node.value, Mapping) else enumerate(node.items()):
-        yield from _numbers(child, (*path, step))
+        if step != "nodeSelector":
+            yield from _numbers(child, (*path, step))
 
 
 def _number_warning(root: Node, path: Path, value: int | str, subject: str) -> Finding | None:

@@ -12,7 +12,7 @@ from pydantic import Field
 from pydantic.functional_validators import BeforeValidator
 
 from netqos.model.mode import Mode
-from netqos.parsing.scalars import AUTO, baseline, duration, parse_mode
+from netqos.parsing.scalars import AUTO, baseline, duration, fixed_total, parse_mode
 from netqos.settings.controller import ControllerSection
 from netqos.settings.sections import (
     BITS_PER_S,
@@ -42,6 +42,7 @@ from netqos.settings.sections import (
     entries,
     parsed_by,
 )
+from netqos.settings.selectors import Selector
 from netqos.settings.values import KubernetesSettings, LogSettings, LoopSettings, PathSettings, Settings
 
 _SETTINGS = Settings()
@@ -67,6 +68,7 @@ def _expand_auto(value: Any) -> Any:
 
 
 Bandwidths = Annotated[BandwidthSection, BeforeValidator(_expand_auto), BITS_PER_S]
+FixedTotal = Annotated[int, parsed_by(fixed_total), BITS_PER_S]
 Baseline = Annotated[int | Literal["auto"], parsed_by(baseline), BITS_PER_S]
 
 
@@ -77,6 +79,23 @@ class UplinkSection(Section):
     bandwidth: Bandwidths = Field(
         default=BandwidthSection(), description="The total of this uplink alone, for each direction."
     )
+
+
+class PoolBandwidthSection(Section):
+    """A total for each direction. An omitted direction uses the next source."""
+
+    example: ClassVar[str] = "{tx: 10G, rx: 10G}"
+
+    tx: FixedTotal | None = Field(default=None, description="Egress capacity in bits/s: `10G`.")
+    rx: FixedTotal | None = Field(default=None, description="Ingress capacity in bits/s: `10G`.")
+
+
+class PoolSection(Section):
+    """The totals and the baseline of the nodes with certain labels."""
+
+    node_selector: Selector = Field(description="A label selector for Nodes; `{}` matches all.")
+    bandwidth: PoolBandwidthSection = Field(default=PoolBandwidthSection(), description="Each node's total.")
+    baseline: Baseline | None = Field(default=None, description="Replaces `node.baseline` on these nodes.")
 
 
 def _expand_name(value: Any) -> Any:
@@ -113,6 +132,13 @@ class NodeSection(Section):
             "The bandwidth that a burstable machine sustains: `750M`, or `auto` for the Node's label "
             "`instance-network-bandwidth` of `karpenter.k8s.aws` or `eks.amazonaws.com`. "
             "The total falls to it while the link is stuck there."
+        ),
+    )
+    pools: tuple[PoolSection, ...] = Field(
+        default=(),
+        description=(
+            "Totals and baselines by the Node's labels; the first match applies. Only the Node's annotation and the "
+            "NodeSLO take precedence."
         ),
     )
     mode: Annotated[Mode, parsed_by(parse_mode)] = Field(

@@ -63,6 +63,8 @@ def _message_and_hint(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str
         return str(context["message"]), str(context["hint"])
     if kind == "extra_forbidden":
         return unknown_key(str(path[-1]), keys_at(model, path[:-1])), "correct or remove it"
+    if kind == "value_error":
+        return str(detail["ctx"]["error"]), "correct the value"
     if kind == "missing":
         return f"missing; every entry needs {path[-1]}", "add it"
     if kind in _MAP_ERRORS:

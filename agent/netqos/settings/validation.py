@@ -173,6 +173,11 @@ def _check_totals(config: Config) -> Iterator[Issue]:
 def _totals(node: NodeSection) -> Iterator[tuple[Path, int | None]]:
     if isinstance(node.baseline, int):
         yield ("node", "baseline"), node.baseline
+    for index, pool in enumerate(node.pools):
+        yield ("node", "pools", index, "bandwidth", "tx"), pool.bandwidth.tx
+        yield ("node", "pools", index, "bandwidth", "rx"), pool.bandwidth.rx
+        if isinstance(pool.baseline, int):
+            yield ("node", "pools", index, "baseline"), pool.baseline
     sections: list[tuple[Path, BandwidthSection]] = [(("node", "bandwidth"), node.bandwidth)]
     sections += [
         (("node", "uplinks", index, "bandwidth"), uplink.bandwidth)

@@ -6,7 +6,7 @@ Bandwidths are bits per second, times are seconds, and thresholds are fractions 
 from __future__ import annotations
 
 import enum
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Literal
@@ -14,6 +14,7 @@ from typing import Literal
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
 from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Percent, Toggle
+from netqos.model.labels import LabelRequirement
 from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.rules import Rule
@@ -33,6 +34,23 @@ class ConfiguredUplink:
     name: IfName
     bandwidth: PerDirection[int | None] = NO_LIMITS
     follows: PerDirection[bool] = NOT_AUTO
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodePool:
+    """An entry of `node.pools`. `key` names it in messages, as in `node.pools[0]`."""
+
+    key: str
+    selector: frozenset[LabelRequirement]
+    bandwidth: PerDirection[int | None] = NO_LIMITS
+    baseline: int | Literal["auto"] | None = None
+
+
+def first_pool(pools: Iterable[NodePool], labels: Mapping[str, str]) -> NodePool | None:
+    """Return the first entry that selects a Node with these labels."""
+    return next(
+        (pool for pool in pools if all(condition.is_met(labels) for condition in pool.selector)), None
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -191,6 +209,7 @@ class Settings:
     bandwidth: PerDirection[int | None] = NO_LIMITS
     follows: PerDirection[bool] = NOT_AUTO
     baseline: int | Literal["auto"] | None = None
+    pools: tuple[NodePool, ...] = ()
     mode: Mode = Mode.ENFORCE
     allow_small_total: bool = False
     host_ingress: Level | Literal["auto"] | None = None

@@ -1,8 +1,8 @@
 """Persist the Kubernetes sources across restarts: the pods, when each source was last fresh, and resource versions.
 
 Each pod is saved as a minimal Pod object and read back by the normal parser, so the state folder is trusted no more
-than a server. Cgroups are not saved, because their IDs change on reboot. The NodeSLO and the Node's bandwidth are
-saved elsewhere, with the last good values.
+than a server. Cgroups are not saved, because their IDs change on reboot. The NodeSLO and the Node's bandwidth and
+labels are saved elsewhere, with the last good values.
 """
 
 from __future__ import annotations

@@ -115,6 +115,27 @@ def test_a_changed_configuration_applies_and_an_invalid_one_does_not(own_control
     api.create(team.pods, service("new"))
 
 
+def test_offers_follow_the_pools_of_the_configuration(own_controllers, objects, tmp_path):
+    config, api, node = tmp_path / "netqos.yaml", objects.api, objects.unique("node")
+
+    def write(**totals):
+        pools = [
+            {"nodeSelector": {"matchLabels": {"type": name}}, "bandwidth": {"tx": total, "rx": total}}
+            for name, total in totals.items()
+        ]
+        (tmp_path / "next").write_text(json.dumps({"node": {"pools": pools}}))
+        (tmp_path / "next").replace(config)
+
+    write(small="1G", large="2G")
+    own_controllers.start(f"--config={config}", replicas=1)
+    objects.node(node, bandwidth=None, labels={"type": "small"})
+    becomes(lambda: offer(api, node), 1000)
+    api.patch(f"{NODES}/{node}", {"metadata": {"labels": {"type": "large"}}})
+    becomes(lambda: offer(api, node), 2000)
+    write(large="3G")
+    becomes(lambda: offer(api, node), 3000)
+
+
 def test_a_python_without_memfd_create_serves_its_certificate(
     own_controllers, objects, tmp_path, monkeypatch
 ):

@@ -82,7 +82,7 @@ class Host:
             slo=Cell(None, wake=wake),
             bandwidth_annotation=Cell(None, wake=wake),
             delivered=Cell(Completeness.ALL, wake=wake),
-            baseline_label=Cell(None, wake=wake),
+            node_labels=Cell(None, wake=wake),
             mode_label=Cell(ModeLabel(), wake=wake),
             overloading=Cell(value=frozenset(), wake=wake),
             path_limits=Cell({}, wake=wake),

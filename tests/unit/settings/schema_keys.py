@@ -13,6 +13,7 @@ from netqos.settings.schema import Config
 
 REQUIRED = {
     "uplinks": {"name": "eth0"},
+    "pools": {"nodeSelector": {}},
     "namespaces": {"match": ["ci"]},
     "workloads": {"name": "web", "match": {"unit": "web.service"}},
 }

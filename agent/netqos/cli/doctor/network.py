@@ -59,7 +59,9 @@ def _check_uplink(uplink: UplinkFacts, settings: Settings) -> Check:
     if uplink.speed_bps is None:
         text = f"{uplink.name} is up, its speed is unknown"
         return warn(
-            "uplinks", text, "set node.bandwidth, unless the NodeSLO or the node's annotation gives the total"
+            "uplinks",
+            text,
+            "set node.bandwidth, unless node.pools, the NodeSLO or the node's annotation gives the total",
         )
     return ok("uplinks", f"{uplink.name} is up, {rate(uplink.speed_bps)}, MTU {uplink.mtu}")
 

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from netqos.cluster.expander.wire import Option
-from netqos.cluster.model.selectors import Selector
 from netqos.model.levels import Direction, PerDirection
+from netqos.settings.selectors import Selector
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,6 @@ from pydantic import ConfigDict, Field, StrictBool, StrictInt, ValidationError, 
 
 from netqos.cluster.model.documents import Json, count, dig, mapping, text
 from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS, Ref, Resource
-from netqos.cluster.model.selectors import Selector
 from netqos.errors import Rejected
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import LIMITS, RANGE, parse_limit
@@ -19,6 +18,7 @@ from netqos.parsing import scalars
 from netqos.parsing.issues import path_text
 from netqos.settings.schema_errors import issues_of
 from netqos.settings.sections import Bandwidth, LevelName, Section, entries, parsed_by
+from netqos.settings.selectors import Selector
 
 _TOTAL_KEYS = ("egress", "ingress", "egressMin", "ingressMin")
 HARD_KEYS = tuple(f"{prefix}{key}" for prefix in ("", "l0.", "l1.", "l2.") for key in _TOTAL_KEYS)

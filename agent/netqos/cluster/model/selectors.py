@@ -1,68 +1,14 @@
-"""Label selectors, taints, tolerations and a pod's node constraints, evaluated as the scheduler does."""
+"""Workloads' selectors, taints, tolerations and a pod's node constraints, evaluated as the scheduler does."""
 
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Annotated, Literal, Self
-
-from pydantic import model_validator
 
 from netqos.cluster.model.documents import dig, mapping, sequence, text
-from netqos.parsing.scalars import CLASS, matching
-from netqos.settings.sections import Section, parsed_by
-
-_NAME = "up to 63 letters, digits, -, _ and ., with a letter or digit at each end"
-_KEY = re.compile(rf"(?:[a-z0-9](?:[-a-z0-9.]{{0,251}}[a-z0-9])?/)?{CLASS.pattern}")
-
-_parse_value = matching(CLASS, f"a label's value: {_NAME}")
-
-LabelKey = Annotated[str, parsed_by(matching(_KEY, f"a label's key: an optional DOMAIN/, then {_NAME}"))]
-LabelValue = Annotated[str, parsed_by(lambda value: "" if value == "" else _parse_value(value))]
-
-
-def _holds(operator: str, value: str | None, values: Collection[str]) -> bool:
-    """Evaluate one requirement on a label's value, which is None if the label is absent."""
-    if operator in {"Gt", "Lt"}:
-        try:
-            difference = int(value or "") - int(next(iter(values), ""))
-        except ValueError:
-            return False
-        return difference > 0 if operator == "Gt" else difference < 0
-    if operator in {"In", "NotIn"}:
-        return (value in values) == (operator == "In")
-    return operator == ("DoesNotExist" if value is None else "Exists")
-
-
-class Expression(Section):
-    """One entry of `matchExpressions`."""
-
-    key: LabelKey
-    operator: Literal["In", "NotIn", "Exists", "DoesNotExist"]
-    values: tuple[LabelValue, ...] = ()
-
-    @model_validator(mode="after")
-    def _check_values(self) -> Self:
-        if bool(self.values) != (self.operator in {"In", "NotIn"}):
-            raise ValueError("In and NotIn need values; Exists and DoesNotExist take none")
-        return self
-
-
-class Selector(Section):
-    """A Kubernetes label selector. An empty one matches everything."""
-
-    match_labels: dict[LabelKey, LabelValue] = {}  # noqa: RUF012 pydantic copies the default
-    match_expressions: tuple[Expression, ...] = ()
-
-    def matches(self, labels: Mapping[str, str]) -> bool:
-        """Return whether the labels meet every requirement."""
-        return self.match_labels.items() <= labels.items() and all(
-            _holds(expression.operator, labels.get(expression.key), expression.values)
-            for expression in self.match_expressions
-        )
+from netqos.model.labels import holds
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +48,7 @@ class _Requirement:
     is_on_name: bool = False
 
     def holds(self, name: str, labels: Mapping[str, str]) -> bool:
-        return _holds(self.operator, name if self.is_on_name else labels.get(self.key), self.values)
+        return holds(self.operator, name if self.is_on_name else labels.get(self.key), self.values)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

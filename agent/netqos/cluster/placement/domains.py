@@ -56,7 +56,7 @@ async def run(context: Context) -> None:
     """Resync after changes, at most once a second."""
     view = context.view
     cluster = context.options.cluster_name
-    stores = (view.pods, view.nodes, view.domains, view.policies, view.loads, view.placements)
+    stores = view.room_stores()
     with ExitStack() as stack:
         rooms = Rooms(view)
         rooms.follow(stack)

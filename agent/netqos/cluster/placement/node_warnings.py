@@ -62,5 +62,6 @@ def _describe_unknown(node: Node) -> str:
     )
     return (
         f"{ignored}the node's bandwidth is unknown, so only its NetworkDomains bound the claims on it; enable "
-        f"kubernetes.publishLoad, annotate the Node with {BANDWIDTH_KEY}, or set a total in its NodeNetworkPolicy"
+        f"kubernetes.publishLoad, annotate the Node with {BANDWIDTH_KEY}, or set a total in node.pools or "
+        "its NodeNetworkPolicy"
     )

@@ -58,7 +58,7 @@ class Offers:
         """Follow the view until `stack` closes."""
         self._context = context
         self._view = view = context.view
-        self._stores = (view.pods, view.nodes, view.domains, view.policies, view.loads, view.placements)
+        self._stores = view.room_stores()
         self._rooms = Rooms(view)
         self._rooms.follow(stack)
         self._changed = stack.enter_context(Trigger(*self._stores))

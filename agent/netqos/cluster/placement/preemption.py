@@ -251,7 +251,7 @@ async def _release(context: Context, pod: Pod) -> None:
 async def run(context: Context) -> None:
     """Check the gated pods after each change, at most once a second."""
     view = context.view
-    stores = (view.pods, view.nodes, view.domains, view.policies, view.loads, view.placements)
+    stores = view.room_stores()
     with ExitStack() as stack:
         preemptions = Preemptions(view, stack)
         changed = stack.enter_context(Trigger(*stores))

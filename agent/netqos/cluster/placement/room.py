@@ -100,6 +100,7 @@ class Rooms:
         stack.callback(view.loads.subscribe(self._load_changed))
         stack.callback(view.policies.subscribe(lambda _old, _new: self._clear()))
         stack.callback(view.placements.subscribe(lambda _old, _new: self._clear()))
+        stack.callback(view.pools.subscribe(lambda _old, _new: self._clear()))
         stack.callback(view.domains.subscribe(self._domain_changed))
 
     def valid_for_s(self) -> float:

@@ -75,6 +75,7 @@ def _apply(context: Context, latest: Settings, informers: Mapping[Resource, Info
     settings = replace(latest, own_namespace=active.own_namespace, custom_kinds=active.custom_kinds)
     if settings != active:
         context.settings = settings
+        context.view.set_pools(settings.pools)
         for resource in (PODS, REVISIONS, *context.view.workloads):
             informers[resource].list_again()
         _LOG.info("configuration-reloaded")

@@ -25,9 +25,10 @@ from netqos.cluster.state.workload_index import WorkloadIndex
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import PerDirection
-from netqos.settings.values import Settings
+from netqos.settings.values import NodePool, Settings, first_pool
 
 _UNDECIDED = Placement(mode=Mode.STRICT, reason="no mode has been chosen yet")
+_POOLS = "pools"
 _RECONNECT_S = 5.0
 _FINISHED_PODS = 10_000
 
@@ -49,6 +50,8 @@ class View:
         self.projects: Store[Project] = Store()
         self.quotas: Store[Quota] = Store()
         self.placements: Store[Placement] = Store()  # one record, so that loops can wait for a change
+        self.pools: Store[tuple[NodePool, ...]] = Store()  # likewise
+        self.set_pools(settings.pools)
         self.workloads: dict[Resource, Store[Workload]] = {kind.resource: Store() for kind in self.kinds}
         self.pods_by_uid = self.pods.index(lambda pod: pod.uid)
         self.pods_by_node = self.pods.index(lambda pod: pod.node)
@@ -86,6 +89,15 @@ class View:
             resources.QUOTAS: self.quotas,
             **self.workloads,
         }
+
+    def room_stores(self) -> tuple[Store[Any], ...]:
+        """Return the stores on which the free bandwidth of nodes and domains depends."""
+        return (self.pods, self.nodes, self.domains, self.policies, self.loads, self.placements, self.pools)
+
+    def set_pools(self, pools: tuple[NodePool, ...]) -> None:
+        """Follow `node.pools` of the configuration."""
+        self.pools.replace({_POOLS: pools})
+        self.pools.is_synced = self.pools.is_fresh = True
 
     def served(self, resource: Resource) -> Resource:
         """Return a resource in the version that the API server serves."""
@@ -206,13 +218,18 @@ class View:
         return [node for node in self.nodes.values() if spec and spec.node_selector.matches(node.labels)]
 
     def total_bps(self, node: Node) -> PerDirection[int | None]:
-        """Return a node's capacity: its agent's, at most that of its annotation or else its policy. None is unknown."""
+        """Return a node's capacity: its agent's, at most that of its annotation or else its policy. None is unknown.
+
+        Its pool's total only stands in for these. It is no cap, because the agent may follow a NodeSLO's higher one.
+        """
         report, bps = self.loads.get(node.name), node.annotated_bps
         own = NO_LIMITS if report is None else report.load.directions.map(lambda load: load.total_bps)
         stated = NO_LIMITS.map(lambda _: bps) if bps else self._policy_total(node)
+        pool = first_pool(self.pools.get(_POOLS) or (), node.labels)
+        fallback = NO_LIMITS if pool is None else pool.bandwidth
         return PerDirection(
-            tx=min(filter(None, (own.tx, stated.tx)), default=None),
-            rx=min(filter(None, (own.rx, stated.rx)), default=None),
+            tx=min(filter(None, (own.tx, stated.tx)), default=fallback.tx),
+            rx=min(filter(None, (own.rx, stated.rx)), default=fallback.rx),
         )
 
     def _policy_total(self, node: Node) -> PerDirection[int | None]:

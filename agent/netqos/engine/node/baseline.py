@@ -1,13 +1,15 @@
-"""Determine the bandwidth that a burstable machine sustains, from `node.baseline` and the Node's label."""
+"""Determine the bandwidth that a burstable machine sustains, from the configuration and the Node's label."""
 
 from __future__ import annotations
 
 import re
 
+from netqos.engine.node.pools import pool_of
 from netqos.engine.node.totals import MIN_TOTAL_BPS
 from netqos.model.desired import DesiredDirection
 from netqos.model.health import Finding, info, warning
 from netqos.model.inputs import BASELINE_LABELS, NodeFacts
+from netqos.model.labels import Labels
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.quantities import format_bandwidth
 from netqos.model.texts import format_value
@@ -29,21 +31,33 @@ def can_burst(direction: DesiredDirection, baseline_bps: int) -> bool:
     return direction.levels is not None and 100 * baseline_bps < MAX_BASELINE_PERCENT * total_bps
 
 
+def baseline_label(labels: Labels) -> str | None:
+    """Return the value of the first of `BASELINE_LABELS` that the Node has."""
+    values = dict(labels)
+    return next((values[key] for key in BASELINE_LABELS if key in values), None)
+
+
 def resolve_baseline(
     settings: Settings, node: NodeFacts, directions: PerDirection[DesiredDirection]
 ) -> tuple[int | None, tuple[Finding, ...]]:
     """Return the baseline in bits per second, or None if none applies, and the findings."""
     if all(directions[direction].levels is None for direction in Direction):
         return None, ()
-    bps = settings.baseline if isinstance(settings.baseline, int) else _parse_label(node.baseline_label)
+    pool = pool_of(settings, node)
+    key, setting = (
+        (f"{pool.key}.baseline", pool.baseline)
+        if pool and pool.baseline
+        else ("node.baseline", settings.baseline)
+    )
+    bps = setting if isinstance(setting, int) else _parse_label(node.baseline_label)
     if bps is None:
-        return None, (() if settings.baseline is None else (_unknown(node),))
+        return None, (() if setting is None else (_unknown(node, key),))
     if not any(can_burst(directions[direction], bps) for direction in Direction):
-        if isinstance(settings.baseline, int):
-            return None, (_too_high(node, bps),)
+        if isinstance(setting, int):
+            return None, (_too_high(node, key, bps),)
         total_bps = max(directions[direction].total_bps or 0 for direction in Direction)
         return None, ((_far_above(node, bps, total_bps),) if bps >= FAR_ABOVE * total_bps else ())
-    return (None, (_not_enabled(node, bps),)) if settings.baseline is None else (bps, ())
+    return (None, (_not_enabled(node, bps),)) if setting is None else (bps, ())
 
 
 def _parse_label(label: str | None) -> int | None:
@@ -51,7 +65,7 @@ def _parse_label(label: str | None) -> int | None:
     return bps if bps >= MIN_TOTAL_BPS else None
 
 
-def _unknown(node: NodeFacts) -> Finding:
+def _unknown(node: NodeFacts, key: str) -> Finding:
     """Report `auto` without a usable label. A missing label is normal where one file serves several pools."""
     label = node.baseline_label
     problem = (
@@ -62,17 +76,17 @@ def _unknown(node: NodeFacts) -> Finding:
     return (info if label is None else warning)(
         "baseline-not-used",
         f"node {node.name}",
-        f"node.baseline is auto, but no baseline applies: {_LABEL} {problem}",
-        hint="set the label, or set node.baseline to a bandwidth such as 750M",
+        f"{key} is auto, but no baseline applies: {_LABEL} {problem}",
+        hint=f"set the label, or set {key} to a bandwidth such as 750M",
     )
 
 
-def _too_high(node: NodeFacts, bps: int) -> Finding:
+def _too_high(node: NodeFacts, key: str, bps: int) -> Finding:
     return info(
         "baseline-not-used",
         f"node {node.name}",
-        f"node.baseline of {format_bandwidth(bps)} has no effect: it is not below {MAX_BASELINE_PERCENT}% of the total",
-        hint="set the total to the burst bandwidth, and node.baseline to the sustained bandwidth",
+        f"{key} of {format_bandwidth(bps)} has no effect: it is not below {MAX_BASELINE_PERCENT}% of the total",
+        hint=f"set the total to the burst bandwidth, and {key} to the sustained bandwidth",
     )
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import TypeVar
 
-from netqos.engine.node.totals import ANNOTATION, BANDWIDTH_KEY, FILE, NIC, Totals
+from netqos.engine.node.totals import ANNOTATION, BANDWIDTH_KEY, FILE, NIC, POOL, Totals
 from netqos.model.desired import DesiredUplink
 from netqos.model.health import Finding, error, info
 from netqos.model.ids import IfName
@@ -77,6 +77,8 @@ class TotalSetting:
             return f"set {self._setting(bps, auto=is_auto_total(self.unit, self.settings))}" + (
                 less and f",{less}"
             )
+        if self.source == POOL:
+            return f"set bandwidth.{direction} in this node's entry of node.pools to {amount}{less}"
         if self.source == ANNOTATION:
             return (
                 f"set the Node's annotation {BANDWIDTH_KEY}, which is for both directions, to {amount}{less}"
@@ -190,7 +192,11 @@ def unknown_total_findings(settings: Settings, node: NodeFacts, totals: Totals) 
     for direction in unknown:
         bandwidth = _with(bandwidth, direction, EXAMPLE_TOTAL_BPS)
     example = f"node.bandwidth: {_format_totals(bandwidth, settings.follows)} with this node's values"
-    cluster = f"{NODESLO_TOTAL} of the NodeSLO, or " if _uses_kubernetes(settings) else ""
+    cluster = (
+        f"{NODESLO_TOTAL} of the NodeSLO, or an entry of node.pools, or "
+        if _uses_kubernetes(settings)
+        else ""
+    )
     measure = (
         f"run `kubectl netqos measure {node.name}`, which suggests a total; or "
         if _uses_kubernetes(settings)

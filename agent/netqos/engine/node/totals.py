@@ -1,8 +1,9 @@
 """Determine the node's total bandwidth in each direction from the first source that has one.
 
-The order is: the Node's annotation, the NodeSLO, the configuration file, the NIC's speed. With Kubernetes on, the
-NIC's speed comes before the file, because one file then serves many different nodes, unless the file's total is
-above the speed of a paravirtual NIC. The runtime resolves `kubernetes.enable: auto` before calling this module.
+The order is: the Node's annotation, the NodeSLO, the node's entry of `node.pools`, the file's own total, the NIC's
+speed. With Kubernetes on, the NIC's speed comes before the file's total, because one file then serves many different
+nodes, unless that total is above the speed of a paravirtual NIC. The runtime resolves `kubernetes.enable: auto` before
+calling this module.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
+from netqos.engine.node.pools import pool_of
 from netqos.errors import Rejected
 from netqos.model import quantities
 from netqos.model.health import Finding, error, info, warning
@@ -23,6 +25,7 @@ from netqos.settings.values import Settings
 
 ANNOTATION = "annotation"
 NODESLO = "nodeslo"
+POOL = "pool"
 FILE = "file"
 NIC = "nic"
 UNKNOWN = "unknown"
@@ -189,6 +192,8 @@ def _candidates(
 ) -> Iterator[Candidate]:
     if slo is not None:
         yield from _from_policy(slo, direction, NODESLO)
+    if (pool := pool_of(settings, node)) and pool.bandwidth[direction] is not None:
+        yield Candidate(source=POOL, bps=pool.bandwidth[direction])
     configured = (*_configured(settings, node, direction), *_from_policy(settings.policy, direction, FILE))
     nic = tuple(_from_nics(node, direction))
     is_nic_first = settings.kubernetes.enable is Toggle.ON and not (
@@ -223,7 +228,7 @@ def _replaced_total_findings(
         f"the configured total of {stated} is not used: the NIC's speed takes precedence, "
         f"so the total is {format_bandwidth(nic.bps)}",
         hint=f"if the node carries {stated} in both directions, run `kubectl annotate node {node.name} "
-        f"{BANDWIDTH_KEY}={stated}`; for one direction, see docs/tasks/cloud.md",
+        f"{BANDWIDTH_KEY}={stated}`; for one direction or many nodes, set node.pools (docs/tasks/cloud.md)",
     )
 
 

@@ -279,7 +279,7 @@ class KubeSources:
             inputs.slo.set(policy)
         if snapshot.node is not None:
             inputs.bandwidth_annotation.set(snapshot.node.bandwidth)
-            inputs.baseline_label.set(snapshot.node.baseline)
+            inputs.node_labels.set(snapshot.node.labels)
             inputs.mode_label.set(ModeLabel(snapshot.node.mode))
         inputs.delivered.set(snapshot.completeness)
         if snapshot.responded.issuperset(WATCHED):

@@ -52,21 +52,23 @@ def config_warnings(settings: Settings) -> Iterator[Finding]:
 
 
 def _fallback_capacity_warnings(settings: Settings) -> Iterator[Finding]:
-    """Warn of amounts that do not fit `node.bandwidth` when, with Kubernetes on, it is only a fallback."""
+    """Warn of amounts that do not fit a configured total which applies only to some nodes."""
     node = resolve_kubernetes_auto(settings, in_cluster=is_in_cluster())
-    if node.kubernetes.enable is not Toggle.ON:
-        return
     standalone = replace(node, kubernetes=replace(node.kubernetes, enable=Toggle.OFF))
+    cases = {
+        "if node.bandwidth applies (the link speed takes precedence)": standalone,
+        **{
+            f"if {pool.key} applies": replace(standalone, uplinks=None, bandwidth=pool.bandwidth)
+            for pool in settings.pools
+        },
+    }
     known = set(validate_policy(node))
-    for issue in validate_policy(standalone):
-        if issue not in known:
-            place = next(
-                (str(location) for location in settings.places.values() if location.path == issue.path),
-                "policy",
-            )
-            condition = "if node.bandwidth applies (the link speed takes precedence)"
-            message = f"{path_text(issue.path)}: {condition}: {issue.message}"
-            yield warning(issue.code.value, place, message, hint=issue.hint)
+    places = {location.path: str(location) for location in settings.places.values()}
+    for condition, case in cases.items():
+        for issue in validate_policy(case):
+            if issue not in known:
+                message = f"{path_text(issue.path)}: {condition}: {issue.message}"
+                yield warning(issue.code.value, places.get(issue.path, "policy"), message, hint=issue.hint)
 
 
 def validate_policy(settings: Settings) -> Iterator[Issue]:

@@ -81,7 +81,7 @@ class Components:
 def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Components:
     """Build the components and load their checkpoints.
 
-    With Kubernetes on, the saved NodeSLO and bandwidth annotation apply until their sources deliver.
+    With Kubernetes on, the saved NodeSLO, bandwidth annotation and labels apply until their sources deliver.
     """
     state = StateFolder(Path(settings.paths.state), log=get_logger("netqos.state").warning)
     checkpoints = AgentCheckpoints(state)
@@ -99,7 +99,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         slo=Cell(saved.policy if uses_kubernetes else None, wake=wake),
         bandwidth_annotation=Cell(_saved_annotation(saved) if uses_kubernetes else None, wake=wake),
         delivered=Cell(Completeness.NONE if uses_kubernetes else Completeness.ALL, wake=wake),
-        baseline_label=Cell(None, wake=wake),
+        node_labels=Cell(saved.node_labels if uses_kubernetes else None, wake=wake),
         mode_label=Cell(None if uses_kubernetes else ModeLabel(), wake=wake),
         overloading=Cell(value=frozenset(), wake=wake),
         path_limits=Cell(from_stored(checkpoints.path_limits.load()), wake=wake),

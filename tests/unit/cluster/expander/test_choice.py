@@ -13,10 +13,10 @@ from netqos.cluster.expander.wire import Option
 from netqos.cluster.model.documents import format_time
 from netqos.cluster.model.kinds import parse_domain
 from netqos.cluster.model.records import Node
-from netqos.cluster.model.selectors import Selector
 from netqos.cluster.placement.room import Rooms
 from netqos.cluster.state.view import View
 from netqos.model.levels import PerDirection
+from netqos.settings.selectors import Selector
 from netqos.settings.values import Settings
 
 

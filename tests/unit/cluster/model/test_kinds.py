@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from netqos.cluster.model.kinds import parse_domain, parse_policy, parse_project, parse_quota, winning_policy
-from netqos.cluster.model.selectors import Selector, Taint, constraints_of
+from netqos.cluster.model.selectors import Taint, constraints_of
+from netqos.settings.selectors import Selector
 
 
 @pytest.mark.parametrize(

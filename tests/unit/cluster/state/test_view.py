@@ -10,6 +10,7 @@ from netqos.cluster.model.workloads import Workload
 from netqos.cluster.state.view import View
 from netqos.koordinator.load import DirectionLoad, Load
 from netqos.model.levels import PerDirection
+from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
 
 
@@ -44,6 +45,15 @@ def test_the_total_is_the_agents_but_at_most_the_annotations_or_else_the_policys
     view.loads.put("n", NodeLoad(name="n", renewed_s=0, load=load))
     assert view.total_bps(Node(uid="1", name="n", annotated_bps=9000)) == PerDirection(tx=7000, rx=9000)
     assert view.total_bps(Node(uid="1", name="n", annotated_bps=5000)) == PerDirection(tx=5000, rx=5000)
+
+
+def test_a_pools_total_stands_in_but_caps_nothing():
+    text = "node: {pools: [{nodeSelector: {}, bandwidth: {tx: 1G, rx: 2G}}]}"
+    view = View(parse_documents([("netqos.yaml", text)]))
+    load = Load(period_s=60, directions=PerDirection(tx=DirectionLoad(total_bps=10**10), rx=DirectionLoad()))
+    view.loads.put("n", NodeLoad(name="n", renewed_s=0, load=load))
+    assert view.total_bps(Node(uid="1", name="n")) == PerDirection(tx=10**10, rx=2 * 10**9)
+    assert view.total_bps(Node(uid="2", name="m", annotated_bps=10**10)).rx == 10**10
 
 
 def test_the_top_owner_is_in_the_same_namespace_and_a_cycle_ends():

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 import yaml
 
+from netqos.engine.node.baseline import baseline_label
 from netqos.errors import Rejected
-from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.kube.nodes import parse_node
 from netqos.model.inputs import Toggle
 from netqos.model.levels import PerDirection
@@ -45,26 +45,31 @@ def test_only_a_higher_total_beats_a_paravirtual_speed(node, stated_g, total, se
 
 
 @pytest.mark.parametrize(
-    ("provider", "nic", "totals"),
+    ("provider", "example", "nic", "totals"),
     [
-        ("Azure", {"speed_bps": 50 * G, "is_paravirtual": True}, (12 * G, 49 * G)),
-        ("GCP", {"speed_bps": None, "is_paravirtual": True}, (15_600 * M, 30 * G)),
-        ("GCP", {"speed_bps": 16 * G, "may_receive_more": True}, (15_600 * M, 30 * G)),
+        ("Azure", 0, {"speed_bps": 50 * G, "is_paravirtual": True}, (12 * G, 49 * G)),
+        ("GCP", 0, {"speed_bps": None, "is_paravirtual": True}, (15_600 * M, 30 * G)),
+        ("GCP", 0, {"speed_bps": 16 * G, "may_receive_more": True}, (15_600 * M, 30 * G)),
+        ("GCP", 1, {"speed_bps": 50 * G, "may_receive_more": True}, (49 * G, 49 * G)),
     ],
-    ids=["hv_netvsc", "virtio_net", "gve"],
+    ids=["hv_netvsc", "virtio_net", "gve", "fast gve"],
 )
-def test_the_manuals_setting_for_a_provider_does_not_cap_ingress_at_the_egress_limit(provider, nic, totals):
+def test_the_manuals_setting_for_a_provider_does_not_cap_ingress_at_the_egress_limit(
+    provider, example, nic, totals
+):
     page = (ROOT / "docs/tasks/cloud.md").read_text()
-    manifest = yaml.safe_load(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1])
-    setting = yaml.safe_load(re.search(rf"\| {provider} \|.*`(hw: .*?)`", page)[1])
-    manifest["spec"]["networkQOSStrategy"]["nodeBandwidthLimit"] = setting
-    slo, findings = parse_node_slo(manifest, subject="worker-1")
-    node = replace(NODE, uplinks=(replace(UPLINK, **nic),))
-    result = composed(settings=chart(None), slo=slo, node=node)
+    config = yaml.safe_load(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1])["config"]
+    (entry,) = config["node"]["pools"]
+    row = re.search(rf"\| {provider} \|.*", page)[0]
+    entry["bandwidth"] = yaml.safe_load(re.findall(r"`(\{.*?)`", row)[example])
+    pools = parse_documents([("values.yaml", yaml.safe_dump(config))]).pools
+    labels = tuple(entry["nodeSelector"]["matchLabels"].items())
+    node = replace(NODE, uplinks=(replace(UPLINK, **nic),), labels=labels)
+    result = composed(settings=replace(chart(None), pools=pools), node=node)
     directions = result.desired.directions
     assert (directions.tx.total_bps, directions.rx.total_bps) == totals
     assert directions.tx.levels is not None
-    assert [*findings, *result.findings] == []
+    assert result.findings == ()
 
 
 def test_a_shared_total_is_not_capped_at_a_paravirtual_speed():
@@ -110,4 +115,4 @@ def test_other_values_are_rejected(text):
 @pytest.mark.parametrize("prefix", ["karpenter.k8s.aws", "eks.amazonaws.com"])
 def test_the_label_is_read_from_the_node(prefix):
     labels = {f"{prefix}/instance-network-bandwidth": "750"}
-    assert parse_node({"metadata": {"uid": "n", "labels": labels}})[1].baseline == "750"
+    assert baseline_label(parse_node({"metadata": {"uid": "n", "labels": labels}})[1].labels) == "750"

@@ -182,6 +182,8 @@ def test_the_hint_names_a_source_other_than_the_file() -> None:
     place = place_of(TX, settings, slo(total=PerDirection(tx=300 * M, rx=None)))
     assert place.set_to(PROPOSED, or_less=False) == OF_SLO
     assert place.follow() == "node.bandwidth: {tx: auto 200M, rx: 150M}"
+    pooled = replace(place, source="pool").set_to(PROPOSED, or_less=False)
+    assert all(text in pooled for text in ("node.pools", "bandwidth.tx", "158M"))
     annotated = replace(place, source="annotation")
     assert annotated.set_to(PROPOSED, or_less=True) == (
         "set the Node's annotation node.koordinator.sh/network-bandwidth, which is for both directions, to 158M or less"
