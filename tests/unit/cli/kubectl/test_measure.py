@@ -6,6 +6,7 @@ import threading
 from types import SimpleNamespace
 
 import pytest
+import yaml
 
 from netqos.cli.client import Problem
 from netqos.cli.kubectl.access.client import Kubectl
@@ -16,6 +17,7 @@ from netqos.cli.kubectl.commands.measure.run import Readings
 from netqos.cli.kubectl.main import main
 from netqos.cli.kubectl.probe_pods import Program, manifest
 from netqos.model.levels import Direction
+from netqos.settings.loader import parse_documents
 
 M = 10**6
 TX, RX = Direction
@@ -378,12 +380,44 @@ def printed(monkeypatch, capsys):
     ready = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
     monkeypatch.setattr(Kubectl, "agents", lambda _: dict.fromkeys(("node", "a", "b"), ready))
 
-    def run(*flags, **given):
+    def run(*flags, instance_type="", **given):
+        node = {"metadata": {"labels": {"node.kubernetes.io/instance-type": instance_type}}}
+        monkeypatch.setattr(Kubectl, "items", lambda *_, **_query: [node])
         monkeypatch.setattr(command, "measure", lambda *_: readings(**given))
         assert main(["measure", "node", "--peer=a", "--peer=b", "--yes", *flags]) == 0
         return capsys.readouterr().out
 
     return run
+
+
+@pytest.mark.parametrize("instance_type", ["m5.large", "010", "no", "1.10"])
+def test_the_pool_entry_can_be_pasted_and_warns_of_bursts(printed, instance_type):
+    lines = "\n".join(printed(instance_type=instance_type).splitlines()[-2:])
+    entry = {
+        "nodeSelector": {"matchLabels": {"node.kubernetes.io/instance-type": instance_type}},
+        "bandwidth": {"tx": "58.2M", "rx": "58.2M"},
+    }
+    assert (yaml.safe_load(lines), "burst" in lines) == ([entry], True)
+    assert json.loads(printed("-o", "json", instance_type=instance_type))["pool"] == entry
+    assert parse_documents([("netqos.yaml", f"node:\n  pools:\n{lines}")]).pools[0].bandwidth.tx == 58_200_000
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"alone": (30, 30)},
+        {"own": 30, "alone": (30, 30), "load": {"loss_share": 0.25}},
+        {"idle_ms": None},
+        {"node": status("enforce", 60)},
+        {"node": status("observe", 58)},
+        {"instance_type": ""},
+        {"instance_type": "k3s"},
+    ],
+)
+def test_a_pool_entry_needs_a_suggestion_without_doubts_and_an_instance_type(printed, given):
+    given = {"instance_type": "m5.large"} | given
+    assert "nodeSelector" not in printed(**given)
+    assert json.loads(printed("-o", "json", **given))["pool"] is None
 
 
 @pytest.mark.parametrize("own", [60, 30], ids=["idle link", "busy link"])

@@ -78,6 +78,11 @@ def advise(node: str, results: Mapping[Direction, Json], sources: Mapping[Direct
     }
 
 
+def is_beyond_doubt(results: Mapping[Direction, Json]) -> bool:
+    """Check that the link limited both directions, and that no figure is missing or in doubt."""
+    return _limits(results) == {LINK} and not any(_doubts(results))
+
+
 def format_measured(bps: float) -> str:
     """Format a rate with three digits."""
     return short(float(f"{bps:.3g}"))

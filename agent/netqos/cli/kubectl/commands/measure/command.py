@@ -13,7 +13,8 @@ from netqos.cli.commands.base import expect_schema
 from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready, name_of
 from netqos.cli.kubectl.command import Command, node_name
 from netqos.cli.kubectl.commands.measure import schedule
-from netqos.cli.kubectl.commands.measure.advice import advise, format_measured
+from netqos.cli.kubectl.commands.measure.advice import advise, format_measured, is_beyond_doubt
+from netqos.cli.kubectl.commands.measure.pool_entry import pool_entry, read_instance_type, show_entry
 from netqos.cli.kubectl.commands.measure.results import direction_result
 from netqos.cli.kubectl.commands.measure.run import Readings, measure
 from netqos.cli.kubectl.commands.measure.summary import format_size, format_time
@@ -52,12 +53,12 @@ def run(session: Session) -> int:
     _confirm(session, peers, steps[-1].end_s)
     with expect_schema():
         readings = measure(session, {name: agents[name] for name in (node, *peers)}, node, steps)
-        answer = conclude(readings, peers)
+        answer = conclude(readings, peers, read_instance_type(session.kubectl, node))
     session.emit(answer, partial(_show, session=session))
     return 0
 
 
-def conclude(readings: Readings, peers: Sequence[str]) -> Json:
+def conclude(readings: Readings, peers: Sequence[str], instance_type: str = "") -> Json:
     """Return the command's JSON output."""
     results = {direction: direction_result(readings, direction) for direction in Direction}
     status = readings.before
@@ -70,6 +71,7 @@ def conclude(readings: Readings, peers: Sequence[str]) -> Json:
         **advise(readings.node, results, sources),
     }
     answer["notes"][:0] = _not_enforced(readings.after)
+    answer["pool"] = pool_entry(instance_type, answer["suggested_bps"]) if is_beyond_doubt(results) else None
     return answer
 
 
@@ -157,6 +159,8 @@ def show_all(screen: Screen, answer: Json) -> None:
         screen.prose(note)
     if answer["command"]:
         screen.out.write(f"  {answer['command']}\n")  # never wrapped, so that it can be pasted
+    if answer["pool"]:
+        show_entry(screen, answer["pool"])
 
 
 def _large_rows(answer: Json) -> list[list[str]]:
