@@ -80,7 +80,9 @@ def test_a_failed_ledger_write_is_a_429_until_the_hub_counts_as_away(
 
     proxy.answer(status(503))
     wait_until(lambda: calls.refusal(create).startswith("403"))
-    assert "exceeded quota while the hub is unavailable" in refusal(create)
+    message = refusal(create)
+    assert "exceeded quota while the hub is unavailable" in message
+    assert "is forbidden: exceeded quota" in message
     proxy.clear()
     wait_until(lambda: not calls.refusal(create))
 

@@ -13,6 +13,12 @@ CREATE, UPDATE, DELETE, CONNECT = OPERATIONS = ("CREATE", "UPDATE", "DELETE", "C
 
 JUDGED_ANNOTATIONS = (*POD_ANNOTATIONS, *KUBELET_ANNOTATIONS)
 
+EXCEEDED = "the request is forbidden: exceeded quota"
+"""Begins each 403 for quota that waiting can end, because clients wait only on the stock ResourceQuota's words.
+
+Jenkins' kubernetes plugin looks for `is forbidden: exceeded quota`, and Tekton and Argo Workflows for the last two.
+"""
+
 
 class Temporary(str):
     """A refusal for trouble that usually passes within seconds, after which the same request can succeed."""
@@ -21,8 +27,8 @@ class Temporary(str):
 
 
 def unchecked(cause: str) -> str:
-    """Word a refusal for trouble that can last. Tekton and Argo Workflows wait only if a 403 says `exceeded quota`."""
-    return f"netqos cannot rule out an exceeded quota while {cause}"
+    """Word a refusal for trouble that can last."""
+    return f"{EXCEEDED} (assumed): netqos cannot rule out an exceeded quota while {cause}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

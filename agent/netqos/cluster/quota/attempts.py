@@ -24,7 +24,7 @@ from netqos.cluster.ledgers.ledger import (
 from netqos.cluster.model.documents import mapping, text
 from netqos.cluster.model.records import owner_of
 from netqos.cluster.model.resources import PODS
-from netqos.cluster.model.review import Review
+from netqos.cluster.model.review import EXCEEDED, Review
 from netqos.cluster.model.workloads import BUILT_IN_KINDS
 from netqos.cluster.quota.charges import ALL
 from netqos.cluster.quota.owner_tree import OwnerTree
@@ -142,7 +142,7 @@ class Attempt:
         if not is_fresh or not self._unseen(ledger, is_overdue):
             return None
         return (
-            f"exceeded quota: bandwidth is still reserved for an earlier {text(self.review.new, 'kind')} with this "
+            f"{EXCEEDED}: bandwidth is still reserved for an earlier {text(self.review.new, 'kind')} with this "
             "owner or generateName, which was admitted but has not appeared; remove the cause of that failure, such "
             f"as a full ResourceQuota, and try again after up to {RESERVATION_S} s"
         )

@@ -14,7 +14,7 @@ from netqos.cluster.ledgers.writer import PATIENCE_S, Growth, LedgerRef
 from netqos.cluster.model.kinds import parse_project
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import PODS, PROJECTS, QUOTAS
-from netqos.cluster.model.review import Review, Temporary
+from netqos.cluster.model.review import EXCEEDED, Review, Temporary
 from netqos.cluster.quota.attempts import OUTDATED, Attempt, reservation_key
 from netqos.cluster.quota.changes import Change, gains_charge, measure, measure_defaults
 from netqos.cluster.quota.charges import Charge, share
@@ -142,8 +142,7 @@ class QuotaGate:
         )
         if refusal is None or NO_ROOM not in refusal:
             return refusal
-        # Argo Workflows and Tekton wait and retry only if they find the stock ResourceQuota's words.
-        prefix = "exceeded quota: " if refusal.startswith(QUOTAS.kind) else ""
+        prefix = f"{EXCEEDED}: " if refusal.startswith(QUOTAS.kind) else ""
         note = f" ({change.note})" if change.note else ""
         return f"{prefix}{refusal}{note}; claim less bandwidth, or ask an administrator for more"
 

@@ -6,10 +6,10 @@ import json
 
 import pytest
 
-from netqos.cluster.model.resources import HPAS, PROJECTS, REPLICA_SETS
+from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, REPLICA_SETS
 from netqos.cluster.state.options import load_settings
 from testbed.cluster.quotas import refusal
-from tests.cluster.quota.sequences import limited, owned_by, workload
+from tests.cluster.quota.sequences import generated, limited, owned_by, workload
 from tests.unit.cluster.quota.simulation import MANAGER, merged
 from tests.unit.cluster.quota.steps import create, delete_pods, limits, path, set_quota
 from tests.unit.cluster.quota.stock_controllers import settle, step
@@ -138,7 +138,14 @@ def test_a_declared_kind_is_charged_its_surge_at_submission(simulate, tmp_path, 
 
 
 def test_a_refusal_has_the_words_on_which_workflow_engines_wait(simulate):
-    assert "exceeded quota" in refusal(create, simulate(100), "Pod", "step", 1, 200)
+    cluster = simulate(100)
+    assert "is forbidden: exceeded quota: NetworkQuota" in refusal(create, cluster, "Pod", "step", 1, 200)
+
+    cluster.fails_later = lambda _pod: True
+    creation = (cluster.create, PODS.path(namespace="shop"), generated(workload("Pod", "step", 1, 10)))
+    refusal(*creation)
+    cluster.now_s += 3
+    assert "is forbidden: exceeded quota: bandwidth is still reserved" in refusal(*creation)
 
 
 def test_no_replicas_cost_nothing_even_with_an_autoscaler(simulate):
