@@ -76,7 +76,7 @@ async def test_a_refused_pod_is_freed_without_the_other_kinds(plane, proxy, tmp_
     quiet = Store()
     quiet.request_catch_up = lambda: pytest.fail("a pod cannot appear among the Deployments")
     async with leading(plane, proxy, tmp_path, {DEPLOYMENTS: quiet}) as (_, resync):
-        ledger = expiring("refused", is_pod=True)
+        ledger = expiring("refused", resource=PODS.full_name)
         while ledger.reserved:
             resync.recount(ledger, Counter())
             await asyncio.sleep(0.1)

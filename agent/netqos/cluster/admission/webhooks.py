@@ -270,7 +270,7 @@ def _adds_pods(review: Review, kind: WorkloadKind | None, scope: Scope) -> bool:
 
 
 def _unknown_kind(review: Review) -> Verdict:
-    resource = format_value(f"{review.plural}.{review.group}".rstrip("."))
+    resource = format_value(review.resource)
     hint = (
         "declare it under controller.customKinds in the configuration, or remove it from the webhook's rules"
     )

@@ -22,6 +22,7 @@ from netqos.cluster.model.documents import (
     sequence,
     text,
 )
+from netqos.cluster.model.resources import PODS
 from netqos.cluster.model.review import Temporary
 from netqos.model.quantities import format_bandwidth
 
@@ -80,8 +81,8 @@ class Reservation:
     """The UID of the top owner whose existing charge the write uses."""
     is_declared: bool = False
     """Whether the object is of a declared kind, whose watch can fail while all others work."""
-    is_pod: bool = False
-    """Whether the object is known to be a pod, so that the other kinds need not catch up."""
+    resource: str = ""
+    """The full name of the object's resource, so that the other kinds need not catch up; empty if unknown."""
 
     def replacing(self, other: Reservation) -> Reservation:
         """Return one reservation for two writes of which at most one succeeds."""
@@ -308,7 +309,7 @@ def _parse_reservation(document: Json) -> Reservation:
         since_s=parse_time(document.get("since")) or 0.0,
         shared_with=text(document, "sharedWith"),
         is_declared=document.get("declared") is True,
-        is_pod=document.get("pod") is True,
+        resource=PODS.full_name if document.get("pod") is True else text(document, "resource"),
     )
 
 
@@ -326,6 +327,7 @@ def _format(reservation: Reservation) -> Json:
         "since": reservation.since_s and format_micro_time(reservation.since_s),
         "sharedWith": reservation.shared_with,
         "declared": reservation.is_declared,
-        "pod": reservation.is_pod,
+        # A leader of 0.7.0 reads only `pod`.
+        **({"pod": True} if reservation.resource == PODS.full_name else {"resource": reservation.resource}),
     }
     return {key: value for key, value in document.items() if value}

@@ -76,7 +76,8 @@ class Growth:
     base: Amounts = field(default_factory=Counter)
     reserve: Callable[[Ledger, str, Reservation, Limits], str | None] = Ledger.reserve
     """Puts the reservation into the ledger, or returns a refusal."""
-    is_pod: bool = False
+    resource: str = ""
+    """The full name of the object's resource, in a ledger that counts several."""
     is_declared: bool = False
     """Whether the object is of a declared kind."""
     is_check_only: bool = False
@@ -172,7 +173,7 @@ class Ledgers:
             review=mark,
             sender=sender,
             is_declared=growth.is_declared,
-            is_pod=growth.is_pod,
+            resource=growth.resource,
         )
 
         def reserve(ledger: Ledger) -> str | None:

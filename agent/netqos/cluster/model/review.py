@@ -54,6 +54,11 @@ class Review:
         return (self.group, self.plural) == (resource.group, resource.plural)
 
     @property
+    def resource(self) -> str:
+        """The `Resource.full_name` of the request's resource. A Scale has its parent's."""
+        return f"{self.plural}.{self.group}".rstrip(".")
+
+    @property
     def name(self) -> str:
         """The object's name, or its prefix while the name is not generated yet."""
         metadata = mapping(self.new or self.old, "metadata")

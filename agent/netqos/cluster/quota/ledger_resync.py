@@ -30,7 +30,7 @@ from netqos.cluster.ledgers.ledger import (
 from netqos.cluster.ledgers.writer import PATIENCE_S, LedgerError, LedgerRef
 from netqos.cluster.model.documents import Json, mapping
 from netqos.cluster.model.kinds import Custom
-from netqos.cluster.model.resources import PODS, Resource
+from netqos.cluster.model.resources import Resource
 from netqos.cluster.quota.names import REUSED, describe_reuse
 from netqos.cluster.state.context import Context
 
@@ -147,8 +147,8 @@ class LedgerResync:
 
     def _stores_of(self, reservation: Reservation) -> list[Store[Any]]:
         """Return the stores in which a reservation's object could appear. A quiet kind may need a list to catch up."""
-        if reservation.is_pod:
-            return [self._stores[PODS.full_name]]
+        if reservation.resource in self._stores:
+            return [self._stores[reservation.resource]]
         return list(self._stores.values()) if reservation.is_declared else self._built_in
 
     def _is_behind(self, observed: Json) -> bool:

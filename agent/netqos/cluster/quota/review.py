@@ -13,7 +13,7 @@ from netqos.cluster.ledgers.ledger import NO_ROOM
 from netqos.cluster.ledgers.writer import PATIENCE_S, Growth, LedgerRef
 from netqos.cluster.model.kinds import parse_project
 from netqos.cluster.model.records import Pod
-from netqos.cluster.model.resources import PODS, PROJECTS, QUOTAS
+from netqos.cluster.model.resources import PROJECTS, QUOTAS
 from netqos.cluster.model.review import EXCEEDED, Review, Temporary
 from netqos.cluster.quota.attempts import OUTDATED, Attempt, reservation_key
 from netqos.cluster.quota.changes import Change, gains_charge, measure, measure_defaults
@@ -174,7 +174,7 @@ class QuotaGate:
                 take_name=functools.partial(take_name, self._context),
                 reserve=shared if change.shared_with else attempt.reserve,
                 is_declared=any(attempt.review.is_for(kind) for kind in kinds if kind.is_declared),
-                is_pod=attempt.review.is_for(PODS),
+                resource=attempt.review.resource,
                 # A write to the status of the object under review would make that very update conflict, forever.
                 is_check_only=attempt.review.is_for(ref.resource),
             )
