@@ -18,6 +18,7 @@ from netqos.cluster.model.review import EXCEEDED, Review, Temporary
 from netqos.cluster.quota.attempts import OUTDATED, Attempt, reservation_key
 from netqos.cluster.quota.changes import Change, gains_charge, measure, measure_defaults
 from netqos.cluster.quota.charges import Charge, share
+from netqos.cluster.quota.freed_room import FreedRoom, Shortage, watched_statuses
 from netqos.cluster.quota.lifetime import check_start
 from netqos.cluster.quota.names import take_name
 from netqos.cluster.quota.pending import PendingPods
@@ -38,6 +39,15 @@ _SHARE_S = 3.0
 
 _SHARE_POLL_S = 0.05
 
+_RECOUNT_S = 2.5
+"""How long a write may wait for freed room. That spans two recounts, because a rival can take the first one's room."""
+
+_MAX_RETRIES = 3
+"""How often a write is judged anew for freed room."""
+
+_Outcome = str | Shortage | None
+"""A refusal, or None for an admitted write."""
+
 
 class QuotaGate:
     """Judges admission requests."""
@@ -49,23 +59,32 @@ class QuotaGate:
         self._context = context
         self._in_domains = in_domains
         self._pending = PendingPods(context.view)
+        self._freed_room = FreedRoom(context.options.cluster_name)
 
     async def review(self, review: Review, warn: Callable[[str], None]) -> str | None:
         """Return the refusal of a request, or None after reserving its growth. `warn` receives any warning."""
         deadline_s = time.monotonic() + PATIENCE_S
+        wait_end_s = time.monotonic() + _RECOUNT_S
         quotas = self._quotas(review)
         if quotas is not None and quotas.unusable:
             await asyncio.sleep(_QUOTA_LAG_S)
             quotas = self._quotas(review)
         attempt = Attempt(context=self._context, review=review, quotas=quotas)
         try:
-            return await self._judge(attempt, deadline_s, warn)
+            outcome = await self._judge(attempt, deadline_s, warn)
+            for _ in range(_MAX_RETRIES):
+                if not isinstance(outcome, Shortage) or not await self._freed_room.wait(outcome, wait_end_s):
+                    break
+                # Start over, because the tenant may have raised its defaults or an HPA during the wait.
+                attempt = replace(attempt, quotas=self._quotas(review) or quotas)
+                outcome = await self._judge(attempt, deadline_s, warn)
         except Refusal as refusal:
             return str(refusal)
         except ApiError as problem:
             return Temporary(f"the charge could not be computed ({problem}); try again")
+        return outcome.message if isinstance(outcome, Shortage) else outcome
 
-    async def _judge(self, attempt: Attempt, deadline_s: float, warn: Callable[[str], None]) -> str | None:
+    async def _judge(self, attempt: Attempt, deadline_s: float, warn: Callable[[str], None]) -> _Outcome:
         context, review, quotas = self._context, attempt.review, attempt.quotas
         if quotas is None or not (quotas.bound or quotas.unusable):
             return await self._reserve(attempt, Change(), deadline_s)
@@ -96,7 +115,7 @@ class QuotaGate:
 
     async def _judge_for_controller(
         self, attempt: Attempt, write: Write, remeasure: Callable[[], Change], deadline_s: float
-    ) -> str | None:
+    ) -> _Outcome:
         """Pass a write within its owner's charge without reading any quota, and reserve any other."""
         is_free = await wait_until(lambda: not remeasure().growth, _VIEW_LAG_S)
         change = Change() if is_free else remeasure()
@@ -110,7 +129,7 @@ class QuotaGate:
 
     async def _judge_for_tenant(
         self, attempt: Attempt, remeasure: Callable[[], Change], deadline_s: float
-    ) -> str | None:
+    ) -> _Outcome:
         """Reserve a write, and measure it again if the view was behind."""
         end_s = min(time.monotonic() + _SHARE_S, deadline_s - _SHARE_S)
         while True:
@@ -119,7 +138,7 @@ class QuotaGate:
             refusal = await self._reserve(attempt, change, deadline_s, is_outdated)
             if refusal == OUTDATED:
                 await asyncio.sleep(_SHARE_POLL_S)
-            elif refusal is None or NO_ROOM not in refusal or not await wait_until(is_outdated, _VIEW_LAG_S):
+            elif not isinstance(refusal, Shortage) or not await _was_view_behind(refusal, is_outdated):
                 return refusal
             if time.monotonic() >= end_s:
                 return await self._reserve(attempt, remeasure().unshared(), deadline_s)
@@ -130,13 +149,14 @@ class QuotaGate:
         change: Change,
         deadline_s: float,
         is_outdated: Callable[[], bool] = lambda: False,
-    ) -> str | None:
+    ) -> _Outcome:
         review, quotas = attempt.review, attempt.quotas
         if quotas is not None and (unusable := quotas.check_usable(change.growth)):
             return unusable
         growths = self._in_quotas(attempt, change, is_outdated)
         in_domains = self._in_domains(review) if self._in_domains else ()
         growths += [replace(growth, reserve=attempt.reserve_in_domain) for growth in in_domains]
+        statuses = watched_statuses(growths)
         refusal = (
             await self._context.ledgers.reserve(growths, review, deadline_s=deadline_s) if growths else None
         )
@@ -144,7 +164,8 @@ class QuotaGate:
             return refusal
         prefix = f"{EXCEEDED}: " if refusal.startswith(QUOTAS.kind) else ""
         note = f" ({change.note})" if change.note else ""
-        return f"{prefix}{refusal}{note}; claim less bandwidth, or ask an administrator for more"
+        message = f"{prefix}{refusal}{note}; claim less bandwidth, or ask an administrator for more"
+        return Shortage(message=message, growths=growths, statuses=statuses)
 
     def _quotas(self, review: Review) -> ProjectQuotas | None:
         if review.is_for(PROJECTS):
@@ -180,6 +201,13 @@ class QuotaGate:
             )
             for ref, quotas in by_ledger.items()
         ]
+
+
+async def _was_view_behind(shortage: Shortage, is_outdated: Callable[[], bool]) -> bool:
+    """Wait for the view to change a refused write's growth. Return False as soon as there is room anyway."""
+    return (
+        await wait_until(lambda: shortage.is_over() or is_outdated(), _VIEW_LAG_S) and not shortage.is_over()
+    )
 
 
 def _differs(remeasure: Callable[[], Change], growth: Charge) -> bool:

@@ -83,21 +83,25 @@ class Simulation:
     """Projects `shop` and `other`, each with a namespace of its name, under the shared quota `uplink`."""
 
     def __init__(self, monkeypatch, hard, *, settings=None, replicas=1, has_virtual_time=False, **quota):
-        """With `has_virtual_time`, the monotonic clock and the event loop follow `now_s` too."""
+        """With `has_virtual_time`, the monotonic clock and the event loop follow `now_s`, and reviews may wait."""
         self.now_s = 1.8e9
         monkeypatch.setattr(time, "time", lambda: self.now_s)
-        monkeypatch.setattr(quota_review, "_VIEW_LAG_S", 0)
         self.objects, self.fails_later, self.refusals = {}, lambda _document: False, []
+        self.warnings = []
+        """Those of the last review."""
         self._numbers, self._held, self._stack = itertools.count(1), None, ExitStack()
         runner = asyncio.Runner()
         if has_virtual_time:
             monkeypatch.setattr(time, "monotonic", lambda: self.now_s - 1.8e9)
             runner = asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(_VirtualSelector(self)))
+        else:
+            monkeypatch.setattr(quota_review, "_VIEW_LAG_S", 0)
+            monkeypatch.setattr(quota_review, "_RECOUNT_S", 0)
         self.run = self._stack.enter_context(runner).run
         self.replicas = [Replica(self, settings or Settings()) for _ in range(replicas)]
         self.context = self.replicas[0].context
         self.resources = {resource.plural: resource for resource in (*self.replicas[0].informers, EVENTS)}
-        self._resync = QuotaResync(self.context, self._stack)
+        self.leader = QuotaResync(self.context, self._stack)
         self.put(
             QUOTAS.path(),
             {"metadata": {"name": "uplink"}, "spec": {"scope": "Shared", "hard": hard, **quota}},
@@ -190,7 +194,7 @@ class Simulation:
             replica.deliver(*event)
 
     def resync(self):
-        return self.run(self._resync.run_once())
+        return self.run(self.leader.run_once())
 
     def ledger(self, path=QUOTAS.path("uplink")):  # noqa: B008 a string
         return Ledger(self.objects[path].get("status", {}))
@@ -230,6 +234,7 @@ class Simulation:
         }
         body = {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request}
         verdict = await replica.webhooks.validate(parse_review(json.dumps(body).encode()))
+        self.warnings = list(verdict.warnings)
         if verdict.refusals:
             self.refusals += verdict.refusals
             raise _error(verdict.code, "\n".join(verdict.refusals))
