@@ -10,8 +10,9 @@ from netqos.cluster.model.keys import GROUP_ANNOTATION, PROTECTED_TAINT
 from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import deployment, deployments_path, pod
 from testbed.cluster.plane import QUOTAS
-from testbed.cluster.quotas import becomes
+from testbed.cluster.quotas import becomes, tenant
 from testbed.conda.programs import program
+from tests.cluster.quota.sequences import generated
 
 pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(300)]
 
@@ -70,3 +71,17 @@ def test_the_list_and_the_warnings_name_the_workloads(plane, objects, monkeypatc
     lines = warnings("networkproject", project, {"grants": withdrawn}).splitlines()
     assert [line.split()[1] for line in lines] == [f"spec.grants.{field}:" for field in withdrawn]
     assert all(line.endswith(f"{bare} (1 pod)") for line in lines)
+
+
+def test_a_raised_default_names_the_operator_whose_pods_cannot_restart(plane, objects):
+    team = tenant(objects, {"egress": "300M"}, defaults={"egress": "100M"})
+    for number in range(3):
+        body = generated(pod("db"), "db")
+        body["metadata"] |= {"name": f"db-{number}", "generateName": None}
+        objects.api.create(team.pods, body)
+    patch = ("--type=merge", "--dry-run=server", '--patch={"spec": {"defaults": {"egress": "150M"}}}')
+    becomes(
+        lambda: plane.kubectl("patch", "networkproject", team.project, *patch).stderr,
+        f"Warning: NetworkQuota {team.quota} allows 300M of egress, but would need 450M to restart 3 pods; "
+        f"running pods stay, but their replacements are refused: Run {team.namespace}/db (3 pods)\n",
+    )

@@ -21,13 +21,15 @@ from netqos.cluster.model.kinds import (
     parse_project,
     parse_quota,
 )
+from netqos.cluster.model.owners import operator_of
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import DOMAINS, PROJECTS, QUOTAS, Ref
 from netqos.cluster.model.review import UPDATE, Review
 from netqos.cluster.placement.room import capacity_of, counted_bps
 from netqos.cluster.quota.charges import group_of
 from netqos.cluster.quota.payers import Payer, payers_of
-from netqos.cluster.quota.project_quotas import missing_limits
+from netqos.cluster.quota.project_quotas import missing_limits, quotas_of
+from netqos.cluster.quota.restarts import overruns
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction, Level
@@ -52,6 +54,8 @@ def reduction_warnings(review: Review, context: Context) -> Iterator[str]:
         old = parse_project(review.old).spec if is_update else None
         for cause, is_stopped in (*_lacking_grants(old, new), *_new_demands(old, new, context.view)):
             yield from _stop_warning(review.name, cause, is_stopped, context)
+        if old != new:
+            yield from _restart_warnings(review, context)
 
 
 def _lowered(old: Mapping[str, int], new: Mapping[str, int]) -> dict[str, int]:
@@ -91,6 +95,25 @@ def _quota_warnings(old: Quota, new: Quota, context: Context) -> Iterator[str]:
                     f"spec.hard.{key}: {format_bandwidth(most)} is below the {format_bandwidth(used[key])} {user}; "
                     f"running pods stay, but nothing may grow{largest}"
                 )
+                yield from _not_replaced(
+                    f"spec.hard.{key}: {format_bandwidth(most)} leaves no room to restart",
+                    Counter(
+                        payer.operator for payer in payers[project] if payer.operator and payer.amounts[key]
+                    ),
+                )
+
+
+def _restart_warnings(review: Review, context: Context) -> Iterator[str]:
+    old = quotas_of(context, parse_project(review.old)) if review.old else None
+    new = quotas_of(context, parse_project(review.new))
+    if new is None or not new.bound:
+        return
+    for overrun in overruns(context, _namespaces(review.name, context), old=old, new=new):
+        cause = (
+            f"NetworkQuota {overrun.quota} allows {format_bandwidth(overrun.allowed_bps)} of {overrun.key}, "
+            f"but would need {format_bandwidth(overrun.needed_bps)} to restart"
+        )
+        yield from _not_replaced(cause, overrun.pods)
 
 
 def _domain_warnings(old: Domain, new: Domain, view: View) -> Iterator[str]:
@@ -120,16 +143,28 @@ def _domain_warnings(old: Domain, new: Domain, view: View) -> Iterator[str]:
 
 
 def _stop_warning(project: str, cause: str, is_stopped: _PodTest, context: Context) -> Iterator[str]:
-    """Name the workloads of a project, which may not exist yet, whose pods would not be replaced."""
+    """Name the workloads of a project whose pods would not be replaced."""
     view = context.view
     users = Counter(
         _top_ref(view, pod)
-        for namespace in view.namespaces.values()
-        if project == (DEFAULT_PROJECT if namespace.project is None else namespace.project)
-        and namespace.name not in context.options.exempt_namespaces
-        for pod in view.pods_by_namespace.get(namespace.name)
+        for namespace in _namespaces(project, context)
+        for pod in view.pods_by_namespace.get(namespace)
         if not pod.is_terminating and not pod.is_static and is_stopped(pod)
     )
+    return _not_replaced(cause, users)
+
+
+def _namespaces(project: str, context: Context) -> list[str]:
+    """Return the namespaces of a project, which may not exist yet."""
+    return [
+        namespace.name
+        for namespace in context.view.namespaces.values()
+        if project == (DEFAULT_PROJECT if namespace.project is None else namespace.project)
+        and namespace.name not in context.options.exempt_namespaces
+    ]
+
+
+def _not_replaced(cause: str, users: Counter[Ref]) -> Iterator[str]:
     if users:
         yield (
             f"{cause} {_pods(users.total())}; "
@@ -202,7 +237,8 @@ def _lacks_limit(project: ProjectSpec, quota: str, keys: Collection[str], pod: P
 
 
 def _top_ref(view: View, pod: Pod) -> Ref:
-    return (view.top_owner(pod) or pod).ref
+    top = view.top_owner(pod) or pod
+    return operator_of(top) or top.ref
 
 
 def _pods(number: int) -> str:

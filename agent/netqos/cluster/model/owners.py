@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from netqos.cluster.model.keys import TEMPLATE_HASH_LABEL
 from netqos.cluster.model.records import Pod
-from netqos.cluster.model.resources import CRON_JOBS, DEPLOYMENTS, JOBS, REPLICA_SETS, STATEFUL_SETS
+from netqos.cluster.model.resources import CRON_JOBS, DEPLOYMENTS, JOBS, REPLICA_SETS, STATEFUL_SETS, Ref
 from netqos.cluster.model.workloads import Workload
 
 Record = Pod | Workload
@@ -15,6 +15,8 @@ _CHILD_KINDS = {DEPLOYMENTS: REPLICA_SETS, CRON_JOBS: JOBS}
 """The built-in kinds that create workloads."""
 
 _MAX_DEPTH = 5
+_MAX_NAME_LENGTH = 253
+"""The API server does not bound the texts in an owner reference."""
 
 
 def may_own(parent: Workload, child: Record) -> bool:
@@ -43,6 +45,14 @@ def will_adopt(parent: Workload, orphan: Record) -> bool:
     if parent.resource == STATEFUL_SETS:
         return isinstance(orphan, Pod) and ordinal_of(orphan, parent) >= 0
     return may_own(parent, orphan)
+
+
+def operator_of(top: Record) -> Ref | None:
+    """Return the owner of a live pod that is charged by itself, because that owner is no known workload."""
+    if not isinstance(top, Pod) or top.owner is None or top.is_static or top.is_terminating:
+        return None
+    kind, name = (value[:_MAX_NAME_LENGTH] for value in (top.owner.kind, top.owner.name))
+    return Ref(api_version=top.owner.api_version, kind=kind, namespace=top.namespace, name=name)
 
 
 def ordinal_of(pod: Pod, stateful_set: Workload) -> int:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from netqos.cluster.ledgers.ledger import Amounts
+from netqos.cluster.model.owners import operator_of
 from netqos.cluster.model.resources import Ref
 from netqos.cluster.quota.charges import ALL, share
 from netqos.cluster.quota.owner_tree import OwnerTree
@@ -20,6 +21,8 @@ class Payer:
     ref: Ref
     project: str
     amounts: Amounts
+    operator: Ref | None
+    """The owner of an undeclared kind that would replace this pod."""
 
 
 def payers_of(view: View, quota: str, exempt: Collection[str]) -> Iterator[Payer]:
@@ -34,4 +37,4 @@ def payers_of(view: View, quota: str, exempt: Collection[str]) -> Iterator[Payer
         tree = OwnerTree(view, namespace.name, project.spec.defaults, time.time())
         for top in tree.tops():
             if amounts := share(tree.charge(top), ALL if quota in grants.quotas else quota):
-                yield Payer(ref=top.ref, project=project.name, amounts=amounts)
+                yield Payer(ref=top.ref, project=project.name, amounts=amounts, operator=operator_of(top))
