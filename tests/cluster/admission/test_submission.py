@@ -138,3 +138,11 @@ def test_warn_mode_and_a_declared_kind(own_controllers, objects, join, tmp_path)
     created = objects.api.get(pods_path(namespace, "web"))
     assert created["metadata"]["annotations"][EGRESS] == "500M"
     assert "affinity" not in created["spec"]
+
+
+def test_a_refused_template_names_its_empty_pod_level_resources(controllers, plane, join):
+    container = {"name": "main", "image": "none", "resources": {"requests": {"cpu": "1"}}}
+    body = json.dumps(deployment("web", 1, resources={}, containers=[container]))
+    answer = plane.kubectl("create", "-n", join(levels=["l1"]), "-f", "-", stdin=body, check=False).stderr
+    assert "does not grant" in answer
+    assert "spec.template.spec.resources is empty" in answer

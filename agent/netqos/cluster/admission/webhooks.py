@@ -38,6 +38,7 @@ from netqos.cluster.admission.review import (
     malformed,
 )
 from netqos.cluster.admission.size import refuse_oversized
+from netqos.cluster.admission.uncertain_levels import level_warnings
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import Json, count, mapping, text
 from netqos.cluster.model.keys import PROTECTED_TAINT
@@ -150,6 +151,7 @@ class Webhooks:
             if not is_trusted and _adds_pods(review, kind, scope):
                 verdict = replace(verdict, refusals=(project.problem,))
         mistakes = find_mistakes(review, kind, scope.settings, time.time())
+        mistakes += level_warnings(review, kind, scope, self._context.view)
         return replace(verdict, warnings=(*verdict.warnings, *mistakes))
 
     async def _reserve(
