@@ -177,6 +177,16 @@ def test_every_command_shows_why_an_agent_does_not_run(netqos, kube, command, ex
     ), text
 
 
+@pytest.mark.parametrize(
+    ("command", "phase"), [("explain job", "Succeeded"), ("limit job --egress=1M", "Failed")]
+)
+def test_a_pod_that_has_ended_is_called_so(netqos, kube, command, phase):
+    kube.create_pod("job")
+    kube.report_pod("job", phase=phase)
+    code, _, err = netqos(*command.split(), "-n", kube.namespace)
+    assert (code, f"{kube.namespace}/job has ended ({phase})" in err) == (4, True), err
+
+
 def test_status_names_a_common_crash_once_and_also_behind_a_current_lease(netqos, kube):
     for node in "abc":
         create_agent(kube, CRASH_LOOP, name=f"agent-{node}", node=node)

@@ -9,7 +9,7 @@ from functools import lru_cache
 
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding, error, info, warning
-from netqos.model.ids import canonical_address
+from netqos.model.ids import WORKLOAD_PREFIX, canonical_address
 
 
 def subject_of(pod: DesiredPod) -> str:
@@ -54,9 +54,17 @@ class Claims:
 
 def pending(pod: DesiredPod) -> Finding:
     """Report a workload that nothing identifies yet."""
-    missing = "cgroup v2" if pod.host_network else "IP address"
-    message = f"pod has no {missing} yet; its traffic is not classified"
-    return info("pending", subject_of(pod), message)
+    hint = f"check its `match` in the configuration file; `netqosctl explain {pod.name}` shows the details"
+    if not pod.uid.startswith(WORKLOAD_PREFIX):
+        cause = f"pod has no {'cgroup v2' if pod.host_network else 'IP address'} yet"
+        hint = ""
+    elif not pod.host_network:
+        cause = "the workload has no usable address"
+    elif pod.cgroup is None:
+        cause = "the workload's systemd unit is not running, or its name is misspelt"
+    else:
+        cause = f"the workload's cgroup {pod.cgroup} does not exist in cgroup v2"
+    return info("pending", subject_of(pod), f"{cause}; its traffic is not classified", hint=hint)
 
 
 def cgroup_depth(path: str) -> int:

@@ -122,7 +122,7 @@ def pod_by_name(view: AgentView, name: str) -> PodView:
 
 def _no_such_pod(name: str, *, similar: list[str] | None = None) -> HttpError:
     """Build the 404 error, suggesting up to three `similar` names."""
-    hint = "netqosctl pods lists the pods of this node"
+    hint = "netqosctl pods lists the pods of this node, without those that have ended"
     if name == DOWNLOADS_UID:
         hint = "node.hostIngress sets the downloads' level; to limit one service, name its unit in a workload"
     elif similar:

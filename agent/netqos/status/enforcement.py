@@ -18,6 +18,7 @@ from netqos.model.evidence import TrafficVerdict
 from netqos.model.finding_codes import Scope, effect_of
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID
+from netqos.model.ids import WORKLOAD_PREFIX
 from netqos.model.levels import Direction, Level
 from netqos.model.mode import Mode
 from netqos.status.evidence import evidence_of
@@ -256,6 +257,8 @@ class Enforcement:
         if self.view.composition is not None and not self.view.composition.desired.uplinks:
             return Verdict(obstacle="no uplink is known")
         if not pod.addresses and pod.cgroup is None:
+            if pod.uid.startswith(WORKLOAD_PREFIX):
+                return Verdict(obstacle="the workload's `match` names no running unit or usable address")
             return Verdict(obstacle="the pod has no IP address or cgroup yet")
         # A packet loses its cgroup when it leaves the pod's network namespace.
         if not pod.addresses and not pod.host_network:

@@ -26,7 +26,7 @@ REASON = "because it has no CPU or memory requests"
 REMEDIES = ("add requests", f"{LABEL}=LS", "defaultLevel: l1")
 
 
-def node_with(web, *, namespaces="[]", job_label="BE", overrides=()):
+def node_with(web, *, namespaces="[]", job_label="BE", overrides=(), web_bps=490 * M):
     """Return a node on which `web` and a job wait for their levels in both directions."""
     text = f"node: {{bandwidth: {{tx: 1G, rx: 1G}}}}\npolicy: {{enable: true, namespaces: {namespaces}}}\n"
     pods = [
@@ -35,7 +35,9 @@ def node_with(web, *, namespaces="[]", job_label="BE", overrides=()):
     ]
     composition = composed(pods, settings=parse_documents([("netqos.yaml", text)]), overrides=overrides)
     uses = {
-        view.uid: Use(view.level, 490 * M, cause=Cause.LEVEL, held=1.0, is_bulk=True)
+        view.uid: Use(
+            view.level, web_bps if view.uid == web.uid else 490 * M, cause=Cause.LEVEL, held=1.0, is_bulk=True
+        )
         for view in composition.pods
     }
     interval = Interval(end_s=1, uses=PerDirection(tx=uses, rx=uses))
@@ -138,8 +140,14 @@ def test_a_pod_without_requests_learns_why_it_is_in_l2_and_how_to_leave(explain,
 def test_a_pod_that_was_put_in_l2_gets_no_such_advice(explain, labels, namespaces):
     out = one_line(explain(node_with(pod("shop/web", labels=labels, qos=NO_REQUESTS), namespaces=namespaces)))
     assert "held back by its level L2" in out
-    assert "limit the others" in out
+    assert "its equal share of L2" in out
     assert [text for text in (REASON, *REMEDIES) if text in out] == []
+
+
+@pytest.mark.parametrize(("web_bps", "has_share"), [(490 * M, True), (400 * M, True), (150 * M, False)])
+def test_only_a_job_below_its_equal_share_is_told_to_limit_the_others(explain, web_bps, has_share):
+    out = one_line(explain(node_with(pod("shop/web", labels={LABEL: "BE"}), web_bps=web_bps)))
+    assert ("equal share" in out, "limit the others" in out) == (has_share, not has_share)
 
 
 @pytest.mark.parametrize(("labels", "level"), [({}, Level.L1), ({LABEL: "BE"}, Level.L2)])

@@ -173,6 +173,11 @@ def test_a_cgroup_identifies_only_a_pod_on_the_host_network():
     assert enforcement.limit(replace(pod, host_network=True), TX) == BY_TC
 
 
+def test_a_workload_whose_unit_is_not_found_is_not_called_a_pod() -> None:
+    workload = replace(HOSTILE, uid="workload:backup", namespace="", host_network=True)
+    assert "no running unit" in Enforcement(with_tc()).level(workload, TX).obstacle
+
+
 def test_a_pod_without_address_or_cgroup_is_not_enforced() -> None:
     obstacle = Verdict(obstacle="the pod has no IP address or cgroup yet")
     enforcement = Enforcement(with_tc())

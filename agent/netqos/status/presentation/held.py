@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, assert_never
 
 from netqos.engine.pods.level import KUBERNETES_CLASS
 from netqos.engine.usage.crowding import CROWDED, busiest
 from netqos.engine.usage.full_time import HOST
-from netqos.engine.usage.record import REACHED, Cause
+from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
+from netqos.engine.usage.record import REACHED, Cause, Use
 from netqos.model.composed import PodView
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.host_ingress import DOWNLOADS_UID
+from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth, rounded
 from netqos.status.presentation import full_link
@@ -147,6 +149,10 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
         step = f"raise the level's ceiling of {_rate(ceiling_bps)} (policy.levels)"
     elif users and _is_in_l2_without_requests(pod):
         return f", while {named}"  # `_causes` adds the remedy, once for both directions
+    elif any(user.level is pod.level for user in users) and _has_equal_share(pod, uses):
+        step = f"it gets its equal share of {pod.level.name}, as intended"
+        if any(user.level is not pod.level for user in users):
+            step += "; if the level needs more, change the guarantees (policy.levels)"
     elif any(user.level is not pod.level for user in users):
         step = "if it needs more, change the guarantees (policy.levels), or limit the others"
     elif headroom_bps and not users:
@@ -154,6 +160,14 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
     else:
         step = "limit the others" if users else "the link is full, so raise the total if it can carry more"
     return f", while {named}: {step}" if users else f": {step}"
+
+
+def _has_equal_share(pod: PodView, uses: Mapping[PodUid, Use]) -> bool:
+    """Check that a pod gets about as much as a busy one of its level, in which it is not alone."""
+    rates_bps = {uid: use.rate_bps for uid, use in uses.items() if use.level is pod.level and use.rate_bps}
+    pods_bps = [bps for uid, bps in rates_bps.items() if uid != DOWNLOADS_UID]
+    share_bps = busy_rate(pods_bps, host_rates=[rates_bps.get(DOWNLOADS_UID, 0)])
+    return len(rates_bps) > 1 and rates_bps.get(pod.uid, 0) >= LIGHT_SHARE * share_bps
 
 
 def _users(view: AgentView, desired: DesiredState, pod: PodView, direction: Direction) -> Iterator[_User]:

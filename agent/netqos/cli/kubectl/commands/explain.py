@@ -11,7 +11,14 @@ from netqos.cli.commands.base import expect_schema
 from netqos.cli.kubectl.access.client import name_of
 from netqos.cli.kubectl.command import Command
 from netqos.cli.kubectl.commands import pending
-from netqos.cli.kubectl.commands.pods import ACROSS_NAMESPACES, ask_about, check_pod, find_pod, pod_reference
+from netqos.cli.kubectl.commands.pods import (
+    ACROSS_NAMESPACES,
+    ask_about,
+    check_pod,
+    find_pod,
+    pod_reference,
+    reject_ended,
+)
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.screen import Screen
 from netqos.cluster.model.documents import dig, mapping, text
@@ -100,6 +107,7 @@ def _pods_of(session: Session, kind: Resource) -> dict[str, Json]:
 
 
 def _explain(session: Session, pod: Json) -> Json:
+    reject_ended(pod)
     if text(pod, "spec", "nodeName"):
         return ask_about(session, pod, ("explain",))
     return pending.explain(session.kubectl, pod)

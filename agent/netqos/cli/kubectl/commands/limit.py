@@ -11,7 +11,14 @@ from netqos.cli.commands.base import expect_schema
 from netqos.cli.commands.limits import show_override
 from netqos.cli.kubectl.access.client import NoAgent, UnknownArguments
 from netqos.cli.kubectl.command import Command
-from netqos.cli.kubectl.commands.pods import ask_about, check_pod, find_pod, full_name, pod_reference
+from netqos.cli.kubectl.commands.pods import (
+    ask_about,
+    check_pod,
+    find_pod,
+    full_name,
+    pod_reference,
+    reject_ended,
+)
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.screen import Screen, Span
 from netqos.cluster.model.documents import text
@@ -46,6 +53,8 @@ def run(session: Session) -> int:
     """Temporarily override a pod's limits or level, or end the override."""
     arguments = session.arguments
     pod = find_pod(session)
+    if not arguments.delete:
+        reject_ended(pod)
     if not text(pod, "spec", "nodeName"):
         raise NotFound(f"pod {arguments.pod} has no node yet", hint="kubectl netqos explain says why")
     given = {name: getattr(arguments, name) for name in ("egress", "ingress", "level", "for")}

@@ -51,6 +51,16 @@ def read_pod(session: Session, namespace: str, name: str) -> Json:
         ) from None
 
 
+def reject_ended(pod: Json) -> None:
+    """Raise `NotFound` for a pod that has ended. Its agent has forgotten it, and would deny that it exists."""
+    phase = text(pod, "status", "phase")
+    if phase in {"Succeeded", "Failed"}:
+        raise NotFound(
+            f"pod {full_name(pod)} has ended ({phase}), so it has no level or limits any more",
+            hint="name a running pod",
+        )
+
+
 def ask_about(session: Session, pod: Json, command: tuple[str, ...], *flags: str) -> Json:
     """Run a command on the pod's agent. The UID keeps it from reaching a namesake."""
     node = text(pod, "spec", "nodeName")
