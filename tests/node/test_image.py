@@ -101,6 +101,12 @@ def test_size_over_the_base_is_bounded(image: Archive) -> None:
     assert 20 * MIB < size <= MAX_SIZE
 
 
+def test_the_standard_library_has_bytecode_for_netqosctl(image: Archive) -> None:
+    """The base's is missing, or stale because the build resets the files' times."""
+    with image.layer(-1) as layer:
+        assert [name for name in layer.getnames() if re.match(r"usr/.*/http/__pycache__/client\.", name)]
+
+
 def test_no_build_tools_remain(image: Archive) -> None:
     assert {name for name in image.files if BUILD_TOOLS.search(name)} == set()
     assert {

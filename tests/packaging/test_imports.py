@@ -41,3 +41,12 @@ def test_the_kubernetes_client_is_imported_only_when_credentials_are_loaded() ->
     assert run("import sys, netqos.runtime.startup.supervisor; print('kubernetes' in sys.modules)") == [
         "False"
     ]
+
+
+def test_the_status_command_loads_neither_the_control_loop_nor_the_desired_state() -> None:
+    """The plugin runs it in the agents' pods, where imports are most of its CPU time."""
+    loaded = run("import sys, netqos.cli.dispatch, netqos.cli.commands.status; print(*sys.modules)")[
+        0
+    ].split()
+    slow = {"netqos.engine.control", "netqos.model.desired", "netqos.status.schema", "importlib.resources"}
+    assert slow.intersection(loaded) == set()

@@ -8,11 +8,16 @@ import sys
 import warnings
 from collections.abc import Sequence
 from functools import partial
-from importlib.abc import Loader
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 
 from netqos.deprecated.aliases import MOVED_MODULES, MOVED_NAMES
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from importlib.abc import Loader
+else:
+    Loader = object  # importlib.abc loads importlib.resources, which would slow the start of every command
 
 
 def install() -> None:
@@ -37,6 +42,9 @@ class _AliasLoader(Loader):
 
     def __init__(self, loader: Loader | None) -> None:
         self._loader = loader
+
+    def create_module(self, _spec: ModuleSpec) -> None:
+        """Leave that to the import system."""
 
     def exec_module(self, module: ModuleType) -> None:
         if self._loader is not None:

@@ -10,7 +10,7 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count, span
 from netqos.cli.output.screen import Screen, Span
 from netqos.cli.output.summary import DIRECTION_NAMES, sustained_rate
-from netqos.engine.usage.observation import FULL_FRACTION
+from netqos.engine.usage.full_time import FULL_FRACTION
 
 MAX_PODS = 5
 NEVER_FULL_NOTE = "a full link shows only under the right total; `kubectl netqos measure NODE` finds that"

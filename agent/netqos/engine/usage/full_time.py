@@ -12,6 +12,9 @@ from netqos.model.levels import Level
 
 HOST: Final = "the host"
 
+FULL_FRACTION: Final = 0.9
+"""The share of its total from which a link is full. Device counters can lack the headers of segmented packets."""
+
 _MINUTES: Final = 5
 _MAX_NAMED: Final = 3
 _MIN_NAMED_SHARE: Final = 0.05

@@ -14,14 +14,11 @@ from typing import NamedTuple
 from netqos.engine.capacity.baseline import is_near
 from netqos.engine.usage import full_time
 from netqos.engine.usage.crowding import namespace_of
-from netqos.engine.usage.full_time import HOST, FullTime, Minutes, User
+from netqos.engine.usage.full_time import FULL_FRACTION, HOST, FullTime, Minutes, User
 from netqos.engine.usage.record import Key
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
-
-FULL_FRACTION = 0.9
-"""The share of its total from which a link is full. Device counters can lack the headers of segmented packets."""
 
 SHORT_INTERVAL_S = 0.02
 """The length of a sample of `netqos.engine.usage.short_intervals`."""

@@ -21,8 +21,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from netqos.engine.usage import full_time
-from netqos.engine.usage.full_time import FullTime, Minutes, User
-from netqos.engine.usage.observation import FULL_FRACTION
+from netqos.engine.usage.full_time import FULL_FRACTION, FullTime, Minutes, User
 
 HALF_FULL_FRACTION: Final = 0.7
 """The load that each half of a full sample needs. At the line's rate, a sample of 90% has 80% or more in both."""

@@ -60,6 +60,15 @@ class Findings:
         ]
 
     @property
+    def pod_samples(self) -> tuple[Finding, ...]:
+        """The first finding of each code and severity, with the pods in the order of their names."""
+        samples: dict[tuple[str, Severity], Finding] = {}
+        for pod in sorted(self._pods, key=lambda pod: (pod.full_name, pod.uid)):
+            for finding in pod.findings:
+                samples.setdefault((finding.code, finding.severity), finding)
+        return tuple(samples.values())
+
+    @property
     def rejections(self) -> list[int]:
         """The number of rejected inputs of each pod that has any."""
         counts = (sum(finding.code in REJECTIONS for finding in pod.findings) for pod in self.pods)

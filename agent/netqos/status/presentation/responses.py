@@ -49,6 +49,7 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         loop=_loop(view, moment),
         paths=convert.uplink_paths(view, moment),
         findings=convert.findings(findings.of_node),
+        pod_findings=convert.findings(findings.pod_samples),
     )
 
 

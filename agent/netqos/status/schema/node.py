@@ -154,6 +154,7 @@ class StatusWire:
     `kept` (the label is invalid or not read yet) or `unknown` (a new agent waits for its Node and changes nothing).
     `observation` is null unless the agent observes.
     `backend_reason` says which backend `auto` chose and why; it is empty if a setting names the backends.
+    `pod_findings` has the first finding of each code and severity in `/v1/pods`.
     """
 
     version: str
@@ -179,6 +180,7 @@ class StatusWire:
     loop: LoopWire
     paths: list[UplinkPathWire]
     findings: list[FindingWire]
+    pod_findings: list[FindingWire]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -102,7 +102,7 @@ def collect(
     missing = {"not asked; name them, or give --ask-all": sorted(postponed)} if postponed else {}
     details: dict[str, Json] = {}
     asked = (nodes - set(rows)) | (set(wanted) - set(postponed))
-    results = kubectl.on_each(asked, partial(_ask, kubectl, agents))
+    results = _ask_each(kubectl, agents, asked)
     for node, result in results.items():
         if not isinstance(result, Problem):
             details[node] = result
@@ -180,13 +180,23 @@ def _findings_in_lease(row: Json) -> list[Json]:
     ]
 
 
+def _ask_each(kubectl: Kubectl, agents: dict[str, Json], nodes: set[str]) -> dict[str, Json | Problem]:
+    """Ask the agents, and once more after a timeout or a broken connection. A denied right would not change."""
+    ask = partial(_ask, kubectl, agents)
+    results = kubectl.on_each(nodes, ask)
+    failed = [node for node, result in results.items() if type(result) in {Problem, Unreachable}]
+    return results | kubectl.on_each(failed, ask)
+
+
 def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
     if node not in agents:
         raise Problem(_NO_AGENT)
     status = kubectl.ask(agents[node], "status")
-    pods = kubectl.ask(agents[node], "pods")
     with expect_schema():
-        of_pods = (finding for pod in pods["pods"] for finding in pod["findings"])
+        of_pods = status.get("pod_findings")
+        if of_pods is None:  # an older agent
+            pods = kubectl.ask(agents[node], "pods")["pods"]
+            of_pods = [finding for pod in pods for finding in pod["findings"]]
         # Status has an echo already, unless it repeats `shaping-bypassed`.
         findings = [
             *health.findings_of(status),

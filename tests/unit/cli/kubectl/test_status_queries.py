@@ -1,0 +1,43 @@
+"""How often kubectl netqos status asks an agent."""
+
+from dataclasses import replace
+
+import pytest
+
+from netqos.cli.client import Problem, Unreachable
+from netqos.cli.kubectl.access.client import Forbidden
+from netqos.cli.kubectl.main import main
+from netqos.model.health import error, info, warning
+from tests.unit.status import sample
+
+
+def test_one_query_gives_the_findings_for_which_an_older_agent_needs_two(served, capsys):
+    composition = sample.view().composition
+    pods = tuple(
+        replace(
+            pod, findings=(*pod.findings, *(kind("odd", pod.name, "text") for kind in (info, warning, error)))
+        )
+        for pod in composition.pods
+    )
+    served.views["a"] = sample.view(composition=replace(composition, pods=pods))
+    main(["status", "-o", "json"])
+    out = capsys.readouterr().out
+    assert (served.queries, out.count('"odd"')) == ([("a", "status")], 3)
+    served.omit.append("pod_findings")
+    main(["status", "-o", "json"])
+    assert (served.queries[1:], capsys.readouterr().out) == ([("a", "status"), ("a", "pods")], out)
+
+
+@pytest.mark.parametrize(
+    ("failures", "queries", "code"),
+    [
+        ([Unreachable("timeout")], 2, 0),
+        ([Problem("error dialing backend")], 2, 0),
+        ([Unreachable("timeout")] * 2, 2, 3),
+        ([Forbidden("no exec")], 1, 3),
+    ],
+)
+def test_a_query_is_repeated_once_if_that_can_help(served, failures, queries, code):
+    served.views["a"] = sample.view()
+    served.failures += failures
+    assert (main(["status"]), len(served.queries)) == (code, queries)
