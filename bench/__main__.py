@@ -24,6 +24,7 @@ from bench.agent_cost.link_storm import link_storm
 from bench.agent_cost.loop_cost.states import loop_cost
 from bench.agent_cost.many import many
 from bench.agent_cost.queries import queries
+from bench.agent_cost.status_cost import status_cost
 from bench.agent_cost.streams import streams
 from bench.cluster.expander import cluster_expander
 from bench.cluster.placement import cluster_placement, cluster_writes
@@ -89,6 +90,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "host-connections": host_connections,
     "many": many,
     "queries": queries,
+    "status-cost": status_cost,
     "repair": repair,
     "live-changes": live_changes,
     "bottleneck": bottleneck,
