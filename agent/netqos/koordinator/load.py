@@ -10,6 +10,7 @@ Bandwidths are bits per second, and rates are means over the report's window.
     - `guarantees`, `host`, `headroom`: each level's guarantee, the host's unshaped ingress and the ingress headroom;
       absent if unknown.
     - `contended`: whether the link was contended for most of the window.
+    - `full`: the percentage of the last five minutes in which the link was full; absent if unknown.
     - `pods`: the five busiest pods, each with `uid`, `level` and `rate`.
 - `findings`: the number of findings by severity.
 - `codes`: their codes and those that only a pod lists, such as rejected inputs, at most 20 for each severity.
@@ -53,7 +54,8 @@ class DirectionLoad:
     """One direction. `total_bps` is None if the capacity is unknown, and `rates_bps` if nothing was measured.
 
     `host_bps` is the host's unshaped ingress. An older agent reports neither that nor the guarantees.
-    `headroom_bps` is the ingress capacity that the agent did not lend.
+    `headroom_bps` is the ingress capacity that the agent did not lend. `full_percent` is None without a total, and
+    from an older agent.
     """
 
     total_bps: int | None = None
@@ -63,6 +65,7 @@ class DirectionLoad:
     guarantees_bps: PerLevel[int] | None = None
     host_bps: int | None = None
     headroom_bps: int = 0
+    full_percent: int | None = None
 
     def demand_bps(self, levels: Collection[Level]) -> int:
         """Return the rate of these levels. The headroom counts for the level that borrows most, which it slows."""
@@ -133,6 +136,7 @@ def _encode_direction(load: DirectionLoad) -> dict[str, object]:
         "guarantees": _encode_levels(load.guarantees_bps),
         "host": load.host_bps,
         "headroom": load.headroom_bps or None,
+        "full": load.full_percent,
     }
     return {
         "total": load.total_bps,
@@ -148,12 +152,14 @@ def _encode_direction(load: DirectionLoad) -> dict[str, object]:
 def _decode_direction(document: Any) -> DirectionLoad:
     total = document.get("total")
     host = document.get("host")
+    full = document.get("full")
     return DirectionLoad(
         total_bps=None if total is None else _number(total, low=1),
         rates_bps=_decode_levels(document.get("levels")),
         guarantees_bps=_decode_levels(document.get("guarantees")),
         host_bps=None if host is None else _number(host),
         headroom_bps=_number(document.get("headroom", 0)),
+        full_percent=None if full is None else _number(full, high=100),
         is_contended=document.get("contended") is True,
         pods=tuple(
             PodLoad(uid=str(pod["uid"]), level=Level[pod["level"].upper()], rate_bps=_number(pod["rate"]))

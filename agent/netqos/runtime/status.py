@@ -112,6 +112,7 @@ class RunningAgent:
             mode_source=reconciler.mode.source,
             observation=observation,
             short_intervals=dict(monitors.short_intervals.estimates),
+            enforced_minutes=dict(monitors.enforced_link.minutes),
             counting_programs=tuple(sorted(bpf.UNLISTED)),
             window_problems=monitors.windows.problems,
         )

@@ -14,6 +14,7 @@ from netqos.engine.capacity.state import LimitChange, Shortfall
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, explain_as_applied
 from netqos.engine.control.rounds import Taken
 from netqos.engine.sustained import Sustained
+from netqos.engine.usage.full_time import Minutes
 from netqos.engine.usage.history import History
 from netqos.engine.usage.observation import Observation
 from netqos.engine.usage.short_intervals import Estimate
@@ -156,6 +157,7 @@ class AgentView:
     `are_overrides_persisted` is false while overrides cannot be persisted. `rates` is live, not a snapshot.
     `escapes` has the warning for each pod and direction in which traffic exceeds the limit; the pod lists it too.
     `observation` is None unless the agent observes, and `short_intervals` counts only beside it.
+    Otherwise `enforced_minutes` has the time at a full link.
     """
 
     version: str
@@ -188,6 +190,7 @@ class AgentView:
     short_intervals: Mapping[Direction, Estimate] = field(
         default_factory=lambda: dict.fromkeys(Direction, Estimate())
     )
+    enforced_minutes: Mapping[Direction, Minutes] = field(default_factory=dict)
     counting_programs: tuple[int, ...] = ()
     window_problems: tuple[str, ...] = ()
 

@@ -15,6 +15,7 @@ from netqos.model.evidence import TrafficVerdict
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.status.evidence import count_verdicts
 from netqos.status.findings.collect import Findings
+from netqos.status.presentation.full_link import recently_full
 from netqos.status.rates.means import Mean, combine
 from netqos.status.rates.reading import Reading
 from netqos.status.view import AgentView
@@ -47,9 +48,13 @@ class LoadMeter:
 
         def load_of(direction: Direction) -> DirectionLoad:
             total_bps = composition.desired.directions[direction].total_bps
+            full = recently_full(view, direction)
+            full_percent = round(100 * full.full_share) if full else None
             if view.observation is not None:
                 # Without pods, even a controller that ignores the mode finds nothing to evict here.
-                return DirectionLoad(total_bps=total_bps, rates_bps=self._observed_rates(direction))
+                return DirectionLoad(
+                    total_bps=total_bps, rates_bps=self._observed_rates(direction), full_percent=full_percent
+                )
             units = [means for unit, means in series.items() if unit.direction is direction and means]
             means = [_average(unit_means, start_s) for unit_means in units]
             bands = composition.desired.directions[direction].levels
@@ -62,6 +67,7 @@ class LoadMeter:
                 else None,
                 is_contended=any(mean.contention > 0.5 for mean in means),
                 headroom_bps=sum(mean.headroom_bps for mean in means),
+                full_percent=full_percent,
                 pods=self._busiest_pods(composition, direction),
             )
 

@@ -21,6 +21,7 @@ from netqos.kube.client import Connection
 from netqos.kube.credentials import own_namespace
 from netqos.kube.responses import RequestFailed, read_object
 from netqos.model.health import Finding, warning
+from netqos.model.levels import Direction
 from netqos.settings.values import KubernetesSettings
 from netqos.status.view import Agent
 from netqos.telemetry.load_meter import LoadMeter
@@ -31,7 +32,8 @@ def is_due(load: Load, written: Load | None, age_s: float) -> bool:
     """Return whether to write `load`, given the last written report and its age.
 
     The last report's period is a promise and is kept. A changed total waits a quarter of the window, which bounds
-    the writes of a node whose total follows the path.
+    the writes of a node whose total follows the path. So does a link that has begun to be full, by which
+    `kubectl netqos status` chooses the agents to ask.
     """
     if written is None or load.mode is not written.mode or age_s >= min(load.period_s, written.period_s):
         return True
@@ -39,7 +41,11 @@ def is_due(load: Load, written: Load | None, age_s: float) -> bool:
         node_load.directions.map(lambda direction_load: direction_load.total_bps)
         for node_load in (load, written)
     )
-    return totals != written_totals and age_s >= load.window_s / 4
+    has_filled = any(
+        load.directions[direction].full_percent and not written.directions[direction].full_percent
+        for direction in Direction
+    )
+    return (has_filled or totals != written_totals) and age_s >= load.window_s / 4
 
 
 class LoadPublisher:

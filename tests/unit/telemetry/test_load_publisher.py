@@ -10,6 +10,7 @@ import pytest
 
 from netqos.backend import LeafCounters
 from netqos.engine.usage.observation import LinkUse, Observation
+from netqos.engine.usage.short_intervals import Estimate
 from netqos.koordinator.load import DirectionLoad, Load, PodLoad, decode_load, encode_load
 from netqos.model.health import info, warning
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
@@ -38,6 +39,8 @@ def measure(meter, rates, *, pods=(), findings=(), observation=None):
             composition=composition,
             evidence={},
             observation=observation,
+            enforced_minutes={},
+            short_intervals=dict.fromkeys(Direction, Estimate()),
             mode=Mode.OBSERVE if observation else Mode.ENFORCE,
         ),
         composition,

@@ -17,11 +17,13 @@ from netqos.cli.output.summary import (
     DIRECTION_NAMES,
     bottleneck_summary,
     enforcers,
+    full_time,
     headline,
     level_rate_bps,
     observes_levels,
     room,
     sustained_rate,
+    was_full,
 )
 from netqos.status.findings.repeats import merge_subjects
 
@@ -70,8 +72,7 @@ def show(screen: Screen, status: Json) -> None:
             has_ceilings=direction_key in ceiling_only,
             is_observed=observes_levels(status, direction_key),
         )
-        if not status["observation"] and direction["sustained_bps"]:
-            screen.prose("  ", sustained_rate(direction), hang=4)
+        _show_past_load(screen, direction, is_observing=bool(status["observation"]))
         for path in status["paths"]:
             if path["direction"] == direction_key:
                 show_path(screen, path)
@@ -137,6 +138,14 @@ def show_direction(
             for direction_or_level in (direction, *throttled)
         ]
         screen.prose("  ", Span("; ".join(text), "dim"), hang=2)
+
+
+def _show_past_load(screen: Screen, direction: Json, *, is_observing: bool) -> None:
+    """Print how often the link was full, and its highest rate, which an observation has already."""
+    if was_full(direction["recently_full"]):
+        screen.prose("  ", full_time(direction["recently_full"]), hang=4)
+    if not is_observing and direction["sustained_bps"]:
+        screen.prose("  ", sustained_rate(direction), hang=4)
 
 
 def _is_throttled(level: Json, room_bps: int) -> bool:

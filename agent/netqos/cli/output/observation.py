@@ -51,6 +51,16 @@ def full_seconds(link: Json) -> float:
     return max(link["full_s"] or 0.0, _burst_share(link) * (link["total_known_s"] or 0))
 
 
+def has_results(observation: Json) -> bool:
+    """Check whether an observation says more than that the totals are unknown."""
+    return bool(
+        not observation["backends"]
+        or observation["above_limit"]
+        or observation["above_shared_limit"]
+        or any(link["full_s"] is not None or link["baseline_s"] for link in observation["links"].values())
+    )
+
+
 def _lines(observation: Json, directions: Json, *, is_detailed: bool) -> Iterator[tuple[str, Span | str]]:
     yield "backend", ", ".join(observation["backends"]) or Span("none can run here; see the findings", "bad")
     for key, link in observation["links"].items():

@@ -13,6 +13,9 @@ ALL_UPLINKS = "*"
 
 DIRECTION_NAMES = {"tx": "egress", "rx": "ingress"}
 
+_FILLER = 1 / 3
+"""A user with less of the busiest one's traffic, such as the service that suffers, is not said to fill the link."""
+
 
 def headline(status: Json) -> list[Span | str]:
     """Format the first line: node, version, readiness and counts."""
@@ -45,6 +48,25 @@ def sustained_rate(direction: Json) -> str:
         return ""
     time = f", for {span(direction['sustained_s'])}" if direction["sustained_bps"] else ""
     return f"highest sustained rate {rate(direction['sustained_bps'])}{time}"
+
+
+def was_full(full: Json | None) -> bool:
+    """Check that a direction's `recently_full` rounds to at least 1%, as it must to appear in a Lease."""
+    return bool(full and round(100 * full["full_share"]))
+
+
+def full_time(full: Json) -> str:
+    """Describe a direction's `recently_full`: `full 92% of the last 5 min, filled by jobs (L2)`."""
+    window_s = full["window_s"]
+    period = "minutes"  # a Lease does not say how many
+    if window_s:
+        period = f"{window_s:.0f} s" if window_s < 120 else f"{window_s / 60:.0f} min"
+    text = f"full {full['full_share']:.0%} of the last {period}{', in bursts' if full['in_bursts'] else ''}"
+    users = full["users"]
+    fillers = " and ".join(
+        f"{user['name']} ({user['level']})" for user in users if user["share"] >= _FILLER * users[0]["share"]
+    )
+    return f"{text}, filled by {fillers}" if fillers else text
 
 
 def level_rate_bps(level: Json, *, is_observed: bool) -> int | None:

@@ -50,6 +50,11 @@ class FullTime:
         )
 
     @property
+    def share(self) -> float:
+        """The fraction of the time in which the link was full."""
+        return self.full_s / self.seconds if self.seconds else 0.0
+
+    @property
     def user_bytes(self) -> Counter[User]:
         """The bytes of all those intervals."""
         return sum(self.bytes_by_filler.values(), Counter())

@@ -12,6 +12,7 @@ from netqos.runtime.monitors.balancing import BalancingMonitor
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.bond_members import BondMemberMonitor
 from netqos.runtime.monitors.controls import Controls
+from netqos.runtime.monitors.enforced_link import EnforcedLinkMonitor
 from netqos.runtime.monitors.evidence.monitor import EvidenceMonitor
 from netqos.runtime.monitors.excess import ExcessMonitor
 from netqos.runtime.monitors.guarantees import GuaranteeMonitor
@@ -55,6 +56,7 @@ class Monitors:
         self.excess = self._add("excess", ExcessMonitor())
         headroom = self._add("headroom", HeadroomMonitor(self.usage, controls))
         self.sustained = self._add("sustained", sustained)
+        self.enforced_link = self._add("link", EnforcedLinkMonitor(sustained, self.usage, rates))
         self._add("tunnels", TunnelCarrierMonitor())
         self.windows = self._add("windows", WindowMonitor(clock.monotonic, self.usage, headroom))
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from netqos.engine import sustained
 from netqos.engine.sustained import Interval, Reached, Sustained
@@ -15,10 +16,17 @@ from netqos.runtime.monitors.base import Monitor, Sources
 INTERVAL_S = 1.0
 
 
+class UplinkBytes(NamedTuple):
+    """The bytes on the wire in one interval, by direction and ifindex."""
+
+    seconds: float
+    moved: Mapping[Direction, Mapping[int, int]]
+
+
 class SustainedMonitor(Monitor):
     """Keeps `links` up to date, for all uplinks together. It starts afresh when the mode or the uplinks change.
 
-    `reached` has the rates of the last day, and outlasts those changes.
+    `reached` has the rates of the last day, and outlasts those changes. `latest` is the last interval.
     """
 
     def __init__(self, reached: Mapping[Direction, tuple[Reached, ...]]) -> None:
@@ -33,6 +41,7 @@ class SustainedMonitor(Monitor):
     def reset(self) -> None:
         """Forget the readings."""
         self.links = PerDirection(tx=Sustained(), rx=Sustained())
+        self.latest: UplinkBytes | None = None
         self._setup: object = None
         self._last: Mapping[int, LinkTraffic] = {}
         self._last_s = 0.0
@@ -46,15 +55,18 @@ class SustainedMonitor(Monitor):
         setup = (sources.reconciler.mode.is_observing, set(traffic))
         if setup != self._setup:
             self.reset()
-        elif present := [uplink for uplink in uplinks if uplink.index in traffic]:
-
-            def stepped(state: Sustained, *, is_sent: bool) -> Sustained:
-                bits = sum(self._bits(uplink, traffic, is_sent=is_sent) for uplink in present)
-                return sustained.step(state, Interval(now_s - self._last_s, bits))
-
-            self.links = PerDirection(
-                tx=stepped(self.links.tx, is_sent=True), rx=stepped(self.links.rx, is_sent=False)
+        elif traffic:
+            seconds = now_s - self._last_s
+            moved = {
+                direction: _bytes_between(uplinks, self._last, traffic, direction=direction)
+                for direction in Direction
+            }
+            tx, rx = (
+                sustained.step(self.links[direction], Interval(seconds, 8 * sum(moved[direction].values())))
+                for direction in Direction
             )
+            self.links = PerDirection(tx=tx, rx=rx)
+            self.latest = UplinkBytes(seconds, moved)
             self._note_reached(sources.clock.wall())
         self._setup = setup
         self._last = traffic
@@ -72,8 +84,21 @@ class SustainedMonitor(Monitor):
             )
         }
 
-    def _bits(self, uplink: DesiredUplink, traffic: Mapping[int, LinkTraffic], *, is_sent: bool) -> int:
-        before = self._last[uplink.index][is_sent]
-        now = traffic[uplink.index][is_sent]
-        counted_bytes, packets = map(counter_increase, before, now)
-        return 8 * wire_bytes(counted_bytes, packets, mtu=uplink.mtu)
+
+def _bytes_between(
+    uplinks: Iterable[DesiredUplink],
+    before: Mapping[int, LinkTraffic],
+    now: Mapping[int, LinkTraffic],
+    *,
+    direction: Direction,
+) -> dict[int, int]:
+    """Return the bytes on the wire between two readings of the same links, by ifindex."""
+    is_sent = direction is Direction.TX
+
+    def moved(uplink: DesiredUplink) -> int:
+        counted_bytes, packets = map(
+            counter_increase, before[uplink.index][is_sent], now[uplink.index][is_sent]
+        )
+        return wire_bytes(counted_bytes, packets, mtu=uplink.mtu)
+
+    return {uplink.index: moved(uplink) for uplink in uplinks if uplink.index in now}

@@ -1,13 +1,16 @@
-"""Say how often others filled an observing node's link beside a pod, who they were, and how to enforce. No I/O."""
+"""Say how often the link was full lately and who filled it: for the node, and for an observed pod. No I/O."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from netqos.engine.usage.full_time import HOST, FullTime, User, main_users
 from netqos.model.composed import PodView
 from netqos.model.levels import Direction, Level
 from netqos.model.mode import MODE_LABEL, Mode
+from netqos.status import schema
+from netqos.status.presentation import convert
 from netqos.status.view import AgentView
 
 _MIN_SHARE: Final = 0.05
@@ -16,6 +19,29 @@ _MIN_FULL_S: Final = 2.5
 
 _STEADY_PART: Final = 0.6
 """The load is steady if whole seconds explain this part of the full time."""
+
+
+def recently_full(view: AgentView, direction: Direction) -> schema.RecentlyFullWire | None:
+    """Sum up the last minutes, in either mode. Return None if none of that time had a total."""
+    steady, bursts = _last_minutes(view, direction)
+    if not steady.seconds:
+        return None
+    in_bursts = bursts.full_s >= _MIN_FULL_S and steady.share < _STEADY_PART * bursts.share
+    full = bursts if in_bursts else steady
+    return schema.RecentlyFullWire(
+        window_s=round(full.seconds, 1),
+        full_share=round(full.share, 4),
+        in_bursts=in_bursts,
+        users=link_users(full.user_bytes),
+    )
+
+
+def link_users(user_bytes: Mapping[User, int]) -> list[schema.LinkUserWire]:
+    """Convert the few busiest users of a full link."""
+    return [
+        schema.LinkUserWire(name=user.name, level=convert.level_name(user.level), share=round(share, 4))
+        for user, share in main_users(user_bytes).items()
+    ]
 
 
 def describe(view: AgentView, pod: PodView) -> str:
@@ -43,12 +69,19 @@ def doubts(view: AgentView) -> list[str]:
     ]
 
 
+def _last_minutes(view: AgentView, direction: Direction) -> tuple[FullTime, FullTime]:
+    """Return the full time by whole seconds, and by short intervals."""
+    if view.observation is None:
+        return sum(view.enforced_minutes.get(direction, ()), FullTime()), FullTime()
+    estimate = view.short_intervals[direction]
+    steady = sum(view.observation.links[direction].minutes, FullTime())
+    return steady, FullTime() if estimate.doubt else sum(estimate.minutes, FullTime())
+
+
 def _sentence(view: AgentView, pod: PodView, direction: Direction) -> str:
     if view.observation is None:
         return ""
-    estimate = view.short_intervals[direction]
-    steady = sum(view.observation.links[direction].minutes, FullTime()).filled_by_others(pod.uid)
-    bursts = FullTime() if estimate.doubt else sum(estimate.minutes, FullTime()).filled_by_others(pod.uid)
+    steady, bursts = (full.filled_by_others(pod.uid) for full in _last_minutes(view, direction))
     is_bursty = _share(steady) < _STEADY_PART * _share(bursts)
     full = bursts if is_bursty else steady
     share = _share(full)
@@ -70,7 +103,7 @@ def _sentence(view: AgentView, pod: PodView, direction: Direction) -> str:
 
 def _share(full: FullTime) -> float:
     """Return the share of the time in which the link was full, or 0 if it is too small to mention."""
-    return full.full_s / full.seconds if full.full_s >= max(_MIN_FULL_S, _MIN_SHARE * full.seconds) else 0
+    return full.share if full.full_s >= max(_MIN_FULL_S, _MIN_SHARE * full.seconds) else 0
 
 
 def _name(user: User, pod: PodView) -> str:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from netqos.engine.usage.full_time import main_users
 from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.engine.usage.short_intervals import Estimate
 from netqos.model.composed import Composition
 from netqos.model.levels import Direction
 from netqos.status import schema
 from netqos.status.presentation import convert
+from netqos.status.presentation.full_link import link_users
 from netqos.status.view import AgentView
 
 SCOPE = (
@@ -63,10 +63,7 @@ def _full_link(
 def _bursts(estimate: Estimate) -> schema.BurstsWire:
     if estimate.doubt:
         return schema.BurstsWire(full_share=None, users=[], not_measured=estimate.doubt)
-    users = [
-        schema.LinkUserWire(name=user.name, level=convert.level_name(user.level), share=round(share, 4))
-        for user, share in main_users(estimate.user_bytes).items()
-    ]
+    users = link_users(estimate.user_bytes)
     return schema.BurstsWire(full_share=round(estimate.full_share, 6), users=users, not_measured="")
 
 

@@ -15,7 +15,7 @@ from netqos.model.levels import Direction, Level
 from netqos.status import evidence, host_ingress, schema
 from netqos.status.enforcement import Enforcement, Verdict
 from netqos.status.findings.collect import Findings
-from netqos.status.presentation import convert, decisions, held, observation, summaries
+from netqos.status.presentation import convert, decisions, full_link, held, observation, summaries
 from netqos.status.rates.counter_deltas import CounterReading
 from netqos.status.rates.reading import Leaves
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
@@ -114,6 +114,7 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
         headroom_bps=sum(explained.decision.headroom_bps for explained in latest),
         sustained_bps=view.sustained[direction].highest_bps,
         sustained_s=round(view.sustained[direction].seconds, 1),
+        recently_full=full_link.recently_full(view, direction),
         host_bps=view.rates.host.mean_bps(view.now_s) if direction is Direction.RX else None,
         contention=any(explained.decision.contention for explained in latest),
         why=_per_device(latest, _contention_text),

@@ -68,6 +68,7 @@ from netqos.status.schema.observation import (
     FullLinkWire,
     LinkUserWire,
     ObservationWire,
+    RecentlyFullWire,
 )
 from netqos.status.schema.pods import (
     ChoiceWire,
@@ -136,6 +137,7 @@ __all__ = [
     "ProblemWire",
     "RatePointWire",
     "RatesWire",
+    "RecentlyFullWire",
     "ReconcileWire",
     "RejectedWire",
     "ResultWire",

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from netqos.status.schema.base import FindingWire, LevelName, NodeDirection
 from netqos.status.schema.loop import LoopWire, UplinkPathWire
-from netqos.status.schema.observation import ObservationWire
+from netqos.status.schema.observation import ObservationWire, RecentlyFullWire
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,7 +44,7 @@ class DirectionWire:
     the total falls when a burst ends; null unless `node.baseline` applies. `headroom_bps` is the part of `room_bps`
     that is not lent, so that the queue outside the node drains; 0 for egress. `sustained_bps` is the uplinks' highest
     mean over 5 s since the agent started in this mode, or null before there is one. `sustained_s` is the time at
-    95% of it or more.
+    95% of it or more. `recently_full` starts afresh with the mode, and is null until a second with a total has passed.
     """
 
     total_bps: int | None
@@ -62,6 +62,7 @@ class DirectionWire:
     headroom_bps: int = 0
     sustained_bps: int | None = None
     sustained_s: float = 0.0
+    recently_full: RecentlyFullWire | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""Schema of what an observing agent has measured."""
+"""Schema of the time at a full link, and of what else an observing agent has measured."""
 
 from __future__ import annotations
 
@@ -14,6 +14,20 @@ class LinkUserWire:
     name: str
     level: LevelName
     share: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecentlyFullWire:
+    """The fraction of the last `window_s` seconds, at most about five minutes, in which one direction was full.
+
+    Ingress headroom counts as used. The fraction is of whole seconds, or with `in_bursts` of intervals of 20 ms, which
+    only an observing agent samples. `users` has the busiest first, and is empty if they are unknown.
+    """
+
+    window_s: float
+    full_share: float
+    in_bursts: bool
+    users: list[LinkUserWire]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

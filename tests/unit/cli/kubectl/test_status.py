@@ -122,15 +122,20 @@ def test_a_link_is_full_for_a_share_of_the_time_with_a_total(cluster, capsys, li
     assert f"({percent}% of the time" in capsys.readouterr().out
 
 
-def test_observing_nodes_without_a_total_share_one_hint(cluster, monkeypatch, capsys):
+def test_observing_nodes_without_a_total_share_one_line(cluster, monkeypatch, capsys):
     monkeypatch.setattr(Kubectl, "items", lambda *_, **__: [])
     unknown = finding("total-unknown", "info") | {"hint": "run kubectl netqos measure"}
     for node in "abc":
         cluster[node] = observing(None) | {"findings": [unknown]}
     assert main(["status", "--wait"]) == 0
     out = " ".join(capsys.readouterr().out.split())
-    assert "total-unknown on 3 nodes" in out
-    assert out.count("kubectl netqos measure") == 1
+    assert out.startswith("health ok no total 3 nodes (a, b, c): run `kubectl netqos measure NODE` NODE")
+    assert (out.count("kubectl netqos measure"), out.count("total"), "enforced" in out) == (1, 1, False)
+    cluster["b"]["observation"]["backends"] = []
+    main(["status"])
+    assert "if b enforced" in capsys.readouterr().out
+    main(["status", "-o", "wide"])
+    assert "total-unknown on 3 nodes" in capsys.readouterr().out
 
 
 def test_bypassed_pods_are_counted_but_fail_no_wait(cluster, capsys):

@@ -9,10 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from netqos.cli.client import Json, NotFound, Problem
 from netqos.cli.kubectl.access.client import Forbidden, Kubectl, is_ready
 from netqos.cli.kubectl.access.daemon_set import is_observed
+from netqos.cli.kubectl.commands import links
 from netqos.cli.kubectl.commands.version import describe, versions_of
 from netqos.cli.output.findings import SEVERITY_STYLE, text_order
 from netqos.cli.output.format import count, cut_middle, rate
-from netqos.cli.output.observation import full_seconds, show_observations
+from netqos.cli.output.observation import full_seconds, has_results, show_observations
 from netqos.cli.output.screen import Screen, Span
 from netqos.cli.output.summary import DIRECTION_NAMES, sustained_rate
 from netqos.cluster.model.documents import count as number
@@ -33,7 +34,6 @@ SUGGESTIONS = frozenset(
         "level-crowded",
         "host-downloads-unshaped",
         "total-lowered",
-        "total-unknown",
         "baseline-not-used",
         "configuration-ignored",
     }
@@ -134,7 +134,7 @@ def listed_counts(answer: Json) -> dict[str, Counter[str]]:
     return {row["node"]: listed[row["node"]] or Counter(row.get("findings")) for row in answer["nodes"]}
 
 
-def show_headline(screen: Screen, answer: Json) -> None:
+def show_headline(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
     """Print the problems, and count what fails no `--wait`. That includes a bypass, which a tenant can cause."""
     parts = list(answer["problems"])
     if without_agent := sorted(node for group in answer["without_agent"] for node in group["nodes"]):
@@ -148,7 +148,29 @@ def show_headline(screen: Screen, answer: Json) -> None:
     suggestions = sum(finding["severity"] == "info" for finding in filter(_needs_action, answer["findings"]))
     below = f"; {count(suggestions, 'suggestion')} below" if suggestions else ""
     screen.prose(Span(f"{'health':<12}", "head"), "; ".join(parts) or "ok", below, hang=12)
+    _show_links(screen, answer, is_detailed=is_detailed)
     screen.line()
+
+
+def _show_links(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
+    lines = links.lines(answer["links"], is_detailed=is_detailed)
+    if not lines and (measured := sorted({link["node"] for link in answer["links"]})):
+        lines = [Span(f"below their totals in the last minutes on {_nodes(measured)}", "")]
+    for index, line in enumerate(lines):
+        screen.prose(Span(f"{'' if index else 'links':<12}", "head"), line, hang=12)
+    if nodes := _without_total(answer):
+        advice = f"{_nodes(nodes)}: run `kubectl netqos measure NODE`"
+        screen.prose(Span(f"{'no total':<12}", "head"), advice, hang=12)
+
+
+def _without_total(answer: Json) -> list[str]:
+    """Return the observing nodes that lack a total. On an enforcing node, the finding is an error."""
+    return [
+        node
+        for finding in answer["findings"]
+        if (finding["code"], finding["severity"]) == ("total-unknown", "info")
+        for node in finding["nodes"]
+    ]
 
 
 def show(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
@@ -171,7 +193,7 @@ def show(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
     _show_rollout(screen, answer)
     if is_detailed:
         _show_sustained(screen, answer)
-    _show_observations(screen, answer, len(observing), is_detailed=is_detailed)
+    _show_observations(screen, answer, set(observing), is_detailed=is_detailed)
     _show_findings(screen, answer, is_detailed=is_detailed)
 
 
@@ -233,9 +255,14 @@ def _show_sustained(screen: Screen, answer: Json) -> None:
                 screen.prose(Span(f"{'link':<12}", "head"), text, hang=12)
 
 
-def _show_observations(screen: Screen, answer: Json, observing: int, *, is_detailed: bool) -> None:
+def _show_observations(screen: Screen, answer: Json, observing: set[str], *, is_detailed: bool) -> None:
     """Print what enforcement would change, for the nodes on which it would change most."""
-    observations = answer["observations"]
+    summed_up = set() if is_detailed else set(_without_total(answer))
+    observations = {
+        node: observation
+        for node, observation in answer["observations"].items()
+        if node not in summed_up or has_results(observation)
+    }
 
     def impact(node: str) -> tuple[bool, int, float, str]:
         observation = observations[node]
@@ -245,7 +272,7 @@ def _show_observations(screen: Screen, answer: Json, observing: int, *, is_detai
 
     shown = {node: observations[node] for node in sorted(observations, key=impact)[:MAX_NAMED]}
     show_observations(screen, shown, answer["sustained"], is_detailed=is_detailed)
-    if 0 < len(shown) < observing:
+    if shown and (observing - summed_up).union(observations) - shown.keys():
         screen.prose("  ", Span("to see another observing node, name it", "dim"), hang=2)
 
 

@@ -14,7 +14,7 @@ from netqos.cli.client import Json, NotFound, Problem, Unreachable
 from netqos.cli.commands.base import FAILED, expect_schema
 from netqos.cli.kubectl.access.client import PARALLEL, Forbidden, Kubectl, name_of
 from netqos.cli.kubectl.command import Command, node_name
-from netqos.cli.kubectl.commands import health, rollout
+from netqos.cli.kubectl.commands import health, links, rollout
 from netqos.cli.kubectl.commands.version import versions_of
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
@@ -98,10 +98,11 @@ def collect(
         raise kubectl.no_agent("on any node", daemon_set)
     rows = {node: row for node in nodes if (row := from_lease(leases.get(node, {}), time.time()))}
     wanted = _in_need_of_details(rows, asks_all=asks_all or bool(names))
-    postponed = [] if asks_all or names else wanted[MAX_DETAILS:]
+    fullest = links.fullest_nodes(rows)
+    postponed = set() if asks_all or names else set(wanted[MAX_DETAILS:]) - fullest
     missing = {"not asked; name them, or give --ask-all": sorted(postponed)} if postponed else {}
     details: dict[str, Json] = {}
-    asked = (nodes - set(rows)) | (set(wanted) - set(postponed))
+    asked = (nodes - set(rows)) | (set(wanted) - postponed) | fullest
     results = _ask_each(kubectl, agents, asked)
     for node, result in results.items():
         if not isinstance(result, Problem):
@@ -121,6 +122,7 @@ def collect(
                 for node, row in rows.items()
             }
         ),
+        "links": links.ranked(rows, details),
         "details_missing": missing,
         "hints": {
             node: result.hint
@@ -207,6 +209,7 @@ def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
             "ready": status["ready"],
             "enabled": status["enabled"],
             "observation": status["observation"],
+            "links": links.from_agent(status, findings),
             "sustained": {
                 key: {name: direction[name] for name in ("total_bps", "sustained_bps", "sustained_s")}
                 for key, direction in status["directions"].items()
@@ -236,6 +239,7 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
     row: Json = {"source": "lease", "age_s": max(0, round(now_s - renewed_s)), "mean_over_s": load.window_s}
     for direction in Direction:
         direction_load = load.directions[direction]
+        full_percent = direction_load.full_percent
         row[direction.pod_word] = {
             "total_bps": direction_load.total_bps,
             "rates_bps": _by_level(direction_load.rates_bps),
@@ -243,6 +247,7 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
             "host_bps": direction_load.host_bps,
             "headroom_bps": direction_load.headroom_bps,
             "contention": direction_load.is_contended,
+            "full_share": None if full_percent is None else full_percent / 100,
         }
     return {
         **row,
@@ -275,6 +280,7 @@ def from_agent(status: Json) -> Json:
             "host_bps": direction_status["host_bps"],
             "headroom_bps": direction_status["headroom_bps"],
             "contention": bool(direction_status["contention"]),
+            "full_share": (direction_status.get("recently_full") or {}).get("full_share"),
         }
     counts = Counter(finding["severity"] for finding in health.findings_of(status))
     return {
@@ -287,6 +293,7 @@ def from_agent(status: Json) -> Json:
 
 def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     is_wide = session.is_wide
+    is_detailed = is_wide or bool(session.arguments.nodes)
     columns = [Column(head="node", flexible=True)]
     for head in ("egress", "ingress"):
         columns += [Column(head=title, right=True) for title in (head, "L0", "L1", "L2")]
@@ -298,10 +305,10 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     counts = health.listed_counts(answer)
     rows = [_cells(row, counts[row["node"]], is_wide=is_wide)[: len(columns)] for row in answer["nodes"]]
     if not session.arguments.no_headers:
-        health.show_headline(screen, answer)
+        health.show_headline(screen, answer, is_detailed=is_detailed)
     session.table(columns, rows, legend if means else "")
     if not session.arguments.no_headers:
-        health.show(screen, answer, is_detailed=is_wide or bool(session.arguments.nodes))
+        health.show(screen, answer, is_detailed=is_detailed)
 
 
 def _cells(row: Json, findings: Counter[str], *, is_wide: bool) -> list[Span | str]:

@@ -1,0 +1,117 @@
+"""The lines after the health: the fullest links, from the agents' snapshots through their Leases to the text."""
+
+import json
+import time
+from dataclasses import replace
+
+import pytest
+
+from netqos.cli.kubectl.access.client import Forbidden
+from netqos.cli.kubectl.main import main
+from netqos.engine.usage.full_time import FullTime, User, full_interval
+from netqos.engine.usage.observation import LinkUse, Observation
+from netqos.engine.usage.short_intervals import Estimate, Sample, with_sample
+from netqos.koordinator.load import LOAD_KEY, encode_load
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.mode import Mode
+from netqos.telemetry.load_meter import LoadMeter
+from netqos.telemetry.load_publisher import is_due
+from testbed.cluster.leases import lease
+from tests.unit.status import sample
+
+USERS = {User("jobs", Level.L2): 90, User("shop", Level.L1): 10}
+
+
+def minutes(percent):
+    return (full_interval(3 * percent, USERS), FullTime(seconds=300 - 3 * percent))
+
+
+def observing(percent):
+    links = PerDirection(tx=LinkUse(), rx=LinkUse(minutes=minutes(percent)))
+    return sample.view(mode=Mode.OBSERVE, observation=Observation(observed_s=300, links=links))
+
+
+def enforcing(percent):
+    return sample.view(enforced_minutes={Direction.RX: minutes(percent)})
+
+
+def load_of(view):
+    """Return the node's report, with no other reason to ask its agent."""
+    load = LoadMeter(60).measure(view, view.composition)
+    directions = load.directions.map(lambda direction: replace(direction, rates_bps=PerLevel(0, 0, 0)))
+    return replace(load, directions=directions, findings={}, codes={})
+
+
+def publish(served):
+    for node, view in served.views.items():
+        document = lease(node, time.time())
+        document["metadata"]["annotations"][LOAD_KEY] = encode_load(load_of(view))
+        served.leases.append(document)
+
+
+@pytest.fixture
+def after_health(capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "200")
+
+    def run(*words):
+        assert main(["status", *words]) == 0
+        return " ".join(capsys.readouterr().out.partition("\n\n")[0].partition("\nlinks")[2].split())
+
+    return run
+
+
+def test_a_full_link_follows_the_health_with_its_filler(served, after_health):
+    served.views["worker-1"] = observing(92)
+    assert (
+        after_health() == "worker-1 ingress: full 92% of the last 5 min, filled by jobs (L2); only observed"
+    )
+
+
+def test_bursts_count_although_no_second_is_full(served, after_health):
+    estimate = Estimate()
+    for taken in [Sample(1, 1)] * 20 + [Sample(0.1, 0.1)] * 80:
+        estimate = with_sample(estimate, taken, 1, USERS)
+    served.views["a"] = replace(
+        observing(0), short_intervals={Direction.TX: Estimate(), Direction.RX: estimate}
+    )
+    assert "full 20% of the last 100 s, in bursts, filled by jobs (L2)" in after_health()
+
+
+def test_an_enforcing_node_says_whether_a_backend_enforces(served, after_health, capsys):
+    served.views.update(a=enforcing(50), b=replace(enforcing(40), backends={}))
+    first, second = after_health().split(" b ingress: ")
+    assert (first.endswith("; levels enforced by tc"), "; levels not enforced: " in second) == (True, True)
+    main(["status", "-o", "json"])
+    answer = json.loads(capsys.readouterr().out)
+    assert ([link["full_share"] for link in answer["links"]], answer["observations"]) == ([0.5, 0.4], {})
+
+
+def test_leases_choose_the_fullest_nodes_and_the_rest_is_counted(served, after_health):
+    served.views.update({f"n{percent}": enforcing(percent) for percent in range(0, 60, 10)}, o=observing(5))
+    publish(served)
+    text = after_health()
+    assert sorted(node for node, _ in served.queries) == ["n30", "n40", "n50", "o"]
+    assert (text.startswith("n50 ingress"), text.count("filled by jobs")) == (True, 3)
+    assert text.endswith("3 full links, 1 of them not enforced")
+    assert after_health("-o", "wide").count("ingress") == 6
+
+
+def test_a_lease_alone_gives_the_share_and_promises_no_enforcement(served, after_health):
+    served.views["a"] = enforcing(50)
+    publish(served)
+    served.failures.append(Forbidden("no exec"))
+    assert after_health() == "a ingress: full 50% of the last minutes; set to enforce"
+
+
+def test_only_measured_nodes_get_an_all_clear_and_none_is_asked(served, after_health):
+    served.views.update(a=enforcing(0), unmeasured=sample.view())
+    publish(served)
+    assert (after_health(), served.queries) == ("below their totals in the last minutes on 1 node (a)", [])
+
+
+@pytest.mark.parametrize(
+    ("written", "now", "age_s", "expected"),
+    [(0, 5, 15, True), (0, 5, 14, False), (5, 9, 15, False), (5, 0, 15, False)],
+)
+def test_a_lease_is_written_early_only_when_the_link_begins_to_be_full(written, now, age_s, expected):
+    assert is_due(load_of(observing(now)), load_of(observing(written)), age_s) == expected
