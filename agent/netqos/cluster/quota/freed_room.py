@@ -11,11 +11,14 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from netqos.cluster.ledgers.ledger import Amounts, check, parse_amounts
+import structlog
+
+from netqos.cluster.ledgers.ledger import RESERVATION_S, Amounts, add_up, check, parse_amounts
 from netqos.cluster.ledgers.writer import Growth, LedgerRef
 from netqos.cluster.model.documents import Json, mapping
 
@@ -23,7 +26,15 @@ _POLL_S = 0.05
 
 _COUNT_VALID_S = 0.25
 _COUNT_PAUSE_FACTOR = 50
-"""The pause after a count, in multiples of its duration. Refusals then spend at most 2% of the time on a ledger."""
+"""The pause after a count, in multiples of its duration. The counts of all ledgers then take 2% of the time."""
+
+_ONE_RECOUNT_S = 1.25
+"""The leader's pause between recounts, plus the time for its write to arrive."""
+
+_UNSEEN_S = 3
+"""A reservation of this age has outlasted a recount, so its object has not appeared and its room stays taken."""
+
+_log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,21 +42,26 @@ class Shortage:
     """A refusal for lack of room."""
 
     message: str
-    growths: Sequence[Growth]
-    statuses: Sequence[Json]
+    refused_s: float
+    growths: Sequence[Growth] = ()
+    """The growths in quotas; empty if the request is not to wait for a recount."""
+    statuses: Sequence[Json] = ()
     """The `watched_statuses` from before the refusal. Any room in them is out of date."""
 
     def is_over(self) -> bool:
         """Return whether the watch has since delivered ledgers with room for all growths."""
-        statuses = watched_statuses(self.growths)
-        totals = (parse_amounts(mapping(status, "total")) for status in statuses)
-        return all(map(_fits, self.growths, totals)) and statuses != self.statuses
+        totals = (parse_amounts(mapping(status, "total")) for status in watched_statuses(self.growths))
+        return all(map(_fits, self.growths, totals)) and self.has_ledger_changed()
+
+    def has_ledger_changed(self) -> bool:
+        """Return whether the watch has since delivered any change to the growths' ledgers."""
+        return watched_statuses(self.growths) != list(self.statuses)
 
 
 class _Count(NamedTuple):
-    used: Amounts
+    used: Amounts | None
+    """None if the count failed."""
     valid_until_s: float
-    pause_until_s: float
 
 
 class FreedRoom:
@@ -54,33 +70,56 @@ class FreedRoom:
     def __init__(self, cluster: str) -> None:
         self._cluster = cluster
         self._counts: dict[LedgerRef, _Count] = {}
+        self._pause_until_s = 0.0
 
     async def wait(self, shortage: Shortage, end_s: float) -> bool:
         """Return True once a shortage is over, or False if no recount can end it before the monotonic `end_s`."""
+        if not shortage.growths or not all(_fits(growth, Counter()) for growth in shortage.growths):
+            return False
+        is_room_expected = False
         while time.monotonic() < end_s:
             if shortage.is_over():
                 return True
-            if not all(map(self._may_fit, shortage.growths)):
+            forecasts = [self._will_fit(growth) for growth in shortage.growths]
+            is_room_expected |= all(forecasts)
+            is_idle = (
+                time.monotonic() > shortage.refused_s + _ONE_RECOUNT_S and not shortage.has_ledger_changed()
+            )
+            if False in forecasts or (is_idle and not is_room_expected):
                 break
             await asyncio.sleep(_POLL_S)
         return False
 
-    def _may_fit(self, growth: Growth) -> bool:
-        """Return whether a recount may leave room. Without a recent count, assume so."""
-        now_s = time.monotonic()
-        count = self._counts.get(growth.ledger)
-        if count is None or count.pause_until_s <= now_s:
-            self._counts = {ref: other for ref, other in self._counts.items() if other.pause_until_s > now_s}
-            count = self._counts[growth.ledger] = self._count(growth)
-        return count.valid_until_s < now_s or _fits(growth, count.used)
-
-    def _count(self, growth: Growth) -> _Count:
+    def _will_fit(self, growth: Growth) -> bool | None:
+        """Return whether a recount will leave room, or None if there is no recent count and counts pause."""
         start_s = time.monotonic()
-        # This cluster's reservations are left out, because the recount may drop any of them.
-        used = growth.count() + growth.ledger.watched().elsewhere(self._cluster)
-        end_s = time.monotonic()
-        pause_s = max(_COUNT_VALID_S, _COUNT_PAUSE_FACTOR * (end_s - start_s))
-        return _Count(used, valid_until_s=end_s + _COUNT_VALID_S, pause_until_s=end_s + pause_s)
+        count = self._counts.get(growth.ledger)
+        if count is None or count.valid_until_s <= start_s:
+            if start_s < self._pause_until_s:
+                return None
+            self._counts = {
+                ref: other for ref, other in self._counts.items() if other.valid_until_s > start_s
+            }
+            used = self._count(growth)
+            end_s = time.monotonic()
+            count = self._counts[growth.ledger] = _Count(used, valid_until_s=end_s + _COUNT_VALID_S)
+            self._pause_until_s = end_s + _COUNT_PAUSE_FACTOR * (end_s - start_s)
+        return count.used is not None and _fits(growth, count.used)
+
+    def _count(self, growth: Growth) -> Amounts | None:
+        try:
+            used = growth.count()
+        except Exception:  # noqa: BLE001 an HTTP 500 would admit the refused request under failurePolicy Ignore
+            _log.exception("count-failed", ledger=str(growth.ledger))
+            return None
+        ledger = growth.ledger.watched()
+        unseen = add_up(
+            reservation.delta
+            for reservation in ledger.reserved.values()
+            if reservation.cluster == self._cluster
+            and reservation.until_s - RESERVATION_S + _UNSEEN_S <= time.time()
+        )
+        return used + unseen + ledger.elsewhere(self._cluster)
 
 
 def watched_statuses(growths: Sequence[Growth]) -> list[Json]:

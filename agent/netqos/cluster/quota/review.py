@@ -64,7 +64,7 @@ class QuotaGate:
     async def review(self, review: Review, warn: Callable[[str], None]) -> str | None:
         """Return the refusal of a request, or None after reserving its growth. `warn` receives any warning."""
         deadline_s = time.monotonic() + PATIENCE_S
-        wait_end_s = time.monotonic() + _RECOUNT_S
+        wait_end_s = time.monotonic() + (_RECOUNT_S if self._context.options.is_enforcing else 0)
         quotas = self._quotas(review)
         if quotas is not None and quotas.unusable:
             await asyncio.sleep(_QUOTA_LAG_S)
@@ -153,19 +153,25 @@ class QuotaGate:
         review, quotas = attempt.review, attempt.quotas
         if quotas is not None and (unusable := quotas.check_usable(change.growth)):
             return unusable
-        growths = self._in_quotas(attempt, change, is_outdated)
+        in_quotas = self._in_quotas(attempt, change, is_outdated)
         in_domains = self._in_domains(review) if self._in_domains else ()
-        growths += [replace(growth, reserve=attempt.reserve_in_domain) for growth in in_domains]
-        statuses = watched_statuses(growths)
+        growths = in_quotas + [replace(growth, reserve=attempt.reserve_in_domain) for growth in in_domains]
+        statuses = watched_statuses(in_quotas)
         refusal = (
             await self._context.ledgers.reserve(growths, review, deadline_s=deadline_s) if growths else None
         )
         if refusal is None or NO_ROOM not in refusal:
             return refusal
-        prefix = f"{EXCEEDED}: " if refusal.startswith(QUOTAS.kind) else ""
         note = f" ({change.note})" if change.note else ""
-        message = f"{prefix}{refusal}{note}; claim less bandwidth, or ask an administrator for more"
-        return Shortage(message=message, growths=growths, statuses=statuses)
+        message = f"{refusal}{note}; claim less bandwidth, or ask an administrator for more"
+        now_s = time.monotonic()
+        if not refusal.startswith(QUOTAS.kind):
+            return Shortage(
+                message=message, refused_s=now_s
+            )  # A domain's count would walk the whole cluster.
+        return Shortage(
+            message=f"{EXCEEDED}: {message}", refused_s=now_s, growths=in_quotas, statuses=statuses
+        )
 
     def _quotas(self, review: Review) -> ProjectQuotas | None:
         if review.is_for(PROJECTS):

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from unittest.mock import Mock
 
 import pytest
 
-from netqos.cluster.model.resources import PROJECTS
+from netqos.cluster.model.resources import DOMAINS, PROJECTS
+from netqos.cluster.placement.guard import DomainGuard
 from netqos.cluster.quota import review
 from testbed.apiserver.client import ApiError
 from testbed.cluster.quotas import refusal
 from tests.cluster.quota.sequences import KINDS, workload
-from tests.unit.cluster.quota.steps import create, limits, path
+from tests.unit.cluster.quota.steps import add_rack, create, limits, path
 
 ENDED = {"status": {"phase": "Succeeded"}}
 
@@ -56,6 +58,24 @@ def submit(cluster, name, *, kind="Pod", mbps=100, replica=1):
     return step
 
 
+def slow_counts(cluster, monkeypatch, count_s):
+    """Let each count of a quota take this long, and return the mock that records them."""
+
+    def slow_count(*arguments, count_ledger=review.count_ledger):
+        cluster.now_s += count_s
+        return count_ledger(*arguments)
+
+    count = Mock(wraps=slow_count)
+    monkeypatch.setattr(review, "count_ledger", count)
+    return count
+
+
+def seconds_to_refuse(cluster, mbps=100, **fields):
+    start_s = cluster.now_s
+    assert "has no room" in refusal(create, cluster, "Pod", "more", 1, mbps, **fields)
+    return cluster.now_s - start_s
+
+
 @pytest.mark.parametrize("recount_s", [0.4, 1.0, 2.0])
 @pytest.mark.parametrize("kind", ["Pod", "Job"])
 def test_a_successor_gets_the_room_of_an_ended_pod(full, kind, recount_s):
@@ -91,14 +111,9 @@ def test_without_a_leader_the_ledger_decides(full):
     assert full.now_s - start_s < 3
 
 
-@pytest.mark.parametrize(("count_s", "most_counts", "most_wait_s"), [(0, 9, 0.6), (0.3, 1, 3)])
+@pytest.mark.parametrize(("count_s", "most_counts", "most_wait_s"), [(0, 9, 0.6), (0.3, 1, 1.4)])
 def test_a_stream_of_true_refusals_is_cheap(full, monkeypatch, *, count_s, most_counts, most_wait_s):
-    def slow_count(*arguments, count_ledger=review.count_ledger):
-        full.now_s += count_s
-        return count_ledger(*arguments)
-
-    count = Mock(wraps=slow_count)
-    monkeypatch.setattr(review, "count_ledger", count)
+    count = slow_counts(full, monkeypatch, count_s)
     hub = full.replicas[1].context.hub = Mock(wraps=full.replicas[1].context.hub)
     last_s = full.now_s + 2
     answers = play(full, *((number / 50, submit(full, f"more-{number}")) for number in range(100)))
@@ -106,3 +121,64 @@ def test_a_stream_of_true_refusals_is_cheap(full, monkeypatch, *, count_s, most_
     assert len(hub.mock_calls) <= len(answers)
     assert count.call_count <= most_counts
     assert full.now_s - last_s <= most_wait_s
+
+
+@pytest.mark.parametrize("rack_mbps", [100, 1000], ids=["full", "free"])
+def test_no_refusal_counts_a_domain(full, monkeypatch, rack_mbps):
+    add_rack(full, rack_mbps)
+    used = {"egress": "100M"}
+    full.edit(DOMAINS.path("rack"), {"status": {"used": {"default": used}, "total": used}})
+    full.edit(path("Pod", "a"), ENDED)
+    monkeypatch.setattr(DomainGuard, "_count", count := Mock())
+    seconds_to_refuse(full, nodeName="node")
+    count.assert_not_called()
+
+
+def test_all_ledgers_share_the_time_for_counts(simulate, monkeypatch):
+    cluster = simulate(100, scope="Project", has_virtual_time=True)
+    for namespace in ("shop", "other"):
+        create(cluster, "Pod", "a", 1, 100, namespace=namespace)
+    cluster.resync()
+    count = slow_counts(cluster, monkeypatch, 0.3)
+    for namespace in ("shop", "other"):
+        seconds_to_refuse(cluster, namespace=namespace)
+    assert count.call_count == 1
+
+
+def test_a_successor_is_admitted_while_counts_pause(full, monkeypatch):
+    slow_counts(full, monkeypatch, 0.3)
+    seconds_to_refuse(full)
+    full.edit(path("Pod", "a"), ENDED)
+    assert play(full, (0, submit(full, "next")), (1.1, full.leader.run_once))[0] == "admitted"
+
+
+def test_a_request_above_the_limit_needs_no_count(full, monkeypatch):
+    slow_counts(full, monkeypatch, 0.3)
+    assert seconds_to_refuse(full, 301) < 0.6
+
+
+def test_no_request_waits_for_the_reservation_of_a_failed_write(simulate):
+    cluster = simulate(100, has_virtual_time=True)
+    cluster.fails_later = lambda _pod: True
+    refusal(create, cluster, "Pod", "failed", 1, 100)
+    cluster.now_s += 3
+    cluster.resync()
+    assert seconds_to_refuse(cluster) < 0.6
+
+
+def test_a_successor_gets_the_room_of_a_pod_that_ended_before_its_recount(simulate):
+    cluster = simulate(100, replicas=2, has_virtual_time=True)
+    create(cluster, "Pod", "a", 1, 100)
+    cluster.edit(path("Pod", "a"), ENDED)
+    assert play(cluster, (0, submit(cluster, "next")), (1, cluster.leader.run_once))[0] == "admitted"
+
+
+def test_warn_mode_waits_for_no_recount(full):
+    full.context.options = replace(full.context.options, mode="warn")
+    full.edit(path("Pod", "a"), ENDED)
+    assert seconds_to_refuse(full) < 0.6
+
+
+def test_a_failed_count_leaves_the_refusal(full, monkeypatch):
+    monkeypatch.setattr(review, "count_ledger", Mock(side_effect=ValueError))
+    assert seconds_to_refuse(full) < 0.6
