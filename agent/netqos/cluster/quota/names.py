@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from netqos.cluster.ledgers.ledger import HOLDER, Ledger
 from netqos.cluster.model.documents import mapping, sequence, text
+from netqos.cluster.model.review import unchecked
 from netqos.cluster.state.context import Context
 
 REUSED = "ClusterNameReused"
@@ -36,7 +37,12 @@ def check_name(context: Context, ledger: Ledger) -> str | None:
 
 
 def take_name(context: Context, ledger: Ledger) -> str | None:
-    """Mark the name in a ledger as this cluster's, or return a refusal and change nothing."""
+    """Mark the name in a ledger as this cluster's, or return a request's refusal and change nothing."""
+    problem = _take_name(context, ledger)
+    return problem and unchecked(problem)
+
+
+def _take_name(context: Context, ledger: Ledger) -> str | None:
     name = context.options.cluster_name
     uid = _own_uid(context)
     refusal = check_name(context, ledger)
@@ -47,7 +53,7 @@ def take_name(context: Context, ledger: Ledger) -> str | None:
 
 def try_claim_cluster_name(context: Context, ledger: Ledger) -> bool:
     """Take the name, or report in the ledger and an Event that it is taken. Return whether this cluster has it."""
-    refusal = take_name(context, ledger)
+    refusal = _take_name(context, ledger)
     if refusal:
         context.report(REUSED, refusal)
     own_name = context.options.cluster_name

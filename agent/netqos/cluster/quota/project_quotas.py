@@ -13,6 +13,7 @@ from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults, Project, QuotaSpec
 from netqos.cluster.model.resources import PROJECTS, QUOTAS
+from netqos.cluster.model.review import unchecked
 from netqos.cluster.quota.charges import ALL, Charge, group_of, share
 from netqos.cluster.quota.owner_tree import OwnerTree
 from netqos.cluster.state.context import Context
@@ -60,7 +61,7 @@ class ProjectQuotas:
         """Refuse growth that a missing or invalid quota would have to judge."""
         for name, (group, problem) in self.unusable.items():
             if share(growth, group):
-                return (
+                return unchecked(
                     f'NetworkProject "{self.project}" is bound to NetworkQuota "{name}", which {problem}, '
                     "so nothing may grow; ask an administrator to correct the quota or the project"
                 )

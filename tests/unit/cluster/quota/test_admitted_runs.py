@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, REPLICA_SETS
+from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS, REPLICA_SETS
 from netqos.cluster.state.options import load_settings
 from testbed.cluster.quotas import refusal
 from tests.cluster.quota.sequences import generated, limited, owned_by, workload
@@ -146,6 +146,26 @@ def test_a_refusal_has_the_words_on_which_workflow_engines_wait(simulate):
     refusal(*creation)
     cluster.now_s += 3
     assert "is forbidden: exceeded quota: bandwidth is still reserved" in refusal(*creation)
+
+
+@pytest.mark.parametrize(
+    ("target", "patch", "cause"),
+    [
+        (PROJECTS.path("shop"), {"spec": {"grants": {"quotas": ["gone"]}}}, "does not exist"),
+        (
+            QUOTAS.path("uplink"),
+            {"status": {"observed": {"default": {"clusterUID": "x"}}}},
+            "another cluster",
+        ),
+    ],
+    ids=["missing", "reused name"],
+)
+def test_a_quota_that_cannot_judge_refuses_with_those_words_too(simulate, target, patch, cause):
+    cluster = simulate(100)
+    cluster.edit(target, patch)
+    message = refusal(create, cluster, "Pod", "step", 1, 10)
+    assert cause in message
+    assert "is forbidden: exceeded quota" in message
 
 
 def test_no_replicas_cost_nothing_even_with_an_autoscaler(simulate):
