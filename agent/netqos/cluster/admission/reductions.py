@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 
 from netqos.cluster.admission.mutation import ANY
@@ -17,6 +18,7 @@ from netqos.cluster.model.kinds import (
     Domain,
     ProjectSpec,
     Quota,
+    QuotaSpec,
     parse_domain,
     parse_project,
     parse_quota,
@@ -28,8 +30,8 @@ from netqos.cluster.model.review import UPDATE, Review
 from netqos.cluster.placement.room import capacity_of, counted_bps
 from netqos.cluster.quota.charges import group_of
 from netqos.cluster.quota.payers import Payer, payers_of
-from netqos.cluster.quota.project_quotas import missing_limits, quotas_of
-from netqos.cluster.quota.restarts import overruns
+from netqos.cluster.quota.project_quotas import members, missing_limits, quotas_of
+from netqos.cluster.quota.restarts import Overrun, operators_pods, overruns, stranded
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction, Level
@@ -101,6 +103,25 @@ def _quota_warnings(old: Quota, new: Quota, context: Context) -> Iterator[str]:
                         payer.operator for payer in payers[project] if payer.operator and payer.amounts[key]
                     ),
                 )
+    projects = {payer.project for listed in payers.values() for payer in listed if payer.operator}
+    yield from _earlier_default_warnings(new.name, new.spec, projects, context)
+
+
+def _earlier_default_warnings(
+    name: str, spec: QuotaSpec, projects: set[str], context: Context
+) -> Iterator[str]:
+    """Warn if a lowered quota holds the operators' pods of a project, but not at its present defaults."""
+    for project, namespaces in sorted(members(context).items()):
+        if project in projects and (old := quotas_of(context, context.view.projects.get(project))):
+            bound = tuple(
+                replace(quota, spec=spec)
+                for quota in old.bound
+                if (quota.name, quota.spec.scope) == (name, spec.scope)
+            )
+            pods = operators_pods(context.view, namespaces)
+            for overrun in overruns(context, namespaces, pods, old=old, new=replace(old, bound=bound)):
+                if overrun.is_conditional:
+                    yield from _overrun_warning(overrun)
 
 
 def _restart_warnings(review: Review, context: Context) -> Iterator[str]:
@@ -108,11 +129,26 @@ def _restart_warnings(review: Review, context: Context) -> Iterator[str]:
     new = quotas_of(context, parse_project(review.new))
     if new is None or not new.bound:
         return
-    for overrun in overruns(context, _namespaces(review.name, context), old=old, new=new):
-        cause = (
-            f"NetworkQuota {overrun.quota} allows {format_bandwidth(overrun.allowed_bps)} of {overrun.key}, "
-            f"but would need {format_bandwidth(overrun.needed_bps)} to restart"
+    namespaces = _namespaces(review.name, context)
+    pods = operators_pods(context.view, namespaces)
+    if old:
+        cause = "spec.defaults no longer gives a required limit or group to"
+        yield from _not_replaced(cause, stranded(pods, old=old, new=new))
+    for overrun in overruns(context, namespaces, pods, old=old, new=new):
+        yield from _overrun_warning(overrun)
+
+
+def _overrun_warning(overrun: Overrun) -> Iterator[str]:
+    cause = (
+        f"NetworkQuota {overrun.quota} allows {format_bandwidth(overrun.allowed_bps)} of {overrun.key}, "
+        f"but would need {format_bandwidth(overrun.needed_bps)} to restart"
+    )
+    if overrun.is_conditional:
+        yield (
+            f"{cause} {_pods(overrun.pods.total())}, if the limits below the project's default came from an "
+            f"earlier default{_first(overrun.pods, _pods)}"
         )
+    else:
         yield from _not_replaced(cause, overrun.pods)
 
 

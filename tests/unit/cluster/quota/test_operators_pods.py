@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.resources import PODS, PROJECTS, QUOTAS
+from netqos.cluster.quota import restarts
 from testbed.cluster.quotas import refusal
 from tests.cluster.admission.calls import LEVEL
 from tests.cluster.quota.sequences import generated, workload
@@ -81,3 +83,46 @@ def test_other_projects_count_in_a_shared_quota_and_bare_pods_are_not_named(simu
         create(cluster, "Pod", "bare", 1, 100, namespace=namespace)
     cluster.resync()
     assert named(cluster, SHOP, {"defaults": {"egress": "110M"}}) == ["Run shop/db (1 pod)"]
+
+
+@pytest.mark.parametrize(
+    ("target", "spec", "needed"),
+    [
+        (UPLINK, {"hard": {"egress": "449M"}}, "450M"),
+        (SHOP, {"defaults": {"egress": "200M"}}, "600M"),
+        (UPLINK, {"hard": {"egress": "450M"}}, None),
+        (SHOP, {"defaults": {"egress": "160M"}}, None),
+    ],
+)
+def test_pods_below_the_default_get_one_conditional_warning(cluster, target, spec, needed):
+    set_quota(cluster, hard={"egress": "500M"})
+    assert not named(cluster, SHOP, {"defaults": {"egress": "150M"}})
+    cluster.patch(target, {"spec": spec})
+    parts = (f"need {needed}", "earlier default", "Run shop/db (3 pods)")
+    assert [all(part in warning for part in parts) for warning in cluster.warnings] == [True] * bool(needed)
+    cluster.patch(SHOP, {"spec": {"defaults": {"ingress": "1G"}}})
+    assert not cluster.warnings
+
+
+@pytest.mark.parametrize(("hard", "owners"), [("400M", ["Run shop/db (3 pods)"]), (None, [])])
+def test_removing_a_default_limit_warns_if_a_quota_requires_it(cluster, hard, owners):
+    set_quota(cluster, hard={"egress": hard})
+    start_pod(cluster, 60, "own-limit")
+    assert named(cluster, SHOP, {"defaults": {"egress": None}}) == owners
+
+
+def test_removing_the_default_group_warns(simulate):
+    cluster = simulate(300)
+    grants = {"quotas": [], "groups": ["uplink"]}
+    cluster.edit(SHOP, {"spec": {"grants": grants, "defaults": {"group": "uplink"}}})
+    body = generated(workload("Pod", "db", 1, 100, annotations={GROUP_ANNOTATION: "uplink"}), "db")
+    cluster.create(PODS.path(namespace="shop"), body)
+    assert named(cluster, SHOP, {"defaults": {"group": None}}) == ["Run shop/db (1 pod)"]
+    assert "requires an application group" in refusal(start_pod, cluster, 100)
+
+
+def test_a_project_without_operators_pods_is_not_counted_again(simulate, monkeypatch):
+    cluster = simulate(300)
+    create(cluster, "Pod", "bare", 1, 100)
+    monkeypatch.delattr(restarts, "OwnerTree")
+    assert not named(cluster, SHOP, {"defaults": {"egress": "150M"}})
