@@ -10,6 +10,7 @@ from netqos.cluster.placement.room import Rooms, counted_mbps
 from netqos.cluster.state.context import Context
 from netqos.kube.node_keys import BANDWIDTH_KEY
 from netqos.model.levels import Direction
+from netqos.model.quantities import format_bandwidth
 
 _MAX_NAMED = 8
 
@@ -38,6 +39,8 @@ class NodeWarnings:
         mode = self._view.placement.mode
         if mode is not Mode.OFF and self._rooms.is_unknown(node):
             yield "CapacityUnknown", _describe_unknown(node)
+        elif mode is not Mode.OFF and node.annotation_error:
+            yield "InvalidTotal", self._describe_invalid(node)
         for direction in Direction if mode is Mode.AUTOSCALED else ():
             if self._rooms.is_overfilled(node, direction) and (names := self._uncounted(node, direction)):
                 more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
@@ -46,6 +49,18 @@ class NodeWarnings:
                     f"they request: {', '.join(names[:_MAX_NAMED])}{more}; recreate them"
                 )
                 yield "Overfilled", message
+
+    def _describe_invalid(self, node: Node) -> str:
+        if last_bps := self._view.annotated_bps(node):
+            outcome = f"placement keeps its last good total of {format_bandwidth(last_bps)}"
+        elif self._view.loads.get(node.name):
+            outcome = "placement follows the agent's report"
+        else:
+            outcome = (
+                "placement uses the total of the node's policy or pool, but the agent may keep a lower one, "
+                "so the node may be overfilled"
+            )
+        return f"{_annotation_problem(node)}; {outcome}; correct or remove the annotation"
 
     def _uncounted(self, node: Node, direction: Direction) -> list[str]:
         total_bps = self._view.total_bps(node)
@@ -56,12 +71,14 @@ class NodeWarnings:
         )
 
 
+def _annotation_problem(node: Node) -> str:
+    return f"annotation {BANDWIDTH_KEY} is invalid: {node.annotation_error}"
+
+
 def _describe_unknown(node: Node) -> str:
-    ignored = (
-        f"annotation {BANDWIDTH_KEY} is ignored: {node.annotation_error}; " if node.annotation_error else ""
-    )
+    cause = f"{_annotation_problem(node)}; " if node.annotation_error else ""
     return (
-        f"{ignored}the node's bandwidth is unknown, so only its NetworkDomains bound the claims on it; enable "
+        f"{cause}the node's bandwidth is unknown, so only its NetworkDomains bound the claims on it; enable "
         f"kubernetes.publishLoad, annotate the Node with {BANDWIDTH_KEY}, or set a total in node.pools or "
         "its NodeNetworkPolicy"
     )

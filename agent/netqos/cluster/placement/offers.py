@@ -116,7 +116,10 @@ class Offers:
         return self._rooms.offer(node)
 
     def awaits_report(self, node: Node) -> bool:
-        """Return whether a node is new, and its agent is still expected to publish the total that it lacks."""
+        """Return whether a node is new, and its agent is still expected to publish the total that it lacks.
+
+        A pool's total does not end the wait, because the agent may follow a NodeSLO's lower one.
+        """
         context = self._context
         return (
             context.settings.kubernetes.publish_load
@@ -124,7 +127,7 @@ class Offers:
             and context.options.is_enforcing
             and self._view.placement.mode is not Mode.OFF
             and self._view.loads.get(node.name) is None
-            and self._rooms.is_unknown(node)
+            and not all(self._view.stated_bps(node)[direction] for direction in Direction)
         )
 
     def due(self, now_s: float) -> list[Node]:

@@ -266,7 +266,10 @@ class Rooms:
                 self._forget(name)
 
     def _node_changed(self, old: Node | None, new: Node | None) -> None:
-        before, after = ((node.labels, node.annotated_bps) if node else None for node in (old, new))
+        before, after = (
+            (node.uid, node.labels, node.annotated_bps, node.annotation_error) if node else None
+            for node in (old, new)
+        )
         if before != after and (node := new or old):
             self._forget(node.name)
             self._domains.pop(node.name, None)

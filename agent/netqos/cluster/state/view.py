@@ -72,6 +72,8 @@ class View:
         self._finished_pods: OrderedDict[tuple[str, str], None] = OrderedDict()
         self._policy_totals: dict[str, PerDirection[int | None]] = {}
         self.policies.subscribe(lambda _old, _new: self._policy_totals.clear())
+        self._annotated_bps_by_uid: dict[str, int] = {}
+        self.nodes.subscribe(self._keep_annotated_total)
 
     def stores(self) -> dict[Resource, Store[Any]]:
         """Return every store by its resource."""
@@ -222,15 +224,31 @@ class View:
 
         Its pool's total only stands in for these. It is no cap, because the agent may follow a NodeSLO's higher one.
         """
-        report, bps = self.loads.get(node.name), node.annotated_bps
+        report = self.loads.get(node.name)
         own = NO_LIMITS if report is None else report.load.directions.map(lambda load: load.total_bps)
-        stated = NO_LIMITS.map(lambda _: bps) if bps else self._policy_total(node)
+        stated = self.stated_bps(node)
         pool = first_pool(self.pools.get(_POOLS) or (), node.labels)
         fallback = NO_LIMITS if pool is None else pool.bandwidth
         return PerDirection(
             tx=min(filter(None, (own.tx, stated.tx)), default=fallback.tx),
             rx=min(filter(None, (own.rx, stated.rx)), default=fallback.rx),
         )
+
+    def stated_bps(self, node: Node) -> PerDirection[int | None]:
+        """Return the total of a node's annotation, or else of its policy."""
+        bps = self.annotated_bps(node)
+        return NO_LIMITS.map(lambda _: bps) if bps else self._policy_total(node)
+
+    def annotated_bps(self, node: Node) -> int | None:
+        """Return the total in a node's annotation or, while that is invalid, the last good one that this view saw."""
+        return self._annotated_bps_by_uid.get(node.uid) if node.annotation_error else node.annotated_bps
+
+    def _keep_annotated_total(self, old: Node | None, new: Node | None) -> None:
+        bps = self.annotated_bps(new) if new else None
+        if old:
+            self._annotated_bps_by_uid.pop(old.uid, None)
+        if new and bps:
+            self._annotated_bps_by_uid[new.uid] = bps
 
     def _policy_total(self, node: Node) -> PerDirection[int | None]:
         policy = self.policy_of(node)
