@@ -47,7 +47,7 @@ def _in_template(template: Json, where: str, scope: Scope, view: View) -> Iterat
     if pod_resources is not None and _pod_claim({**template, "spec": spec}, scope).level is not Level.L2:
         yield (
             f"{where}.spec.resources is empty, so the template is judged as BestEffort, level l2, but on "
-            "Kubernetes 1.37 and later its pods have level l1 (remove the field)"
+            "Kubernetes 1.37 and later its pods have level l1 by default (remove the field)"
         )
     elif restriction := _restriction_of_l1(claim, scope, view):
         yield (

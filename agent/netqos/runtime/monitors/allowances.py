@@ -20,7 +20,8 @@ _RETRY_READINGS = 60
 """A device without these counters is read only this rarely, because some drivers have thousands of statistics."""
 
 _BANDWIDTH_HINT = (
-    "set node.baseline to the instance's baseline bandwidth or to auto; if it is set, lower the {} total"
+    "set node.baseline, or the baseline in this node's entry of node.pools, which overrides it, "
+    "to the instance's baseline bandwidth or to auto; if it is set, lower the {} total"
 )
 _HINTS = {
     "bw_in": _BANDWIDTH_HINT.format("rx"),

@@ -19,7 +19,13 @@ async def findings_after(name, increases):
 
 
 @pytest.mark.parametrize(
-    ("name", "setting"), [("bw_in", "node.baseline"), ("bw_out", "node.baseline"), ("pps", "txPodPacketRate")]
+    ("name", "setting"),
+    [
+        ("bw_in", "node.baseline"),
+        ("bw_out", "node.baseline"),
+        ("bw_out", "node.pools"),
+        ("pps", "txPodPacketRate"),
+    ],
 )
 async def test_a_counter_warns_while_it_keeps_rising(name, setting):
     findings = await findings_after(name, [9] * 4 + [0] * 4)
