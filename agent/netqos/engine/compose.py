@@ -125,6 +125,7 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
         desired=state,
         total_sources=_sources(node_state, directions),
         baseline_bps=baseline_bps,
+        annotation_rejection=node_state.totals.annotation_rejection,
         pods=tuple(pod.view for pod in finished),
         findings=(
             *node_state.findings,

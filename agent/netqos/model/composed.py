@@ -121,6 +121,7 @@ class Composition:
 
     `baseline_bps` is the bandwidth that the node sustains, if its total is only available in bursts.
     `pulls_obstacle` says why `node.hostIngress: auto` shapes nothing, if so.
+    `annotation_rejection` is the finding for the Event about a rejected bandwidth annotation on the Node.
     """
 
     desired: DesiredState
@@ -130,6 +131,7 @@ class Composition:
     last_good: LastGood
     baseline_bps: int | None = None
     pulls_obstacle: str = ""
+    annotation_rejection: Finding | None = None
 
 
 EMPTY_LAST_GOOD = LastGood()

@@ -10,7 +10,7 @@ import json
 import random
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from enum import Enum, auto
 
 from netqos.host.clock import Clock
@@ -78,7 +78,7 @@ class Reporter:
         self._clock = clock
         self._log = log
         self._pods: tuple[PodView, ...] = ()
-        self._node_rejections: set[tuple[str, Finding]] = set()
+        self._node_rejection: tuple[str, Finding | None] = ("", None)
         self._desired = self._published = ""
         self._bucket = TokenBucket()
         self._queue = EventScheduler(chance)
@@ -112,12 +112,11 @@ class Reporter:
         if any(pod.findings for pod in pods):
             self._wakeup.set()
 
-    def set_node(self, uid: str, rejections: Iterable[Finding]) -> None:
-        """Set the current rejections of the Node's annotation, and queue an Event for each new one."""
-        current = {(uid, finding) for finding in rejections}
-        for _, finding in current - self._node_rejections:
-            self.send_event(finding_event(finding, self._clock.wall(), name=self._node, uid=uid))
-        self._node_rejections = current
+    def set_node(self, uid: str, rejection: Finding | None) -> None:
+        """Set the current rejection of the Node's annotation, and queue an Event if it is new."""
+        if rejection is not None and (uid, rejection) != self._node_rejection:
+            self.send_event(finding_event(rejection, self._clock.wall(), name=self._node, uid=uid))
+        self._node_rejection = (uid, rejection)
 
     def send_event(self, event: KubeEvent) -> None:
         """Queue an Event about an administrator's action. It goes before rejections and is not rate-limited."""

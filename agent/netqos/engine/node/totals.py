@@ -8,7 +8,7 @@ calling this module.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.engine.node.pools import pool_of
@@ -38,7 +38,6 @@ NIC_PERCENT = 98
 SUSPICIOUS_TOTAL_PERCENT = 5
 """A total under this share of the NIC's speed is probably in the wrong unit."""
 
-_TOO_SMALL = "total-too-small"
 _ANNOTATION_NAME = f"annotation {BANDWIDTH_KEY}"
 
 LastTotals = PerDirection[tuple[int, str] | None]
@@ -49,6 +48,7 @@ class Totals:
     """The applied totals with their sources (None and `unknown` if there is none), and the findings.
 
     `own_bps` holds each uplink's own total; None if it shares the node's or has none.
+    `annotation_rejection` says why the Node's annotation is not used, in a message that names it.
     """
 
     bps: PerDirection[int | None]
@@ -56,6 +56,7 @@ class Totals:
     last_good: LastTotals
     findings: tuple[Finding, ...]
     own_bps: Mapping[IfName, PerDirection[int | None]] = field(default_factory=dict)
+    annotation_rejection: Finding | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +74,7 @@ def resolve_totals(
 
     A rejected value falls back to the same source's last good value, and then to the next source.
     """
-    annotated, findings = _annotation(node, last_good)
+    annotated, findings, rejection = _annotation(node, last_good, is_small_allowed=settings.allow_small_total)
     chosen = []
     for direction in Direction:
         candidates = (*annotated, *_candidates(direction, settings, slo, node))
@@ -90,6 +91,7 @@ def resolve_totals(
         sources=PerDirection(tx=tx.source, rx=rx.source),
         last_good=PerDirection(tx=_next_last_good(tx), rx=_next_last_good(rx)),
         findings=tuple(findings),
+        annotation_rejection=rejection,
         own_bps={uplink.name: _own_total(uplink, tx, rx) for uplink in node.uplinks}
         if len(node.uplinks) > 1
         else {},
@@ -161,27 +163,24 @@ def last_annotated_bps(last_good: LastTotals) -> int | None:
     return total[0] if total is not None and total[1] == ANNOTATION else None
 
 
-def annotation_rejections(findings: Iterable[Finding]) -> Iterator[Finding]:
-    """Yield the findings that reject the Node's annotation, each with a message that names it."""
-    for finding in findings:
-        if finding.code == Code.TOTAL.value and finding.message.startswith(_ANNOTATION_NAME):
-            yield finding
-        elif finding.code == _TOO_SMALL and finding.subject == _subject(Direction.TX, ANNOTATION):
-            yield replace(finding, message=f"{_ANNOTATION_NAME}: {finding.message}")
-
-
-def _annotation(node: NodeFacts, last_good: LastTotals) -> tuple[list[Candidate], list[Finding]]:
+def _annotation(
+    node: NodeFacts, last_good: LastTotals, *, is_small_allowed: bool
+) -> tuple[list[Candidate], list[Finding], Finding | None]:
+    """Return the annotation's candidate, the findings about its syntax, and any rejection."""
     if node.bandwidth_annotation is None:
-        return [], []
+        return [], [], None
     subject = f"node {node.name}"
     try:
         total_bps = parse_bandwidth(node.bandwidth_annotation, is_total=True)
     except Rejected as problem:
         message = f"{_ANNOTATION_NAME}: {problem.message}; {_outcome(last_annotated_bps(last_good))}"
         rejection = warning(Code.TOTAL.value, subject, message, hint=problem.hint)
-        return [Candidate(source=ANNOTATION, bps=None)], [rejection]
+        return [Candidate(source=ANNOTATION, bps=None)], [rejection], rejection
     finding = separator_warning(node.bandwidth_annotation, subject=subject, source=_ANNOTATION_NAME)
-    return [Candidate(source=ANNOTATION, bps=total_bps)], [] if finding is None else [finding]
+    candidate = Candidate(source=ANNOTATION, bps=total_bps)
+    _, too_small = _first_good((candidate,), Direction.TX, last_good.tx, is_small_allowed=is_small_allowed)
+    named = (replace(small, message=f"{_ANNOTATION_NAME}: {small.message}") for small in too_small)
+    return [candidate], [] if finding is None else [finding], next(named, None)
 
 
 def _candidates(
@@ -296,14 +295,10 @@ def _outcome(fallback_bps: int | None) -> str:
     )
 
 
-def _subject(direction: Direction, source: str) -> str:
-    return f"{direction.value} total of {source}"
-
-
 def _too_small(bps: int, source: str, direction: Direction, fallback_bps: int | None) -> Finding:
     return error(
-        _TOO_SMALL,
-        _subject(direction, source),
+        "total-too-small",
+        f"{direction.value} total of {source}",
         f"{format_bandwidth(bps)} is under {format_bandwidth(MIN_TOTAL_BPS)} and could starve the node's own "
         f"traffic; {_outcome(fallback_bps)}",
         hint="totals are bits per second; set node.allowSmallTotal: true to accept it",

@@ -29,9 +29,11 @@ def desired_uplinks(node: NodeFacts, totals: Totals) -> tuple[tuple[DesiredUplin
     """Return the existing uplinks, sorted by name, and the findings about all uplinks."""
     is_only = len(node.uplinks) == 1
     facts = sorted(node.uplinks, key=lambda uplink: uplink.name)
-    pool = NO_LIMITS if is_only else _pools([uplink for uplink in facts if uplink.present], totals)
-    desired = _dissolve_single_pools(
-        [_uplink(uplink, totals, pool, is_only=is_only) for uplink in facts if uplink.present]
+    remainder = (
+        NO_LIMITS if is_only else _shared_capacity([uplink for uplink in facts if uplink.present], totals)
+    )
+    desired = _unshare_sole_uplinks(
+        [_uplink(uplink, totals, remainder, is_only=is_only) for uplink in facts if uplink.present]
     )
     findings = [
         problem
@@ -57,25 +59,27 @@ def per_uplink_limit_findings(state: DesiredState) -> Iterator[Finding]:
         )
 
 
-def _pools(uplinks: Sequence[UplinkFacts], totals: Totals) -> PerDirection[int | None]:
+def _shared_capacity(uplinks: Sequence[UplinkFacts], totals: Totals) -> PerDirection[int | None]:
     """Return the capacity left for uplinks without their own total."""
     own = [totals.own_bps[uplink.name] for uplink in uplinks]
 
-    def pool(direction: Direction) -> int | None:
+    def remainder(direction: Direction) -> int | None:
         total_bps = totals.bps[direction]
         if total_bps is None or totals.sources[direction] == NIC:
             return None
         rest_bps = total_bps - sum(own_bps[direction] or 0 for own_bps in own)
         return rest_bps if rest_bps >= min(MIN_TOTAL_BPS, total_bps) else None
 
-    return PerDirection(tx=pool(Direction.TX), rx=pool(Direction.RX))
+    return PerDirection(tx=remainder(Direction.TX), rx=remainder(Direction.RX))
 
 
 def _uplink(
-    facts: UplinkFacts, totals: Totals, pool: PerDirection[int | None], *, is_only: bool
+    facts: UplinkFacts, totals: Totals, remainder: PerDirection[int | None], *, is_only: bool
 ) -> DesiredUplink:
     own = totals.bps if is_only else totals.own_bps[facts.name]
-    shared = PerDirection(tx=pool.tx if own.tx is None else None, rx=pool.rx if own.rx is None else None)
+    shared = PerDirection(
+        tx=remainder.tx if own.tx is None else None, rx=remainder.rx if own.rx is None else None
+    )
     max_bps = PerDirection(tx=_max_bps(facts, own.tx, shared.tx), rx=_max_bps(facts, own.rx, shared.rx))
     return DesiredUplink(
         name=facts.name,
@@ -88,32 +92,32 @@ def _uplink(
     )
 
 
-def _dissolve_single_pools(uplinks: Sequence[DesiredUplink]) -> dict[IfName, DesiredUplink]:
-    """Index the uplinks by name, and dissolve a pool that has only one member."""
+def _unshare_sole_uplinks(uplinks: Sequence[DesiredUplink]) -> dict[IfName, DesiredUplink]:
+    """Index the uplinks by name, and make a capacity that only one of them shares its own."""
 
     def is_shared(direction: Direction) -> bool:
         return sum(uplink.pool_bps[direction] is not None for uplink in uplinks) > 1
 
-    is_pooled = PerDirection(tx=is_shared(Direction.TX), rx=is_shared(Direction.RX))
+    has_sharers = PerDirection(tx=is_shared(Direction.TX), rx=is_shared(Direction.RX))
     return {
         uplink.name: replace(
             uplink,
             pool_bps=PerDirection(
-                tx=uplink.pool_bps.tx if is_pooled.tx else None,
-                rx=uplink.pool_bps.rx if is_pooled.rx else None,
+                tx=uplink.pool_bps.tx if has_sharers.tx else None,
+                rx=uplink.pool_bps.rx if has_sharers.rx else None,
             ),
         )
         for uplink in uplinks
     }
 
 
-def _max_bps(facts: UplinkFacts, own_bps: int | None, pool_bps: int | None) -> int | None:
-    """Return an uplink's own total, or the pool capped at the speed of a physical link."""
-    if pool_bps is None:
+def _max_bps(facts: UplinkFacts, own_bps: int | None, shared_bps: int | None) -> int | None:
+    """Return an uplink's own total, or the shared capacity capped at the speed of a physical link."""
+    if shared_bps is None:
         return own_bps
-    if facts.speed_bps is None or (facts.is_paravirtual and pool_bps > facts.speed_bps):
-        return pool_bps
-    return min(pool_bps, facts.speed_bps * NIC_PERCENT // 100)
+    if facts.speed_bps is None or (facts.is_paravirtual and shared_bps > facts.speed_bps):
+        return shared_bps
+    return min(shared_bps, facts.speed_bps * NIC_PERCENT // 100)
 
 
 def _problems(
@@ -159,10 +163,10 @@ def _depends_on_speed(
     facts: UplinkFacts, desired: DesiredUplink, totals: Totals, direction: Direction, *, is_only: bool
 ) -> bool:
     """Check whether the uplink's total depends on its link speed."""
-    pool_bps = desired.pool_bps[direction]
+    shared_bps = desired.pool_bps[direction]
     total_bps = desired.total_bps[direction]
-    if pool_bps is not None and total_bps is not None:
-        return total_bps < pool_bps
+    if shared_bps is not None and total_bps is not None:
+        return total_bps < shared_bps
     return totals.sources[direction] == NIC and (is_only or facts.configured[direction] is None)
 
 

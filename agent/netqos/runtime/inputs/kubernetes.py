@@ -13,7 +13,6 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from netqos.engine.node.totals import annotation_rejections
 from netqos.host.clock import Clock
 from netqos.kube.client import Connection
 from netqos.kube.events import KubeEvent
@@ -210,7 +209,7 @@ class KubeSources:
         """Schedule Events for rejected annotations and, if enabled, the Node's status annotation. Does not block."""
         self._reporter.set_pods(composition.pods)
         if uid := self._feeds.node_uid():
-            self._reporter.set_node(uid, annotation_rejections(composition.findings))
+            self._reporter.set_node(uid, composition.annotation_rejection)
         now_s = self._clock.monotonic()
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
             self._publish_at_s = now_s + STATUS_INTERVAL_S
