@@ -32,13 +32,14 @@ class User(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FullTime:
-    """Of `seconds`, the link was full for `full_s`. The bytes cover those full intervals whose users are known.
+    """Of `seconds`, the link was full for `full_s`. The bytes cover the `explained_s` of it with known users.
 
     `bytes_by_filler` groups those intervals by the pod that had more than half of the traffic, or None if no pod had.
     """
 
     seconds: float = 0.0
     full_s: float = 0.0
+    explained_s: float = 0.0
     bytes_by_filler: Mapping[PodUid | None, Counter[User]] = field(default_factory=dict)
 
     def __add__(self, other: FullTime) -> FullTime:
@@ -46,7 +47,10 @@ class FullTime:
         for filler, user_bytes in other.bytes_by_filler.items():
             merged[filler] = merged.get(filler, Counter()) + user_bytes
         return FullTime(
-            seconds=self.seconds + other.seconds, full_s=self.full_s + other.full_s, bytes_by_filler=merged
+            seconds=self.seconds + other.seconds,
+            full_s=self.full_s + other.full_s,
+            explained_s=self.explained_s + other.explained_s,
+            bytes_by_filler=merged,
         )
 
     @property
@@ -65,7 +69,12 @@ class FullTime:
             return self
         others = dict(self.bytes_by_filler)
         own_fraction = others.pop(pod).total() / self.user_bytes.total()
-        return FullTime(seconds=self.seconds, full_s=self.full_s * (1 - own_fraction), bytes_by_filler=others)
+        return FullTime(
+            seconds=self.seconds,
+            full_s=self.full_s * (1 - own_fraction),
+            explained_s=self.explained_s * (1 - own_fraction),
+            bytes_by_filler=others,
+        )
 
 
 Minutes = tuple[FullTime, ...]
@@ -79,7 +88,9 @@ def full_interval(seconds: float, user_bytes: Mapping[User, int]) -> FullTime:
     kept = Counter(
         {user: count for user, count in user_bytes.items() if count > _MIN_KEPT_SHARE * link_bytes}
     )
-    return FullTime(seconds=seconds, full_s=seconds, bytes_by_filler={filler: kept} if kept else {})
+    if not kept:
+        return FullTime(seconds=seconds, full_s=seconds)
+    return FullTime(seconds=seconds, full_s=seconds, explained_s=seconds, bytes_by_filler={filler: kept})
 
 
 def extended(minutes: Minutes, interval: FullTime) -> Minutes:

@@ -28,11 +28,13 @@ def recently_full(view: AgentView, direction: Direction) -> schema.RecentlyFullW
         return None
     in_bursts = bursts.full_s >= _MIN_FULL_S and steady.share < _STEADY_PART * bursts.share
     full = bursts if in_bursts else steady
+    # With many pods, the users of bursts are read in only some samples, which stand for the rest.
+    are_users_known = in_bursts or 2 * full.explained_s >= full.full_s
     return schema.RecentlyFullWire(
         window_s=round(full.seconds, 1),
         full_share=round(full.share, 4),
         in_bursts=in_bursts,
-        users=link_users(full.user_bytes),
+        users=link_users(full.user_bytes) if are_users_known else [],
     )
 
 
