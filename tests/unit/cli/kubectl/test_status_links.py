@@ -12,6 +12,7 @@ from netqos.engine.usage.full_time import FullTime, User, full_interval
 from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.engine.usage.short_intervals import Estimate, Sample, with_sample
 from netqos.koordinator.load import LOAD_KEY, encode_load
+from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.telemetry.load_meter import LoadMeter
@@ -19,6 +20,7 @@ from netqos.telemetry.load_publisher import is_due
 from testbed.cluster.leases import lease
 from tests.unit.status import sample
 
+ALL_CLEAR = "not full lately, in 1 s means, on"
 USERS = {User("jobs", Level.L2): 90, User("shop", Level.L1): 10}
 
 
@@ -106,7 +108,63 @@ def test_a_lease_alone_gives_the_share_and_promises_no_enforcement(served, after
 def test_only_measured_nodes_get_an_all_clear_and_none_is_asked(served, after_health):
     served.views.update(a=enforcing(0), unmeasured=sample.view())
     publish(served)
-    assert (after_health(), served.queries) == ("below their totals in the last minutes on 1 node (a)", [])
+    assert (after_health(), served.queries) == (f"ingress {ALL_CLEAR} 1 node (a)", [])
+
+
+def test_the_all_clear_names_the_measured_directions(served, after_health):
+    served.views.update(a=sample.view(enforced_minutes=dict.fromkeys(Direction, minutes(0))), b=enforcing(0))
+    assert after_health() == f"both directions {ALL_CLEAR} 1 node (a) ingress {ALL_CLEAR} 1 node (b)"
+
+
+def test_a_link_with_bypassed_pods_is_unprotected(served, after_health):
+    evidence = {(sample.CRUNCH, Direction.RX): Evidence(TrafficVerdict.BYPASSED)}
+    served.views.update(dict.fromkeys("abcd", replace(enforcing(50), evidence=evidence)))
+    publish(served)
+    text = after_health()
+    assert text.count("; levels enforced by tc, but bypassed by 1 pod") == 3
+    assert text.endswith("1 full link, 1 of them not enforced")
+
+
+@pytest.mark.parametrize(("explained_s", "is_named"), [(2, False), (279, False), (280, True)])
+def test_users_are_named_only_if_known_for_half_of_the_full_time(served, after_health, explained_s, is_named):
+    full = (full_interval(280, {}), full_interval(explained_s, USERS), FullTime(seconds=18))
+    served.views["a"] = sample.view(enforced_minutes={Direction.RX: full})
+    assert ("filled by" in after_health()) == is_named
+
+
+def test_a_few_samples_name_the_users_of_bursts(served, after_health):
+    estimate = Estimate()
+    for users in [USERS, {}, {}, {}] * 25:
+        estimate = with_sample(estimate, Sample(1, 1), 1, users)
+    served.views["a"] = replace(
+        observing(0), short_intervals={Direction.TX: Estimate(), Direction.RX: estimate}
+    )
+    assert "in bursts, filled by jobs (L2)" in after_health()
+
+
+def test_rounded_leases_do_not_displace_the_asked_agents(served, after_health):
+    served.views.update(dict.fromkeys("abcdef", enforcing(99.67)))
+    publish(served)
+    assert after_health().count("filled by jobs") == 3
+
+
+@pytest.mark.parametrize("has_lease", [False, True])
+def test_the_details_name_the_source_of_each_total(served, capsys, has_lease):
+    def output(*words):
+        main(["status", *words])
+        return " ".join(capsys.readouterr().out.split())
+
+    served.views["a"] = enforcing(50)
+    if has_lease:
+        publish(served)
+    line = "totals a: egress 1 Gbit/s (nodeslo), ingress 600 Mbit/s (speed of up0)"
+    assert line in output("a")
+    assert line in output("-o", "wide")
+    assert line not in output()
+    assert json.loads(output("-o", "json"))["totals"]["a"] == {
+        "egress": {"total_bps": 10**9, "total_source": "nodeslo"},
+        "ingress": {"total_bps": 600 * sample.M, "total_source": "speed of up0"},
+    }
 
 
 @pytest.mark.parametrize(

@@ -237,14 +237,22 @@ class Kubectl:
             output.strip().rpartition("\n")[2] if arguments[0] == "top" else output, decode_response
         )
 
-    def on_each(self, nodes: Iterable[str], ask: Callable[[str], T]) -> dict[str, T | Problem]:
-        """Call `ask` for the nodes in parallel. Give up once no agent has responded for two timeouts."""
+    def on_each(
+        self, nodes: Iterable[str], ask: Callable[[str], T], *, retries: bool = False
+    ) -> dict[str, T | Problem]:
+        """Call `ask` for the nodes in parallel. Give up once no agent has responded for two timeouts.
+
+        With `retries`, ask once more after a timeout or a broken connection, within that same deadline.
+        """
         responded_s = time.monotonic()
+        results: dict[str, T | Problem] = {}
 
         def attempt(node: str) -> T | Problem:
             nonlocal responded_s
             if time.monotonic() - responded_s > 2 * self.timeout_s:
-                return Unreachable("not asked, because the agents before it did not respond")
+                return results.get(
+                    node, Unreachable("not asked, because the agents before it did not respond")
+                )
             try:
                 result = ask(node)
             except Problem as problem:
@@ -254,7 +262,11 @@ class Kubectl:
 
         names = sorted(nodes)
         with ThreadPoolExecutor(PARALLEL) as pool:
-            return dict(zip(names, pool.map(attempt, names), strict=True))
+            results.update(zip(names, pool.map(attempt, names), strict=True))
+            if retries:
+                failed = [node for node in names if type(results[node]) in {Problem, Unreachable}]
+                results.update(zip(failed, pool.map(attempt, failed), strict=True))
+        return results
 
 
 def _phase(pod: Json) -> str:

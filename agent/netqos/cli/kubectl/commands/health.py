@@ -153,14 +153,26 @@ def show_headline(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
 
 
 def _show_links(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
-    lines = links.lines(answer["links"], is_detailed=is_detailed)
-    if not lines and (measured := sorted({link["node"] for link in answer["links"]})):
-        lines = [Span(f"below their totals in the last minutes on {_nodes(measured)}", "")]
+    lines = links.lines(answer["links"], is_detailed=is_detailed) or _all_clear(answer["links"])
     for index, line in enumerate(lines):
         screen.prose(Span(f"{'' if index else 'links':<12}", "head"), line, hang=12)
     if nodes := _without_total(answer):
-        advice = f"{_nodes(nodes)}: run `kubectl netqos measure NODE`"
+        advice = f"{_nodes(nodes)}: set one, or run `kubectl netqos measure NODE`"
         screen.prose(Span(f"{'no total':<12}", "head"), advice, hang=12)
+
+
+def _all_clear(measured: Sequence[Json]) -> list[Span]:
+    """Group the nodes by their measured directions. Claim nothing about bursts, which not every node samples."""
+    directions: dict[str, list[str]] = defaultdict(list)
+    for link in measured:
+        directions[link["node"]].append(link["direction"])
+    groups: dict[str, list[str]] = defaultdict(list)
+    for node, names in sorted(directions.items()):
+        groups[names[0] if len(names) == 1 else "both directions"].append(node)
+    return [
+        Span(f"{subject} not full lately, in 1 s means, on {_nodes(nodes)}", "")
+        for subject, nodes in sorted(groups.items())
+    ]
 
 
 def _without_total(answer: Json) -> list[str]:
@@ -192,6 +204,7 @@ def show(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
             screen.prose(Span(f"{label:<12}", "head"), line, hang=12)
     _show_rollout(screen, answer)
     if is_detailed:
+        _show_totals(screen, answer)
         _show_sustained(screen, answer)
     _show_observations(screen, answer, set(observing), is_detailed=is_detailed)
     _show_findings(screen, answer, is_detailed=is_detailed)
@@ -244,6 +257,18 @@ def _headroom(rows: Sequence[Json]) -> str:
     amount = rate(max(taken.values()))
     nodes = _nodes(list(taken))
     return f"up to {amount} of ingress stays unused on {nodes}, to keep other pods fast"
+
+
+def _show_totals(screen: Screen, answer: Json) -> None:
+    """Print the known totals of the nodes that were asked, each with its source."""
+    for node, totals in answer["totals"].items():
+        known = ", ".join(
+            f"{direction} {rate(total['total_bps'])} ({total['total_source']})"
+            for direction, total in totals.items()
+            if total["total_bps"]
+        )
+        if known:
+            screen.prose(Span(f"{'totals':<12}", "head"), f"{node}: {known}", hang=12)
 
 
 def _show_sustained(screen: Screen, answer: Json) -> None:

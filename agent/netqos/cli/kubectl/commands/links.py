@@ -32,7 +32,7 @@ def from_agent(status: Json, findings: Sequence[Json]) -> dict[str, Json]:
 def ranked(rows: Mapping[str, Json], details: Mapping[str, Json]) -> list[Json]:
     """List all measured links, the fullest first. An agent's response wins over its Lease."""
     links = [
-        {"node": node, "direction": word, **link}
+        {"node": node, "direction": word, **link, "bypassed_pods": row["bypassed_pods"]}
         for node, row in rows.items()
         if row["source"]
         for word, link in (details[node]["links"] if node in details else _from_lease(row)).items()
@@ -48,6 +48,8 @@ def fullest_nodes(rows: Mapping[str, Json]) -> set[str]:
 def lines(links: Iterable[Json], *, is_detailed: bool) -> list[Span]:
     """Describe the links that were full. Unless `is_detailed`, only count those after the first few."""
     full = [link for link in links if was_full(link)]
+    # Asked agents come first: a Lease, which has no window, says less, and its rounded share can outrank theirs.
+    full.sort(key=lambda link: link["window_s"] is None)
     shown = full if is_detailed else full[:MAX_SHOWN]
     spans = [
         Span(
@@ -73,7 +75,7 @@ def _from_lease(row: Json) -> dict[str, Json]:
 
 
 def _is_unprotected(link: Json) -> bool:
-    return link["mode"] == "observe" or bool(link["not_enforced"])
+    return link["mode"] == "observe" or bool(link["not_enforced"] or link["bypassed_pods"])
 
 
 def _enforcement(link: Json) -> str:
@@ -81,4 +83,9 @@ def _enforcement(link: Json) -> str:
         return "only observed"
     if link["not_enforced"]:
         return f"levels not enforced: {link['not_enforced']}"
-    return f"levels enforced by {', '.join(link['enforced_by'])}" if link["enforced_by"] else "set to enforce"
+    state = (
+        f"levels enforced by {', '.join(link['enforced_by'])}" if link["enforced_by"] else "set to enforce"
+    )
+    return (
+        f"{state}, but bypassed by {count(link['bypassed_pods'], 'pod')}" if link["bypassed_pods"] else state
+    )

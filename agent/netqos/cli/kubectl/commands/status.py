@@ -103,7 +103,7 @@ def collect(
     missing = {"not asked; name them, or give --ask-all": sorted(postponed)} if postponed else {}
     details: dict[str, Json] = {}
     asked = (nodes - set(rows)) | (set(wanted) - postponed) | fullest
-    results = _ask_each(kubectl, agents, asked)
+    results = kubectl.on_each(asked, partial(_ask, kubectl, agents), retries=True)
     for node, result in results.items():
         if not isinstance(result, Problem):
             details[node] = result
@@ -136,6 +136,7 @@ def collect(
             if node_details["observation"]
         },
         "sustained": {node: node_details["sustained"] for node, node_details in details.items()},
+        "totals": {node: node_details["totals"] for node, node_details in details.items()},
         "versions": versions_of(agents[node] for node in nodes if node in agents),
         "controller": controller.result(),
         "rollout": rollout.unfinished(daemon_set, agents),
@@ -182,14 +183,6 @@ def _findings_in_lease(row: Json) -> list[Json]:
     ]
 
 
-def _ask_each(kubectl: Kubectl, agents: dict[str, Json], nodes: set[str]) -> dict[str, Json | Problem]:
-    """Ask the agents, and once more after a timeout or a broken connection. A denied right would not change."""
-    ask = partial(_ask, kubectl, agents)
-    results = kubectl.on_each(nodes, ask)
-    failed = [node for node, result in results.items() if type(result) in {Problem, Unreachable}]
-    return results | kubectl.on_each(failed, ask)
-
-
 def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
     if node not in agents:
         raise Problem(_NO_AGENT)
@@ -213,6 +206,10 @@ def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
             "sustained": {
                 key: {name: direction[name] for name in ("total_bps", "sustained_bps", "sustained_s")}
                 for key, direction in status["directions"].items()
+            },
+            "totals": {
+                word: {name: status["directions"][key][name] for name in ("total_bps", "total_source")}
+                for word, key in DIRECTIONS.items()
             },
             "findings": findings,
         }
