@@ -44,6 +44,7 @@ from netqos_tc.kernel.sandboxes import SandboxDetector
 from netqos_tc.kernel.tc.bpf_classifier import BpfClassifier
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
+from netqos_tc.model.class_names import ClassName
 from netqos_tc.model.keys import ClassKey, EdgeKey, Key, LimiterKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import Spec
@@ -107,7 +108,7 @@ class Ownership:
         """Start without any facts."""
         self.own_hooks: frozenset[int] = frozenset()
         self.redirected: frozenset[int] = frozenset()
-        self.minors: dict[str, int] = {}
+        self.minors: dict[ClassName, int] = {}
 
     def observe(self, inventory: Inventory, *, devices: Collection[int], owners: Collection[str]) -> None:
         """Learn from an inventory and remove foreign redirects from it. Keep only `devices` and `owners`."""
@@ -117,7 +118,7 @@ class Ownership:
         self.own_hooks = self.own_hooks.intersection(devices) | marked
         inventory.disown_unmarked_redirects(self.own_hooks)
         self.redirected = self.redirected.intersection(devices).union(inventory.redirects())
-        kept = {name: minor for name, minor in self.minors.items() if classids.owner_in(name) in owners}
+        kept = {name: minor for name, minor in self.minors.items() if name.owner in owners}
         self.minors = {**kept, **classids.names_of(inventory.specs)}
 
     def note_writes(self, operations: Sequence[Operation]) -> None:

@@ -20,7 +20,7 @@ from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
 from netqos.model.traffic import counter_increase
 from netqos_tc.classifier import rules as pod_rules
-from netqos_tc.htb.classids import item_in, names_of, owner_in
+from netqos_tc.htb.classids import names_of
 from netqos_tc.kernel import queue_drops
 from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.queue_drops import DROPPING_KINDS, Parent
@@ -234,7 +234,7 @@ class LeafCounterReader:
 def _owners(observed: TcObserved, uids: Mapping[str, PodUid]) -> dict[int, _Owner]:
     """Return the owner of each leaf's minor."""
     owners = {
-        minor: _Owner(uids.get(owner_in(name), PodUid(owner_in(name))), owner_in(name), item_in(name))
+        minor: _Owner(uids.get(name.owner, PodUid(name.owner)), name.owner, name.item)
         for name, minor in names_of(observed.specs).items()
         if handles.is_pod_minor(minor)
     }

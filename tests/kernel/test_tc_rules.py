@@ -127,12 +127,11 @@ async def leaves(node: ShapedNode) -> dict[str, int]:
     """Return leaf minors by name: `web` for the pod's own leaf, `web tx 0` for its first rule's."""
     named = names_of((await node.backend.observe()).specs)
     names = {str(pod.uid): pod.name.partition("/")[2] for pod in node.desired.pods}
-    minors = {}
-    for name, minor in named.items():
-        owner, _, part = name.partition(" ")
-        if owner in names:
-            minors[" ".join([names[owner], *part.split()])] = minor
-    return minors
+    return {
+        str(name._replace(owner=names[name.owner])): minor
+        for name, minor in named.items()
+        if name.owner in names
+    }
 
 
 async def sent(node: ShapedNode, direction: Direction) -> dict[str, int]:

@@ -1,7 +1,6 @@
 """Allocate the minors of workload classes, and keep them stable across restarts.
 
-Each class has a name: the owner for a workload's leaf, `OWNER group` for its parent class, and `OWNER tx 0` for a
-rule class. Existing minors are read back from the kernel: a leaf's from the map elements, a rule's from its chain,
+Existing minors are read back from the kernel: a leaf's from the map elements, a rule's from its chain,
 and a parent's from the leaf below it. The search for a new minor starts at a hash of the name.
 The class of a shared limit has a minor of its own range, and is recognised by the workloads below it.
 """
@@ -11,12 +10,12 @@ from __future__ import annotations
 import itertools
 import zlib
 from collections.abc import Mapping, Sequence, Set
-from typing import Final
 
 from netqos.model.desired import SharedLimit
 from netqos.model.levels import Direction
 from netqos.model.rules import Rule
 from netqos_tc.classifier import rules as pod_rules
+from netqos_tc.model.class_names import ClassName
 from netqos_tc.model.handles import (
     FIRST_POD,
     LAST_POD,
@@ -30,8 +29,6 @@ from netqos_tc.model.keys import ClassKey, Key, RulesKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RulesSpec, Spec
 
-_GROUP: Final = "group"
-
 
 class MinorAllocator:
     """Allocates minors for one plan, in successive batches of names."""
@@ -43,25 +40,27 @@ class MinorAllocator:
         self._observed = observed.specs
         self._taken = set[int]()
 
-    def assign(self, parents: Mapping[str, int], *, renumber: Set[str] = frozenset()) -> dict[str, int]:
+    def assign(
+        self, parents: Mapping[ClassName, int], *, renumber: Set[ClassName] = frozenset()
+    ) -> dict[ClassName, int]:
         """Return a minor for each name in `parents`, which maps names to the minor of the desired parent.
 
         A name keeps its minor unless it is in `renumber` or its class has another parent, because HTB cannot move a
         class. A new minor is never one that the kernel still uses.
         """
         in_use = self._in_use
-        assigned = dict[str, int]()
+        assigned = dict[ClassName, int]()
         taken = self._taken
-        for name in sorted(parents.keys() - renumber):
+        for name in sorted(parents.keys() - renumber, key=str):
             for minor in in_use.candidates(name):
                 if minor not in taken and (self._keep or in_use.has_parent(minor, parents[name])):
                     assigned[name] = minor
                     taken.add(minor)
                     break
         used = in_use.used | taken
-        for name in sorted(parents):
+        for name in sorted(parents, key=str):
             if name not in assigned:
-                minor = _free_minor(name, used)
+                minor = _free_minor(str(name), used)
                 assigned[name] = minor
                 used.add(minor)
         taken.update(assigned.values())
@@ -91,7 +90,10 @@ class MinorAllocator:
 
     def is_replaced(self, owner: str, direction: Direction, item: int, rule: Rule) -> bool:
         """Check whether the class at a rule's index still has another rule's packets, token debt and counters."""
-        chains = (self._observed.get(RulesKey(direction, leaf)) for leaf in self._in_use.candidates(owner))
+        chains = (
+            self._observed.get(RulesKey(direction, leaf))
+            for leaf in self._in_use.candidates(ClassName(owner))
+        )
         return any(
             isinstance(chain, RulesSpec) and pod_rules.has_other_rule(chain, direction, item, rule)
             for chain in chains
@@ -102,36 +104,17 @@ class MinorAllocator:
         return not self._keep or all(self._observed.get(key, spec) == spec for key, spec in chains.items())
 
 
-def group_name(owner: str) -> str:
-    """Return the name of the parent class that holds a workload's leaf and its rule classes."""
-    return f"{owner} {_GROUP}"
-
-
-def rule_name(owner: str, direction: Direction, item: int) -> str:
-    """Return the name of a rule class."""
-    return f"{owner} {direction.value} {item}"
-
-
-def owner_in(name: str) -> str:
-    """Return the owner part of a class name."""
-    return name.partition(" ")[0]
-
-
-def item_in(name: str) -> int | None:
-    """Return the rule index in a class name, or None if the name is not a rule's."""
-    item = name.rpartition(" ")[2]
-    return int(item) if item != name and item.isdecimal() else None
-
-
-def names_of(specs: Mapping[Key, Spec]) -> dict[str, int]:
+def names_of(specs: Mapping[Key, Spec]) -> dict[ClassName, int]:
     """Return the minors of workload leaves and rule classes by name, read from elements and chains."""
     elements = (spec for spec in specs.values() if isinstance(spec, ElementSpec))
-    minors_by_name = {spec.owner: spec.minor for spec in elements if spec.minor not in OTHER_NIC_LEAVES}
-    owners = {minor: owner for owner, minor in minors_by_name.items()}
+    minors_by_name = {
+        ClassName(spec.owner): spec.minor for spec in elements if spec.minor not in OTHER_NIC_LEAVES
+    }
+    owners = {minor: name.owner for name, minor in minors_by_name.items()}
     for key, spec in specs.items():
         if isinstance(spec, RulesSpec) and isinstance(key, RulesKey) and key.minor in owners:
             for item, minor in pod_rules.classes(spec):
-                minors_by_name[rule_name(owners[key.minor], key.direction, item)] = minor
+                minors_by_name[ClassName(owners[key.minor], key.direction, item)] = minor
     return minors_by_name
 
 
@@ -140,17 +123,17 @@ class _MinorsInUse:
 
     def __init__(self, observed: TcObserved) -> None:
         self._parents: dict[int, set[int]] = {}
-        self._owners: dict[int, set[str]] = {}
+        self._owners: dict[int, set[ClassName]] = {}
         self._remembered = observed.last_minors
-        self._minors: dict[str, set[int]] = {}
-        self._candidates: dict[str, Sequence[int]] = {}
+        self._minors: dict[ClassName, set[int]] = {}
+        self._candidates: dict[ClassName, Sequence[int]] = {}
         self.used = set[int]()
         chains: list[tuple[RulesKey, RulesSpec]] = []
         for key, spec in observed.specs.items():
             if isinstance(spec, ClassSpec) and isinstance(key, ClassKey):
                 self._parents.setdefault(key.minor, set()).add(minor_of(spec.parent))
             elif isinstance(spec, ElementSpec):
-                self._add(spec.owner, spec.minor)
+                self._add(ClassName(spec.owner), spec.minor)
             elif isinstance(spec, RulesSpec) and isinstance(key, RulesKey):
                 chains.append((key, spec))
         for chain, rules in chains:
@@ -160,17 +143,17 @@ class _MinorsInUse:
     def _add_rules(self, chain: RulesKey, rules: RulesSpec) -> None:
         """Record a chain's classes for the leaf in the chain's name, whatever the verdict map says."""
         self.used.add(chain.minor)
-        owners = [name for name in self._owners.get(chain.minor, ()) if " " not in name]
+        owners = [name.owner for name in self._owners.get(chain.minor, ()) if name.item is None]
         for item, minor in pod_rules.classes(rules):
             self.used.add(minor)
             for owner in owners:
-                self._add(rule_name(owner, chain.direction, item), minor)
+                self._add(ClassName(owner, chain.direction, item), minor)
 
-    def _add(self, name: str, minor: int) -> None:
+    def _add(self, name: ClassName, minor: int) -> None:
         self._owners.setdefault(minor, set()).add(name)
         self._minors.setdefault(name, set()).add(minor)
 
-    def candidates(self, name: str) -> Sequence[int]:
+    def candidates(self, name: ClassName) -> Sequence[int]:
         """Return the minors that a name may reuse: those in the kernel, then the last known one if it is free.
 
         A parent class's candidates are the parents of the workload's leaf.
@@ -181,7 +164,7 @@ class _MinorsInUse:
 
     def shared_classes(self, owner: str) -> list[int]:
         """Return the shared limits' classes above a workload's leaf or its parent class."""
-        below = (*self.candidates(owner), *self.candidates(group_name(owner)))
+        below = (*self.candidates(ClassName(owner)), *self.candidates(ClassName(owner, is_group=True)))
         return sorted(
             minor for child in below for minor in self._parents.get(child, ()) if minor in SHARED_LIMITS
         )
@@ -191,10 +174,9 @@ class _MinorsInUse:
         parents = set[int]().union(*self._parents.values())
         return sorted(minor for minor in self._parents.keys() - parents if minor in SHARED_LIMITS)
 
-    def _look_up(self, name: str) -> Sequence[int]:
-        owner, _, part = name.partition(" ")
-        if part == _GROUP:
-            parent_sets = [self._parents.get(leaf, ()) for leaf in self.candidates(owner)]
+    def _look_up(self, name: ClassName) -> Sequence[int]:
+        if name.is_group:
+            parent_sets = [self._parents.get(leaf, ()) for leaf in self.candidates(ClassName(name.owner))]
             return sorted({minor for minors in parent_sets for minor in minors if is_pod_minor(minor)})
         candidate_minors = [minor for minor in sorted(self._minors.get(name, ())) if is_pod_minor(minor)]
         last_minors = self._remembered.get(name)

@@ -76,11 +76,12 @@ def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved)
         if (members := [owner for pod in all_pods if (owner := owner_of(pod.uid)) in pods])
     }
     shared = allocator.assign_shared(sharing)
-    minors, ruled = rule_classes.assign(desired, pods, allocator, exits, shared=shared)
+    leaves, ruled = rule_classes.assign(desired, pods, allocator, exits, shared=shared)
+    minors = {name.owner: minor for name, minor in leaves.items()}
     moved = {
-        minors[owner]
-        for owner, pod in pods.items()
-        if pod.burst_bytes != NO_LIMITS and observed.last_minors.get(owner, minors[owner]) != minors[owner]
+        minor
+        for name, minor in leaves.items()
+        if pods[name.owner].burst_bytes != NO_LIMITS and observed.last_minors.get(name, minor) != minor
     }
     return Placement(
         pods={minors[owner]: pod for owner, pod in pods.items()},

@@ -26,9 +26,10 @@ from netqos_tc.classifier import packet_rates
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier.packet_rates import NO_EXITS, Exits
 from netqos_tc.classifier.table import owner_of
-from netqos_tc.htb.classids import MinorAllocator, group_name, rule_name
+from netqos_tc.htb.classids import MinorAllocator
 from netqos_tc.htb.limits import NO_EXTRAS, Extras
 from netqos_tc.model import handles
+from netqos_tc.model.class_names import ClassName
 from netqos_tc.model.keys import Key, RulesKey
 from netqos_tc.model.specs import RulesSpec, Spec
 
@@ -95,6 +96,14 @@ class _Request:
     def has_group(self) -> bool:
         return any(level is self.pod.level for _direction, _item, level in self.levels)
 
+    @property
+    def leaf(self) -> ClassName:
+        return ClassName(self.owner)
+
+    @property
+    def group(self) -> ClassName:
+        return ClassName(self.owner, is_group=True)
+
 
 def assign(
     desired: DesiredState,
@@ -103,7 +112,7 @@ def assign(
     exits: Exits,
     *,
     shared: Mapping[SharedLimit, int],
-) -> tuple[Mapping[str, int], list[RuledPod]]:
+) -> tuple[Mapping[ClassName, int], list[RuledPod]]:
     """Return the leaf minor of each owner in `claimed`, and the classes and chains of those with rules.
 
     A workload is below its level, or below the class of its shared limit, whose minor is in `shared`.
@@ -117,17 +126,17 @@ def assign(
         if _has_rules(pod) or pod.packet_rates != NO_LIMITS
     ]
     above = {
-        owner: handles.LEVELS[pod.level] if pod.shared_limit is None else shared[pod.shared_limit]
+        ClassName(owner): handles.LEVELS[pod.level] if pod.shared_limit is None else shared[pod.shared_limit]
         for owner, pod in claimed.items()
     }
     if not requests:
         return allocator.assign(above), []
-    grouped = {group_name(request.owner): above[request.owner] for request in requests if request.has_group}
+    grouped = {request.group: above[request.leaf] for request in requests if request.has_group}
     groups = allocator.assign(grouped)
-    parents = {request.owner: groups[group_name(request.owner)] for request in requests if request.has_group}
+    parents = {request.leaf: groups[request.group] for request in requests if request.has_group}
     leaves = allocator.assign(above | parents)
     rule_parents = {
-        rule_name(request.owner, direction, item): _parent(request, level, parents)
+        ClassName(request.owner, direction, item): _parent(request, level, parents)
         for request in requests
         for direction, item, level in request.levels
     }
@@ -196,10 +205,10 @@ def _request(owner: str, pod: DesiredPod, desired: DesiredState, exits: Exits) -
     )
 
 
-def _replaced(requests: Iterable[_Request], allocator: MinorAllocator) -> set[str]:
+def _replaced(requests: Iterable[_Request], allocator: MinorAllocator) -> set[ClassName]:
     """Return the rule classes whose rule changed. If reused, they would apply new rates to the old rule's packets."""
     return {
-        rule_name(request.owner, direction, item)
+        ClassName(request.owner, direction, item)
         for request in requests
         for direction, item, _level in request.levels
         if allocator.is_replaced(request.owner, direction, item, request.pod.rules[direction][item])
@@ -212,16 +221,16 @@ def _is_too_small(pod: DesiredPod, direction: Direction) -> bool:
     return limit_bps is not None and limit_bps < _MIN_SHARE_BPS * (len(pod.rules[direction]) + 1)
 
 
-def _parent(request: _Request, level: Level, groups: Mapping[str, int]) -> int:
-    return groups[request.owner] if level is request.pod.level else handles.LEVELS[level]
+def _parent(request: _Request, level: Level, groups: Mapping[ClassName, int]) -> int:
+    return groups[request.leaf] if level is request.pod.level else handles.LEVELS[level]
 
 
-def _names(request: _Request) -> Iterator[str]:
-    yield request.owner
+def _names(request: _Request) -> Iterator[ClassName]:
+    yield request.leaf
     if request.has_group:
-        yield group_name(request.owner)
+        yield request.group
     for direction, item, _level in request.levels:
-        yield rule_name(request.owner, direction, item)
+        yield ClassName(request.owner, direction, item)
 
 
 # Cached because building the chains takes an eighth of the planning time at 4,000 rule classes.
@@ -229,8 +238,8 @@ def _names(request: _Request) -> Iterator[str]:
 def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
     minors = dict(zip(_names(request), assigned, strict=True))
     pod = request.pod
-    leaf = minors[request.owner]
-    group = minors[group_name(request.owner)] if request.has_group else 0
+    leaf = minors[request.leaf]
+    group = minors[request.group] if request.has_group else 0
 
     def pod_classes(direction: Direction) -> PodClasses:
         rule_classes = tuple(_rule_classes(request, direction, minors))
@@ -257,13 +266,15 @@ def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
     return RuledPod(pod=pod, leaf=leaf, classes=classes, chains=chains, names=names)
 
 
-def _rule_classes(request: _Request, direction: Direction, minors: Mapping[str, int]) -> Iterator[RuleClass]:
+def _rule_classes(
+    request: _Request, direction: Direction, minors: Mapping[ClassName, int]
+) -> Iterator[RuleClass]:
     rules = request.pod.rules[direction]
     for rule_direction, item, level in request.levels:
         if rule_direction is direction:
             yield RuleClass(
                 item=item,
-                minor=minors[rule_name(request.owner, direction, item)],
+                minor=minors[ClassName(request.owner, direction, item)],
                 level=level,
                 minimum_bps=rules[item].minimum_bps or 0,
                 maximum_bps=rules[item].maximum_bps,

@@ -12,6 +12,7 @@ from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.model.plan import ObservedState
 from netqos_tc.model import handles
+from netqos_tc.model.class_names import ClassName
 from netqos_tc.model.keys import ClassKey, ElementKey, Key, RedirectKey, RootKey
 from netqos_tc.model.specs import ClassSpec, ElementSpec, PriorityRewrite, Spec
 from netqos_tc.model.topology import Hook
@@ -42,7 +43,7 @@ class TcObserved(ObservedState):
     roots: Mapping[int, Root] = field(default_factory=dict)
     names: Mapping[int, str] = field(default_factory=dict)
     saved: Mapping[str, Root] = field(default_factory=dict)
-    last_minors: Mapping[str, int] = field(default_factory=dict)
+    last_minors: Mapping[ClassName, int] = field(default_factory=dict)
     routes: Routes = field(default_factory=Routes)
     devices: Mapping[int, Device] = field(default_factory=dict)
     hooks: Mapping[int, Hook] = field(default_factory=dict)

@@ -12,6 +12,7 @@ from netqos.model.levels import Direction
 from netqos.model.plan import Operation
 from netqos_tc.classifier import rules
 from netqos_tc.model import handles
+from netqos_tc.model.class_names import ClassName
 from netqos_tc.model.edits import Edit, device_of
 from netqos_tc.model.keys import (
     ClassKey,
@@ -60,7 +61,7 @@ class ModelKernel:
             52: Device(name="eth1", master=BRIDGE),
         }
 
-    def observe(self, *, last_minors: Mapping[str, int] | None = None) -> TcObserved:
+    def observe(self, *, last_minors: Mapping[ClassName, int] | None = None) -> TcObserved:
         trees = {key.ifindex for key in self.specs if isinstance(key, RootKey)}
         return TcObserved(
             ours=dict(self.specs),  # type: ignore[arg-type]  # the backend's own keys

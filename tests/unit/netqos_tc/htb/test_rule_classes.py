@@ -17,8 +17,9 @@ from netqos.testing import states
 from netqos.testing.states import M
 from netqos.testing.strategies import desired_states, rates
 from netqos_tc.classifier import rules as pod_rules
-from netqos_tc.htb.classids import MinorAllocator, group_name, names_of, rule_name
+from netqos_tc.htb.classids import MinorAllocator, names_of
 from netqos_tc.model import handles
+from netqos_tc.model.class_names import ClassName
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey, Key, QueueKey, RootKey, RulesKey, SetKey
 from netqos_tc.model.observed import TcObserved
@@ -40,8 +41,8 @@ def pod(rules: Rules, level: Level = Level.L1, **limits: int) -> DesiredPod:
 def tree(model: ModelKernel, ifindex: int) -> dict[str, tuple[str, int, int]]:
     """Return the parent, rate and ceiling (bytes per second) of each class of the only workload, by name."""
     named = names_of(model.specs)
-    (owner,) = {name.partition(" ")[0] for name in named}
-    names = {minor: name.removeprefix(owner).strip() or "own" for name, minor in named.items()}
+    (owner,) = {name.owner for name in named}
+    names = {minor: str(name).removeprefix(owner).strip() or "own" for name, minor in named.items()}
     classes = {
         key.minor: spec
         for key, spec in model.specs.items()
@@ -101,7 +102,7 @@ def test_a_pod_changes_leaf_only_for_its_first_and_last_rule_class() -> None:
     for rules in ((), (http_rule,), (http_rule, two), (two,), (Rule(matches=(), dscp=10),), ()):
         listed: PerDirection[tuple[Rule, ...]] = PerDirection(tx=rules, rx=())
         apply_state(model, states.node((pod(listed),), uplinks=(UP,)))
-        seen.append(names_of(model.specs)[pod(states.NO_RULES).uid])
+        seen.append(names_of(model.specs)[ClassName(pod(states.NO_RULES).uid)])
     assert seen[0] != seen[1] == seen[2] == seen[3] != seen[4] == seen[5]
     assert not [key for key in model.specs if isinstance(key, RulesKey)]
 
@@ -115,7 +116,7 @@ def test_a_rule_keeps_its_class_for_another_rate_and_never_takes_that_of_another
     for rules in ((http_rule, two), (replace(http_rule, maximum_bps=8 * M), two), (two, http_rule)):
         web = pod(PerDirection(tx=rules, rx=()))
         apply_state(model, states.node((web,), uplinks=(UP,)))
-        seen.append({names_of(model.specs)[rule_name(web.uid, TX, item)] for item in (0, 1)})
+        seen.append({names_of(model.specs)[ClassName(web.uid, TX, item)] for item in (0, 1)})
     assert seen[0] == seen[1]
     assert seen[1].isdisjoint(seen[2])
 
@@ -139,14 +140,16 @@ def test_minors_are_read_back_and_not_reused_while_referenced() -> None:
     apply_state(model, states.node((web,), uplinks=(UP,)))
     named = names_of(model.specs)
     allocator = MinorAllocator(model.observe(), keep=False)
-    leaf = named[web.uid]
+    leaf = named[ClassName(web.uid)]
     (group,) = {
         handles.minor_of(spec.parent)
         for key, spec in model.specs.items()
         if isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and key.minor == leaf
     }
-    assert allocator.assign({group_name(web.uid): handles.LEVELS[Level.L1]}) == {group_name(web.uid): group}
-    expected = {rule_name(web.uid, direction, 0): group for direction in Direction}
+    assert allocator.assign({ClassName(web.uid, is_group=True): handles.LEVELS[Level.L1]}) == {
+        ClassName(web.uid, is_group=True): group
+    }
+    expected = {ClassName(web.uid, direction, 0): group for direction in Direction}
     assert allocator.assign(expected) == {name: named[name] for name in expected}
     only_rules = TcObserved(
         ours={key: spec for key, spec in model.specs.items() if isinstance(spec, RulesSpec)}
@@ -197,7 +200,7 @@ def test_each_rule_object_names_what_it_enforces() -> None:
     model = kernel()
     made = apply_state(model, states.node((pod(rules, tx_bps=80 * M),), uplinks=(UP,)))
     named = names_of(model.specs)
-    web = next(name for name in named if " " not in name)
+    web = next(name for name in named if name.item is None)
     denied = {
         operation.payload.key: operation.denied
         for operation in made.operations
@@ -205,7 +208,7 @@ def test_each_rule_object_names_what_it_enforces() -> None:
     }
     group = handles.minor_of(model.specs[ClassKey(UP.index, named[web])].parent)  # type: ignore[union-attr]
     for minor, code in (
-        (named[rule_name(web, TX, 0)], "not-enforced-rules-egress"),
+        (named[ClassName(web.owner, TX, 0)], "not-enforced-rules-egress"),
         (group, "not-enforced-egress"),
         (named[web], "not-enforced-egress"),
     ):

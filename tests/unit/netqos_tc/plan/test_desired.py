@@ -25,6 +25,7 @@ from netqos_tc.classifier.table import CRITICAL_OWNER, owner_of
 from netqos_tc.htb import params
 from netqos_tc.htb.classids import names_of
 from netqos_tc.model import handles
+from netqos_tc.model.class_names import ClassName
 from netqos_tc.model.edits import Edit, device_of
 from netqos_tc.model.keys import (
     ClassKey,
@@ -177,7 +178,9 @@ def incidents(desired: DesiredState, lost: Callable[[Key], bool]) -> dict[Key, s
     """Return the incident of each operation that repairs the objects selected by `lost`."""
     model = kernel()
     apply_state(model, desired)
-    last_minors = {spec.owner: spec.minor for spec in model.specs.values() if isinstance(spec, ElementSpec)}
+    last_minors = {
+        ClassName(spec.owner): spec.minor for spec in model.specs.values() if isinstance(spec, ElementSpec)
+    }
     model.specs = {key: spec for key, spec in model.specs.items() if not lost(key)}
     made = plan(desired, model.observe(last_minors=last_minors)).operations
     return {
@@ -257,7 +260,7 @@ def test_deleting_a_class_depends_on_its_references() -> None:
     apply_state(model, states.node((replace(WEB, rules=rules),), uplinks=(UP,)))
     names = names_of(model.observe().specs)
     owner = owner_of(WEB.uid)
-    leaf, rule_class = names[owner], names[f"{owner} tx 0"]
+    leaf, rule_class = names[ClassName(owner)], names[ClassName(owner, Direction.TX, 0)]
     spec = model.observe().specs[ClassKey(2, rule_class)]
     assert isinstance(spec, ClassSpec)
     group = handles.minor_of(spec.parent)
