@@ -4,6 +4,13 @@ Such a level's packets wait upstream, so a low rate alone could as well be low d
 level has a queue on this node at the ceiling that the downloads leave it, or if it received clearly more just before
 or just after them. For a level that began to receive during the downloads there is nothing to compare with, and the
 finding is only a notice.
+
+For example, the total is 1000 Mbit/s, L1 is guaranteed 300, and an image pull takes 880 while L1 gets 100:
+
+1. For six seconds the link carries at least 900, and the host at least 100, so downloads fill the link.
+2. In each of these seconds L1 is active, with at least 0.6, but misses its guarantee. So it is short.
+3. If L1 had at least 130 before or after the pull, it wants more: a warning.
+4. Otherwise, if it had under 50 at first, it has begun during the pull: a notice.
 """
 
 from __future__ import annotations
@@ -116,33 +123,61 @@ def _is_downloading(mean: Mean, policy: LoopPolicy) -> bool:
 def _shortages(means: Sequence[Mean], policy: LoopPolicy) -> Iterator[_Shortage]:
     """Yield the active levels under their guarantees, for each run of seconds in which downloads filled the link."""
     for start in range(len(means) - _MEANS + 1):
-        earlier = means[:start]
-        during = means[start : start + _MEANS]
-        later = means[start + _MEANS :]
-        load_bps = median(sum(mean.rates_bps) + mean.host_bps + mean.headroom_bps for mean in during)
-        if load_bps < _FULL * policy.total_bps or not all(_is_downloading(mean, policy) for mean in during):
+        end = start + _MEANS
+        run = _Run(earlier=means[:start], during=means[start:end], later=means[end:], policy=policy)
+        if not run.is_filled_by_downloads():
             continue
-        quiet = (_quiet_seconds(earlier[::-1], policy), _quiet_seconds(later, policy))
-        for level in Level:
-            guarantee_bps = policy.bands[level].guarantee_bps
-            rates = [mean.rates_bps[level] for mean in during]
-            clear_bps = _CLEAR * guarantee_bps
-            if min(rates) < _ACTIVE * guarantee_bps or max(rates) >= MET_FRACTION * guarantee_bps:
-                continue
-            is_proven = all(_is_queued(level, mean) for mean in during) or any(
-                _usual_bps(level, seconds) >= max(rates) + clear_bps for seconds in quiet
-            )
-            has_begun = bool(earlier) and 2 * max(mean.rates_bps[level] for mean in earlier[:_OLDEST]) < min(
-                rates
-            )
-            if is_proven or (has_begun and min(rates) >= clear_bps):
+        for level in filter(run.is_short, Level):
+            is_proven = run.wants_more(level)
+            if is_proven or run.has_begun(level):
                 yield _Shortage(
                     level=level,
-                    rate_bps=round(median(rates)),
-                    guarantee_bps=guarantee_bps,
-                    host_bps=round(median(mean.host_bps for mean in during)),
+                    rate_bps=round(median(run.rates_bps(level))),
+                    guarantee_bps=policy.bands[level].guarantee_bps,
+                    host_bps=round(median(mean.host_bps for mean in run.during)),
                     is_proven=is_proven,
                 )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Run:
+    """Consecutive seconds, and those around them. Each check is a step of the module's example."""
+
+    earlier: Sequence[Mean]
+    during: Sequence[Mean]
+    later: Sequence[Mean]
+    policy: LoopPolicy
+
+    def rates_bps(self, level: Level) -> list[int]:
+        return [mean.rates_bps[level] for mean in self.during]
+
+    def is_filled_by_downloads(self) -> bool:
+        load_bps = median(sum(mean.rates_bps) + mean.host_bps + mean.headroom_bps for mean in self.during)
+        is_full = load_bps >= _FULL * self.policy.total_bps
+        return is_full and all(_is_downloading(mean, self.policy) for mean in self.during)
+
+    def is_short(self, level: Level) -> bool:
+        guarantee_bps = self.policy.bands[level].guarantee_bps
+        active_bps = _ACTIVE * guarantee_bps
+        met_bps = MET_FRACTION * guarantee_bps
+        return all(active_bps <= rate_bps < met_bps for rate_bps in self.rates_bps(level))
+
+    def wants_more(self, level: Level) -> bool:
+        if all(_is_queued(level, mean) for mean in self.during):
+            return True
+        before_bps = _usual_bps(level, _quiet_seconds(self.earlier[::-1], self.policy))
+        after_bps = _usual_bps(level, _quiet_seconds(self.later, self.policy))
+        return max(before_bps, after_bps) >= max(self.rates_bps(level)) + self._noise_bps(level)
+
+    def has_begun(self, level: Level) -> bool:
+        if not self.earlier:
+            return False
+        first_bps = max(mean.rates_bps[level] for mean in self.earlier[:_OLDEST])
+        lowest_bps = min(self.rates_bps(level))
+        return lowest_bps > 2 * first_bps and lowest_bps >= self._noise_bps(level)
+
+    def _noise_bps(self, level: Level) -> float:
+        return _CLEAR * self.policy.bands[level].guarantee_bps
 
 
 def _quiet_seconds(outwards: Sequence[Mean], policy: LoopPolicy) -> list[Mean]:
