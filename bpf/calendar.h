@@ -39,8 +39,23 @@ static __always_inline __s64 excess(__s64 a, __s64 b)
 	return (a - b) & ~is_negative;
 }
 
+/* Return `value` if a <= b, or else 0, also without a branch. */
+static __always_inline __s64 if_at_most(__s64 a, __s64 b, __s64 value)
+{
+	__s64 is_at_most = (a - b - 1) >> 63;
+
+	return value & is_at_most;
+}
+
 /* Take `time` from the first free parts of the calendar, and return when the first of them starts. That can be up to a
  * period before `earliest`, because each period fills from its start.
+ *
+ * Example: periods last 2 ms, and a packet of 1 ms may leave from 10 ms on. It leaves at 13.5:
+ *
+ *   period     taken until   the packet takes   time left   leave
+ *   10 to 12   12            nothing            1           12
+ *   12 to 14   13.5          13.5 to 14         0.5         13.5
+ *   14 to 16   15            15 to 15.5         0           13.5
  *
  * Two CPUs can take the same time. That costs only smoothness, because the queue's clock enforces the rate.
  */
@@ -65,16 +80,21 @@ VERIFIED_ONCE __s64 reserve(__u32 queue_id, __s64 now, __s64 earliest, __s64 tim
 		return max(earliest, leave);
 	for (int i = 0; i < SEARCHED_PERIODS && excess(last_start, start) && excess(time, 0); i++, period++) {
 		__s64 *taken_until = &calendar->taken_until[period % PERIODS];
+		__s64 end = start + length;
 
-		start += length;
+		/* The period is free from max(until, *taken_until), but at the latest from its end. */
 		from = until + excess(ONCE(*taken_until), until);
-		from -= excess(from, start);
-		/* Move `leave` past the taken time, unless the packet has already begun. */
-		leave += (from - until) & (until - leave - 1) >> 63;
+		from -= excess(from, end);
+
+		/* `until` passes `leave` once the packet has taken some time. Until then, `leave` skips what is taken. */
+		leave += if_at_most(until, leave, from - until);
+
+		/* Take what fits, and keep the rest for the next period. */
 		until = from + time;
-		time = excess(until, start);
+		time = excess(until, end);
 		until -= time;
 		ONCE(*taken_until) = until;
+		start = end;
 	}
 	if (is_first)
 		ONCE(queue->full_until) = until;

@@ -9,22 +9,13 @@
  * CAP_PERFMON. agent/netqos/host/evidence/counting.py mirrors the maps.
  */
 
-#include <stdbool.h>
-#include <linux/bpf.h>
-#include <linux/if_ether.h>
-#include <linux/in.h>
-#include <linux/ip.h>
-#include <linux/ipv6.h>
 #include <linux/pkt_cls.h>
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+
+#include "pod_device.h"
 
 #define AF_PACKET 17
-#define IPV4_FRAGMENT_OFFSET 0x1fff
-#define DEVICES 8192
 
 enum direction { TX, RX };
-enum origin { UNKNOWN, UPLINK, OTHER_NIC, POD, IFB };
 
 struct flow {
 	__u32 device;
@@ -38,11 +29,10 @@ struct counts {
 	} of[2][IFB]; /* by direction and origin */
 };
 
-/* Without CAP_PERFMON, the verifier of Linux 6.1 refuses a narrow write to a stack slot after a wide one. */
+/* These cannot be on the stack (pod_device.h). */
 struct scratch {
 	struct flow flow, reply;
-	struct iphdr ipv4;
-	struct ipv6hdr ipv6;
+	struct ip_buffers ip;
 	__u32 device, origin;
 	__u8 mac;
 };
@@ -65,32 +55,12 @@ MAP(nq_flow_origins, BPF_MAP_TYPE_LRU_HASH, struct flow, __u32, 16384, 0);
 static __always_inline bool parse(struct __sk_buff *skb, struct scratch *scratch)
 {
 	struct flow *flow = &scratch->flow;
-	__u32 offset = ETH_HLEN;
+	__u32 offset = 0;
 	__u8 protocol;
 
 	if (bpf_skb_load_bytes(skb, 0, &scratch->mac, 1) || scratch->mac & 1)
 		return false;
-	if (skb->protocol == bpf_htons(ETH_P_IP)) {
-		struct iphdr *ip = &scratch->ipv4;
-
-		if (bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)) || ip->frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET))
-			return false;
-		flow->source[3] = ip->saddr;
-		flow->destination[3] = ip->daddr;
-		protocol = ip->protocol;
-		offset += ip->ihl * 4;
-	} else if (skb->protocol == bpf_htons(ETH_P_IPV6)) {
-		struct ipv6hdr *ip = &scratch->ipv6;
-
-		if (bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)))
-			return false;
-		__builtin_memcpy(flow->source, &ip->saddr, sizeof(ip->saddr));
-		__builtin_memcpy(flow->destination, &ip->daddr, sizeof(ip->daddr));
-		protocol = ip->nexthdr;
-		offset += sizeof(*ip);
-	} else {
-		return false;
-	}
+	protocol = parse_ip(skb, &scratch->ip, flow->source, flow->destination, &offset);
 	if (protocol != IPPROTO_TCP && protocol != IPPROTO_UDP)
 		return false;
 	return !bpf_skb_load_bytes(skb, offset, flow->ports, sizeof(flow->ports));

@@ -76,7 +76,7 @@ VERIFIED_ONCE __u64 count_ticket(__u64 tally_word, __u32 ticket_index, __u32 slo
 	}
 #pragma unroll
 	for (int level = 0; level < LEVELS; level++)
-		tally.taken[level] += level == min(ticket / BLOCK_OWNERS % TICKET_LEVELS, LEVELS - 1);
+		tally.taken[level] += level == min(ticket / BLOCK_OWNERS % TICKET_LEVELS, LOWEST_LEVEL);
 	tally.own += ticket % BLOCK_OWNERS == slot;
 	return tally.word;
 }

@@ -14,11 +14,6 @@
  *   light     said of a pod that stays below 7/8 of an equal share, apart from one message (demand.h).
  *             A pod that is a few large messages ahead is bursting, and any other is greedy.
  *
- * Example: at 1 Gbit/s with a horizon of 40 ms, three greedy pods have a backlog of 10 ms each. Each drains at a third
- * of the rate, so a pod's next packet waits 30 ms. The horizon has 10 ms of room left, and a pod whose backlog exceeds
- * that room loses packets. Now a fourth pod sends one packet of 64 KiB, which is 0.5 ms. That pod is light, so the
- * packet leaves at once. Its 0.5 ms are still added to the backlog.
- *
  * A clock is the time at which the data charged to it will have been served. A budget is a clock that serves as a token
  * bucket. clock.h has these tools for them:
  *
@@ -31,15 +26,25 @@
  * The clocks run in two kinds of time. Virtual time is the queue's `served`: what a pod has been served if it always
  * waited. It advances at a pod's share of real time.
  *
- *   virtual   member->finish        where the pod's backlog ends
- *             member->light         the pod's budget for counting as light
- *   real      backlog->clock        when the whole backlog ends
- *             member->alone         when it would end without the other pods
- *             member->promised_end  when the pod's backlog would end at the shares that the pod had when it sent
- *             member->departure     departure time of the pod's last packet that this queue delayed
- *             queue->light          the budget of all light pods together for skipping the others
- *             queue->delayed_light  a second such budget, for light pods' packets that have a long wait anyway
- *             queue->full_until     the calendar has no free time before this
+ * Example: at 1 Gbit/s, three greedy pods have a backlog of 6 ms each. Real time is 100 ms, and `served` is 50 ms and
+ * advances a third as fast. One of them, G, sends 64 KiB, which is 0.5 ms. Its backlog drains in 3 x 6 ms, so the packet
+ * leaves at 118. Then an idle pod, L, sends the same. L is light, so its packet leaves at once. A clock that had fallen
+ * behind is shown at the present:
+ *
+ *                                                                              G's packet     L's packet
+ *   The rate and the shares:
+ *     backlog->clock        real     the whole backlog ends                    118 > 118.5    118.5 > 119
+ *     queue->full_until     real     the calendar's first free time            118 > 118.5    118.5 > 119
+ *     member->finish        virtual  the pod's backlog ends                     56 > 56.5        50 > 50.5
+ *     member->departure     real     its last delayed packet leaves          116.5 > 118      unchanged
+ *     member->promised_end  real     `finish`, at the shares that it has had   118 > 119.5      100 > 101.5
+ *   Skipping the queue:
+ *     member->light         virtual  the pod is light up to 1.5 ms ahead       beyond 51.5       50 > 50.57
+ *     member->alone         real     its backlog would end without the others  100 > 100.5      100 > 100.5
+ *     queue->light          real     the budget of all light pods              unchanged        100 > 101.5
+ *     queue->delayed_light  real     that of those which wait for a limit too  unchanged      unchanged
+ *
+ * A second packet of L would wait only for `alone`, until 100.5. A third would take L beyond its 1.5 ms, and queue.
  *
  * There are three entry points, each below its helpers. The first two are needed only if there is a backlog.
  * spend_express() decides whether a packet such as a bare ACK skips the queue. find_turn() decides for a packet that
@@ -56,7 +61,7 @@
  *
  * With TURN_LIGHT, TURN_THIN or TURN_FREE, a packet skips the other pods' packets. The callers choose the last two
  * instead of calling find_turn(), for such packets as bare ACKs and those of thin flows. A thin flow is one that sends
- * little, such as DNS queries or heartbeats (thin.h).
+ * little beside its pod's other flows (thin.h).
  */
 #define TURN_FIRST_FREE 0 /* waits only for the first free time in the calendar */
 /*      DROP (-1)            is dropped, and never reaches take_turn(); defined in packet.h */

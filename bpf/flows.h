@@ -5,12 +5,12 @@
 #pragma once
 
 #include "classify.h"
-#include "thin.h"
+#include "slow_flows.h"
 
 /* conntrack keeps a closed connection for this long. After that, NAT may give its ports to a pod. */
 #define FLOW_TIMEOUT (10 * SECOND)
 
-/* A connection of the host is a download from when it is not thin, until it has been for this long. */
+/* A connection of the host is a download from when it is not slow, until it has been for this long. */
 #define DOWNLOAD_TIME SECOND
 
 /* The least that the first fragment of a datagram carries, on a path with IPv4's minimum datagram size of 576. */
@@ -115,10 +115,10 @@ static __noinline __u32 recall(const struct headers *headers, __u32 bytes)
 		return slot;
 	if (headers->is_ack) /* of an upload */
 		return SLOT_NONE;
-	if (flow->thin > now + THIN_FLOW_BURST)
+	if (flow->slow > now + SLOW_FLOW_BURST)
 		flow->download_until = now + DOWNLOAD_TIME;
 	else
-		flow->thin = max(flow->thin, now) + (__s64)bytes * THIN_FLOW_NS_PER_BYTE;
+		flow->slow = max(flow->slow, now) + (__s64)bytes * SLOW_FLOW_NS_PER_BYTE;
 	return flow->download_until > now ? SLOT_DOWNLOADS : SLOT_NONE;
 }
 

@@ -6,6 +6,10 @@
  *
  * A member is late if that backlog has ended while its packets still wait for the calendar. It keeps its share
  * meanwhile. The others would otherwise keep the calendar full, and a pod with a small window would wait as in a FIFO.
+ *
+ * Example: three pods have backlogs of 1, 5 and 6 ms, and the queue has since sent 6 of these 12 ms. serve() first gives
+ * each 2 ms. The first pod needed only one, so 3 + 4 = 7 ms remain instead of 6. A second step gives the other two
+ * 0.5 ms each. `served` has then advanced by 2.5 ms, and the backlogs are 0, 2.5 and 3.5 ms.
  */
 #pragma once
 
@@ -19,8 +23,19 @@
 
 #define FULL_SPEED (1 << 24)
 
-/* weigh() packs three sums: from the top, the backlog, the weight that is late and the weight that has a backlog. */
-#define WEIGHT_BITS 11
+/* Sums over members. They share a word, because a VERIFIED_ONCE function returns only one scalar. No field overflows with
+ * SLOTS members of at most MAX_WEIGHED_BACKLOG each, so adding two words adds each field.
+ */
+union sums {
+	struct {
+		__u64 weight : 11;      /* of the members that have a backlog */
+		__u64 late_weight : 11; /* of those that are late */
+		__u64 backlog : 42;     /* in nanoseconds, each member's times its weight */
+	};
+	__u64 word;
+};
+
+#define MAX_WEIGHED_BACKLOG (2 * SECOND)
 
 /* The host's downloads get the share of this many pods, so that a storage read loses fewer packets beside a pull. */
 #define DOWNLOADS_WEIGHT 4
@@ -87,21 +102,26 @@ static __always_inline void catch_up(struct fair_queue *queue, const struct back
 		max(ONCE(queue->full_until), min(ONCE(backlog->clock), began + MAX_HORIZONS * horizon));
 }
 
-/* Return a member's part of the three sums, or 0 if it has finished. */
+/* Return a member's union sums, or 0 if it has finished. */
 VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 late_after)
 {
 	const struct member *member = member_of(queue_id, slot);
+	union sums sums = {};
 	__s64 left;
 
 	if (!member || member->queue_id != queue_id)
 		return 0;
-	left = min(ONCE(member->finish) - served, 2 * SECOND);
-	if (left > 0)
-		return ((left << 2 * WEIGHT_BITS) + 1) * weight_of(slot);
-	return ONCE(member->departure) > late_after ? weight_of(slot) << WEIGHT_BITS : 0;
+	left = min(ONCE(member->finish) - served, MAX_WEIGHED_BACKLOG);
+	if (left > 0) {
+		sums.weight = weight_of(slot);
+		sums.backlog = left * weight_of(slot);
+	} else if (ONCE(member->departure) > late_after) {
+		sums.late_weight = weight_of(slot);
+	}
+	return sums.word;
 }
 
-/* Weigh the members in one word of `waiting`, and remove those that have finished. */
+/* Return the union sums of the members in one word of `waiting`, and remove those that have finished. */
 VERIFIED_ONCE __u64 weigh_word(__u32 queue_id, __u32 word, __s64 served, __s64 late_after)
 {
 	struct fair_queue *queue = element(&nq_fair_queues, queue_id);
@@ -129,16 +149,17 @@ static __always_inline __u64 serve(__u32 queue_id, struct fair_queue *queue, __s
 	__u64 weight = 0, late = 0;
 
 	for (int step = 0; step < SEARCH_STEPS; step++) {
-		__u64 sum = 0, before = weight;
+		union sums sums = {};
+		__u64 before = weight;
 
 		for (int word = 0; word < SLOTS / 32; word++)
 			if (ONCE(queue->waiting[word]))
-				sum += weigh_word(queue_id, word, served, late_after);
-		weight = sum % (1 << WEIGHT_BITS);
-		late = (sum >> WEIGHT_BITS) % (1 << WEIGHT_BITS);
+				sums.word += weigh_word(queue_id, word, served, late_after);
+		weight = sums.weight;
+		late = sums.late_weight;
 		if (!weight || weight == before)
 			break;
-		served += (__u64)max((sum >> 2 * WEIGHT_BITS) - backlog, 0) / weight;
+		served += (__u64)max((__s64)sums.backlog - backlog, 0) / weight;
 	}
 	ONCE(queue->served) = served;
 	ONCE(queue->late_part) = late ? fraction(late, weight + late) : 0;

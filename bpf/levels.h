@@ -15,7 +15,7 @@ static __always_inline bool is_protected(const struct packet *packet, const stru
 {
 	if (packet->slot != SLOT_CONTROL && packet->slot != SLOT_CRITICAL)
 		return false;
-	if (packet->is_within_minimum) /* a thin flow, which has spent this budget already */
+	if (packet->is_within_minimum) /* a slow flow, which has spent this budget already */
 		return true;
 	if (packet->slot == SLOT_CRITICAL && !packet->is_ack && ONCE(queue->last) > packet->now)
 		return false;

@@ -60,7 +60,7 @@ static __always_inline __u32 index_of(__u32 number, enum direction direction)
 /* Return a level's number as an array index. Older verifiers forget a bound that the compiler checks on a copy. */
 static __always_inline __u64 level_index(__u64 level)
 {
-	asm volatile("if %0 <= %1 goto +1; %0 = %1" : "+r"(level) : "i"(LEVELS - 1));
+	asm volatile("if %0 <= %1 goto +1; %0 = %1" : "+r"(level) : "i"(LOWEST_LEVEL));
 	return level;
 }
 
@@ -313,7 +313,7 @@ struct flow_key {
 
 struct flow {
 	__s64 expires;
-	__s64 thin;           /* SLOT_DOWNLOADS: the budget that passes untouched */
+	__s64 slow;           /* SLOT_DOWNLOADS: the budget that passes untouched */
 	__s64 download_until; /* SLOT_DOWNLOADS: shaped until this time */
 	__u32 slot;
 	__u32 reserved;

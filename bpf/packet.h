@@ -7,6 +7,9 @@
 /* In place of a wait. */
 #define DROP (-1)
 
+/* Bulk data fills its packets, which are then at least IPv6's minimum MTU. */
+#define FULL_PACKET_BYTES 1280
+
 struct packet {
 	__u16 slot;
 	__u16 pod;         /* the slot, or that of a rule's pod */

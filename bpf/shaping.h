@@ -13,6 +13,7 @@
 #include "limits.h"
 #include "segments.h"
 #include "shared_limits.h"
+#include "slow_flows.h"
 #include "thin.h"
 
 /* Equal to TCX_NEXT: the other programs and filters on the hook still run. */
@@ -47,8 +48,7 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 	if (pod->limit_cost || pod->has_extras)
 		own_wait = pod_wait(point_index, WORDS_OF(packet));
 	if (waits_for(packet, own_wait) && packet->has_level) {
-		/* A rule in its pod's level uses the pod's share, or a pod would get one more with every rule. */
-		__u32 sharer = pod->level == slot->level ? packet->pod : packet->slot;
+		__u32 sharer = sharer_of(packet->slot, slot, pod);
 
 		if (may_drop_early(packet) &&
 		    drops_early(level_queue(point_index, slot->level), sharer, packet->now, packet->bytes))
@@ -97,11 +97,10 @@ VERIFIED_ONCE __s64 find_thin_departure(__u32 point_index, __u32 number, __s64 n
 
 	if (!slot || number < SLOT_FIRST_POD || slot->level != LOWEST_LEVEL)
 		return 0;
-	/* A rule in its pod's level uses the pod's share, as in admit(). */
-	pod = slot->parent ? element(&nq_slots, index_of(slot->parent, RX)) : NULL;
-	if (pod && pod->level == slot->level)
-		number = slot->parent;
-	member = member_of(level_queue(point_index, LOWEST_LEVEL), number);
+	pod = element(&nq_slots, index_of(slot->parent ?: number, RX));
+	if (!pod)
+		return 0;
+	member = member_of(level_queue(point_index, LOWEST_LEVEL), sharer_of(number, slot, pod));
 	return member && headroom_at(point_index, now) ? ONCE(member->departure) : 0;
 }
 
@@ -194,7 +193,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		packet->is_policed = mode == MODE_POLICE;
 		packet->is_overloading = slot->is_overloading && mode == MODE_HOLD;
 		if (direction == TX && (packet->slot == SLOT_HOST || packet->slot == SLOT_CRITICAL) && !packet->is_ack)
-			packet->is_within_minimum = packet->may_overtake = is_thin_flow(
+			packet->is_within_minimum = packet->may_overtake = is_slow_flow(
 				point_index, packet->slot, bpf_get_hash_recalc(skb), skb->wire_len, packet->now);
 		packet->pod = slot->parent ?: packet->slot;
 		packet->has_level = policy->total && !packet->skips_level;

@@ -22,3 +22,11 @@ static __always_inline __u32 pod_of(__u32 number)
 
 	return slot && slot->parent ? slot->parent : number;
 }
+
+/* Return the slot whose share of a level a slot uses. A rule in its pod's level uses the pod's, or a pod would get one
+ * more share with every rule.
+ */
+static __always_inline __u32 sharer_of(__u32 number, const struct slot *slot, const struct slot *pod)
+{
+	return slot->parent && pod->level == slot->level ? slot->parent : number;
+}

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Tell thin flows, such as DNS queries and heartbeats, from the bulk flows of the host or of the same pod. */
+/* Let a slot's thin flows pass its bulk flows. A flow is thin unless it has lately queued a burst without a pause.
+ *
+ * Example: a pod uploads at 80 Mbit/s, and has 20 ms of packets waiting. The upload became a bulk flow with its first
+ * 48 KiB, so each of its packets follows the slot's last one. The pod now answers a request with 32 kB on another
+ * connection. That flow is thin, and follows only its own packets. Such answers may add up to 20 Mbit/s, a quarter of the
+ * upload.
+ */
 #pragma once
 
 #include "clock.h"
+#include "packet.h"
 
-/* A flow of the host is thin up to 32 kB/s plus a burst of 32 kB. netqos.model.host_ingress has the same numbers. */
-#define THIN_FLOW_NS_PER_BYTE (SECOND / 32000)
-#define THIN_FLOW_BURST SECOND
-
-/* Bulk data fills its packets, which are then at least IPv6's minimum MTU. Smaller ones count only this part. */
-#define FULL_PACKET_BYTES 1280
+/* A packet below FULL_PACKET_BYTES counts only this part towards making its flow a bulk flow. */
 #define SMALL_PACKET_FACTOR 8
 
 /* A slot's thin flows may send this part of what its bulk flows do, so their budget grows with the slot's rate. They
@@ -26,52 +28,6 @@
 /* A flow stays a bulk flow for about a second. The time is kept in ticks of about a millisecond, to fit 32 bits. */
 #define TICK_SHIFT 20
 #define BULK_TICKS 1000
-
-/* The largest GSO packet without BIG TCP. */
-#define GSO_PACKET_BYTES (64 << 10)
-
-/* Return how far a packet may overdraw the host's budget for thin flows.
- *
- * New or starved uploads are thin too, and can spend the whole budget. So the smaller a packet is, the further it may
- * overdraw, up to a horizon plus a GSO packet's debt. That would be minutes at a tiny total, so it is capped.
- */
-static __always_inline __s64 overdraft(const struct policy *policy, __u32 bytes)
-{
-	__u64 maximum;
-
-	if (bytes >= FULL_PACKET_BYTES)
-		return 0;
-	maximum = min(policy->horizon + time_of(GSO_PACKET_BYTES, policy->protected_cost), MAX_DEBT);
-	return maximum * (FULL_PACKET_BYTES - bytes) / FULL_PACKET_BYTES;
-}
-
-/* Check whether an outgoing packet of the host may skip the queue: its flow is thin, and its slot has budget left. */
-VERIFIED_ONCE int is_thin_flow(__u32 point_index, __u32 slot, __u32 hash, __u32 bytes, __s64 now)
-{
-	const struct policy *policy = element(&nq_policies, point_index);
-	struct queue *queue = element(&nq_queues, index_of(slot, TX));
-	/* A flow has two clocks, of which the earlier counts. So it stays thin if it shares one with an upload. */
-	__s64 *first = element(&nq_senders, hash % SENDERS), *second = element(&nq_senders, (hash >> 16) % SENDERS);
-	__s64 lead, clock;
-	bool is_thin = false;
-
-	if (!policy || !queue || !first || !second)
-		return false;
-	clock = min(ONCE(*first), ONCE(*second));
-	lead = max(clock - now, 0) + (__s64)bytes * THIN_FLOW_NS_PER_BYTE;
-	if (lead <= THIN_FLOW_BURST) {
-		__s64 credit = overdraft(policy, bytes);
-
-		is_thin = spend(&queue->minimum, now + credit, policy->horizon + credit,
-				time_of(bytes, policy->protected_cost));
-		if (!is_thin) /* the flow's next packets must not overtake this one */
-			lead = THIN_FLOW_BURST + policy->horizon;
-	}
-	clock = now + min(lead, 2 * THIN_FLOW_BURST);
-	ONCE(*first) = max(ONCE(*first), clock);
-	ONCE(*second) = max(ONCE(*second), clock);
-	return is_thin;
-}
 
 static __always_inline struct waiting_flow *waiting_flow(__u32 queue_index, __u32 hash)
 {

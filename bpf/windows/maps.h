@@ -2,15 +2,10 @@
 /* The maps of windows.bpf.c. None is pinned. agent/netqos/host/windows/programs.py mirrors them. */
 #pragma once
 
-#include <stdbool.h>
-#include <linux/bpf.h>
-#include <linux/ip.h>
-#include <linux/ipv6.h>
 #include <linux/tcp.h>
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
 
-#define DEVICES 8192
+#include "../pod_device.h"
+
 #define PODS 1024
 #define CONNECTIONS 32768
 #define PATHS 4096
@@ -41,8 +36,6 @@ struct settings {
 	__u32 level_rate; /* what the other levels have lately left for L2 */
 	__u32 queue_time; /* the queue that all windows together may cause */
 };
-
-enum origin { UNKNOWN, UPLINK, OTHER_NIC, POD, IFB };
 
 /* A count of the pods or connections that have received data in this epoch or the last (census.h). */
 struct census {
@@ -135,11 +128,7 @@ struct segment {
 	__u32 entry_device, tcp_offset, payload_offset;
 	struct connection_key key;
 	struct tcphdr tcp;
-	union {
-		struct iphdr ipv4;
-		struct ipv6hdr ipv6;
-	};
-	struct ipv6_opt_hdr hop_by_hop;
+	struct ip_buffers ip;
 	struct options options;
 	struct path_key path_key;
 	struct path path;

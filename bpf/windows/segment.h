@@ -2,12 +2,8 @@
 /* Read a TCP segment's headers and a SYN's options. */
 #pragma once
 
-#include <linux/if_ether.h>
-#include <linux/in.h>
-
 #include "maps.h"
 
-#define IPV4_FRAGMENT_OFFSET 0x1fff
 #define DEFAULT_SEGMENT_BYTES 536
 #define MAX_SCALE 14
 #define MAX_OPTIONS 12
@@ -28,36 +24,9 @@ static __always_inline bool parse(struct __sk_buff *skb, struct segment *segment
 	struct connection_key *key = &segment->key;
 	__be32 *source = direction == FROM_POD ? key->pod_address : key->peer_address;
 	__be32 *destination = direction == FROM_POD ? key->peer_address : key->pod_address;
-	__u32 offset = ETH_HLEN;
-	__u8 protocol;
+	__u32 offset = 0;
+	__u8 protocol = parse_ip(skb, &segment->ip, source, destination, &offset);
 
-	if (skb->protocol == bpf_htons(ETH_P_IP)) {
-		struct iphdr *ip = &segment->ipv4;
-
-		if (bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)) || ip->frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET))
-			return false;
-		source[3] = ip->saddr;
-		destination[3] = ip->daddr;
-		protocol = ip->protocol;
-		offset += ip->ihl * 4;
-	} else if (skb->protocol == bpf_htons(ETH_P_IPV6)) {
-		struct ipv6hdr *ip = &segment->ipv6;
-		struct ipv6_opt_hdr *extension = &segment->hop_by_hop;
-
-		if (bpf_skb_load_bytes(skb, offset, ip, sizeof(*ip)))
-			return false;
-		__builtin_memcpy(source, &ip->saddr, sizeof(ip->saddr));
-		__builtin_memcpy(destination, &ip->daddr, sizeof(ip->daddr));
-		protocol = ip->nexthdr;
-		offset += sizeof(*ip);
-		/* BIG TCP adds this header to only some of a connection's packets. */
-		if (protocol == IPPROTO_HOPOPTS && !bpf_skb_load_bytes(skb, offset, extension, sizeof(*extension))) {
-			protocol = extension->nexthdr;
-			offset += (extension->hdrlen + 1) * 8;
-		}
-	} else {
-		return false;
-	}
 	if (protocol != IPPROTO_TCP || bpf_skb_load_bytes(skb, offset, &segment->tcp, sizeof(segment->tcp)))
 		return false;
 	key->pod_port = direction == FROM_POD ? segment->tcp.source : segment->tcp.dest;
