@@ -7,7 +7,24 @@ on:
 permissions:
   contents: read
 jobs:
+  # Without this kernel, the stage fast-nodes leaves out the tests of a busy service.
+  kernel:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: cache
+        uses: actions/cache@v4
+        with:
+          path: ~/.cache/netqos/uml
+          key: uml-${{ hashFiles('testbed/vm/uml.config', 'testbed/vm/uml_build.py') }}
+      - if: steps.cache.outputs.cache-hit != 'true'
+        run: .ci/in-debian ./dev vm --virtual-time true
+
   gate:
+    needs: [kernel]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -15,5 +32,10 @@ jobs:
         with:
           fetch-depth: 0 # the compatibility tests run the released commits
           persist-credentials: false
+      - uses: actions/cache/restore@v4
+        with:
+          path: ~/.cache/netqos/uml
+          key: uml-${{ hashFiles('testbed/vm/uml.config', 'testbed/vm/uml_build.py') }}
+          fail-on-cache-miss: true
       - run: .ci/prepare-runner
       - run: .ci/in-debian .ci/run

@@ -51,3 +51,12 @@ def test_every_job_that_tests_prepares_its_runner():
     testing = [script for script in scripts if re.search(r"\.ci/run|\./dev (test|\$)", script)]
     assert len(testing) == 3
     assert all(".ci/prepare-runner\n.ci/in-debian" in script for script in testing)
+
+
+def test_each_change_is_tested_with_the_kernel_for_virtual_time():
+    jobs = yaml.safe_load((ROOT / ".github/workflows/change.yaml").read_text())["jobs"]
+    steps = [*jobs["kernel"]["steps"], *jobs["gate"]["steps"]]
+    saved, restored = (step["with"] for step in steps if step.get("uses", "").startswith("actions/cache"))
+    assert saved.items() <= restored.items()
+    assert f"--volume {saved['path']}:/root/.cache/netqos/uml" in (ROOT / ".ci/in-debian").read_text()
+    assert "./dev vm --virtual-time" in commands_before(".github/workflows/change.yaml", "gate")[0]
