@@ -1,12 +1,16 @@
 """A documented function, constructor or method accepts every call that a release accepted."""
 
 import json
+import struct
 import subprocess
 import sys
 from collections.abc import Iterable
 
 import pytest
 
+from netqos.deprecated.aliases import RENAMED_KEYWORDS
+from netqos.rig.devices import End
+from netqos.rig.node import Rig
 from testbed.environment import ROOT
 from testbed.releases import unpack
 from tests.apiserver.fixtures import needed
@@ -14,6 +18,8 @@ from tests.compat import interface, signatures
 from tests.compat.release import RELEASES, Release, each_of
 from tests.compat.signatures import Parameter, breaks, parameters_of, resolve
 from tests.compat.test_interface import WITHDRAWN
+
+pytestmark = pytest.mark.filterwarnings("ignore:netqos.* is deprecated:DeprecationWarning")
 
 
 def dotted_names(lines: Iterable[str]) -> set[str]:
@@ -32,13 +38,17 @@ def documented_names(released: Release) -> list[str]:
     return sorted(name for name in offered if id(resolve(name)) in listed)
 
 
-@pytest.mark.filterwarnings("ignore:netqos.* is deprecated:DeprecationWarning")
+def released_signatures(released, names, folder):
+    env = needed("released source", lambda: unpack(released.commit, folder, whole=True))
+    command = [sys.executable, signatures.__file__]
+    found = json.loads(subprocess.check_output(command, input=" ".join(names), env=env, text=True))
+    return {name: [Parameter(*fields) for fields in parameters] for name, parameters in found.items()}
+
+
 @each_of(RELEASES)
 def test_documented_names_accept_the_released_parameters(released, tmp_path):
     names = documented_names(released)
-    env = needed("released source", lambda: unpack(released.commit, tmp_path, whole=True))
-    command = [sys.executable, signatures.__file__]
-    before = json.loads(subprocess.check_output(command, input=" ".join(names), env=env, text=True))
+    before = released_signatures(released, names, tmp_path)
     current = signatures.read(names)
     assert before.keys() >= {
         "netqos.backend.Backend.apply",
@@ -49,9 +59,43 @@ def test_documented_names_accept_the_released_parameters(released, tmp_path):
     broken = [
         f"{name}: {reason}"
         for name, parameters in before.items()
-        for reason in breaks([Parameter(*fields) for fields in parameters], current[name])
+        for reason in breaks(parameters, current[name])
     ]
     assert broken == []
+
+
+def test_the_upgrade_page_lists_the_first_releases_other_changed_signatures(tmp_path):
+    names = sorted(dotted_names(RELEASES[0].interface))
+    current = signatures.read(names)
+    page = (ROOT / "docs/install/upgrade.md").read_text(encoding="utf-8")
+    unlisted = []
+    for name, parameters in released_signatures(RELEASES[0], names, tmp_path).items():
+        renamed = RENAMED_KEYWORDS.get(name.rpartition(".")[0], {})
+        passed = [old._replace(name=renamed.get(old.name, old.name)) for old in parameters]
+        has_changed = name not in current or any(breaks(passed, current[name]))
+        module_and_name = ".".join(name.split(".")[2:4])
+        if has_changed and f"{module_and_name}`" not in page:
+            unlisted.append(name)
+    assert unlisted == []
+
+
+@pytest.mark.parametrize("keyword", ["payload", "body"])
+def test_the_first_releases_decoders_take_either_keyword(keyword):
+    link = memoryview(struct.pack("=4xi8x", 7))
+    assert resolve("netqos.host.rtwire.link_index")(**{keyword: link}) == 7
+    qdisc = memoryview(struct.pack("=4xi12xHH4s", 7, 8, 1, b"htb"))
+    assert resolve("netqos.host.tcwire.decode_qdisc")(**{keyword: qdisc}).kind == "htb"
+
+
+@pytest.mark.kernel("veth")
+def test_the_first_releases_rig_functions_take_the_keyword_one():
+    between = resolve("netqos.testing.paths.between")
+    with Rig(("web", "db")) as rig:
+        assert between(rig, one="web", other="db") == between(rig, "web", "db")
+        resolve("netqos.testing.cabling.cable")(
+            one=End(rig.node, "near9", "02:00:00:00:09:01"), other=End(rig.wire, "far9", "02:00:00:00:09:02")
+        )
+        assert "near9" in rig.node.run(["ip", "link"]).stdout
 
 
 @pytest.mark.parametrize(

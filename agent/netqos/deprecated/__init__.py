@@ -6,12 +6,12 @@
 import importlib
 import sys
 import warnings
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial, wraps
 from importlib.machinery import ModuleSpec, PathFinder
-from types import ModuleType
+from types import FunctionType, ModuleType
 
-from netqos.deprecated.aliases import MOVED_MODULES, MOVED_NAMES
+from netqos.deprecated.aliases import MOVED_MODULES, MOVED_NAMES, RENAMED_KEYWORDS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -62,5 +62,29 @@ def _resolve(module: str, name: str) -> object:
         if new_name in names:
             message = f"{module}.{name} is deprecated; use {new_module}.{new_name}"
             warnings.warn(message, DeprecationWarning, stacklevel=2)
-            return names[new_name]
+            value = names[new_name]
+            if module in RENAMED_KEYWORDS and isinstance(value, FunctionType):
+                return _with_old_keywords(value, RENAMED_KEYWORDS[module])
+            return value
     raise AttributeError(f"module {module!r} has no attribute {name!r}")
+
+
+def _with_old_keywords(function: FunctionType, new_by_old: Mapping[str, str]) -> Callable[..., object]:
+    """Let a function accept the old name of a parameter too. A function without that parameter stays as it is."""
+    parameters = function.__code__.co_varnames[: function.__code__.co_argcount]
+    if set(new_by_old.values()).isdisjoint(parameters):
+        return function
+
+    @wraps(function)
+    def call(*arguments: object, **keywords: object) -> object:
+        renamed = {
+            new_by_old.get(keyword, keyword): _view_to_bytes(value) for keyword, value in keywords.items()
+        }
+        return function(*map(_view_to_bytes, arguments), **renamed)
+
+    return call
+
+
+def _view_to_bytes(argument: object) -> object:
+    """The old netlink decoders took a memoryview, and the current ones need bytes."""
+    return bytes(argument) if isinstance(argument, memoryview) else argument

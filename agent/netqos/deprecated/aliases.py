@@ -489,3 +489,11 @@ MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
     "netqos.testing.usernamespace": {"must_end_with_us": "netqos.rig.namespaces:needs_parent_death_signal"},
 }
 """By old module: old name to `module:name`."""
+
+RENAMED_KEYWORDS: Final = {
+    "netqos.host.rtwire": {"payload": "body"},
+    "netqos.host.tcwire": {"payload": "body"},
+    "netqos.testing.cabling": {"one": "end"},
+    "netqos.testing.paths": {"one": "pod_name"},
+}
+"""By old module, the old and the new name of its functions' parameters."""
