@@ -26,25 +26,25 @@
  * The clocks run in two kinds of time. Virtual time is the queue's `served`: what a pod has been served if it always
  * waited. It advances at a pod's share of real time.
  *
- * Example: at 1 Gbit/s, three greedy pods have a backlog of 6 ms each. Real time is 100 ms, and `served` is 50 ms and
- * advances a third as fast. One of them, G, sends 64 KiB, which is 0.5 ms. Its backlog drains in 3 x 6 ms, so the packet
- * leaves at 118. Then an idle pod, L, sends the same. L is light, so its packet leaves at once. A clock that had fallen
- * behind is shown at the present:
+ * Example: at 1 Gbit/s with a horizon of 40 ms, four greedy pods have a backlog of 5 ms each. Real time is 100 ms.
+ * `served` is 50 ms, and advances a quarter as fast. One of the four, G, sends 64 KiB, which is 0.5 ms. Its backlog drains
+ * in 4 x 5 ms, so the packet leaves at 120. Then an idle pod, L, sends the same. L is light, so its packet leaves at once.
+ * A clock that had fallen behind is shown at the present:
  *
- *                                                                              G's packet     L's packet
+ *                                                                               G's packet     L's packet
  *   The rate and the shares:
- *     backlog->clock        real     the whole backlog ends                    118 > 118.5    118.5 > 119
- *     queue->full_until     real     the calendar's first free time            118 > 118.5    118.5 > 119
- *     member->finish        virtual  the pod's backlog ends                     56 > 56.5        50 > 50.5
- *     member->departure     real     its last delayed packet leaves          116.5 > 118      unchanged
- *     member->promised_end  real     `finish`, at the shares that it has had   118 > 119.5      100 > 101.5
+ *     backlog->clock        real     the whole backlog ends                     120 + 0.5      120.5 + 0.5
+ *     queue->full_until     real     the calendar's first free time             120 + 0.5      120.5 + 0.5
+ *     member->finish        virtual  the pod's backlog ends                      55 + 0.5       50 + 0.5
+ *     member->promised_end  real     the same, at the shares that it has had    120 + 4 x 0.5  100 + 4 x 0.5
+ *     member->departure     real     its last delayed packet leaves             120            unchanged
  *   Skipping the queue:
- *     member->light         virtual  the pod is light up to 1.5 ms ahead       beyond 51.5       50 > 50.57
- *     member->alone         real     its backlog would end without the others  100 > 100.5      100 > 100.5
- *     queue->light          real     the budget of all light pods              unchanged        100 > 101.5
- *     queue->delayed_light  real     that of those which wait for a limit too  unchanged      unchanged
+ *     member->alone         real     its backlog would end without the others   100 + 0.5      100 + 0.5
+ *     member->light         virtual  its budget as a light pod: 7/8 of a share  spent          50 + 8/7 x 0.5
+ *     queue->light          real     all light pods' budget: 1/3 of the rate    unchanged      100 + 3 x 0.5
+ *     queue->delayed_light  real     a second one, for packets behind a limit   unchanged      unchanged
  *
- * A second packet of L would wait only for `alone`, until 100.5. A third would take L beyond its 1.5 ms, and queue.
+ * A second packet of L would wait only for `alone`, until 100.5. A third would exceed one message of 160 KiB, and queue.
  *
  * There are three entry points, each below its helpers. The first two are needed only if there is a backlog.
  * spend_express() decides whether a packet such as a bare ACK skips the queue. find_turn() decides for a packet that

@@ -5,12 +5,13 @@ level has a queue on this node at the ceiling that the downloads leave it, or if
 or just after them. For a level that began to receive during the downloads there is nothing to compare with, and the
 finding is only a notice.
 
-For example, the total is 1000 Mbit/s, L1 is guaranteed 300, and an image pull takes 880 while L1 gets 100:
+For example, the total is 1000 Mbit/s, L1 is guaranteed 300, and an image pull takes 820 while L1 gets 160.
+Differences below a tenth of the guarantee, here 30, are noise.
 
-1. For six seconds the link carries at least 900, and the host at least 100, so downloads fill the link.
-2. In each of these seconds L1 is active, with at least 0.6, but misses its guarantee. So it is short.
-3. If L1 had at least 130 before or after the pull, it wants more: a warning.
-4. Otherwise, if it had under 50 at first, it has begun during the pull: a notice.
+1. For six seconds the link carries at least 90% of the total, and the host at least 10%. So downloads fill the link.
+2. In each of these seconds L1 misses its guarantee, but has over 0.2% of it, unlike an idle level. So it is short.
+3. If L1 had at least 160 + 30 before or after the pull, it wants more: a warning.
+4. Otherwise, if it had under half of its 160 at first, and that 160 is no noise, it has only begun: a notice.
 """
 
 from __future__ import annotations
