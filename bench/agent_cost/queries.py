@@ -17,9 +17,9 @@ from bench.harness.figures import Figure, at_most
 from bench.harness.options import Options, say
 from bench.harness.process_cost import cpu_s
 from netqos.rig.analysis import percentile
+from netqos.rig.daemon import running
 from netqos.rig.node import Rig
 from netqos.server.cache import MAX_AGE_S
-from testbed.setups.daemon import running
 
 COUNT = 500
 REQUESTS = 10

@@ -19,11 +19,10 @@ from bench.harness import crowd
 from bench.harness.figures import Figure, at_most
 from bench.harness.options import Options
 from bench.harness.process_cost import cpu_s
-from netqos.rig.daemon import Daemon, netqosctl
+from netqos.rig.daemon import Daemon, netqosctl, running
 from netqos.rig.namespaces import scratch_folder
 from netqos.rig.node import Rig
 from testbed.releases import unpack
-from testbed.setups.daemon import running
 from tools.image import PREVIOUS
 
 COUNT = 110

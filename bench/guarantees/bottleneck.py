@@ -18,7 +18,7 @@ from netqos.model.desired import Band
 from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.rig import devices
 from netqos.rig.analysis import median, settled_after_s, summarize
-from netqos.rig.daemon import Daemon
+from netqos.rig.daemon import Daemon, running
 from netqos.rig.node import Rig
 from testbed.namespaces.static_shapers import install_static
 from testbed.setups.bottleneck import (
@@ -32,7 +32,6 @@ from testbed.setups.bottleneck import (
     path_of,
     status_of,
 )
-from testbed.setups.daemon import running
 
 _NARROW = ((1.0, False), (0.97, False), (0.8, True))
 _SHARES = PerDirection(tx=_NARROW, rx=((1.02, False), *_NARROW))

@@ -16,13 +16,13 @@ from bench.harness.figures import Figure, at_least, at_most
 from bench.harness.options import Options, congestions, say
 from netqos.engine.capacity.baseline import PROBE_EVERY_S
 from netqos.model.levels import Direction
-from netqos.rig.daemon import Daemon
+from netqos.rig.daemon import Daemon, running
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from testbed.namespaces.hop_line import add_line
 from testbed.setups.bottleneck import NETWORK
 from testbed.setups.burstable_line import GUARANTEE, PODS, applied_bps, competing, document, set_line
-from testbed.setups.daemon import M, running
+from testbed.setups.daemon import M
 from testbed.waiting import eventually
 
 _TOTAL_BPS = 1000 * M

@@ -12,11 +12,12 @@ from bench.harness.figures import Figure, at_least
 from bench.harness.options import Options, say
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
+from netqos.rig.daemon import running
 from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.namespaces import Namespace
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
-from testbed.setups.daemon import M, running
+from testbed.setups.daemon import M
 
 COUNT = 250
 TOTAL_BPS = 400 * M

@@ -15,13 +15,13 @@ from bench.harness.flows import Flows
 from bench.harness.options import Options, say
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import summarize
-from netqos.rig.daemon import Document, workload
+from netqos.rig.daemon import Document, running, workload
 from netqos.rig.meter import Meter
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import arriving
 from testbed.namespaces.hop_line import add_line
-from testbed.setups.daemon import M, running
+from testbed.setups.daemon import M
 
 _POD = "copy"
 _LINE_BPS = 200 * M

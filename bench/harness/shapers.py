@@ -8,10 +8,9 @@ from dataclasses import dataclass, field
 
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.daemon import Daemon, Document, running, workload
 from netqos.rig.node import Rig
 from testbed.namespaces import static_shapers
-from testbed.setups.daemon import running
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,13 +20,12 @@ from bench.harness.shapers import Case
 from netqos.model.levels import Direction, Level
 from netqos.rig import devices
 from netqos.rig.analysis import median
-from netqos.rig.daemon import Document, workload
+from netqos.rig.daemon import Document, running, workload
 from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.networks import ROUTED, Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from testbed.namespaces import static_shapers
-from testbed.setups.daemon import running
 
 LEAVES = 500
 _PODS = ("web", "api", "batch", "lookup")

@@ -9,12 +9,11 @@ from bench.harness import crowd
 from bench.scenarios.model import HOST, BusyService, Scenario, Service, Transfer
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.daemon import Daemon, Document, running, workload
 from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
-from testbed.setups.daemon import running
 from testbed.setups.watching_node import cluster
 
 _SHARED_NAMESPACE = "team"

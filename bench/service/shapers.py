@@ -11,13 +11,12 @@ from netqos.errors import Unsupported
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.daemon import Daemon, Document, running, workload
 from netqos.rig.node import Rig
 from testbed import releases
 from testbed.features import find
 from testbed.namespaces import static_shapers
 from testbed.namespaces.cut_totals import store_ingress_cut
-from testbed.setups.daemon import running
 
 UNSHAPED = "no shaping"
 STATIC = "uplink HTB"

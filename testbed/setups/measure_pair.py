@@ -16,11 +16,11 @@ from typing import Any
 from netqos.cli.kubectl.commands.measure import command
 from netqos.cli.output.screen import Screen
 from netqos.model.levels import Level
-from netqos.rig.daemon import Daemon, netqosctl, workload
+from netqos.rig.daemon import Daemon, netqosctl, running, workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from testbed.namespaces.hop_line import add_line
-from testbed.setups.daemon import M, running
+from testbed.setups.daemon import M
 from testbed.setups.measure_steps import run_steps
 
 LINE_BPS = 60 * M

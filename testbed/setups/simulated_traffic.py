@@ -7,14 +7,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from netqos.model.levels import Direction, Level
-from netqos.rig.daemon import Document, workload
+from netqos.rig.daemon import Document, running, workload
 from netqos.rig.meter import TCP, Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from netqos.simulation.flows import Kind, parse_demand
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
-from testbed.setups.daemon import running
 from testbed.setups.simulated_cases import Case
 
 

@@ -90,3 +90,7 @@ class DaemonWithoutBpf(Daemon):
     @property
     def command(self):
         return ["setpriv", "--bounding-set=-bpf,-sys_admin", *super().command]
+
+
+WITHDRAWN = set((Path(__file__).parent / "withdrawn.txt").read_text().split())
+"""The raw netlink codecs, which pyroute2 replaced: the only released names without an alias."""

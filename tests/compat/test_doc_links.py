@@ -4,7 +4,7 @@ import re
 
 from testbed.environment import ROOT
 from tests.compat.release import RELEASES, each_of
-from tests.packaging.test_pages import headings
+from tests.packaging.project_files import headings
 
 REFERENCE = re.compile(r"\b((?:docs|daemonset|systemd)/[\w/-]+\.md)(?:#([\w-]+))?")
 

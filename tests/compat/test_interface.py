@@ -3,7 +3,6 @@
 import importlib
 import shutil
 import warnings
-from pathlib import Path
 
 import pytest
 
@@ -11,10 +10,7 @@ from bench.compare import surface
 from netqos.rig.node import Rig
 from testbed.environment import ROOT
 from tests.compat import interface
-from tests.compat.release import FIRST, RELEASES, each_of
-
-WITHDRAWN = set((Path(__file__).parent / "withdrawn.txt").read_text().split())
-"""The raw netlink codecs, which pyroute2 replaced: the only released names without an alias."""
+from tests.compat.release import FIRST, RELEASES, WITHDRAWN, each_of
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # pydantic cannot put some defaults into a JSON schema

@@ -15,9 +15,8 @@ from testbed.environment import ROOT
 from testbed.releases import unpack
 from tests.apiserver.fixtures import needed
 from tests.compat import interface, signatures
-from tests.compat.release import RELEASES, Release, each_of
+from tests.compat.release import RELEASES, WITHDRAWN, Release, each_of
 from tests.compat.signatures import Parameter, breaks, parameters_of, resolve
-from tests.compat.test_interface import WITHDRAWN
 
 pytestmark = pytest.mark.filterwarnings("ignore:netqos.* is deprecated:DeprecationWarning")
 

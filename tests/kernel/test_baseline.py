@@ -7,7 +7,7 @@ import pytest
 from netqos.model.levels import Direction
 from netqos.rig import devices
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import netqosctl
+from netqos.rig.daemon import netqosctl, running
 from netqos.rig.meter import Meter, Source
 from netqos.rig.networks import NETWORKS, OUTSIDE, SECOND_WIRE, second_addresses
 from netqos.rig.node import Rig
@@ -17,7 +17,7 @@ from testbed.namespaces.hop_line import add_line
 from testbed.rates import assert_rates, at_least
 from testbed.setups.bottleneck import NETWORK, status_of
 from testbed.setups.burstable_line import GUARANTEE, PODS, applied_bps, competing, document, set_line
-from testbed.setups.daemon import M, running
+from testbed.setups.daemon import M
 from testbed.waiting import pause, wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bridge", "tool:iperf3"), pytest.mark.serial]

@@ -15,7 +15,7 @@ from netqos.linux.nftables import Nftables
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level
 from netqos.rig import devices
-from netqos.rig.daemon import Daemon, workload
+from netqos.rig.daemon import Daemon, running, workload
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
@@ -31,7 +31,7 @@ from testbed.setups.bottleneck import (
     path_of,
     status_of,
 )
-from testbed.setups.daemon import M, running
+from testbed.setups.daemon import M
 from testbed.waiting import eventually
 
 pytestmark = [

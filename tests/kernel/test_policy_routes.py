@@ -11,12 +11,13 @@ from netqos.model.ids import IfName
 from netqos.model.levels import PerDirection
 from netqos.model.routing import matching_rules
 from netqos.settings.values import ConfiguredUplink
-from tests.kernel import test_links
-from tests.kernel.test_links import PAIR, named, names
+from tests.kernel import tracked_links
+from tests.kernel.tracked_links import PAIR, codes, named, names
+
+make_node = tracked_links.make_node
 
 pytestmark = pytest.mark.kernel("veth")
 
-make_node = test_links.make_node
 
 MAIN = PAIR + "route add default via 198.18.0.1\n"
 TABLE = "route add default via 198.18.1.1 dev up1 table 2\n"
@@ -113,7 +114,7 @@ def test_halves_are_noticed_without_a_full_read(make_node):
 def test_a_vpn_tunnel_is_shaped_at_the_device_of_the_overridden_default_route(make_node):
     report = make_node(MAIN + "tuntap add tun0 mode tun\nlink set tun0 up\n" + halves("dev tun0")).read()
     assert names(report) == ["up0"]
-    assert ("uplink-serves-another", "up0") in test_links.codes(report)
+    assert ("uplink-serves-another", "up0") in codes(report)
 
 
 def exits(report, source, iif):

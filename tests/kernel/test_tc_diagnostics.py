@@ -26,7 +26,7 @@ from netqos_tc.model.edits import rebuilt_devices
 from netqos_tc.model.observed import TcObserved
 from testbed.namespaces.tc_node import WIRE_PORT, ShapedNode, send, shaped_node
 from testbed.waiting import wait_until
-from tests.kernel.test_tc_unknown_traffic import disable_rp_filter, forge, take_over
+from tests.kernel.forgery import disable_rp_filter, forge, take_over
 
 pytestmark = pytest.mark.kernel(
     "veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "nft-egress", "ifb", "clsact"

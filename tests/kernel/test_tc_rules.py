@@ -7,7 +7,7 @@ import socket
 import struct
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import ip_interface
 
 import pytest
@@ -30,6 +30,7 @@ from testbed.namespaces.tc_host import make_backend
 from testbed.namespaces.tc_node import ShapedNode, shaped_node
 from testbed.rates import Counters, about, assert_rates, at_least, at_most
 from testbed.waiting import pause
+from tests.kernel.streams import Stream
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 
@@ -66,29 +67,6 @@ def shaped(node: ShapedNode, direction: Direction, *pods: DesiredPod) -> Desired
     return states.node(
         pods, uplinks=(up,), tx=own if direction is TX else nothing, rx=own if direction is RX else nothing
     )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Stream:
-    """Send paced datagrams between two ports for some time."""
-
-    address: str
-    port: int
-    own_port: int
-    rate_bps: int
-    seconds: float
-
-    def run(self) -> None:
-        family = socket.AF_INET6 if ":" in self.address else socket.AF_INET
-        with socket.socket(family, socket.SOCK_DGRAM) as sender:
-            sender.bind(("::" if family is socket.AF_INET6 else "0.0.0.0", self.own_port))
-            began_s, sent = time.monotonic(), 0
-            while (now_s := time.monotonic() - began_s) < self.seconds:
-                while sent < now_s * self.rate_bps / 8 / 1242:
-                    with contextlib.suppress(OSError):
-                        sender.sendto(bytes(1200), (self.address, self.port))
-                    sent += 1
-                time.sleep(0.001)
 
 
 def ends(node: ShapedNode, name: str, direction: Direction) -> tuple[Namespace, str]:

@@ -24,7 +24,7 @@ from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
 from testbed.rates import about, assert_rates
 from tests.kernel.tap import Tap
-from tests.kernel.test_live_changes import Tree, watch
+from tests.kernel.tree_states import Tree, watch
 
 pytestmark = [pytest.mark.kernel("tun", "htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
 

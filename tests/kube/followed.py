@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from netqos.host.clock import SystemClock
+from netqos.host.state import StateFolder
 from netqos.kube.reflector import ReflectorTiming
 from netqos.model.completeness import Completeness
 from netqos.model.health import Finding
@@ -123,3 +124,7 @@ class Followed:
         """Wait until every source has delivered and is fresh."""
         self.until(lambda: self.complete and set(self.freshness().values()) == {"fresh"}, timeout_s)
         return self
+
+
+def checkpoints_in(folder):
+    return KubeCheckpoint(StateFolder(folder / "state"), SystemClock())

@@ -3,7 +3,7 @@
 import pytest
 
 from testbed.waiting import wait_until
-from tests.system.test_packet_rates import RATE, assert_limited
+from tests.system.packet_rates import RATE, assert_limited
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf")
 

@@ -38,8 +38,8 @@ from tests.apiserver.fixtures import MakeProxy
 from tests.kube.conftest import Follow
 from tests.kube.followed import Followed
 from tests.kube.kubenode import RULES
+from tests.kube.missed_changes import EGRESS, change, has_caught_up
 
-EGRESS = "koordinator.sh/egress-bandwidth"
 PODS = "/api/v1/pods"
 
 FollowApart = Callable[[], tuple[Followed, FaultProxy]]
@@ -72,17 +72,6 @@ def follow_apart(follow: Follow, apiserver: ApiServer, node_name: str, make_prox
         return follow(apiserver, node_name, proxy=proxy).ready(), proxy
 
     return start
-
-
-def change(kube: Kube) -> None:
-    """Make changes that the sources miss during a fault."""
-    kube.annotate_pod("web", {EGRESS: "20M"})
-    kube.create_pod("late", ips=["10.88.0.2"])
-
-
-def has_caught_up(followed: Followed) -> bool:
-    pods = followed.pods
-    return set(pods) == {"web", "late"} and pods["web"].annotations == {EGRESS: "20M"}
 
 
 def is_unchanged(followed: Followed) -> bool:

@@ -9,11 +9,11 @@ from netqos.engine.node.policy import merge_policies
 from netqos.model.levels import Direction, Level
 from netqos.settings.values import Settings
 from testbed.apiserver.kube import NODESLOS
+from tests.kube import slo_command
 from tests.kube.koordinator_crd import install_koordinator_crd
-from tests.kube.test_slo import (
-    FILE,
-    ctl,  # noqa: F401 - a fixture
-)
+from tests.kube.slo_command import FILE
+
+ctl = slo_command.ctl
 
 PROPOSAL = """\
 apiVersion: slo.koordinator.sh/v1alpha1
@@ -32,7 +32,7 @@ def apiserver(bare_apiserver):
 
 
 @pytest.mark.parametrize("options", [(), ("--dry-run",)])
-def test_apply_warns_that_the_change_will_be_reverted(ctl, options):  # noqa: F811
+def test_apply_warns_that_the_change_will_be_reverted(ctl, options):
     code, out, err = ctl.apply(FILE, "--json", *options)
     assert (code, json.loads(out)["koordinator"]) == (0, True)
     assert "koord-manager" in err
@@ -42,7 +42,7 @@ def test_apply_warns_that_the_change_will_be_reverted(ctl, options):  # noqa: F8
     assert all(name.startswith("node-") for name in stored)
 
 
-def test_a_strategy_that_would_be_pruned_is_reported_and_nothing_is_written(ctl):  # noqa: F811
+def test_a_strategy_that_would_be_pruned_is_reported_and_nothing_is_written(ctl):
     code, out, err = ctl.apply(PROPOSAL, "--json")
     nodes = json.loads(out)["nodes"]
     assert (code, [node["result"] for node in nodes]) == (1, ["failed"] * 3)

@@ -12,9 +12,9 @@ from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.rates import about, assert_rates
 from testbed.waiting import wait_until
-from tests.kernel.test_tc_rules import Stream
+from tests.kernel.streams import Stream
 from tests.kube.kubenode import Node
-from tests.system.test_rules import counted, send
+from tests.system.rule_traffic import counted, send
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "u32", "clsact"), pytest.mark.serial]
 

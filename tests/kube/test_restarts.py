@@ -9,9 +9,8 @@ import pytest
 
 from netqos.kube.node_keys import BANDWIDTH_KEY
 from testbed.apiserver.kube import Kube
-from tests.kube.followed import Followed
-from tests.kube.test_faults import EGRESS, change, has_caught_up
-from tests.kube.test_watch_cache import checkpoints_in
+from tests.kube.followed import Followed, checkpoints_in
+from tests.kube.missed_changes import EGRESS, change, has_caught_up
 
 RECONNECT_S = 60
 """A starting server returns errors, and the longer it takes, the longer the sources back off afterwards."""

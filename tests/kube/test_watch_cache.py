@@ -10,11 +10,9 @@ import urllib3
 from prometheus_client.parser import text_string_to_metric_families
 
 from netqos.host.clock import SystemClock
-from netqos.host.state import StateFolder
 from netqos.rig.faults.replies import Body, Silence, gone
-from netqos.sources.checkpoint import KubeCheckpoint
 from testbed.apiserver.kube import Kube
-from tests.kube.followed import Followed
+from tests.kube.followed import Followed, checkpoints_in
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -44,10 +42,6 @@ def pods_read_from_etcd(server):
         for sample in samples
         if sample.name.startswith("apiserver_storage_") and sample.labels["resource"].strip("/") == "pods"
     )
-
-
-def checkpoints_in(folder):
-    return KubeCheckpoint(StateFolder(folder / "state"), SystemClock())
 
 
 def test_starts_and_reconnects_read_no_pods_from_etcd(start_apiserver, make_proxy, follow, tmp_path):

@@ -10,7 +10,7 @@ import pytest
 from testbed.environment import ROOT
 from testbed.manifests import RenderFailed, by_name, helm
 from tests.monitoring.files import ALERTS, DASHBOARD, FAULTS, MONITORS, RULES, RULES_FILE
-from tests.packaging.test_pages import headings
+from tests.packaging.project_files import headings
 
 EVERYTHING = {"podMonitor": True, "rules": True, "dashboard": True, "throttlingAlert": True}
 

@@ -22,9 +22,7 @@ from testbed.node.load import Load
 from testbed.node.pods import Pods
 from testbed.node.real_node import wait_until
 from tests.losses import assert_no_loss
-
-NET_ADMIN, PERFMON, BPF = 1 << 12, 1 << 38, 1 << 39
-"""include/uapi/linux/capability.h"""
+from tests.node.agent_state import BPF, NET_ADMIN, PERFMON, managed_objects, status_of
 
 ACCOUNT = "/run/secrets/kubernetes.io/serviceaccount"
 LEVELS = {"quiet": "L1", "bulk": "L2"}
@@ -32,11 +30,6 @@ LEVELS = {"quiet": "L1", "bulk": "L2"}
 KUBELET_MOUNTS = ("/etc/hosts", "/dev/termination-log")
 PSEUDO_FILESYSTEMS = {"proc", "sysfs", "tmpfs", "devpts", "mqueue", "cgroup", "cgroup2"}
 """With cgroup v1, each hierarchy is a separate mount that stays writable below a read-only /sys/fs/cgroup."""
-
-
-def status_of(pid: int) -> dict[str, str]:
-    lines = Path(f"/proc/{pid}/status").read_text(encoding="utf-8").splitlines()
-    return {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
 
 
 def test_container_has_only_its_declared_capabilities(deployed: Cluster) -> None:
@@ -170,13 +163,6 @@ def test_cleanup_removes_everything_after_the_daemonset_is_deleted(deployed: Clu
         assert managed_objects(deployed) != []
         deployed.node.machine.run([sys.executable, "-m", "netqos.cli.ctl", "cleanup"])
         assert managed_objects(deployed) == []
-
-
-def managed_objects(deployed: Cluster) -> list[str]:
-    """Return the qdiscs, nft tables and links that netqos manages."""
-    commands = (["tc", "qdisc", "show"], ["nft", "list", "tables"], ["ip", "-brief", "link"])
-    lines = [line for command in commands for line in deployed.node.node.run(command).stdout.splitlines()]
-    return [line for line in lines if "4e5" in line or "netqos" in line]
 
 
 @pytest.mark.timeout(240)

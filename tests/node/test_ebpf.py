@@ -14,7 +14,7 @@ from testbed.node.cluster import NAMESPACE
 from testbed.node.load import Load
 from testbed.rates import about
 from testbed.waiting import wait_until
-from tests.node.test_deployment import BPF, NET_ADMIN, PERFMON, managed_objects, status_of
+from tests.node.agent_state import BPF, NET_ADMIN, PERFMON, managed_objects, status_of
 
 pytestmark = [pytest.mark.kernel("bpf"), pytest.mark.timeout(600)]
 

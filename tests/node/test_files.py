@@ -9,8 +9,8 @@ from testbed.node.contention import CLASS
 from testbed.node.policies import PROPOSAL, UPSTREAM, M
 from testbed.node.real_node import wait_until
 from testbed.node.scene import Scene
+from tests.node.annotations import EGRESS
 from tests.node.filereader import FileReader
-from tests.node.test_limits import EGRESS
 
 pytestmark = pytest.mark.timeout(240)
 

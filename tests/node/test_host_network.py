@@ -11,7 +11,7 @@ from testbed.node.policies import PROPOSAL, M
 from testbed.node.real_node import wait_until
 from testbed.node.scene import Scene
 from testbed.rates import about, at_least
-from tests.node.test_limits import EGRESS
+from tests.node.annotations import EGRESS
 
 pytestmark = pytest.mark.timeout(240)
 

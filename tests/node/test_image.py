@@ -20,7 +20,7 @@ from netqos import __version__
 from netqos.rig.namespaces import sweep
 from testbed.environment import ROOT
 from testbed.node.real_node import wait_until
-from tests.node.test_killed import descendants, leftovers, running
+from tests.node.remains import descendants, leftovers, live_processes
 from tools.image import build
 
 MIB = 1 << 20
@@ -179,7 +179,7 @@ def test_killed_build_leaves_nothing_behind(image: Archive, tmp_path: Path, step
     children = descendants(builder.pid)
     builder.kill()
     builder.wait()
-    wait_until(lambda: children.isdisjoint(dict(running())), "no process is left", 10)
+    wait_until(lambda: children.isdisjoint(dict(live_processes())), "no process is left", 10)
     sweep()
     assert leftovers(builder.pid) == []
     assert temporary_files() - before == set()

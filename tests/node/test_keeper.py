@@ -13,7 +13,7 @@ import pytest
 from testbed.environment import ROOT
 from testbed.node.programs import NodePrograms
 from testbed.node.real_node import wait_until
-from tests.node.test_killed import leftovers
+from tests.node.remains import leftovers
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import contextlib
 import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from netqos.rig.namespaces import find_orphans, sweep
+from netqos.rig.namespaces import sweep
 from testbed.environment import ROOT
-from testbed.node.branches import hierarchies, sweep_branches
+from testbed.node.branches import sweep_branches
 from testbed.node.programs import NodePrograms
 from testbed.node.real_node import wait_until
+from tests.node.remains import descendants, leftovers, live_processes
 
 _OWNER = """
 import signal
@@ -50,39 +49,11 @@ def test_killed_owner_leaves_no_processes_and_sweep_removes_the_rest(node_progra
     assert len(children) > 12
     owner.send_signal(signal.SIGKILL)
     owner.communicate()
-    wait_until(lambda: children.isdisjoint(dict(running())), "no process is left", 20)
+    wait_until(lambda: children.isdisjoint(dict(live_processes())), "no process is left", 20)
     sweep()
     sweep_branches()
     assert leftovers(owner.pid) == []
     assert (parameters(), mounts()) == before
-
-
-def leftovers(owner: int) -> list[Path]:
-    places = [
-        Path("/run/netns"),
-        Path(tempfile.gettempdir()),
-        *(hierarchy.path for hierarchy in hierarchies()),
-    ]
-    return [orphan for place in places for orphan in find_orphans(place) if f"-{owner}-" in orphan.name]
-
-
-def descendants(ancestor: int) -> set[int]:
-    """Return the live descendants of a process, in any namespace."""
-    parents = dict(running())
-    pids = {ancestor}
-    while more := {pid for pid, parent in parents.items() if parent in pids} - pids:
-        pids |= more
-    return pids - {ancestor}
-
-
-def running() -> Iterator[tuple[int, int]]:
-    """Yield the PID and parent PID of each live process."""
-    for entry in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            text = (entry / "stat").read_text(encoding="utf-8", errors="replace")
-            state, parent = text.rpartition(")")[2].split()[:2]
-            if state not in {"Z", "X"}:
-                yield int(entry.name), int(parent)
 
 
 def parameters() -> list[str]:

@@ -15,8 +15,8 @@ from testbed.node.pods import Pod
 from testbed.node.policies import PROPOSAL, M
 from testbed.node.real_node import RealNode, wait_until
 from testbed.node.scene import Scene
+from tests.node.annotations import EGRESS, INGRESS
 
-EGRESS, INGRESS = "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth"
 BOTH = "koordinator.sh/networkQOS"
 
 pytestmark = pytest.mark.timeout(240)

@@ -13,7 +13,8 @@ import re
 from collections.abc import Iterator
 
 from netqos.model.levels import Direction
-from tests.packaging.test_tree import ROOT, tracked_files
+from testbed.environment import ROOT
+from tests.packaging.project_files import tracked_files
 
 PAGE = ROOT / "docs" / "findings.md"
 ROW = re.compile(r"^\| `([a-z0-9-]+)` \| ([a-z, ]+) \|", re.MULTILINE)

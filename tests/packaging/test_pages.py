@@ -7,17 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.test_tree import ROOT, tracked_files
+from testbed.environment import ROOT
+from tests.packaging.project_files import headings, tracked_files
 
 PAGES = sorted(name for name in tracked_files() if name.endswith(".md"))
 LINK = re.compile(r"\]\((?!https?:)([^)\s#]*)#?([^)\s]*)\)")
 DECISIONS = ROOT / "docs" / "decisions"
-
-
-def headings(page: Path) -> set[str]:
-    """Return the anchors of a page's headings."""
-    titles = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
 def targets(name: str) -> list[tuple[Path, str]]:

@@ -16,8 +16,8 @@ from netqos.model.health import warning
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import UnitSample
 from tests.unit.cli.daemon import running
+from tests.unit.engine.control.policies import LENDING
 from tests.unit.engine.control.rounds import UNITS, written
-from tests.unit.engine.control.test_step import LENDING
 from tests.unit.status import sample
 
 pytestmark = [pytest.mark.kernel("tool:chromium")]

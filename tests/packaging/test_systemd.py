@@ -13,8 +13,8 @@ import pytest
 from netqos.cli import daemon_command
 from netqos.settings.values import PathSettings
 from netqos_terway.options import DEFAULT_FOLDER
+from testbed.environment import ROOT
 
-ROOT = Path(__file__).parents[2]
 UNIT = ROOT / "systemd/netqosd.service"
 PROGRAM = "/usr/local/bin/netqosd"
 

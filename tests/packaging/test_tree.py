@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-import subprocess
-from pathlib import Path
+import re
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from testbed.environment import ROOT
+from tests.packaging.project_files import tracked_files
+
 TOP_LEVEL = {
     "agent",
     "bench",
@@ -32,12 +33,6 @@ TOP_LEVEL = {
 }
 
 
-def tracked_files() -> list[str]:
-    command = ["git", "-c", f"safe.directory={ROOT}", "ls-files", "-z"]
-    listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    return listed.split("\0")[:-1]
-
-
 def test_top_level_is_the_fixed_set() -> None:
     names = {name.split("/", 1)[0] for name in tracked_files()}
     assert {name for name in names if not name.startswith(".")} <= TOP_LEVEL
@@ -52,3 +47,10 @@ def test_no_generated_file_is_tracked() -> None:
 def test_scripts_are_executable_and_parse(name: str) -> None:
     assert os.access(ROOT / name, os.X_OK)
     subprocess.run(["bash", "-n", str(ROOT / name)], check=True)
+
+
+def test_no_module_imports_a_test_module() -> None:
+    """Shared helpers belong in a module of their own, beside the tests or in testbed/."""
+    importing = re.compile(r"^\s*(from|import) tests\b.*\btest_", re.MULTILINE)
+    sources = [name for name in tracked_files() if name.endswith(".py")]
+    assert [name for name in sources if importing.search((ROOT / name).read_text(encoding="utf-8"))] == []

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from netqos import __version__
+from testbed.environment import ROOT
 
-ROOT = Path(__file__).parents[2]
 PACKAGES = ("netqos", "netqos_ebpf", "netqos_tc", "netqos_terway")
 
 LOAD_ENTRY_POINTS = """

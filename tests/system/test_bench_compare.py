@@ -15,12 +15,12 @@ from bench.compare.command import BUILT_IN
 from bench.compare.edge import lack
 from bench.compare.rows import MEASURES
 from testbed import features
+from testbed.environment import ROOT
 
 pytestmark = pytest.mark.kernel(
     "veth", "htb", "nft", "nft-fib", "ifb", "clsact", "tbf", "macvlan", "tool:iperf3"
 )
 
-ROOT = Path(__file__).parents[2]
 SHORTEST = ("--runs", "1", "--scale", "0.05")
 
 

@@ -12,7 +12,7 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from testbed.rates import GSO_BYTES, assert_rates, at_least, at_most
 from testbed.waiting import wait_until
-from tests.system.test_packet_rates import RULE, explain
+from tests.system.packet_rates import RULE, explain
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from typing import Any
 
 import pytest
@@ -11,6 +10,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
+from tests.system.direct_packets import send_direct_packets
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft", "nft-fib", "nft-egress", "ifb", "clsact")
 
@@ -19,15 +19,6 @@ M = 1_000_000
 
 def findings(status: dict[str, Any]) -> list[tuple[str, str]]:
     return [(finding["code"], finding["subject"]) for finding in status["backends"]["tc"]["findings"]]
-
-
-def send_direct_packets(device: str) -> None:
-    """Send frames whose priority is the root handle, which HTB puts in its direct queue."""
-    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
-        sender.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, 0x4E510000)
-        sender.bind((device, 0x0800))
-        for _ in range(20):
-            sender.send(b"\xff" * 6 + bytes(6) + b"\x08\x00" + bytes(100))
 
 
 def test_foreign_priority_rewrite_is_reported_and_explain_shows_path_counters() -> None:

@@ -22,7 +22,7 @@ from testbed.environment import ROOT
 from testbed.pod_networks.cilium import cilium_node
 from testbed.setups.confined import RIGHTS, ConfinedDaemon
 from testbed.waiting import wait_until
-from tests.system.test_bypass_diagnostics import send_direct_packets
+from tests.system.direct_packets import send_direct_packets
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge")
 

@@ -11,7 +11,7 @@ from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.waiting import wait_until
 from tests.system.edgenode import NEEDS, M
-from tests.system.test_same_level import egress_class, own_rate_bps
+from tests.system.own_rates import egress_class, own_rate_bps
 
 pytestmark = [NEEDS["tc"], pytest.mark.kernel("veth", "tbf", "fq_codel"), pytest.mark.timeout(240)]
 

@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 
 from netqos.rig.processes import run_tool
+from testbed.environment import ROOT
 from testbed.waiting import wait_until
-from tests.system.test_service import ROOT, Machine
+from tests.system.systemd_machine import Machine
 
 pytestmark = [
     pytest.mark.kernel("veth", "htb", "nft", "tool:systemctl", "tool:nsenter"),

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import socket
-import time
 from typing import Any
 
 import pytest
 
 from netqos.rig.daemon import Daemon, running
 from netqos.rig.node import Rig
+from tests.system.rule_traffic import counted, send
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "clsact")
 
@@ -44,24 +43,9 @@ def configuration(rig: Rig, rules: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def send(address: str, port: int, own_port: int, count: int) -> None:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
-        sender.bind(("0.0.0.0", own_port))
-        for _ in range(count):
-            sender.sendto(bytes(200), (address, port))
-            time.sleep(0.001)
-
-
 def explained(daemon: Daemon) -> dict[str, Any]:
     answer: dict[str, Any] = daemon.client.get("/v1/explain/workload:web")
     return answer
-
-
-def counted(answer: dict[str, Any]) -> dict[tuple[str, int | None], int]:
-    return {
-        (counter["direction"], counter["rule"]): counter["sent_packets"]
-        for counter in answer["pod"]["counters"]
-    }
 
 
 def test_rules_are_enforced_counted_and_explained() -> None:

@@ -19,6 +19,7 @@ from testbed.namespaces.thin_flows import DNS, Exchange, thin_flow
 from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import NEEDS, M
+from tests.system.own_rates import egress_class, own_rate_bps
 
 pytestmark = [NEEDS["tc"], pytest.mark.kernel("veth", "tbf", "bridge", "u32", "bbr"), pytest.mark.serial]
 
@@ -42,17 +43,6 @@ def node(total_bps, *others, limits=None):
 
 def uploading(rig):
     return batch_job(Job(len(JOBS), is_upload=True), [rig.pod(name) for name in JOBS], rig.wire)
-
-
-def egress_class(daemon, name):
-    counters = daemon.client.get(f"/v1/explain/workload:{name}")["pod"]["counters"]
-    return next(match[0] for leaf in counters if (match := re.search(r"4e51:\w+", leaf["where"])))
-
-
-def own_rate_bps(rig, classid):
-    shown = rig.node.run(["tc", "class", "show", "dev", rig.uplink, "classid", classid]).stdout
-    value, prefix = re.search(r"rate (\d+)([KM]?)bit", shown).groups()
-    return int(value) * {"": 1, "K": 1000, "M": M}[prefix]
 
 
 @pytest.mark.parametrize("total_bps", [100 * M, 400 * M], ids=["split", "whole packets"])

@@ -6,10 +6,10 @@ import pytest
 
 from netqos.model.levels import Direction
 from netqos.rig.bpffs import backend_sections
+from netqos.rig.daemon import running
 from netqos.rig.node import Rig
 from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.setups.bottleneck import PODS, TOTAL_BPS, document, path_of
-from testbed.setups.daemon import running
 
 pytestmark = pytest.mark.kernel("virtual-time", "bpf", "fq", "netem", "tbf")
 

@@ -3,7 +3,7 @@
 import pytest
 
 from netqos.model.levels import Direction, Level
-from netqos.rig.daemon import document
+from netqos.rig.daemon import document, running
 from netqos.rig.meter import Meter
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
@@ -11,7 +11,6 @@ from netqos.rig.traffic import Traffic, arriving
 from testbed.namespaces.line import limit_line
 from testbed.nic_counters.drivers import IAVF, VETH, counting_like
 from testbed.rates import GSO_BYTES, assert_rates, at_least
-from testbed.setups.daemon import running
 from testbed.waiting import wait_until
 
 pytestmark = [

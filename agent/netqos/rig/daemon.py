@@ -252,10 +252,12 @@ def replace_text(path: Path, text: str) -> None:
 
 
 @contextlib.contextmanager
-def running(rig: Rig, document: Mapping[str, Any]) -> Iterator[Daemon]:
+def running(
+    rig: Rig, document: Mapping[str, Any], *, env: Mapping[str, str] | None = None
+) -> Iterator[Daemon]:
     """Run a ready daemon for the duration of the block."""
     daemon = Daemon(rig, document)
-    daemon.start()
+    daemon.start(env=env)
     try:
         yield daemon
     finally:

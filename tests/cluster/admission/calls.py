@@ -18,7 +18,7 @@ EGRESS_MBPS = "netqos.koordinator.sh/egress-mbps"
 INGRESS_MBPS = "netqos.koordinator.sh/ingress-mbps"
 
 
-def refusal(call, *arguments, **query):
+def refusal_if_any(call, *arguments, **query):
     """Return the status and message with which the API server refuses a call, or an empty string if it succeeds."""
     try:
         call(*arguments, **query)

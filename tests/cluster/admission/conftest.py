@@ -7,7 +7,7 @@ import pytest
 from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import pod
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import refusal
+from tests.cluster.admission.calls import refusal_if_any
 
 EVERYTHING = [{"apiGroups": ["", "apps", "batch"], "resources": ["*"], "verbs": ["*"]}]
 
@@ -29,5 +29,5 @@ def tenant(objects):
     """A user who may do anything with core, apps and batch resources, but has no verb on a NetworkProject."""
     user = objects.user(rules=EVERYTHING)
     namespace = objects.namespace()
-    wait_until(lambda: not refusal(user.create, pods_path(namespace), pod("probe"), dryRun="All"))
+    wait_until(lambda: not refusal_if_any(user.create, pods_path(namespace), pod("probe"), dryRun="All"))
     return user

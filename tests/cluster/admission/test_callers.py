@@ -16,7 +16,7 @@ from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import pod
 from testbed.cluster.plane import QUOTAS
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import refusal
+from tests.cluster.admission.calls import refusal_if_any
 
 TENANT = "127.0.28.1"
 
@@ -65,8 +65,8 @@ def test_a_pod_that_calls_the_webhook_keeps_no_reservation_and_learns_no_figures
 def test_a_misspelt_quantity_is_shown_with_a_suggestion(controllers, objects):
     for value in ("1Gbit", "1 G", "1g"):
         expected = f'"{value}" is not a quantity (did you mean 1G?)'
-        assert f"spec.hard.egress: {expected}" in refusal(objects.quota, "typo", {"egress": value})
-        assert f"spec.defaults.ingress: {expected}" in refusal(
+        assert f"spec.hard.egress: {expected}" in refusal_if_any(objects.quota, "typo", {"egress": value})
+        assert f"spec.defaults.ingress: {expected}" in refusal_if_any(
             objects.project, "typo", defaults={"ingress": value}
         )
 

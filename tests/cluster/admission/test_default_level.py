@@ -8,7 +8,7 @@ from testbed.apiserver.kube import pods_path
 from testbed.cluster import quotas
 from testbed.cluster.objects import pod
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import LEVEL, refusal
+from tests.cluster.admission.calls import LEVEL, refusal_if_any
 
 
 @pytest.mark.timeout(240)
@@ -18,7 +18,7 @@ def test_a_project_that_lacks_the_default_level_is_reported(own_controllers, obj
     own_controllers.start(f"--config={config}", replicas=1)
     lacking, granted = join(levels=["l2"]), join(levels=["l1"])
     with_own_default = join(levels=["l2"], defaults={"level": "l2"})
-    assert "defaultLevel in policy.namespaces selects level l1" in refusal(
+    assert "defaultLevel in policy.namespaces selects level l1" in refusal_if_any(
         objects.api.create, pods_path(lacking), pod("job")
     )
     for namespace in (granted, with_own_default):
@@ -47,7 +47,7 @@ def test_a_quota_that_needs_a_limit_in_the_default_level_is_reported(own_control
     ]
     own_controllers.start(f"--config={config}", f"--exempt-namespaces=kube-system,{exempt}", replicas=1)
     affected = quotas.tenant(objects, {"l2.egress": "1G"})
-    assert "has no egress limit" in refusal(api.create, affected.pods, pod("job"))
+    assert "has no egress limit" in refusal_if_any(api.create, affected.pods, pod("job"))
     admitted = [exempt, *(team.namespace for team in unaffected)]
     for namespace in admitted:
         api.create(pods_path(namespace), pod("job"))

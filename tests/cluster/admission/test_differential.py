@@ -18,7 +18,7 @@ from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import pod
 from testbed.cluster.plane import NAMESPACE
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import refusal
+from tests.cluster.admission.calls import refusal_if_any
 from tests.cluster.admission.operations import CONTENTS, KINDS, manifest, requests_on
 
 BINDINGS = [
@@ -86,7 +86,9 @@ def create_objects(api, place, namespace):
     if place == "gone":
         path = f"/api/v1/namespaces/{namespace}"
         api.call("PUT", f"{path}/finalize", api.delete(path) | {"spec": {"finalizers": []}})
-        wait_until(lambda: "not found" in refusal(api.create, f"{path}/pods", pod("new"), dryRun="All"))
+        wait_until(
+            lambda: "not found" in refusal_if_any(api.create, f"{path}/pods", pod("new"), dryRun="All")
+        )
     return requests
 
 
@@ -136,7 +138,7 @@ def test_an_operation_that_asks_for_nothing_new_is_answered_as_without_the_contr
     pods, limited = pods_path(namespaces["plain"]), manifest("Pod", "probe", "limited")
     wait_until(lambda: MBPS.tx in str(api.create(pods, limited, dryRun="All")))
     for content in ("forbidden", "oversized"):
-        assert "denied" in refusal(api.create, pods, manifest("Pod", "probe", content), dryRun="All")
+        assert "denied" in refusal_if_any(api.create, pods, manifest("Pod", "probe", content), dryRun="All")
     changed_answers = differences(before, send(api, requests))
 
     # A pod from after the install also has the mutating webhook's additions.

@@ -14,7 +14,7 @@ from tests.cluster.admission.calls import (
     PROJECT,
     PROTECTED,
     annotated,
-    refusal,
+    refusal_if_any,
     rule,
     toleration,
 )
@@ -43,8 +43,10 @@ def test_no_road_leads_to_an_ungranted_level_at_creation(controllers, join, tena
     roads = [{"annotations": {LEVEL: "l0"}}, {"labels": {CLASS: "SYSTEM"}}, {"annotations": rule("l0")}]
     closed, opened = pods_path(join()), pods_path(join(levels=["l0", "l1", "l2"]))
     for road in (*roads, {"hostNetwork": True}):
-        assert "level l0, which NetworkProject" in refusal(tenant.create, closed, pod("web", **road)), road
-        assert refusal(tenant.create, opened, pod("web", **road), dryRun="All") == "", road
+        assert "level l0, which NetworkProject" in refusal_if_any(
+            tenant.create, closed, pod("web", **road)
+        ), road
+        assert refusal_if_any(tenant.create, opened, pod("web", **road), dryRun="All") == "", road
 
 
 def test_no_later_write_leads_to_an_ungranted_level(controllers, join, tenant):
@@ -57,31 +59,33 @@ def test_no_later_write_leads_to_an_ungranted_level(controllers, join, tenant):
         {"metadata": {"annotations": {LEVEL: None}, "labels": {CLASS: "SYSTEM"}}},
     ]
     for edit in edits:
-        assert DENIED in refusal(tenant.patch, path, edit), edit
-        assert DENIED in refusal(tenant.patch, f"{path}/status", edit), edit
+        assert DENIED in refusal_if_any(tenant.patch, path, edit), edit
+        assert DENIED in refusal_if_any(tenant.patch, f"{path}/status", edit), edit
         for subresource in ("resize", "ephemeralcontainers"):  # the API server discards their metadata
-            refusal(tenant.patch, f"{path}/{subresource}", edit)
+            refusal_if_any(tenant.patch, f"{path}/{subresource}", edit)
     assert tenant.patch(path, annotated({LEVEL: None}))["metadata"]["annotations"][LEVEL] == "l2"
-    assert DENIED in refusal(tenant.patch, f"{path}/status", annotated({LEVEL: None}))
+    assert DENIED in refusal_if_any(tenant.patch, f"{path}/status", annotated({LEVEL: None}))
     tenant.patch(f"{path}/status", {"status": {"phase": "Succeeded"}})
-    assert DENIED in refusal(tenant.patch, path, edits[0])
+    assert DENIED in refusal_if_any(tenant.patch, path, edits[0])
     binding = {"metadata": {"name": "web", "annotations": {LEVEL: "l0"}}, "target": {"name": "any"}}
-    assert LEVEL in refusal(tenant.create, f"{path}/binding", binding)
-    assert LEVEL in refusal(tenant.create, f"/api/v1/namespaces/{namespace}/bindings", binding)
+    assert LEVEL in refusal_if_any(tenant.create, f"{path}/binding", binding)
+    assert LEVEL in refusal_if_any(tenant.create, f"/api/v1/namespaces/{namespace}/bindings", binding)
     stored = tenant.get(path)["metadata"]
     assert (stored["annotations"], stored.get("labels")) == ({LEVEL: "l2"}, None)
 
 
 def test_the_kubernetes_qos_class_is_no_road(controllers, join, tenant):
     namespace = join(levels=["l2"])
-    assert "a Burstable pod" in refusal(tenant.create, pods_path(namespace), pod("web", containers=BURSTABLE))
+    assert "a Burstable pod" in refusal_if_any(
+        tenant.create, pods_path(namespace), pod("web", containers=BURSTABLE)
+    )
     # The API server keeps a submitted class, and the agent reads it.
     declared = {**pod("web"), "status": {"qosClass": "Guaranteed"}}
-    assert "a Guaranteed pod" in refusal(tenant.create, pods_path(namespace), declared)
+    assert "a Guaranteed pod" in refusal_if_any(tenant.create, pods_path(namespace), declared)
     tenant.create(pods_path(namespace), pod("web"))
     path = pods_path(namespace, "web")
-    assert refusal(tenant.patch, f"{path}/resize", {"spec": {"containers": BURSTABLE}})
-    refusal(tenant.patch, f"{path}/status", {"status": {"qosClass": "Guaranteed"}})
+    assert refusal_if_any(tenant.patch, f"{path}/resize", {"spec": {"containers": BURSTABLE}})
+    refusal_if_any(tenant.patch, f"{path}/status", {"status": {"qosClass": "Guaranteed"}})
     assert tenant.get(path)["status"]["qosClass"] == "BestEffort"
 
 
@@ -94,7 +98,7 @@ def test_a_namespace_cannot_leave_its_project(controllers, objects, join, tenant
             wait_until(
                 lambda at=subresource, edit=edit: (
                     "verb grant"
-                    in refusal(tenant.patch, f"/api/v1/namespaces/{namespace}{at}", edit, dryRun="All")
+                    in refusal_if_any(tenant.patch, f"/api/v1/namespaces/{namespace}{at}", edit, dryRun="All")
                 )
             )
 
@@ -105,7 +109,7 @@ def test_protected_nodes_need_a_grant(controllers, objects, join, tenant):
     namespace = join(tolerations=["fast"])
 
     def create(**spec):
-        return refusal(tenant.create, pods_path(namespace), pod("new", **spec), dryRun="All")
+        return refusal_if_any(tenant.create, pods_path(namespace), pod("new", **spec), dryRun="All")
 
     assert create(tolerations=[toleration("fast"), {"key": "gpu", "operator": "Exists"}]) == ""
     assert DENIED in create(tolerations=[toleration("gold")])
@@ -113,9 +117,11 @@ def test_protected_nodes_need_a_grant(controllers, objects, join, tenant):
     everywhere(lambda: DENIED in create(nodeName=node))
     present = tenant.create(pods_path(namespace), pod("web"))["spec"].get("tolerations", [])
     path = pods_path(namespace, "web")
-    assert DENIED in refusal(tenant.patch, path, {"spec": {"tolerations": [*present, toleration("gold")]}})
+    assert DENIED in refusal_if_any(
+        tenant.patch, path, {"spec": {"tolerations": [*present, toleration("gold")]}}
+    )
     binding = {"metadata": {"name": "web"}, "target": {"name": node}}
-    assert DENIED in refusal(tenant.create, f"{path}/binding", binding)
+    assert DENIED in refusal_if_any(tenant.create, f"{path}/binding", binding)
     assert tenant.create(pods_path(join(tolerations=["gold"])), pod("web", nodeName=node))
 
 
@@ -128,16 +134,18 @@ def test_a_withdrawn_grant_blocks_neither_edits_nor_deletion(controllers, object
     api.create(pods_path(namespace), body)
     api.patch(f"{PROJECTS}/{project}", {"spec": {"grants": {"levels": ["l2"]}}})
     other = pod("other", annotations={LEVEL: "l0"})
-    everywhere(lambda: refusal(api.create, pods_path(namespace), other, dryRun="All"))
+    everywhere(lambda: refusal_if_any(api.create, pods_path(namespace), other, dryRun="All"))
     path = pods_path(namespace, "web")
     api.patch(path, annotated({EGRESS: "10M"}))
 
     api.delete(f"{PROJECTS}/{project}")
     everywhere(
-        lambda: "does not exist" in refusal(api.create, pods_path(namespace), pod("other"), dryRun="All")
+        lambda: (
+            "does not exist" in refusal_if_any(api.create, pods_path(namespace), pod("other"), dryRun="All")
+        )
     )
-    assert project in refusal(api.create, deployments_path(namespace), deployment("web", 1))
-    assert project in refusal(api.patch, path, annotated({EGRESS: "20M"}))
+    assert project in refusal_if_any(api.create, deployments_path(namespace), deployment("web", 1))
+    assert project in refusal_if_any(api.patch, path, annotated({EGRESS: "20M"}))
     api.patch(path, annotated({EGRESS: "5M"}))
     api.delete(path)
     api.patch(path, {"metadata": {"finalizers": None}})
@@ -146,8 +154,10 @@ def test_a_withdrawn_grant_blocks_neither_edits_nor_deletion(controllers, object
 
 def test_the_default_project_covers_unlabelled_namespaces(controllers, objects):
     path, body = pods_path(objects.namespace()), pod("web", annotations={LEVEL: "l0"})
-    assert refusal(objects.api.create, path, body, dryRun="All") == ""
+    assert refusal_if_any(objects.api.create, path, body, dryRun="All") == ""
     objects.project("default")
-    everywhere(lambda: "NetworkProject default" in refusal(objects.api.create, path, body, dryRun="All"))
+    everywhere(
+        lambda: "NetworkProject default" in refusal_if_any(objects.api.create, path, body, dryRun="All")
+    )
     objects.api.delete(f"{PROJECTS}/default")
-    everywhere(lambda: not refusal(objects.api.create, path, body, dryRun="All"))
+    everywhere(lambda: not refusal_if_any(objects.api.create, path, body, dryRun="All"))

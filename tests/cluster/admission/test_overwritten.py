@@ -6,7 +6,7 @@ from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import pod
 from testbed.cluster.quotas import tenant
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import EGRESS, LEVEL, PROJECT, refusal
+from tests.cluster.admission.calls import EGRESS, LEVEL, PROJECT, refusal_if_any
 
 pytestmark = pytest.mark.usefixtures("controllers")
 
@@ -37,7 +37,7 @@ def test_the_defaults_are_put_back(objects, join, has_quota):
 def test_a_default_in_place_of_a_lower_limit_needs_room(objects):
     team = tenant(objects, {"egress": "50M"}, defaults=DEFAULTS)
     objects.api.create(team.pods, pod("small", egress="10M"))
-    assert "asked 90M" in refusal(overwrite, objects.api, f"{team.pods}/small", {})
+    assert "asked 90M" in refusal_if_any(overwrite, objects.api, f"{team.pods}/small", {})
 
 
 def test_a_pod_from_before_a_default_does_not_get_it(objects):

@@ -12,7 +12,7 @@ from testbed.cluster.declared import start_with_mpi_jobs
 from testbed.cluster.objects import deployment, deployments_path, pod, template
 from testbed.cluster.plane import PROJECTS, QUOTAS
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import EGRESS, HEAVY, LEVEL, RULES, annotated, refusal
+from tests.cluster.admission.calls import EGRESS, HEAVY, LEVEL, RULES, annotated, refusal_if_any
 
 
 def workloads(**fields):
@@ -41,7 +41,7 @@ def test_every_kind_is_refused_with_the_agents_explanation(controllers, objects,
     finding = parse_annotations(annotations, {}, subject="").findings[0]
     bodies = [(pods_path("{}"), pod("web", annotations=annotations)), *workloads(annotations=annotations)]
     for path, body in bodies:
-        message = refusal(objects.api.create, path.format(namespace), body)
+        message = refusal_if_any(objects.api.create, path.format(namespace), body)
         assert finding.message in message, path
         assert finding.hint in message, path
 
@@ -51,7 +51,9 @@ def test_valid_workloads_pass_and_their_levels_are_judged(controllers, objects, 
     for path, body in workloads(egress="10M"):
         objects.api.create(path.format(namespace), body, dryRun="All")
     for path, body in workloads(annotations={LEVEL: "l0"}):
-        assert "spec.template: annotation" in refusal(objects.api.create, path.format(namespace), body), path
+        assert "spec.template: annotation" in refusal_if_any(
+            objects.api.create, path.format(namespace), body
+        ), path
 
 
 def test_kubectl_shows_a_near_miss_as_a_warning(controllers, objects, plane):
@@ -65,7 +67,7 @@ def test_an_edit_of_a_template_is_judged(controllers, objects):
     namespace = objects.namespace()
     objects.api.create(deployments_path(namespace), deployment("web", 1, egress="10M"))
     edit = {"spec": {"template": annotated({EGRESS: "fast"})}}
-    assert "fast" in refusal(objects.api.patch, deployments_path(namespace, "web"), edit)
+    assert "fast" in refusal_if_any(objects.api.patch, deployments_path(namespace, "web"), edit)
 
 
 def test_an_exempt_namespace_is_not_judged(controllers, objects):
@@ -77,7 +79,7 @@ def test_an_exempt_namespace_is_not_judged(controllers, objects):
 
 def test_own_kinds_are_judged_by_the_agents_rules(controllers, objects):
     def policy(node_slo):
-        return refusal(objects.policy, objects.unique("policy"), {"pool": "none"}, nodeSLO=node_slo)
+        return refusal_if_any(objects.policy, objects.unique("policy"), {"pool": "none"}, nodeSLO=node_slo)
 
     def best_effort(**amounts):
         return {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, **amounts}}}}
@@ -88,11 +90,11 @@ def test_own_kinds_are_judged_by_the_agents_rules(controllers, objects):
     assert "over its ceiling" in policy(best_effort(egressRequest=60, egressLimit=50))
     assert "systemStrategy" in policy({"systemStrategie": {"totalNetworkBandwidth": "10G"}})
     assert policy(best_effort(egressLimit=50)) == ""
-    assert "spec.hard" in refusal(objects.quota, objects.unique("quota"), {"egress": "5"})
-    assert "spec.capacity.egress" in refusal(
+    assert "spec.hard" in refusal_if_any(objects.quota, objects.unique("quota"), {"egress": "5"})
+    assert "spec.capacity.egress" in refusal_if_any(
         objects.domain, objects.unique("rack"), {}, capacity={"egress": "5"}
     )
-    assert "spec.defaults.egress" in refusal(
+    assert "spec.defaults.egress" in refusal_if_any(
         objects.project, objects.unique("shop"), defaults={"egress": "5"}
     )
 
@@ -102,10 +104,10 @@ def test_a_bound_quota_cannot_be_deleted(controllers, objects, field):
     quota, project = objects.unique("quota"), objects.unique("shop")
     objects.quota(quota, {"egress": "1G"})
     objects.project(project, **{field: [quota]})
-    assert f"NetworkProject {project}" in refusal(objects.api.delete, f"{QUOTAS}/{quota}")
-    assert project in refusal(objects.api.delete, QUOTAS, fieldSelector=f"metadata.name={quota}")
+    assert f"NetworkProject {project}" in refusal_if_any(objects.api.delete, f"{QUOTAS}/{quota}")
+    assert project in refusal_if_any(objects.api.delete, QUOTAS, fieldSelector=f"metadata.name={quota}")
     objects.api.delete(f"{PROJECTS}/{project}")
-    assert refusal(objects.api.delete, f"{QUOTAS}/{quota}") == ""
+    assert refusal_if_any(objects.api.delete, f"{QUOTAS}/{quota}") == ""
 
 
 def test_deleting_a_project_warns_about_its_namespaces(controllers, objects, plane):

@@ -12,7 +12,7 @@ from testbed.cluster.controllers import WEBHOOKS
 from testbed.cluster.objects import deployment, deployments_path, pod
 from testbed.cluster.plane import NAMESPACE
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import refusal
+from tests.cluster.admission.calls import refusal_if_any
 
 DRY = {"dryRun": "All"}
 OWNER = {"apiVersion": "v1", "kind": "Node", "name": "gone", "uid": "1"}
@@ -23,7 +23,7 @@ def controller(plane):
     (user,) = yaml.safe_load(plane.controller_kubeconfig().read_text(encoding="utf-8"))["users"]
     with plane.api.as_user(user["user"]["token"]) as api:
         path, secret = f"/api/v1/namespaces/{NAMESPACE}/secrets", {"metadata": {"name": "other"}}
-        wait_until(lambda: "may create only" in refusal(api.create, path, secret, **DRY))
+        wait_until(lambda: "may create only" in refusal_if_any(api.create, path, secret, **DRY))
         yield api
 
 
@@ -33,9 +33,9 @@ def test_the_controller_removes_nothing_from_exempt_namespaces(controller, objec
         objects.create(pods_path(namespace), pod("dns"))
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "dns"}}
         for message in (
-            refusal(controller.delete, deployments_path(namespace, "dns"), **DRY),
-            refusal(controller.delete, pods_path(namespace, "dns"), **DRY),
-            refusal(controller.create, f"{pods_path(namespace, 'dns')}/eviction", eviction, **DRY),
+            refusal_if_any(controller.delete, deployments_path(namespace, "dns"), **DRY),
+            refusal_if_any(controller.delete, pods_path(namespace, "dns"), **DRY),
+            refusal_if_any(controller.create, f"{pods_path(namespace, 'dns')}/eviction", eviction, **DRY),
         ):
             assert expected in message if expected else not message
 
@@ -46,8 +46,11 @@ def test_the_leftovers_of_a_namespace_that_is_gone_can_be_deleted(controller, ob
     api.create(f"{path}/configmaps", {"metadata": {"name": "left"}})
     api.create(f"{path}/pods", pod("left"))
     api.call("PUT", f"{path}/finalize", api.delete(path) | {"spec": {"finalizers": []}})
-    wait_until(lambda: "not found" in refusal(api.create, f"{path}/pods", pod("new"), **DRY))
-    assert [refusal(api.delete, f"{path}/{plural}/left") for plural in ("configmaps", "pods")] == ["", ""]
+    wait_until(lambda: "not found" in refusal_if_any(api.create, f"{path}/pods", pod("new"), **DRY))
+    assert [refusal_if_any(api.delete, f"{path}/{plural}/left") for plural in ("configmaps", "pods")] == [
+        "",
+        "",
+    ]
 
 
 def test_the_controller_changes_only_its_gate_on_a_pod(controller, objects):
@@ -61,7 +64,7 @@ def test_the_controller_changes_only_its_gate_on_a_pod(controller, objects):
         {"metadata": {"labels": {"app": "dns"}}},
         {"metadata": {"ownerReferences": [OWNER]}},
     ):
-        message = refusal(controller.patch, path, body, **DRY)
+        message = refusal_if_any(controller.patch, path, body, **DRY)
         assert "only remove its scheduling gate" in message, body
     controller.patch(path, {"spec": {"schedulingGates": [foreign]}})
 
@@ -83,9 +86,11 @@ def test_the_controller_changes_only_its_taints_and_resources_on_a_node(controll
         (f"{path}/status", {"status": {"allocatable": {"cpu": "0"}}}),
         (f"{path}/status", {"status": {"conditions": None}}),
     ):
-        assert "only its taints" in refusal(controller.patch, target, body, **DRY), body
+        assert "only its taints" in refusal_if_any(controller.patch, target, body, **DRY), body
     controller.patch(path, {"spec": {"taints": [protected, congested]}})
-    assert "only its taints" in refusal(controller.patch, path, {"spec": {"taints": [protected, starting]}})
+    assert "only its taints" in refusal_if_any(
+        controller.patch, path, {"spec": {"taints": [protected, starting]}}
+    )
     controller.patch(path, {"spec": {"taints": [protected, starting | {"effect": "PreferNoSchedule"}]}})
     controller.patch(
         f"{path}/status", {"status": {"capacity": {MBPS.tx: "5"}, "allocatable": {MBPS.tx: "5"}}}
@@ -105,8 +110,8 @@ def test_the_controller_cannot_point_its_webhooks_at_secrets_or_mint_a_token(
         ):
             hooks = controller.get(path)["webhooks"]
             change(hooks)
-            assert "only the caBundle" in refusal(controller.patch, path, {"webhooks": hooks}, **DRY)
+            assert "only the caBundle" in refusal_if_any(controller.patch, path, {"webhooks": hooks}, **DRY)
     metadata = {"name": TLS_SECRET, "annotations": {"kubernetes.io/service-account.name": "netqos-cleanup"}}
     token = {"metadata": metadata, "type": "kubernetes.io/service-account-token"}
-    message = refusal(controller.create, f"/api/v1/namespaces/{NAMESPACE}/secrets", token, **DRY)
+    message = refusal_if_any(controller.create, f"/api/v1/namespaces/{NAMESPACE}/secrets", token, **DRY)
     assert f"{NAME} may create only" in message

@@ -1,8 +1,6 @@
 """The chart, the kustomize components and `netqos-controller manifests` hold the same objects."""
 
 import json
-import subprocess
-import sys
 
 import pytest
 import yaml
@@ -12,6 +10,7 @@ from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.runtime.main import main
 from testbed.cluster.plane import NAMESPACE
 from testbed.manifests import RenderFailed, by_name, helm, kustomize, with_component
+from tests.cluster.manifests.printed import manifests
 from tools.manifests import COMPONENTS, HOOKS, UNINSTALL, generated_files
 
 MPI_JOB = {"resource": "mpijobs.v2beta1.kubeflow.org", "parts": [{"template": "spec.template"}]}
@@ -29,11 +28,6 @@ EVERYTHING = {
         "networkPolicy": {"webhookFrom": [{"ipBlock": {"cidr": "10.0.0.0/28"}}]},
     },
 }
-
-
-def manifests(*flags):
-    command = [sys.executable, "-m", "netqos.cluster", "manifests", *flags]
-    return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
 def test_the_generated_files_are_current(renderer):

@@ -8,7 +8,7 @@ from netqos.cluster.model.kinds import parse_project, parse_quota
 from testbed.apiserver.kube import RBAC
 from testbed.cluster.plane import PROJECTS, QUOTAS
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import refusal
+from tests.cluster.admission.calls import refusal_if_any
 
 NAMESPACES = "/api/v1/namespaces"
 EDIT = ["get", "create", "update", "patch", "delete"]
@@ -23,17 +23,17 @@ EDIT = ["get", "create", "update", "patch", "delete"]
     ],
 )
 def test_defaults_stay_within_the_grants(objects, defaults, reason):
-    assert reason in refusal(objects.project, "narrow", defaults=defaults)
+    assert reason in refusal_if_any(objects.project, "narrow", defaults=defaults)
     objects.project("wide", defaults=defaults, levels=["l0"], tolerations=["*"], groups=["search"])
 
 
 def test_schemas_refuse_contradictions(objects):
-    assert "keys must be" in refusal(objects.quota, "typo", {"egres": "1G"})
-    assert "less than high" in refusal(objects.domain, "rack", {}, watermark={"high": 50})
+    assert "keys must be" in refusal_if_any(objects.quota, "typo", {"egres": "1G"})
+    assert "less than high" in refusal_if_any(objects.domain, "rack", {}, watermark={"high": 50})
     selector = {"matchExpressions": [{"key": "pool", "operator": "In"}]}
-    assert "need values" in refusal(objects.policy, "pool", {}, nodeSelector=selector)
+    assert "need values" in refusal_if_any(objects.policy, "pool", {}, nodeSelector=selector)
     objects.quota("fixed", {"l1.egressMin": "1G"})
-    assert "immutable" in refusal(objects.api.patch, f"{QUOTAS}/fixed", {"spec": {"scope": "Project"}})
+    assert "immutable" in refusal_if_any(objects.api.patch, f"{QUOTAS}/fixed", {"spec": {"scope": "Project"}})
 
 
 BANDWIDTHS = [
@@ -57,7 +57,7 @@ def test_schemas_judge_projects_and_quotas_as_the_controller_does(own_controller
     ]
     for path, kind, parse, spec in cases:
         body = {"apiVersion": f"{GROUP}/{VERSION}", "kind": kind, "metadata": {"name": "trial"}, "spec": spec}
-        message = refusal(plane.api.create, path, body, dryRun="All")
+        message = refusal_if_any(plane.api.create, path, body, dryRun="All")
         if parse(body).error:
             assert message.startswith("422"), spec
             assert "must be a" in message, spec
@@ -71,23 +71,25 @@ def test_a_member_edits_the_defaults_of_one_project_and_nothing_else(objects):
     objects.quota("uplink", {"egress": "1G"})
     member = objects.user(objects.create(f"{RBAC}/clusterroles", member_role("shop"))["metadata"]["name"])
     defaults = {"spec": {"defaults": {"level": "l2"}}}
-    wait_until(lambda: not refusal(member.patch, f"{PROJECTS}/shop", defaults))
-    assert "verb grant" in refusal(
+    wait_until(lambda: not refusal_if_any(member.patch, f"{PROJECTS}/shop", defaults))
+    assert "verb grant" in refusal_if_any(
         member.patch, f"{PROJECTS}/shop", {"spec": {"grants": {"levels": ["l0", "l2"]}}}
     )
-    assert "403" in refusal(member.patch, f"{PROJECTS}/other", defaults)
-    assert "403" in refusal(member.patch, f"{QUOTAS}/uplink", {"spec": {"hard": {"egress": "9G"}}})
+    assert "403" in refusal_if_any(member.patch, f"{PROJECTS}/other", defaults)
+    assert "403" in refusal_if_any(member.patch, f"{QUOTAS}/uplink", {"spec": {"hard": {"egress": "9G"}}})
 
 
 def test_write_access_to_the_whole_group_includes_neither_grants_nor_status(objects):
     project = objects.project("shop")
     editor = objects.user(rules=[{"apiGroups": [GROUP], "resources": ["*"], "verbs": EDIT}])
-    wait_until(lambda: not refusal(editor.get, f"{PROJECTS}/shop"))
-    assert "verb grant" in refusal(editor.delete, f"{PROJECTS}/shop")
-    assert "verb grant" in refusal(editor.create, PROJECTS, {**project, "metadata": {"name": "mine"}})
-    assert "verb report" in refusal(editor.patch, f"{PROJECTS}/shop/status", {"status": {"used": {}}})
+    wait_until(lambda: not refusal_if_any(editor.get, f"{PROJECTS}/shop"))
+    assert "verb grant" in refusal_if_any(editor.delete, f"{PROJECTS}/shop")
+    assert "verb grant" in refusal_if_any(editor.create, PROJECTS, {**project, "metadata": {"name": "mine"}})
+    assert "verb report" in refusal_if_any(editor.patch, f"{PROJECTS}/shop/status", {"status": {"used": {}}})
     admin = objects.user("netqos-admin")
-    wait_until(lambda: not refusal(admin.patch, f"{PROJECTS}/shop", {"spec": {"grants": {"levels": ["l0"]}}}))
+    wait_until(
+        lambda: not refusal_if_any(admin.patch, f"{PROJECTS}/shop", {"spec": {"grants": {"levels": ["l0"]}}})
+    )
 
 
 def test_moving_a_namespace_needs_grant_on_both_projects(objects):
@@ -98,7 +100,7 @@ def test_moving_a_namespace_needs_grant_on_both_projects(objects):
         grant = {"apiGroups": [GROUP], "resources": ["networkprojects"], "verbs": ["grant"]}
         edit = {"apiGroups": [""], "resources": resources, "verbs": EDIT}
         user = objects.user(rules=[edit, {**grant, "resourceNames": list(projects)}])
-        wait_until(lambda: not refusal(user.patch, path, {"metadata": {"labels": {"team": "a"}}}))
+        wait_until(lambda: not refusal_if_any(user.patch, path, {"metadata": {"labels": {"team": "a"}}}))
         return user
 
     def label(project):
@@ -106,13 +108,15 @@ def test_moving_a_namespace_needs_grant_on_both_projects(objects):
 
     user = owner("vip")
     for change in (label("vip"), label(None)):
-        assert "out of the NetworkProject shop" in refusal(user.patch, path, change)
-        assert "out of the NetworkProject shop" in refusal(user.patch, f"{path}/status", change)
+        assert "out of the NetworkProject shop" in refusal_if_any(user.patch, path, change)
+        assert "out of the NetworkProject shop" in refusal_if_any(user.patch, f"{path}/status", change)
     unlabelled = user.get(path)
     del unlabelled["metadata"]["labels"][PROJECT_LABEL]
-    assert "out of the NetworkProject shop" in refusal(user.call, "PUT", f"{path}/finalize", unlabelled)
+    assert "out of the NetworkProject shop" in refusal_if_any(
+        user.call, "PUT", f"{path}/finalize", unlabelled
+    )
     new = {"metadata": {"name": "new", "labels": {PROJECT_LABEL: "shop"}}}
-    assert "into the NetworkProject shop" in refusal(user.create, NAMESPACES, new, dryRun="All")
-    assert not refusal(user.create, NAMESPACES, {"metadata": {"name": "new"}}, dryRun="All")
-    assert "into the NetworkProject vip" in refusal(owner("shop").patch, path, label("vip"))
-    assert not refusal(owner("shop", "vip").patch, path, label("vip"))
+    assert "into the NetworkProject shop" in refusal_if_any(user.create, NAMESPACES, new, dryRun="All")
+    assert not refusal_if_any(user.create, NAMESPACES, {"metadata": {"name": "new"}}, dryRun="All")
+    assert "into the NetworkProject vip" in refusal_if_any(owner("shop").patch, path, label("vip"))
+    assert not refusal_if_any(owner("shop", "vip").patch, path, label("vip"))

@@ -3,13 +3,13 @@
 from testbed.cluster.agents import agent_token
 from testbed.cluster.plane import NAMESPACE
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import refusal
+from tests.cluster.admission.calls import refusal_if_any
 
 
 def write(api, name, namespace=NAMESPACE):
     lease = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}}
     path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{name}"
-    return refusal(api.apply, path, lease, dryRun="All")
+    return refusal_if_any(api.apply, path, lease, dryRun="All")
 
 
 def test_an_agent_writes_only_its_own_lease(objects):

@@ -7,7 +7,7 @@ from testbed.apiserver.kube import RBAC
 from testbed.cluster.plane import PROJECTS
 from testbed.cluster.quotas import becomes
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import refusal
+from tests.cluster.admission.calls import refusal_if_any
 
 
 def owners(*documents):
@@ -46,8 +46,8 @@ def test_a_member_may_not_change_the_owners(objects):
     member, owner, project = objects.user(rules=[rule]), new_owner(objects), f"{PROJECTS}/owned"
     objects.project("owned")
     objects.api.patch(project, owners(owner))
-    wait_until(lambda: not refusal(member.patch, project, {"spec": {"defaults": {"egress": "1M"}}}))
+    wait_until(lambda: not refusal_if_any(member.patch, project, {"spec": {"defaults": {"egress": "1M"}}}))
     missing = {**owner, "metadata": {"name": "missing", "uid": "0"}}
     for change in (owners(), owners(missing), owners(owner, missing)):
-        assert "changing the owners" in refusal(member.patch, project, change)
-    assert "needs the verb grant" in refusal(member.delete, project)
+        assert "changing the owners" in refusal_if_any(member.patch, project, change)
+    assert "needs the verb grant" in refusal_if_any(member.delete, project)

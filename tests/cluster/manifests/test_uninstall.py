@@ -23,7 +23,7 @@ from testbed.cluster.objects import pod
 from testbed.cluster.plane import NAMESPACE
 from testbed.environment import ROOT
 from testbed.waiting import wait_until
-from tests.cluster.manifests.test_chart import manifests
+from tests.cluster.manifests.printed import manifests
 from tools.manifests import UNINSTALL
 
 

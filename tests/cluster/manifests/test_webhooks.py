@@ -13,7 +13,7 @@ from testbed.cluster.objects import condition, deployment, deployments_path, pod
 from testbed.cluster.plane import NAMESPACE
 from testbed.cluster.quotas import tenant
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import LEVEL, refusal
+from tests.cluster.admission.calls import LEVEL, refusal_if_any
 
 BLOCKED = "failed calling webhook"
 
@@ -30,7 +30,7 @@ def test_a_controller_that_is_down_blocks_only_relevant_changes_in_projects(
 ):
     api, namespace = plane.api, objects.namespace("shop")
     pods, path = pods_path(namespace), pods_path(namespace, "web")
-    wait_until(lambda: not refusal(api.create, pods, pod("probe"), dryRun="All"))
+    wait_until(lambda: not refusal_if_any(api.create, pods, pod("probe"), dryRun="All"))
     web = pod("web")
     web["metadata"]["finalizers"] = ["example.org/hold"]
     api.create(pods, web)
@@ -38,12 +38,12 @@ def test_a_controller_that_is_down_blocks_only_relevant_changes_in_projects(
     plane.apply(webhooks(Installation(webhook_url=dead_url)))
 
     level = {"metadata": {"labels": {"koordinator.sh/qosClass": "SYSTEM"}}}
-    wait_until(lambda: BLOCKED in refusal(api.patch, path, level, dryRun="All"))
-    assert BLOCKED in refusal(api.create, pods, pod("new"))
+    wait_until(lambda: BLOCKED in refusal_if_any(api.patch, path, level, dryRun="All"))
+    assert BLOCKED in refusal_if_any(api.create, pods, pod("new"))
     for key in ("koordinator.sh/net-qos-class", "kubernetes.io/egress-bandwidth", f"{GROUP}/expires"):
         for target in (path, f"{path}/status"):
-            assert BLOCKED in refusal(api.patch, target, {"metadata": {"annotations": {key: "1"}}})
-    assert BLOCKED in refusal(
+            assert BLOCKED in refusal_if_any(api.patch, target, {"metadata": {"annotations": {key: "1"}}})
+    assert BLOCKED in refusal_if_any(
         api.patch, f"{deployments_path(namespace, 'app')}/scale", {"spec": {"replicas": 9}}
     )
 
@@ -55,12 +55,12 @@ def test_a_controller_that_is_down_blocks_only_relevant_changes_in_projects(
     api.create(pods_path(objects.namespace()), pod("unlabelled"))
     for exempt in ("kube-system", NAMESPACE):
         api.patch(f"/api/v1/namespaces/{exempt}", {"metadata": {"labels": {PROJECT_LABEL: "shop"}}})
-        problem = refusal(api.create, pods_path(exempt), pod("exempt"), dryRun="All")
+        problem = refusal_if_any(api.create, pods_path(exempt), pod("exempt"), dryRun="All")
         api.patch(f"/api/v1/namespaces/{exempt}", {"metadata": {"labels": {PROJECT_LABEL: None}}})
         assert not problem
 
     plane.apply(webhooks(Installation(webhook_url=dead_url, fails_open=True)))
-    wait_until(lambda: not refusal(api.create, pods, pod("new")))
+    wait_until(lambda: not refusal_if_any(api.create, pods, pod("new")))
 
 
 @pytest.mark.timeout(240)
@@ -69,12 +69,12 @@ def test_ignore_admits_pods_unchecked_and_the_leader_counts_them(own_controllers
     own_controllers.start(replicas=1)
     team = tenant(objects, {"egress": "100M"}, defaults={"ingress": "10M"})
     greedy = pod("greedy", egress="300M", annotations={LEVEL: "l0"})
-    assert "does not grant" in refusal(api.create, team.pods, greedy)
+    assert "does not grant" in refusal_if_any(api.create, team.pods, greedy)
 
     assert main(["manifests", "--failure-policy=Ignore", f"--webhook-url={dead_url}"]) == 0
     printed = yaml.safe_load_all(capsys.readouterr().out)
     objects.plane.apply([document for document in printed if "webhooks" in document])
-    wait_until(lambda: not refusal(api.create, team.pods, greedy, dryRun="All"))
+    wait_until(lambda: not refusal_if_any(api.create, team.pods, greedy, dryRun="All"))
     created = api.create(team.pods, greedy)
     assert created["metadata"]["annotations"] == greedy["metadata"]["annotations"]
     team.wait_charged("300M")

@@ -17,7 +17,7 @@ from testbed.cluster.observing import metric
 from testbed.cluster.plane import DOMAINS
 from testbed.cluster.quotas import EGRESS, becomes, refusal
 from tests.cluster.congestion.pool import Pool
-from tests.cluster.placement.test_placement import offer, outcome, rack
+from tests.cluster.placement.racks import offer, outcome, rack
 
 pytestmark = pytest.mark.timeout(240)
 

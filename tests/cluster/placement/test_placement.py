@@ -6,38 +6,14 @@ from collections import Counter
 
 import pytest
 
-from netqos.cluster.model.documents import quantity
 from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
 from testbed.apiserver.kube import NODES, pods_path
 from testbed.cluster.objects import condition, pod
 from testbed.cluster.plane import DOMAINS
 from testbed.cluster.quotas import EGRESS, at_once, becomes, creations, refusal, repeats, settled
+from tests.cluster.placement.racks import offer, outcome, rack
 
 pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(240 + 30 * repeats(0))]
-
-
-def offer(api, node):
-    status = api.get(f"{NODES}/{node}")["status"]
-    offered = status["allocatable"].get(MBPS.tx)
-    assert offered == status["capacity"].get(MBPS.tx)
-    return None if offered is None else quantity(offered)
-
-
-def rack(objects, capacity, *, nodes=2, bandwidth="10G", **spec):
-    name = objects.unique("rack")
-    objects.domain(name, {"rack": name}, capacity={"egress": capacity}, **spec)
-    names = [f"{name}-{n}" for n in range(nodes)]
-    for node in names:
-        objects.node(node, bandwidth=bandwidth, labels={"rack": name})
-    return name, names
-
-
-def outcome(document):
-    """Return a pod's rack, `insufficient` once the scheduler says so, or None."""
-    if node := document["spec"].get("nodeName"):
-        return node.rpartition("-")[0]
-    is_short = f"Insufficient {MBPS.tx}" in condition(document, "PodScheduled").get("message", "")
-    return "insufficient" if is_short else None
 
 
 def test_two_racks_with_room_for_six_take_six_each(plane, objects):

@@ -11,7 +11,7 @@ from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import condition, pod
 from testbed.cluster.plane import DOMAINS, PROJECTS, QUOTAS
 from testbed.cluster.quotas import EGRESS, at_once, becomes, settled, wait_ready
-from tests.cluster.placement.test_placement import offer, outcome, rack
+from tests.cluster.placement.racks import offer, outcome, rack
 
 pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(240)]
 

@@ -9,7 +9,7 @@ from testbed.cluster.objects import Objects, pod
 from testbed.cluster.plane import DOMAINS
 from testbed.cluster.quotas import becomes, settled
 from testbed.waiting import wait_until
-from tests.cluster.placement.test_placement import offer, outcome, rack
+from tests.cluster.placement.racks import offer, outcome, rack
 
 pytestmark = pytest.mark.timeout(300)
 

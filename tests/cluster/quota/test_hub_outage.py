@@ -15,7 +15,7 @@ from testbed.cluster.observing import metric
 from testbed.cluster.quotas import becomes, tenant
 from testbed.conda.programs import program
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import EGRESS, LEVEL, annotated, refusal
+from tests.cluster.admission.calls import EGRESS, LEVEL, annotated, refusal_if_any
 from tests.cluster.quota.sequences import KINDS, requesting, workload
 
 
@@ -53,7 +53,7 @@ def test_a_member_keeps_its_view_and_reports_the_outage(
     proxy.reset()
     plane.start_manager()
     wait_until(lambda: has_event("404") and len(objects.pods(team.namespace)) == 2)
-    assert "does not grant" in refusal(api.create, unlabelled, pod("web", annotations={LEVEL: "l0"}))
+    assert "does not grant" in refusal_if_any(api.create, unlabelled, pod("web", annotations={LEVEL: "l0"}))
     assert health() == [0, 0, 1]
     proxy.clear()
     becomes(health, [1, 1, 1])

@@ -16,7 +16,7 @@ from testbed.cluster.observing import events
 from testbed.cluster.quotas import at_once, becomes, creations, refusal, tenant
 from testbed.waiting import wait_until
 from tests.cluster.admission import calls
-from tests.cluster.placement.test_placement import offer
+from tests.cluster.placement.racks import offer
 
 pytestmark = pytest.mark.timeout(300)
 

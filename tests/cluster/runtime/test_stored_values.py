@@ -8,7 +8,7 @@ from testbed.apiserver.kube import NODES, pods_path
 from testbed.cluster.objects import deployment, deployments_path, pod
 from testbed.cluster.plane import DOMAINS, QUOTAS
 from testbed.waiting import wait_until
-from tests.cluster.admission.calls import annotated, refusal
+from tests.cluster.admission.calls import annotated, refusal_if_any
 
 TIMES = ["0001-01-01T00:00:00+23:59", "0001-01-01T00:00:00Z", "9999-12-31T23:59:59-23:59", "\x00"]
 MOST = 2**31 - 1
@@ -22,7 +22,9 @@ def test_the_loops_go_on_beside_extreme_objects(own_controllers, objects):
     objects.policy(name, {"rack": name}, overcommit=2**63 - 1)
     objects.node(name, bandwidth="1P", labels={"rack": name})
     namespace = objects.namespace(name)
-    wait_until(lambda: not refusal(api.create, pods_path(namespace), pod("probe", egress="1P"), dryRun="All"))
+    wait_until(
+        lambda: not refusal_if_any(api.create, pods_path(namespace), pod("probe", egress="1P"), dryRun="All")
+    )
     for index, time in enumerate(TIMES):
         api.create(
             pods_path(namespace), pod(f"time-{index}", egress="1P", annotations={EXPIRES_ANNOTATION: time})

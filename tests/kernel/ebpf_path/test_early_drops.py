@@ -6,7 +6,7 @@ from netqos.model.levels import Direction, Level
 from netqos_ebpf.kernel.values import HOST_SLOT, Mode, Policy
 from testbed.bpf.programs import MS, G, M, bands, slot
 from testbed.bpf.simulation import GSO
-from tests.kernel.ebpf_path.test_fair_queues import PODS, SERVICE, TX, share_limit, simulate
+from tests.kernel.ebpf_path.simulated_node import PODS, SERVICE, TX, share_limit, simulate
 
 TOTAL_BPS = 2 * G
 REPLY = [GSO] * 16

@@ -8,7 +8,7 @@ import pytest
 from netqos.model.levels import Direction, PerDirection
 from netqos_ebpf.kernel.values import Mode, Policy, SlotRule
 from testbed.bpf.programs import MS, SECOND, M, slot
-from tests.kernel.ebpf_path.test_shaping import OTHER, POD, TX, levels, seconds_since, send
+from tests.kernel.ebpf_path.packets import OTHER, POD, TX, levels, seconds_since, send
 
 
 def both(value):

@@ -5,23 +5,28 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.levels import Direction, Level
 from netqos_ebpf.kernel.values import (
     CRITICAL_SLOT,
     DOWNLOADS_SLOT,
-    FIRST_SLOT,
     HOST_SLOT,
     Downloads,
     Mode,
-    Policy,
 )
 from netqos_ebpf.plan.objects import FQ_LIMIT
-from testbed.bpf.programs import G, M, bands, slot
-from testbed.bpf.simulation import FRAME, GSO, Simulation
+from testbed.bpf.programs import G, M, slot
+from testbed.bpf.simulation import FRAME, GSO
+from tests.kernel.ebpf_path.simulated_node import (
+    PODS,
+    RX,
+    SERVICE,
+    TOTAL_BPS,
+    TX,
+    set_total,
+    share_limit,
+    simulate,
+)
 
-TX, RX = Direction
-TOTAL_BPS = 200 * M
-SERVICE, *PODS = range(FIRST_SLOT, FIRST_SLOT + 60)
 MESSAGE = (15_140, 18_500)
 START_S, END_S = 2, 4
 
@@ -29,22 +34,6 @@ START_S, END_S = 2, 4
 @pytest.fixture
 def path(simulated_path):
     return simulated_path
-
-
-def set_total(path, direction, total_bps, mode):
-    path.set_policy(
-        0, direction, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps, (40, 30, 30)))
-    )
-
-
-def simulate(path, direction=TX, total_bps=TOTAL_BPS, *, mode=None, line_factor=1.02):
-    set_total(path, direction, total_bps, mode or (Mode.EDT if direction is TX else Mode.HOLD))
-    return Simulation(path, line_factor * total_bps, direction)
-
-
-def share_limit(path, limit_bps, numbers=(SERVICE, *PODS)):
-    for number in numbers:
-        path.set_slot(number, slot(shared_bps=PerDirection(tx=limit_bps, rx=limit_bps), shared_queue=1))
 
 
 def bps(*flows):

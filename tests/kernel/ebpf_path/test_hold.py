@@ -9,7 +9,7 @@ from netqos.model.levels import Direction, PerDirection
 from netqos_ebpf.kernel.values import Mode, Policy
 from netqos_ebpf.plan.objects import FQ_LIMIT
 from testbed.bpf.programs import LOOPBACK, MS, PASS, SECOND, TCP, UDP, M, frame, run, slot
-from tests.kernel.ebpf_path.test_shaping import POD, send
+from tests.kernel.ebpf_path.packets import POD, send
 
 TX, RX = Direction
 IPV4, IPV6 = ("10.0.0.1", "10.9.9.9"), ("fd00::1", "fd00:9::9")

@@ -6,7 +6,7 @@ import pytest
 
 from netqos.model.levels import Direction
 from testbed.bpf.programs import MS, PASS, M, frame, slot
-from tests.kernel.ebpf_path.test_shaping import BARE_ACK, OTHER, POD, THIRD, levels, send
+from tests.kernel.ebpf_path.packets import BARE_ACK, OTHER, POD, THIRD, levels, send
 
 TOTAL_BPS = 40 * M
 PACKET_BYTES = 34_300

@@ -6,7 +6,7 @@ from netqos.model.levels import Direction, PerDirection
 from netqos_ebpf.kernel.values import Mode, Policy
 from testbed.bpf.programs import MS, G, M, slot
 from testbed.bpf.simulation import GSO
-from tests.kernel.ebpf_path.test_fair_queues import PODS, SERVICE, TX, simulate
+from tests.kernel.ebpf_path.simulated_node import PODS, SERVICE, TX, simulate
 
 KEY_FRAME = [1200] * 150
 LIMITS = {

@@ -1,33 +1,13 @@
 """An overlay's packet that reaches the uplink without a tag is charged by its inner source address."""
 
-import struct
-
 import pytest
 
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import FIRST_SLOT, HOST_SLOT, Mode, Policy, SlotRule
-from testbed.bpf.programs import TCP, M, checksum, ethernet, frame, run, slot
+from testbed.bpf.programs import TCP, M, frame, run, slot
+from tests.kernel.ebpf_path.overlays import OVERLAYS, in_udp
 
 TX, RX = Direction
-NODE = "198.18.0.2"
-
-
-def in_udp(header, inner):
-    return frame(NODE, payload=len(header + inner))[: -len(header + inner)] + header + inner
-
-
-def in_ip(inner):
-    protocol = 4 if inner[12:14] == b"\x08\x00" else 41
-    start = struct.pack("!BBHHHBB", 0x45, 0, len(inner) + 6, 0, 0, 64, protocol)
-    addresses = bytes([198, 18, 0, 2, 198, 18, 0, 1])
-    return ethernet(0x0800, start + struct.pack("!H", checksum(start + addresses)) + addresses + inner[14:])
-
-
-OVERLAYS = {
-    "vxlan": lambda inner: in_udp(b"\x08" + bytes(7), inner),
-    "geneve": lambda inner: in_udp(b"\x02\x00\x65\x58" + bytes(4 + 8), inner),
-    "ipip": in_ip,
-}
 
 
 @pytest.mark.parametrize("wrap", OVERLAYS.values(), ids=list(OVERLAYS))

@@ -12,8 +12,8 @@ from netqos_ebpf.kernel.values import FIRST_SLOT, Mode, Policy, Program, Tunnel,
 from testbed.bpf.node import attach_all, counted, ifindex
 from testbed.bpf.programs import LOOPBACK, MS, SECOND, TCP, UDP, G, frame, run, slot
 from testbed.waiting import wait_until
-from tests.kernel.ebpf_path.test_overlays import OVERLAYS
-from tests.kernel.ebpf_path.test_shaping import send
+from tests.kernel.ebpf_path.overlays import OVERLAYS
+from tests.kernel.ebpf_path.packets import send
 
 TX, RX = Direction
 SEGMENT_BYTES = 300

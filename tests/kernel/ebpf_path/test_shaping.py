@@ -9,7 +9,6 @@ from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos_ebpf.kernel.values import (
     CONTROL_SLOT,
-    FIRST_SLOT,
     HOST_SLOT,
     UNKNOWN_SLOT,
     Counters,
@@ -36,24 +35,17 @@ from testbed.bpf.programs import (
     slot,
 )
 from testbed.waiting import wait_until
-
-TX, RX = Direction
-POD, OTHER, THIRD = FIRST_SLOT, FIRST_SLOT + 1, FIRST_SLOT + 2
-PROGRAMS = {TX: "pod_to_wire", RX: "wire_to_pod"}
-DATA = frame(payload=1208)  # 10,000 bits
-BARE_ACK = frame(protocol=TCP, payload=0)
-
-
-def send(path, number=POD, data=DATA, direction=TX, **options):
-    path.devices.set(LOOPBACK, number)
-    return run(path, PROGRAMS[direction], data, **options)
-
-
-def levels(path, total_bps, direction=TX, mode=Mode.EDT):
-    """Enforce levels with a horizon of a second, so that a pause of the test changes little."""
-    path.set_policy(
-        0, direction, Policy(mode=mode, total_bps=total_bps, levels=bands(total_bps), horizon_ns=SECOND)
-    )
+from tests.kernel.ebpf_path.packets import (
+    BARE_ACK,
+    DATA,
+    OTHER,
+    POD,
+    RX,
+    TX,
+    levels,
+    seconds_since,
+    send,
+)
 
 
 def busy_ceilings(path, numbers):
@@ -63,10 +55,6 @@ def busy_ceilings(path, numbers):
         for number in numbers:
             send(path, number, repeat=500)  # lasts 50 ms
     return path.lending(0, TX).ceiling_bps
-
-
-def seconds_since(start_ns):
-    return (time.monotonic_ns() - start_ns) / SECOND
 
 
 @pytest.mark.parametrize("direction", Direction)

@@ -38,7 +38,7 @@ from testbed.bpf.programs import (
     run,
     slot,
 )
-from tests.kernel.ebpf_path.test_overlays import OVERLAYS
+from tests.kernel.ebpf_path.overlays import OVERLAYS
 
 TX, RX = Direction
 VETH_POD, WORKLOAD, RULE = FIRST_SLOT, FIRST_SLOT + 1, FIRST_SLOT + 2

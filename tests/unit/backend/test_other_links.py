@@ -2,14 +2,8 @@
 
 import pytest
 
-from netqos.backend.other_links import OtherLinks, find
-from netqos.linux.network.topology import Device, Routes
-from netqos.testing import states
-from netqos_tc.model.observed import TcObserved
-from tests.unit.linux.network.test_topology import route
+from tests.unit.backend.other_nics import BRIDGE, NEITHER, NIC, ROUTED, SPARE, UPLINK, links
 
-UPLINK, SPARE, ROUTED = 2, 3, 4
-NIC, BRIDGE, NEITHER = OtherLinks(nics=(ROUTED,)), OtherLinks(bridges=(ROUTED,)), OtherLinks()
 PAIR = {"kind": "veth", "peer_namespace": 1}
 CASES = {
     "a NIC": ({ROUTED: {}}, NIC),
@@ -28,14 +22,6 @@ CASES = {
     "cilium_host": ({ROUTED: {"kind": "veth", "lower": SPARE}}, NEITHER),
     "loopback": ({ROUTED: {"is_loopback": True}}, NEITHER),
 }
-
-
-def links(fields, network):
-    devices = {
-        index: Device(name=f"d{index}", **own) for index, own in {UPLINK: {}, SPARE: {}, **fields}.items()
-    }
-    observed = TcObserved(devices=devices, routes=Routes.of([route(network, ROUTED)]))
-    return find(states.node(uplinks=(states.uplink(index=UPLINK),)), observed)
 
 
 @pytest.mark.parametrize(("fields", "expected"), CASES.values(), ids=CASES)

@@ -28,6 +28,7 @@ from netqos.cli.output import top as output_top
 from netqos.errors import Rejected
 from netqos.model.health import info, warning
 from tests.unit.cli.daemon import answering, running
+from tests.unit.cli.responses import json_answer, sends
 from tests.unit.status.sample import (
     DESIRED,
     EMPTY,
@@ -432,22 +433,9 @@ def test_the_socket_comes_from_the_environment_too(
 # ------------------------------------------------------------------ malformed responses
 
 
-def sends(data: bytes) -> Callable[[socket.socket], None]:
-    def answer(connection: socket.socket) -> None:
-        connection.recv(65536)
-        connection.sendall(data)
-
-    return answer
-
-
 def never_answers(connection: socket.socket) -> None:
     while connection.recv(4096):
         pass
-
-
-def json_answer(body: object, status: str = "200 OK", length: int | None = None) -> bytes:
-    text = json.dumps(body).encode()
-    return f"HTTP/1.1 {status}\r\nContent-Length: {length or len(text)}\r\n\r\n".encode() + text
 
 
 @pytest.mark.parametrize(

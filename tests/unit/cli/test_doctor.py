@@ -31,7 +31,7 @@ from netqos.runtime.inputs.checkpoint import save_config_path
 from netqos.settings.values import Settings
 from netqos.testing.fakes import FakeBackend
 from tests.unit.cli.daemon import answering, running
-from tests.unit.cli.test_ctl import json_answer, sends
+from tests.unit.cli.responses import json_answer, sends
 from tests.unit.status.sample import EMPTY, SampleAgent
 
 Files = dict[str, str]

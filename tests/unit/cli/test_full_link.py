@@ -11,9 +11,9 @@ from netqos.engine.usage.short_intervals import Estimate, Sample, with_sample
 from netqos.model.levels import Direction, PerDirection
 from tests.compat.clients import netqosctl
 from tests.unit.cli.daemon import running
-from tests.unit.cli.test_observing import observing
+from tests.unit.cli.observing_agent import observing
 from tests.unit.status.sample import CRUNCH, DESIRED, WEB, M, SampleAgent
-from tests.unit.telemetry.test_metrics import named, values
+from tests.unit.telemetry.scraping import named, values
 
 FULL = {DESIRED.uplinks[0].index: 125 * M}
 IDLE = Moved({}, {CRUNCH: 0, WEB: 0})

@@ -4,41 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.engine.usage import history
 from netqos.engine.usage.observation import Moved, Observation, step
-from netqos.engine.usage.record import Interval, Link, PodCounters, uses
-from netqos.engine.usage.short_intervals import Estimate
 from netqos.model.desired import NOTHING
-from netqos.model.levels import Direction, PerDirection
-from netqos.model.mode import Mode
-from netqos.status.view import LoopView
+from netqos.model.levels import PerDirection
 from tests.compat.clients import netqosctl
 from tests.unit.cli.daemon import running
-from tests.unit.status.sample import CRUNCH, DESIRED, WEB, M, SampleAgent, with_downloads
-from tests.unit.telemetry.test_metrics import named, values
-
-
-def observing():
-    """Return a snapshot in which batch/crunch has filled the egress for three of four seconds."""
-    state, uplink = Observation(), DESIRED.uplinks[0].index
-    idle, full = Moved({uplink: 0}, {CRUNCH: 0, WEB: 0}), Moved({uplink: 125 * M}, {CRUNCH: 100 * M, WEB: 0})
-    for egress in (idle, full, full, full):
-        state = step(state, DESIRED, PerDirection(tx=egress, rx=idle), 1.0)
-    sent = uses(
-        DESIRED,
-        Direction.TX,
-        {(CRUNCH, Direction.TX): PodCounters(300 * M)},
-        3,
-        link=Link(observed_bps=1000 * M),
-    )
-    return with_downloads(
-        mode=Mode.OBSERVE,
-        mode_source="label",
-        observation=state,
-        short_intervals=dict.fromkeys(Direction, Estimate(seconds=4)),
-        usage=history.step(history.History(), Interval(end_s=3, uses=PerDirection(tx=sent, rx={})), {CRUNCH}),
-        loop=LoopView(),
-    )
+from tests.unit.cli.observing_agent import observing
+from tests.unit.status.sample import CRUNCH, DESIRED, M, SampleAgent
+from tests.unit.telemetry.scraping import named, values
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from netqos.cli.ctl import main
-from tests.unit.cli.test_docs import Shell, rewritten
+from tests.unit.cli.examples import Shell, rewritten
 
 LOOP = Path(__file__).parents[3] / "docs" / "loop.md"
 FILES = re.compile(r"^```yaml\n(?=# (\S+)\n)(.*?)^```$", re.MULTILINE | re.DOTALL)

@@ -17,6 +17,7 @@ from netqos.model.ids import PodUid
 from netqos.model.inputs import LevelPolicy, NodePolicy, Override, Percent
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Protocol, Rule
+from tests.unit.host.json_store import JsonStore
 
 bps = st.integers(0, 10**15)
 uids = st.text(min_size=1).map(PodUid)
@@ -83,28 +84,6 @@ overrides = st.builds(
     reason=st.text(),
     author_uid=st.integers(0, 2**32),
 )
-
-
-class JsonStore:
-    """An in-memory store that passes documents through JSON."""
-
-    def __init__(self) -> None:
-        self.texts: dict[str, str] = {}
-
-    def load(self, name: str) -> object | None:
-        return json.loads(self.texts[name]) if name in self.texts else None
-
-    def save(self, name: str, document: object) -> None:
-        self.texts[name] = json.dumps(document)
-
-    def delete(self, name: str) -> None:
-        self.texts.pop(name, None)
-
-    def is_kept(self, name: str) -> bool:
-        return name in self.texts
-
-    def set_aside(self, name: str, reason: str) -> None:
-        raise AssertionError(f"{name}: {reason}")
 
 
 def exact(value: object) -> object:

@@ -11,7 +11,7 @@ import pytest
 from netqos.koordinator.annotations import NET_QOS_CLASS, NETWORK_QOS, QOS_CONFIG, parse_annotations
 from netqos.kube.pods import parse_pod
 from tests.unit.engine.given import M, codes, composed, only, pod
-from tests.unit.kube.test_pods import pod as pod_document
+from tests.unit.kube.pod_objects import pod as pod_document
 
 
 def keys(count):

@@ -18,45 +18,8 @@ from netqos.model.inputs import KubernetesQos, PodFacts
 from netqos.model.levels import PerDirection
 from netqos.model.texts import MAX_ANNOTATION_LENGTH
 from netqos.settings.values import Settings
-from tests.unit.kube.test_responses import JSON
-
-HASH = "a5f3c2d1e0b94876a5f3c2d1e0b94876"
-
-
-def pod(
-    *,
-    spec: dict[str, Any] | None = None,
-    status: dict[str, Any] | None = None,
-    annotations: dict[str, Any] | None = None,
-    labels: dict[str, Any] | None = None,
-    **metadata: Any,
-) -> dict[str, Any]:
-    meta = {
-        "uid": "u-1",
-        "name": "web-0",
-        "namespace": "shop",
-        "creationTimestamp": "2026-01-02T03:04:05Z",
-        "annotations": annotations,
-        "labels": labels,
-        **metadata,
-    }
-    running = {
-        "phase": "Running",
-        "podIP": "10.88.0.7",
-        "podIPs": [{"ip": "10.88.0.7"}, {"ip": "FD00::0007"}],
-    }
-    return {
-        "metadata": meta,
-        "spec": spec or {"containers": [{}]},
-        "status": running if status is None else status,
-    }
-
-
-def read(document: object) -> KubePod:
-    parsed = parse_pod(document)
-    assert parsed is not None
-    assert parsed[1] is not None
-    return parsed[1]
+from tests.unit.kube.json_values import JSON
+from tests.unit.kube.pod_objects import HASH, pod, read
 
 
 def facts(**more: Any) -> PodFacts:

@@ -22,12 +22,7 @@ from netqos.kube.responses import (
     read_object,
     read_page,
 )
-
-JSON = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text(),
-    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=5), inner, max_size=4),
-    max_leaves=12,
-)
+from tests.unit.kube.json_values import JSON
 
 
 def named(rest: object, **metadata: object) -> dict[str, object]:

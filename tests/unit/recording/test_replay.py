@@ -20,8 +20,8 @@ from netqos.recording.format import Gap, Policies, RecordedRound, header_line
 from netqos.recording.replay import Replay, policies_under
 from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
+from tests.unit.engine.control.policies import LENDING, UNIT, M
 from tests.unit.engine.control.rounds import HEAD, busy_course, courses, read, written
-from tests.unit.engine.control.test_step import LENDING, UNIT, M
 
 
 def replayed(lines: list[str], change: object = None) -> Replay:

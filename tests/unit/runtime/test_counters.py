@@ -10,7 +10,7 @@ from netqos.errors import Retryable
 from netqos.model.levels import Direction
 from netqos.model.mode import ModeLabel
 from netqos.testing.fakes import FakeBackend
-from tests.unit.runtime.test_reconciler import ON, WEB, Host
+from tests.unit.runtime.fake_host import ON, WEB, Host
 
 LEAF = LeafCounters(direction=Direction.TX, sent_bytes=0, sent_packets=0, drops=0, backlog_bytes=0)
 

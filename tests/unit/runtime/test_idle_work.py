@@ -15,7 +15,7 @@ from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.status.rates.means import RateLog
 from netqos.testing.fakes import FakeBackend
 from tests.calls import Calls
-from tests.unit.runtime.test_reconciler import Host
+from tests.unit.runtime.fake_host import Host
 from tests.unit.status.sample import view
 
 MINUTE_S = 60

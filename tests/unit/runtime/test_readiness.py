@@ -8,7 +8,7 @@ from netqos.kube.nodes import ParsedNode
 from netqos.model.completeness import Completeness, with_completeness
 from netqos.sources.informers import KubeInputs
 from netqos.testing import states
-from tests.unit.runtime.test_reconciler import WEB, Host
+from tests.unit.runtime.fake_host import WEB, Host
 
 
 async def waiting_daemon(agent_of):

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from netqos.model.levels import PerDirection
 from netqos.model.mode import ModeLabel
-from tests.unit.runtime.test_reconciler import ON, Host
+from tests.unit.runtime.fake_host import ON, Host
 
 
 async def test_an_unknown_total_is_one_hint_while_observing_and_an_error_while_enforcing():

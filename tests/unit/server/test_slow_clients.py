@@ -11,7 +11,7 @@ import pytest
 
 from tests.unit.server.serving import TIMEOUT_S, parse, send, serving, until
 from tests.unit.status.sample import SampleAgent
-from tests.unit.telemetry.test_metrics import fetch, served
+from tests.unit.telemetry.scraping import fetch, served
 
 UNFINISHED = {
     "silent": b"",

@@ -9,7 +9,7 @@ from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
 from netqos.settings.loader import parse_documents
 from tests.unit.engine.given import composed, only, pod
-from tests.unit.settings.test_notices import RULE, WORKLOAD, reported
+from tests.unit.settings.notices import RULE, WORKLOAD, reported
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 LEVEL = "policy: {{enable: true, levels: {{l2: {{{}}}}}}}"

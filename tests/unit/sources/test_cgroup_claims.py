@@ -5,7 +5,7 @@ import pytest
 from netqos.kube.pods import HASH, MIRROR
 from netqos.sources.checkpoint import decode_pods, encode_pod
 from netqos.sources.pods import add_earlier_pods, merge
-from tests.unit.kube.test_pods import pod, read
+from tests.unit.kube.pod_objects import pod, read
 
 LATER = "2026-06-01T00:00:00Z"
 VICTIM = read(pod(uid="victim", name="victim"))

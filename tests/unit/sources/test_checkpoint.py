@@ -6,7 +6,7 @@ from netqos.host.state import StateFolder
 from netqos.kube.pods import KubePod
 from netqos.sources.checkpoint import FRESH_TIMES_INTERVAL_S, SAVE_S, KubeCheckpoint
 from netqos.testing.clock import FakeClock
-from tests.unit.kube.test_pods import pod, read
+from tests.unit.kube.pod_objects import pod, read
 
 
 def some(*uids: str) -> tuple[KubePod, ...]:

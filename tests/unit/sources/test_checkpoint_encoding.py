@@ -12,8 +12,8 @@ from netqos.model.ids import PodUid
 from netqos.model.inputs import KubernetesQos, PodFacts
 from netqos.sources import checkpoint
 from netqos.sources.checkpoint import decode_pods, encode_pod, size_bytes, trim_to_limits
-from tests.unit.kube.test_pods import HASH, pod
-from tests.unit.kube.test_responses import JSON
+from tests.unit.kube.json_values import JSON
+from tests.unit.kube.pod_objects import HASH, pod
 
 WORDS = st.text(st.characters(codec="utf-8"), min_size=1, max_size=20)
 UIDS = st.from_regex(r"[a-f0-9]{1,8}-[a-f0-9]{1,8}", fullmatch=True)

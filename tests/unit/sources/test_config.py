@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -21,29 +21,9 @@ from netqos.sources.base import Snapshot, Source
 from netqos.sources.config import ConfigSource, FileTiming
 from netqos.sources.last_good import Configuration
 from netqos.testing.clock import FakeClock
+from tests.unit.sources.folder_watch import Hints
 
 QUICK = FileTiming(settle_s=0.0, settle_max_s=0.0, recheck_s=60.0, poll_s=0.01, deadline_s=60.0)
-
-
-class Hints:
-    """A folder watch whose events and errors the test controls."""
-
-    def __init__(self) -> None:
-        self.refusal = ""
-        self.followed: tuple[Path, ...] = ()
-        self.is_closed = False
-        self.on_change: Callable[[], None] = lambda: None
-
-    def __call__(self, on_change: Callable[[], None]) -> Hints:
-        self.on_change = on_change
-        return self
-
-    def set_folders(self, folders: Iterable[Path]) -> str:
-        self.followed = tuple(folders)
-        return self.refusal
-
-    def close(self) -> None:
-        self.is_closed = True
 
 
 class Reader:

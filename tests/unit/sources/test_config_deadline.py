@@ -3,7 +3,7 @@ import time
 from netqos.settings.loader import parse_documents
 from netqos.sources.config import ConfigSource, FileTiming
 from netqos.testing.clock import FakeClock
-from tests.unit.sources.test_config import Hints
+from tests.unit.sources.folder_watch import Hints
 
 DEADLINE_S = 0.5
 

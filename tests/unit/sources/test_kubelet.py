@@ -19,7 +19,7 @@ from netqos.rig.faults.certificates import make_certificate
 from netqos.sources.kubelet import Kubelet
 from netqos.testing.clock import FakeClock
 from testbed.waiting import wait_until
-from tests.unit.kube.test_pods import pod
+from tests.unit.kube.pod_objects import pod
 
 
 class Server(ThreadingHTTPServer):

@@ -7,8 +7,7 @@ import json
 import math
 import re
 import socket
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -25,17 +24,16 @@ from netqos.engine.usage.observation import Observation
 from netqos.engine.usage.short_intervals import Estimate
 from netqos.errors import Retryable
 from netqos.model.desired import SharedLimit
-from netqos.model.health import Finding, warning
+from netqos.model.health import warning
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import workload_uid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.traffic import Written
-from netqos.server.metrics import serve_metrics
-from netqos.status.view import AgentView, Moment
+from netqos.status.view import Moment
 from netqos.telemetry.collector import measure
 from netqos.telemetry.exposition import render
 from netqos.telemetry.metrics import MAX_PODS, METRICS, Recorder
-from tests.unit.server.serving import Reply, parse, until
+from tests.unit.server.serving import until
 from tests.unit.status.sample import (
     BAD_VALUE,
     CLOCK,
@@ -52,23 +50,10 @@ from tests.unit.status.sample import (
     view,
     with_downloads,
 )
+from tests.unit.telemetry.scraping import fetch, named, served, values
 
 M = 1_000_000
 DOCS = Path(__file__).parents[3] / "docs" / "metrics.md"
-Values = dict[tuple[str, tuple[str, ...]], float]
-
-
-def values(snapshot: AgentView) -> Values:
-    samples = measure(snapshot, COUNTERS, Moment.now(CLOCK))
-    return {(sample.name, sample.labels): sample.value for sample in samples}
-
-
-def named(metric_values: Values, name: str) -> dict[tuple[str, ...], float]:
-    return {
-        labels: value
-        for (metric_name, labels), value in metric_values.items()
-        if metric_name == f"netqos_{name}"
-    }
 
 
 # ------------------------------------------------------------------ values
@@ -258,43 +243,6 @@ def test_every_metric_that_the_docs_query_exists() -> None:
 
 
 # ------------------------------------------------------------------ serving
-
-
-async def fetch(port: int, target: str, **headers: str) -> Reply:
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    more = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-    writer.write(f"GET {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{more}\r\n".encode())
-    raw = await reader.read()
-    writer.close()
-    await writer.wait_closed()
-    return parse(raw)
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
-
-
-@asynccontextmanager
-async def served(
-    agent: SampleAgent, recorder: Recorder | None = None, *, port: int = 0
-) -> AsyncIterator[tuple[int, list[Finding | None]]]:
-    port = port or free_port()
-    reports: list[Finding | None] = []
-    task = asyncio.create_task(
-        serve_metrics(
-            f"127.0.0.1:{port}", agent, recorder or Recorder(), CLOCK, report=reports.append, retry_s=0.05
-        )
-    )
-    try:
-        await until(lambda: bool(reports) or task.done())
-        await asyncio.sleep(0.02)
-        yield port, reports
-    finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
 
 
 def series(families: object) -> Mapping[tuple[str, tuple[tuple[str, str], ...]], float]:

@@ -10,7 +10,7 @@ from netqos.status.override_changes import Author, OverrideChange
 from netqos.telemetry.override_trail import OverrideTrail
 from netqos.testing.clock import FakeClock
 from tests.unit.status.sample import OVERRIDE, M
-from tests.unit.telemetry.test_kube_reporter import Server, failed
+from tests.unit.telemetry.fake_server import Server, failed
 
 OLD = replace(OVERRIDE, uid="u-1", pod="shop/web", level=Level.L2, user="alice")
 NEW = replace(OLD, level=None, limits=PerDirection(tx=10 * M, rx=0))

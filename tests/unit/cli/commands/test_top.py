@@ -17,10 +17,9 @@ from netqos.cli.client import StatusClient
 from netqos.cli.commands.top import Ticks
 from netqos.cli.ctl import main
 from netqos.cli.output.terminal import Terminal
-from netqos.engine.control.reasons import DecisionContext
 from netqos.model.levels import PerLevel
-from netqos.status.view import StreamItem
 from testbed.waiting import eventually
+from tests.unit.cli.commands.ticks import tick
 from tests.unit.cli.daemon import answering, running
 from tests.unit.status.sample import QUIET, RX_CONTEXT, TX_CONTEXT, M, SampleAgent
 
@@ -31,11 +30,6 @@ Captured = pytest.CaptureFixture[str]
 def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("NETQOS_SOCKET", "NO_COLOR", "COLUMNS"):
         monkeypatch.delenv(name, raising=False)
-
-
-def tick(number: int, ground: DecisionContext, **changes: object) -> StreamItem[DecisionContext]:
-    decision = replace(ground.decision, **changes)  # type: ignore[arg-type]
-    return StreamItem(number, DecisionContext(decision, ground.policy, ground.state))
 
 
 def test_ceiling_and_contention_changes_are_collected() -> None:

@@ -18,7 +18,7 @@ import pytest
 from netqos.cli.ctl import main
 from netqos.model.levels import PerLevel
 from testbed.waiting import eventually
-from tests.unit.cli.commands.test_top import tick
+from tests.unit.cli.commands.ticks import tick
 from tests.unit.cli.daemon import running
 from tests.unit.status.sample import TX_CONTEXT, M, SampleAgent
 

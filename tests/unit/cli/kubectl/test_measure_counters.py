@@ -9,7 +9,7 @@ from netqos.cli.kubectl.commands.measure.advice import advise
 from netqos.cli.kubectl.commands.measure.results import direction_result
 from netqos.model.levels import Direction
 from testbed.nic_counters.drivers import BNXT, ENA, IAVF, IDPF, VETH, Driver
-from tests.unit.cli.kubectl.test_measure import M, readings
+from tests.unit.cli.kubectl.measure_readings import M, readings
 
 STEPS = schedule.plan(["a", "b"])
 OFFSETS = [number / 8 for number in range(8)]

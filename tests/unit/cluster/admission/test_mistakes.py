@@ -12,7 +12,7 @@ from netqos.cluster.model.resources import Resource
 from netqos.cluster.model.workloads import PartPaths, WorkloadKind
 from netqos.settings.values import Settings
 from testbed.cluster.objects import template
-from tests.unit.cluster.admission.test_routes import review
+from tests.unit.cluster.admission.reviews import review
 
 WORKER = {"replicas": 9, "template": template()}
 

@@ -20,10 +20,10 @@ from netqos.cluster.state.options import Options
 from netqos.settings.values import Settings
 from testbed.cluster.objects import deployment, pod
 from tests.cluster.admission.calls import EGRESS_MBPS, HEAVY, LEVEL, PROJECT
+from tests.unit.cluster.admission.reviews import BAD, review
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 EXPIRES, PAST = "netqos.koordinator.sh/expires", "2001-01-01T00:00:00Z"
-BAD = pod("web", egress="fast")
 DAEMON_SET = [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "1", "controller": True}]
 CONTROLLER = {"username": "system:serviceaccount:kube-system:daemon-set-controller"}
 
@@ -42,12 +42,6 @@ async def serving(*, has_offers=False, **options):
     add_routes(app, context)
     async with TestClient(TestServer(app)) as client:
         yield client
-
-
-def review(**fields):
-    resource = {"group": "", "version": "v1", "resource": "pods"}
-    request = {"uid": "7", "operation": "CREATE", "resource": resource, "namespace": "plain", "object": BAD}
-    return {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request | fields}
 
 
 async def ask(client, path="/validate", **fields):

@@ -17,7 +17,7 @@ from netqos.cluster.state.options import Options
 from netqos.kube.responses import connection_failure
 from netqos.model.levels import Level
 from netqos.settings.values import Settings
-from tests.unit.cluster.congestion.test_choices import NOW_S, Cluster
+from tests.unit.cluster.congestion.loaded_nodes import NOW_S, Cluster
 
 
 class Leaders(Cluster):

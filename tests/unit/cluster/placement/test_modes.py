@@ -27,7 +27,7 @@ from netqos.koordinator.load import DirectionLoad, Load
 from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
 from testbed.cluster.objects import pod
-from tests.unit.cluster.placement.test_room import put_domain, put_node, put_pod
+from tests.unit.cluster.placement.objects import put_domain, put_node, put_pod
 
 DAEMON_SET = Owner(api_version="apps/v1", kind="DaemonSet", name="d", uid="d")
 

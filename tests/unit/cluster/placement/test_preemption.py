@@ -13,7 +13,7 @@ from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.cluster.state.view import View
 from netqos.settings.values import Settings
-from tests.unit.cluster.placement.test_room import put_node, put_pod
+from tests.unit.cluster.placement.objects import put_node, put_pod
 
 
 def judge(total, pods, need, *, stale_by=0, view=None, **fields):

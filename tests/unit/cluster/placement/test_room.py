@@ -7,9 +7,6 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.cluster.model.claims import Claim
-from netqos.cluster.model.kinds import parse_domain
-from netqos.cluster.model.records import Node, Pod
 from netqos.cluster.placement.offers import Offers
 from netqos.cluster.placement.room import MBIT, UNKNOWN_MBPS, Rooms
 from netqos.cluster.state.context import create_context
@@ -17,24 +14,7 @@ from netqos.cluster.state.options import Options
 from netqos.cluster.state.view import View
 from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
-
-
-def put_node(view, name, mbps, **labels):
-    view.nodes.put(name, Node(uid=name, name=name, labels=labels, annotated_bps=mbps and mbps * MBIT))
-    return view.nodes.get(name)
-
-
-def put_pod(view, name, node, bps, *, requested=0, **more):
-    claim, requests = Claim(limit_bps=PerDirection(tx=bps, rx=0)), PerDirection(tx=requested, rx=0)
-    view.pods.put(
-        name, Pod(uid=name, name=name, namespace="", node=node, claim=claim, requested_mbps=requests, **more)
-    )
-    return view.pods.get(name)
-
-
-def put_domain(view, name, mbps, **labels):
-    spec = {"nodeSelector": {"matchLabels": labels}, "capacity": {"egress": f"{mbps}M"}}
-    view.domains.put(name, parse_domain({"metadata": {"name": name}, "spec": spec}))
+from tests.unit.cluster.placement.objects import put_domain, put_node, put_pod
 
 
 def test_the_tightest_of_overlapping_domains_bounds_an_offer():

@@ -12,14 +12,10 @@ from dataclasses import replace
 import pytest
 
 from netqos.engine.capacity import estimator, sampling
-from netqos.engine.capacity.signals import WINDOW_S, Losses, PathPolicy, Window, summarize
+from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, summarize
 from netqos.engine.capacity.state import PathState, Probe, Reason
 from netqos.model.levels import Level, PerLevel
-
-M = 1_000_000
-Triple = tuple[float, float, float]
-Counts = tuple[int, int, int]
-Row = tuple[Triple, float, Counts | None, Counts | None]
+from tests.unit.engine.capacity.windows import M, Row, window
 
 AUTO = PathPolicy(total_bps=200 * M, floor_bps=101 * M, guarantees_bps=PerLevel(100 * M, 60 * M, 40 * M))
 FIXED = PathPolicy(total_bps=200 * M, floor_bps=186 * M, guarantees_bps=AUTO.guarantees_bps)
@@ -62,16 +58,6 @@ INGRESS_194: Sequence[Row] = (
 
 AT_GUARANTEES: Row = ((100, 60, 40), 1.0, None, None)
 LACKING: Row = ((130, 30, 40), 1.0, None, None)
-
-
-def window(row: Row, at_s: float) -> Window:
-    rates, backlog_share, reports, packets = row
-    losses = None
-    if reports is not None and packets is not None:
-        losing = sum(count > 0 for count in reports)
-        losses = Losses(reports=PerLevel(*reports), packets=PerLevel(*packets), workloads=losing)
-    rates_bps = PerLevel(*(round(rate * M) for rate in rates))
-    return Window(at_s=at_s, span_s=WINDOW_S, rates_bps=rates_bps, backlog_share=backlog_share, losses=losses)
 
 
 def run_estimator(

@@ -6,7 +6,7 @@ from netqos.engine.capacity.l1_overload import L1Overload, step
 from netqos.engine.capacity.signals import WINDOW_S
 from netqos.model.desired import Band, DesiredDirection
 from netqos.model.levels import PerLevel
-from tests.unit.engine.capacity.test_estimator import M, window
+from tests.unit.engine.capacity.windows import M, window
 
 CONFIGURED = DesiredDirection(
     total_bps=200 * M,

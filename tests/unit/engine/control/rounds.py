@@ -14,8 +14,8 @@ from netqos.model.levels import Direction, PerLevel
 from netqos.model.traffic import Unit, UnitSample
 from netqos.recording.format import Gap, Header, RecordedRound, RoundReader, RoundWriter, header_line
 from tests.property import strategies
-from tests.unit.engine.control.test_reasons import Unit as Busy
-from tests.unit.engine.control.test_step import LENDING
+from tests.unit.engine.control.policies import LENDING
+from tests.unit.engine.control.synthetic_traffic import Unit as Busy
 
 HEAD = Header(node="worker-1", netqos="0.1.0", at_s=1000.25, unix_s=1_700_000_000.125)
 UNITS = (

@@ -11,21 +11,11 @@ import pytest
 from netqos.engine.control.state import LoopPolicy, UnitState, initial_state, with_applied_values
 from netqos.engine.control.step import step
 from netqos.model.desired import Band
-from netqos.model.ids import IfName
-from netqos.model.levels import Direction, PerLevel
-from netqos.model.traffic import Decision, Unit, UnitSample
+from netqos.model.levels import PerLevel
+from netqos.model.traffic import Decision, UnitSample
+from tests.unit.engine.control.policies import BANDS, LENDING, POLICING, UNIT, M, Rates
 
-M = 1_000_000
-UNIT = Unit(Direction.TX, IfName("up0"))
 TICK_S = 0.05
-BANDS = PerLevel(
-    Band(guarantee_bps=500 * M, ceiling_bps=1000 * M),
-    Band(guarantee_bps=300 * M, ceiling_bps=800 * M),
-    Band(guarantee_bps=200 * M, ceiling_bps=1000 * M),
-)
-LENDING = LoopPolicy(total_bps=1000 * M, bands=BANDS, lends=True, headroom=0.0)
-POLICING = LoopPolicy(total_bps=1000 * M, bands=BANDS, lends=False, headroom=0.1)
-Rates = tuple[float, float, float]
 
 
 class Link:

@@ -15,7 +15,7 @@ from netqos.model.health import Severity
 from netqos.runtime.startup.modes import DONE, check_config
 from netqos.settings.values import Settings
 from tests.unit.engine.given import NODE, UPLINK, G, M, composed
-from tests.unit.host.test_checkpoints import JsonStore
+from tests.unit.host.json_store import JsonStore
 
 GIGABIT_NODE = replace(NODE, uplinks=(replace(UPLINK, speed_bps=G),))
 

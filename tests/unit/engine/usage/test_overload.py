@@ -6,7 +6,7 @@ from netqos.engine.control.reasons import DecisionContext
 from netqos.engine.usage.overload import Overload, Symptoms, step
 from netqos.engine.usage.record import Use
 from netqos.model.levels import Level
-from tests.unit.engine.control.test_headroom import Node, losing
+from tests.unit.engine.control.full_line import Node, losing
 
 CHECK_S = 0.25
 UNDRAINED = losing(0.3)

@@ -5,7 +5,7 @@ import pytest
 from netqos.host.network.device_kinds import pod_network
 from netqos.host.network.stacking import OVS, shaping_points
 from netqos.host.network.uplinks import unshaped_nics
-from tests.unit.host.network.test_stacking import link
+from tests.unit.host.network.devices import link
 
 
 def port(name, index, kind="", **more):

@@ -7,7 +7,7 @@ import pytest
 
 from netqos.host.network.pod_traffic import LOOKUP_INTERVAL_S, PodTraffic
 from netqos.linux.reader import NetworkReader
-from tests.unit.runtime.test_reconciler import Host
+from tests.unit.runtime.fake_host import Host
 
 LOOPBACK = 1
 DUMP = None

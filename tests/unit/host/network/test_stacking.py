@@ -7,21 +7,7 @@ from itertools import permutations
 import pytest
 
 from netqos.host.network.stacking import carriers, shaping_points
-from netqos.linux.network.links import IFF_LOWER_UP, IFF_UP, Link
-
-
-def link(name: str, index: int, kind: str = "", *, slave: str = "", master: int = 0, lower: int = 0) -> Link:
-    return Link(
-        index=index,
-        name=name,
-        mtu=1500,
-        flags=IFF_UP | IFF_LOWER_UP,
-        kind=kind,
-        slave_kind=slave,
-        master=master,
-        lower=lower,
-    )
-
+from tests.unit.host.network.devices import link
 
 LINKS = {
     device.name: device

@@ -11,7 +11,7 @@ from netqos.linux.network.link_kinds import ALL_KINDS
 from netqos.linux.network.links import Link
 from netqos.linux.network.topology import Device, exits
 from testbed.environment import ROOT
-from tests.unit.backend.test_other_links import NIC, ROUTED, links
+from tests.unit.backend.other_nics import NIC, ROUTED, links
 
 
 @pytest.mark.parametrize(

@@ -8,17 +8,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.linux.network.topology import Device, Route, Routes, exits
+from tests.unit.linux.network.route_entries import route
 
 networks4 = st.builds(
     lambda address, length: ipaddress.ip_network((address, length), strict=False),
     st.integers(0, 2**32 - 1),
     st.sampled_from([0, 8, 16, 24, 26, 31, 32]),
 )
-
-
-def route(network: str, device: int, metric: int = 0) -> Route:
-    prefix = ipaddress.ip_network(network)
-    return Route(prefix.version, prefix.prefixlen, int(prefix.network_address), metric, device)
 
 
 @given(st.lists(networks4, max_size=12), st.integers(0, 2**32 - 1))

@@ -14,7 +14,7 @@ from pyroute2.netlink import rtnl
 from netqos.linux.netlink import Message, Request
 from netqos.linux.network import links, routes
 from netqos.linux.network.topology import Device, Route
-from tests.unit.linux.network.test_topology import route
+from tests.unit.linux.network.route_entries import route
 from tests.unit.rawnetlink import NESTED, attribute, string
 
 RTMSG, RTNEXTHOP = struct.Struct("=BBBBBBBBI"), struct.Struct("=HBBi")

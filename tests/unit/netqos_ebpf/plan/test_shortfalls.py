@@ -11,7 +11,7 @@ from netqos.testing import states
 from netqos.testing.states import M
 from netqos_ebpf.plan import options, shortfalls
 from netqos_ebpf.plan.objects import Queues
-from tests.unit.netqos_ebpf.plan.test_desired import NODE, ROUTED, UPLINK, with_root
+from tests.unit.netqos_ebpf.plan.planning import NODE, ROUTED, UPLINK, with_root
 
 FOREIGN_ROOT = with_root("tbf", 0x10000)
 ON_UPLINK = frozenset({UPLINK})

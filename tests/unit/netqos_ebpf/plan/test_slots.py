@@ -11,7 +11,7 @@ from netqos.testing.states import M
 from netqos_ebpf.kernel.values import MAX_RULES
 from netqos_ebpf.plan.objects import AddressKey, Observed, RulesKey
 from netqos_ebpf.plan.slots import CAPACITY
-from tests.unit.netqos_ebpf.plan.test_desired import ROUTED, RULE, crowd, layout, step
+from tests.unit.netqos_ebpf.plan.planning import ROUTED, RULE, crowd, layout, step
 
 RULES = (RULE,) * MAX_RULES
 GREEDY = [

@@ -12,7 +12,7 @@ from netqos.testing.states import M
 from netqos_ebpf import counters
 from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, FIRST_SLOT, Counters, Program
 from netqos_ebpf.plan.objects import DOWNLOADS, CgroupKey, HookKey, Observed, SiblingKey, SlotKey, UplinkKey
-from tests.unit.netqos_ebpf.plan.test_desired import (
+from tests.unit.netqos_ebpf.plan.planning import (
     NODE,
     ROUTED,
     RULE,

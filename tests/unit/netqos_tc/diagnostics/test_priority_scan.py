@@ -18,7 +18,7 @@ from netqos_tc.diagnostics.priority_scan import PriorityScanner
 from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.tc import redirect
 from netqos_tc.model import handles
-from tests.unit.netqos_tc.plan.test_priority_rules import WEB, rewrite
+from tests.unit.netqos_tc.plan.rewrites import WEB, rewrite
 from tests.unit.rawnetlink import NESTED, attribute, string
 
 TABLE = nft.Table(2, "shaper")

@@ -26,7 +26,7 @@ from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RulesSpec, Spec
 from netqos_tc.plan.desired import KernelFeatures, build_layout
-from tests.unit.netqos_tc.plan.test_desired import UP, apply_state, kernel, plan
+from tests.unit.netqos_tc.plan.planning import UP, apply_state, kernel, plan
 from tests.unit.netqos_tc.tckernel import ModelKernel
 
 TX, RX = Direction.TX, Direction.RX

@@ -14,8 +14,8 @@ from netqos_tc.htb.leaves import Member, SharedClass, TreeParameters, leaf_facto
 from netqos_tc.htb.limits import Extras
 from netqos_tc.htb.shared_limits import factory_below
 from netqos_tc.model import handles
-from tests.unit.netqos_tc.plan.test_deferral import apply
-from tests.unit.netqos_tc.plan.test_desired import UP, kernel
+from tests.unit.netqos_tc.plan.deferred_plans import apply
+from tests.unit.netqos_tc.plan.planning import UP, kernel
 
 LIMIT_BPS = 10 * M
 

@@ -15,7 +15,7 @@ from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan.desired import KernelFeatures, build_layout
-from tests.unit.linux.network.test_topology import route
+from tests.unit.linux.network.route_entries import route
 
 UPLINK, VETH, WG = states.uplink(index=2), 7, Tunnel(name="wg0", index=9, mtu=1420, kind="wireguard")
 WEB = states.pod("prod/web", addresses=("10.88.0.10",), tx_bps=10 * M, rx_bps=5 * M)

@@ -9,26 +9,16 @@ from hypothesis import strategies as st
 
 from netqos.model.desired import DesiredState
 from netqos.model.levels import Level
-from netqos.model.plan import Operation
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos.testing.strategies import NAMES, desired_states
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, RulesKey
-from netqos_tc.model.options import Options
 from netqos_tc.plan.deferral import unlisted
-from netqos_tc.plan.desired import KernelFeatures, make_plan
-from tests.unit.netqos_tc.plan.test_desired import BATCH, DB, UP, WEB, kernel, leaf_of
-from tests.unit.netqos_tc.tckernel import ModelKernel
+from tests.unit.netqos_tc.plan.deferred_plans import apply
+from tests.unit.netqos_tc.plan.planning import BATCH, DB, UP, WEB, kernel, leaf_of
 
 JOB = states.pod("job", Level.L1, addresses=("10.88.0.20",), tx_bps=9 * M)
-
-
-def apply(model: ModelKernel, desired: DesiredState) -> tuple[tuple[Operation, ...], tuple[Operation, ...]]:
-    """Apply one plan; return its operations and the deferred ones."""
-    plan = make_plan(desired, model.observe(), Options(), KernelFeatures())
-    model.apply(plan.operations)
-    return plan.operations, plan.deferred
 
 
 def without_pod_list(desired: DesiredState) -> DesiredState:

@@ -40,34 +40,9 @@ from netqos_tc.model.keys import (
     SetKey,
     TableKey,
 )
-from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.options import Options
 from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, LeafQueueSpec, Spec, TableSpec
-from netqos_tc.plan import diff
-from netqos_tc.plan.desired import KernelFeatures, build_layout
+from tests.unit.netqos_tc.plan.planning import BATCH, DB, UP, WEB, apply_state, kernel, leaf_of, plan
 from tests.unit.netqos_tc.tckernel import PORT, ModelKernel
-
-UP = states.uplink(index=2)
-WEB = states.pod("prod/web", Level.L0, addresses=("10.88.0.10", "fd00:88::10"))
-DB = states.pod("prod/db", Level.L1, addresses=("10.88.0.11",))
-BATCH = states.pod("batch/batch", Level.L2, addresses=("10.88.0.12",))
-
-
-def kernel() -> ModelKernel:
-    return ModelKernel({2: Root(kind="noqueue", handle=0), 3: Root(kind="mq", handle=0)})
-
-
-def plan(desired: DesiredState, observed: TcObserved) -> Plan:
-    layout = build_layout(desired, observed, Options(), KernelFeatures())
-    names = layout.names({2: "up0", 3: "up1"})
-    operations = diff.operations(layout.specs, observed, names, complete=layout.is_complete)
-    return Plan(backend="tc", operations=operations, findings=layout.findings)
-
-
-def apply_state(model: ModelKernel, desired: DesiredState) -> Plan:
-    made = plan(desired, model.observe())
-    model.apply(made.operations)
-    return made
 
 
 def no_ceiling(key: Key, spec: Spec) -> Spec:
@@ -90,14 +65,6 @@ def with_rotated_addresses(pods: tuple[DesiredPod, ...], turn: int) -> tuple[Des
     own = [pod for pod in pods if not pod.host_network]
     given_to = {pod.uid: own[(number + turn) % len(own)].addresses for number, pod in enumerate(own)}
     return tuple(replace(pod, addresses=given_to.get(pod.uid, pod.addresses)) for pod in pods)
-
-
-def leaf_of(model: ModelKernel, pod: str) -> int:
-    owner = owner_of(states.pod_uid(pod))
-    (minor,) = {
-        spec.minor for spec in model.specs.values() if isinstance(spec, ElementSpec) and spec.owner == owner
-    }
-    return minor
 
 
 @settings(max_examples=40)

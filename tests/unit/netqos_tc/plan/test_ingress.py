@@ -32,7 +32,7 @@ from netqos_tc.model.specs import ClassSpec, ElementSpec, LeafQueueSpec, LinkSpe
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import diff
 from netqos_tc.plan.desired import KernelFeatures, build_layout
-from tests.unit.linux.network.test_topology import route
+from tests.unit.linux.network.route_entries import route
 from tests.unit.netqos_tc.tckernel import BRIDGE, PORT, ModelKernel
 
 IFB = handles.IFB_INDEX

@@ -10,20 +10,9 @@ from netqos.model.health import Severity
 from netqos_tc.model.specs import PriorityRewrite
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import priority_rules
+from tests.unit.netqos_tc.plan.rewrites import HOST, WEB, rewrite
 
-WEB, HOST = 0x4E511001, 0x4E51010F
 LEAVES = {WEB: "ns/web, L0", HOST: "host, L0", 0x4E521001: "ns/web, L0"}
-
-
-def rewrite(*values: int, runs_later: bool = True, is_known: bool = True) -> PriorityRewrite:
-    return PriorityRewrite(
-        subject="rule 7 of chain x in table ip shaper",
-        place="postrouting, priority 0",
-        values=frozenset(values) if is_known else None,
-        runs_after_netqos=runs_later,
-        list_command="nft -a list chain ip shaper x",
-        delete_command="nft delete rule ip shaper x handle 7",
-    )
 
 
 def test_a_finding_names_the_rule_its_hook_the_class_and_the_commands() -> None:

@@ -7,11 +7,9 @@ from netqos.model.completeness import Completeness
 from netqos.model.inputs import NodePolicy
 from netqos.runtime.backends.choice import choose
 from netqos.runtime.backends.registry import REPROBE_S
-from netqos.settings.values import Settings
 from netqos.testing.fakes import FakeBackend
-from tests.unit.runtime.test_reconciler import NODE, ON, Host
-
-DEFAULT = replace(ON, backends=Settings().backends)
+from tests.unit.runtime.backends.default_choice import DEFAULT, codes
+from tests.unit.runtime.fake_host import NODE, ON, Host
 
 
 async def started(host, pod_network="", settings=DEFAULT):
@@ -23,10 +21,6 @@ async def started(host, pod_network="", settings=DEFAULT):
 
 def shaping(host):
     return {name for name, kernel in host.kernels.items() if kernel.things} - {"files"}
-
-
-def codes(agent):
-    return {finding.code for finding in agent.reconciler.findings() if "backend" in finding.code}
 
 
 @pytest.mark.parametrize(

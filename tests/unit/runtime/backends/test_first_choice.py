@@ -18,8 +18,8 @@ from netqos.runtime.backends.first_choice import DOCUMENT, KEEPS_TC
 from netqos.runtime.backends.registry import REPROBE_S, USED, load_first_choice
 from netqos.testing.fakes import FakeBackend
 from tests.compat.release import RELEASES, each_of
-from tests.unit.runtime.backends.test_choice import DEFAULT, codes
-from tests.unit.runtime.test_reconciler import NODE, Host
+from tests.unit.runtime.backends.default_choice import DEFAULT, codes
+from tests.unit.runtime.fake_host import NODE, Host
 
 G = 1_000_000_000
 

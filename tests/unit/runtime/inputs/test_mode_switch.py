@@ -13,7 +13,7 @@ from netqos.runtime.inputs.mode_switch import ModeSwitch, is_from_older_release
 from netqos.sources.overrides import make_override
 from netqos.status.view import OverrideRequest
 from testbed.environment import ROOT
-from tests.unit.runtime.test_reconciler import ON, WEB, Host
+from tests.unit.runtime.fake_host import ON, WEB, Host
 
 ENFORCE, OBSERVE = Mode
 OBSERVING = replace(ON, mode=OBSERVE)

@@ -11,8 +11,8 @@ from netqos.model.composed import Composition
 from netqos.model.levels import PerLevel
 from netqos.runtime.loop.tick import Attachment, Controller
 from netqos.testing.states import M
-from tests.unit.runtime.loop.test_capacity import COMPOSED, Harness, no_counters
-from tests.unit.runtime.loop.test_tick import LOOP, TX, Rates, VirtualPath, constant, policy
+from tests.unit.runtime.loop.capacity_harness import COMPOSED, Harness, no_counters
+from tests.unit.runtime.loop.virtual_path import LOOP, TX, Rates, VirtualPath, constant, policy
 
 STEP_S = 0.01
 STEPS_PER_WINDOW = 50

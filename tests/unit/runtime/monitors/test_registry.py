@@ -6,8 +6,8 @@ import pytest
 
 from netqos.model.health import warning
 from netqos.runtime.monitors.base import Monitor
+from tests.unit.runtime.fake_host import Host
 from tests.unit.runtime.monitors.sources import sources
-from tests.unit.runtime.test_reconciler import Host
 
 
 class FailsOnce(Monitor):

@@ -15,7 +15,7 @@ from netqos.model.levels import Direction, PerDirection
 from netqos.runtime.monitors.short_intervals import ShortIntervalMonitor
 from netqos.runtime.monitors.usage import moved_between
 from netqos.testing import states
-from tests.unit.engine.usage.test_observation import node
+from tests.unit.engine.usage.nodes import node
 
 G = 10**9
 UPLINK = states.uplink("up0", tx_bps=G, rx_bps=G)

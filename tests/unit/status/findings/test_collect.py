@@ -19,7 +19,7 @@ from netqos.telemetry.kube_reporter import status_text
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.transitions import Transitions
 from tests.unit.status.sample import CLOCK, DESIRED, PODS, TC, composition, view
-from tests.unit.telemetry.test_transitions import Lines
+from tests.unit.telemetry.log_lines import Lines
 
 NOW = Moment.now(CLOCK)
 POD_CODES = ("limit-escaped", "not-enforced", "not-enforced", "invalid-limit")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from netqos.status.presentation.decisions import reason_code
-from tests.unit.engine.control.test_reasons import Unit
-from tests.unit.engine.control.test_step import LENDING, Rates
+from tests.unit.engine.control.policies import LENDING, Rates
+from tests.unit.engine.control.synthetic_traffic import Unit
 
 
 @pytest.mark.parametrize(

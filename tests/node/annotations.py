@@ -1,0 +1,5 @@
+"""The annotations of a pod's limits."""
+
+from __future__ import annotations
+
+EGRESS, INGRESS = "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth"
