@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.engine.sustained import Sustained
 from netqos.engine.usage.observation import Moved, Observation, step
 from netqos.model.desired import NOTHING
 from netqos.model.levels import PerDirection
@@ -55,6 +56,13 @@ def test_the_time_before_the_total_was_set_does_not_count(capsys):
     with running(SampleAgent(replace(observing(), observation=state))) as socket:
         assert "(100% of the time" in netqosctl(socket, capsys, "status")[1]
         assert '"total_known_s": 1.0' in netqosctl(socket, capsys, "status --json")[1]
+
+
+def test_a_link_that_was_full_only_before_it_had_a_total_is_not_called_never_full(capsys):
+    at_total = Sustained(highest_bps=DESIRED.directions.rx.total_bps)
+    view = replace(observing(), sustained=PerDirection(tx=Sustained(), rx=at_total))
+    with running(SampleAgent(view)) as socket:
+        assert "ingress not full since the total was set" in netqosctl(socket, capsys, "status")[1]
 
 
 @pytest.mark.parametrize("host_network", [True, False])
