@@ -14,11 +14,11 @@ from functools import partial
 from itertools import product
 
 from bench.harness.figures import Figure, at_least, number
-from bench.harness.flows import Flows
 from bench.harness.options import Options, say
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, summarize
 from netqos.rig.bpffs import backend_sections
+from netqos.rig.buffered import FastFlows
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.meter import Meter, Source
 from netqos.rig.networks import Network
@@ -133,7 +133,7 @@ def _document(rig: Rig, case: Case) -> Document:
 def _contend(rig: Rig, case: Case) -> Series:
     """Let one side fill the line, start the other, and return the readings after they have settled."""
     sources = {name: arriving(rig, name, Direction.RX) for name in _PODS}
-    with Flows(rig) as flows, Traffic(rig) as traffic:
+    with FastFlows(rig) as flows, Traffic(rig) as traffic:
         start_l0 = partial(flows.start, "web", Direction.RX, case.congestion)
         if not case.on_host:
             return _measure(rig, sources, partial(_start_pod, flows), start_l0)
@@ -154,6 +154,6 @@ def _measure(
         return meter.series().between(start_s, start_s + _MEASURE_S)
 
 
-def _start_pod(flows: Flows) -> None:
+def _start_pod(flows: FastFlows) -> None:
     for _ in range(_L2_FLOWS):
         flows.start("batch", Direction.RX, "bbr")

@@ -7,10 +7,10 @@ from itertools import product
 
 from bench.harness.ebpf_node import M, Setting, best_mode, running_node
 from bench.harness.figures import Figure, at_most, number
-from bench.harness.flows import Flows
 from bench.harness.options import Options, congestions, say
 from netqos.model.levels import Direction
 from netqos.rig.analysis import Series, summarize
+from netqos.rig.buffered import FastFlows
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import arriving
@@ -55,7 +55,7 @@ def limits(rig: Rig, setting: Setting, options: Options) -> list[Figure]:
 
 
 def _measure(rig: Rig, direction: Direction, congestion: str) -> Series:
-    with Flows(rig) as flows:
+    with FastFlows(rig) as flows:
         for name in LIMITS_BPS:
             flows.start(name, direction, congestion)
         time.sleep(_SETTLE_S)

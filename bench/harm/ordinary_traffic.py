@@ -10,12 +10,12 @@ from statistics import median
 from bench.harness.figures import Figure, at_least, at_most, number
 from bench.harness.options import print_result, say
 from netqos.model.levels import Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import workload
 from netqos.rig.devices import batch
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from testbed.features import find
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.line import limit_line
 from testbed.namespaces.ordinary_node import (
     NODE_PORT,

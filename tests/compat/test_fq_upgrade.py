@@ -4,11 +4,11 @@ import pytest
 
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from testbed.namespaces import open_loop
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.hop_line import add_line
 from testbed.rates import assert_rates, at_least
 from testbed.setups.daemon import M

@@ -10,12 +10,12 @@ import pytest
 from netqos.model.ids import IfName
 from netqos.model.inputs import NodeFacts, UplinkFacts
 from netqos.rig.bpffs import backend_sections
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from netqos.runtime.backends.registry import build_backends
 from netqos.settings.loader import parse_documents
 from testbed.bpf.node import ifindex
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
 from testbed.waiting import pause

@@ -8,12 +8,12 @@ from functools import partial
 import pytest
 
 from netqos.model.levels import Direction, Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.networks import NETWORKS
 from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_tc.model import handles
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.tc_node import shaped_node
 from testbed.rates import GSO_BYTES, Bounds, about, assert_rates, at_least
 from testbed.waiting import pause, wait_until

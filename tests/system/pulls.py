@@ -3,8 +3,8 @@
 import contextlib
 
 from netqos.model.levels import Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import workload
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import installed
 

@@ -6,11 +6,11 @@ import time
 import pytest
 
 from netqos.model.levels import Direction, Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import running, workload
 from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.rates import assert_rates, at_least, at_most
 from testbed.setups.daemon import M
 from testbed.waiting import wait_until

@@ -10,11 +10,11 @@ from dataclasses import replace
 import pytest
 
 from netqos.model.levels import Direction, Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import netqosctl, workload
 from netqos.rig.meter import Meter, Source, tcp_framing, udp_framing
 from netqos.rig.networks import FAMILIES, NETWORKS, OUTSIDE, SERVICES, WIRE
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.line import MAX_PACKET_BYTES, limit_gso, small_tcp_window
 from testbed.node.programs import CNI_FOLDER
 from testbed.rates import GSO_BYTES, about, assert_rates, at_least, shares
@@ -177,7 +177,7 @@ def test_three_greedy_levels_get_their_egress_guarantees_under_fq(daemon):
     )
     with BulkFlows() as flows, Meter(rig.wire, {name: arriving(rig, name, TX) for name in PODS}) as meter:
         for name in PODS:
-            flows.connect(rig.pod(name), rig.wire, family=4, streams=2)
+            flows.open(rig.pod(name), rig.wire, rig.wire.address, streams=2)
         flows.start()
         assert_rates(meter, expected, settle_s=2, window_s=1)
 
@@ -233,7 +233,8 @@ def test_subinterface_pods_get_their_limits_and_guarantees_beside_veth_pods(daem
             # In L3S mode, incoming packets pass the node's prerouting hook instead of the pod's.
             metered = rig.node if mode == "l3s" and direction is RX else sink
             for family, key in zip(FAMILIES, names(name), strict=True):
-                port = flows.connect(source, sink, family=family, streams=2 if role == "batch" else 1)
+                address = sink.address if family == 4 else sink.address6
+                port = flows.open(source, sink, address, streams=2 if role == "batch" else 1)
                 sources[key] = Source(port=port, at=metered, framing=tcp_framing(family=family))
         with Meter(rig.wire, sources) as meter:
             flows.start()

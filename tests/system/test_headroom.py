@@ -10,12 +10,12 @@ import pytest
 
 from netqos.model.levels import Level
 from netqos.rig import devices
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from testbed.namespaces.batch_jobs import Job, batch_job
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.bursts import delays_in_bursts
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent

@@ -5,10 +5,10 @@ import socket
 import pytest
 
 from netqos.model.levels import Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import HEARTBEAT, Exchange, thin_flow

@@ -6,11 +6,11 @@ import socket
 import pytest
 
 from netqos.model.levels import Direction, Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from testbed.namespaces.batch_jobs import Job, batch_job
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.cut_totals import losing_every_40th_packet, store_ingress_cut
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent

@@ -10,12 +10,12 @@ import pytest
 
 from netqos.engine.control.host_traffic import MAX_HOLD_S
 from netqos.model.levels import Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import workload
 from netqos.rig.networks import FAMILIES, NODE, OUTSIDE, WIRE, Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from netqos_tc.diagnostics.checks import POLL_S
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.eks_node import backend_codes
 from testbed.namespaces.line import limit_line
 from testbed.namespaces.ordinary_node import (

@@ -7,12 +7,12 @@ import pytest
 from netqos.cli.doctor.firewall import SAVE
 from netqos.model.host_ingress import PULL_PORTS
 from netqos.model.levels import Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import netqosctl, workload
 from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS, Network
 from netqos.rig.node import Rig
 from netqos.rig.session import Session
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.line import limit_line
 from testbed.namespaces.ordinary_node import NODE_PORT, add_node_ports, running_agent
 from testbed.pod_networks.catalog import POD_NETWORKS

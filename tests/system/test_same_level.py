@@ -8,11 +8,11 @@ import time
 import pytest
 
 from netqos.model.levels import Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import workload
 from netqos.rig.networks import NETWORKS, Network
 from netqos.rig.node import Rig
 from testbed.namespaces.batch_jobs import Job, batch_job
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import DNS, Exchange, thin_flow

@@ -6,9 +6,9 @@ import pytest
 
 from netqos.model.levels import Direction
 from netqos.rig.bpffs import backend_sections
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import running
 from netqos.rig.node import Rig
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.setups.bottleneck import PODS, TOTAL_BPS, document, path_of
 
 pytestmark = pytest.mark.kernel("virtual-time", "bpf", "fq", "netem", "tbf")
@@ -27,8 +27,9 @@ def test_the_total_falls_only_if_a_service_shares_the_bottleneck(is_shared):
         bottleneck = f"tbf rate {TOTAL_BPS * 7 // 10} burst 70000 latency 5ms"
         rig.wire.run(f"tc qdisc add dev wire2 root {bottleneck}".split())
         rig.wire.run(["tc", "qdisc", "add", "dev", "wire0", "root", "netem", "delay", "1ms"])
-        upload.connect(rig.pod("batch"), peer, family=4, streams=4)
-        service.connect(rig.pod("api"), peer if is_shared else rig.wire, family=4)
+        upload.open(rig.pod("batch"), peer, peer.address, streams=4)
+        server = peer if is_shared else rig.wire
+        service.open(rig.pod("api"), server, server.address)
         upload.start()
         service.start_bursts(30_000, every_s=0.05)
         time.sleep(16)

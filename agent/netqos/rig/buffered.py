@@ -1,33 +1,53 @@
-"""Bulk TCP flows that the kernel keeps running while their process waits for a CPU.
+"""Bulk TCP flows for machines that are too busy or too slow for iperf3.
 
-On a rig's short path, a send buffer grows to only about 10 ms of data, and a receiver that is late to read delays its
-ACKs. So on a busy machine iperf3 leaves its share unused, which looks like a fault of the shaper.
+All share the functions that connect, fill and drain, and differ in when their processes wake up. A stop resets the
+connections, so that no buffered data reaches the next measurement.
 """
 
 from __future__ import annotations
 
+import collections
 import contextlib
+import functools
+import itertools
 import mmap
 import os
 import select
 import socket
 import struct
+import time
+from collections.abc import Iterator
 from pathlib import Path
 
+from netqos.model.levels import Direction
 from netqos.rig.namespaces import NamespaceHandle
+from netqos.rig.node import Rig
 from netqos.rig.processes import Call
+from netqos.rig.traffic import family_of
 
 _SEND_BYTES = 8 << 20
-"""For all of a flow's streams together, because full buffers count against the host's tcp_mem."""
+"""For all of a `BufferedFlow`'s streams together, because full buffers count against the host's tcp_mem."""
 _RECEIVE_BYTES = 4 << 20
-_CHUNK_BYTES = 1 << 18
-_PAUSE_S = 0.01
+_BUFFERED_CHUNK_BYTES = 1 << 18
+_BUFFERED_PAUSE_S = 0.01
+_BULK_CHUNK_BYTES = 1 << 16
+_BULK_PAUSE_S = 0.005
+"""Waking up for each packet would saturate an emulated CPU. The socket buffers outlast this pause."""
+_FAST_CHUNK_BYTES = 1 << 20
+_FAST_BUFFERS = {"net/ipv4/tcp_wmem": "4096 16384 16777216", "net/ipv4/tcp_rmem": "4096 131072 33554432"}
+"""The default 4 MB would limit one flow to less than 2 Gbit/s at a round trip of 20 ms."""
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+_TCP_INFO = struct.Struct("=16xI8xI88xQ")  # tcpi_snd_mss, tcpi_sacked and tcpi_bytes_acked
+_HEADER_BYTES = {socket.AF_INET: 66, socket.AF_INET6: 86}  # Ethernet, IP, and TCP with timestamps
 _CONGESTION = ("cubic", "bbr", "reno")
 
 
 class BufferedFlow:
-    """Parallel connections whose buffers one process fills and empties. It can start again after a stop."""
+    """Parallel connections whose buffers one process fills and empties. It can start again after a stop.
+
+    On a rig's short path, a send buffer grows to only about 10 ms of data, and a receiver that is late to read delays
+    its ACKs. So on a busy machine iperf3 leaves its share unused, which looks like a fault of the shaper.
+    """
 
     def __init__(self, sender: NamespaceHandle, receiver: NamespaceHandle, *, streams: int) -> None:
         """Size the buffers of all new TCP sockets at both ends. SO_SNDBUF would be capped by the host's sysctl."""
@@ -69,40 +89,214 @@ class BufferedFlow:
 
     def _transfer(self, started: int) -> None:
         os.setsid()  # the scheduler shares the CPUs among sessions (autogroup in sched(7))
-        payload = os.memfd_create("payload")
-        os.write(payload, bytes(_CHUNK_BYTES))
-        sink = mmap.mmap(-1, _RECEIVE_BYTES)
-        with socket.create_server((self._sender.address, 0)) as listener:
-            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, self._congestion.encode())
-            connections = [self._connect(listener) for _ in range(self._streams)]
-        sending_ends = [sending for sending, _ in connections]
-        for sending in sending_ends:
-            _fill(sending, payload)
+        chunks = _RECEIVE_BYTES // _BUFFERED_CHUNK_BYTES
+        with _listen(self._sender, self._sender.address) as listener:
+            _set_congestion(listener, self._congestion)
+            connections = [
+                (_connect(self._receiver, listener.getsockname()), _accept(listener))
+                for _ in range(self._streams)
+            ]
+        for receiver, sender in connections:
+            # Below this mark, unread data delays no ACK (__tcp_ack_snd_check in net/ipv4/tcp_input.c).
+            receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _RECEIVE_BYTES // 2)
+            _fill(sender, _BUFFERED_CHUNK_BYTES, times=chunks)
         os.close(started)
         while True:
-            for sending, receiving in connections:
-                _fill(sending, payload)
-                with contextlib.suppress(BlockingIOError):
-                    receiving.recv_into(sink, 0, socket.MSG_TRUNC)  # which discards without copying
-            select.select([], sending_ends, [], _PAUSE_S)
-
-    def _connect(self, listener: socket.socket) -> tuple[socket.socket, socket.socket]:
-        """Return the sending and the receiving end of a new connection."""
-        with self._receiver.entered():
-            receiving = socket.create_connection(listener.getsockname())
-        # Below this mark, unread data delays no ACK (__tcp_ack_snd_check in net/ipv4/tcp_input.c).
-        receiving.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _RECEIVE_BYTES // 2)
-        sending, _ = listener.accept()
-        for end in (sending, receiving):
-            end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
-            end.settimeout(0)
-        return sending, receiving
+            for receiver, sender in connections:
+                _fill(sender, _BUFFERED_CHUNK_BYTES, times=chunks)
+                _drain(receiver, _RECEIVE_BYTES)
+            select.select([], [sender for _, sender in connections], [], _BUFFERED_PAUSE_S)
 
 
-def _fill(sending: socket.socket, payload: int) -> None:
+class BulkFlows(contextlib.ExitStack):
+    """Many connections with default buffers, served by one process. In an emulator, iperf3 starts too slowly."""
+
+    def __init__(self, congestion: str = "cubic") -> None:
+        """Start with no connections."""
+        super().__init__()
+        self._congestion = congestion
+        self._ports = itertools.count(6000)
+        self._port_by_sender: dict[socket.socket, int] = {}
+        self._receivers: list[socket.socket] = []
+
+    def open(
+        self,
+        client: NamespaceHandle,
+        server: NamespaceHandle,
+        address: str,
+        *,
+        port: int | None = None,
+        streams: int = 1,
+        is_download: bool = False,
+    ) -> int:
+        """Connect to an address that leads to `server`, and return the port. In a download, the server sends."""
+        port = port or next(self._ports)
+        with _listen(server, "::" if ":" in address else "", port) as listener:
+            for _ in range(streams):
+                near = self.enter_context(_connect(client, (address, port), timeout_s=10))
+                far = self.enter_context(_accept(listener))
+                sender, receiver = (far, near) if is_download else (near, far)
+                _set_congestion(sender, self._congestion)
+                self._port_by_sender[sender] = port
+                self._receivers.append(receiver)
+        return port
+
+    def received(self) -> dict[int, float]:
+        """Return the bytes that the receivers have acknowledged, by port, with the headers of full Ethernet frames.
+
+        Selective ACKs count too. Bytes in order stand still for a round trip after each loss and then jump, which
+        moves up to a tenth of a second's traffic from one window of a measurement to the next.
+        """
+        bytes_by_port: dict[int, float] = collections.defaultdict(float)
+        for sender, port in self._port_by_sender.items():
+            info = sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            mss, sacked_segments, acked_bytes = _TCP_INFO.unpack(info)
+            frame_ratio = 1 + _HEADER_BYTES[sender.family] / mss
+            bytes_by_port[port] += (acked_bytes + sacked_segments * mss) * frame_ratio
+        return bytes_by_port
+
+    def start(self) -> None:
+        """Send on all connections."""
+        self.callback(Call(self._pump).kill)
+
+    def start_bursts(self, size: int, *, every_s: float) -> None:
+        """Send `size` bytes on all connections at once, again and again."""
+        for sender in self._port_by_sender:
+            sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * size)
+        self.callback(Call(lambda: self._burst(size, every_s)).kill)
+
+    def _burst(self, size: int, every_s: float) -> None:
+        while True:
+            for sender, receiver in zip(self._port_by_sender, self._receivers, strict=True):
+                _drain(receiver, 2 * size)
+                _fill(sender, size, is_copied=True)
+            time.sleep(every_s)
+
+    def _pump(self) -> None:
+        while True:
+            time.sleep(_BULK_PAUSE_S)
+            readable, writable, _ = select.select(self._receivers, self._port_by_sender, [])
+            for receiver in readable:
+                _drain(receiver, _BULK_CHUNK_BYTES)
+            for sender in writable:
+                _fill(sender, _BULK_CHUNK_BYTES, is_copied=True)
+
+
+class FastFlows(contextlib.ExitStack):
+    """Flows that neither pause nor copy, with a process at each end. iperf3 saturates an emulated CPU at 2 Gbit/s."""
+
+    def __init__(self, rig: Rig) -> None:
+        """Let the buffers of all new TCP sockets of the wire and the pods grow further."""
+        super().__init__()
+        self._rig = rig
+        for namespace in (rig.wire, *rig.pods.values()):
+            namespace.set_sysctls(_FAST_BUFFERS)
+
+    def start(self, pod: str, direction: Direction, congestion: str = "cubic") -> None:
+        """Start a flow between a pod and the wire, without waiting for its handshake."""
+        source, sink = (self._rig.pod(pod), self._rig.wire)[:: 1 if direction is Direction.TX else -1]
+
+        def send() -> None:
+            _keep_filling(_connect(source, listener.getsockname(), congestion=congestion), _FAST_CHUNK_BYTES)
+
+        def receive() -> None:
+            receiver = _accept(listener)
+            # An emulator spends most of its time on switching to a receiver that wakes for every packet.
+            receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _FAST_CHUNK_BYTES // 4)
+            _keep_draining(receiver, _FAST_CHUNK_BYTES)
+
+        with _listen(sink, sink.address) as listener:
+            self.callback(sink.fork(receive).kill)
+            self.callback(source.fork(send).kill)
+
+
+@contextlib.contextmanager
+def duplex_flow(
+    client: NamespaceHandle, server: NamespaceHandle, *, receive_buffer_bytes: int | None = None
+) -> Iterator[socket.socket]:
+    """Send in both directions of one connection, as fast as TCP allows, and yield the client's socket."""
+    with _listen(server, server.address) as listener, contextlib.ExitStack() as stack:
+        near = stack.enter_context(_connect(client, listener.getsockname()))
+        far = stack.enter_context(_accept(listener))
+        if receive_buffer_bytes:
+            near.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer_bytes)
+        for end in (near, far):
+            _set_congestion(end, "cubic")
+            stack.callback(client.fork(_keep_filling, end, _BULK_CHUNK_BYTES, is_copied=True).kill)
+            stack.callback(client.fork(_keep_draining, end, _BULK_CHUNK_BYTES, flags=socket.MSG_WAITALL).kill)
+        yield near
+
+
+def _listen(server: NamespaceHandle, address: str, port: int = 0) -> socket.socket:
+    with server.entered():
+        return socket.create_server((address, port), family=family_of(address))
+
+
+def _connect(
+    client: NamespaceHandle, place: tuple[str, int], *, congestion: str = "", timeout_s: float | None = None
+) -> socket.socket:
+    with client.entered(), socket.socket(family_of(place[0])) as end:
+        if congestion:
+            _set_congestion(end, congestion)
+        end.settimeout(timeout_s)
+        end.connect(place)
+        return _prepare(end.dup())  # the original is closed, also after a failed handshake
+
+
+def _accept(listener: socket.socket) -> socket.socket:
+    return _prepare(listener.accept()[0])
+
+
+def _prepare(end: socket.socket) -> socket.socket:
+    end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+    end.settimeout(0)
+    return end
+
+
+def _set_congestion(end: socket.socket, name: str) -> None:
+    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, name.encode())
+
+
+@functools.cache
+def _file(size: int) -> int:
+    """Return a file of zeros that lasts as long as the flow's process."""
+    file = os.memfd_create("zeros")
+    os.write(file, bytes(size))
+    return file
+
+
+@functools.cache
+def _memory(size: int) -> mmap.mmap:
+    return mmap.mmap(-1, size)
+
+
+def _fill(sender: socket.socket, size: int, *, times: int = 1, is_copied: bool = False) -> None:
+    """Write chunks of `size` bytes while they fit. With `is_copied`, packets are laid out as an application's are."""
     with contextlib.suppress(BlockingIOError):
-        for _ in range(_RECEIVE_BYTES // _CHUNK_BYTES):
-            os.sendfile(sending.fileno(), payload, 0, _CHUNK_BYTES)
+        for _ in range(times):
+            if is_copied:
+                sender.send(_memory(size))
+            else:
+                os.sendfile(sender.fileno(), _file(size), 0, size)
+
+
+def _drain(receiver: socket.socket, size: int, *, flags: int = 0) -> int:
+    """Discard up to `size` bytes without copying them, and return their number."""
+    with contextlib.suppress(BlockingIOError):
+        return receiver.recv_into(_memory(size), size, socket.MSG_TRUNC | flags)
+    return 0
+
+
+def _keep_filling(sender: socket.socket, size: int, *, is_copied: bool = False) -> None:
+    sender.settimeout(None)
+    while True:
+        _fill(sender, size, is_copied=is_copied)
+
+
+def _keep_draining(receiver: socket.socket, size: int, *, flags: int = 0) -> None:
+    receiver.settimeout(None)
+    while _drain(receiver, size, flags=flags):
+        pass
 
 
 def _congestion() -> str:

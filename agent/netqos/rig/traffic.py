@@ -162,7 +162,7 @@ class UdpDownload:
     def start(self) -> None:
         """Start the server and the client."""
         with self._server.entered():
-            listener = socket.socket(_family_of(self._place[0]), socket.SOCK_DGRAM)
+            listener = socket.socket(family_of(self._place[0]), socket.SOCK_DGRAM)
         with listener:
             listener.bind(("", self.port))
             self._calls.append(self._server.fork(_serve_stream, listener, self._datagrams))
@@ -230,7 +230,7 @@ class Traffic:
             source, sink = sink, source
         destination = (sink.address if family == 4 else sink.address6, next(self._ports))
         with entered(sink):
-            receiver = socket.socket(_family_of(destination[0]), socket.SOCK_DGRAM)
+            receiver = socket.socket(family_of(destination[0]), socket.SOCK_DGRAM)
         self._sinks.append(receiver)
         receiver.bind(destination)
         flood = UdpFlood(source, destination, datagrams)
@@ -290,13 +290,14 @@ def _wait_for_listener(server: subprocess.Popen[bytes], port: int) -> None:
     raise TimeoutError(f"nothing listens on port {port} after 5 s")
 
 
-def _family_of(address: str) -> socket.AddressFamily:
+def family_of(address: str) -> socket.AddressFamily:
+    """Return the socket family of an IP address."""
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
 def _request_stream(server: tuple[str, int]) -> None:
     """Send requests. The stream overflows the socket's buffer, which costs less than reading it."""
-    with socket.socket(_family_of(server[0]), socket.SOCK_DGRAM) as client:
+    with socket.socket(family_of(server[0]), socket.SOCK_DGRAM) as client:
         client.connect(server)
         while True:
             with contextlib.suppress(OSError):
@@ -310,7 +311,7 @@ def _serve_stream(listener: socket.socket, datagrams: Datagrams) -> None:
 
 
 def _flood(destination: tuple[str, int], datagrams: Datagrams) -> None:
-    with socket.socket(_family_of(destination[0]), socket.SOCK_DGRAM) as sender:
+    with socket.socket(family_of(destination[0]), socket.SOCK_DGRAM) as sender:
         sender.connect(destination)
         _send_at_rate(sender, datagrams, pause_s=0.0002)
 

@@ -8,6 +8,7 @@ import pytest
 
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import private_bpffs
+from netqos.rig.buffered import BulkFlows, duplex_flow
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos_ebpf.kernel.datapath import Datapath
@@ -15,7 +16,6 @@ from netqos_ebpf.kernel.values import Mode, Policy
 from testbed.bpf.node import add_fq, attach_all
 from testbed.bpf.programs import M, bands, slot
 from testbed.namespaces import closed_loop
-from testbed.namespaces.bulk_flows import BulkFlows, duplex_flow
 from testbed.namespaces.closed_loop import Clients
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.thin_flows import Exchange, thin_flow

@@ -10,11 +10,11 @@ import pytest
 from bench.service.latency import pod_bits, total_for
 from bench.service.shapers import EBPF, Setup, shaped
 from netqos.model.levels import Direction, Level
+from netqos.rig.buffered import duplex_flow
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call
 from testbed.namespaces.batch_jobs import Job, batch_job
-from testbed.namespaces.bulk_flows import duplex_flow
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.thin_flows import Exchange, thin_flow
 from testbed.rates import assert_rates, at_least

@@ -6,6 +6,7 @@ import pytest
 
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import private_bpffs
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import Daemon, document, workload
 from netqos.rig.meter import Meter, tcp_framing, udp_framing
 from netqos.rig.networks import Network
@@ -14,7 +15,6 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing import states
 from netqos.testing.states import M
 from testbed.bpf.node import deliver
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.rates import GSO_BYTES, about, assert_rates, shares
 from testbed.waiting import wait_until
 from tests.kernel.ebpf.shaped import node, pod, shaped, towards_remote_pod

@@ -11,10 +11,10 @@ from netqos.cli.kubectl.commands.measure import schedule
 from netqos.cli.kubectl.commands.measure.results import direction_result
 from netqos.model.levels import Direction
 from netqos.rig import daemon as daemons
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.networks import Attachment, Network
 from netqos.rig.node import Rig
 from testbed.environment import ROOT
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.rates import GSO_BYTES, about, assert_rates, at_least, at_most
 from testbed.setups.measure_steps import run_steps
 from testbed.waiting import wait_until

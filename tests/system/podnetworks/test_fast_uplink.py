@@ -4,10 +4,10 @@ import pytest
 
 from netqos.cli.kubectl.commands.health import findings_of
 from netqos.model.levels import Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import DEADLINE_S, netqosctl, workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from testbed.namespaces.bulk_flows import BulkFlows
 from testbed.pod_networks import calico
 from testbed.rates import about, assert_rates
 from testbed.waiting import wait_until
