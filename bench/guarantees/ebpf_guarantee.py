@@ -22,6 +22,7 @@ from netqos.rig.meter import TCP, Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.values import Mode
+from testbed.namespaces.hop_line import limit_hop
 
 TOTALS = {"200M": 200 * M, "2G": 2000 * M, "10G": 10_000 * M}
 _BEFORE_S = 0.7
@@ -152,13 +153,12 @@ def _contend(rig: Rig, case: Case) -> Series:
 def _path(rig: Rig, case: Case) -> Iterator[None]:
     """Give the switch behind the uplink the case's delay or rate."""
     assert rig.hop is not None
-    # With a bucket of only one GSO packet, tbf falls short of its rate at 2G.
-    rate_bps = case.setting.total_bps * 102 // 100
-    tbf = f"tbf rate {rate_bps}bit burst {devices.BURST_BYTES + rate_bps // 8000} latency 20ms"
-    qdisc = "netem delay 5ms limit 100000" if case.has_delay else tbf
     ports = (devices.NEAR, devices.FAR) if case.has_delay or case.has_tight_link else ()
-    for port in ports:
-        rig.hop.run(["tc", "qdisc", "add", "dev", port, "root", *qdisc.split()])
+    if case.has_delay:
+        for port in ports:
+            rig.hop.run(f"tc qdisc add dev {port} root netem delay 5ms limit 100000".split())
+    elif case.has_tight_link:
+        limit_hop(rig.hop, case.setting.total_bps * 102 // 100)
     try:
         yield
     finally:

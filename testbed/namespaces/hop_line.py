@@ -41,10 +41,7 @@ def add_line(rig: Rig, rate_bps: int, *, delay_ms: int = 0, queue_ms: int = _QUE
     """Limit both directions to `rate_bps`, and delay the packets to the node. It lasts as long as the rig."""
     hop = rig.hop
     assert hop is not None
-    # With a bucket of only one GSO packet, a late timer makes tbf fall short of its rate.
-    tbf = f"tbf rate {rate_bps}bit burst {devices.BURST_BYTES + rate_bps // 8000} latency {queue_ms}ms"
-    for port in (devices.NEAR, devices.FAR):
-        hop.run(f"tc qdisc add dev {port} root {tbf}".split())
+    limit_hop(hop, rate_bps, queue_ms=queue_ms)
     if not delay_ms:
         _divert(hop, devices.FAR, f"mirror dev {devices.NEAR} drop")
     elif find("netem").is_present:
@@ -53,6 +50,13 @@ def add_line(rig: Rig, rate_bps: int, *, delay_ms: int = 0, queue_ms: int = _QUE
         _start_relay(hop, delay_ms / 1000)
         _divert(hop, devices.FAR, f"redirect dev {_TAP}")
         _divert(hop, _TAP, f"redirect dev {devices.NEAR}")
+
+
+def limit_hop(hop: Namespace, rate_bps: int, *, queue_ms: int = _QUEUE_MS) -> None:
+    """Limit both directions. The bucket holds 1 ms more than `set_bottleneck`'s, so that a late timer costs no rate."""
+    burst_bytes = devices.BURST_BYTES + rate_bps // 8000
+    for port in (devices.NEAR, devices.FAR):
+        devices.set_tbf(hop, port, rate_bps, burst_bytes=burst_bytes, options=f"latency {queue_ms}ms")
 
 
 def set_path_mtu(rig: Rig, mtu: int) -> None:

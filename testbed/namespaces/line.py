@@ -1,7 +1,8 @@
-"""Give a veth pair a line rate, which it lacks."""
+"""Give a veth pair a line rate, which it lacks. Unlike `hop_line`, this needs no hop and splits GSO packets."""
 
 import contextlib
 
+from netqos.rig.devices import set_tbf
 from netqos.rig.stalls import STALL_S
 
 MAX_PACKET_BYTES = 20_000
@@ -14,9 +15,8 @@ def limit_line(wire, device, rate_bps):
     node's total. So the burst outlasts every delay that does not count as a stall. The peak rate only serves to split
     large GSO packets, as a line does; whole ones would delay other pods' ACKs on the node.
     """
-    shape = f"rate {rate_bps} burst {round(rate_bps / 8 * STALL_S)} latency 50ms"
-    shape += f" peakrate 10gbit mtu {MAX_PACKET_BYTES}"
-    wire.run(f"tc qdisc add dev {device} root tbf {shape}".split())
+    options = f"latency 50ms peakrate 10gbit mtu {MAX_PACKET_BYTES}"
+    set_tbf(wire, device, rate_bps, burst_bytes=round(rate_bps / 8 * STALL_S), options=options)
 
 
 def limit_gso(sender, device):

@@ -1,4 +1,7 @@
-"""The lines of a data centre: fast, with a short round trip, and with a small queue or none. They need netem."""
+"""The lines of a data centre: fast, with a short round trip, and with a small queue or none. They need netem.
+
+The bucket holds one GSO packet. That of `hop_line` holds 1 ms more, which would hide bursts of several round trips.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ from netqos.rig import devices
 from netqos.rig.node import Rig
 
 _G = 1_000_000_000
+_PACKET_BYTES = 72 << 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,10 +46,18 @@ POLICED = Line(kind="policed", rate_bps=_G, round_trip_us=300, buffer_bytes=1_00
 def add_rack_line(rig: Rig, line: Line) -> None:
     """Turn the rig's hop into the line. It drops whole GSO packets, and lasts as long as the rig."""
     assert rig.hop is not None
-    commands = [command for port in (devices.NEAR, devices.FAR) for command in _limit(port, line)]
+    for port in (devices.NEAR, devices.FAR):
+        if line.is_policed:
+            police = f"police rate {line.rate_bps}bit burst {line.buffer_bytes} mtu {_PACKET_BYTES} drop"
+            rig.hop.run(f"tc qdisc add dev {port} clsact".split())
+            rig.hop.run(f"tc filter add dev {port} egress matchall action {police}".split())
+        else:
+            queue = f"limit {line.buffer_bytes}"
+            devices.set_tbf(
+                rig.hop, port, line.rate_bps, burst_bytes=_PACKET_BYTES, options=queue, handle="1:"
+            )
     if line.has_fq_codel:
-        commands.append(f"qdisc add dev {devices.FAR} parent 1:1 fq_codel")
-    rig.hop.run(["tc", "-batch", "-"], text="\n".join(commands) + "\n")
+        rig.hop.run(f"tc qdisc add dev {devices.FAR} parent 1:1 fq_codel".split())
     rig.wire.run(f"tc qdisc add dev wire0 root {_netem(line)}".split())
 
 
@@ -65,11 +77,3 @@ def set_distances(rig: Rig, line: Line, delays_ms: Mapping[str, int]) -> None:
 def _netem(line: Line, delay_ms: int = 0) -> str:
     delay_us = line.round_trip_us + 1000 * delay_ms
     return f"netem delay {delay_us}us rate {round(line.peers_factor * line.rate_bps)}bit limit 100000"
-
-
-def _limit(port: str, line: Line) -> list[str]:
-    rate = f"rate {line.rate_bps}bit"
-    if not line.is_policed:
-        return [f"qdisc add dev {port} root handle 1: tbf {rate} burst 72k limit {line.buffer_bytes}"]
-    police = f"police {rate} burst {line.buffer_bytes} mtu 72k drop"
-    return [f"qdisc add dev {port} clsact", f"filter add dev {port} egress matchall action {police}"]

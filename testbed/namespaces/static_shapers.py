@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
+from netqos.rig.devices import set_tbf
 from netqos.rig.node import Rig
 
 _MTU = 1514
@@ -126,14 +127,8 @@ def install_cake(rig: Rig, *, total_bps: int, options: str = "", bulk_pods: Sequ
 
 def install_stock(rig: Rig, *, line_bps: int) -> None:
     """Model a node without netqos: its NIC is the bottleneck for egress, and has fq_codel."""
-    nic = f"tbf rate {line_bps}bit burst {line_bps // 8000} latency 20ms"
-    batch(
-        rig,
-        [
-            f"qdisc add dev {rig.uplink} root handle 1: {nic}",
-            f"qdisc add dev {rig.uplink} parent 1:1 fq_codel",
-        ],
-    )
+    set_tbf(rig.node, rig.uplink, line_bps, burst_bytes=line_bps // 8000, handle="1:")
+    batch(rig, [f"qdisc add dev {rig.uplink} parent 1:1 fq_codel"])
 
 
 def install_tbf(rig: Rig, device: str, *, rate_bps: int) -> None:

@@ -8,6 +8,7 @@ from netqos.model.levels import Direction
 from netqos.rig import devices
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import netqosctl, running
+from netqos.rig.devices import set_tbf
 from netqos.rig.meter import Meter, Source
 from netqos.rig.networks import NETWORKS, OUTSIDE, SECOND_WIRE, second_addresses
 from netqos.rig.node import Rig
@@ -72,10 +73,9 @@ def test_ingress_falls_to_the_baseline(backend):
 
 def join_uplinks(rig):
     """Pass the egress of both uplinks through one queue at the baseline."""
-    commands = [
-        "ip link add line up type ifb",
-        f"tc qdisc add dev line root tbf rate {BASELINE} burst 70k latency 30ms",
-    ]
+    rig.wire.run(["ip", "link", "add", "line", "up", "type", "ifb"])
+    set_tbf(rig.wire, "line", BASELINE, burst_bytes=70 << 10, options="latency 30ms")
+    commands = []
     for device in ("wire0", "wire1"):
         commands += [
             f"tc qdisc add dev {device} clsact",

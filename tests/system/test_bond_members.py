@@ -8,7 +8,7 @@ import pytest
 from netqos.model.levels import Direction, Level
 from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import running, workload
-from netqos.rig.devices import batch
+from netqos.rig.devices import batch, set_tbf
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from testbed.rates import assert_rates, at_least, at_most
@@ -46,7 +46,7 @@ def member(namespace, name, *, bond):
     tap = Tap(namespace, name)
     tap.set_speed(MEMBER_MBIT)
     batch(namespace, [f"link set {name} master {bond}"])
-    namespace.run(f"tc qdisc add dev {name} root tbf rate {MEMBER_MBIT}mbit burst 5k latency 50ms".split())
+    set_tbf(namespace, name, MEMBER_MBIT * M, burst_bytes=5 << 10, options="latency 50ms")
     return tap
 
 

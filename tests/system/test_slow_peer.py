@@ -8,6 +8,7 @@ from netqos.model.levels import Direction
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import running
+from netqos.rig.devices import set_tbf
 from netqos.rig.node import Rig
 from testbed.setups.bottleneck import PODS, TOTAL_BPS, document, path_of
 
@@ -24,8 +25,7 @@ def test_the_total_falls_only_if_a_service_shares_the_bottleneck(is_shared):
         BulkFlows() as service,
     ):
         peer = rig.add_distant_peer()
-        bottleneck = f"tbf rate {TOTAL_BPS * 7 // 10} burst 70000 latency 5ms"
-        rig.wire.run(f"tc qdisc add dev wire2 root {bottleneck}".split())
+        set_tbf(rig.wire, "wire2", TOTAL_BPS * 7 // 10, options="latency 5ms")
         rig.wire.run(["tc", "qdisc", "add", "dev", "wire0", "root", "netem", "delay", "1ms"])
         upload.open(rig.pod("batch"), peer, peer.address, streams=4)
         server = peer if is_shared else rig.wire

@@ -4,6 +4,7 @@ import pytest
 
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import document, running
+from netqos.rig.devices import set_tbf
 from netqos.rig.meter import Meter
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
@@ -63,25 +64,7 @@ def test_a_slow_line_that_loses_nothing_is_reported():
         Traffic(rig) as traffic,
     ):
         # The senders share this namespace, so the queue slows them down instead of dropping.
-        rig.wire.run(
-            [
-                "tc",
-                *[
-                    "qdisc",
-                    "add",
-                    "dev",
-                    "wire0",
-                    "root",
-                    "tbf",
-                    "rate",
-                    "80mbit",
-                    "burst",
-                    "20k",
-                    "latency",
-                    "1s",
-                ],
-            ]
-        )
+        set_tbf(rig.wire, "wire0", 80 * M, burst_bytes=20 << 10, options="latency 1s")
         for pod in pods:
             traffic.tcp(pod, towards_pod=True, streams=2).start()
         wait_until(lambda: "total-not-reached" in findings(daemon), timeout_s=90)

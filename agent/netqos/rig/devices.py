@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from netqos.model.levels import Direction
 from netqos.rig import networks
-from netqos.rig.namespaces import Namespace
+from netqos.rig.namespaces import Namespace, NamespaceHandle
 from netqos.rig.networks import NODE, OUTSIDE, REMOTE_POD, UPLINK, Network, Subnet
 from netqos.rig.processes import run_tool
 
@@ -118,8 +118,21 @@ def build_hop(hop: Namespace, near: End, far: End) -> None:
 
 def set_bottleneck(hop: Namespace, direction: Direction, rate_bps: int, *, latency_ms: int = 20) -> None:
     """Shape one of the node's directions at the hop to `rate_bps`, with a queue of `latency_ms`."""
-    rate = f"rate {rate_bps}bit burst {BURST_BYTES} latency {latency_ms}ms"
-    hop.run(["tc", "qdisc", "replace", "dev", _port(direction), "root", "tbf", *rate.split()])
+    set_tbf(hop, _port(direction), rate_bps, options=f"latency {latency_ms}ms")
+
+
+def set_tbf(
+    namespace: NamespaceHandle,
+    device: str,
+    rate_bps: int,
+    *,
+    burst_bytes: int = BURST_BYTES,
+    options: str = "latency 20ms",
+    handle: str = "none",
+) -> None:
+    """Give a device a line rate. `options` are those of tc-tbf(8), and must include `latency` or `limit`."""
+    tbf = f"tbf rate {rate_bps}bit burst {burst_bytes} {options}"
+    namespace.run(f"tc qdisc replace dev {device} root handle {handle} {tbf}".split())
 
 
 def clear_bottleneck(hop: Namespace, direction: Direction) -> None:
