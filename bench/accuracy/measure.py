@@ -18,8 +18,8 @@ from bench.service.shapers import TC, UNSHAPED, Setup, shaped
 from netqos.cli.kubectl.commands.measure.advice import MARGIN_PERCENT
 from netqos.cli.kubectl.commands.measure.summary import format_size
 from netqos.model.levels import Direction, Level
+from netqos.testing.states import M
 from testbed.namespaces.rack_lines import POLICED, RACK, Line
-from testbed.setups.daemon import M
 from testbed.setups.measure_steps import (
     LARGE_BUCKET,
     SLOW_POLICED,

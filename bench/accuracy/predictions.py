@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from bench.harness.figures import Figure, at_most
 from bench.harness.options import Options, say
 from netqos.model.levels import Level
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 from testbed.setups.simulated_cases import CASES, Case
 from testbed.setups.simulated_traffic import played, pods_of, predicted_bps
 

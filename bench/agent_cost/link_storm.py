@@ -13,7 +13,7 @@ from netqos.model.levels import Level
 from netqos.rig.faults.link_storm import churn, flaps, storm
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 _PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=200 * M, pods=_PODS)

@@ -23,7 +23,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 _PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=100 * M, pods=_PODS)

@@ -24,9 +24,9 @@ from netqos.rig.meter import Meter, Source
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic, arriving
+from netqos.testing.states import M
 from testbed.features import find
 from testbed.namespaces.hop_line import add_line
-from testbed.setups.daemon import M
 
 LINE_BPS = 100 * M
 _PODS = {"web": Level.L0, "batch": Level.L2}

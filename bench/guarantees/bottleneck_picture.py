@@ -15,9 +15,9 @@ from netqos.model.desired import Band
 from netqos.model.levels import Direction, PerLevel
 from netqos.rig.daemon import running
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.namespaces.static_shapers import install_static
 from testbed.setups.bottleneck import FLOWS, GUARANTEES, NETWORK, PODS, TOTAL_BPS, Path, contended, document
-from testbed.setups.daemon import M
 
 PATH = Path(direction=Direction.RX, share=0.97)
 SECONDS = 30

@@ -19,10 +19,10 @@ from netqos.model.levels import Direction
 from netqos.rig.daemon import Daemon, running
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.namespaces.hop_line import add_line
 from testbed.setups.bottleneck import NETWORK
 from testbed.setups.burstable_line import GUARANTEE, PODS, applied_bps, competing, document, set_line
-from testbed.setups.daemon import M
 from testbed.waiting import eventually
 
 _TOTAL_BPS = 1000 * M

@@ -29,8 +29,8 @@ from netqos.rig.meter import Meter, Source
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic, arriving
+from netqos.testing.states import M
 from testbed.namespaces.hop_line import add_line
-from testbed.setups.daemon import M
 
 _LINE_BPS = 1000 * M
 _TOTAL_BPS = 980 * M

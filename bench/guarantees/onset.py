@@ -15,7 +15,7 @@ from netqos.rig.analysis import settled_after_s
 from netqos.rig.meter import Meter, Source
 from netqos.rig.node import Rig
 from netqos.rig.traffic import TcpFlow, Traffic, arriving
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _STATIC = "static HTB"

@@ -17,7 +17,7 @@ from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.namespaces import Namespace
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 COUNT = 250
 TOTAL_BPS = 400 * M

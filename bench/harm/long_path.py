@@ -20,8 +20,8 @@ from netqos.rig.meter import Meter
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import arriving
+from netqos.testing.states import M
 from testbed.namespaces.hop_line import add_line
-from testbed.setups.daemon import M
 
 _POD = "copy"
 _LINE_BPS = 200 * M

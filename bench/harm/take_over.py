@@ -18,7 +18,7 @@ from netqos.rig.checks.numbered import LossReport, numbered_packets
 from netqos.rig.daemon import Daemon
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 _QUIET = "quiet"
 _BULK = "bulk"

@@ -16,10 +16,10 @@ from bench.scenarios.judging import TOLERANCES, Check, Violation, judge, summary
 from bench.scenarios.model import Scenario
 from bench.scenarios.running import run
 from netqos.model.levels import Direction, Level
+from netqos.testing.states import M
 from testbed.environment import is_virtual_time
 from testbed.features import find
 from testbed.namespaces.rack_lines import CLOUD, POLICED, RACK, RACK_1G, RACK_25G, Line
-from testbed.setups.daemon import M
 from testbed.vm.calls import in_virtual_time
 
 _SEEDS = {"tc": 60, "ebpf": 8}

@@ -10,9 +10,9 @@ from bench.scenarios.model import HOST, BusyService, Phase, Scenario, Service, T
 from bench.scenarios.shares import fair_shares
 from bench.service.latency import total_for
 from netqos.model.levels import Direction, Level
+from netqos.testing.states import M
 from testbed.namespaces.open_loop import Demand
 from testbed.namespaces.rack_lines import Line
-from testbed.setups.daemon import M
 
 LIGHT_FRACTION = 0.07
 """The part of the total that the services may use together."""

@@ -20,7 +20,7 @@ from netqos.model.levels import Direction
 from netqos.rig.analysis import Series, median, percentile
 from netqos.rig.probes import Delays
 from netqos.rig.stalls import Stall, is_disturbed
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 TOLERANCES = {"tc": 0.10, "ebpf": 0.25}
 """The part of its share by which a pod's rate may differ, by backend."""

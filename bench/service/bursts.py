@@ -16,9 +16,9 @@ from netqos.rig.analysis import percentile
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
 from netqos.rig.processes import Call
+from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.bursts import delays_in_bursts
-from testbed.setups.daemon import M
 
 _BURSTS = 6
 _FIRST = (f"{SMALL_READ}, p50 in the first burst", "ms")

@@ -25,7 +25,7 @@ from bench.service.shapers import (
     missing,
 )
 from netqos.model.quantities import format_bandwidth
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,9 +9,9 @@ from bench.service.latency import REQUESTS, SMALL_READ, Quantity, node, node_wit
 from bench.service.shapers import Setup
 from netqos.model.levels import Level
 from netqos.rig.daemon import Paths, StatusClient
+from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.cut_totals import losing_every_40th_packet
-from testbed.setups.daemon import M
 
 CUT = ("cut of the total", "%")
 

@@ -16,10 +16,10 @@ from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_bandwidth
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
+from netqos.testing.states import M
 from testbed.features import find
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.hop_line import add_line, network_for, set_path_mtu
-from testbed.setups.daemon import M
 
 Quantity = tuple[str, str]
 """A name and a unit."""

@@ -15,10 +15,10 @@ from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays
 from netqos.rig.traffic import arriving
+from netqos.testing.states import M
 from testbed.namespaces import closed_loop
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.closed_loop import Clients
-from testbed.setups.daemon import M
 
 LINE_BPS = 200 * M
 P50 = ("p50", "ms")

@@ -14,10 +14,10 @@ from netqos.rig.meter import Meter, tcp_framing
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import arriving
+from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_jobs
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.short_transfers import lost_in_bursts, upload_seconds
-from testbed.setups.daemon import M
 
 LOST = ("bursts of 60 datagrams, lost", "%")
 TIME = ("time", "s")

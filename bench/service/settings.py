@@ -10,8 +10,8 @@ from netqos.model.levels import Level
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
+from netqos.testing.states import M
 from testbed.namespaces.hop_line import add_line
-from testbed.setups.daemon import M
 
 _LEVELS = {redis.POD: Level.L1, "batch": Level.L2}
 _LINE_BPS = 100 * M

@@ -15,8 +15,8 @@ from bench.service import latency, redis
 from bench.service.shapers import TC, UNSHAPED
 from netqos.model.levels import Level
 from netqos.rig.probes import Delays
+from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_job
-from testbed.setups.daemon import M
 
 _LINE_BPS = 200 * M
 _JOB = Job(64, "cubic")

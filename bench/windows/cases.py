@@ -8,9 +8,9 @@ from bench.service import quic
 from bench.windows import jobs
 from bench.windows.jobs import Work, transfers
 from netqos.model.levels import Level
+from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job
 from testbed.namespaces.rack_lines import CLOUD, POLICED, RACK, RACK_1G, Line
-from testbed.setups.daemon import M
 
 _TWO_DOWNLOADS = transfers(Job(2))
 

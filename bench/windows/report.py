@@ -13,8 +13,8 @@ from bench.harness.options import Options, say
 from bench.service.shapers import BACKENDS, missing
 from bench.windows.cases import CASES, Case
 from bench.windows.running import Run, measure
+from netqos.testing.states import M
 from testbed import debian
-from testbed.setups.daemon import M
 from testbed.vm.calls import in_virtual_time
 
 WITHOUT_WINDOWS = "9cf26383"

@@ -14,7 +14,7 @@ from netqos.rig.meter import Meter
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic, arriving
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 TOTAL_BPS = 200 * M
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
-from testbed.setups.daemon import M
+from netqos.testing.states import M
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 

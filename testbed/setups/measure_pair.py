@@ -19,8 +19,8 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, netqosctl, running, workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.namespaces.hop_line import add_line
-from testbed.setups.daemon import M
 from testbed.setups.measure_steps import run_steps
 
 LINE_BPS = 60 * M

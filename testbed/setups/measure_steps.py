@@ -18,11 +18,11 @@ from netqos.model.levels import Direction
 from netqos.rig.namespaces import Namespace
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.rack_lines import POLICED, RACK, Line, add_rack_line
 from testbed.nic_counters.drivers import HOOK, VETH, Driver, counting_like
-from testbed.setups.daemon import M
 
 _PORT = "9471"
 _PYTHON = ("env", f"{traffic.TOKEN_VARIABLE}=token", sys.executable, "-I")

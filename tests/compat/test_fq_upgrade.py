@@ -8,10 +8,10 @@ from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.namespaces import open_loop
 from testbed.namespaces.hop_line import add_line
 from testbed.rates import assert_rates, at_least
-from testbed.setups.daemon import M
 from testbed.waiting import wait_until_applied
 from tests.compat.release import Release
 

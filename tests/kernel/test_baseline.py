@@ -14,11 +14,11 @@ from netqos.rig.networks import NETWORKS, OUTSIDE, SECOND_WIRE, second_addresses
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
 from netqos.rig.traffic import Datagrams, TcpFlow, Traffic
+from netqos.testing.states import M
 from testbed.namespaces.hop_line import add_line
 from testbed.rates import assert_rates, at_least
 from testbed.setups.bottleneck import NETWORK, status_of
 from testbed.setups.burstable_line import GUARANTEE, PODS, applied_bps, competing, document, set_line
-from testbed.setups.daemon import M
 from testbed.waiting import pause, wait_until
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bridge", "tool:iperf3"), pytest.mark.serial]

@@ -19,6 +19,7 @@ from netqos.rig.daemon import Daemon, running, workload
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
+from netqos.testing.states import M
 from testbed.rates import assert_rates, assert_unless_stalled, at_least
 from testbed.setups.bottleneck import (
     GUARANTEES,
@@ -31,7 +32,6 @@ from testbed.setups.bottleneck import (
     path_of,
     status_of,
 )
-from testbed.setups.daemon import M
 from testbed.waiting import eventually
 
 pytestmark = [

@@ -14,10 +14,10 @@ from bench.windows.cases import DEAF_SENDER, ENDLESS_CONNECTIONS, GROWING_PATH, 
 from bench.windows.running import measure
 from netqos.model.levels import Direction, Level
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.namespaces import open_loop
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.hop_line import add_line, network_for
-from testbed.setups.daemon import M
 from testbed.waiting import eventually, pause
 
 pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]

@@ -11,8 +11,8 @@ from netqos.rig.daemon import running, workload
 from netqos.rig.devices import batch, set_tbf
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.rates import assert_rates, at_least, at_most
-from testbed.setups.daemon import M
 from testbed.waiting import wait_until
 from tests.kernel.tap import Tap
 

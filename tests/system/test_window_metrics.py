@@ -10,11 +10,11 @@ from netqos.model.levels import Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import document, running, workload
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.checked_download import checked_download
 from testbed.namespaces.hop_line import add_line, network_for
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
-from testbed.setups.daemon import M
 from testbed.setups.metrics import LISTEN, scrape_samples
 from testbed.waiting import pause
 

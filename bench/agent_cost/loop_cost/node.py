@@ -20,11 +20,11 @@ from netqos.rig.devices import batch
 from netqos.rig.faults.relay import Relay
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
+from netqos.testing.states import M
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.server import ApiServer
 from testbed.namespaces.batch_jobs import Job, batch_jobs
 from testbed.namespaces.hop_line import add_line
-from testbed.setups.daemon import M
 
 _TOTAL_BPS = 100 * M
 _LINE_BPS = 105 * M

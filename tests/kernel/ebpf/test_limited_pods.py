@@ -14,11 +14,11 @@ from netqos.rig.buffered import duplex_flow
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call
+from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.thin_flows import Exchange, thin_flow
 from testbed.rates import assert_rates, at_least
-from testbed.setups.daemon import M
 from testbed.waiting import pause
 
 pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]

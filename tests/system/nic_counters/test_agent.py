@@ -11,9 +11,9 @@ from netqos.rig.meter import Meter
 from netqos.rig.networks import ROUTED, Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
+from netqos.testing.states import M
 from testbed.nic_counters.drivers import BNXT, ENA, IAVF, IDPF, VETH, counting_like
 from testbed.rates import about, assert_rates, assert_unless_stalled, shares
-from testbed.setups.daemon import M
 from testbed.waiting import eventually, wait_until, wait_until_applied
 
 pytestmark = [
