@@ -294,14 +294,15 @@ async def test_ingress_beside_a_silent_uplink_is_reported_once_no_slow_counter_e
     """Until the slowest driver's timer must have fired, that driver would give the same readings."""
     with watched("web", "other") as watched_node:
         node = watched_node.node
+        node.rig.wire.set_sysctls({"net/ipv6/conf/all/disable_ipv6": "1"})  # ends MLD reports
         await node.apply_state(node.both(node.pod("web", Level.L0)))
         await watched_node.poll()
-        fill_ingress_window(node, "other", "web")
-        findings = await watched_node.poll()
-        for _ in range(round(MAX_PERIOD_S / POLL_S) + 2):
+        reports = []
+        for _ in range(round(MAX_PERIOD_S / POLL_S) + 3):
             fill_ingress_window(node, "other", "web")
-            findings = await watched_node.poll()
-        assert reported(findings) == [("counters-disagree", handles.IFB_NAME)]
+            reports.append(reported(await watched_node.poll()))
+        assert not any(reports[:-2])
+        assert reports[-1] == [("counters-disagree", handles.IFB_NAME)]
 
 
 async def test_the_diagnostic_table_survives_a_flush_and_ends_with_its_owner() -> None:
