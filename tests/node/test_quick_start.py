@@ -1,4 +1,7 @@
-"""The README's Kubernetes section, on three real nodes behind a slow line, with a registry on loopback."""
+"""The README's Kubernetes section, on three real nodes behind a slow line, with a registry on loopback.
+
+With pytest's `-s`, the tests print each command and its output. The README's outputs come from there.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ import os
 import re
 import socket
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -34,6 +37,7 @@ from tests.tutorials import Shell
 M = 10**6
 LINE_BPS = 60 * M
 IMAGE_BYTES = 70 * M
+FILLED_BY_JOBS = r"worker-1 ingress: full \d+% of the last [^;]*jobs \(L2\)[^;]*"
 
 
 @pytest.fixture
@@ -61,6 +65,7 @@ def site(node_programs, image_archive, renderer, tmp_path):
 
         def run(command, *, code=0):
             status, output = shell.run(f"{command} </dev/null")
+            sys.stdout.write(f"$ {command}\n{output}\n")
             assert status == code, output
             return output
 
@@ -79,12 +84,16 @@ def readme_commands(site, folder):
         "copy_values",
         "plugin",
         "install",
+        "set_rate",
+        "status",
         "measure",
         "set_total",
         "enforce",
         "measure_again",
+        "back_out",
+        "uninstall",
     ]
-    commands = SimpleNamespace(**dict(zip([*names, "back_out"], lines, strict=True)))
+    commands = SimpleNamespace(**dict(zip(names, lines, strict=True)))
     commands.release += f" --output {folder / 'dist'} --plain-http"
     commands.install += " --plain-http"
     return commands
@@ -117,16 +126,24 @@ def start_shop(site):
     return pods
 
 
-def write_beside_jobs_s(service, jobs):
-    """Return the median time of a write of 16 kB to the service, while the jobs' downloads fill the line."""
-    write = Exchange(socket.SOCK_STREAM, 16_000, 100, 0.01)
-    with (
-        Traffic(jobs, first_port=5301) as traffic,
-        thin_flow(jobs.wire, service.inside, service.address, write) as ask,
-    ):
+@contextmanager
+def downloading(jobs):
+    """Fill the line with the jobs' downloads."""
+    with Traffic(jobs, first_port=5301) as traffic:
         for name in jobs.names:
             traffic.download(name, streams=4).start()
+        yield
+
+
+def write_s(service, client):
+    """Return the median time of a write of 16 kB to the service."""
+    write = Exchange(socket.SOCK_STREAM, 16_000, 100, 0.01)
+    with thin_flow(client, service.inside, service.address, write) as ask:
         return ask(6).result().percentile_s(50)
+
+
+def one_line(output):
+    return " ".join(output.split())
 
 
 def line_queue_s(node):
@@ -177,10 +194,11 @@ def test_the_lines_queue_drains_while_containerd_pulls_an_image(site, tmp_path):
 
 @pytest.mark.serial
 @pytest.mark.timeout(900)
-def test_the_six_commands_make_a_service_without_requests_fast_and_the_label_backs_out(site, tmp_path):
+def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label_backs_out(site, tmp_path):
     node, cluster, run = site.node, site.cluster, site.run
     readme = readme_commands(site, tmp_path)
-    status, check = "kubectl netqos status", "kubectl netqos check"
+    status = readme.status.strip()
+    check = "kubectl netqos check"
     for command in (readme.release, readme.copy_values, readme.plugin):
         run(command)
     assert run("command -v kubectl-netqos").strip() == str(tmp_path / "bin" / "kubectl-netqos")
@@ -200,34 +218,42 @@ def test_the_six_commands_make_a_service_without_requests_fast_and_the_label_bac
         untouched = kernel_objects(node)
 
         run(readme.install)
+        run(readme.set_rate.replace("RATE", f"{LINE_BPS // M}M"))
+        run(f"{status} --wait")  # the other nodes have no total
+        with downloading(jobs):
+            unshaped_s = write_s(shop["web"], jobs.wire)
+            wait_until(lambda: re.search(f"{FILLED_BY_JOBS}; only observed", one_line(run(status))), 60)
+        assert kernel_objects(node) == untouched
+
         assert "give --yes" in run(readme.measure, code=1)
         before = run(f"{readme.measure} --yes")
         total = re.search(r"^  kubectl annotate node worker-1 \S+=(\S+M) --overwrite$", before, re.MULTILINE)[
             1
         ]
         assert 0.92 * LINE_BPS <= float(total[:-1]) * M < LINE_BPS, before
-        rows = re.findall(r"^  (?:e|in)gress +\S+M +- +\S+ ms +(\S+) ms, ", before, re.MULTILINE)
+        rows = re.findall(r"^  (?:e|in)gress +\S+M +60M +\S+ ms +(\S+) ms, ", before, re.MULTILINE)
         assert [float(p50_ms) > 20 for p50_ms in rows] == [True, True], before
         run(readme.set_total.replace("TOTAL", total))
-        run(f"{status} --wait")  # the other nodes still have no total
         agents = node.api.get(f"{CORE}/namespaces/netqos-system/pods")["items"]
         assert re.fullmatch(rf"{site.host}/netqos:.+@sha256:\w+", agents[0]["spec"]["containers"][0]["image"])
         wait_until(lambda: "/bulk" in run("kubectl netqos top -A --throttled"))
         assert re.search(r"observing +3 nodes.*/bulk ingress: up to \S+ against 2M", run(status), re.DOTALL)
-        link = r"egress not full since the total was set; highest sustained rate [56]\d"
-        assert re.search(link, " ".join(run(f"{status} {node.name}").split()))
+        assert re.search(
+            r"egress (?:(?!ingress).)*highest sustained rate [56]\d", one_line(run(f"{status} {node.name}"))
+        )
         assert kernel_objects(node) == untouched
 
-        unshaped_s = write_beside_jobs_s(shop["web"], jobs)
-
         run(readme.enforce)
+        assert f"At the total of {total}, " in one_line(run(f"{readme.measure_again} --yes"))
         after = json.loads(run(f"{readme.measure_again} --yes -o json 2>/dev/null"))
         assert (after["mode"], after["command"]) == ("enforce", ""), after
         for result in after["directions"].values():
             assert (result["limited_by"], result["request_loaded_s"]["p50"] < 0.005) == ("total", True), after
         levels = dict(re.findall(r"^(\S+) +(L\d) ", run("kubectl netqos top -A"), re.MULTILINE))
         assert [levels[name] for name in ("shop/web", "shop/bulk", "jobs/first")] == ["L1", "L2", "L2"]
-        assert write_beside_jobs_s(shop["web"], jobs) < unshaped_s / 3
+        with downloading(jobs):
+            assert write_s(shop["web"], jobs.wire) < unshaped_s / 3
+            wait_until(lambda: re.search(f"{FILLED_BY_JOBS}; levels enforced", one_line(run(status))), 60)
         run(check)
         assert all(level["enforced"] and level["guarantee_bps"] for level in ingress()["levels"].values())
         wait_until(lambda: M < ingress()["levels"]["L2"]["mean_rate_bps"] < 3 * M)
@@ -241,4 +267,8 @@ def test_the_six_commands_make_a_service_without_requests_fast_and_the_label_bac
         )
         wait_until(lambda: ingress()["levels"]["L2"]["mean_rate_bps"] > 8 * M)
         assert "observing" in run(check, code=1)
+
+        run(readme.uninstall)
+        wait_until(lambda: not node.api.get(f"{CORE}/namespaces/netqos-system/pods")["items"], 60)
+        assert kernel_objects(node) == untouched
         flow.check()
