@@ -92,6 +92,7 @@ nav:
           - cluster/congestion.md
           - cluster/autoscaler.md
           - cluster/security.md
+          - Limits: cluster/limits.md
   - Internals:
       - architecture.md
       - datapath.md
