@@ -83,5 +83,5 @@ def test_a_raised_default_names_the_operator_whose_pods_cannot_restart(plane, ob
     becomes(
         lambda: plane.kubectl("patch", "networkproject", team.project, *patch).stderr,
         f"Warning: NetworkQuota {team.quota} allows 300M of egress, but would need 450M to restart 3 pods; "
-        f"running pods stay, but their replacements are refused: Run {team.namespace}/db (3 pods)\n",
+        f"running pods stay, but their replacements can be refused: Run {team.namespace}/db (3 pods)\n",
     )

@@ -169,10 +169,12 @@ def test_auto_without_a_start_value_leaves_the_total_unknown(
     assert finding.hint.startswith(f"set node.bandwidth: {example} with this node's values")
 
 
-def test_with_kubernetes_the_hint_for_an_unknown_total_names_measure_and_then_the_nodeslo() -> None:
+def test_with_kubernetes_the_hint_for_an_unknown_total_names_measure_and_then_each_source() -> None:
     settings = replace(SETTINGS, bandwidth=NO_LIMITS, kubernetes=KubernetesSettings(enable=Toggle.ON))
     hints = [finding.hint for finding in composed(settings=settings, node=NO_SPEED).findings]
-    other = "set systemStrategy.totalNetworkBandwidth of the NodeSLO, or an entry of node.pools, "
+    other = "set the annotation node.koordinator.sh/network-bandwidth, "
+    other += "or systemStrategy.totalNetworkBandwidth of the NodeSLO, "
+    other += "or an entry of node.pools that matches this Node's labels, "
     other += "or node.bandwidth: {tx: 10G, rx: 10G} with this"
     assert [hint.startswith("run `kubectl netqos measure") for hint in hints] == [True, True]
     assert other in hints[0]

@@ -63,7 +63,7 @@ def full_time(full: Json) -> str:
         period = f"{window_s:.0f} s" if window_s < 120 else f"{window_s / 60:.0f} min"
     text = f"full {full['full_share']:.0%} of the last {period}{', in bursts' if full['in_bursts'] else ''}"
     users = full["users"]
-    fillers = " and ".join(
+    fillers = ", ".join(
         f"{user['name']} ({user['level']})" for user in users if user["share"] >= _FILLER * users[0]["share"]
     )
     return f"{text}, filled by {fillers}" if fillers else text

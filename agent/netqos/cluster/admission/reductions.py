@@ -204,7 +204,7 @@ def _not_replaced(cause: str, users: Counter[Ref]) -> Iterator[str]:
     if users:
         yield (
             f"{cause} {_pods(users.total())}; "
-            f"running pods stay, but their replacements are refused{_first(users, _pods)}"
+            f"running pods stay, but their replacements can be refused{_first(users, _pods)}"
         )
 
 

@@ -193,7 +193,8 @@ def unknown_total_findings(settings: Settings, node: NodeFacts, totals: Totals) 
         bandwidth = _with(bandwidth, direction, EXAMPLE_TOTAL_BPS)
     example = f"node.bandwidth: {_format_totals(bandwidth, settings.follows)} with this node's values"
     cluster = (
-        f"{NODESLO_TOTAL} of the NodeSLO, or an entry of node.pools, or "
+        f"the annotation {BANDWIDTH_KEY}, or {NODESLO_TOTAL} of the NodeSLO, "
+        "or an entry of node.pools that matches this Node's labels, or "
         if _uses_kubernetes(settings)
         else ""
     )
