@@ -11,6 +11,8 @@ from testbed.bpf.programs import MS, PASS, SECOND, frame, run
 
 GSO = 65_102
 FRAME = 1514
+_ACK_BYTES = 66
+_ACK_MARK = 1 << 16
 _START_NS = 1000 * SECOND
 _ROUND_TRIP_NS = 200_000
 _RETRY_NS = 20 * MS
@@ -94,6 +96,10 @@ class Simulation:
 
         self._at(_START_NS + start_s * SECOND, send)
         return flow
+
+    def acks(self, slot, every_s, *, start_s=0):
+        """Send bare ACKs at a fixed rate."""
+        return self.messages(slot | _ACK_MARK, [_ACK_BYTES], every_s, start_s=start_s)
 
     def responses(self, slot, sizes, pause_s, *, start_s=0):
         """Send packets of some sizes at once, and again a pause after the last of them has arrived."""

@@ -3,6 +3,7 @@
 
 #include "clock.h"
 
+#define ACK_MARK (1 << 16) /* above the slot's bits */
 #define PORTS_OFFSET 34 /* after Ethernet and IPv4 */
 
 MAP(test_clock, BPF_MAP_TYPE_ARRAY, __u32, __u64, 1, 0);
@@ -30,7 +31,7 @@ static __always_inline __u32 ports_as_hash(struct __sk_buff *skb)
 /* The packet's timestamp gives the time of its arrival, and returns that of its departure or of its ACK. */
 static __always_inline int arrive(struct __sk_buff *skb, enum direction direction)
 {
-	struct packet packet = { .slot = skb->mark, .bytes = skb->wire_len };
+	struct packet packet = { .slot = skb->mark, .is_ack = skb->mark & ACK_MARK, .bytes = skb->wire_len };
 	__u64 *now = element(&test_clock, 0);
 	int verdict;
 

@@ -274,6 +274,17 @@ def test_only_in_l2_and_with_headroom_a_thin_flow_waits_behind_its_pods_download
     assert light_pod.delay_ms(50) < 10
 
 
+def test_the_acks_of_twenty_pods_leave_an_upload_its_share(path):
+    """Their own budgets for skipping the queue add up to more than the level."""
+    total_bps = 4 * M
+    node = simulate(path, total_bps=total_bps)
+    upload = node.window(SERVICE, 4, FRAME)
+    for number, pod in enumerate(PODS[:20]):
+        node.acks(pod, 0.002, start_s=number / 10_000)
+    node.run(3)
+    assert upload.bps(1, 3) > total_bps / 21
+
+
 def test_many_thin_flows_get_their_pod_no_larger_share(path):
     node = simulate(path, total_bps=20 * M)
     bulk, other = node.window(PODS[0], 20, 6000), node.window(PODS[1], 10, 6000)
