@@ -42,6 +42,7 @@
  *     member->alone         real     its backlog would end without the others   100 + 0.5      100 + 0.5
  *     member->light         virtual  its budget as a light pod: 7/8 of a share  spent          50 + 8/7 x 0.5
  *     queue->light          real     all light pods' budget: 1/3 of the rate    unchanged      100 + 3 x 0.5
+ *     queue->delayed_light  real     a second one, for packets behind a limit   unchanged      unchanged
  *
  * A second packet of L would wait only for `alone`, until 100.5. A third would exceed one message of 160 KiB, and queue.
  *
@@ -148,11 +149,19 @@ static __always_inline struct fair_queue *join(const struct arrival *arrival)
  *
  * For example, that limit holds it for 3 ms, and the other pods' packets fill the next 30 ms. Skipping saves 27 ms. But
  * a pod can also look light only because its limit holds it back, so these packets have stricter tests than the others.
- * `burst` is that of the budget of all light pods.
+ * `part` and `burst` describe the budget of all light pods.
  */
-static __always_inline bool may_skip_despite_wait(const struct arrival *arrival, struct fair_queue *queue, __s64 burst)
+static __always_inline bool may_skip_despite_wait(const struct arrival *arrival, struct fair_queue *queue, __s64 part,
+						  __s64 burst)
 {
 	__s64 now = arrival->now;
+
+	/* `delayed_light` counts all such packets, also those refused below. If they ask for more than the light pods'
+	 * budget, they come from a crowd of limited pods, which would keep sending on top of the level. None skips then.
+	 * Without this, eight floods of small packets exceed the level's rate by a tenth.
+	 */
+	if (!conforms(&queue->delayed_light, now, arrival->duration * part, burst))
+		return false;
 
 	/* Skipping gains nothing if the calendar has free time when the packet can leave. */
 	if (now + arrival->min_wait >= ONCE(queue->full_until))
@@ -174,7 +183,7 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 	if (wait_alone(arrival) >= arrival->fifo_wait || ONCE(arrival->member->departure) > now + arrival->fifo_wait)
 		return false;
 
-	if (arrival->min_wait > message_time && !may_skip_despite_wait(arrival, queue, burst))
+	if (arrival->min_wait > message_time && !may_skip_despite_wait(arrival, queue, part, burst))
 		return false;
 	return conforms(&queue->light, now, arrival->duration * part, burst);
 }

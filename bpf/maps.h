@@ -226,7 +226,7 @@ struct fair_queue {
 	__s64 late_part;           /* the fraction of the members' weight that is late */
 	__u32 waiting[SLOTS / 32]; /* a bit for each member that may have a backlog */
 	__s64 overloaded_until;    /* an overloading pod may have packets waiting */
-	__s64 unused;              /* older programs write this */
+	__s64 delayed_light;       /* clock of the light pods that wait anyway */
 	__s64 last_turn;           /* the latest departure that a pod's own backlog has caused */
 	__u64 is_fast;             /* its total or shared limit is at least FAST_RATE */
 
