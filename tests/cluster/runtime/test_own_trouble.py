@@ -30,7 +30,9 @@ def test_ledger_writes_do_not_queue_behind_the_requests_that_wait_for_them(start
         # An administrator is exempt from flow control, and kube-system has a level of its own.
         operator = objects.user(rules=[{"apiGroups": [""], "resources": ["pods"], "verbs": ["create"]}])
         wait_until(
-            lambda: not calls.refusal(operator.create, team.pods, pod("probe", egress="1M"), dryRun="All")
+            lambda: (
+                not calls.refusal_if_any(operator.create, team.pods, pod("probe", egress="1M"), dryRun="All")
+            )
         )
         assert at_once(creations(operator, team.namespace, 150)) == ["admitted"] * 150
         team.wait_charged("15G")
@@ -79,12 +81,12 @@ def test_a_failed_ledger_write_is_a_429_until_the_hub_counts_as_away(
     )
 
     proxy.answer(status(503))
-    wait_until(lambda: calls.refusal(create).startswith("403"))
+    wait_until(lambda: calls.refusal_if_any(create).startswith("403"))
     message = refusal(create)
     assert "exceeded quota while the hub is unavailable" in message
     assert "is forbidden: exceeded quota" in message
     proxy.clear()
-    wait_until(lambda: not calls.refusal(create))
+    wait_until(lambda: not calls.refusal_if_any(create))
 
 
 def test_a_changed_configuration_applies_and_an_invalid_one_does_not(own_controllers, objects, tmp_path):
