@@ -2,7 +2,7 @@
 
 Only the leader lowers a ledger, at most once a second. Say that one of three pods of 100M ends in a quota of 300M, and
 its successor comes 0.3 s later. The ledger still says 300M, but this replica counts 200M. So the request waits until
-the watch delivers a ledger with room, and is then judged anew. With a count of 300M, the refusal would be final.
+the watch delivers a ledger with room, and is then judged again. With a count of 300M, the refusal would be final.
 
 The count decides only whether to wait. Waiting sends no request, and only a reservation admits.
 """

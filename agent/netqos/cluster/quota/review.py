@@ -43,7 +43,7 @@ _RECOUNT_S = 2.5
 """How long a write may wait for freed room. That spans two recounts, because a rival can take the first one's room."""
 
 _MAX_RETRIES = 3
-"""How often a write is judged anew for freed room."""
+"""How often a write is judged again for freed room."""
 
 _Outcome = str | Shortage | None
 """A refusal, or None for an admitted write."""
