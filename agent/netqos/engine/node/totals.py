@@ -67,6 +67,15 @@ class Candidate:
     bps: int | None
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Annotation:
+    """The Node's annotation: its candidate if it is set, the findings about its syntax, and why it is not used."""
+
+    candidates: tuple[Candidate, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    rejection: Finding | None = None
+
+
 def resolve_totals(
     *, settings: Settings, slo: NodePolicy | None, node: NodeFacts, last_good: LastTotals
 ) -> Totals:
@@ -74,10 +83,11 @@ def resolve_totals(
 
     A rejected value falls back to the same source's last good value, and then to the next source.
     """
-    annotated, findings, rejection = _annotation(node, last_good, is_small_allowed=settings.allow_small_total)
+    annotation = _annotation(node, last_good, is_small_allowed=settings.allow_small_total)
+    findings = list(annotation.findings)
     chosen = []
     for direction in Direction:
-        candidates = (*annotated, *_candidates(direction, settings, slo, node))
+        candidates = (*annotation.candidates, *_candidates(direction, settings, slo, node))
         total, problems = _first_good(
             candidates, direction, last_good[direction], is_small_allowed=settings.allow_small_total
         )
@@ -91,7 +101,7 @@ def resolve_totals(
         sources=PerDirection(tx=tx.source, rx=rx.source),
         last_good=PerDirection(tx=_next_last_good(tx), rx=_next_last_good(rx)),
         findings=tuple(findings),
-        annotation_rejection=rejection,
+        annotation_rejection=annotation.rejection,
         own_bps={uplink.name: _own_total(uplink, tx, rx) for uplink in node.uplinks}
         if len(node.uplinks) > 1
         else {},
@@ -163,24 +173,29 @@ def last_annotated_bps(last_good: LastTotals) -> int | None:
     return total[0] if total is not None and total[1] == ANNOTATION else None
 
 
-def _annotation(
-    node: NodeFacts, last_good: LastTotals, *, is_small_allowed: bool
-) -> tuple[list[Candidate], list[Finding], Finding | None]:
-    """Return the annotation's candidate, the findings about its syntax, and any rejection."""
+def _annotation(node: NodeFacts, last_good: LastTotals, *, is_small_allowed: bool) -> _Annotation:
     if node.bandwidth_annotation is None:
-        return [], [], None
+        return _Annotation()
     subject = f"node {node.name}"
+    fallback_bps = last_annotated_bps(last_good)
     try:
         total_bps = parse_bandwidth(node.bandwidth_annotation, is_total=True)
     except Rejected as problem:
-        message = f"{_ANNOTATION_NAME}: {problem.message}; {_outcome(last_annotated_bps(last_good))}"
-        rejection = warning(Code.TOTAL.value, subject, message, hint=problem.hint)
-        return [Candidate(source=ANNOTATION, bps=None)], [rejection], rejection
+        message = f"{_ANNOTATION_NAME}: {problem.message}; {_outcome(fallback_bps)}"
+        invalid = warning(Code.TOTAL.value, subject, message, hint=problem.hint)
+        return _Annotation(
+            candidates=(Candidate(source=ANNOTATION, bps=None),), findings=(invalid,), rejection=invalid
+        )
+    rejection = None
+    if total_bps < MIN_TOTAL_BPS and not is_small_allowed:
+        too_small = _too_small(total_bps, ANNOTATION, Direction.TX, fallback_bps)
+        rejection = replace(too_small, message=f"{_ANNOTATION_NAME}: {too_small.message}")
     finding = separator_warning(node.bandwidth_annotation, subject=subject, source=_ANNOTATION_NAME)
-    candidate = Candidate(source=ANNOTATION, bps=total_bps)
-    _, too_small = _first_good((candidate,), Direction.TX, last_good.tx, is_small_allowed=is_small_allowed)
-    named = (replace(small, message=f"{_ANNOTATION_NAME}: {small.message}") for small in too_small)
-    return [candidate], [] if finding is None else [finding], next(named, None)
+    return _Annotation(
+        candidates=(Candidate(source=ANNOTATION, bps=total_bps),),
+        findings=() if finding is None else (finding,),
+        rejection=rejection,
+    )
 
 
 def _candidates(
