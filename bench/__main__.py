@@ -253,7 +253,8 @@ def _parser() -> argparse.ArgumentParser:
         metavar="COMMIT",
         type=_commit,
         help="a commit to run beside the working tree: its ebpf in service, "
-        "and its daemon in rack, edge-cost, windows (default there: 0.7.0) and loop-cost (default there: 0.4.0)",
+        "and its daemon in rack, edge-cost, status-cost (default there: the last release), "
+        "windows (default there: 0.7.0) and loop-cost (default there: 0.4.0)",
     )
     parser.add_argument(
         "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"

@@ -1,7 +1,7 @@
 """status-cost: the CPU that `kubectl netqos status` takes in an agent's pod, beside the previous release's.
 
 Both daemons run at the same time with 110 workloads and enforce, and are asked in turn. The idle daemon's CPU includes
-its tracking of the time at a full link. $NETQOS_BENCH_COMMIT names another commit to compare with.
+its tracking of the time at a full link. `--base` names another commit to compare with.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class _Agent(NamedTuple):
 
 def status_cost(options: Options) -> list[Figure]:
     """Measure both versions in each run."""
-    commit = os.environ.get("NETQOS_BENCH_COMMIT", PREVIOUS)
+    commit = options.base or PREVIOUS
     with scratch_folder("previous") as folder, _agent({}) as new, _agent(unpack(commit, folder)) as old:
         queries = [[_query_ms(new), _query_ms(old)] for _ in range(QUERIES * options.runs)]
         idle = [_idle_percent(new, old) for _ in range(options.runs)]
