@@ -9,16 +9,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import partial
 from itertools import product
 
 from bench.harness.figures import Figure, at_least, number
+from bench.harness.greedy_pod import greedy_pod
 from bench.harness.options import Options, say
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, summarize
 from netqos.rig.bpffs import backend_sections
-from netqos.rig.buffered import FastFlows
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.meter import Meter, Source
 from netqos.rig.networks import Network
@@ -133,10 +133,17 @@ def _document(rig: Rig, case: Case) -> Document:
 def _contend(rig: Rig, case: Case) -> Series:
     """Let one side fill the line, start the other, and return the readings after they have settled."""
     sources = {name: arriving(rig, name, Direction.RX) for name in _PODS}
-    with FastFlows(rig) as flows, Traffic(rig) as traffic:
-        start_l0 = partial(flows.start, "web", Direction.RX, case.congestion)
+    with ExitStack() as flows, Traffic(rig) as traffic:
+
+        def start_l0() -> None:
+            flows.enter_context(greedy_pod(rig, "web", Direction.RX, case.congestion))
+
+        def start_l2() -> None:
+            for _ in range(_L2_FLOWS):
+                flows.enter_context(greedy_pod(rig, "batch", Direction.RX, "bbr"))
+
         if not case.on_host:
-            return _measure(rig, sources, partial(_start_pod, flows), start_l0)
+            return _measure(rig, sources, start_l2, start_l0)
         downloads = traffic.download("host", streams=_L2_FLOWS, congestion="bbr")
         sources["batch"] = Source(source_port=downloads.port, at=rig.node)
         return _measure(rig, sources, start_l0, downloads.start)
@@ -152,8 +159,3 @@ def _measure(
         start_s = time.monotonic() + _SETTLE_S
         time.sleep(_SETTLE_S + _MEASURE_S + 0.1)
         return meter.series().between(start_s, start_s + _MEASURE_S)
-
-
-def _start_pod(flows: FastFlows) -> None:
-    for _ in range(_L2_FLOWS):
-        flows.start("batch", Direction.RX, "bbr")

@@ -13,11 +13,11 @@ from itertools import product
 
 from bench.harness.ebpf_node import PODS, M, Node, Setting, best_mode, running_node
 from bench.harness.figures import Figure, at_least, number
+from bench.harness.greedy_pod import greedy_pod
 from bench.harness.options import Options, congestions, say
 from netqos.model.levels import Direction
 from netqos.rig import devices
 from netqos.rig.analysis import Series, Windows, summarize
-from netqos.rig.buffered import FastFlows
 from netqos.rig.meter import TCP, Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
@@ -125,7 +125,7 @@ def _traffic(rig: Rig, case: Case) -> Iterator[float]:
     """Start the case's flows, and yield the time at which the late one started."""
     total_bps = case.setting.total_bps
     flood = Datagrams(rate_bps=total_bps * 3 // 2, segments=8 if total_bps < 1000 * M else 40)
-    with Traffic(rig) as floods, FastFlows(rig) as flows:
+    with Traffic(rig) as floods, contextlib.ExitStack() as flows:
         for pod in reversed(case.pods):
             if pod == case.pods[0]:
                 time.sleep(_BEFORE_S)
@@ -133,7 +133,7 @@ def _traffic(rig: Rig, case: Case) -> Iterator[float]:
                 if pod == case.flood:
                     floods.udp(pod, flood, towards_pod=direction is Direction.RX).start()
                 else:
-                    flows.start(pod, direction, case.congestion)
+                    flows.enter_context(greedy_pod(rig, pod, direction, case.congestion))
         yield time.monotonic()
 
 

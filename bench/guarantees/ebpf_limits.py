@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import time
+from contextlib import ExitStack
 from itertools import product
 
 from bench.harness.ebpf_node import M, Setting, best_mode, running_node
 from bench.harness.figures import Figure, at_most, number
+from bench.harness.greedy_pod import greedy_pod
 from bench.harness.options import Options, congestions, say
 from netqos.model.levels import Direction
 from netqos.rig.analysis import Series, summarize
-from netqos.rig.buffered import FastFlows
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import arriving
@@ -55,9 +56,9 @@ def limits(rig: Rig, setting: Setting, options: Options) -> list[Figure]:
 
 
 def _measure(rig: Rig, direction: Direction, congestion: str) -> Series:
-    with FastFlows(rig) as flows:
+    with ExitStack() as flows:
         for name in LIMITS_BPS:
-            flows.start(name, direction, congestion)
+            flows.enter_context(greedy_pod(rig, name, direction, congestion))
         time.sleep(_SETTLE_S)
         with Meter(rig.wire, {name: arriving(rig, name, direction) for name in LIMITS_BPS}) as meter:
             time.sleep(_MEASURE_S)

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from itertools import product
 
 from bench.harness.figures import Figure, number
+from bench.harness.greedy_pod import greedy_pod
 from bench.harness.options import Options, say
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import summarize
-from netqos.rig.buffered import FastFlows
 from netqos.rig.daemon import Document, running, workload
 from netqos.rig.meter import Meter
 from netqos.rig.networks import Network
@@ -30,8 +30,6 @@ _ROUND_TRIPS_MS = (30, 80)
 _TARGETS = (None, "120ms")
 _SETTLE_S = 5
 _MEASURE_S = 20
-_RECEIVE_BUFFER = {"net/ipv4/tcp_rmem": "4096 16777216 33554432"}
-"""Large from the start. With the receiver of `FastFlows`, autotuning can leave the window at 256 kB on a long path."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,12 +63,9 @@ def _percent_of_total(case: Case) -> float:
         add_line(rig, _LINE_BPS, delay_ms=case.round_trip_ms)
         with (
             running(rig, _document(rig, case)),
-            FastFlows(rig) as flows,
             Meter(rig.wire, {_POD: arriving(rig, _POD, case.direction)}) as meter,
+            greedy_pod(rig, _POD, case.direction),
         ):
-            for namespace in (rig.wire, rig.pod(_POD)):
-                namespace.set_sysctls(_RECEIVE_BUFFER)
-            flows.start(_POD, case.direction)
             start_s = time.monotonic() + _SETTLE_S
             time.sleep(_SETTLE_S + _MEASURE_S + 0.1)
             series = meter.series().between(start_s, start_s + _MEASURE_S)

@@ -49,3 +49,14 @@ def test_a_start_does_not_wait_for_handshakes_that_the_node_drops():
         flow = BufferedFlow(rig.wire, rig.pod("job"), streams=1)
         flow.start(wait_s=0.1)
         wait_until(lambda: "SYN-SENT" in rig.pod("job").run(["ss", "--tcp"]).stdout)
+
+
+def test_a_flow_has_the_chosen_congestion_control_and_buffers():
+    with Rig(pods=("job",)) as rig:
+        limit_line(rig.wire, "wire0", 20_000_000)
+        flow = BufferedFlow(rig.wire, rig.pod("job"), streams=2, congestion="reno", buffer_bytes=1 << 20)
+        flow.start()
+        senders = rig.wire.run(["ss", "--tcp", "--info", "--memory"]).stdout
+        receivers = rig.pod("job").run(["ss", "--tcp", "--memory"]).stdout
+        assert senders.count(" reno ") == senders.count(f",tb{1 << 20},") == 2
+        assert receivers.count(f",rb{1 << 20},") == 2

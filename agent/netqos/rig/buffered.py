@@ -1,7 +1,8 @@
 """Bulk TCP flows for machines that are too busy or too slow for iperf3.
 
-All share the functions that connect, fill and drain, and differ in when their processes wake up. A stop resets the
-connections, so that no buffered data reaches the next measurement.
+`BufferedFlow` has large buffers, which carry gigabits and outlast a stall. Its process serves one pair of namespaces.
+`BulkFlows` leaves the buffers to the kernel, as applications do, and serves any number of pods from one process.
+A stop resets the connections, so that no buffered data reaches the next measurement.
 """
 
 from __future__ import annotations
@@ -19,23 +20,16 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from netqos.model.levels import Direction
 from netqos.rig.namespaces import NamespaceHandle
-from netqos.rig.node import Rig
 from netqos.rig.processes import Call
 from netqos.rig.traffic import family_of
 
-_SEND_BYTES = 8 << 20
-"""For all of a `BufferedFlow`'s streams together, because full buffers count against the host's tcp_mem."""
-_RECEIVE_BYTES = 4 << 20
+_BUFFER_BYTES = 4 << 20
 _BUFFERED_CHUNK_BYTES = 1 << 18
 _BUFFERED_PAUSE_S = 0.01
 _BULK_CHUNK_BYTES = 1 << 16
 _BULK_PAUSE_S = 0.005
 """Waking up for each packet would saturate an emulated CPU. The socket buffers outlast this pause."""
-_FAST_CHUNK_BYTES = 1 << 20
-_FAST_BUFFERS = {"net/ipv4/tcp_wmem": "4096 16384 16777216", "net/ipv4/tcp_rmem": "4096 131072 33554432"}
-"""The default 4 MB would limit one flow to less than 2 Gbit/s at a round trip of 20 ms."""
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 _TCP_INFO = struct.Struct("=16xI8xI88xQ")  # tcpi_snd_mss, tcpi_sacked and tcpi_bytes_acked
 _HEADER_BYTES = {socket.AF_INET: 66, socket.AF_INET6: 86}  # Ethernet, IP, and TCP with timestamps
@@ -49,15 +43,28 @@ class BufferedFlow:
     its ACKs. So on a busy machine iperf3 leaves its share unused, which looks like a fault of the shaper.
     """
 
-    def __init__(self, sender: NamespaceHandle, receiver: NamespaceHandle, *, streams: int) -> None:
-        """Size the buffers of all new TCP sockets at both ends. SO_SNDBUF would be capped by the host's sysctl."""
-        send_bytes = _SEND_BYTES // streams
+    def __init__(
+        self,
+        sender: NamespaceHandle,
+        receiver: NamespaceHandle,
+        *,
+        streams: int,
+        congestion: str | None = None,
+        buffer_bytes: int = _BUFFER_BYTES,
+    ) -> None:
+        """Size the buffers of all new TCP sockets at both ends. SO_SNDBUF would be capped by the host's sysctl.
+
+        Each stream receives into `buffer_bytes`. All together send from twice that, because full buffers count against
+        the host's tcp_mem. Without `congestion`, the flow uses CUBIC if the kernel has it.
+        """
+        send_bytes = 2 * buffer_bytes // streams
         sender.set_sysctls({"net/ipv4/tcp_wmem": f"4096 {send_bytes} {send_bytes}"})
-        receiver.set_sysctls({"net/ipv4/tcp_rmem": f"4096 {_RECEIVE_BYTES} {_RECEIVE_BYTES}"})
+        receiver.set_sysctls({"net/ipv4/tcp_rmem": f"4096 {buffer_bytes} {buffer_bytes}"})
         self._sender = sender
         self._receiver = receiver
         self._streams = streams
-        self._congestion = _congestion()
+        self._congestion = congestion or _congestion()
+        self._buffer_bytes = buffer_bytes
         self._call: Call[None] | None = None
 
     @property
@@ -89,7 +96,7 @@ class BufferedFlow:
 
     def _transfer(self, started: int) -> None:
         os.setsid()  # the scheduler shares the CPUs among sessions (autogroup in sched(7))
-        chunks = _RECEIVE_BYTES // _BUFFERED_CHUNK_BYTES
+        chunks = self._buffer_bytes // _BUFFERED_CHUNK_BYTES
         with _listen(self._sender, self._sender.address) as listener:
             _set_congestion(listener, self._congestion)
             connections = [
@@ -98,13 +105,13 @@ class BufferedFlow:
             ]
         for receiver, sender in connections:
             # Below this mark, unread data delays no ACK (__tcp_ack_snd_check in net/ipv4/tcp_input.c).
-            receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _RECEIVE_BYTES // 2)
+            receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, self._buffer_bytes // 2)
             _fill(sender, _BUFFERED_CHUNK_BYTES, times=chunks)
         os.close(started)
         while True:
             for receiver, sender in connections:
                 _fill(sender, _BUFFERED_CHUNK_BYTES, times=chunks)
-                _drain(receiver, _RECEIVE_BYTES)
+                _drain(receiver, self._buffer_bytes)
             select.select([], [sender for _, sender in connections], [], _BUFFERED_PAUSE_S)
 
 
@@ -182,34 +189,6 @@ class BulkFlows(contextlib.ExitStack):
                 _fill(sender, _BULK_CHUNK_BYTES, is_copied=True)
 
 
-class FastFlows(contextlib.ExitStack):
-    """Flows that neither pause nor copy, with a process at each end. iperf3 saturates an emulated CPU at 2 Gbit/s."""
-
-    def __init__(self, rig: Rig) -> None:
-        """Let the buffers of all new TCP sockets of the wire and the pods grow further."""
-        super().__init__()
-        self._rig = rig
-        for namespace in (rig.wire, *rig.pods.values()):
-            namespace.set_sysctls(_FAST_BUFFERS)
-
-    def start(self, pod: str, direction: Direction, congestion: str = "cubic") -> None:
-        """Start a flow between a pod and the wire, without waiting for its handshake."""
-        source, sink = (self._rig.pod(pod), self._rig.wire)[:: 1 if direction is Direction.TX else -1]
-
-        def send() -> None:
-            _keep_filling(_connect(source, listener.getsockname(), congestion=congestion), _FAST_CHUNK_BYTES)
-
-        def receive() -> None:
-            receiver = _accept(listener)
-            # An emulator spends most of its time on switching to a receiver that wakes for every packet.
-            receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, _FAST_CHUNK_BYTES // 4)
-            _keep_draining(receiver, _FAST_CHUNK_BYTES)
-
-        with _listen(sink, sink.address) as listener:
-            self.callback(sink.fork(receive).kill)
-            self.callback(source.fork(send).kill)
-
-
 @contextlib.contextmanager
 def duplex_flow(
     client: NamespaceHandle, server: NamespaceHandle, *, receive_buffer_bytes: int | None = None
@@ -222,8 +201,8 @@ def duplex_flow(
             near.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer_bytes)
         for end in (near, far):
             _set_congestion(end, "cubic")
-            stack.callback(client.fork(_keep_filling, end, _BULK_CHUNK_BYTES, is_copied=True).kill)
-            stack.callback(client.fork(_keep_draining, end, _BULK_CHUNK_BYTES, flags=socket.MSG_WAITALL).kill)
+            stack.callback(client.fork(_keep_filling, end).kill)
+            stack.callback(client.fork(_keep_draining, end).kill)
         yield near
 
 
@@ -233,11 +212,9 @@ def _listen(server: NamespaceHandle, address: str, port: int = 0) -> socket.sock
 
 
 def _connect(
-    client: NamespaceHandle, place: tuple[str, int], *, congestion: str = "", timeout_s: float | None = None
+    client: NamespaceHandle, place: tuple[str, int], *, timeout_s: float | None = None
 ) -> socket.socket:
     with client.entered(), socket.socket(family_of(place[0])) as end:
-        if congestion:
-            _set_congestion(end, congestion)
         end.settimeout(timeout_s)
         end.connect(place)
         return _prepare(end.dup())  # the original is closed, also after a failed handshake
@@ -287,15 +264,15 @@ def _drain(receiver: socket.socket, size: int, *, flags: int = 0) -> int:
     return 0
 
 
-def _keep_filling(sender: socket.socket, size: int, *, is_copied: bool = False) -> None:
+def _keep_filling(sender: socket.socket) -> None:
     sender.settimeout(None)
     while True:
-        _fill(sender, size, is_copied=is_copied)
+        _fill(sender, _BULK_CHUNK_BYTES, is_copied=True)
 
 
-def _keep_draining(receiver: socket.socket, size: int, *, flags: int = 0) -> None:
+def _keep_draining(receiver: socket.socket) -> None:
     receiver.settimeout(None)
-    while _drain(receiver, size, flags=flags):
+    while _drain(receiver, _BULK_CHUNK_BYTES, flags=socket.MSG_WAITALL):
         pass
 
 
