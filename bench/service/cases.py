@@ -24,8 +24,10 @@ from bench.service.shapers import (
     at_commit,
     missing,
 )
+from netqos.model.levels import Level
 from netqos.model.quantities import format_bandwidth
 from netqos.testing.states import M
+from testbed.namespaces.batch_jobs import Job
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +90,10 @@ def _cases() -> Iterator[Case]:
     yield from _own_ingress_cases()
     yield from _burst_cases()
     yield from _cut_total_cases()
+    downloads = latency.Load(100 * M, Job(48), Level.L1)
+    for shaper in (STATIC, *BACKENDS):
+        measure = partial(latency.on_a_faster_line, downloads)
+        yield Case(f"{downloads}, faster line", shaper, measure, {latency.USE: at_least(95)})
     for shaper in (UNSHAPED, STATIC, *BACKENDS):
         yield Case("beside small packets", shaper, settings.beside_small_packets)
         yield Case("1 MB at a limit of 10M", shaper, settings.large_response)

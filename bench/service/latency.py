@@ -80,6 +80,15 @@ def beside(load: Load, shaper: str) -> dict[Quantity, float]:
     return timings.figures(load.line_bps, added=[SMALL_READ])
 
 
+def on_a_faster_line(load: Load, shaper: str) -> dict[Quantity, float]:
+    """Measure the same with a line ten times as fast, where downloads queue nowhere and headroom only costs."""
+    levels = {redis.POD: Level.L1} | dict.fromkeys(BATCH_PODS, load.level)
+    setup = Setup(total_bps=total_for(load.line_bps), levels=levels)
+    with node_with(10 * load.line_bps, shaper, setup) as rig:
+        timings = time_beside(rig, load.job, BATCH_PODS, empty_s=STARTED_S)
+    return timings.figures(load.line_bps, added=[SMALL_READ])
+
+
 def added_p95(request: str) -> Quantity:
     """Name the time by which the load slows a request."""
     return f"{request}, p95 above the empty line's", "ms"
