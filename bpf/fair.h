@@ -158,7 +158,7 @@ static __always_inline bool may_skip_despite_wait(const struct arrival *arrival,
 
 	/* `delayed_light` counts all such packets, also those refused below. If they ask for more than the light pods'
 	 * budget, they come from a crowd of limited pods, which would keep sending on top of the level. None skips then.
-	 * Without this, eight floods of small packets exceed the level's rate by a tenth.
+	 * Without this, thirty floods that start in step exceed the level's rate by a quarter for 20 ms.
 	 */
 	if (!conforms(&queue->delayed_light, now, arrival->duration * part, burst))
 		return false;

@@ -14,7 +14,9 @@
 /* A shorter wait for a pod's limit only spaces out its packets, and does not count as a hit. */
 #define MIN_LIMIT_WAIT MILLISECOND
 
-/* A limit's queue holds at least this time, or these bytes if they take less. layout.py has the same for a level. */
+/* A limit's queue holds at least this time, or these bytes if they take less. test_limit_queues.py checks that a
+ * level of the same rate has the same horizon, which layout.py computes.
+ */
 #define LIMIT_HORIZON (40 * MILLISECOND)
 #define LIMIT_QUEUE_BYTES (64 << 20)
 #define FRAME_BYTES 1514

@@ -3,6 +3,7 @@
 import pytest
 
 from netqos.model.levels import Direction, PerDirection
+from netqos_ebpf.kernel.layout import effective_horizon_ns
 from netqos_ebpf.kernel.values import Mode, Policy
 from testbed.bpf.programs import MS, G, M, slot
 from testbed.bpf.simulation import GSO
@@ -33,6 +34,17 @@ def test_a_high_limit_queues_at_most_64_mib(simulated_path):
     flood = node.messages(SERVICE, [GSO] * 8, 100e-6)
     node.run(0.1)
     assert flood.delay_ms(100) / 1000 * 20 * G / 8 == pytest.approx(64 << 20, rel=0.02)
+
+
+@pytest.mark.parametrize("limit_bps", [2 * G, 20 * G], ids=["bounded by time", "bounded by bytes"])
+def test_a_limit_has_the_horizon_of_a_total_of_its_rate(simulated_path, limit_bps):
+    """The programs compute the one and the agent the other, from constants that must stay equal."""
+    simulated_path.set_slot(SERVICE, slot(limit_bps=limit_bps))
+    node = simulate(simulated_path, total_bps=98 * G)
+    flood = node.messages(SERVICE, [GSO] * 8, 100e-6)
+    node.run(0.1)
+    horizon_ns = effective_horizon_ns(Policy(mode=Mode.EDT, total_bps=limit_bps))
+    assert flood.delay_ms(100) == pytest.approx(horizon_ns / MS, rel=0.02)
 
 
 def test_an_explicit_horizon_bounds_a_limits_queue_too(simulated_path):
