@@ -16,6 +16,7 @@ from bench.service.shapers import (
     CAKE,
     EBPF,
     EBPF_WINDOWS,
+    ONE_TIN,
     STOCK,
     TC_WINDOWS,
     WITH_WINDOWS,
@@ -90,6 +91,8 @@ class Case:
 def cases(options: Options) -> list[Case]:
     """Return the cases that the options select."""
     shapers = [STOCK, CAKE, *BACKENDS]
+    if options.cases:
+        shapers.append(ONE_TIN)
     if options.base:
         shapers += [at_commit(shaper, options.base) for shaper in BACKENDS]
     loads = LOADS if options.cases else DEFAULT_LOADS

@@ -16,6 +16,7 @@ from bench.service.shapers import (
     CAKE,
     EBPF,
     HOLD,
+    ONE_TIN,
     STATIC,
     STOCK,
     TBF,
@@ -74,7 +75,7 @@ def service(options: Options) -> list[Figure]:
 def _cases() -> Iterator[Case]:
     for line_bps, congestion in product((200 * M, 1000 * M), congestions()):
         for load, shaper in product(
-            latency.loads(line_bps, congestion), (UNSHAPED, STOCK, STATIC, CAKE, *BACKENDS)
+            latency.loads(line_bps, congestion), (UNSHAPED, STOCK, STATIC, CAKE, ONE_TIN, *BACKENDS)
         ):
             if shaper == STOCK and not load.job.is_upload:  # its ingress is unshaped
                 continue

@@ -21,6 +21,7 @@ from testbed.namespaces.cut_totals import store_ingress_cut
 UNSHAPED = "no shaping"
 STATIC = "uplink HTB"
 CAKE = "CAKE"
+ONE_TIN = "CAKE without tins"
 TC = "netqos tc"
 EBPF = "netqos ebpf"
 STOCK = "stock node"
@@ -59,7 +60,7 @@ def at_commit(shaper: str, commit: str) -> str:
 
 def missing() -> list[str]:
     """Return the shapers whose qdisc this kernel lacks. Without fq, ebpf would only police."""
-    qdiscs = {STOCK: "fq_codel", CAKE: "cake", EBPF: "fq", HOLD: "fq"}
+    qdiscs = {STOCK: "fq_codel", CAKE: "cake", ONE_TIN: "cake", EBPF: "fq", HOLD: "fq"}
     return [shaper for shaper, qdisc in qdiscs.items() if not find(qdisc).is_present]
 
 
@@ -90,6 +91,8 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
         static_shapers.install_cake(
             rig, total_bps=setup.total_bps, options=setup.cake_options, bulk_pods=jobs
         )
+    elif shaper == ONE_TIN:
+        static_shapers.install_cake(rig, total_bps=setup.total_bps, options=setup.cake_options)
     elif shaper == TBF:
         for name, limit_bps in setup.ingress_limits_bps.items():
             static_shapers.install_tbf(rig, rig.pod(name).link, rate_bps=limit_bps)
