@@ -25,6 +25,7 @@ jobs:
 
   gate:
     needs: [kernel]
+    if: ${{ !cancelled() }} # a skipped check counts as passed, so fail below if the kernel was not built
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
