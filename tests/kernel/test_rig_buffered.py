@@ -52,11 +52,11 @@ def test_a_start_does_not_wait_for_handshakes_that_the_node_drops():
 
 
 def test_a_flow_has_the_chosen_congestion_control_and_buffers():
-    with Rig(pods=("job",)) as rig:
+    with Rig(pods=("job",)) as rig, Meter(rig.wire, {"job": arriving(rig, "job", Direction.RX)}) as meter:
         limit_line(rig.wire, "wire0", 20_000_000)
-        flow = BufferedFlow(rig.wire, rig.pod("job"), streams=2, congestion="reno", buffer_bytes=1 << 20)
+        flow = BufferedFlow(rig.wire, rig.pod("job"), streams=2, congestion="reno", buffer_bytes=100_000)
         flow.start()
-        senders = rig.wire.run(["ss", "--tcp", "--info", "--memory"]).stdout
-        receivers = rig.pod("job").run(["ss", "--tcp", "--memory"]).stdout
-        assert senders.count(" reno ") == senders.count(f",tb{1 << 20},") == 2
-        assert receivers.count(f",rb{1 << 20},") == 2
+        wait_until(lambda: max(meter.series().counts["job"], default=0) > 1_000_000)
+        assert rig.wire.run(["ss", "--tcp", "--info"]).stdout.count(" reno ") == 2
+        for end, buffers in ((rig.wire, "tcp_wmem"), (rig.pod("job"), "tcp_rmem")):
+            assert end.run(["cat", f"/proc/sys/net/ipv4/{buffers}"]).stdout.split()[1:] == ["100000"] * 2

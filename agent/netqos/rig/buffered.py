@@ -96,7 +96,7 @@ class BufferedFlow:
 
     def _transfer(self, started: int) -> None:
         os.setsid()  # the scheduler shares the CPUs among sessions (autogroup in sched(7))
-        chunks = self._buffer_bytes // _BUFFERED_CHUNK_BYTES
+        chunks = max(1, self._buffer_bytes // _BUFFERED_CHUNK_BYTES)
         with _listen(self._sender, self._sender.address) as listener:
             _set_congestion(listener, self._congestion)
             connections = [
