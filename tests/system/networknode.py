@@ -12,7 +12,7 @@ from typing import Any
 
 from netqos.model.levels import Direction, Level
 from netqos.rig.checks.exchange import Exchange
-from netqos.rig.daemon import Daemon, workload
+from netqos.rig.daemon import Daemon, running, workload
 from netqos.rig.networks import NETWORKS, ROUTED, Network
 from netqos.rig.node import Rig
 from testbed.namespaces.line import limit_line
@@ -135,18 +135,16 @@ def document(rig: Rig) -> Document:
 
 
 @contextlib.contextmanager
-def running(case: Case) -> Iterator[Node]:
+def node_of(case: Case) -> Iterator[Node]:
     """Start a node and its daemon. Raise `Unsupported` if host-network pods cannot be created."""
     inside, on_host = ((), tuple(PODS)) if case.on_host else (tuple(PODS), ())
     with Rig(inside, host_pods=on_host, network=case.network) as rig:
-        add_line(rig)
-        daemon = Daemon(rig, document(rig))
-        daemon.start()
-        yield Node(case=case, rig=rig, daemon=daemon)
-        daemon.stop()
+        _limit_uplinks(rig)
+        with running(rig, document(rig)) as daemon:
+            yield Node(case=case, rig=rig, daemon=daemon)
 
 
-def add_line(rig: Rig) -> None:
+def _limit_uplinks(rig: Rig) -> None:
     """Limit each uplink's incoming traffic to a line rate 10% above its own capacity."""
     line_bps = int(1.1 * TOTAL_BPS[Direction.RX])
     for number in range(len(rig.uplinks)):

@@ -34,7 +34,7 @@ from tests.system.networknode import (
     Document,
     Node,
     deltas,
-    running,
+    node_of,
 )
 
 pytestmark = pytest.mark.kernel(
@@ -50,7 +50,7 @@ SHAPING_PATHS = ("routed", "bridge", "vxlan", "second-uplink", "uplink-bridge", 
 @pytest.fixture(scope="module")
 def node(request: pytest.FixtureRequest) -> Iterator[Node]:
     try:
-        with running(CASES[request.param]) as node:
+        with node_of(CASES[request.param]) as node:
             yield node
     except Unsupported as problem:
         pytest.skip(str(problem))

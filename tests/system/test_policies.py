@@ -28,7 +28,7 @@ def rig():
         yield rig
 
 
-def running(rig, total, **classes):
+def under_policy(rig, total, **classes):
     policy = {
         "systemStrategy": {"totalNetworkBandwidth": total},
         "resourceQOSStrategy": {
@@ -70,7 +70,7 @@ def answered(rig):
 
 def test_an_ls_pod_is_served_while_the_host_uploads_and_only_the_be_class_is_set(rig):
     be = {"egressRequest": 10, "egressLimit": 50, "ingressRequest": 10, "ingressLimit": 50}
-    with running(rig, "100M", beClass=be) as daemon, Traffic(rig) as traffic:
+    with under_policy(rig, "100M", beClass=be) as daemon, Traffic(rig) as traffic:
         upload = TcpFlow(rig.node, rig.wire, port=4999, address=rig.wire.address, congestion="cubic")
         busy = traffic.tcp("ls")
         try:
@@ -87,7 +87,7 @@ def test_an_ls_pod_is_served_while_the_host_uploads_and_only_the_be_class_is_set
 
 def test_a_ceiling_in_bits_per_second_holds_beside_a_request_in_percent(rig):
     be = {"egressRequest": 10, "egressLimit": "30M"}
-    with running(rig, "100M", lsClass={"egressRequest": 30}, beClass=be), Traffic(rig) as traffic:
+    with under_policy(rig, "100M", lsClass={"egressRequest": 30}, beClass=be), Traffic(rig) as traffic:
         traffic.tcp("be").start()
         assert eventually(lambda: sent_bytes(rig) > 2 * M)
         with Meter(rig.wire, {"be": arriving(rig, "be", Direction.TX)}) as meter:
