@@ -14,7 +14,7 @@
  */
 #define PERIODS_PER_HORIZON 20
 #define FAST_PERIODS_PER_HORIZON 80
-#define FAST_RATE (1 << 28) /* about 2.1 Gbit/s */
+#define FAST_RATE (1 << 28) /* bytes a second: about 2.1 Gbit/s */
 
 /* The calendar spans more than the longest backlog, which is two horizons. */
 #define SPANNED_HORIZONS 3
@@ -57,6 +57,8 @@ static __always_inline __s64 if_at_most(__s64 a, __s64 b, __s64 value)
  *   12 to 14   13.5          13.5 to 14         0.5         13.5
  *   14 to 16   15            15 to 15.5         0           13.5
  *
+ * The packet is sent in one piece, so it ends at 14.5. The calendar keeps only each period's sum within the rate.
+ *
  * Two CPUs can take the same time. That costs only smoothness, because the queue's clock enforces the rate.
  */
 VERIFIED_ONCE __s64 reserve(__u32 queue_id, __s64 now, __s64 earliest, __s64 time, __s64 horizon)
@@ -73,7 +75,7 @@ VERIFIED_ONCE __s64 reserve(__u32 queue_id, __s64 now, __s64 earliest, __s64 tim
 	until = max(ONCE(queue->full_until), now);
 	period = (__u64)max(earliest, until) / length;
 	start = period * length;
-	is_first = start <= until;
+	is_first = start <= until; /* the search skips no free time, so the calendar is full up to where it ends */
 	leave = until = max(until, start);
 	last_start = now + SPANNED_HORIZONS * horizon;
 	if (start >= last_start)

@@ -39,7 +39,7 @@
  *     member->promised_end  real     the same, at the shares that it has had    120 + 4 x 0.5  100 + 4 x 0.5
  *     member->departure     real     its last delayed packet leaves             120            unchanged
  *   Skipping the queue:
- *     member->alone         real     its backlog would end without the others   100 + 0.5      100 + 0.5
+ *     member->alone         real     its backlog ends, had it been alone        100 + 0.5      100 + 0.5
  *     member->light         virtual  its budget as a light pod: 7/8 of a share  spent          50 + 8/7 x 0.5
  *     queue->light          real     all light pods' budget: 1/3 of the rate    unchanged      100 + 3 x 0.5
  *     queue->delayed_light  real     a second one, for packets behind a limit   unchanged      unchanged
@@ -157,8 +157,9 @@ static __always_inline bool may_skip_despite_wait(const struct arrival *arrival,
 	__s64 now = arrival->now;
 
 	/* `delayed_light` counts all such packets, also those refused below. If they ask for more than the light pods'
-	 * budget, they come from a crowd of limited pods, which would keep sending on top of the level. None skips then.
-	 * Without this, thirty floods that start in step exceed the level's rate by a quarter for 20 ms.
+	 * budget, they come from a crowd, which would keep sending on top of the level. None skips then.
+	 * Thirty floods that start in step are such a crowd, because each waits behind its own packets. They would
+	 * otherwise exceed the level's rate by a quarter for 20 ms.
 	 */
 	if (!conforms(&queue->delayed_light, now, arrival->duration * part, burst))
 		return false;

@@ -40,6 +40,8 @@ union sums {
 /* The host's downloads get the share of this many pods, so that a storage read loses fewer packets beside a pull. */
 #define DOWNLOADS_WEIGHT 4
 
+_Static_assert(SLOTS + DOWNLOADS_WEIGHT < 1 << 11 && SLOTS * MAX_WEIGHED_BACKLOG < 1LL << 42, "union sums overflows");
+
 static __always_inline __u64 weight_of(__u32 slot)
 {
 	return slot == SLOT_DOWNLOADS ? DOWNLOADS_WEIGHT : 1;
@@ -183,7 +185,9 @@ VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon, __u32 is_fas
 	catch_up(queue, backlog, horizon);
 	elapsed = clamp(now - ONCE(queue->updated), 0, horizon);
 
-	/* The clock also counts the shares of late members. */
+	/* The others must not get a late member's share, so it counts as backlog. With one of four members late, each
+	 * millisecond adds 0.25 ms. serve() then divides only 0.75 ms among the other three.
+	 */
 	unused = elapsed * ONCE(queue->late_part) >> FRACTION_SHIFT;
 	__sync_fetch_and_add(&backlog->clock, unused);
 	__sync_fetch_and_add(&backlog->booked, unused);

@@ -35,7 +35,9 @@ static __always_inline __s64 overdraft(const struct policy *policy, __u32 bytes)
 	return maximum * (FULL_PACKET_BYTES - bytes) / FULL_PACKET_BYTES;
 }
 
-/* Check whether an outgoing packet of the host may skip the queue: its flow is slow, and its slot has budget left. */
+/* Check whether an outgoing packet of the host may skip the queue: its flow is slow, and its slot has budget left.
+ * That budget is the slot's `minimum`, which otherwise only a rule uses.
+ */
 VERIFIED_ONCE int is_slow_flow(__u32 point_index, __u32 slot, __u32 hash, __u32 bytes, __s64 now)
 {
 	const struct policy *policy = element(&nq_policies, point_index);

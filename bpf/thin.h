@@ -38,6 +38,9 @@ static __always_inline struct waiting_flow *waiting_flow(__u32 queue_index, __u3
  *
  * The verdict outlasts the pause after a loss. A bulk flow would otherwise skip the queue with its next window, which
  * then waits outside the node and delays every pod.
+ *
+ * `forgiven` is a running total: 1/256 of all the bytes that the slot's bulk flows have sent. A flow's count is its lead
+ * over that total, so it shrinks by 4 kB for each megabyte of those flows.
  */
 static __always_inline bool is_bulk(struct waiting_flow *flow, const struct queue *queue, __u32 bytes, __s64 now)
 {

@@ -9,8 +9,8 @@ For example, the total is 1000 Mbit/s, L1 is guaranteed 300, and an image pull t
 Differences below a tenth of the guarantee, here 30, are noise.
 
 1. For six seconds the link carries at least 90% of the total, and the host at least 10%. So downloads fill the link.
-2. In each of these seconds L1 misses its guarantee, but has over 0.2% of it, unlike an idle level. So it is short.
-3. If L1 had at least 160 + 30 before or after the pull, it wants more: a warning.
+2. In each of these seconds L1 has under 300 - 30, but over 0.2% of 300, unlike an idle level. So it is short.
+3. If L1 has a queue here, or had at least 160 + 30 before or after the pull, it wants more: a warning.
 4. Otherwise, if it had under half of its 160 at first, and that 160 is no noise, it has only begun: a notice.
 """
 
