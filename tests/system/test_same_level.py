@@ -65,7 +65,7 @@ def test_busy_pods_get_equal_shares_whatever_their_limit_connections_or_packets(
         expected[transfer(cubic, "limited", 7006)] = about(limit_bps, burst_bytes=GSO_BYTES)
         cubic.start()
         bbr.start()
-        assert_rates(lambda: cubic.received() + bbr.received(), expected, within_s=4, windows=2, window_s=1.5)
+        assert_rates(lambda: cubic.received() | bbr.received(), expected, within_s=4, windows=2, window_s=1.5)
 
 
 @pytest.mark.parametrize("total_bps", [200 * M, 300 * M], ids=["split", "whole packets"])
