@@ -82,6 +82,7 @@ def test_the_upgrade_page_lists_the_first_releases_other_changed_signatures(tmp_
 def test_the_first_releases_decoders_take_either_keyword(keyword):
     link = memoryview(struct.pack("=4xi8x", 7))
     assert resolve("netqos.host.rtwire.link_index")(**{keyword: link}) == 7
+    assert resolve("netqos.host.rtwire.decode_link")(**{keyword: link}).index == 7
     qdisc = memoryview(struct.pack("=4xi12xHH4s", 7, 8, 1, b"htb"))
     assert resolve("netqos.host.tcwire.decode_qdisc")(**{keyword: qdisc}).kind == "htb"
 

@@ -6,7 +6,7 @@
 import importlib
 import sys
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial, wraps
 from importlib.machinery import ModuleSpec, PathFinder
 from types import FunctionType, ModuleType
@@ -63,15 +63,18 @@ def _resolve(module: str, name: str) -> object:
             message = f"{module}.{name} is deprecated; use {new_module}.{new_name}"
             warnings.warn(message, DeprecationWarning, stacklevel=2)
             value = names[new_name]
-            if module in RENAMED_KEYWORDS and isinstance(value, FunctionType):
+            if module in RENAMED_KEYWORDS:
                 return _with_old_keywords(value, RENAMED_KEYWORDS[module])
             return value
     raise AttributeError(f"module {module!r} has no attribute {name!r}")
 
 
-def _with_old_keywords(function: FunctionType, new_by_old: Mapping[str, str]) -> Callable[..., object]:
-    """Let a function accept the old name of a parameter too. A function without that parameter stays as it is."""
-    parameters = function.__code__.co_varnames[: function.__code__.co_argcount]
+def _with_old_keywords(function: object, new_by_old: Mapping[str, str]) -> object:
+    """Let a function accept the old name of a parameter too. Any other object stays as it is."""
+    defined = getattr(function, "__wrapped__", function)  # behind a decorator such as lru_cache
+    if not callable(function) or not isinstance(defined, FunctionType):
+        return function
+    parameters = defined.__code__.co_varnames[: defined.__code__.co_argcount]
     if set(new_by_old.values()).isdisjoint(parameters):
         return function
 
