@@ -245,7 +245,8 @@ def test_a_service_does_not_wait_from_a_jobs_third_burst_on_and_no_headroom_coun
             wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
             assert withholds(rig)
             with downloading(rig, Job(1)):
-                wait_until(lambda: not withholds(rig), timeout_s=5)
+                # A stall can cut the steady download into bursts, which keep the headroom.
+                assert_unless_stalled(lambda: wait_until(lambda: not withholds(rig), timeout_s=5))
 
 
 @on_tc

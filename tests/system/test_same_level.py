@@ -16,7 +16,7 @@ from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import DNS, Exchange, thin_flow
-from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
+from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least, shares
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import NEEDS, M
 from tests.system.own_rates import egress_class, own_rate_bps
@@ -61,7 +61,7 @@ def test_busy_pods_get_equal_shares_whatever_their_limit_connections_or_packets(
 
         ports = [transfer(cubic, name, 7000 + number) for number, name in enumerate(JOBS[:4])]
         ports += transfer(cubic, "job4", 7004, streams=8), transfer(bbr, "job5", 7005)
-        expected = dict.fromkeys(ports, about((total_bps - limit_bps) / len(JOBS), burst_bytes=2 * GSO_BYTES))
+        expected = shares(dict.fromkeys(ports, (total_bps - limit_bps) / len(JOBS)), burst_bytes=2 * GSO_BYTES)
         expected[transfer(cubic, "limited", 7006)] = about(limit_bps, burst_bytes=GSO_BYTES)
         cubic.start()
         bbr.start()
