@@ -61,7 +61,8 @@ def test_busy_pods_get_equal_shares_whatever_their_limit_connections_or_packets(
 
         ports = [transfer(cubic, name, 7000 + number) for number, name in enumerate(JOBS[:4])]
         ports += transfer(cubic, "job4", 7004, streams=8), transfer(bbr, "job5", 7005)
-        expected = shares(dict.fromkeys(ports, (total_bps - limit_bps) / len(JOBS)), burst_bytes=2 * GSO_BYTES)
+        share_bps = (total_bps - limit_bps) / len(JOBS)
+        expected = shares(dict.fromkeys(ports, share_bps), burst_bytes=2 * GSO_BYTES)
         expected[transfer(cubic, "limited", 7006)] = about(limit_bps, burst_bytes=GSO_BYTES)
         cubic.start()
         bbr.start()
