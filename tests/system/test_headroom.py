@@ -244,9 +244,14 @@ def test_a_service_does_not_wait_from_a_jobs_third_burst_on_and_no_headroom_coun
             ask(120)
             wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
             assert withholds(rig)
-            with downloading(rig, Job(1)):
-                # A stall can cut the steady download into bursts, which keep the headroom.
-                assert_unless_stalled(lambda: wait_until(lambda: not withholds(rig), timeout_s=5))
+
+            def check_steady_download_ends_standby():
+                pause(0.5)  # so that a repeat counts as a new load
+                with downloading(rig, Job(1)):
+                    wait_until(lambda: not withholds(rig), timeout_s=5)
+
+            # A stall can cut the steady download into bursts, which keep the headroom.
+            assert_unless_stalled(check_steady_download_ends_standby)
 
 
 @on_tc
