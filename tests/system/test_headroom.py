@@ -21,7 +21,7 @@ from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
-from testbed.waiting import pause, wait_until
+from testbed.waiting import eventually, pause, wait_until
 from tests.system.edgenode import M, datapaths
 
 pytestmark = [pytest.mark.kernel("veth", "tbf", "bridge", "u32"), pytest.mark.serial, pytest.mark.emulable]
@@ -124,7 +124,10 @@ def test_long_queues_drain_the_line_where_headroom_alone_cannot(datapath):
     """BBR remembers its highest rate for ten round trips. In the long queues these take up to 4 s."""
     with node(datapath) as daemon, downloading(daemon.rig, Job(128, "bbr")):
         pause(3)
-        wait_until(lambda: line_queue_ms(daemon.rig) < 5, timeout_s=7)
+        has_drained = eventually(lambda: line_queue_ms(daemon.rig) < 5, timeout_s=7)
+        decisions = daemon.client.get("/v1/history?changes=true")["decisions"]
+        # Headroom that falls to 0 was given back, because the loop took the downloads for a flood.
+        assert has_drained, [decision["headroom_bps"] for decision in decisions]
 
 
 @pytest.mark.parametrize("datapath", datapaths("ebpf"))
