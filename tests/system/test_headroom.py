@@ -229,7 +229,7 @@ def test_a_few_steady_downloads_lose_next_to_nothing(datapath, job, line_bps):
 
 
 @on_tc
-@pytest.mark.parametrize("every_s", [1, 4], ids=["fast loop", "calm loop"])
+@pytest.mark.parametrize("every_s", [1, 4, 9], ids=["fast loop", "calm loop", "rare bursts"])
 def test_a_service_does_not_wait_from_a_jobs_third_burst_on_and_no_headroom_counts_in_a_pause(
     datapath, every_s
 ):

@@ -35,7 +35,7 @@ class LightTraffic(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bystanders:
-    """The pods' `light` traffic, and when each was last a bulk receiver, up to `at_s`.
+    """The pods' `light` traffic, and when each was last a bulk receiver, in the `MAX_ACTIVE_S` up to `at_s`.
 
     `is_present` says whether there is a bystander for which headroom is taken. It must not be in a lower level than the
     pods that would give up that bandwidth. With `has_candidate`, the next interval can confirm a new bystander.
@@ -48,8 +48,16 @@ class Bystanders:
     has_candidate: bool = False
 
     @property
+    def bulk(self) -> set[PodUid]:
+        """The pods that still count as bulk receivers."""
+        return {uid for uid, at_s in self.bulk_at_s.items() if self.at_s - at_s < BULK_TAIL_S}
+
+    @property
     def has_several_receivers(self) -> bool:
-        """Whether more than one pod has received lately. If not, a pod that bursts can look like a bystander itself."""
+        """Whether more than one pod has received lately. If not, a pod that bursts can look like a bystander itself.
+
+        A job also counts in a long pause between two bursts, so that the headroom stays ready for its next one.
+        """
         return len(self.light.keys() | self.bulk_at_s.keys()) > 1
 
     @property
@@ -74,13 +82,13 @@ def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_cont
     if is_contended and not busy:
         busy = _bursting(receivers)
         bulk |= busy
-    bulk_at_s = {uid: at_s for uid, at_s in state.bulk_at_s.items() if now_s - at_s < BULK_TAIL_S}
+    bulk_at_s = {uid: at_s for uid, at_s in state.bulk_at_s.items() if now_s - at_s < MAX_ACTIVE_S}
     bulk_at_s |= dict.fromkeys(bulk, now_s)
     known = {
         uid: last for uid, last in state.light.items() if now_s - last.at_s < MAX_ACTIVE_S and uid not in bulk
     }
     light = dict(known)
-    for uid in receivers.keys() - bulk - state.bulk_at_s.keys() - {DOWNLOADS_UID}:
+    for uid in receivers.keys() - bulk - state.bulk - {DOWNLOADS_UID}:
         last = known.get(uid)
         active_s = MIN_ACTIVE_S if last is None else max(last.active_s, 2 * (now_s - last.at_s))
         light[uid] = LightTraffic(receivers[uid].level, now_s, active_s)

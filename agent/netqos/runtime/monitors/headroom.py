@@ -44,12 +44,12 @@ class HeadroomMonitor(Monitor):
             self.bystanders = bystanders.step(
                 before, interval.end_s, interval.uses.rx, is_contended=is_contended
             )
-        bulk = self.bystanders.bulk_at_s.keys()
+        bulk = self.bystanders.bulk
         is_present = self.bystanders.is_present
         self._controls.set_headroom(
             has_bystanders=is_present,
             has_several_receivers=self.bystanders.has_several_receivers,
-            has_other_senders=not before.bulk_at_s.keys() <= bulk,
+            has_other_senders=not before.bulk <= bulk,
         )
         self._overload = overload.step(
             self._overload,
