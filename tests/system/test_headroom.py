@@ -121,7 +121,11 @@ def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath):
 @pytest.mark.kernel("bbr")
 @pytest.mark.needs_qemu  # in virtual time these windows outgrow the long queues: see the benchmarks' known misses
 def test_long_queues_drain_the_line_where_headroom_alone_cannot(datapath):
-    """BBR remembers its highest rate for ten round trips. In the long queues these take up to 4 s."""
+    """BBR remembers its highest rate for ten round trips. In the long queues these take up to 4 s.
+
+    This load is at the limit of ebpf's long queues. Two pods wait there for at most 160 ms, which holds about 1,100
+    packets, and the senders' windows add up to about 1,500. So drops go on, and the line can stay full for seconds.
+    """
     with node(datapath) as daemon, downloading(daemon.rig, Job(128, "bbr")):
         pause(3)
         has_drained = eventually(lambda: line_queue_ms(daemon.rig) < 5, timeout_s=7)
