@@ -128,10 +128,7 @@ def test_long_queues_drain_the_line_where_headroom_alone_cannot(datapath):
     """
     with node(datapath) as daemon, downloading(daemon.rig, Job(128, "bbr")):
         pause(3)
-        has_drained = eventually(lambda: line_queue_ms(daemon.rig) < 5, timeout_s=7)
-        decisions = daemon.client.get("/v1/history?changes=true")["decisions"]
-        # Headroom that falls to 0 was given back, because the loop took the downloads for a flood.
-        assert has_drained, [decision["headroom_bps"] for decision in decisions]
+        assert eventually(lambda: line_queue_ms(daemon.rig) < 5, timeout_s=7), ingress(daemon)
 
 
 @pytest.mark.parametrize("datapath", datapaths("ebpf"))

@@ -35,7 +35,7 @@ class LightTraffic(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bystanders:
-    """The pods' `light` traffic, and when each was last a bulk receiver, in the `MAX_ACTIVE_S` up to `at_s`.
+    """Each pod's last `light` traffic and last bulk traffic, in the `MAX_ACTIVE_S` up to `at_s`.
 
     `is_present` says whether there is a bystander for which headroom is taken. It must not be in a lower level than the
     pods that would give up that bandwidth. With `has_candidate`, the next interval can confirm a new bystander.
@@ -54,9 +54,10 @@ class Bystanders:
 
     @property
     def has_several_receivers(self) -> bool:
-        """Whether more than one pod has received lately. If not, a pod that bursts can look like a bystander itself.
+        """Whether several pods have received in the last `MAX_ACTIVE_S`. A lone job can look like its own bystander.
 
-        A job also counts in a long pause between two bursts, so that the headroom stays ready for its next one.
+        A job also counts in a long pause between two bursts, so that the headroom stays ready for its next one. That
+        needs `MAX_ACTIVE_S` to be at least `bursts.KEEP_S`. A job that has ended counts for as long.
         """
         return len(self.light.keys() | self.bulk_at_s.keys()) > 1
 

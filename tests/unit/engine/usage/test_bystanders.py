@@ -66,6 +66,7 @@ def test_a_job_counts_as_a_receiver_for_a_minute_after_its_burst(service_level):
         state = step(state, now_s, service, is_contended=False)
         assert state.has_several_receivers
         assert state.may_be_present
+        assert ("job" in state.bulk) == (now_s < 5)
     assert not step(state, 60, service, is_contended=False).has_several_receivers
 
 
