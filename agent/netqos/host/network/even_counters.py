@@ -17,7 +17,7 @@ from netqos.model.counter_rate import Count, CounterRate, Rate
 from netqos.model.levels import Direction
 from netqos.model.traffic import ETHERNET_BYTES, counter_increase
 
-_PROOF_S: Final = 0.1
+PROOF_S: Final = 0.1
 """If a counter proves live this soon after a move without a rate, that move counts after all."""
 
 _NOTHING: Final = Count(0, 0)
@@ -31,7 +31,7 @@ class _Key(NamedTuple):
 class _Counter:
     """One direction of a link. `rise` is the traffic since the previous reading, or None if that is unknown.
 
-    `withheld` is the increase at an unknown rate within `_PROOF_S`, which counts only if the counter proves live.
+    `withheld` is the increase at an unknown rate within `PROOF_S`, which counts only if the counter proves live.
     After that time, `least_rise` stands in for an unknown `rise`.
     """
 
@@ -52,7 +52,7 @@ class _Counter:
         self.rise = self.rate.carried(counted, seconds)
         self._count = count
         self._read_s = at_s
-        if not self.withheld.bytes or at_s - self._withheld_s > _PROOF_S:
+        if not self.withheld.bytes or at_s - self._withheld_s > PROOF_S:
             self.withheld = _NOTHING
             self._withheld_s = at_s
         if self.rate.is_live:

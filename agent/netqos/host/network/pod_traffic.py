@@ -14,14 +14,14 @@ from dataclasses import dataclass, field
 from pydantic import TypeAdapter
 
 from netqos.host.checkpoints import PersistedValue, Store
-from netqos.host.network.even_counters import EvenCounters
+from netqos.host.network.even_counters import PROOF_S, EvenCounters
 from netqos.linux import bpf
 from netqos.linux.network.links import Link, LinkTraffic, as_device
 from netqos.linux.network.peer_addresses import PeerAddresses
 from netqos.linux.network.pod_devices import bind, pod_pairs
 from netqos.linux.network.topology import Routes
 from netqos.linux.reader import NetworkReader
-from netqos.model.counter_rate import PROOF_READINGS, Rate
+from netqos.model.counter_rate import Rate
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -37,6 +37,7 @@ MIN_ANSWERS = 100
 """The packets that the pods must have sent before it counts that they received few."""
 
 _PROOF_PAUSE_S = 0.005
+_MAX_PROOF_READINGS = round(PROOF_S / _PROOF_PAUSE_S) + 1
 
 _Saved = dict[str, dict[str, int]]
 """The name and ifindex of a pod's devices, by its UID and addresses. After a reboot an ifindex alone would mislead."""
@@ -175,9 +176,12 @@ class PodTraffic:
         )
 
     async def _read_evenly(self, indexes: Collection[int]) -> Mapping[int, LinkTraffic]:
-        """Read these links. The first traffic on a live counter takes a few readings, which prove it live."""
+        """Read these links. The first traffic on a live counter takes a few readings, which prove it live.
+
+        Read until that traffic is counted or discarded. A later proof would add it to the caller's next interval.
+        """
         traffic = await self._read_once(indexes)
-        for _ in range(PROOF_READINGS):
+        for _ in range(_MAX_PROOF_READINGS):
             if not self._even.awaits_proof:
                 break
             await asyncio.sleep(_PROOF_PAUSE_S)

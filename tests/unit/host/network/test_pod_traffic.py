@@ -54,3 +54,31 @@ async def test_a_new_uplink_is_looked_up_at_once(node):
     node.clock.advance(5)
     await node.traffic.follow_uplinks(with_uplink(99))
     assert node.requests.count(DUMP) == 3
+
+
+@pytest.mark.parametrize("gap_s", [0.002, 0.008, 0.02, 0.04])
+async def test_a_late_proof_moves_no_traffic_into_the_next_second(monkeypatch, gap_s):
+    """A live counter stands still between two GSO packets, so on a slow line its proof takes many readings."""
+    host, bytes_per_s = Host(), 7_500_000
+    clock = host.clock
+    start_s = clock.monotonic() + 0.3
+
+    async def read(_reader, indexes):
+        clock.advance(0.005)
+        packets = max(0, int((clock.monotonic() - start_s) / gap_s))
+        return {LOOPBACK: ((0, 0), (round(packets * gap_s * bytes_per_s), packets))}
+
+    async def sent():
+        _received, (size, _packets) = (await traffic.read_links([LOOPBACK]))[LOOPBACK]
+        return size, clock.monotonic()
+
+    monkeypatch.setattr(NetworkReader, "traffic", read)
+    with closing(PodTraffic(clock.monotonic, host.state)) as traffic:
+        await traffic.read(with_uplink(LOOPBACK))
+        clock.advance(1)
+        first_bytes, first_s = await sent()
+        for _other_monitor in range(3):
+            await sent()
+        clock.advance(1)
+        second_bytes, second_s = await sent()
+    assert (second_bytes - first_bytes) / (second_s - first_s) < 1.05 * bytes_per_s
