@@ -22,7 +22,8 @@ pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
 
 TOTAL_BPS = 100 * M
 LEVELS = {"service": Level.L1, "job": Level.L2}
-SAMPLES = 10
+SAMPLES = 20
+"""One a second. The throttled time grows in steps of up to 1.15 s, so its share is off by up to 0.06."""
 
 
 class Signals(NamedTuple):
@@ -97,6 +98,6 @@ def test_the_metrics_follow_the_demand(limits, expected, backend, has_windows):
             pause(3)
             with batch_job(Job(4), [rig.pod("job")], rig.wire):
                 pause(3)
-                assert watch(rig) == pytest.approx(expected, abs=0.1)
+                assert watch(rig)._asdict() == pytest.approx(expected._asdict(), abs=0.1)
                 with checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download:
                     assert (download.window_after() < 40_000) == has_windows
