@@ -22,8 +22,9 @@ pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
 
 TOTAL_BPS = 100 * M
 LEVELS = {"service": Level.L1, "job": Level.L2}
-SAMPLES = 20
-"""One a second. The throttled time grows in steps of up to 1.15 s, so its share is off by up to 0.06."""
+SAMPLES = 10
+THROTTLED_S = 20
+"""The throttled time grows in steps of up to 1.15 s, so its share of this time is off by up to 0.06."""
 
 
 class Signals(NamedTuple):
@@ -49,6 +50,9 @@ def watch(rig):
         pause(1)
         readings.append(ingress_sums(rig))
     seconds = time.monotonic() - start_s
+    pause(THROTTLED_S - SAMPLES)
+    growth = ingress_sums(rig) - readings[0]
+    throttled = growth["netqos_pod_throttled_seconds_total"] / (time.monotonic() - start_s)
 
     def rate(name):
         return (readings[-1][name] - readings[0][name]) / seconds
@@ -59,7 +63,7 @@ def watch(rig):
     used_bps = 8 * rate("netqos_level_sent_bytes_total") + mean("netqos_headroom_bits_per_second")
     return Signals(
         contention=rate("netqos_contention_seconds_total"),
-        throttled=rate("netqos_pod_throttled_seconds_total"),
+        throttled=throttled,
         guarantee_missed=mean("netqos_level_guarantee_missed"),
         load=used_bps / TOTAL_BPS,
     )
