@@ -179,7 +179,7 @@ class PodTraffic:
         """Read these links. The first traffic on a live counter takes a few readings, which prove it live.
 
         Read until that traffic is counted or discarded. A later proof would add it to the caller's next interval.
-        Several slow counters that start one after another can prolong this, so it ends after about `PROOF_S`.
+        Stop after about `PROOF_S`, because slow counters that start one after another could prolong the wait.
         """
         traffic = await self._read_once(indexes)
         for _ in range(_MAX_PROOF_READINGS):
