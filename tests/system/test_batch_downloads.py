@@ -13,6 +13,7 @@ from bench.service.shapers import BACKENDS, WITH_WINDOWS
 from bench.windows.cases import DEAF_SENDER, ENDLESS_CONNECTIONS, GROWING_PATH, LIMITS
 from bench.windows.running import measure
 from netqos.model.levels import Direction, Level
+from netqos.rig.analysis import percentile
 from netqos.rig.node import Rig
 from netqos.testing.states import M
 from testbed.namespaces import open_loop
@@ -30,9 +31,13 @@ on_both = pytest.mark.parametrize("backend", BACKENDS.values())
     "load", [load for load in BATCH_DOWNLOADS if load.neighbour is not Neighbour.STEADY], ids=str
 )
 def test_a_service_stays_fast_beside_fetches_and_bursts(load, shaper):
-    result = rack.measure(load, shaper, seeds=1)
+    # Beside fetches the line's FIFO still overflows, and about one large reply in 300 takes 10 ms or more.
+    # Six of one run's 500 would decide the p99. Each run has a new node, so that each job is a first one.
+    runs = 3 if open_loop.LARGE_BYTES in load.demand.sizes else 1
+    results = [rack.measure(load, shaper, seeds=1) for _ in range(runs)]
     for size, target_ms in BATCH_DOWNLOADS[load].items():
-        assert result.percentile_ms(size, 99) <= target_ms
+        times_ms = [time_ms for result in results for time_ms in result.times_ms(size)]
+        assert percentile(times_ms, 99) <= target_ms
 
 
 @on_both
