@@ -51,7 +51,8 @@ def watch(rig):
         readings.append(ingress_sums(rig))
     seconds = time.monotonic() - start_s
     pause(THROTTLED_S - SAMPLES)
-    growth = ingress_sums(rig) - readings[0]
+    growth = ingress_sums(rig)
+    growth.subtract(readings[0])
     throttled = growth["netqos_pod_throttled_seconds_total"] / (time.monotonic() - start_s)
 
     def rate(name):

@@ -160,7 +160,7 @@ def test_an_observing_agent_shows_the_highest_rate_and_the_time_at_the_baseline(
         agent(rig, mode="observe", bandwidth=both("10G"), baseline="60M") as daemon,
         batch_job(Job(2, is_upload=True), [rig.pod("batch")], rig.wire),
     ):
-        # Another monitor counts the time at the baseline, in steps of up to 1.15 s.
+        # The usage monitor counts the time at the baseline, in steps of up to 1.15 s.
         wait_until(lambda: status(daemon)["directions"]["tx"]["sustained_s"] > 7.2)
         pattern = (
             r"egress never full; highest sustained rate (\S+) Mbit/s, for \S+; at the baseline for (\S+)s "
