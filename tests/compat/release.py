@@ -44,7 +44,17 @@ class Release:
         return needed("released source", lambda: unpack(self.commit, folder))
 
 
-_COMMITS = ("cbf69af", "03da3cfd", "a445c34c", "e739aefa", "5c80f287", "c8efe12c", "e985fdaa", "9cf26383")
+_COMMITS = (
+    "cbf69af",
+    "03da3cfd",
+    "a445c34c",
+    "e739aefa",
+    "5c80f287",
+    "c8efe12c",
+    "e985fdaa",
+    "9cf26383",
+    "81c7cd99",
+)
 RELEASES = tuple(map(Release, _COMMITS))
 """Oldest first. The controller, `kubectl netqos` and the ebpf backend came with the second."""
 
