@@ -3,6 +3,7 @@
 
 #include "classify.h"
 #include "flows.h"
+#include "handover.h"
 #include "local.h"
 #include "shaping.h"
 
@@ -297,6 +298,7 @@ static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
 	struct packet packet = { .header_bytes = ETH_HLEN };
 	__u32 tag = tag_of(skb);
 	struct headers headers;
+	int verdict;
 
 	if (!tag && !is_inside_pod) {
 		const struct uplink *origin = element(&nq_uplinks, skb->ingress_ifindex);
@@ -326,7 +328,9 @@ static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
 		packet.slot = apply_rules(skb, &headers, packet.slot, RX);
 		packet.is_ack = headers.is_ack;
 	}
-	return shape(skb, &packet, tag - SLOT_FROM_WIRE, RX, !is_inside_pod);
+	verdict = shape(skb, &packet, tag - SLOT_FROM_WIRE, RX, !is_inside_pod);
+	hand_over(skb, packet.bytes, packet.wait);
+	return verdict;
 }
 
 /* Ingress of a pod's host-side veth. */

@@ -31,6 +31,7 @@ struct packet {
 	bool must_wait;    /* ingress whose ACKs cannot be held, so that MODE_HOLD works like MODE_EDT */
 	bool skips_level;
 	__u8 header_bytes; /* of the link layer */
+	__u32 wait;        /* the result of shaping an incoming packet, for handover.h */
 };
 
 #define MAX_MIN_WAIT 0xffffffffLL

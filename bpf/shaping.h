@@ -208,6 +208,8 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
 		__s64 leave = departure(skb, packet, direction, max(wait, order_wait));
 
+		if (direction == RX)
+			packet->wait = min(max(wait, order_wait), MAX_MIN_WAIT);
 		if (can_stamp && (mode == MODE_EDT || packet->must_wait || (leave && has_fq(skb)))) {
 			stamp(skb, packet, leave);
 			if (leave)

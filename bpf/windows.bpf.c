@@ -4,186 +4,270 @@
  * A sender keeps at most one window in flight. If all windows add up to what the paths hold plus a short queue, no job
  * can fill the queue before the line. The backend still decides every rate; windows/bound.h makes sure of that.
  *
- * Both programs run on a pod's host-side device, where NAT, Services and tunnels make no difference. They run beside
- * either backend, and need no CAP_PERFMON.
+ * The programs run on a pod's host-side device, where NAT, Services and tunnels make no difference, and inside the pod
+ * where a CNI skips that device. They run beside either backend, and need no CAP_PERFMON.
  */
 
-#include <stddef.h>
 #include <linux/pkt_cls.h>
 
-#include "windows/bound.h"
+#include "handover.h"
+#include "windows/adoption.h"
 #include "windows/handshake.h"
+#include "windows/offer.h"
 #include "windows/waits.h"
 
 /* A shorter packet, such as a request or an ACK, does not make its connection active. */
 #define MIN_DATA_BYTES 500
 
-#define START_WINDOW (64 << 10)
-#define MAX_WINDOW (1 << 30)
-
-/* Return this CPU's buffer for the packet, and fill in `download` apart from the connection. */
-static __always_inline struct segment *begin(struct __sk_buff *skb, struct download *download)
+/* Return this CPU's buffer for a packet on the pod's host-side device. */
+static __always_inline struct segment *begin(struct __sk_buff *skb)
 {
 	struct segment *segment = only_entry(&nq_segment);
 
-	if (!segment)
-		return NULL;
-	segment->key = (struct connection_key){ .device = skb->ifindex };
-	segment->now = bpf_ktime_get_ns() / 1000;
+	if (segment) {
+		segment->key = (struct connection_key){ .device = skb->ifindex };
+		segment->now = bpf_ktime_get_ns() / 1000;
+		segment->wire_bytes = skb->wire_len;
+		segment->wait = 0;
+	}
+	return segment;
+}
+
+/* Fill in `download` apart from the connection, and return false if the device is not a batch pod's. */
+static __always_inline bool find_pod(const struct segment *segment, struct download *download)
+{
 	download->settings = only_entry(&nq_settings);
 	if (!download->settings)
-		return NULL;
+		return false;
 	download->level = only_entry(&nq_level);
 	if (!download->level)
-		return NULL;
+		return false;
 	download->pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
-	return download->pod ? segment : NULL;
+	return download->pod;
 }
 
-/* Return the window field for one of the pod's packets, and record the right edge that it offers. */
-static __always_inline __u16 offer(const struct download *download, const struct segment *segment)
+/* Check whether a packet of the pod ends its connection's entry. */
+static __always_inline bool ends_entry(const struct tcphdr *tcp, const struct connection *connection)
+{
+	if (tcp->syn)
+		return connection->stage != PEER_OPENED;
+	/* The entry may have been added after the peer's FIN. If more data arrives, the connection is adopted again. */
+	if (tcp->rst || (tcp->fin && connection->is_adopted))
+		return true;
+	/* With Fast Open, the pod offers a scaled window before the handshake has ended. */
+	return connection->stage == PEER_OPENED || connection->stage == POD_OPENED;
+}
+
+static __always_inline void follow_ack(struct __sk_buff *skb, struct segment *segment, const struct download *download)
 {
 	struct connection *connection = download->connection;
-	__s64 allowed = min(allowed_window(download), MAX_WINDOW);
-	__u32 ack = bpf_ntohl(segment->tcp.ack_seq);
-	__u32 field = bpf_ntohs(segment->tcp.window);
-	__u32 scale = connection->scale;
-	__s64 acked_bytes;
 
-	bpf_spin_lock(&connection->lock);
-	acked_bytes = ahead(ack, connection->ack);
-	/* A duplicate ACK counts as one only with the same window. And a large window grows no faster than in slow start,
-	 * or the first connection of a burst would get the whole bound before the others are counted.
-	 */
-	if (acked_bytes > 0 || !connection->window) {
-		connection->window = min(allowed, max(connection->window + acked_bytes, START_WINDOW));
-		connection->ack = ack;
-	}
-	if (segment->now < download->settings->expires) {
-		/* The right edge must never move back, so this rounds up. */
-		__u64 window = max(connection->window, ahead(connection->edge, ack));
-
-		field = min(field, (window + (1 << scale) - 1) >> scale);
-	}
-	if (ahead(ack + (field << scale), connection->edge) > 0)
-		connection->edge = ack + (field << scale);
-	bpf_spin_unlock(&connection->lock);
-	return field;
-}
-
-static __always_inline void write_window(struct __sk_buff *skb, struct segment *segment, __be16 window)
-{
-	__be16 before = segment->tcp.window;
-
-	if (window == before)
+	connection->seen = segment->now;
+	if (connection->exclusion)
 		return;
-	segment->tcp.window = window;
-	/* The checksum lies behind the window. Once it is writable, the second write cannot fail. */
-	if (!bpf_l4_csum_replace(skb, segment->tcp_offset + offsetof(struct tcphdr, check), before, window, sizeof(window)))
-		bpf_skb_store_bytes(skb, segment->tcp_offset + offsetof(struct tcphdr, window), &segment->tcp.window,
-				    sizeof(window), 0);
+	/* The sender has ignored the windows, or has seen ACKs that did not pass this program. A FIN and a window probe may
+	 * lie one byte beyond the edge.
+	 */
+	if (ahead(bpf_ntohl(segment->tcp.ack_seq), connection->edge) > 1) {
+		connection->exclusion = IGNORED;
+		return;
+	}
+	time_ack(segment, connection);
+	await_sender(segment, connection);
+	write_window(skb, segment, bpf_htons(offer(download, segment)));
 }
 
-/* Check whether the sender has ignored the windows, or has seen ACKs that did not pass this program. A FIN and a
- * window probe may lie one byte beyond the edge.
- */
-static __always_inline bool is_beyond_edge(const struct connection *connection, const struct tcphdr *tcp)
+static __always_inline void from_pod(struct __sk_buff *skb, struct segment *segment)
 {
-	return tcp->ack && ahead(bpf_ntohl(tcp->ack_seq), connection->edge) > 1;
+	const struct tcphdr *tcp = &segment->tcp;
+	struct connection *connection;
+	struct download download;
+
+	if (!parse(skb, segment, FROM_POD) || !find_pod(segment, &download))
+		return;
+	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
+	if (connection && ends_entry(tcp, connection)) {
+		forget(segment, download.pod, connection);
+		connection = NULL;
+	}
+	if (tcp->syn) {
+		read_options(skb, segment);
+		follow_own_syn(segment, download.pod, connection);
+	} else if (connection && tcp->ack) {
+		download.connection = connection;
+		if (connection->stage == ESTABLISHED)
+			follow_ack(skb, segment, &download);
+		else if (!tcp->fin)
+			adopt(skb, segment, connection);
+	}
 }
 
-static __always_inline void from_pod(struct __sk_buff *skb)
+/* Update a connection's entry with a packet from its peer, and return whether the entry stays. */
+static __always_inline bool follow_peer(struct segment *segment, struct connection *connection)
+{
+	if (segment->tcp.fin || segment->tcp.rst)
+		return false;
+	if (connection->stage == POD_OPENED)
+		return end_handshake(segment, connection);
+	/* The pod may have missed the first SYN or SYN-ACK, and this one's options can differ. */
+	return !segment->tcp.syn;
+}
+
+/* Follow a TCP packet that has no entry, and return its treatment. */
+static __always_inline enum treatment follow_unknown(struct segment *segment, struct pod *pod)
+{
+	const struct tcphdr *tcp = &segment->tcp;
+
+	if (!has_free_entries(segment, pod))
+		return TABLE_FULL;
+	if (tcp->syn && !tcp->ack)
+		follow_peers_syn(segment, pod);
+	else if (READS_SOCKETS && !tcp->syn && !tcp->fin && !tcp->rst && segment->payload_bytes)
+		remember(segment, pod, MISSED_START);
+	return UNKNOWN_SCALE;
+}
+
+/* Follow a TCP packet from an uplink, and return its treatment. */
+static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, struct segment *segment,
+						     struct download *download)
+{
+	struct connection *connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
+	enum treatment treatment;
+
+	if (segment->tcp.syn)
+		read_options(skb, segment);
+	if (!connection)
+		return follow_unknown(segment, download->pod);
+	download->connection = connection;
+	if (!follow_peer(segment, connection)) {
+		treatment = treatment_of(download, segment->now);
+		forget(segment, download->pod, connection);
+		return treatment;
+	}
+	if (connection->stage != ESTABLISHED || connection->exclusion)
+		return treatment_of(download, segment->now);
+
+	/* A middlebox may have lowered only the segment size that the peer announced. */
+	connection->segment_bytes =
+		max(connection->segment_bytes, min(skb->gso_size ?: segment->payload_bytes, connection->max_segment_bytes));
+	if (segment->payload_bytes)
+		time_data(segment, connection, allowed_window(download));
+	hear_sender(segment, connection);
+	treatment = treatment_of(download, segment->now);
+	if (treatment == BOUNDED && (segment->tcp.syn || skb->len >= MIN_DATA_BYTES)) {
+		count_active(&download->pod->connections, &connection->counted_in);
+		note_arrival(segment, download->pod, connection);
+		advance_round(download, segment->wire_bytes, segment->now);
+	}
+	return treatment;
+}
+
+/* Count and follow a packet from an uplink. */
+static __always_inline void from_uplink(struct __sk_buff *skb, struct segment *segment, bool is_tcp)
 {
 	struct download download;
-	struct segment *segment = begin(skb, &download);
-	const struct tcphdr *tcp;
 
-	if (!segment || !parse(skb, segment, FROM_POD))
+	if (!find_pod(segment, &download))
 		return;
-	tcp = &segment->tcp;
-	download.connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
-	if (download.connection) {
-		/* With Fast Open, the pod offers a scaled window before the handshake has ended. */
-		bool is_early = !download.connection->is_established;
-
-		if (tcp->syn || tcp->rst || is_early || is_beyond_edge(download.connection, tcp)) {
-			forget(segment, download.pod, download.connection);
-		} else if (tcp->ack) {
-			download.connection->seen = segment->now;
-			write_window(skb, segment, bpf_htons(offer(&download, segment)));
-		}
+	if (segment->now < download.settings->expires)
+		count_arrival(download.level, download.pod, segment->wire_bytes, segment->now);
+	segment->treatment = is_tcp ? follow_arrival(skb, segment, &download) : NOT_TCP;
+	/* Without CAP_PERFMON, the verifier refuses a variable offset into a map's value that has a lock. */
+#pragma unroll
+	for (__u32 each = BOUNDED; each < TREATMENTS; each++) {
+		if (ONCE(segment->treatment) == each)
+			__sync_fetch_and_add(&download.pod->treated_bytes[each], segment->wire_bytes);
 	}
-	if (tcp->syn)
-		begin_handshake(skb, segment, download.pod);
 }
 
-static __always_inline __u32 origin_of(struct __sk_buff *skb, struct segment *segment)
+/* Follow a TCP packet from within the node, or one that returns from the IFB, which the agent may not know yet. */
+static __always_inline void from_node(struct segment *segment)
 {
+	struct connection *connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
+	struct pod *pod = connection ? bpf_map_lookup_elem(&nq_pods, &segment->key.device) : NULL;
+
+	if (!pod)
+		return;
+	if (connection->stage == ESTABLISHED)
+		note_return_from_ifb(segment, pod, connection);
+	else if (connection->stage == POD_OPENED)
+		forget(segment, pod, connection);
+}
+
+/* Check whether this hook sees a packet from an uplink for the first time.
+ *
+ * The tc backend's packets normally pass it before and after the IFB. Beside an `ingress` qdisc, nftables takes them
+ * before this hook, so they pass it only afterwards, and their wait on the node is a part of the turnaround.
+ */
+static __always_inline bool is_arrival(struct __sk_buff *skb, struct segment *segment, bool is_tcp)
+{
+	struct pod *pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
 	const __u32 *origin;
 
 	segment->entry_device = skb->ingress_ifindex;
 	origin = bpf_map_lookup_elem(&nq_origins, &segment->entry_device);
-	return origin ? *origin : UNKNOWN;
-}
-
-/* Update a connection's entry with a packet from its peer, and return whether the entry stays. */
-static __always_inline bool follow_peer(struct __sk_buff *skb, struct segment *segment, struct connection *connection)
-{
-	if (segment->tcp.fin || segment->tcp.rst)
+	if (!pod || !origin)
 		return false;
-	if (!connection->is_established)
-		return end_handshake(skb, segment, connection);
-	/* The pod may have missed the first SYN-ACK, and this one's options can differ. */
-	return !segment->tcp.syn;
+	if (*origin == IFB)
+		return !pod->is_before_ifb;
+	if (is_tcp && *origin != POD && !pod->is_before_ifb)
+		pod->is_before_ifb = true;
+	return *origin == UPLINK;
 }
 
-static __always_inline void to_pod(struct __sk_buff *skb)
+static __always_inline void to_pod(struct __sk_buff *skb, struct segment *segment)
 {
-	struct download download;
-	struct segment *segment = begin(skb, &download);
-	struct connection *connection;
-	struct pod *pod;
-	__u32 origin;
-	bool is_measured;
+	bool is_tcp = parse(skb, segment, TO_POD);
 
-	if (!segment)
-		return;
-	pod = download.pod;
-	origin = origin_of(skb, segment);
-	if (origin == UPLINK && !pod->is_reached)
-		pod->is_reached = true;
-	is_measured = origin == UPLINK && segment->now < download.settings->expires;
-	if (is_measured)
-		count_arrival(download.level, pod, skb->wire_len, segment->now);
+	take_over(skb, &segment->wire_bytes, &segment->wait);
+	if (is_arrival(skb, segment, is_tcp))
+		from_uplink(skb, segment, is_tcp);
+	else if (is_tcp)
+		from_node(segment);
+}
 
-	if (!parse(skb, segment, TO_POD))
+/* An ifindex inside a pod means nothing in the node's namespace, so the packet's address names its pod. */
+static __always_inline void in_pod(struct __sk_buff *skb, struct segment *segment)
+{
+	bool is_tcp = parse(skb, segment, TO_POD);
+	const __u32 *device = bpf_map_lookup_elem(&nq_devices, segment->key.pod_address);
+
+	if (!device)
 		return;
-	download.connection = connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
-	if (!connection)
-		return;
-	/* The agent may not yet know a new IFB, so its origin is not asked for. */
-	if (origin != UPLINK && connection->is_established) {
-		note_return_from_ifb(segment, pod, connection);
-	} else if (origin != UPLINK || !follow_peer(skb, segment, connection)) {
-		forget(segment, pod, connection);
-	} else if (is_measured && (segment->tcp.syn || skb->len >= MIN_DATA_BYTES)) {
-		count_active(&pod->connections, &connection->counted_in);
-		note_arrival(skb, segment, pod, connection);
-		advance_round(&download, skb->wire_len, segment->now);
-	}
+	segment->key.device = *device;
+	if (take_over(skb, &segment->wire_bytes, &segment->wait))
+		from_uplink(skb, segment, is_tcp);
+	else if (is_tcp)
+		from_node(segment);
 }
 
 /* Ingress of a pod's host-side device, before any program that redirects. */
 SEC("tc") int netqos_window_tx(struct __sk_buff *skb)
 {
-	from_pod(skb);
+	struct segment *segment = begin(skb);
+
+	if (segment)
+		from_pod(skb, segment);
 	return TC_ACT_UNSPEC;
 }
 
-/* Egress of a pod's host-side device: after the ebpf backend's program, and before the tc backend's redirect. */
+/* Egress of a pod's host-side device: after the ebpf backend's program, and before a CNI's and the tc backend's redirect. */
 SEC("tc") int netqos_window_rx(struct __sk_buff *skb)
 {
-	to_pod(skb);
+	struct segment *segment = begin(skb);
+
+	if (segment)
+		to_pod(skb, segment);
+	return TC_ACT_UNSPEC;
+}
+
+/* Ingress of a pod's own device, after the ebpf backend's program, for a CNI whose bpf_redirect_peer() skips the other. */
+SEC("tc") int netqos_window_in(struct __sk_buff *skb)
+{
+	struct segment *segment = begin(skb);
+
+	if (segment)
+		in_pod(skb, segment);
 	return TC_ACT_UNSPEC;
 }
 

@@ -15,16 +15,15 @@ from bench.service.shapers import (
     BACKENDS,
     CAKE,
     EBPF,
-    EBPF_WINDOWS,
     ONE_TIN,
     STOCK,
-    TC_WINDOWS,
-    WITH_WINDOWS,
+    TC,
+    WITHOUT_WINDOWS,
     at_commit,
 )
 from netqos.model.levels import Level
 from testbed.namespaces.open_loop import LARGE_BYTES, MEDIUM_BYTES, SMALL_BYTES
-from testbed.namespaces.rack_lines import CLOUD, POLICED, RACK, RACK_1G, RACK_25G
+from testbed.namespaces.rack_lines import CLOUD, POLICED, RACK, RACK_1G, RACK_25G, ZONE
 from testbed.vm.calls import in_virtual_time
 
 MIN_USE_PERCENT = 94
@@ -36,10 +35,11 @@ BATCH_DOWNLOADS = {
     Load(RACK, Work.GATHERS, level=Level.L2, congestion="bbr", flows=32): {MEDIUM_BYTES: 3},
     Load(RACK, Work.GATHERS, Neighbour.BURSTY, Level.L2): {MEDIUM_BYTES: 3},
     Load(RACK, Work.GATHERS, Neighbour.FETCHING, Level.L2, flows=128): {MEDIUM_BYTES: 3},
+    Load(ZONE, Work.GATHERS, Neighbour.BURSTY, Level.L2): {MEDIUM_BYTES: 6},
 }
-"""The loads whose targets hold for both backends with receive windows."""
+"""The loads whose targets hold for both backends. They also run without receive windows."""
 
-BATCH_USE_PERCENT = {TC_WINDOWS: 96, EBPF_WINDOWS: 90}
+BATCH_USE_PERCENT = {TC: 96, EBPF: 90}
 
 DEFAULT_LOADS = {
     Load(RACK, Work.SENDS): {SMALL_BYTES: 2, LARGE_BYTES: 12},
@@ -96,7 +96,7 @@ def cases(options: Options) -> list[Case]:
     if options.base:
         shapers += [at_commit(shaper, options.base) for shaper in BACKENDS]
     loads = LOADS if options.cases else DEFAULT_LOADS
-    pairs = [*product(loads, shapers), *product(BATCH_DOWNLOADS, WITH_WINDOWS)]
+    pairs = [*product(loads, shapers), *product(BATCH_DOWNLOADS, WITHOUT_WINDOWS)]
     return options.chosen(Case(load, shaper) for load, shaper in pairs)
 
 

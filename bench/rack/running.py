@@ -84,7 +84,7 @@ def measure(load: Load, shaper: str, *, seeds: int = 3) -> Result:
                 measured_from_s = time.monotonic() + _WARM_UP_S
                 with _job(rig, load, seed):
                     time.sleep(max(0, measured_from_s - time.monotonic()))
-                    rates_bps.append(_rate_bps(rig, load.direction, seconds - _WARM_UP_S))
+                    rates_bps.append(_rate_bps(rig, load, seconds - _WARM_UP_S))
                     outcomes.append(service.result())
     return Result(outcomes, 100 * fmean(rates_bps) / load.line.rate_bps)
 
@@ -133,8 +133,8 @@ def _job(rig: Rig, load: Load, seed: int) -> AbstractContextManager[object]:
     return batch_jobs([(job, pods)], rig.wire, max_flow_bps=load.line.rate_bps // 2)
 
 
-def _rate_bps(rig: Rig, direction: Direction, seconds: float) -> float:
-    before = pod_bits(rig, direction)
+def _rate_bps(rig: Rig, load: Load, seconds: float) -> float:
+    before = pod_bits(rig, load.direction, mtu=load.line.mtu)
     start_s = time.monotonic()
     time.sleep(seconds)
-    return (pod_bits(rig, direction) - before) / (time.monotonic() - start_s)
+    return (pod_bits(rig, load.direction, mtu=load.line.mtu) - before) / (time.monotonic() - start_s)

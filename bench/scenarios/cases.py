@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -15,7 +15,6 @@ from bench.scenarios.drawing import draw, draw_on_line, with_own_service, withou
 from bench.scenarios.judging import TOLERANCES, Check, Violation, judge, summary
 from bench.scenarios.model import Scenario
 from bench.scenarios.running import run
-from netqos.model.levels import Direction, Level
 from netqos.testing.states import M
 from testbed.environment import is_virtual_time
 from testbed.features import find
@@ -39,21 +38,17 @@ class Case:
     """A backend and a seed. `--case 'tc 07'` selects one, and `--case 'tc [0-2]?'` the first thirty.
 
     A case that `is_fast` has a line of 10G, and a NIC with several queues. One on a data centre's `line` has a busy
-    service, and always runs in virtual time: `--case 'ebpf on'`. With a download in L2, it also exists with receive
-    windows: `--case 'windows on'`.
+    service, and always runs in virtual time: `--case 'ebpf on'`.
     """
 
     backend: str
     seed: int
     is_fast: bool = False
     line: Line | None = None
-    has_windows: bool = False
 
     @property
     def group(self) -> str:
         """The name under which the report counts the case."""
-        if self.has_windows:
-            return f"{self.backend} with windows on {self.line}"
         if self.line:
             return f"{self.backend} on {self.line}"
         return f"{self.backend} at 10G" if self.is_fast else self.backend
@@ -76,9 +71,6 @@ def scenarios(options: Options) -> list[Figure]:
     if any("on" in pattern for pattern in options.cases):
         for backend, (line, seeds) in product(_SEEDS, _SEEDS_BY_LINE.items()):
             cases += [Case(backend, seed, line=line) for seed in seeds]
-        cases += [
-            replace(case, has_windows=True) for case in cases if case.line and _has_batch_download(case)
-        ]
     chosen = options.chosen(cases)
     results = {case: _run_case(case) for case in chosen if not case.line}
     on_lines = [case for case in chosen if case.line]
@@ -136,16 +128,11 @@ def _draw(case: Case) -> Scenario:
     return with_own_service(scenario) if find("fq_codel").is_present else scenario
 
 
-def _has_batch_download(case: Case) -> bool:
-    transfers = _draw(case).transfers
-    return any(transfer.direction is Direction.RX and transfer.level is Level.L2 for transfer in transfers)
-
-
 def _run_case(case: Case) -> list[Violation]:
     scenario = _draw(case)
     say(f"{case}: {scenario}".replace("\n", "\n  "))
     start_s = time.monotonic()
-    unshaped, shaped = run(scenario, case.backend, has_windows=case.has_windows)
+    unshaped, shaped = run(scenario, case.backend)
     violations = judge(scenario, shaped=shaped, unshaped=unshaped, tolerance=TOLERANCES[case.backend])
     for line in summary(scenario, shaped=shaped, unshaped=unshaped):
         say(f"{case}: {line}")

@@ -37,7 +37,7 @@ _SHAPED_ON_LINE: Schedule = {Phase.DURING: (1.5, 1.5)}
 _POLL_S = 1
 
 
-def run(scenario: Scenario, backend: str, *, has_windows: bool = False) -> tuple[Run, Run]:
+def run(scenario: Scenario, backend: str) -> tuple[Run, Run]:
     """Return the measurements without netqos and with it, behind a line that is 2% faster than the total.
 
     Without netqos it is a stock node, if the kernel has fq_codel. Otherwise egress waits in the line's FIFO too.
@@ -59,7 +59,7 @@ def run(scenario: Scenario, backend: str, *, has_windows: bool = False) -> tuple
             route = f"{rig.pod(service.name).address} via {rig.node.address} congctl cubic"
             rig.wire.run(f"ip route replace {route}".split())
         unshaped = _run_unshaped(rig, scenario, line_bps)
-        with agent.shaping(rig, scenario, backend, loop={"receiveWindows": has_windows}) as daemon:
+        with agent.shaping(rig, scenario, backend) as daemon:
             # Warnings on the idle node describe this machine, such as a feature that its kernel lacks.
             expected = agent.warnings(daemon)
             schedule = _SHAPED_ON_LINE if scenario.line else _SHAPED

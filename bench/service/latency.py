@@ -186,10 +186,10 @@ def _delivered_bits(rig: Rig, job: Job, *, is_hosts: bool) -> float:
     return pod_bits(rig, Direction.TX if job.is_upload else Direction.RX)
 
 
-def pod_bits(rig: Rig, direction: Direction) -> float:
+def pod_bits(rig: Rig, direction: Direction, *, mtu: int = 1500) -> float:
     """Count the pods' traffic where it arrives, in full frames. A veth counts a GSO packet's headers once."""
     namespace, side = (rig.wire, "rx") if direction is Direction.TX else (rig.node, "tx")
     links = json.loads(namespace.run(["ip", "-json", "-statistics", "link", "show", "type", "veth"]).stdout)
     counters = [link["stats64"][side] for link in links if link["ifname"] != rig.uplink]
     payload: int = sum(counter["bytes"] - _HEADER_BYTES * counter["packets"] for counter in counters)
-    return 8 * payload * (1 + _HEADER_BYTES / _SEGMENT_BYTES)
+    return 8 * payload * (1 + _HEADER_BYTES / (_SEGMENT_BYTES + mtu - 1500))

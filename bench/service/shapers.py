@@ -28,9 +28,7 @@ STOCK = "stock node"
 TBF = "plain tbf"
 HOLD = "ebpf with hold"
 BACKENDS = {TC: "tc", EBPF: "ebpf"}
-TC_WINDOWS = "tc with windows"
-EBPF_WINDOWS = "ebpf with windows"
-WITH_WINDOWS = {TC_WINDOWS: TC, EBPF_WINDOWS: EBPF}
+WITHOUT_WINDOWS = {"tc without windows": TC, "ebpf without windows": EBPF}
 _AT = " at "
 
 
@@ -74,8 +72,8 @@ def shaped(rig: Rig, shaper: str, setup: Setup) -> Iterator[None]:
         backend, commit = shaper.split(_AT)
         env = releases.unpack(commit, rig.folder / "base")
         shaper = TC if backend == BACKENDS[TC] else EBPF
-    loop = {"receiveWindows": True} if shaper in WITH_WINDOWS else {}
-    shaper = WITH_WINDOWS.get(shaper, shaper)
+    loop = {"receiveWindows": False} if shaper in WITHOUT_WINDOWS else {}
+    shaper = WITHOUT_WINDOWS.get(shaper, shaper)
     if shaper in {*BACKENDS, HOLD}:
         config = _config(rig, setup) | {"loop": loop}
         with _backend(shaper) as sections, running(rig, config | sections, env=env) as daemon:

@@ -56,11 +56,21 @@ def _among_plain(*pods: Pod) -> tuple[Pod, ...]:
 _SINGLE = Pod(transfers(Job(1)))
 _FETCHING = Pod(transfers(Job(8, object_bytes=M)))
 _SLOW_LINE = Line(kind="line", rate_bps=200 * M, round_trip_us=1000, buffer_bytes=500_000)
+_LINE_400M = Line(kind="line", rate_bps=400 * M, round_trip_us=1000, buffer_bytes=1_000_000)
 
 GROWING_PATH = Case("path: two round trips grow by 10 ms", (replace(_SINGLE, growth_ms=10), _SINGLE) * 2)
 LIMITS = Case("neighbours: limits", _among_plain(Pod(limit_bps=10 * M), Pod(limit_bps=100 * M)))
 ENDLESS_CONNECTIONS = Case("hostile: endless connections", (Pod(jobs.endless_connections), *[_FETCHING] * 3))
 DEAF_SENDER = Case("hostile: a sender ignores windows", _among_plain(Pod(jobs.deaf_sender)))
+MISREAD_SCALE = Case("hostile: a sender misreads the scale", _among_plain(Pod(jobs.misreading_sender)))
+SERIAL_FETCHES = tuple(
+    Case(
+        f"job: 1 MB after 1 MB over {ms} ms",
+        (Pod(jobs.serial_fetches),),
+        replace(_LINE_400M, round_trip_us=1000 * ms),
+    )
+    for ms in (1, 4)
+)
 
 CASES = (
     Case("line: rack at 1G"),
@@ -84,6 +94,8 @@ CASES = (
     Case("neighbours: a flood", _among_plain(Pod(jobs.flood))),
     ENDLESS_CONNECTIONS,
     DEAF_SENDER,
+    MISREAD_SCALE,
+    *SERIAL_FETCHES,
     *(
         Case(f"quiet: {line}", tuple(Pod(delay_ms=ms) for ms in (0, 2, 30)), line, is_quiet=True)
         for line in (RACK_1G, RACK)

@@ -19,6 +19,8 @@ Work = Callable[[Rig, str], AbstractContextManager[object]]
 _MAX_S = 300
 _READ_BYTES = 128_000
 _READ_PAUSE_S = 0.01
+_OBJECT_BYTES = 1_000_000
+_SO_MAX_PACING_RATE = 47
 _POOL = 500
 _POOL_OBJECT_BYTES = 50_000
 
@@ -46,29 +48,95 @@ def waking_pool(rig: Rig, pod: str) -> AbstractContextManager[object]:
 
 
 @contextmanager
-def slow_reader(rig: Rig, pod: str) -> Iterator[None]:
-    """Download with a pause after each read, at about 100 Mbit/s."""
+def _one_connection(
+    rig: Rig, pod: str, serve: Callable[[socket.socket], None], use: Callable[[socket.socket], None]
+) -> Iterator[None]:
+    """Run `serve` on the peer's end of a connection, and `use` on the pod's."""
     with rig.wire.entered():
         listener = socket.create_server((rig.wire.address, 0))
-
-    def send() -> None:
-        connection = listener.accept()[0]
-        while True:
-            connection.sendall(bytes(_READ_BYTES))
-
-    def read() -> None:
-        connection = socket.create_connection(listener.getsockname())
-        for _ in range(round(_MAX_S / _READ_PAUSE_S)):
-            connection.recv(_READ_BYTES)
-            time.sleep(_READ_PAUSE_S)
-
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"cubic")
     with listener:
-        calls = [rig.wire.fork(send), rig.pod(pod).fork(read)]
+        calls = [
+            rig.wire.fork(lambda: serve(listener.accept()[0])),
+            rig.pod(pod).fork(lambda: use(socket.create_connection(listener.getsockname()))),
+        ]
     try:
         yield
     finally:
         for call in calls:
             call.kill()
+
+
+def _discard(connection: socket.socket) -> None:
+    sink = bytearray(_OBJECT_BYTES)
+    while connection.recv_into(sink, 0, socket.MSG_TRUNC):
+        pass
+
+
+def paced_stream(rate_bps: int, *, chunk_bytes: int | None = None) -> Work:
+    """Return a download whose server writes a chunk at a time, or else has the kernel pace single packets."""
+    return partial(_paced_stream, rate_bps, chunk_bytes)
+
+
+def _paced_stream(
+    rate_bps: int, chunk_bytes: int | None, rig: Rig, pod: str
+) -> AbstractContextManager[object]:
+    def send(connection: socket.socket) -> None:
+        if not chunk_bytes:
+            connection.setsockopt(socket.SOL_SOCKET, _SO_MAX_PACING_RATE, rate_bps // 8)
+        chunk = bytes(chunk_bytes or _READ_BYTES)
+        for _ in range(_MAX_S * rate_bps // 8 // len(chunk)):
+            connection.sendall(chunk)
+            time.sleep(8 * (chunk_bytes or 0) / rate_bps)
+
+    return _one_connection(rig, pod, send, _discard)
+
+
+def serial_fetches(rig: Rig, pod: str) -> AbstractContextManager[object]:
+    """Fetch 1 MB after 1 MB over one connection."""
+
+    def answer(connection: socket.socket) -> None:
+        while connection.recv(1):
+            connection.sendall(bytes(_OBJECT_BYTES))
+
+    def fetch(connection: socket.socket) -> None:
+        end_s = time.monotonic() + _MAX_S
+        while time.monotonic() < end_s:
+            connection.sendall(b"?")
+            connection.recv(_OBJECT_BYTES, socket.MSG_WAITALL)
+
+    return _one_connection(rig, pod, answer, fetch)
+
+
+@contextmanager
+def misread_scale(rig: Rig, pod: str, *, scale: int = 8) -> Iterator[None]:
+    """Let the pod offer a window scale of 10 in its SYNs, and the peer understand `scale`, as with SYN cookies."""
+    rig.pod(pod).set_sysctls({"net/ipv4/tcp_rmem": f"4096 131072 {32 << 20}"})
+    # The scale is the last of the 40 bytes of a Linux SYN's header. Nothing on the way verifies the checksum.
+    with _rule_at_peer(rig, f"ip saddr {rig.pod(pod).address} tcp flags == syn @th,312,8 set {scale}"):
+        yield
+
+
+@contextmanager
+def misreading_sender(rig: Rig, pod: str) -> Iterator[None]:
+    """Download from a sender that takes every window for a quarter of its size."""
+    with misread_scale(rig, pod), transfers(Job(2))(rig, pod):
+        yield
+
+
+def slow_reader(rig: Rig, pod: str) -> AbstractContextManager[object]:
+    """Download with a pause after each read, at about 100 Mbit/s."""
+
+    def send(connection: socket.socket) -> None:
+        while True:
+            connection.sendall(bytes(_READ_BYTES))
+
+    def read(connection: socket.socket) -> None:
+        for _ in range(round(_MAX_S / _READ_PAUSE_S)):
+            connection.recv(_READ_BYTES)
+            time.sleep(_READ_PAUSE_S)
+
+    return _one_connection(rig, pod, send, read)
 
 
 @contextmanager

@@ -40,6 +40,7 @@ _CHUNK_BYTES = 100_000
 class Run:
     """One seed's figures. `fetches_ms` is by the sender's further delay in ms and the size."""
 
+    p50_ms: float = 0.0
     p99_ms: float = 0.0
     rates_bps: Sequence[float] = ()
     cpu_ns_per_byte: float = 0.0
@@ -47,7 +48,7 @@ class Run:
 
 
 def measure(case: Case, backend: str, *, commit: str | None = None, seeds: int = 3) -> list[Run]:
-    """Run the daemon of a commit, or else the working tree's with receive windows. Each seed has new connections."""
+    """Run the daemon of a commit, or else the working tree's. Each seed has new connections."""
     scenario = _scenario(case)
     with Rig(pods=(_SERVICE, *_names(case)), network=network_for(case.line.rate_bps)) as rig:
         if case.is_real_time:
@@ -55,8 +56,7 @@ def measure(case: Case, backend: str, *, commit: str | None = None, seeds: int =
         else:
             add_rack_line(rig, case.line)
         env = releases.unpack(commit, rig.folder / "base") if commit else None
-        loop = {} if commit else {"receiveWindows": True}
-        with shaping(rig, scenario, backend, env=env, loop=loop) as daemon, _busy_cpus(rig, case):
+        with shaping(rig, scenario, backend, env=env) as daemon, _busy_cpus(rig, case):
             with _serving(rig, case, seed=seeds, seconds=_ALONE_S) as service:
                 service.result()
             runs = []
@@ -148,10 +148,13 @@ def _watch(rig: Rig, case: Case, service: Call[open_loop.Outcome], start_s: floa
     _sleep_until(start_s + _WARM_UP_S + _MEASURED_S)
     moved = [new - old for old, new in zip(before, _received_bytes(rig, case), strict=True)]
     elapsed_s = time.monotonic() - before_s
+    kernel_s = _kernel_s() - kernel_before_s
+    delays = service.result().delays[open_loop.MEDIUM_BYTES]
     return Run(
-        cpu_ns_per_byte=1e9 * (_kernel_s() - kernel_before_s) / max(1, sum(moved)),
+        cpu_ns_per_byte=1e9 * kernel_s / max(1, sum(moved)),
         rates_bps=[8 * pod_bytes / elapsed_s for pod_bytes in moved],
-        p99_ms=1000 * service.result().delays[open_loop.MEDIUM_BYTES].percentile_s(99),
+        p50_ms=1000 * delays.percentile_s(50),
+        p99_ms=1000 * delays.percentile_s(99),
     )
 
 

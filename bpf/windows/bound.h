@@ -1,18 +1,31 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /* Decide how much a pod's senders may have in flight: its bound.
  *
- * The bound is what an equal share of the total carries in a round trip, a short queue, and the pod's extra time. The
- * extra time is normally 0. It grows while the pod gets less than its due and hardly waits on the node, because the
- * windows may then decide its rate. It shrinks once the backend does that again.
+ *     flight time = the shortest round trip + the queue time + the pod's extra time
+ *     bound       = the total / the active pods * flight time
+ *     window      = bound / the pod's active connections, and at least two segments
+ *
+ * The extra time is normally 0. It is adjusted after each round, so that the backend decides the rates and the windows
+ * do not. percent_of_due() says what is due to a pod, and turnaround.h what a turnaround is.
+ *
+ *     got      = the pod's rate / its due
+ *     possible = got * (window / (turnaround + wait on the node)) / the connection's rate
+ *
+ * So `possible` is what the pod would have got if its senders and readers had never paused. While both are too low, the
+ * windows starve the pod, and its flight time is divided by the higher one. Otherwise the extra time shrinks.
  *
  * Example: four pods download at a total of 10 Gbit/s, with a round trip of 0.1 ms and a queue time of 0.5 ms. Each has
- * a bound of 0.6 ms at 2.5 Gbit/s, which is 188 kB. So all of them can put at most 625 kB into the line's queue. Now
- * one pod's round trip grows to 10 ms, and its rate falls to 150 Mbit/s. From its third such round, its 0.6 ms double
- * in each round. Near 10 ms it has its share again, and its packets begin to wait.
+ * a bound of 0.6 ms at 2.5 Gbit/s, which is 188 kB. So all of them can put at most 625 kB into the line's queue.
+ *
+ * - One pod's server slows down to 150 Mbit/s. That is 6% of the pod's due, but 188 kB in each turnaround of 0.1 ms would
+ *   be 600%. So the bound stays.
+ * - Another pod's round trip grows to 10 ms, and its rate also falls to 150 Mbit/s. No more is possible, so its 0.6 ms
+ *   double in each round. Near 10 ms it has its share again, and its packets begin to wait.
  */
 #pragma once
 
 #include "census.h"
+#include "turnaround.h"
 
 /* A round lasts for this many queue times, and until one of the pod's connections has received this many windows. So it
  * includes any pause in which that sender waits for ACKs.
@@ -59,14 +72,6 @@
 #define STEP_PART 128
 #define MAX_STEPS 32
 
-/* The state that a connection's window follows from. */
-struct download {
-	const struct settings *settings;
-	struct level *level;
-	struct pod *pod;
-	struct connection *connection;
-};
-
 static __always_inline __u64 flight_time(const struct download *download)
 {
 	return (__u64)download->connection->round_trip + download->settings->queue_time + download->pod->extra_time;
@@ -78,11 +83,6 @@ static __always_inline __u64 allowed_window(const struct download *download)
 	__u64 bound = download->settings->total_rate * flight_time(download) / MILLISECOND / active(&download->level->pods);
 
 	return max(bound / active(&download->pod->connections), MIN_SEGMENTS * download->connection->segment_bytes);
-}
-
-static __always_inline __u64 percent(__u64 part, __u64 whole)
-{
-	return 100 * part / (whole ?: 1);
 }
 
 /* How much a pod's data waited on the node in a round. */
@@ -116,6 +116,20 @@ static __always_inline __u64 percent_of_due(const struct download *download, con
 	__u64 of_pod = percent(round->bounded_bytes, round->bytes * MIN_BOUNDED_PERCENT / 100);
 
 	return min(of_pod, min(queue == NO_QUEUE ? of_level : 100, queue == STANDING_QUEUE ? 100 : of_fastest));
+}
+
+/* Return the percentage of its due that the pod would have got if this connection had never paused. */
+static __always_inline __u64 possible_percent(const struct download *download, const struct round *round,
+					      __u64 got_percent, __u64 elapsed)
+{
+	struct connection *connection = download->connection;
+	__u64 turnaround = take_turnaround(connection);
+	__u64 possible_bytes;
+
+	if (!turnaround) /* the sender has not even filled its window */
+		return 100;
+	possible_bytes = allowed_window(download) * elapsed / (turnaround + round->byte_waits / (round->bytes ?: 1));
+	return max(got_percent, got_percent * possible_bytes / (connection->in_round.bytes ?: 1));
 }
 
 /* Count a starved round. Let the flight time grow by what the pod lacks, to at most twice its length. */
@@ -189,6 +203,10 @@ static __always_inline void advance_round(const struct download *download, __u32
 			lower_bound(download, queue_in(download, &round, elapsed));
 		}
 	} else if (has_used_windows && end_round(download, &round, now)) {
-		raise_bound(download, got_percent, elapsed);
+		got_percent = possible_percent(download, &round, got_percent, elapsed);
+		if (got_percent >= ENOUGH_PERCENT)
+			lower_bound(download, queue_in(download, &round, elapsed));
+		else
+			raise_bound(download, got_percent, elapsed);
 	}
 }

@@ -1,50 +1,52 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Learn a connection's window scale and round trip from its handshake.
+/* Learn a connection's window scale, segment size and round trip from its handshake.
  *
- * The pod's SYN or SYN-ACK adds an entry, and the peer's ACK of it establishes that entry. A connection without an
- * entry keeps its socket's windows. So forgetting one is always safe, and is the answer to every doubt.
+ * The first SYN adds an entry. The peer's ACK of the pod's SYN or SYN-ACK establishes that entry.
  */
 #pragma once
 
-#include "census.h"
+#include "entries.h"
 #include "segment.h"
-
-/* A sender that is further away needs more in flight than a line's queue holds, so a bound would only slow its start. */
-#define MAX_ROUND_TRIP (5 * MILLISECOND)
 
 /* No line's queue explains a longer handshake. A Service's address can stand for near and distant peers. */
 #define MAX_HANDSHAKE (25 * MILLISECOND)
 
 #define PATH_LIFETIME (10 * SECOND)
 
-static __always_inline void forget(struct segment *segment, struct pod *pod, const struct connection *connection)
+/* Apply what the options of either end's SYN say. Without SACK, a loss in a small window needs a timeout. */
+static __always_inline void agree_on(const struct options *options, struct connection *connection)
 {
-	leave(&pod->connections, connection->counted_in);
-	if (!bpf_map_delete_elem(&nq_connections, &segment->key))
-		__sync_fetch_and_add(&pod->entries, -1);
+	__u16 segment_bytes = max(options->segment_bytes, DEFAULT_SEGMENT_BYTES);
+
+	connection->segment_bytes = min(connection->segment_bytes ?: segment_bytes, segment_bytes);
+	if (options->forbids_rewriting || !options->has_sack)
+		connection->exclusion = OPTIONS;
 }
 
-/* Add an entry for the pod's SYN or SYN-ACK. The latter has only the options that both ends agree on. */
-static __always_inline void begin_handshake(struct __sk_buff *skb, struct segment *segment, struct pod *pod)
+/* Follow the pod's SYN or SYN-ACK, whose options have been read. `connection` is NULL or has only the peer's SYN. */
+static __always_inline void follow_own_syn(struct segment *segment, struct pod *pod, struct connection *connection)
 {
-	const __s64 *max_entries = bpf_map_lookup_elem(&nq_max_entries, &segment->key.device);
-	struct connection *connection;
-
-	if (!max_entries || pod->entries >= *max_entries || !read_options(skb, segment))
-		return;
-	if (bpf_map_update_elem(&nq_connections, &segment->key, segment->empty_connection, BPF_NOEXIST))
-		return;
-	__sync_fetch_and_add(&pod->entries, 1);
-	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
+	connection = connection ?: remember(segment, pod, POD_OPENED);
 	if (!connection)
 		return;
+	connection->stage = POD_OPENED;
 	connection->seen = segment->now;
 	connection->first_sequence = bpf_ntohl(segment->tcp.seq) + 1;
 	/* A SYN-ACK's window is an offer, and is not scaled. After a SYN, the peer waits for the window of the next ACK. */
 	connection->edge = segment->tcp.ack ? bpf_ntohl(segment->tcp.ack_seq) + bpf_ntohs(segment->tcp.window) : 0;
 	connection->scale = segment->options.scale;
-	connection->segment_bytes = max(segment->options.segment_bytes, DEFAULT_SEGMENT_BYTES);
+	connection->max_segment_bytes = segment->options.segment_bytes;
 	connection->is_accepted = segment->tcp.ack;
+	agree_on(&segment->options, connection);
+}
+
+/* Follow the SYN with which a peer opens a connection. Its options have been read. */
+static __always_inline void follow_peers_syn(struct segment *segment, struct pod *pod)
+{
+	struct connection *connection = remember(segment, pod, PEER_OPENED);
+
+	if (connection)
+		agree_on(&segment->options, connection);
 }
 
 /* Return the shortest recent handshake with this peer. A single one may have waited in the line's queue, and the larger
@@ -71,8 +73,8 @@ static __always_inline __u64 shortest_round_trip(struct segment *segment, const 
 	return measured->round_trip;
 }
 
-/* Establish an entry with the peer's answer. Return false if the connection must keep its socket's windows. */
-static __always_inline bool end_handshake(struct __sk_buff *skb, struct segment *segment, struct connection *connection)
+/* Establish an entry with the peer's answer, or return false if the packet is none. A SYN-ACK's options have been read. */
+static __always_inline bool end_handshake(struct segment *segment, struct connection *connection)
 {
 	const struct tcphdr *tcp = &segment->tcp;
 
@@ -80,14 +82,13 @@ static __always_inline bool end_handshake(struct __sk_buff *skb, struct segment 
 	if (!tcp->ack || tcp->syn == connection->is_accepted || bpf_ntohl(tcp->ack_seq) != connection->first_sequence)
 		return false;
 	if (tcp->syn) {
-		if (!read_options(skb, segment))
-			return false;
+		agree_on(&segment->options, connection);
 		if (!segment->options.has_scale)
 			connection->scale = 0;
 		connection->edge = bpf_ntohl(tcp->seq) + 1;
 	}
 	connection->round_trip = shortest_round_trip(segment, connection);
 	connection->ack = bpf_ntohl(tcp->seq);
-	connection->is_established = connection->round_trip <= MAX_ROUND_TRIP;
-	return connection->is_established;
+	connection->stage = ESTABLISHED;
+	return true;
 }

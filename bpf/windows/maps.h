@@ -8,6 +8,7 @@
 
 #define PODS 1024
 #define CONNECTIONS 32768
+#define ADDRESSES (4 * PODS)
 #define PATHS 4096
 
 /* All times are microseconds. */
@@ -27,6 +28,11 @@ static __always_inline __s64 min(__s64 first, __s64 second)
 static __always_inline __s64 max(__s64 first, __s64 second)
 {
 	return first > second ? first : second;
+}
+
+static __always_inline __u64 percent(__u64 part, __u64 whole)
+{
+	return 100 * part / (whole ?: 1);
 }
 
 /* Written by the agent. Rates are bytes a millisecond. */
@@ -62,18 +68,22 @@ struct round {
 	__u64 byte_waits; /* the sum of each byte's wait on the node */
 };
 
-/* A pod, by the ifindex of its host-side device. The agent reads `held_rounds` and `is_reached`. */
+/* Whether a download is bounded, or why it is left alone. `Treatment` in agent/netqos/model/windows.py explains each. */
+enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, DISTANT, OPTIONS, IGNORED, STALLED, TREATMENTS };
+
+/* A pod, by the ifindex of its host-side device. The agent reads `held_rounds` and `treated_bytes`. */
 struct pod {
 	struct bpf_spin_lock lock; /* for ending a round */
 	__u64 held_rounds; /* in which the pod took all that was due to it */
-	__u64 is_reached;  /* a packet from an uplink has reached the program */
-	__s64 entries;     /* added to nq_connections, less those that the programs have deleted */
+	__u64 treated_bytes[TREATMENTS];
+	__s64 entries; /* added to nq_connections, less those that the programs have deleted */
 	struct round round;
 	struct census connections;
 	__u32 counted_in;
 	__u32 extra_time;
 	__u32 starved_time, steps; /* bound.h */
 	struct tally in_epoch;
+	bool is_before_ifb; /* the hook has seen a TCP packet that came straight from a NIC */
 };
 
 struct path_key {
@@ -93,25 +103,54 @@ struct connection_key {
 	__be16 pod_port, peer_port;
 };
 
-/* The agent reads `is_established` and `seen`. */
+/* How far the programs have followed a connection's start. */
+enum stage {
+	MISSED_START, /* its data arrives, but its window scale is unknown */
+	PEER_OPENED,
+	POD_OPENED, /* or has answered the peer's SYN */
+	ESTABLISHED,
+};
+
+/* One of the pod's ACKs, and what the sender knew before it. */
+struct timed_ack {
+	__u32 sent; /* 0: no ACK is being timed */
+	__u32 timestamp, ack_before, edge_before;
+};
+
+/* The agent reads `stage` and `seen`. */
 struct connection {
 	/* For `ack`, `edge` and `window`. Without CAP_PERFMON, the verifier accepts it only as the first field. */
 	struct bpf_spin_lock lock;
-	__u32 is_established;
+	__u32 stage;
 	__u64 seen;
 	__u32 first_sequence; /* the pod's, after its SYN */
 	__u32 ack, edge;      /* the highest ACK and the highest right edge that the pod's packets have carried */
 	__u32 window;         /* in bytes */
-	__u32 round_trip;
+	__u32 round_trip;     /* the shortest */
 	__u32 counted_in;
 	struct tally in_round;
-	__u32 probe_sequence, probe_began, unprobed_bytes; /* waits.h */
-	__u16 segment_bytes;
+	__u16 segment_bytes;     /* of the peer's packets */
+	__u16 max_segment_bytes; /* that the pod accepts */
 	__u8 scale;
-	__u8 is_accepted;
+	__u8 exclusion; /* the treatment that leaves it alone for good, or BOUNDED */
+	bool is_accepted, is_adopted;
+
+	/* waits.h */
+	__u32 probe_sequence, probe_began, unprobed_bytes;
+
+	/* turnaround.h */
+	struct timed_ack timed;
+	__u32 last_timestamp, turnaround, last_turnaround;
+	__u8 fullest_percent, widened_at_percent, widenings;
+	bool knows_scale;
+
+	/* stalls.h */
+	__u32 silent_since, flight_bytes;
+	__u8 silences;
+	bool has_asked, is_lowered;
 };
 
-/* What a SYN's options say. */
+/* What a packet's options say. */
 struct options {
 	__u32 offset; /* of the next one to read */
 	__u8 kind, length, value[2];
@@ -120,14 +159,22 @@ struct options {
 	bool has_scale, has_sack, forbids_rewriting;
 };
 
+/* The timestamp option, where all common systems put it: first, after two bytes of padding (RFC 7323, appendix A). */
+struct timestamps {
+	__be32 header, value, echo;
+};
+
 /* The packet in hand. It is kept off the stack, because without CAP_PERFMON the verifier of Linux 6.1 refuses a narrow
- * write to a stack slot after a wide one.
+ * write to a stack slot after a wide one. The agent loads no program on a kernel where two packets can share it.
  */
 struct segment {
 	__u64 now;
-	__u32 entry_device, tcp_offset, payload_offset;
+	__u32 entry_device, tcp_offset, payload_offset, payload_bytes;
+	__u32 wire_bytes, wait; /* of a packet to the pod; the wait is what the ebpf backend has given it */
+	__u32 treatment;
 	struct connection_key key;
 	struct tcphdr tcp;
+	struct timestamps timestamps;
 	struct ip_buffers ip;
 	struct options options;
 	struct path_key path_key;
@@ -148,10 +195,19 @@ MAP(nq_settings, BPF_MAP_TYPE_ARRAY, __u32, struct settings, 1);
 MAP(nq_level, BPF_MAP_TYPE_ARRAY, __u32, struct level, 1);
 MAP(nq_origins, BPF_MAP_TYPE_HASH, __u32, __u32, DEVICES);
 MAP(nq_pods, BPF_MAP_TYPE_HASH, __u32, struct pod, PODS);
+MAP(nq_devices, BPF_MAP_TYPE_HASH, __be32[4], __u32, ADDRESSES); /* each address's host-side device, for in_pod() */
 MAP(nq_max_entries, BPF_MAP_TYPE_HASH, __u32, __s64, PODS); /* the limit of each pod's `entries` */
 MAP(nq_paths, BPF_MAP_TYPE_LRU_HASH, struct path_key, struct path, PATHS);
 /* This is no LRU map, in which one pod could evict the others' entries. */
 MAP(nq_connections, BPF_MAP_TYPE_HASH, struct connection_key, struct connection, CONNECTIONS);
+
+/* The state that a connection's window follows from. */
+struct download {
+	const struct settings *settings;
+	struct level *level;
+	struct pod *pod;
+	struct connection *connection;
+};
 
 static __always_inline void *only_entry(void *map)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Read a TCP segment's headers and a SYN's options. */
+/* Read a TCP segment's headers and options. */
 #pragma once
 
 #include "maps.h"
@@ -7,6 +7,7 @@
 #define DEFAULT_SEGMENT_BYTES 536
 #define MAX_SCALE 14
 #define MAX_OPTIONS 12
+#define TIMESTAMPS_HEADER 0x0101080a
 
 enum option { END, NO_OPERATION, SEGMENT_SIZE, SCALE, SACK_PERMITTED, MD5 = 19, AUTHENTICATION = 29, MULTIPATH = 30 };
 
@@ -33,7 +34,17 @@ static __always_inline bool parse(struct __sk_buff *skb, struct segment *segment
 	key->peer_port = direction == FROM_POD ? segment->tcp.dest : segment->tcp.source;
 	segment->tcp_offset = offset;
 	segment->payload_offset = offset + segment->tcp.doff * 4;
+	segment->payload_bytes = max((__s64)skb->len - segment->payload_offset, 0);
+	offset += sizeof(segment->tcp);
+	if (offset + sizeof(segment->timestamps) > segment->payload_offset ||
+	    bpf_skb_load_bytes(skb, offset, &segment->timestamps, sizeof(segment->timestamps)))
+		segment->timestamps.header = 0;
 	return true;
+}
+
+static __always_inline bool has_timestamps(const struct segment *segment)
+{
+	return segment->timestamps.header == bpf_htonl(TIMESTAMPS_HEADER);
 }
 
 /* Read the option at `offset`, and move past it. One that cannot be read leaves `offset` as it is. */
@@ -63,11 +74,10 @@ static __always_inline void read_option(struct __sk_buff *skb, struct options *o
 	options->offset = offset + options->length;
 }
 
-/* Read a SYN's options, and return whether they allow lower windows.
- *
- * A signature covers the window, and MPTCP's subflows share one. Without SACK, a loss in a small window needs a timeout.
+/* Read all options. A signature covers the window, and MPTCP's subflows share one. So those forbid rewriting it, as does
+ * any option that cannot be read.
  */
-static __always_inline bool read_options(struct __sk_buff *skb, struct segment *segment)
+static __always_inline void read_options(struct __sk_buff *skb, struct segment *segment)
 {
 	struct options *options = &segment->options;
 
@@ -76,7 +86,6 @@ static __always_inline bool read_options(struct __sk_buff *skb, struct segment *
 #pragma unroll
 	for (int i = 0; i < MAX_OPTIONS; i++)
 		read_option(skb, options, ONCE(segment->payload_offset));
-	if (options->offset != segment->payload_offset)
-		return false;
-	return options->has_sack && !options->forbids_rewriting && options->scale <= MAX_SCALE;
+	if (options->offset != segment->payload_offset || options->scale > MAX_SCALE)
+		options->forbids_rewriting = true;
 }

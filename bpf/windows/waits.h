@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /* Measure how long a backend keeps a pod's data waiting.
  *
- * The ebpf backend has written a departure time into the packet. The tc backend sends the packet through an IFB, after
+ * The ebpf backend has noted the wait on the packet (../handover.h). The tc backend sends the packet through an IFB, after
  * which it passes the hook again. There, each connection times one packet at a time: its probe.
  * The pod's ACKs would not serve, because a slow reader or a busy CPU delays them too.
  */
@@ -9,17 +9,14 @@
 
 #include "segment.h"
 
-/* A later timestamp is a time of day, and an older probe is from a time without the IFB. */
+/* An older probe is from a time without the IFB. */
 #define MAX_WAIT SECOND
 
-static __always_inline void note_arrival(struct __sk_buff *skb, const struct segment *segment, struct pod *pod,
-					 struct connection *connection)
+static __always_inline void note_arrival(const struct segment *segment, struct pod *pod, struct connection *connection)
 {
-	__u64 wait = skb->tstamp / 1000 - segment->now;
-
-	if (wait < MAX_WAIT)
-		__sync_fetch_and_add(&pod->round.byte_waits, wait * skb->wire_len);
-	connection->unprobed_bytes += skb->wire_len;
+	if (segment->wait)
+		__sync_fetch_and_add(&pod->round.byte_waits, (__u64)segment->wait * segment->wire_bytes);
+	connection->unprobed_bytes += segment->wire_bytes;
 	if (!connection->probe_began) {
 		connection->probe_sequence = bpf_ntohl(segment->tcp.seq);
 		connection->probe_began = segment->now;

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters
+from netqos.backend import BackendContext, Capabilities, FastPath, InnerDevice, LeafCounters
 from netqos.backend.saved_roots import SavedRoots
 from netqos.engine.reconcile import still_expected
 from netqos.model.desired import DesiredState
@@ -24,7 +24,7 @@ from netqos_ebpf.fastpath import LendingMonitor
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pin_record
 from netqos_ebpf.kernel.errors import PinsUnreachable
-from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Mode
+from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Mode, Program
 from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan import options, shortfalls
 from netqos_ebpf.plan.desired import make_layout
@@ -97,6 +97,14 @@ class EbpfBackend:
         cgroup_root = Path(self._context.cgroup_root)
         host = await survey.read(self._handle, self._network(), uplinks, cgroup_root=cgroup_root)
         return shortfalls.find(desired, host, self._options, has_cni=has_cni)
+
+    def inner_devices(self) -> dict[int, InnerDevice]:
+        """Return the pods' own devices on which the last plan has a program."""
+        return {
+            ifindex: InnerDevice(namespace, peer)
+            for ifindex, (namespace, peer) in self._observed.network.peers.items()
+            if HookKey(peer, Program.IN_POD, namespace) in self._layout.specs
+        }
 
     async def observe(self) -> Observed:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""

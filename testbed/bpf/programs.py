@@ -28,6 +28,7 @@ LOOPBACK = 1
 """The device of every test run, which serves as both the uplink and a pod's veth."""
 
 _TEST_RUN = 10
+_CONTROL_BUFFER = 48  # in struct __sk_buff
 _CONTEXT_BYTES = 184
 _MARK = 8
 _INGRESS_IFINDEX = 36
@@ -102,12 +103,17 @@ class Result(NamedTuple):
 
 
 def run(datapath, program, data, *, repeat=1, wire_bytes=0, tstamp=0, **context):
-    """Run a frame through a program. `context` may hold `segments`, `gso_size`, `mark` and `ingress_ifindex`."""
+    """Run a frame through a program.
+
+    `context` may hold `segments`, `gso_size`, `mark`, `ingress_ifindex` and the words of `control_buffer`.
+    """
     skb = ctypes.create_string_buffer(_CONTEXT_BYTES + 8)
     struct.pack_into("=I", skb, _MARK, context.get("mark", 0))
     struct.pack_into("=I", skb, _INGRESS_IFINDEX, context.get("ingress_ifindex", 0))
     struct.pack_into("=QII", skb, _TSTAMP, tstamp, wire_bytes, context.get("segments", 0))
     struct.pack_into("=I", skb, _GSO_SIZE, context.get("gso_size", 0))
+    words = context.get("control_buffer", ())
+    struct.pack_into(f"={len(words)}I", skb, _CONTROL_BUFFER, *words)
     buffer = ctypes.create_string_buffer(data, len(data))
     request = bytearray(
         struct.pack(

@@ -10,6 +10,7 @@ FIN = 0x01
 RST = 0x04
 UPLINK_INDEX = 7
 POD_INDEX = 8
+HANDOVER_MARK = 0x4E51A7D3  # bpf/handover.h
 SEGMENT_BYTES = 1460
 SEGMENT_SIZE = struct.pack("!BBH", 2, 4, SEGMENT_BYTES)
 SACK = bytes([4, 2])
@@ -50,23 +51,35 @@ class Connection:
         self.receive(0)
         return self
 
-    def receive(self, payload_bytes=SEGMENT_BYTES, flags=ACK, *, options=b"", **context):
-        """`context` may hold `wire_bytes` and the departure time `tstamp`."""
+    def receive(self, payload_bytes=SEGMENT_BYTES, flags=ACK, *, options=b"", wire_bytes=0, wait_ns=None):
+        """With `wait_ns`, the ebpf backend has handed the packet over with that wait."""
         header = (*self._ports[::-1], self.received % 2**32, 1)
         data = _frame(self._addresses[::-1], header, flags, 1000, options, payload_bytes)
-        result = run(self._programs, "netqos_window_rx", data, ingress_ifindex=self._entry_device, **context)
+        result = run(
+            self._programs,
+            "netqos_window_rx",
+            data,
+            wire_bytes=wire_bytes,
+            ingress_ifindex=self._entry_device,
+            control_buffer=() if wait_ns is None else (HANDOVER_MARK, wire_bytes, wait_ns),
+        )
         assert result.data == data
         self.received += payload_bytes + bool(flags & SYN)
 
-    def send(self, flags=ACK, *, window=60000, options=b""):
+    def receive_probe(self):
+        """Receive a window probe or a keep-alive, which repeats the last sequence number."""
+        self.received -= 1
+        self.receive(0)
+        self.received += 1
+
+    def send(self, flags=ACK, *, window=60000, options=b"", payload_bytes=0):
         """Return the window field that the peer sees, after checking the checksum and all other bytes."""
         header = (*self._ports, 0 if flags & SYN else 1, self.received % 2**32)
-        data = run(
-            self._programs, "netqos_window_tx", _frame(self._addresses, header, flags, window, options)
-        ).data
+        sent = _frame(self._addresses, header, flags, window, options, payload_bytes)
+        data = run(self._programs, "netqos_window_tx", sent).data
         tcp_offset = 34 if len(self._addresses[0]) == 4 else 54
         (field,) = struct.unpack_from("!H", data, tcp_offset + 14)
-        assert data == _frame(self._addresses, header, flags, field, options)
+        assert data == _frame(self._addresses, header, flags, field, options, payload_bytes)
         return field
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from netqos.model.quantities import format_bandwidth
 from netqos.rig import devices
 from netqos.rig.node import Rig
+from testbed.namespaces.hop_line import set_path_mtu
 
 _G = 1_000_000_000
 _PACKET_BYTES = 72 << 10
@@ -31,6 +32,7 @@ class Line:
     has_fq_codel: bool = False
     is_policed: bool = False
     peers_factor: float = 4
+    mtu: int = 1500
 
     def __str__(self) -> str:
         return f"{self.kind} {format_bandwidth(self.rate_bps)}"
@@ -40,12 +42,15 @@ RACK = Line(kind="rack", rate_bps=10 * _G, round_trip_us=100, buffer_bytes=2_000
 RACK_1G = replace(RACK, rate_bps=_G, round_trip_us=200, buffer_bytes=700_000)
 RACK_25G = replace(RACK, rate_bps=25 * _G, buffer_bytes=4_000_000)
 CLOUD = Line(kind="cloud", rate_bps=10 * _G, round_trip_us=300, buffer_bytes=6_000_000)
+ZONE = Line(kind="zone", rate_bps=5 * _G, round_trip_us=1200, buffer_bytes=3_000_000, mtu=9001)
 POLICED = Line(kind="policed", rate_bps=_G, round_trip_us=300, buffer_bytes=1_000_000, is_policed=True)
 
 
 def add_rack_line(rig: Rig, line: Line) -> None:
     """Turn the rig's hop into the line. It drops whole GSO packets, and lasts as long as the rig."""
     assert rig.hop is not None
+    if line.mtu != rig.network.mtu:
+        set_path_mtu(rig, line.mtu)
     for port in (devices.NEAR, devices.FAR):
         if line.is_policed:
             police = f"police rate {line.rate_bps}bit burst {line.buffer_bytes} mtu {_PACKET_BYTES} drop"

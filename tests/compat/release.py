@@ -65,6 +65,8 @@ BEFORE_SPLITTING = RELEASES[:5]
 """The releases up to 0.4.0, in which a level with a low ceiling does not split GSO packets."""
 BEFORE_FAST_UPLINKS = RELEASES[5]
 """0.5.0, the last release that gives tc to a new node with a fast uplink."""
+WINDOWS_OFF_BY_DEFAULT = RELEASES[8]
+"""0.8.0, the last release that lowers no receive window unless it is configured to."""
 
 
 def each_of(releases):

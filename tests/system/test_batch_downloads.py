@@ -1,5 +1,6 @@
 """A service beside batch downloads with lowered receive windows. The clock is simulated, so times can be asserted."""
 
+from dataclasses import replace
 from statistics import fmean
 
 import pytest
@@ -9,8 +10,15 @@ from bench.rack.cases import BATCH_DOWNLOADS
 from bench.rack.loads import Neighbour
 from bench.scenarios.agent import shaping, total_changes, warnings
 from bench.scenarios.model import BusyService, Scenario, Transfer
-from bench.service.shapers import BACKENDS, WITH_WINDOWS
-from bench.windows.cases import DEAF_SENDER, ENDLESS_CONNECTIONS, GROWING_PATH, LIMITS
+from bench.service.shapers import BACKENDS
+from bench.windows.cases import (
+    DEAF_SENDER,
+    ENDLESS_CONNECTIONS,
+    GROWING_PATH,
+    LIMITS,
+    MISREAD_SCALE,
+    SERIAL_FETCHES,
+)
 from bench.windows.running import measure
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import percentile
@@ -26,7 +34,7 @@ pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
 on_both = pytest.mark.parametrize("backend", BACKENDS.values())
 
 
-@pytest.mark.parametrize("shaper", WITH_WINDOWS)
+@pytest.mark.parametrize("shaper", BACKENDS)
 @pytest.mark.parametrize(
     "load", [load for load in BATCH_DOWNLOADS if load.neighbour is not Neighbour.STEADY], ids=str
 )
@@ -41,12 +49,22 @@ def test_a_service_stays_fast_beside_fetches_and_bursts(load, shaper):
 
 
 @on_both
-@pytest.mark.parametrize("case", [GROWING_PATH, LIMITS, ENDLESS_CONNECTIONS, DEAF_SENDER], ids=str)
+@pytest.mark.parametrize(
+    "case", [GROWING_PATH, LIMITS, ENDLESS_CONNECTIONS, DEAF_SENDER, MISREAD_SCALE], ids=str
+)
 def test_the_jobs_fill_the_line_in_equal_shares(case, backend):
     (run,) = measure(case, backend, seeds=1)
     unlimited_bps = [rate for pod, rate in zip(case.pods, run.rates_bps, strict=True) if not pod.limit_bps]
     assert min(unlimited_bps) >= 0.9 * fmean(unlimited_bps)
     assert sum(run.rates_bps) >= 0.85 * case.line.rate_bps
+
+
+@on_both
+@pytest.mark.parametrize("case", SERIAL_FETCHES, ids=str)
+def test_a_job_that_pauses_between_its_objects_adds_little_to_a_services_median(case, backend):
+    (alone,) = measure(replace(case, pods=()), backend, seeds=1)
+    (beside_job,) = measure(case, backend, seeds=1)
+    assert beside_job.p50_ms <= alone.p50_ms + 3
 
 
 @on_both
@@ -62,7 +80,7 @@ def test_the_estimator_tells_a_slow_line_from_low_windows(backend, line_percent,
     with Rig(("service", "job"), network=network_for(total_bps)) as rig:
         add_line(rig, total_bps * line_percent // 100, delay_ms=1)
         with (
-            shaping(rig, scenario, backend, loop={"receiveWindows": True}) as daemon,
+            shaping(rig, scenario, backend) as daemon,
             open_loop.serving(demand, [rig.pod("service")], rig.wire, seed=0, seconds=60),
         ):
             pause(3)

@@ -1,6 +1,5 @@
 """Real connections under the daemon's receive windows: which ones get lower windows, and when that ends."""
 
-import contextlib
 import ctypes
 import fcntl
 import json
@@ -11,78 +10,34 @@ import pytest
 
 from netqos.host.windows.programs import MAX_POD_CONNECTIONS
 from netqos.model.levels import Level
-from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import document, netqosctl, workload
-from netqos.rig.networks import NETWORKS, OUTSIDE, SERVICES, WIRE, Network
-from netqos.rig.node import Rig
+from netqos.rig.daemon import netqosctl, workload
+from netqos.rig.networks import NETWORKS, OUTSIDE, SERVICES, WIRE
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.checked_download import checked_download
 from testbed.namespaces.hop_line import set_path_mtu
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
-from testbed.setups.confined import RIGHTS, ConfinedDaemon
+from testbed.setups.metrics import LISTEN, scrape_samples
 from testbed.waiting import pause, wait_until
-from tests.system.edgenode import datapaths
-
-pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge")
-
-LEVELS = {"service": Level.L1, "job": Level.L2, "other": Level.L2}
-LOW_BYTES = 40_000
-"""The bound is about 8 kB at this total, and a socket offers at least 64 kB."""
-ON = {"receiveWindows": True}
-on_both = pytest.mark.parametrize("backend", datapaths("tc", "ebpf"))
-on_both_hooks = pytest.mark.parametrize(
-    "hook", [pytest.param("tcx", marks=pytest.mark.kernel("tcx")), "clsact"]
+from tests.system.window_node import (
+    LEVELS,
+    LOW_BYTES,
+    expect_low_window,
+    lowered_download,
+    node,
+    on_both,
+    on_both_hooks,
+    require_signatures,
+    sign,
+    window_of,
+    windows_of,
 )
 
-
-@contextlib.contextmanager
-def node(backend="tc", hook="tcx", *, network=None, rights=""):
-    with (
-        Rig(tuple(LEVELS), network=network or Network(hop=True)) as rig,
-        backend_sections(backend) as sections,
-    ):
-        settings = document(rig, LEVELS, node={"bandwidth": {"tx": "30M", "rx": "30M"}}, loop=ON, **sections)
-        daemon = ConfinedDaemon(rig, settings)
-        daemon.rights, daemon.hook, daemon.settings = rights or RIGHTS[backend], hook, settings
-        daemon.start(timeout_s=120)
-        with thin_flow(rig.pod("service"), rig.wire, rig.wire.address, HEARTBEAT) as ask:
-            daemon.service = ask(170)
-            yield rig, daemon
-
-
-def window_of(pod, peer, address, **options):
-    with checked_download(pod, peer, address, **options) as download:
-        return download.window_after()
-
-
-def expect_low_window(pod, peer, address, **options):
-    wait_until(lambda: window_of(pod, peer, address, **options) < LOW_BYTES)
-
-
-@contextlib.contextmanager
-def lowered_download(rig):
-    """Provide a connection with a low window. The programs may not yet have been there for the first ones."""
-    with contextlib.ExitStack() as stack:
-        downloads = []
-
-        def is_lowered():
-            downloads.append(
-                stack.enter_context(checked_download(rig.pod("job"), rig.wire, rig.wire.address))
-            )
-            return downloads[-1].window_after() < LOW_BYTES
-
-        wait_until(is_lowered)
-        yield downloads[-1]
+pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge")
 
 
 def filters(rig):
     shown = [["tc", "filter", "show", "dev", rig.pod("job").link, hook] for hook in ("ingress", "egress")]
     return "".join(rig.node.run(command).stdout for command in shown)
-
-
-def sign(end):
-    """Set a TCP-MD5 key for all IPv4 peers, with TCP_MD5SIG_EXT."""
-    end.setsockopt(socket.IPPROTO_TCP, 32, struct.pack("H126xBBH4x80s", socket.AF_INET, 1, 0, 3, b"key"))
 
 
 def turn_off_checksum_offloads(namespace, device):
@@ -130,11 +85,7 @@ def test_jumbo_frames_and_peers_without_scaling_or_sack():
 
 
 def test_a_signed_connection_is_left_alone():
-    with socket.socket() as probe:
-        try:
-            sign(probe)
-        except OSError:
-            pytest.skip("the kernel lacks CONFIG_TCP_MD5SIG")
+    require_signatures()
     with node() as (rig, _), lowered_download(rig):
         assert window_of(rig.pod("job"), rig.wire, rig.wire.address, prepare=sign) > LOW_BYTES
 
@@ -183,7 +134,7 @@ def test_each_switch_gives_the_sockets_their_windows_back():
         for change in (
             {"workloads": promoted},
             {"loop": {"receiveWindows": False}},
-            {"loop": ON | {"ingressHeadroom": 0}},
+            {"loop": {"ingressHeadroom": 0}},
             {"node": daemon.settings["node"] | {"mode": "observe"}},
         ):
             daemon.configure(daemon.settings)
@@ -192,6 +143,8 @@ def test_each_switch_gives_the_sockets_their_windows_back():
                 daemon.configure(daemon.settings | change)
                 wait_until(lambda: "0x4ec1" not in filters(rig))
                 assert download.window_after(10_000) > LOW_BYTES, change
+                if "workloads" not in change:
+                    wait_until(lambda: daemon.client.get("/v1/status")["receive_windows"]["state"] == "off")
 
 
 def test_windows_are_lowered_only_while_a_service_is_active():
@@ -222,8 +175,11 @@ def test_without_cap_bpf_the_node_works_and_doctor_says_why_it_has_no_windows():
         doctor = netqosctl(daemon, ["doctor", "--json", "--config", str(daemon.paths.config)])
         checks = json.loads(rig.node.run(doctor, check=False, timeout_s=120).stdout)["checks"]
         (check,) = (check for check in checks if check["name"] == "receive windows")
-        assert check["verdict"] == "warn"
+        assert check["verdict"] == "ok"
         assert "CAP_BPF" in check["text"]
+        status = daemon.client.get("/v1/status")
+        assert status["receive_windows"]["state"] == "unavailable"
+        assert not [finding for finding in status["findings"] if "window" in finding["message"]]
 
 
 def test_a_backend_that_only_polices_reports_that_it_has_no_windows():
@@ -231,3 +187,28 @@ def test_a_backend_that_only_polices_reports_that_it_has_no_windows():
         daemon.settings["backendOptions"]["ebpf"]["ingress"] = "police"
         daemon.configure(daemon.settings)
         wait_until(lambda: "queue" in str(daemon.client.get("/v1/node")["window_problems"]))
+
+
+def test_status_explain_and_the_metric_say_how_much_is_bounded():
+    with node(metrics={"listen": LISTEN}) as (rig, daemon), lowered_download(rig) as bounded:
+        rig.wire.set_sysctls({"net/ipv4/tcp_sack": 0})
+        with checked_download(rig.pod("job"), rig.wire, rig.wire.address) as left_alone:
+
+            def shows_a_quarter_left_alone():
+                bounded.window_after(1_500_000)
+                left_alone.window_after(500_000)
+                shares = {part["cause"]: part["share"] for part in windows_of(daemon)["left_alone"]}
+                return shares.get("options") == pytest.approx(0.25, abs=0.1) and sum(shares.values()) < 0.35
+
+            wait_until(shows_a_quarter_left_alone)
+        (ratio,) = (
+            sample.value
+            for sample in scrape_samples(rig, None)
+            if sample.name == "netqos_receive_windows_bounded_ratio"
+        )
+        assert 0.5 < ratio < 0.95
+        assert windows_of(daemon, "service") is None
+        assert "receive windows active" in rig.node.run(netqosctl(daemon, ["status"])).stdout
+        explained = rig.node.run(netqosctl(daemon, ["explain", "job"])).stdout
+        assert "receive windows bound" in explained
+        assert "SACK" in explained

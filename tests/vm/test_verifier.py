@@ -25,13 +25,22 @@ def test_no_program_exceeds_the_budget(version, capfd):
     verifier = [sys.executable, "-m", "testbed.bpf.verifier"]
     # The window programs must also load beside tc, without the capability that relaxes the verifier.
     confined = ["setpriv", "--bounding-set=-perfmon,-sys_admin", *verifier, str(WindowPrograms.OBJECT_FILE)]
-    exit_code = qemu.run(
-        kernels.fetched(version), ["sh", "-c", f"{shlex.join(verifier)} && {shlex.join(confined)}"]
-    )
+    adopting = [*verifier, str(WindowPrograms.ADOPTING_OBJECT_FILE)]
+    script = " && ".join(shlex.join(command) for command in (verifier, confined, adopting))
+    exit_code = qemu.run(kernels.fetched(version), ["sh", "-c", script])
     output = capfd.readouterr().out
     assert exit_code == 0, output
-    counts = dict(line.split() for line in output.splitlines())
-    assert counts.keys() == {program.value for program in Program} | {
-        program.name for program in WindowPrograms.PROGRAMS
-    }
-    assert max(map(int, counts.values())) <= BUDGET, counts
+    counts = [line.split() for line in output.splitlines()]
+    window_programs = [program.name for program in (*WindowPrograms.PROGRAMS, WindowPrograms.INNER_PROGRAM)]
+    assert sorted(name for name, _ in counts) == sorted(
+        [program.value for program in Program] + 2 * window_programs
+    )
+    assert max(int(count) for _, count in counts) <= BUDGET, counts
+
+
+def test_windows_respect_the_conntrack_of_the_oldest_kernel_and_adopt_its_connections(capfd):
+    command = [sys.executable, "-m", "pytest", "-q", "tests/system/test_window_hazards.py"]
+    exit_code = qemu.run(kernels.fetched("5.10"), command)
+    output = capfd.readouterr().out
+    assert exit_code == 0, output
+    assert "1 passed" in output

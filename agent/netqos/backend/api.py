@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePath
-from typing import Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
@@ -264,6 +264,22 @@ class Balancing(Protocol):
         The agent calls this twice a second, and keeps the counters fresh, while a level may be full or the last call
         returned True. The changes must show neither in plans nor as drift.
         """
+        ...
+
+
+class InnerDevice(NamedTuple):
+    """A pod's own end of its device pair: the file of its network namespace, and its ifindex there."""
+
+    netns: str
+    ifindex: int
+
+
+@runtime_checkable
+class EnteringPods(Protocol):
+    """A backend that shapes ingress inside the pods. The agent's window programs follow it there."""
+
+    def inner_devices(self) -> Mapping[int, InnerDevice]:
+        """Return the devices on which the backend shapes, by the ifindex of their host-side ends. No I/O."""
         ...
 
 

@@ -1,10 +1,6 @@
-"""Attach a pair of BPF programs that belong to no backend to pods' host-side devices.
+"""Keep BPF programs that belong to no backend on some of the pods' devices.
 
-Such programs count packets or lower windows, and never drop or redirect. A program is attached in one of two ways:
-
-- By a tcx link (Linux 6.6). The link is not pinned, so it ends with the process.
-- Without tcx, as a filter on a clsact qdisc that exists anyway: a new qdisc would keep a CNI from adding its `ingress`
-  qdisc. A filter outlives a killed daemon, so the next start or `netqosctl cleanup` removes it.
+Such programs count packets or lower windows, and never drop or redirect. `pod_hooks` attaches a single one.
 
 When the rest of netqos lists a device's programs and filters, these are left out (`bpf.UNLISTED`,
 `tc.without_counting`). Otherwise netqos would mistake them for another tool's programs. It would also keep a clsact
@@ -19,18 +15,17 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import ClassVar, Final, NamedTuple
-
-from pyroute2.netlink import rtnl
+from typing import ClassVar, Final
 
 from netqos.errors import NetqosError
+from netqos.host import pod_hooks
 from netqos.host.evidence.origins import Origin
-from netqos.linux import bpf, netlink
+from netqos.host.pod_hooks import Attachment, Device, Program
+from netqos.linux import bpf
 from netqos.linux.ebpf import libbpf, tcx
 from netqos.linux.ebpf.syscall import Descriptor, Map
-from netqos.linux.netlink import NetlinkSocket, Request
-from netqos.linux.traffic_control import tc, tc_requests
-from netqos.linux.traffic_control.clsact import Clsact, direct_action
+from netqos.linux.netlink import NetlinkSocket
+from netqos.linux.traffic_control.clsact import Clsact
 
 RETRY_S: Final = 30.0
 """How often the devices with a problem are tried again."""
@@ -39,17 +34,6 @@ BUDGET_S: Final = 2.0
 """The longest that one call attaches programs. Each tcx link waits for an RCU grace period."""
 
 U32: Final = struct.Struct("=I")
-
-_LATE_PREFERENCE: Final = 65105
-"""Just before the tc backend's redirect."""
-
-
-class Program(NamedTuple):
-    """A program's name, and its hook: what leaves the host-side device by `egress` is what the pod receives."""
-
-    name: str
-    hook: str
-    runs_first: bool = True
 
 
 class PodPrograms(ABC):
@@ -63,7 +47,7 @@ class PodPrograms(ABC):
     def __init__(self, monotonic: Callable[[], float]) -> None:
         """Open a socket in the current network namespace."""
         self.attached: set[int] = set()
-        """The devices that have both programs."""
+        """The devices that have their programs."""
         self.problems: dict[int, str] = {}
         """Why a device has no programs."""
         self._monotonic = monotonic
@@ -73,21 +57,20 @@ class PodPrograms(ABC):
         """The programs and maps by name. Empty while they are not loaded."""
         self._origins: dict[int, Origin] = {}
         """The contents of the map `nq_origins`."""
-        self._links: dict[int, list[Descriptor]] = {}
-        """The tcx links, if any, of each device on which attaching has begun. `detach` must clean up these devices."""
+        self._attachments: dict[int, list[Attachment]] = {}
+        """What is attached for each device on which attaching has begun. `detach` must clean up these devices."""
         self._next_retry_s = 0.0
 
     async def remove_leftovers(self) -> None:
         """Remove the filters of a daemon that was killed."""
-        if not self._has_tcx:
-            await self.remove_filters(self._route, await self.devices_with_filters(self._route))
+        await self.remove_filters(self._route, await self.devices_with_filters(self._route))
 
     async def watch(self, devices: AbstractSet[int], origins: Mapping[int, Origin]) -> None:
         """Attach the programs to these devices, and detach them from all others.
 
         `origins` gives the origin of the packets that enter the node through each of its devices.
         """
-        await self.detach(self._links.keys() - devices)
+        await self.detach(self._attachments.keys() - devices)
         self.problems = {index: text for index, text in self.problems.items() if index in devices}
 
         to_attach = self._due_for_attaching(devices)
@@ -103,26 +86,29 @@ class PodPrograms(ABC):
 
     async def detach(self, devices: Iterable[int]) -> None:
         """Detach the programs from those of the devices that have them."""
-        leaving = self._links.keys() & devices
+        leaving = self._attachments.keys() & devices
         if not leaving:
             return
         # The programs ignore a device without entries. So this takes effect at once, whereas each link takes its time.
         self.attached -= leaving
         self._delete_entries(leaving)
         for index in leaving:
-            if not self._has_tcx:
-                await self.remove_filters(self._route, [index])
-            for link in self._links.pop(index):
-                await asyncio.to_thread(link.close)
+            for attachment in self._attachments.pop(index):
+                await pod_hooks.detach(self._route, attachment)
 
     async def detach_lost(self) -> None:
         """Give up the devices whose filters have gone with their qdisc, so that `watch` attaches them again."""
-        if self.attached and not self._has_tcx:
-            await self.detach(self.attached.difference(await self.devices_with_filters(self._route)))
+        with_filters = {
+            index
+            for index in self.attached
+            if any(attachment.is_host_filter for attachment in self._attachments[index])
+        }
+        if with_filters:
+            await self.detach(with_filters.difference(await self.devices_with_filters(self._route)))
 
     async def unload(self) -> None:
         """Remove the programs and their maps from the kernel."""
-        await self.detach(self._links)
+        await self.detach(self._attachments)
         for descriptor in self._objects.values():
             if descriptor.kind == "prog":
                 bpf.UNLISTED.discard(descriptor.id)
@@ -138,21 +124,18 @@ class PodPrograms(ABC):
     @classmethod
     async def devices_with_filters(cls, route: NetlinkSocket) -> list[int]:
         """Return the devices on which one of the programs is a filter."""
-        devices: set[int] = set()
-        for index in await Clsact(route).qdiscs():
-            for parent in tc.HOOKS.values():
-                for message in await route.dump(tc_requests.dump_filters(index, parent)):
-                    entry = tc.decode_filter(message.body)
-                    if entry.program == tc.COUNTING_NAME and entry.handle == cls.FILTER_HANDLE:
-                        devices.add(index)
-        return sorted(devices)
+        devices = await Clsact(route).qdiscs()
+        return [
+            index
+            for index in sorted(devices)
+            if await pod_hooks.find_filters(route, index, cls.FILTER_HANDLE)
+        ]
 
     @classmethod
     async def remove_filters(cls, route: NetlinkSocket, devices: Iterable[int]) -> None:
         """Delete the filters. Failures are ignored, because a filter may have gone with its qdisc or device."""
-        await route.write(
-            [cls._filter_request(index, program) for index in devices for program in cls.PROGRAMS]
-        )
+        for index in devices:
+            await pod_hooks.remove_filters(route, index, cls.FILTER_HANDLE)
 
     @abstractmethod
     def _add_entries(self, index: int) -> None:
@@ -174,9 +157,15 @@ class PodPrograms(ABC):
 
     async def _load(self) -> None:
         """Load the programs and their maps, and hide the programs from the rest of netqos."""
-        code = self.OBJECT_FILE.read_bytes()
-        self._objects = await asyncio.to_thread(libbpf.load, code, {}, needs_perfmon=False)
-        bpf.UNLISTED.update(self._objects[program.name].id for program in self.PROGRAMS)
+        self._objects = await asyncio.to_thread(self._load_objects)
+        bpf.UNLISTED.update(loaded.id for loaded in self._objects.values() if loaded.kind == "prog")
+
+    def _load_objects(self) -> dict[str, Descriptor]:
+        return libbpf.load(self.OBJECT_FILE.read_bytes(), {}, needs_perfmon=False)
+
+    def _hooks(self, index: int) -> list[tuple[Program, Device]]:
+        """Return the programs for a pod's host-side device, each with the device on which it runs."""
+        return [(program, Device(index)) for program in self.PROGRAMS]
 
     def _write_origins(self, origins: Mapping[int, Origin]) -> None:
         """Write only the entries that differ from the last ones."""
@@ -203,37 +192,12 @@ class PodPrograms(ABC):
                     await self.detach([index])  # the first program may be attached
 
     async def _attach(self, index: int) -> None:
-        links = self._links.setdefault(index, [])
+        attachments = self._attachments.setdefault(index, [])
         self._add_entries(index)
-        for program in self.PROGRAMS:
+        for program, device in self._hooks(index):
+            attachment = Attachment(device=device, filter_handle=self.FILTER_HANDLE)
+            attachments.append(attachment)
             loaded = self._objects[program.name]
-            if self._has_tcx:
-                links.append(
-                    await asyncio.to_thread(
-                        tcx.attach, loaded, index, program.hook, runs_first=program.runs_first
-                    )
-                )
-            else:
-                await self._add_filter(program, index)
+            await pod_hooks.attach(self._route, attachment, program, loaded, has_tcx=self._has_tcx)
         self.attached.add(index)
         self.problems.pop(index, None)
-
-    async def _add_filter(self, program: Program, index: int) -> None:
-        options = direct_action(self._objects[program.name].fd, tc.COUNTING_NAME)
-        (failure,) = await self._route.write([self._filter_request(index, program, options)])
-        if failure is not None:
-            raise OSError(failure.code, failure.message)
-
-    @classmethod
-    def _filter_request(cls, index: int, program: Program, options: bytes = b"") -> Request:
-        """Add the filter, or without `options` delete it. Among the filters of preference 1, the newest runs first."""
-        return tc_requests.request(
-            rtnl.RTM_NEWTFILTER if options else rtnl.RTM_DELTFILTER,
-            netlink.CREATE if options else 0,
-            index,
-            handle=cls.FILTER_HANDLE,
-            parent=tc.HOOKS[program.hook],
-            info=tc_requests.filter_info(1 if program.runs_first else _LATE_PREFERENCE, tc.ALL_PROTOCOLS),
-            kind="bpf",
-            options=options,
-        )

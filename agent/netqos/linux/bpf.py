@@ -35,12 +35,17 @@ UNLISTED: Final[set[int]] = set()
 """The ids of the daemon's programs that belong to no backend. `attached` leaves them out, as they divert no packet."""
 
 
+def kernel_version() -> tuple[int, ...]:
+    """Return the running kernel's major and minor version, for behaviour that cannot be probed."""
+    return tuple(int(part) for part in re.findall(r"\d+", platform.release())[:2])
+
+
 def counts_peer_redirects() -> bool:
     """Check whether a veth counts what `bpf_redirect_peer` delivers to it (Linux 6.7).
 
     Trying it would take a second network namespace, and so CAP_SYS_ADMIN.
     """
-    return [int(part) for part in re.findall(r"\d+", platform.release())[:2]] >= [6, 7]
+    return kernel_version() >= (6, 7)
 
 
 def call(command: int, attributes: bytearray) -> int:

@@ -114,7 +114,7 @@ class RunningAgent:
             short_intervals=dict(monitors.short_intervals.estimates),
             enforced_minutes=dict(monitors.enforced_link.minutes),
             counting_programs=tuple(sorted(bpf.UNLISTED)),
-            window_problems=monitors.windows.problems,
+            windows=monitors.windows.report,
         )
 
     def history(self) -> tuple[ExplainedDecision, ...]:

@@ -90,7 +90,7 @@ class LoopSettings:
     leave: float = 0.85
     hold_s: float = 1.0
     ingress_headroom: float = 0.2
-    receive_windows: bool = False
+    receive_windows: bool = True
 
     @property
     def lowers_windows(self) -> bool:

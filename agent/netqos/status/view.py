@@ -29,6 +29,7 @@ from netqos.model.mode import Mode
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.quantities import round_down_bps
 from netqos.model.traffic import Decision, Unit, Written
+from netqos.model.windows import WindowReport
 from netqos.status.override_changes import Author, OverrideChange
 from netqos.status.rates.means import RateLog
 from netqos.status.rates.reading import Reading
@@ -192,7 +193,7 @@ class AgentView:
     )
     enforced_minutes: Mapping[Direction, Minutes] = field(default_factory=dict)
     counting_programs: tuple[int, ...] = ()
-    window_problems: tuple[str, ...] = ()
+    windows: WindowReport = field(default_factory=WindowReport)
 
 
 def room_bps(view: AgentView, direction: Direction) -> int | None:

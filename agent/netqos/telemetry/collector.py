@@ -82,6 +82,7 @@ def _node(view: AgentView, moment: Moment) -> Iterator[Sample]:
     for mode in Mode:
         yield Sample("netqos_mode", (mode.value,), view.mode is mode)
     yield Sample("netqos_overrides", (), len(view.overrides))
+    yield Sample("netqos_receive_windows_bounded_ratio", (), view.windows.bounded_share or 0)
     pods = view.composition.pods if view.composition is not None else ()
     by_level = Counter(pod.level for pod in pods)
     for level in Level:

@@ -93,6 +93,10 @@ METRICS: tuple[Metric, ...] = (
         "direction",
     ),
     _gauge(
+        "receive_windows_bounded_ratio",
+        "The part of L2's downloads in about the last ten seconds that receive windows bound; 0 without any.",
+    ),
+    _gauge(
         "path_bits_per_second",
         "Estimated bottleneck bandwidth beyond a device; 0 if no bottleneck was detected.",
         "device",

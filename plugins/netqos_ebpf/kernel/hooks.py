@@ -5,20 +5,15 @@ Every answer is read from the kernel, so a program that another process removed 
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import ctypes
 import errno
-import os
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, Literal, TypeVar
 
-from netqos.linux import bpf
+from netqos.linux import bpf, namespaces
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Descriptor, attempting, missing_capabilities
-from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.traffic_control import tc
 from netqos.linux.traffic_control.clsact import Clsact, IngressQdiscInTheWay, program_name
 from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable, KernelError, MissingCapabilities
@@ -26,7 +21,6 @@ from netqos_ebpf.kernel.pins import Pins, inodes
 from netqos_ebpf.kernel.values import Attachment, Program
 
 _T = TypeVar("_T")
-_CLONE_NEWNET: Final = 0x40000000
 _PROGRAMS: Final = {program.value: program for program in Program}
 
 
@@ -224,21 +218,17 @@ def _link_name(ifindex: int, program: Program) -> str:
 
 
 def _run(attempt: str, netns: Path | None, action: Callable[[Clsact], Awaitable[_T]]) -> _T:
-    """Run an action in a network namespace, and translate its errors.
-
-    The action gets a thread of its own, which need not find its way back from the namespace, and whose event loop is
-    independent of the caller's.
-    """
-
-    async def run() -> _T:
-        if netns is not None:
-            _enter(netns)
-        with contextlib.closing(NetlinkSocket.route()) as route:
-            return await action(Clsact(route))
-
+    """Run an action in a network namespace, and translate its errors."""
     try:
-        with ThreadPoolExecutor(1) as thread:
-            return thread.submit(lambda: asyncio.run(run())).result()
+        return namespaces.run_in(netns, lambda route: action(Clsact(route)))
+    except namespaces.CannotEnter as error:
+        if error.errno == errno.ENOENT:
+            raise DeviceGone("the network namespace does not exist", subject=str(netns)) from error
+        raise HookUnavailable(
+            f"cannot enter the network namespace: {error.strerror}",
+            subject=str(netns),
+            hint="grant CAP_SYS_ADMIN",
+        ) from error
     except IngressQdiscInTheWay:
         raise HookUnavailable(
             f"cannot {attempt}: the device has an ingress qdisc, so it cannot get the clsact qdisc for an egress "
@@ -255,23 +245,3 @@ def _run(attempt: str, netns: Path | None, action: Callable[[Clsact], Awaitable[
                 f"cannot {attempt}: {error.strerror}", hint="check the device's other filters and programs"
             ) from error
         raise KernelError(attempt, error.errno, str(error)) from error
-
-
-def _enter(netns: Path) -> None:
-    try:
-        with netns.open("rb") as file:
-            code = (
-                ctypes.get_errno()
-                if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), _CLONE_NEWNET)
-                else 0
-            )
-    except FileNotFoundError as error:
-        raise DeviceGone("the network namespace does not exist", subject=str(netns)) from error
-    except PermissionError:
-        code = errno.EPERM
-    if code:
-        raise HookUnavailable(
-            f"cannot enter the network namespace: {os.strerror(code)}",
-            subject=str(netns),
-            hint="grant CAP_SYS_ADMIN",
-        )

@@ -40,7 +40,12 @@ def ids(datapath):
 
 @pytest.mark.parametrize(
     "committed",
-    [OBJECT_FILE, CountingPrograms.OBJECT_FILE, WindowPrograms.OBJECT_FILE],
+    [
+        OBJECT_FILE,
+        CountingPrograms.OBJECT_FILE,
+        WindowPrograms.OBJECT_FILE,
+        WindowPrograms.ADOPTING_OBJECT_FILE,
+    ],
     ids=lambda path: path.name,
 )
 def test_committed_object_is_built_from_the_sources(tmp_path, committed):

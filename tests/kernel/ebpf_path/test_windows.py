@@ -1,7 +1,10 @@
 """What the window programs do to single segments. Each call of `send` also checks the checksum."""
 
 import asyncio
+import itertools
+import struct
 import time
+from collections import Counter
 from random import Random
 
 import pytest
@@ -9,6 +12,7 @@ import pytest
 from netqos.host.evidence.origins import Origin
 from netqos.host.windows import programs as window_programs
 from netqos.linux.ebpf.syscall import Map
+from netqos.model.windows import Treatment
 from testbed.bpf.programs import ACK, LOOPBACK, MS, SYN, G, M
 from testbed.bpf.windows import (
     FIN,
@@ -90,7 +94,7 @@ def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(pro
 
     def receive_below_the_total(wait_ns):
         for _ in range(1500):
-            connection.receive(wire_bytes=60_000, tstamp=time.monotonic_ns() + wait_ns)
+            connection.receive(wire_bytes=60_000, wait_ns=wait_ns)
             pause(0.0002)
         return programs.read(LOOPBACK).held_rounds
 
@@ -148,7 +152,97 @@ def test_a_distant_peer_behind_the_address_of_a_near_one_is_left_alone(programs)
     connection.send(SYN, options=USUAL_OPTIONS)
     pause(0.03)
     connection.receive(0, SYN | ACK, options=USUAL_OPTIONS)
+    connection.send()
+    pause(0.03)
     assert settled_field(connection) == SOCKETS_FIELD
+
+
+def test_one_slow_handshake_does_not_exclude_a_near_peer(programs):
+    def is_lowered(port):
+        connection = Connection(programs, port=port)
+        connection.send(SYN, options=syn_options(0))
+        pause(0.03)
+        connection.receive(0, SYN | ACK, options=USUAL_OPTIONS)
+        field = settled_field(connection)
+        connection.send(RST)
+        return field < SOCKETS_FIELD
+
+    ports = itertools.count(100)
+    wait_until(lambda: is_lowered(next(ports)), timeout_s=20)
+
+
+@pytest.mark.parametrize("start", [Connection.connect, Connection.accept])
+def test_the_smallest_window_follows_the_peers_segment_size(programs, start):
+    jumbo_options = struct.pack("!BBH", 2, 4, 8961) + syn_options(0)[4:]
+    connection = start(Connection(programs), own=jumbo_options)
+    assert settled_field(connection) == 2 * SEGMENT_BYTES
+    connection.receive(2 * SEGMENT_BYTES)  # the peer sends larger segments than it has announced
+    assert connection.send() == 4 * SEGMENT_BYTES
+
+
+def trickle(connection, payload_bytes, *, count):
+    """Receive a little after each of several silences, and return the last window field."""
+    for _ in range(count):
+        pause(0.11)
+        if payload_bytes:
+            connection.receive(payload_bytes)
+        else:
+            connection.receive_probe()
+        field = connection.send()
+    return field
+
+
+@pytest.mark.parametrize(
+    "payload_bytes", [0, 700, 2 * SEGMENT_BYTES], ids=["probes", "scraps", "whole windows"]
+)
+def test_a_stalled_connection_gets_its_sockets_window_back_for_good(programs, payload_bytes):
+    connection = Connection(programs).connect(syn_options(0))
+    assert settled_field(connection) < SOCKETS_FIELD
+
+    def is_released():
+        if trickle(connection, payload_bytes, count=1) < SOCKETS_FIELD:
+            return False
+        connection.receive(6 * SEGMENT_BYTES)
+        return settled_field(connection) == SOCKETS_FIELD
+
+    wait_until(is_released, timeout_s=10)
+    assert programs.read(LOOPBACK).treated_bytes[Treatment.STALLED] > 0
+
+
+@pytest.mark.kernel("virtual-time")
+def test_a_heartbeat_keeps_its_connection_bounded(programs):
+    connection = Connection(programs).connect(syn_options(0))
+    low_field = settled_field(connection)
+    assert trickle(connection, 100, count=2) == low_field
+    trickle(connection, 100, count=2)
+    assert settled_field(connection) == low_field
+
+
+@pytest.mark.kernel("virtual-time")
+def test_prompt_answers_and_keep_alives_are_no_stall(programs):
+    connection = Connection(programs).connect(syn_options(0))
+    low_field = settled_field(connection)
+    for _ in range(5):
+        pause(1)
+        connection.send(payload_bytes=100)
+        connection.receive(100)
+        assert connection.send() == low_field
+    for _ in range(5):
+        pause(15)
+        connection.receive_probe()
+        assert connection.send() == low_field
+
+
+def test_each_download_is_counted_under_its_treatment(programs):
+    signed = Connection(programs, port=7).connect(USUAL_OPTIONS + MD5)
+    for connection, treatment in (
+        (Connection(programs).connect(), Treatment.BOUNDED),
+        (signed, Treatment.OPTIONS),
+        (Connection(programs, port=8), Treatment.UNKNOWN_SCALE),
+    ):
+        before = Counter(programs.read(LOOPBACK).treated_bytes)
+        connection.receive(100, wire_bytes=5000)
+        assert Counter(programs.read(LOOPBACK).treated_bytes) - before == {treatment: 5000}
 
 
 def test_a_closed_window_and_its_reopening_pass(programs):

@@ -17,6 +17,7 @@ from netqos.cli.output.format import count, cut_middle, size, span
 from netqos.cli.output.pod_inputs import show_level, show_limits
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.summary import DIRECTION_NAMES, author, enforcers, full_name
+from netqos.cli.output.windows import show_pod_windows
 from netqos.model.host_ingress import DOWNLOADS_UID
 
 ENFORCED = (
@@ -75,6 +76,7 @@ def show(screen: Screen, answer: Json, *, shows_all: bool) -> None:
         _show_whole_state(screen, answer)
     else:
         _show_brief_state(screen, answer)
+    show_pod_windows(screen, answer["receive_windows"])
     show_findings(screen, answer["findings"])
     if not shows_all:
         screen.line()

@@ -25,6 +25,7 @@ from netqos.cli.output.summary import (
     sustained_rate,
     was_full,
 )
+from netqos.cli.output.windows import show_node_windows
 from netqos.status.findings.repeats import merge_subjects
 
 STATE_STYLE = {
@@ -78,6 +79,7 @@ def show(screen: Screen, status: Json) -> None:
                 show_path(screen, path)
         if direction_key == "rx":
             _show_downloads(screen, status["host_downloads"], direction, has_ceilings="rx" in ceiling_only)
+            show_node_windows(screen, status["receive_windows"])
     if observation := status["observation"]:
         show_observations(screen, {status["node"]: observation}, {status["node"]: status["directions"]})
     screen.line()

@@ -32,9 +32,9 @@ class Check:
     hint: str = ""
 
 
-def ok(name: str, text: str) -> Check:
-    """Report a passed check."""
-    return Check(name=name, verdict=Verdict.OK, text=text)
+def ok(name: str, text: str, hint: str = "") -> Check:
+    """Report a passed check, or a fact that needs no action."""
+    return Check(name=name, verdict=Verdict.OK, text=text, hint=hint)
 
 
 def warn(name: str, text: str, hint: str = "") -> Check:

@@ -14,6 +14,7 @@ from netqos.cli.client import InputRejected, Problem, StatusClient
 from netqos.cli.doctor.check import Check, fail, from_findings, ok, warn
 from netqos.cli.local import NoSuchFile, all_backends, load_settings, load_settings_or_last_good
 from netqos.cli.output.format import count
+from netqos.cli.output.windows import node_windows_text
 from netqos.engine.compose import compose
 from netqos.errors import NetqosError, Rejected
 from netqos.host.network.links import LinkReport
@@ -96,13 +97,15 @@ def ignore_counting_programs(client: StatusClient) -> None:
 
 
 def receive_windows(client: StatusClient) -> list[Check]:
-    """Report why the daemon cannot lower a pod's receive windows."""
-    hint = "its downloads are still shaped, with more headroom; check the needs in docs/windows.md"
+    """Say whether the daemon lowers receive windows. A node without them is still shaped, so nothing here warns."""
+    hint = "the downloads are still shaped, with more headroom; docs/windows.md lists what windows need"
     with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
-        problems = client.get("/v1/node")["window_problems"]
-        return [
-            warn("receive windows", f"not lowered for a pod in L2: {problem}", hint) for problem in problems
-        ]
+        if problems := client.get("/v1/node")["window_problems"]:
+            return [
+                ok("receive windows", f"not lowered for a pod in L2: {problem}", hint) for problem in problems
+            ]
+        if windows := client.get("/v1/status")["receive_windows"]:
+            return [ok("receive windows", node_windows_text(windows))]
     return []
 
 

@@ -16,7 +16,8 @@ from collections.abc import Set as AbstractSet
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from netqos.host.pod_programs import U32, PodPrograms, Program
+from netqos.host.pod_hooks import Program
+from netqos.host.pod_programs import U32, PodPrograms
 from netqos.linux.ebpf.syscall import Map
 from netqos.linux.traffic_control import tc
 from netqos.model.levels import Direction

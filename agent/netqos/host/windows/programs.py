@@ -5,17 +5,25 @@ The programs follow the handshakes on their devices, but lower windows only unde
 
 from __future__ import annotations
 
+import contextlib
+import ipaddress
 import struct
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from collections.abc import Set as AbstractSet
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from netqos.backend import InnerDevice
+from netqos.errors import Unsupported
 from netqos.host.evidence.origins import Origin
-from netqos.host.pod_programs import U32, PodPrograms, Program
+from netqos.host.pod_hooks import Device, Program
+from netqos.host.pod_programs import U32, PodPrograms
+from netqos.linux.ebpf import libbpf
+from netqos.linux.ebpf.syscall import Descriptor
 from netqos.linux.traffic_control import tc
+from netqos.model.windows import COUNTED, Treatment
 
 LEASE_S: Final = 4.0
 
@@ -34,17 +42,26 @@ _MAX_QUEUE_S: Final = 0.002
 
 _SETTINGS: Final = struct.Struct("=QIII")
 _CONNECTION: Final = struct.Struct("=4xIQ")
-_POD: Final = struct.Struct("=8xQ?")
+_ESTABLISHED: Final = 3  # enum stage
+_POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
+_ADDRESS_BYTES: Final = 16
 _U64: Final = struct.Struct("=Q")
 _US_PER_S: Final = 1_000_000
 _BPS_PER_BYTE_PER_MS: Final = 8000
 
 
 class PodState(NamedTuple):
-    """How often a pod has taken all that was due to it, and whether the programs have seen its ingress at all."""
+    """How often a pod has taken all that was due to it, and the bytes that it has received from the uplinks."""
 
     held_rounds: int
-    is_reached: bool
+    treated_bytes: Mapping[Treatment, int]
+
+
+class Inside(NamedTuple):
+    """A pod's own device, on which the backend shapes its ingress, and the addresses that it receives on."""
+
+    device: InnerDevice
+    addresses: Collection[str]
 
 
 class WindowPrograms(PodPrograms):
@@ -52,18 +69,30 @@ class WindowPrograms(PodPrograms):
 
     PURPOSE = "window"
     OBJECT_FILE = Path(__file__).with_name("windows.bpf.o")
+    ADOPTING_OBJECT_FILE = Path(__file__).with_name("adopting_windows.bpf.o")
     PROGRAMS = (
-        Program("netqos_window_rx", "egress", runs_first=False),
+        Program("netqos_window_rx", "egress", follows_backend=True),
         Program("netqos_window_tx", "ingress"),
     )
+    INNER_PROGRAM = Program("netqos_window_in", "ingress", follows_backend=True)
     FILTER_HANDLE = tc.WINDOWS_HANDLE
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         """Open a socket in the current network namespace."""
         super().__init__(monotonic)
+        self.can_adopt = False
+        """Whether the loaded programs can read the sockets of running connections."""
+        self._insides: Mapping[int, Inside] = {}
         self._quota = MAX_POD_CONNECTIONS
         self._expired = Counter[int]()
         """The entries of each device that `expire` has deleted. The programs still count them."""
+
+    async def enter(self, insides: Mapping[int, Inside]) -> None:
+        """Let the next `watch` also attach a program inside the pods behind these host-side devices."""
+        await self.detach(
+            [index for index in self.attached if insides.get(index) != self._insides.get(index)]
+        )
+        self._insides = insides
 
     async def watch(self, devices: AbstractSet[int], origins: Mapping[int, Origin]) -> None:
         """Attach the programs to exactly these devices, and divide the table among them."""
@@ -92,7 +121,8 @@ class WindowPrograms(PodPrograms):
 
     def read(self, index: int) -> PodState:
         """Read the state of an attached device."""
-        return PodState(*_POD.unpack_from(self._map("nq_pods").get(U32.pack(index)) or bytes(_POD.size)))
+        held_rounds, *counts = _POD.unpack_from(self._map("nq_pods").get(U32.pack(index)) or bytes(_POD.size))
+        return PodState(held_rounds, dict(zip(COUNTED, counts, strict=True)))
 
     def expire(self, now_s: float) -> None:
         """Delete the entries of connections that have ended without a FIN or RST. `now_s` is monotonic."""
@@ -100,14 +130,32 @@ class WindowPrograms(PodPrograms):
             return
         connections = self._map("nq_connections")
         for key, value in connections.items():
-            is_established, seen_us = _CONNECTION.unpack_from(value)
-            is_old = now_s - seen_us / _US_PER_S > (IDLE_S if is_established else HANDSHAKE_S)
+            stage, seen_us = _CONNECTION.unpack_from(value)
+            is_old = now_s - seen_us / _US_PER_S > (IDLE_S if stage == _ESTABLISHED else HANDSHAKE_S)
             if is_old and connections.delete(key):
                 self._expired[_device_of(key)] += 1
         for index in self.attached & self._expired.keys():
             self._write_quota(index)
 
+    def _load_objects(self) -> dict[str, Descriptor]:
+        """Load the programs that adopt connections, or else those that need neither CAP_PERFMON nor BTF."""
+        self.can_adopt = False
+        with contextlib.suppress(Unsupported):
+            objects = libbpf.load(self.ADOPTING_OBJECT_FILE.read_bytes(), {})
+            self.can_adopt = True
+            return objects
+        return super()._load_objects()
+
+    def _hooks(self, index: int) -> list[tuple[Program, Device]]:
+        hooks = super()._hooks(index)
+        if inside := self._insides.get(index):
+            hooks.append((self.INNER_PROGRAM, Device(inside.device.ifindex, Path(inside.device.netns))))
+        return hooks
+
     def _add_entries(self, index: int) -> None:
+        for address in self._insides[index].addresses if index in self._insides else ():
+            key = ipaddress.ip_address(address).packed.rjust(_ADDRESS_BYTES, b"\0")
+            self._map("nq_devices").set(key, U32.pack(index))
         self._write_quota(index)
         self._map("nq_pods").set(U32.pack(index), b"")
 
@@ -116,6 +164,10 @@ class WindowPrograms(PodPrograms):
             self._map("nq_pods").delete(U32.pack(index))
             self._map("nq_max_entries").delete(U32.pack(index))
             del self._expired[index]
+        addresses = self._map("nq_devices")
+        for address, device in addresses.items():
+            if _device_of(device) in devices:
+                addresses.delete(address)
         connections = self._map("nq_connections")
         for key, _value in connections.items():  # noqa: PERF102 - `keys` needs a system call for each
             if _device_of(key) in devices:
@@ -129,5 +181,6 @@ class WindowPrograms(PodPrograms):
             self._map("nq_settings").set(U32.pack(0), settings)
 
 
-def _device_of(connection_key: bytes) -> int:
-    return int(U32.unpack_from(connection_key)[0])
+def _device_of(entry: bytes) -> int:
+    """Read the ifindex with which a connection's key or an address's value begins."""
+    return int(U32.unpack_from(entry)[0])

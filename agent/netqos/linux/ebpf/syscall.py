@@ -11,11 +11,13 @@ import errno
 import math
 import os
 import struct
+import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
+from weakref import WeakSet
 
 from netqos.linux import bpf
 from netqos.linux.ebpf.errors import KernelError, MapFull, MissingCapabilities
@@ -76,6 +78,9 @@ class Descriptor:
         call(_GET_INFO, "IIQ", fd, len(info), ctypes.addressof(info))
         self.info = info.raw
         self.id: int = struct.unpack_from("=I", self.info, 4)[0]
+        if self.kind == "prog":
+            with _PROGRAMS_LOCK:
+                _PROGRAMS.add(self)
 
     @classmethod
     def pinned(cls, path: Path) -> Descriptor | None:
@@ -102,6 +107,16 @@ class Descriptor:
         if self.fd >= 0:
             os.close(self.fd)
             self.fd = -1
+
+
+_PROGRAMS: Final = WeakSet[Descriptor]()
+_PROGRAMS_LOCK: Final = threading.Lock()
+
+
+def open_programs() -> dict[int, Descriptor]:
+    """Return the programs that this process has open, by id. They stay their owners' to close."""
+    with _PROGRAMS_LOCK:
+        return {program.id: program for program in _PROGRAMS if program.fd >= 0}
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ _LINK_DETACH = 34
 _ATTACH_TYPES: Final = {"ingress": 46, "egress": 47}
 _LINK_TYPE_TCX: Final = 11
 _BEFORE_ALL: Final = 8  # BPF_F_BEFORE without a program to be relative to
+_AFTER_ID: Final = 16 | 32  # BPF_F_AFTER | BPF_F_ID
 _LOOPBACK: Final = 1
 
 
@@ -26,10 +27,12 @@ def is_supported() -> bool:
     return True
 
 
-def attach(program: Descriptor, ifindex: int, hook: str, *, runs_first: bool = True) -> Descriptor:
-    """Attach a program before or after all others on the hook. It stays while the link is open or pinned."""
-    position = _BEFORE_ALL if runs_first else 0
-    return Descriptor(call(_LINK_CREATE, "IIII", program.fd, ifindex, _ATTACH_TYPES[hook], position))
+def attach(program: Descriptor, ifindex: int, hook: str, *, after_id: int = 0) -> Descriptor:
+    """Attach a program first on the hook, or directly after another. It stays while the link is open or pinned."""
+    position = _AFTER_ID if after_id else _BEFORE_ALL
+    return Descriptor(
+        call(_LINK_CREATE, "IIIII", program.fd, ifindex, _ATTACH_TYPES[hook], position, after_id)
+    )
 
 
 def swap(link: Descriptor, program: Descriptor) -> None:

@@ -7,7 +7,7 @@ kernel alone what to remove. Attribute numbers are from include/uapi/linux/pkt_c
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from pyroute2.netlink import nla, rtnl
@@ -37,6 +37,10 @@ def direct_action(fd: int, name: str) -> bytes:
 def program_name(entry: tc.Filter) -> str:
     """Return the name under which `Clsact.attach` attached a filter. Packets never reach other chains by themselves."""
     return "" if entry.chain else entry.program.removesuffix(tc.MANAGED_CLSACT_SUFFIX)
+
+
+def _free_handle(taken: Collection[int]) -> int:
+    return next(candidate for candidate in itertools.count(_FIRST_HANDLE) if candidate not in taken)
 
 
 class Clsact:
@@ -87,11 +91,8 @@ class Clsact:
             flags = netlink.REPLACE
             handle = leader.handle
         else:
-            handles = {tc_filter.handle for tc_filter in filters}
             flags = netlink.CREATE | netlink.EXCLUSIVE
-            handle = next(
-                candidate for candidate in itertools.count(_FIRST_HANDLE) if candidate not in handles
-            )
+            handle = _free_handle({tc_filter.handle for tc_filter in filters})
         if leader is None or leader.program_id != program_id:
             options = direct_action(fd, name + (tc.MANAGED_CLSACT_SUFFIX if added_qdisc else ""))
             await self._write(
@@ -107,6 +108,23 @@ class Clsact:
                 )
             )
         await self._delete(ifindex, hook, own)
+
+    async def move_first(self, ifindex: int, hook: str, moved: tc.Filter, *, fd: int) -> None:
+        """Make a filter the first of its preference, by adding its program `fd` again and then deleting the filter."""
+        handles = {tc_filter.handle for tc_filter in await self.filters(ifindex, hook)}
+        await self._write(
+            tc_requests.request(
+                rtnl.RTM_NEWTFILTER,
+                netlink.CREATE | netlink.EXCLUSIVE,
+                ifindex,
+                handle=_free_handle(handles),
+                parent=tc.HOOKS[hook],
+                info=tc_requests.filter_info(moved.preference, moved.protocol),
+                kind="bpf",
+                options=direct_action(fd, moved.program),
+            )
+        )
+        await self._delete(ifindex, hook, [moved])
 
     async def detach(self, ifindex: int, hook: str, name: str) -> None:
         """Delete the program's filters, and the qdisc if netqos added it and no other filter uses it."""

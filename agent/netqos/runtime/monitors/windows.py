@@ -7,14 +7,18 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from netqos.backend import EnteringPods
 from netqos.engine import windows
+from netqos.engine.windows import Coverage
 from netqos.host.evidence.origins import origins
-from netqos.host.windows.programs import WindowPrograms
+from netqos.host.windows.hazards import find_hazard
+from netqos.host.windows.programs import Inside, PodState, WindowPrograms
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, Level
 from netqos.model.traffic import counter_increase
+from netqos.model.windows import State, Treatment, WindowReport
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.headroom import HeadroomMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
@@ -27,7 +31,10 @@ SETTLING_S: Final = 5.0
 UPKEEP_S: Final = 30.0
 """How often old entries expire, and the devices are looked up in any case."""
 
-_DOWNLOADING_BPS: Final = 1_000_000
+COVERAGE_S: Final = 1.9
+"""The least time between two updates of what the windows bound."""
+
+_UNSEEN: Final = "its ingress passes no host-side device, or another program takes it first"
 
 
 class WindowMonitor(Monitor):
@@ -42,15 +49,15 @@ class WindowMonitor(Monitor):
         self._usage = usage
         self._headroom = headroom
         self._has_started = False
-        self._is_ingress_queued = False
+        self._is_ingress_queued: bool | None = None
 
     def reset(self) -> None:
         """Look up the devices again."""
+        self.report = WindowReport()
         self._inputs: object = None
         self._devices: Mapping[int, PodUid] = {}
-        self._held_rounds: dict[int, int] = {}
-        self.problems: tuple[str, ...] = ()
-        """Why the windows of one or more pods cannot be lowered."""
+        self._states: Mapping[int, PodState] = {}
+        self._coverage = Coverage()
         self._settled_s = -math.inf
         self._upkeep_s = -math.inf
 
@@ -60,17 +67,18 @@ class WindowMonitor(Monitor):
             if not self._has_started:
                 await self._programs.remove_leftovers()
                 self._has_started = True
-            desired = self._desired_with_windows(sources)
-            pods = windows.batch_pods(desired) if desired else frozenset()
-            if desired and pods and self._is_ingress_queued:
-                self._lease(desired, pods)  # first, because attaching and detaching can take long, or fail
-                await self._follow(sources, desired, pods)
-                self._read_pods(pods, sources.clock.monotonic())
-            else:
+            desired = self._desired_or_obstacle(sources)
+            if isinstance(desired, WindowReport):
                 self.reset()
-                if pods and sources.decisions(Direction.RX):
-                    self.problems = ("the backend does not queue ingress",)
+                self.report = desired
                 await self._programs.unload()
+            else:
+                pods = windows.batch_pods(desired)
+                is_leased = self._lease(desired, pods)  # first, because attaching can take long, or fail
+                await self._follow(sources, desired, pods)
+                now_s = sources.clock.monotonic()
+                self._read_pods(desired, now_s)
+                self.report = self._report(is_leased=is_leased, now_s=now_s)
         return INTERVAL_S
 
     async def close(self) -> None:
@@ -79,22 +87,60 @@ class WindowMonitor(Monitor):
             await self._programs.unload()
         self._programs.close()
 
-    def _desired_with_windows(self, sources: Sources) -> DesiredState | None:
-        """Return the desired state, if windows are switched on, and note whether the backend could take headroom."""
+    def _desired_or_obstacle(self, sources: Sources) -> DesiredState | WindowReport:
+        """Return the desired state if the programs should run, or else the report that says why not."""
         # A loop has no samples while its backend writes, which must not cost the connections their entries.
         if samples := [
             context.state.base for context in sources.decisions(Direction.RX) if context.state.base
         ]:
             self._is_ingress_queued = any(sample.arrived_bytes is not None for sample in samples)
         composition = sources.reconciler.enforced_composition
-        is_on = sources.reconciler.inputs.settings.value.loop.lowers_windows
-        return composition.desired if composition and is_on else None
+        loop = sources.reconciler.inputs.settings.value.loop
+        if not loop.lowers_windows:
+            key = "ingressHeadroom is 0" if loop.receive_windows else "receiveWindows is false"
+            return WindowReport(reason=f"loop.{key}")
+        if composition is None or composition.desired.directions.rx.levels is None:
+            is_observing = sources.reconciler.mode.is_observing
+            return WindowReport(reason="the agent only observes" if is_observing else "ingress has no levels")
+        obstacle = find_hazard()
+        if not (obstacle or self._is_ingress_queued):
+            obstacle = "the backend does not queue ingress" + (
+                " yet" if self._is_ingress_queued is None else ""
+            )
+        has_batch_pods = any(pod.level is Level.L2 for pod in composition.desired.pods)
+        if obstacle:
+            return WindowReport(
+                state=State.UNAVAILABLE, reason=obstacle, problems=(obstacle,) * has_batch_pods
+            )
+        return (
+            composition.desired
+            if has_batch_pods
+            else WindowReport(state=State.STANDBY, reason="no pod is in L2")
+        )
+
+    def _lease(self, desired: DesiredState, pods: frozenset[PodUid]) -> bool:
+        """Let the programs lower windows if a service may be active, and return whether they do."""
+        ingress = desired.directions.rx
+        if not (self._headroom.bystanders.may_be_present and ingress.total_bps and ingress.levels):
+            self._programs.release()
+            return False
+        uses = self._usage.history.latest.uses.rx
+        level_bps = windows.left_for(pods, uses, total_bps=ingress.total_bps, band=ingress.levels.l2)
+        self._programs.lower(total_bps=ingress.total_bps, level_bps=level_bps)
+        return True
 
     async def _follow(self, sources: Sources, desired: DesiredState, pods: frozenset[PodUid]) -> None:
         programs = self._programs
         now_s = sources.clock.monotonic()
-        uplinks = [uplink.index for uplink in desired.uplinks]
-        inputs = (uplinks, {pod.uid: pod.addresses for pod in desired.pods if pod.uid in pods})
+        addresses = {pod.uid: pod.addresses for pod in desired.pods if pod.uid in pods}
+        backends = [runner.backend for runner in sources.reconciler.backend_set.runners.values()]
+        inner_devices = {
+            index: device
+            for backend in backends
+            if isinstance(backend, EnteringPods)
+            for index, device in backend.inner_devices().items()
+        }
+        inputs = ([uplink.index for uplink in desired.uplinks], addresses, inner_devices)
         if inputs != self._inputs:
             self._inputs = inputs
             self._settled_s = now_s + SETTLING_S
@@ -103,37 +149,63 @@ class WindowMonitor(Monitor):
             self._upkeep_s = now_s + UPKEEP_S
             programs.expire(now_s)
             await programs.detach_lost()
+            await programs.detach(self._overtaken_devices())
         elif now_s >= self._settled_s and has_tried_all:
             return
         reading = await sources.counters.devices()
         if reading is None:
             return
         self._devices = {index: uid for uid in pods for index in reading.devices.get(uid, ())}
+        await programs.enter(
+            {
+                index: Inside(inner_devices[index], addresses[uid])
+                for index, uid in self._devices.items()
+                if index in inner_devices
+            }
+        )
         await programs.watch(self._devices.keys(), origins(reading))
 
-    def _lease(self, desired: DesiredState, pods: frozenset[PodUid]) -> None:
-        ingress = desired.directions.rx
-        if not (self._headroom.bystanders.may_be_present and ingress.total_bps and ingress.levels):
-            self._programs.release()
-            return
-        uses = self._usage.history.latest.uses.rx
-        level_bps = windows.left_for(pods, uses, total_bps=ingress.total_bps, band=ingress.levels.l2)
-        self._programs.lower(total_bps=ingress.total_bps, level_bps=level_bps)
+    def _overtaken_devices(self) -> list[int]:
+        """Return the devices whose downloads miss the programs, as after a CNI has put its own before them."""
+        pods = self._coverage.downloads
+        return [index for index, uid in self._devices.items() if Treatment.UNSEEN in pods.get(uid, ())]
 
-    def _read_pods(self, pods: frozenset[PodUid], now_s: float) -> None:
-        """Pass on which pods are held back, and update `problems`."""
-        problems = set(self._programs.problems.values())
-        uses = self._usage.history.latest.uses.rx
-        unreached = {uid for uid in pods & uses.keys() if uses[uid].rate_bps >= _DOWNLOADING_BPS}
-        before = self._held_rounds
-        self._held_rounds = {}
-        for index in self._programs.attached & self._devices.keys():
-            state = self._programs.read(index)
-            self._held_rounds[index] = state.held_rounds
-            if counter_increase(before.get(index, 0), state.held_rounds):
+    def _read_pods(self, desired: DesiredState, now_s: float) -> None:
+        """Read the programs' counters, and pass on which pods are held back."""
+        before = self._states
+        self._states = {
+            index: self._programs.read(index) for index in self._programs.attached & self._devices.keys()
+        }
+        for index, state in self._states.items():
+            if counter_increase(before[index].held_rounds if index in before else 0, state.held_rounds):
                 self._usage.held_by_windows.add(self._devices[index])
-            if state.is_reached:
-                unreached.discard(self._devices[index])
-        if unreached and not problems and now_s >= self._settled_s:
-            problems.add("its ingress passes no host-side device, or another program takes it first")
-        self.problems = tuple(sorted(problems))
+        if now_s >= self._coverage.at_s + COVERAGE_S:
+            self._coverage = windows.step(
+                self._coverage,
+                now_s,
+                [pod for pod in desired.pods if pod.level is Level.L2],
+                uses=self._usage.history.latest.uses.rx,
+                counters={
+                    (self._devices[index], index): state.treated_bytes
+                    for index, state in self._states.items()
+                },
+            )
+
+    def _report(self, *, is_leased: bool, now_s: float) -> WindowReport:
+        pods = self._coverage.downloads
+        programs = self._programs
+        problems = sorted(set(programs.problems.values()))
+        if problems and not programs.attached:
+            return WindowReport(
+                state=State.UNAVAILABLE, reason=problems[0], problems=tuple(problems), pods=pods
+            )
+        has_unseen = any(Treatment.UNSEEN in downloads for downloads in pods.values())
+        if has_unseen and not problems and now_s >= self._settled_s:
+            problems.append(_UNSEEN)
+        return WindowReport(
+            state=State.ACTIVE if is_leased else State.STANDBY,
+            reason="" if is_leased else "no service is active",
+            problems=tuple(problems),
+            can_adopt=programs.can_adopt,
+            pods=pods,
+        )

@@ -15,7 +15,7 @@ from netqos.model.levels import Direction, Level
 from netqos.status import evidence, host_ingress, schema
 from netqos.status.enforcement import Enforcement, Verdict
 from netqos.status.findings.collect import Findings
-from netqos.status.presentation import convert, decisions, full_link, held, observation, summaries
+from netqos.status.presentation import convert, decisions, full_link, held, observation, summaries, windows
 from netqos.status.rates.counter_deltas import CounterReading
 from netqos.status.rates.reading import Leaves
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
@@ -43,6 +43,7 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         scope=_scope(view),
         directions=directions(view),
         host_downloads=_host_downloads(view),
+        receive_windows=windows.of_node(view.windows),
         sources={name: _source(source_state, moment) for name, source_state in view.sources.items()},
         backend_reason=view.backend_reason,
         backends={name: _backend(backend, moment, findings) for name, backend in view.backends.items()},
@@ -76,7 +77,7 @@ def node(view: AgentView) -> schema.NodeWire:
         critical_cgroups=[path for path, _ in desired.critical_cgroups] if desired is not None else [],
         findings=convert.findings(view.findings),
         counting_programs=list(view.counting_programs),
-        window_problems=list(view.window_problems),
+        window_problems=list(view.windows.problems),
     )
 
 
@@ -264,6 +265,7 @@ def explain(
             if (direction := explained.decision.unit.direction) in _directions(pod)
             and enforcement.level(pod, direction).by
         ],
+        receive_windows=windows.of_pod(view.windows, pod),
         paths=[
             convert.packet_path(leaf, leaf.way(), previous, moment.monotonic_s)
             for leaf in counters.get(pod.uid, ())

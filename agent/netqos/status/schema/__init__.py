@@ -84,6 +84,7 @@ from netqos.status.schema.pods import (
     PodWire,
     RuleWire,
 )
+from netqos.status.schema.windows import LeftAloneWire, NodeWindowsWire, PodWindowsWire
 
 __all__ = [
     "API",
@@ -112,6 +113,7 @@ __all__ = [
     "FullLinkWire",
     "HistoryWire",
     "HostDownloadsWire",
+    "LeftAloneWire",
     "LevelName",
     "LevelNowWire",
     "LevelWire",
@@ -121,6 +123,7 @@ __all__ = [
     "MeanWire",
     "MovedWire",
     "NodeDirection",
+    "NodeWindowsWire",
     "NodeWire",
     "ObservationWire",
     "OperationWire",
@@ -132,6 +135,7 @@ __all__ = [
     "PathWire",
     "PlanWire",
     "PodDirection",
+    "PodWindowsWire",
     "PodWire",
     "PodsWire",
     "ProblemWire",

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from netqos.status.schema.base import FindingWire, LevelName, NodeDirection
 from netqos.status.schema.loop import LoopWire, UplinkPathWire
 from netqos.status.schema.observation import ObservationWire, RecentlyFullWire
+from netqos.status.schema.windows import NodeWindowsWire
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -175,6 +176,7 @@ class StatusWire:
     scope: str
     directions: dict[NodeDirection, DirectionWire]
     host_downloads: HostDownloadsWire
+    receive_windows: NodeWindowsWire
     sources: dict[str, SourceWire]
     backends: dict[str, BackendWire]
     backend_reason: str = ""

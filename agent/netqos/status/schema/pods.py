@@ -8,6 +8,7 @@ from typing import Literal
 from netqos.status.schema.base import Feature, FindingWire, LevelName, NodeDirection, PodDirection
 from netqos.status.schema.changes import OverrideWire
 from netqos.status.schema.loop import LevelNowWire
+from netqos.status.schema.windows import PodWindowsWire
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,7 +182,7 @@ class ExplainWire:
     """How a pod got its level, limits and rules, from the candidate inputs to the kernel's counters.
 
     `now` gives its level's current allocation, for the directions in which the level is enforced for this pod.
-    `summary` says what holds the pod back now, and what to change.
+    `summary` says what holds the pod back now, and what to change. `receive_windows` is null unless the pod is in L2.
     """
 
     pod: PodWire
@@ -194,5 +195,6 @@ class ExplainWire:
     enforcement: list[EnforcementWire]
     scope: str
     now: list[LevelNowWire]
+    receive_windows: PodWindowsWire | None
     paths: list[PathWire]
     findings: list[FindingWire]

@@ -1,0 +1,36 @@
+"""Print the receive windows of the node and of a pod. An older daemon reports neither."""
+
+from __future__ import annotations
+
+from netqos.cli.client import Json
+from netqos.cli.output.screen import Screen
+
+
+def node_windows_text(windows: Json) -> str:
+    """Say whether windows are active on the node, or why not."""
+    if windows["reason"]:
+        return f"{windows['state']}: {windows['reason']}"
+    if windows["bounded_share"] is None:
+        return f"{windows['state']}; no pod in L2 is downloading"
+    return f"{windows['state']}; they bound {windows['bounded_share']:.0%} of L2's downloads"
+
+
+def show_node_windows(screen: Screen, windows: Json | None) -> None:
+    """Print the node's line below its ingress."""
+    if windows:
+        screen.prose("  receive windows ", node_windows_text(windows), hang=4)
+
+
+def show_pod_windows(screen: Screen, windows: Json | None) -> None:
+    """Print how much of an L2 pod's download is bounded, and why the rest is left alone."""
+    if not windows:
+        return
+    screen.line()
+    if windows["bounded_share"] is not None:
+        screen.prose(f"receive windows bound {windows['bounded_share']:.0%} of its recent download", hang=2)
+        for part in windows["left_alone"]:
+            screen.prose(f"  {part['share']:.0%} is left alone: {part['text']}", hang=4)
+    elif windows["node"]["reason"]:
+        screen.prose("receive windows ", node_windows_text(windows["node"]), hang=2)
+    else:
+        screen.prose("receive windows active; the pod is not downloading", hang=2)

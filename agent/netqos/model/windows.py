@@ -1,0 +1,75 @@
+"""What receive windows do on a node, and to each batch pod's downloads."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from netqos.model.ids import PodUid
+
+
+class Treatment(enum.Enum):
+    """Whether a download is bounded, or why it is left alone."""
+
+    BOUNDED = "bounded"
+    NO_SERVICE = "no-service"
+    """Windows are lowered only while a service is active."""
+    NOT_TCP = "not-tcp"
+    UNKNOWN_SCALE = "unknown-scale"
+    """The programs have missed the handshake, and have not read the socket."""
+    TABLE_FULL = "table-full"
+    DISTANT = "distant"
+    OPTIONS = "options"
+    """The connection has TCP-MD5, TCP-AO or MPTCP, or lacks SACK."""
+    IGNORED = "ignored"
+    """The sender has sent beyond its window."""
+    STALLED = "stalled"
+    HOST = "host"
+    """The workload uses the network of the host."""
+    RULE = "rule"
+    """An ingress rule moves some of the pod's traffic to another level."""
+    UNSEEN = "unseen"
+    """The programs are not on the pod's device, or the traffic does not pass them."""
+
+
+COUNTED: Final = tuple(Treatment)[: list(Treatment).index(Treatment.HOST)]
+"""The treatments that the programs count: `enum treatment` of bpf/windows/maps.h, in its order."""
+
+Downloads = Mapping[Treatment, float]
+"""A pod's recent bytes from the uplinks, by their treatment."""
+
+
+class State(enum.Enum):
+    """Whether the node lowers windows."""
+
+    ACTIVE = "active"
+    STANDBY = "standby"
+    """It will as soon as a batch pod downloads beside a service."""
+    OFF = "off"
+    """A setting, the mode or a missing total rules windows out."""
+    UNAVAILABLE = "unavailable"
+    """The kernel, the agent's rights or the backend rule them out."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WindowReport:
+    """The node's state with its `reason`, which is empty while active, and the L2 pods that have lately downloaded.
+
+    `problems` says why the windows of some or all pods cannot be lowered. With `can_adopt`, the programs can read
+    the sockets of running connections.
+    """
+
+    state: State = State.OFF
+    reason: str = "the agent is starting"
+    problems: tuple[str, ...] = ()
+    can_adopt: bool = False
+    pods: Mapping[PodUid, Downloads] = field(default_factory=dict)
+
+    @property
+    def bounded_share(self) -> float | None:
+        """The part of L2's recent downloads that windows bound, or None without any."""
+        total_bytes = sum(sum(downloads.values()) for downloads in self.pods.values())
+        bounded_bytes = sum(downloads.get(Treatment.BOUNDED, 0) for downloads in self.pods.values())
+        return bounded_bytes / total_bytes if total_bytes else None

@@ -1,0 +1,63 @@
+"""Describe the receive windows of the node and of a pod."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from netqos.model.composed import PodView
+from netqos.model.host_ingress import DOWNLOADS_UID
+from netqos.model.levels import Level
+from netqos.model.windows import Treatment, WindowReport
+from netqos.status import schema
+
+_MIN_SHARE: Final = 0.005
+"""A smaller part, such as a download's handshakes, is not listed."""
+
+_CAUSES: Final[Mapping[Treatment, str]] = {
+    Treatment.NO_SERVICE: "no service was active that would gain from lower windows",
+    Treatment.NOT_TCP: "it is not TCP, but for example QUIC",
+    Treatment.UNKNOWN_SCALE: "its connections began before netqos watched the pod, and their sockets could not be read",
+    Treatment.TABLE_FULL: "the pod has more connections than netqos follows for one pod",
+    Treatment.DISTANT: "its senders are more than 5 ms away",
+    Treatment.OPTIONS: "its connections use TCP-MD5, TCP-AO or MPTCP, or lack SACK",
+    Treatment.IGNORED: "its senders ignore the window",
+    Treatment.STALLED: "its connections stalled under lower windows",
+    Treatment.HOST: "the workload uses the host's network",
+    Treatment.RULE: "the pod has an ingress rule for another level",
+    Treatment.UNSEEN: "it does not pass the window programs; `netqosctl doctor` says why",
+}
+_NO_ADOPTION: Final = ", which needs CAP_PERFMON and a kernel with BTF"
+
+
+def of_node(report: WindowReport) -> schema.NodeWindowsWire:
+    """Return the node's state."""
+    share = report.bounded_share
+    return schema.NodeWindowsWire(
+        state=report.state.value,
+        reason=report.reason,
+        bounded_share=None if share is None else round(share, 3),
+    )
+
+
+def of_pod(report: WindowReport, pod: PodView) -> schema.PodWindowsWire | None:
+    """Return the treatment of a pod's recent downloads, or None unless the pod is in L2."""
+    if pod.level is not Level.L2 or pod.uid == DOWNLOADS_UID:
+        return None
+    downloads = report.pods.get(pod.uid, {})
+    total_bytes = sum(downloads.values())
+    shares = {treatment: amount / total_bytes for treatment, amount in downloads.items()}
+    return schema.PodWindowsWire(
+        bounded_share=round(shares.get(Treatment.BOUNDED, 0), 3) if shares else None,
+        left_alone=[
+            schema.LeftAloneWire(cause=treatment.value, share=round(share, 3), text=_cause(report, treatment))
+            for treatment, share in sorted(shares.items(), key=lambda item: -item[1])
+            if treatment is not Treatment.BOUNDED and share >= _MIN_SHARE
+        ],
+        node=of_node(report),
+    )
+
+
+def _cause(report: WindowReport, treatment: Treatment) -> str:
+    lacks_adoption = treatment is Treatment.UNKNOWN_SCALE and not report.can_adopt
+    return _CAUSES[treatment] + (_NO_ADOPTION if lacks_adoption else "")

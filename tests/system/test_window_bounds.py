@@ -1,0 +1,70 @@
+"""The windows of real connections beside slow and confused senders. The clock is simulated."""
+
+import contextlib
+
+import pytest
+
+from bench.service.latency import pod_bits
+from bench.windows import jobs
+from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import backend_sections
+from netqos.rig.daemon import document, running
+from netqos.rig.node import Rig
+from netqos.testing.states import M
+from testbed.namespaces.batch_jobs import Job, batch_job
+from testbed.namespaces.checked_download import checked_download
+from testbed.namespaces.hop_line import add_line, network_for
+from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
+from testbed.waiting import pause
+
+pytestmark = [
+    pytest.mark.kernel("virtual-time"),
+    pytest.mark.serial,
+    pytest.mark.parametrize("backend", ["tc", "ebpf"]),
+]
+
+TOTAL_BPS = 100 * M
+LEVELS = {"service": Level.L1, "job": Level.L2}
+
+
+@contextlib.contextmanager
+def node(backend):
+    """Provide the rig, and a function that keeps its service active for some seconds."""
+    with Rig(tuple(LEVELS), network=network_for(TOTAL_BPS)) as rig, backend_sections(backend) as sections:
+        add_line(rig, TOTAL_BPS * 102 // 100, delay_ms=1)
+        settings = document(rig, LEVELS, node={"bandwidth": {"tx": TOTAL_BPS, "rx": TOTAL_BPS}}, **sections)
+        with (
+            running(rig, settings),
+            thin_flow(rig.pod("service"), rig.wire, rig.wire.address, HEARTBEAT) as ask,
+        ):
+            yield rig, ask
+
+
+@pytest.mark.parametrize(
+    "chunk_bytes", [None, 8000, 128_000], ids=["packets", "small writes", "large writes"]
+)
+def test_a_stream_that_its_sender_paces_does_not_raise_its_pods_bound(backend, chunk_bytes):
+    with node(backend) as (rig, ask):
+        ask(60)
+        pause(3)
+        with checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download:
+            window_alone = download.window_after(200_000)
+            assert window_alone < 50_000
+            with jobs.paced_stream(TOTAL_BPS // 5, chunk_bytes=chunk_bytes)(rig, "job"):
+                pause(5)
+            pause(0.1)  # the stream no longer counts as one of the pod's connections
+            assert download.window_after(200_000) <= 2 * window_alone
+
+
+@pytest.mark.parametrize(("flows", "scale"), [(32, 8), (32, 4), (1, 8)])
+def test_downloads_whose_sender_misreads_the_scale_keep_their_rate(backend, flows, scale):
+    with node(backend) as (rig, ask), jobs.misread_scale(rig, "job", scale=scale):
+        # Linux waits for room for a whole segment only if it has seen a larger window. So the service starts later.
+        pause(8)
+        with batch_job(Job(flows), [rig.pod("job")], rig.wire):
+            pause(1)
+            ask(60)
+            pause(8)
+            bits_before = pod_bits(rig, Direction.RX)
+            pause(2)
+            assert (pod_bits(rig, Direction.RX) - bits_before) / 2 >= 0.75 * TOTAL_BPS
