@@ -65,6 +65,7 @@ nav:
       - tasks/monitor.md
   - Troubleshoot:
       - troubleshooting.md
+      - protection.md
       - alerts.md
   - Reference:
       - configuration.md

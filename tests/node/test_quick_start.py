@@ -38,6 +38,9 @@ M = 10**6
 LINE_BPS = 60 * M
 IMAGE_BYTES = 70 * M
 FILLED_BY_JOBS = r"worker-1 ingress: full \d+% of the last [^;]*jobs \(L2\)[^;]*"
+ONLY_OBSERVES = "services had no priority, because the node only observes"
+HAS_PRIORITY = "netqos gave services priority over L2"
+MAY_BE_FULL = r"ingress: steady at (5[7-9]|6[0-3])[.\d]*M, below the total of 100M, so the link may be full"
 
 
 @pytest.fixture
@@ -194,6 +197,46 @@ def test_the_lines_queue_drains_while_containerd_pulls_an_image(site, tmp_path):
 
 @pytest.mark.serial
 @pytest.mark.timeout(900)
+def test_with_a_total_that_is_too_high_status_sends_the_user_on_to_measure(site, tmp_path):
+    node, run = site.node, site.run
+    readme = readme_commands(site, tmp_path)
+    status = readme.status.strip()
+
+    def explain():
+        return one_line(run("kubectl netqos explain web -n shop"))
+
+    def wait_for_status(pattern):
+        wait_until(lambda: re.search(pattern, one_line(run(status))), 90)
+
+    for command in (readme.release, readme.copy_values, readme.plugin, readme.install):
+        run(command)
+    start_shop(site)
+    jobs = pods_of(site, "jobs")
+    for name in ("first", "second"):
+        jobs.start(name, resources=BURSTABLE)
+    run(readme.set_rate.replace("RATE", "100M"))
+    run(f"{status} --wait")
+    with downloading(jobs):
+        wait_for_status(f"^links worker-1 {MAY_BE_FULL}; .* run `kubectl netqos measure worker-1`")
+        assert "health ok" not in one_line(run(status))
+        assert re.match(f"The node's {MAY_BE_FULL}", explain())
+        run(readme.enforce)
+        wait_for_status(f"worker-1 {MAY_BE_FULL}, and levels have no effect if so")
+        assert re.match(f"The node's {MAY_BE_FULL}, and levels have no effect if so", explain())
+
+    run(readme.back_out)
+    wait_until(lambda: site.cluster.client.get("/v1/status")["mode"] == "observe")
+    measured = run(f"{readme.measure} --yes")
+    total = re.search(r"^  kubectl annotate node worker-1 \S+=(\S+M) --overwrite$", measured, re.MULTILINE)[1]
+    run(readme.set_total.replace("TOTAL", total))
+    run(readme.enforce)
+    with downloading(jobs):
+        wait_for_status(f"{FILLED_BY_JOBS}; {HAS_PRIORITY}")
+        assert "may be full" not in one_line(run(f"{status} {node.name}"))
+
+
+@pytest.mark.serial
+@pytest.mark.timeout(900)
 def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label_backs_out(site, tmp_path):
     node, cluster, run = site.node, site.cluster, site.run
     readme = readme_commands(site, tmp_path)
@@ -222,7 +265,7 @@ def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label
         run(f"{status} --wait")  # the other nodes have no total
         with downloading(jobs):
             unshaped_s = write_s(shop["web"], jobs.wire)
-            wait_until(lambda: re.search(f"{FILLED_BY_JOBS}; only observed", one_line(run(status))), 60)
+            wait_until(lambda: re.search(f"{FILLED_BY_JOBS}; {ONLY_OBSERVES}", one_line(run(status))), 60)
         assert kernel_objects(node) == untouched
 
         assert "give --yes" in run(readme.measure, code=1)
@@ -233,6 +276,9 @@ def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label
         assert 0.92 * LINE_BPS <= float(total[:-1]) * M < LINE_BPS, before
         rows = re.findall(r"^  (?:e|in)gress +\S+M +60M +\S+ ms +(\S+) ms, ", before, re.MULTILINE)
         assert [float(p50_ms) > 20 for p50_ms in rows] == [True, True], before
+        after_measure = one_line(run(f"{status} {node.name}"))
+        assert "netqos's test load (L2)" in after_measure
+        assert "netqos-system (L" not in after_measure
         run(readme.set_total.replace("TOTAL", total))
         agents = node.api.get(f"{CORE}/namespaces/netqos-system/pods")["items"]
         assert re.fullmatch(rf"{site.host}/netqos:.+@sha256:\w+", agents[0]["spec"]["containers"][0]["image"])
@@ -253,7 +299,7 @@ def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label
         assert [levels[name] for name in ("shop/web", "shop/bulk", "jobs/first")] == ["L1", "L2", "L2"]
         with downloading(jobs):
             assert write_s(shop["web"], jobs.wire) < unshaped_s / 3
-            wait_until(lambda: re.search(f"{FILLED_BY_JOBS}; levels enforced", one_line(run(status))), 60)
+            wait_until(lambda: re.search(f"{FILLED_BY_JOBS}; {HAS_PRIORITY}", one_line(run(status))), 60)
         run(check)
         assert all(level["enforced"] and level["guarantee_bps"] for level in ingress()["levels"].values())
         wait_until(lambda: M < ingress()["levels"]["L2"]["mean_rate_bps"] < 3 * M)

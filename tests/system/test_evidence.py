@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import json
 import socket
 import time
 
@@ -165,6 +166,9 @@ def test_a_bypass_is_one_warning_and_ends_with_its_cause():
         assert (agent.bypass()["subject"], "`backends`" in agent.bypass()["hint"]) == ("2 pods", True)
         assert [limit["enforced_by"] for limit in agent.pod("limited")["limits"].values()] == [[], []]
         assert "ingress bypassed" in agent.shown("explain", "free")
+        doctor = rig.node.run(netqosctl(agent, ["doctor", "--json"]), check=False, timeout_s=120)
+        (check,) = (check for check in json.loads(doctor.stdout)["checks"] if check["name"] == "pod network")
+        assert (check["verdict"], "`backends`" in check["hint"]) == ("warn", True)
         rig.node.run(["nft", "delete table inet other"])
         agent.expect(free=VERIFIED, limited=VERIFIED)
         assert agent.pod("limited")["limits"]["egress"]["enforced_by"] == ["tc"]

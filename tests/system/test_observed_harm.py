@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
 HARMED_MS = 30
 """A gather takes 4.5 ms on the empty line."""
 
-QUIET = "netqos only observes, and no limit would hold it back now."
+QUIET = "netqos only observes, and no limit would hold this pod back now."
 
 
 def gather_p99_ms(rig):
@@ -40,10 +40,10 @@ def test_bursts_that_fill_no_second_are_shown_with_their_job():
     with in_rack() as rig, observing(rig, TOTAL_BPS) as daemon, bursty_job(rig):
         assert gather_p99_ms(rig) > HARMED_MS
         assert "bursts" in ingress(daemon)
-        wait_until(lambda: "in bursts: job in L2" in summary(daemon, "service"))
+        wait_until(lambda: "in bursts, filled by job (L2)" in summary(daemon, "service"))
         assert ingress(daemon)["full_s"] == 0
         assert re.search(r"20 ms: full for \S+ of the time, filled by job \(L2\)", status_text(daemon))
-        assert summary(daemon, "job").startswith(QUIET)
+        assert "This pod is in L2" in summary(daemon, "job")
         assert "htb" not in rig.node.run(["tc", "qdisc"]).stdout
 
 
@@ -51,19 +51,22 @@ def test_a_smooth_load_of_60_percent_is_no_burst():
     with in_rack() as rig, observing(rig, TOTAL_BPS) as daemon, smooth_job(rig):
         pause(8)
         assert ingress(daemon)["bursts"] == {"full_share": 0, "users": [], "not_measured": ""}
-        assert "ingress never full;" in status_text(daemon)
+        assert "ingress never at its total;" in status_text(daemon)
         assert gather_p99_ms(rig) < HARMED_MS
-        assert summary(daemon, "service") == QUIET
+        assert "ingress: full" not in summary(daemon, "service")
+        wait_until(lambda: "a job with a slow server" in summary(daemon, "service"))
 
 
 def test_explain_first_names_the_job_that_fills_the_link_and_how_to_enforce():
     with in_rack() as rig, observing(rig, TOTAL_BPS) as daemon:
         assert gather_p99_ms(rig) < HARMED_MS
-        assert summary(daemon, "service").startswith(QUIET)
+        assert summary(daemon, "service").endswith(QUIET)
         with batch_job(Job(8), [rig.pod("job")], rig.wire):
             assert gather_p99_ms(rig) > HARMED_MS
             pause(4)
-        pattern = r"Others filled the node's ingress for [456]\d% of the last \d+ seconds: job in L2 had 9\d%"
+        pattern = (
+            r"The node's ingress: full [456]\d% of the last \d+ s, filled by job \(L2\); services had no"
+        )
         assert re.match(pattern, summary(daemon, "service"))
         assert "node.mode: enforce" in summary(daemon, "service")
-        assert summary(daemon, "job").startswith(QUIET)
+        assert "This pod is in L2" in summary(daemon, "job")

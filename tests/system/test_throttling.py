@@ -141,6 +141,9 @@ def test_a_service_among_unlabelled_jobs_is_led_to_the_cure(mode):
                 assert "no pod is throttled\n4 pods wait for their level" in top(daemon)
                 sentence = " ".join(ctl(daemon, "explain", "redis").split("\n\n")[0].split())
                 assert re.match(
+                    r"The node's egress: full .*; services had no priority, because [^.]*job\d", sentence
+                )
+                assert re.search(
                     r"Its egress of \S+M is held back by its level L1, while job\d uses .* to L2", sentence
                 )
         daemon.stop()

@@ -94,6 +94,59 @@ def test_one_batch_pod_on_a_slow_line_gives_a_warning_and_lowers_nothing(datapat
         assert "highest sustained rate" in status_text(daemon)
 
 
+def protection(daemon, direction):
+    return status(daemon)["directions"][direction.value]["protection"]
+
+
+@pytest.mark.parametrize("datapath", datapaths("tc"))
+@pytest.mark.parametrize("direction", Direction)
+@pytest.mark.parametrize("mode", ["observe", "enforce"])
+def test_no_output_gives_an_all_clear_behind_a_line_of_60m_with_a_total_of_100m(datapath, mode, direction):
+    def output(*words):
+        return " ".join(run_tool(netqosctl(daemon, list(words)), check=False).stdout.split())
+
+    with behind_line() as rig, agent(rig, datapath, mode=mode, bandwidth=both("100M")) as daemon:
+        wait_until(lambda: status(daemon)["directions"][direction.value]["recently_full"])
+        with batch_job(Job(4, is_upload=direction is Direction.TX), [rig.pod("batch")], rig.wire):
+            wait_until(lambda: status(daemon)["directions"][direction.value]["sustained_s"] > 12)
+            if mode == "enforce":
+                wait_until(lambda: shortfalls(daemon), timeout_s=60)
+            texts = [output("status"), output("explain", "service"), output("doctor")]
+        doubt = rf"{direction.pod_word}:? steady at (\S+)M, below the total of 100M, so the link may be full"
+        for text in texts:
+            assert 57 <= float(re.search(doubt, text)[1]) <= 63, text
+            assert ("slow server" in text, "levels have no effect" in text) == (True, mode == "enforce")
+        assert "kubectl" not in texts[1], "a plain host has no `measure`"
+        assert re.match(f"The node's {doubt}", texts[1])
+        assert [text for text in ("No limit", "no limit", "never full") if text in texts[0] + texts[1]] == []
+        states = {way: protection(daemon, way)["state"] for way in Direction}
+        assert states == dict.fromkeys(Direction, "not-full") | {direction: "unknown"}
+
+
+@pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
+@pytest.mark.parametrize(("pod", "reason"), [("batch", "lower-level"), ("service", "same-level")])
+def test_under_a_true_total_the_level_of_the_download_decides(datapath, pod, reason):
+    with (
+        behind_line() as rig,
+        agent(rig, datapath, bandwidth=both("58M")) as daemon,
+        batch_job(Job(4), [rig.pod(pod)], rig.wire),
+    ):
+        wait_until(lambda: status(daemon)["directions"]["rx"]["sustained_s"] > 12)
+        answer = protection(daemon, Direction.RX)
+        assert (answer["reason"], f"filled by {pod} " in answer["message"]) == (reason, True), answer
+
+
+@pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
+def test_a_pod_that_is_steady_at_its_limit_leaves_the_link_room(datapath):
+    with (
+        behind_line() as rig,
+        agent(rig, datapath, bandwidth=both("100M"), limits={"egress": "30M"}) as daemon,
+        batch_job(Job(4, is_upload=True), [rig.pod("batch")], rig.wire),
+    ):
+        wait_until(lambda: status(daemon)["directions"]["tx"]["sustained_s"] > 12)
+        assert protection(daemon, Direction.TX)["state"] == "not-full"
+
+
 @pytest.mark.emulable
 @pytest.mark.kernel("tool:iperf3")
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
@@ -162,9 +215,8 @@ def test_an_observing_agent_shows_the_highest_rate_and_the_time_at_the_baseline(
     ):
         # The usage monitor counts the time at the baseline, in steps of up to 1.15 s.
         wait_until(lambda: status(daemon)["directions"]["tx"]["sustained_s"] > 7.2)
-        pattern = (
-            r"egress never full; highest sustained rate (\S+) Mbit/s, for \S+; at the baseline for (\S+)s "
-        )
+        pattern = r"egress never at its total; highest sustained rate (\S+) Mbit/s, for \S+; "
+        pattern += r"at the baseline for (\S+)s "
         rate, seconds = map(float, re.search(pattern, status_text(daemon)).groups())
         assert (rate * M, seconds > 6) == (pytest.approx(LINE_BPS, rel=0.05), True)
 

@@ -15,7 +15,7 @@ from netqos.engine.node.critical import critical_cgroups
 from netqos.engine.node.hints import ineffective_auto_findings, unknown_total_findings
 from netqos.engine.node.inactive_levels import inactive_levels
 from netqos.engine.node.policy import file_amount_locations, merge_policies
-from netqos.engine.node.pools import unused_pools_findings
+from netqos.engine.node.pools import missed_pool_findings, unused_pools_findings
 from netqos.engine.node.totals import FILE, Totals, known_speeds, resolve_totals, with_last_speeds
 from netqos.engine.node.uplinks import (
     desired_uplinks,
@@ -162,6 +162,7 @@ def _decide_node(
     bands: dict[Direction, Bands] = {}
     findings = [*totals.findings, *unused_total_findings(node, settings, totals)]
     findings += (*settings.notices, *unused_pools_findings(settings), *inactive_levels(settings, slo, policy))
+    findings += missed_pool_findings(settings, node)
     if policy.enabled and complete:  # until then, the Node or the NodeSLO may still bring a total
         findings += unknown_total_findings(settings, node, totals)
     for direction in Direction if policy.enabled else ():

@@ -11,6 +11,7 @@ Bandwidths are bits per second, and rates are means over the report's window.
       absent if unknown.
     - `contended`: whether the link was contended for most of the window.
     - `full`: the percentage of the last five minutes in which the link was full; absent if unknown.
+    - `protection`: the reason of the direction's protection, such as `steady-rate`.
     - `pods`: the five busiest pods, each with `uid`, `level` and `rate`.
 - `findings`: the number of findings by severity.
 - `codes`: their codes and those that only a pod lists, such as rejected inputs, at most 20 for each severity.
@@ -26,6 +27,7 @@ from typing import Any
 
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
+from netqos.model.protection import Reason
 from netqos.model.quantities import MAX_BPS
 
 LOAD_KEY = "netqos.koordinator.sh/load"
@@ -55,7 +57,7 @@ class DirectionLoad:
 
     `host_bps` is the host's unshaped ingress. An older agent reports neither that nor the guarantees.
     `headroom_bps` is the ingress capacity that the agent did not lend. `full_percent` is None without a total, and
-    from an older agent.
+    from an older agent. `protection` is None from an older agent, and if this release does not know the reason.
     """
 
     total_bps: int | None = None
@@ -66,6 +68,7 @@ class DirectionLoad:
     host_bps: int | None = None
     headroom_bps: int = 0
     full_percent: int | None = None
+    protection: Reason | None = None
 
     def demand_bps(self, levels: Collection[Level]) -> int:
         """Return the rate of these levels. The headroom counts for the level that borrows most, which it slows."""
@@ -137,6 +140,7 @@ def _encode_direction(load: DirectionLoad) -> dict[str, object]:
         "host": load.host_bps,
         "headroom": load.headroom_bps or None,
         "full": load.full_percent,
+        "protection": load.protection and load.protection.value,
     }
     return {
         "total": load.total_bps,
@@ -160,6 +164,7 @@ def _decode_direction(document: Any) -> DirectionLoad:
         host_bps=None if host is None else _number(host),
         headroom_bps=_number(document.get("headroom", 0)),
         full_percent=None if full is None else _number(full, high=100),
+        protection=next((reason for reason in Reason if reason.value == document.get("protection")), None),
         is_contended=document.get("contended") is True,
         pods=tuple(
             PodLoad(uid=str(pod["uid"]), level=Level[pod["level"].upper()], rate_bps=_number(pod["rate"]))

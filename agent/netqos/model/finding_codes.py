@@ -41,6 +41,9 @@ class Effect:
         is_by_design: As an info, it describes traffic that is meant to be unshaped, and only `explain` lists it.
         is_logged_elsewhere: It is logged where it occurs, or as a source's state.
         is_echo: For a bypassed pod it repeats `shaping-bypassed`, so summaries omit it.
+        doubts_protection: As the node's finding, it says that packets may queue where netqos cannot order them. The
+            link then neither counts as having room, nor as giving services priority.
+        doubts_priority: As a backend's finding, it says that the levels may not reach the packets of a full link.
     """
 
     features: frozenset[str] = frozenset()
@@ -53,6 +56,8 @@ class Effect:
     is_by_design: bool = False
     is_logged_elsewhere: bool = False
     is_echo: bool = False
+    doubts_protection: bool = False
+    doubts_priority: bool = False
 
     def denies(self, feature: str, direction: Direction) -> bool:
         """Check whether the code says that a feature is not enforced in a direction."""
@@ -78,15 +83,20 @@ _EFFECTS: Final = {
     SHAPING_BYPASSED: Effect(basis=Basis.TRAFFIC),
     "direct-packets": Effect(basis=Basis.TRAFFIC, yields_to_verdict=True),
     "level-crowded": Effect(basis=Basis.TRAFFIC),
-    "guarantee-missed": Effect(basis=Basis.TRAFFIC),
+    "guarantee-missed": Effect(basis=Basis.TRAFFIC, doubts_protection=True),
+    "total-not-reached": Effect(doubts_protection=True),
+    "total-above-nic-speed": Effect(doubts_protection=True),
+    "allowance-exceeded": Effect(doubts_protection=True),
+    "bond-member-full": Effect(doubts_protection=True),
+    "host-downloads-unshaped": Effect(doubts_protection=True),
     "unclassed-past-the-stack": Effect(basis=Basis.TRAFFIC),
     "counters-disagree": Effect(basis=Basis.TRAFFIC),
     "limit-escaped": Effect(basis=Basis.TRAFFIC, is_echo=True),
     "claimed-unclassed": Effect(basis=Basis.TRAFFIC, is_echo=True),
     "claimed-unclassed-ingress": Effect(basis=Basis.TRAFFIC, is_echo=True),
-    "class-set-by-others": Effect(is_node_wide=True),
+    "class-set-by-others": Effect(is_node_wide=True, doubts_priority=True),
     "shared-limits-ignored": Effect(is_node_wide=True),
-    "terway-not-verified": Effect(is_node_wide=True),
+    "terway-not-verified": Effect(is_node_wide=True, doubts_priority=True),
     "within-node-ignored": Effect(is_node_wide=True),
     "within-node-pods-only": Effect(is_node_wide=True),
     "source-away": Effect(is_logged_elsewhere=True),

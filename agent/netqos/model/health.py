@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+
+from netqos.model.levels import Direction
 
 
 class Severity(enum.Enum):
@@ -20,7 +22,7 @@ class Finding:
 
     `code` is a stable kebab-case identifier, also used as a metric label. `subject` names the object (`pod ns/name`,
     `netqos.yaml line 7`, `eth0`, `backend tc`). `message` states the observed and the allowed value, and `hint` tells
-    the user what to do.
+    the user what to do. `direction` is set on some findings that concern only one, and is not shown.
     """
 
     code: str
@@ -28,6 +30,11 @@ class Finding:
     subject: str
     message: str
     hint: str = ""
+    direction: Direction | None = field(default=None, compare=False)
+
+    def only_in(self, direction: Direction | None) -> Finding:
+        """Return this finding with the direction that it concerns."""
+        return replace(self, direction=direction)
 
 
 def warning(code: str, subject: str, message: str, *, hint: str = "") -> Finding:

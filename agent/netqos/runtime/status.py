@@ -113,6 +113,7 @@ class RunningAgent:
             observation=observation,
             short_intervals=dict(monitors.short_intervals.estimates),
             enforced_minutes=dict(monitors.enforced_link.minutes),
+            steady_rates=dict(monitors.enforced_link.steady_rates),
             counting_programs=tuple(sorted(bpf.UNLISTED)),
             windows=monitors.windows.report,
         )

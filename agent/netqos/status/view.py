@@ -18,6 +18,7 @@ from netqos.engine.usage.full_time import Minutes
 from netqos.engine.usage.history import History
 from netqos.engine.usage.observation import Observation
 from netqos.engine.usage.short_intervals import Estimate
+from netqos.engine.usage.steady_rate import SteadyRate
 from netqos.host.clock import Clock
 from netqos.model.composed import Composition
 from netqos.model.evidence import Evidence
@@ -192,6 +193,7 @@ class AgentView:
         default_factory=lambda: dict.fromkeys(Direction, Estimate())
     )
     enforced_minutes: Mapping[Direction, Minutes] = field(default_factory=dict)
+    steady_rates: Mapping[Direction, SteadyRate] = field(default_factory=dict)
     counting_programs: tuple[int, ...] = ()
     windows: WindowReport = field(default_factory=WindowReport)
 

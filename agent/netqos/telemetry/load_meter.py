@@ -13,9 +13,10 @@ from netqos.koordinator.load import IDLE_FACTOR, MAX_PODS, DirectionLoad, Load, 
 from netqos.model.composed import Composition
 from netqos.model.evidence import TrafficVerdict
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.status.enforcement import Enforcement
 from netqos.status.evidence import count_verdicts
-from netqos.status.findings.collect import Findings
 from netqos.status.presentation.full_link import recently_full
+from netqos.status.presentation.protection import assess
 from netqos.status.rates.means import Mean, combine
 from netqos.status.rates.reading import Reading
 from netqos.status.view import AgentView
@@ -45,15 +46,20 @@ class LoadMeter:
         self._add_observation(view.observation)
         series = view.rates.series(start_s)
         host_bps = view.rates.host.mean_bps(view.now_s, self._interval_s)
+        enforcement = Enforcement(view)
 
         def load_of(direction: Direction) -> DirectionLoad:
             total_bps = composition.desired.directions[direction].total_bps
             full = recently_full(view, direction)
             full_percent = round(100 * full.full_share) if full else None
+            protection = assess(enforcement, direction).reason
             if view.observation is not None:
                 # Without pods, even a controller that ignores the mode finds nothing to evict here.
                 return DirectionLoad(
-                    total_bps=total_bps, rates_bps=self._observed_rates(direction), full_percent=full_percent
+                    total_bps=total_bps,
+                    rates_bps=self._observed_rates(direction),
+                    full_percent=full_percent,
+                    protection=protection,
                 )
             units = [means for unit, means in series.items() if unit.direction is direction and means]
             means = [_average(unit_means, start_s) for unit_means in units]
@@ -68,6 +74,7 @@ class LoadMeter:
                 is_contended=any(mean.contention > 0.5 for mean in means),
                 headroom_bps=sum(mean.headroom_bps for mean in means),
                 full_percent=full_percent,
+                protection=protection,
                 pods=self._busiest_pods(composition, direction),
             )
 
@@ -78,7 +85,7 @@ class LoadMeter:
             and 2 * sum(direction_load.rates_bps) > direction_load.total_bps
             for direction_load in (directions.tx, directions.rx)
         )
-        findings = Findings(view)
+        findings = enforcement.findings
         # The plugin asks one node for the text of each code, so the codes include those that only a pod lists.
         named = (*findings.summary, *(finding for pod in findings.pods for finding in pod.findings))
         window_s = math.ceil(self._interval_s)

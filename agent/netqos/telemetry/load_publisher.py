@@ -32,8 +32,8 @@ def is_due(load: Load, written: Load | None, age_s: float) -> bool:
     """Return whether to write `load`, given the last written report and its age.
 
     The last report's period is a promise and is kept. A changed total waits a quarter of the window, which bounds
-    the writes of a node whose total follows the path. So does a link that has begun to be full, by which
-    `kubectl netqos status` chooses the agents to ask.
+    the writes of a node whose total follows the path. So does a link that has begun to be full, or to be a concern for
+    the services, by which `kubectl netqos status` chooses the agents to ask.
     """
     if written is None or load.mode is not written.mode or age_s >= min(load.period_s, written.period_s):
         return True
@@ -45,7 +45,15 @@ def is_due(load: Load, written: Load | None, age_s: float) -> bool:
         load.directions[direction].full_percent and not written.directions[direction].full_percent
         for direction in Direction
     )
-    return (has_filled or totals != written_totals) and age_s >= load.window_s / 4
+    has_new_concern = any(
+        _is_concern(load, direction) and not _is_concern(written, direction) for direction in Direction
+    )
+    return (has_filled or has_new_concern or totals != written_totals) and age_s >= load.window_s / 4
+
+
+def _is_concern(load: Load, direction: Direction) -> bool:
+    reason = load.directions[direction].protection
+    return reason is not None and reason.is_concern
 
 
 class LoadPublisher:

@@ -21,15 +21,20 @@ from netqos.cli.commands.base import DONE
 from netqos.cli.demo import command as demo
 from netqos.cli.interrupts import INTERRUPTED
 from netqos.cli.parser import build_parser
+from netqos.engine.usage.full_time import FullTime, User, full_interval
+from netqos.model.levels import Direction, Level
 from netqos.server.routes import ROUTES
 from tests.unit.cli.daemon import running
 from tests.unit.cli.examples import Shell, rewritten
 from tests.unit.engine.control.rounds import busy_course, written
-from tests.unit.status.sample import SampleAgent
+from tests.unit.status.sample import SampleAgent, view
 
 DOCS = Path(__file__).parents[3] / "docs"
 WITH_EXAMPLES = ("cli.md", "status-api.md")
-
+MINUTES = {
+    Direction.TX: (full_interval(60, {User("batch", Level.L2): 1}), FullTime(seconds=240)),
+    Direction.RX: (FullTime(seconds=300),),
+}
 
 OTHER = "policy: {enable: true, levels: {l1: {txMin: 300M, txMax: 800M}, l2: {txMin: 400M}}}\n"
 
@@ -42,7 +47,7 @@ def shell() -> Iterator[Shell]:
         if name not in {"NETQOS_SOCKET", "NO_COLOR", "SUDO_USER"}
     }
     with (
-        running(SampleAgent()) as path,
+        running(SampleAgent(view(enforced_minutes=MINUTES))) as path,
         mock.patch.dict(os.environ, {**environment, "COLUMNS": "80"}, clear=True),
         tempfile.TemporaryDirectory() as folder,
         contextlib.chdir(folder),

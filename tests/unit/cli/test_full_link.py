@@ -45,10 +45,9 @@ def output(view, capsys, line):
 @pytest.mark.parametrize(
     ("seconds", "expected"),
     [
-        ([BY_JOB] * 15 + [IDLE] * 285, "ingress for 5% of the last 5 minutes: batch in L2 had 80%"),
-        ([BY_HOST] * 10, "for 100% of the last 10 seconds: the host had 100%"),
-        ([BY_JOB] * 10 + [BY_SERVICE] * 90, "for 10% of the last 100 seconds: batch in L2 had 80%"),
-        ([Moved(FULL, None)] * 10, "cannot tell who"),
+        ([BY_JOB] * 15 + [IDLE] * 285, "ingress: full 5% of the last 5 min, filled by batch (L2);"),
+        ([BY_HOST] * 10, "full 100% of the last 10 s, filled by the host (L0);"),
+        ([Moved(FULL, None)] * 10, "full 100% of the last 10 s;"),
     ],
 )
 def test_explain_begins_with_a_link_that_others_filled(capsys, seconds, expected):
@@ -58,25 +57,27 @@ def test_explain_begins_with_a_link_that_others_filled(capsys, seconds, expected
     assert f"kubectl label node {observing().node} netqos.koordinator.sh/mode=enforce --overwrite" in text
 
 
+def test_explain_tells_the_pods_own_part_of_the_full_time_from_that_of_others(capsys):
+    text = output(after([BY_JOB] * 10 + [BY_SERVICE] * 90), capsys, f"explain {WEB}")
+    assert "Others filled the node's ingress for 10% of the last 100 seconds: batch in L2 had 80%" in text
+    assert "Others" not in output(after([BY_SERVICE] * 60), capsys, f"explain {WEB}")
+
+
 @pytest.mark.parametrize(
-    "seconds",
-    [
-        [BY_JOB] * 14 + [IDLE] * 286,
-        [BY_JOB] * 60 + [IDLE] * 300,
-        [BY_SERVICE] * 60,
-        [BY_JOB],
-    ],
-    ids=["rarely", "long ago", "by itself", "for a moment"],
+    ("seconds", "expected"),
+    [([BY_JOB] + [IDLE] * 299, "for over 99% of"), ([BY_JOB] * 60 + [IDLE] * 300, "in")],
+    ids=["rarely", "long ago"],
 )
-def test_explain_blames_nobody_if_the_link_was_filled(capsys, seconds):
-    assert "mode=enforce" not in output(after(seconds), capsys, f"explain {WEB}")
+def test_explain_blames_nobody_if_the_link_was_filled(capsys, seconds, expected):
+    text = output(after(seconds), capsys, f"explain {WEB}")
+    assert (f"ingress: had room {expected} the last 5 min" in text, "mode=enforce" in text) == (True, False)
 
 
 def test_bursts_appear_in_every_output_and_leave_the_whole_seconds_alone(capsys):
     view = after([IDLE] * 100, [Sample(1, 1)] * 20 + [Sample(0.1, 0.1)] * 80)
     assert "20 ms: full for 20% of the time, filled by batch (L2) 80%" in output(view, capsys, "status")
     assert '"full_share": 0.2' in output(view, capsys, "status --json")
-    assert "20% of the last 100 seconds, in bursts: batch" in output(view, capsys, f"explain {WEB}")
+    assert "20% of the last 100 s, in bursts, filled by batch" in output(view, capsys, f"explain {WEB}")
     assert named(values(view), "link_burst_seconds") == {("tx",): 0, ("rx",): 20}
     assert named(values(view), "link_full_seconds") == {("tx",): 0, ("rx",): 0}
 
@@ -86,5 +87,5 @@ def test_a_coarse_counter_gives_no_figure_anywhere(capsys):
     assert "20 ms: not measured" in output(view, capsys, "status")
     assert '"full_share": null' in output(view, capsys, "status --json")
     assert "in bursts" not in output(view, capsys, f"explain {WEB}")
-    assert "ingress are not measured" in output(view, capsys, f"explain {WEB}")
+    assert "bursts are not measured" in output(view, capsys, f"explain {WEB}")
     assert named(values(view), "link_burst_seconds") == {("tx",): 0}

@@ -15,6 +15,7 @@ from netqos.koordinator.load import DirectionLoad, Load, PodLoad, decode_load, e
 from netqos.model.health import info, warning
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
+from netqos.model.protection import Reason
 from netqos.model.traffic import Decision, Unit
 from netqos.status.rates.means import RateLog
 from netqos.status.rates.reading import Reading
@@ -29,7 +30,7 @@ def measure(meter, rates, *, pods=(), findings=(), observation=None):
     totals = PerDirection(
         tx=SimpleNamespace(levels=None, total_bps=100 * M), rx=SimpleNamespace(levels=None, total_bps=None)
     )
-    composition = SimpleNamespace(desired=SimpleNamespace(directions=totals), pods=pods)
+    composition = SimpleNamespace(desired=SimpleNamespace(directions=totals, uplinks=()), pods=pods)
     return meter.measure(
         SimpleNamespace(
             now_s=120,
@@ -40,6 +41,10 @@ def measure(meter, rates, *, pods=(), findings=(), observation=None):
             evidence={},
             observation=observation,
             enforced_minutes={},
+            steady_rates={},
+            sources={},
+            node="worker-1",
+            mode_source="file",
             short_intervals=dict.fromkeys(Direction, Estimate()),
             mode=Mode.OBSERVE if observation else Mode.ENFORCE,
         ),
@@ -70,7 +75,10 @@ def ticks(mbps_at, devices=("eth0",)):
 def test_levels_are_the_last_minutes_mean_summed_over_the_uplinks():
     load = measure(LoadMeter(60), ticks(lambda second: 45 if second > 80 else 0, ("eth0", "eth1")))
     busy = DirectionLoad(total_bps=100 * M, rates_bps=PerLevel(0, 0, 60 * M), is_contended=True)
-    assert (load.period_s, load.directions) == (60, PerDirection(tx=busy, rx=DirectionLoad()))
+    expected = PerDirection(
+        tx=replace(busy, protection=Reason.NOT_MEASURED), rx=DirectionLoad(protection=Reason.NO_TOTAL)
+    )
+    assert (load.period_s, load.directions) == (60, expected)
     assert measure(LoadMeter(60), ticks(lambda _: 50)).period_s == 300
 
 

@@ -19,6 +19,7 @@ from netqos.cli.output.summary import (
     enforcers,
     full_time,
     headline,
+    is_concern,
     level_rate_bps,
     observes_levels,
     room,
@@ -26,6 +27,7 @@ from netqos.cli.output.summary import (
     was_full,
 )
 from netqos.cli.output.windows import show_node_windows
+from netqos.model.protection import Reason
 from netqos.status.findings.repeats import merge_subjects
 
 STATE_STYLE = {
@@ -57,6 +59,7 @@ def run(call: Call) -> int:
 def show(screen: Screen, status: Json) -> None:
     """Print the status as text."""
     screen.prose(*headline(status), hang=2)
+    _show_protection(screen, status["directions"])
     for line in notes(status):
         screen.prose(*line, hang=10)
     findings = [finding for backend in status["backends"].values() for finding in backend["findings"]]
@@ -93,6 +96,16 @@ def show(screen: Screen, status: Json) -> None:
         screen.prose("pods      ", *joined(counts), hang=10)
     screen.prose("loop      ", "off" if observation else _loop(status["loop"]), hang=10)
     show_findings(screen, [*status["findings"], *findings])
+
+
+def _show_protection(screen: Screen, directions: Json) -> None:
+    """Print whether the services were protected in each direction, which an older daemon does not say."""
+    for key, direction in directions.items():
+        if (protection := direction["protection"]) and protection["reason"] != Reason.NOT_MEASURED.value:
+            message = Span(protection["message"], "warn" if is_concern(protection) else "")
+            screen.prose(f"{DIRECTION_NAMES[key]:<10}", message, hang=10)
+            if protection["hint"]:
+                screen.prose(" " * 10, Span(f"-> {protection['hint']}", "dim"), hang=13)
 
 
 def notes(status: Json) -> Iterator[list[Span | str]]:
@@ -143,8 +156,9 @@ def show_direction(
 
 
 def _show_past_load(screen: Screen, direction: Json, *, is_observing: bool) -> None:
-    """Print how often the link was full, and its highest rate, which an observation has already."""
-    if was_full(direction["recently_full"]):
+    """Print how often the link was full and its highest rate, unless the protection or an observation has them."""
+    protection = direction["protection"]
+    if was_full(direction["recently_full"]) and (not protection or protection["state"] == "unknown"):
         screen.prose("  ", full_time(direction["recently_full"]), hang=4)
     if not is_observing and direction["sustained_bps"]:
         screen.prose("  ", sustained_rate(direction), hang=4)

@@ -57,7 +57,11 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("qdiscs", network.qdiscs),
         ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
         ("rp_filter", lambda: network.rp_filter(where)),
-        ("pod network", lambda: network.pod_network(links.pod_network, settings.backends)),
+        (
+            "pod network",
+            lambda: network.pod_network(links.pod_network, settings.backends, daemon.bypasses(call.client)),
+        ),
+        ("link", lambda: daemon.protection(call.client)),
         (
             "other agents",
             lambda: network.others(where, uses_terway=TERWAY in (*names, *daemon.running(call.client))),

@@ -14,6 +14,7 @@ from netqos.cli.client import InputRejected, Problem, StatusClient
 from netqos.cli.doctor.check import Check, fail, from_findings, ok, warn
 from netqos.cli.local import NoSuchFile, all_backends, load_settings, load_settings_or_last_good
 from netqos.cli.output.format import count
+from netqos.cli.output.summary import DIRECTION_NAMES, is_concern
 from netqos.cli.output.windows import node_windows_text
 from netqos.engine.compose import compose
 from netqos.errors import NetqosError, Rejected
@@ -22,6 +23,7 @@ from netqos.host.state import StateFolder
 from netqos.linux import bpf
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
+from netqos.model.finding_codes import SHAPING_BYPASSED, effect_of
 from netqos.model.health import error
 from netqos.model.inputs import NodeFacts
 from netqos.model.levels import Direction, PerDirection, PerLevel
@@ -106,6 +108,36 @@ def receive_windows(client: StatusClient) -> list[Check]:
             ]
         if windows := client.get("/v1/status")["receive_windows"]:
             return [ok("receive windows", node_windows_text(windows))]
+    return []
+
+
+def bypasses(client: StatusClient) -> list[Check]:
+    """Report the traffic that the daemon has seen to bypass shaping."""
+    with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
+        return [
+            warn("pod network", finding["message"], finding["hint"])
+            for finding in client.get("/v1/status")["findings"]
+            if finding["code"] == SHAPING_BYPASSED
+        ]
+    return []
+
+
+def protection(client: StatusClient) -> list[Check]:
+    """Report each direction in which the services may have suffered. An older daemon has only its findings."""
+    with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
+        status = client.get("/v1/status")
+        answers = {DIRECTION_NAMES[key]: link["protection"] for key, link in status["directions"].items()}
+        if not any(answers.values()):
+            return [
+                warn("link", finding["message"], finding["hint"])
+                for finding in status["findings"]
+                if effect_of(finding["code"]).doubts_protection
+            ]
+        return [
+            warn("link", f"{name}: {answer['message']}", answer["hint"])
+            for name, answer in answers.items()
+            if is_concern(answer)
+        ]
     return []
 
 

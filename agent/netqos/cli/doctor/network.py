@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 import time
+from collections.abc import Sequence
 from contextlib import closing
 
 from netqos.cli.doctor.check import Check, Host, fail, from_findings, ok, unknown, warn
@@ -132,10 +133,13 @@ def rp_filter(host: Host) -> list[Check]:
     return [warn("rp_filter", text, "sysctl net.ipv4.conf.all.rp_filter=1, where routing is symmetric")]
 
 
-def pod_network(name: str, backends: tuple[str, ...]) -> list[Check]:
-    """Check that the backend sees the traffic of a pod network that forwards past nftables, if there is one."""
-    if not name:
-        return []
+def pod_network(name: str, backends: tuple[str, ...], bypasses: Sequence[Check] = ()) -> list[Check]:
+    """Check that the backend sees the traffic of a pod network that forwards past nftables, if there is one.
+
+    `bypasses` is what the daemon has measured, which outweighs what the pod network's kind suggests.
+    """
+    if bypasses or not name:
+        return list(bypasses)
     text = f"pods are attached through {name}"
     if "tc" not in backends:
         return [ok("pod network", text)]

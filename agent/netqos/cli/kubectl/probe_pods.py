@@ -16,8 +16,8 @@ from netqos.cli.kubectl.access.client import Forbidden, name_of
 from netqos.cli.kubectl.session import Session
 from netqos.cluster.model.documents import dig, mapping, sequence, text
 from netqos.cluster.model.resources import PODS
+from netqos.model.probe_pods import NAME, SUFFIX_BYTES
 
-NAME = "netqos-check"
 LIFETIME_S = 600
 """Ends the pods of a command that was killed."""
 START_S = 120.0
@@ -112,7 +112,7 @@ class ProbePods:
 
     def create(self, agent: Json, annotations: Mapping[str, str] | None = None) -> str:
         """Create a pod beside an agent, and return its name."""
-        name = f"{NAME}-{secrets.token_hex(4)}"
+        name = f"{NAME}-{secrets.token_hex(SUFFIX_BYTES)}"
         document = manifest(name, agent, self._program, annotations or {})
         self._names.append(name)  # first, because an interrupted request may still succeed
         try:

@@ -102,7 +102,7 @@ def _full_link(link: Json, direction: Json, observed_s: float) -> str:
     if link["full_s"] is None:
         return "the total is unknown"
     if not link["full_s"]:
-        never = "never full for a whole second" if _bursts(link) else "never full"
+        never = "never at its total for a whole second" if _bursts(link) else "never at its total"
         return (
             "not full since the total was set"
             if _has_reached_total(direction) and not _burst_share(link)

@@ -7,14 +7,13 @@ from collections.abc import Iterable
 from netqos.cli.client import Json
 from netqos.cli.output.format import count, rate, span
 from netqos.cli.output.screen import Span
+from netqos.model.protection import Protection, Reason
+from netqos.status.presentation import full_text
 
 ALL_UPLINKS = "*"
 """The `device` of a path in `/v1/status` whose total follows the baseline."""
 
 DIRECTION_NAMES = {"tx": "egress", "rx": "ingress"}
-
-_FILLER = 1 / 3
-"""A user with less of the busiest one's traffic, such as the service that suffers, is not said to fill the link."""
 
 
 def headline(status: Json) -> list[Span | str]:
@@ -57,16 +56,17 @@ def was_full(full: Json | None) -> bool:
 
 def full_time(full: Json) -> str:
     """Describe a direction's `recently_full`: `full 92% of the last 5 min, filled by jobs (L2)`."""
-    window_s = full["window_s"]
-    period = "minutes"  # a Lease does not say how many
-    if window_s:
-        period = f"{window_s:.0f} s" if window_s < 120 else f"{window_s / 60:.0f} min"
-    text = f"full {full['full_share']:.0%} of the last {period}{', in bursts' if full['in_bursts'] else ''}"
-    users = full["users"]
-    fillers = ", ".join(
-        f"{user['name']} ({user['level']})" for user in users if user["share"] >= _FILLER * users[0]["share"]
-    )
-    return f"{text}, filled by {fillers}" if fillers else text
+    users = [(user["name"], user["level"], user["share"]) for user in full["users"]]
+    return full_text.full_time(full["full_share"], full["window_s"], in_bursts=full["in_bursts"], users=users)
+
+
+def is_concern(protection: Json | None) -> bool:
+    """Check whether a direction's `protection` suggests that services suffered. It is None from an older agent."""
+    if protection is None:
+        return False
+    known = [reason for reason in Reason if reason.value == protection["reason"]]
+    fine = {Protection.NOT_FULL.value, Protection.PRIORITY.value}
+    return known[0].is_concern if known else protection["state"] not in fine
 
 
 def level_rate_bps(level: Json, *, is_observed: bool) -> int | None:

@@ -96,6 +96,7 @@ def resolve_totals(
         if total is not None and total.source == NIC:
             findings += _replaced_total_findings(candidates, total, direction, node)
     tx, rx = chosen
+    findings += _overridden_pool_findings(settings, node, PerDirection(tx=tx, rx=rx))
     return Totals(
         bps=PerDirection(tx=tx.bps, rx=rx.bps),
         sources=PerDirection(tx=tx.source, rx=rx.source),
@@ -157,7 +158,7 @@ def speed_mismatch_findings(uplink: UplinkFacts, total_bps: PerDirection[int | N
                 uplink.name,
                 f"{observed}: guarantees cannot be met when the link itself is the bottleneck",
                 hint="set a total of at most 98% of the link's speed",
-            )
+            ).only_in(direction)
         elif total * 100 < speed_bps * SUSPICIOUS_TOTAL_PERCENT:
             yield warning(
                 "total-far-below-nic-speed",
@@ -244,6 +245,36 @@ def _replaced_total_findings(
         hint=f"if the node carries {stated} in both directions, run `kubectl annotate node {node.name} "
         f"{BANDWIDTH_KEY}={stated}`; for one direction or many nodes, set node.pools (docs/tasks/cloud.md)",
     )
+
+
+def _overridden_pool_findings(
+    settings: Settings, node: NodeFacts, chosen: PerDirection[Candidate]
+) -> Iterator[Finding]:
+    """Report the totals of the node's entry in `node.pools` that the annotation or the NodeSLO replaces."""
+    pool = pool_of(settings, node)
+    if pool is None:
+        return
+    sources = {
+        ANNOTATION: (
+            f"the Node's {_ANNOTATION_NAME}",
+            f"run `kubectl annotate node {node.name} {BANDWIDTH_KEY}-`",
+        ),
+        NODESLO: ("the NodeSLO", "remove the total from the NodeSLO"),
+    }
+    for source, (name, step) in sources.items():
+        replaced = [
+            f"{direction.pod_word} has {format_bandwidth(chosen[direction].bps or 0)} "
+            f"instead of {format_bandwidth(pool_bps)}"
+            for direction in Direction
+            if (pool_bps := pool.bandwidth[direction]) and chosen[direction].source == source
+        ]
+        if replaced:
+            yield info(
+                "pool-overridden",
+                pool.key,
+                f"{name} overrides this entry's total: {', and '.join(replaced)}",
+                hint=f"to use the pool's total, {step}",
+            )
 
 
 def _from_policy(policy: NodePolicy, direction: Direction, source: str) -> Iterator[Candidate]:

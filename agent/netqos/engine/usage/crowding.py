@@ -7,11 +7,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
+from netqos.engine.usage.full_time import TEST_LOAD
 from netqos.engine.usage.record import BUSY_SHARE, Interval, Link, Use
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
+from netqos.model.probe_pods import is_probe_pod
 
 CROWDED: Final = "level-crowded"
 
@@ -61,6 +63,7 @@ def step(
     pods = [
         pod for pod in desired.pods if pod.level is Level.L1 and pod.uid in uses and uses[pod.uid].rate_bps
     ]
+    pods = [pod for pod in pods if not is_probe_pod(pod.name)]
     active_count = len(pods)
     max_bps = _MAX_LINK_RATIO * (link.observed_bps or math.inf)
     is_doubtful = sum(uses[pod.uid].rate_bps for pod in pods) > max_bps
@@ -82,8 +85,8 @@ def step(
 
 
 def namespace_of(pod: DesiredPod) -> str:
-    """Return a pod's namespace, or the name of a workload outside Kubernetes."""
-    return pod.name.partition("/")[0]
+    """Return a pod's namespace, or the name of a workload outside Kubernetes. A test load belongs to none."""
+    return TEST_LOAD if is_probe_pod(pod.name) else pod.name.partition("/")[0]
 
 
 def _finding(direction: Direction, names: list[str], *, is_kubernetes: bool, is_doubtful: bool) -> Finding:
@@ -97,4 +100,4 @@ def _finding(direction: Direction, names: list[str], *, is_kubernetes: bool, is_
         f'{{match: ["{names[0]}"], defaultLevel: l2, levels: [l2]}}; or label single pods koordinator.sh/qosClass=BE'
         if is_kubernetes
         else f"if {names[0]} is a batch job, give it `level: l2` under `workloads`",
-    )
+    ).only_in(direction)

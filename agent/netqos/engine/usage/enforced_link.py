@@ -56,7 +56,7 @@ def _user_bps(desired: DesiredState, carried: Carried) -> Counter[User]:
     rates_bps: Counter[User] = Counter()
     for uid, use in carried.uses.items():
         if use.rate_bps and uid in names:
-            rates_bps[User(names[uid], use.level)] += round(use.rate_bps)
+            rates_bps[User(names[uid], use.level, uid)] += round(use.rate_bps)
     known_l0_bps = sum(bps for user, bps in rates_bps.items() if user.level is Level.L0)
     rates_bps[User(HOST, Level.L0)] += max(0, carried.l0_bps - known_l0_bps)
     return rates_bps

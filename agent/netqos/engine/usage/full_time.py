@@ -11,6 +11,8 @@ from netqos.model.ids import PodUid
 from netqos.model.levels import Level
 
 HOST: Final = "the host"
+TEST_LOAD: Final = "netqos's test load"
+"""The user of the pods that `kubectl netqos measure` and `check` start, in place of their namespace."""
 
 FULL_FRACTION: Final = 0.9
 """The share of its total from which a link is full. Device counters can lack the headers of segmented packets."""

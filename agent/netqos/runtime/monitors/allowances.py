@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from netqos.linux.network.ethtool import read_statistics
 from netqos.model.health import Finding, warning
+from netqos.model.levels import Direction
 from netqos.runtime.monitors.base import Monitor, Sources
 
 INTERVAL_S = 10.0
@@ -28,6 +29,7 @@ _HINTS = {
     "bw_out": _BANDWIDTH_HINT.format("tx"),
     "pps": "set policy.levels.l2.txPodPacketRate, or the sender's annotation netqos.koordinator.sh/egress-packet-rate",
 }
+_DIRECTIONS = {"bw_in": Direction.RX, "bw_out": Direction.TX}
 
 Key = tuple[str, str]
 """An uplink and an allowance."""
@@ -94,4 +96,4 @@ def _finding(device: str, allowance: str) -> Finding:
         f"{_counter(allowance)} keeps rising: the provider queues or drops packets whatever their level, "
         "so guarantees may not hold",
         hint=_HINTS[allowance],
-    )
+    ).only_in(_DIRECTIONS.get(allowance))

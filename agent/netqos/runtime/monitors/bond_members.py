@@ -128,4 +128,4 @@ def _finding(watched: _Watched, uplink: DesiredUplink) -> Finding:
         "total; levels have no effect on the flows that use this member",
         hint=f"to spread the flows, {_SPREAD_HINTS[direction]}; to keep the guarantees with any hash, "
         f"set the total to {safe_total}",
-    )
+    ).only_in(direction)

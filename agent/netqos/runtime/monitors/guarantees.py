@@ -49,4 +49,4 @@ def _finding(direction: Direction, level: Level) -> Finding:
         f"its pods have queued packets, but it gets less than {MET_FRACTION:.0%} of its guarantee",
         hint="check that the link carries the total, and look for pause frames (ethtool -S) and a CPU "
         "saturated by softirqs",
-    )
+    ).only_in(direction)

@@ -211,7 +211,7 @@ def _finding(shortage: _Shortage, view: AgentView) -> Finding:
         f"{cause} ({host}) filled the link, and the level got {rate} of its guarantee of {guarantee}"
         + ("" if shortage.is_proven else "; netqos cannot tell whether it wants more"),
         hint=hint,
-    )
+    ).only_in(Direction.RX)
 
 
 def _cause(view: AgentView) -> tuple[str, str]:

@@ -63,7 +63,7 @@ def plateau_finding(direction: Direction, plateau: Plateau, *, total_bps: int) -
         "are lost beyond the node. Either the link carries no more, and guarantees do not hold, or a pod's peer "
         "is slow or limited, which needs no change. The total is not lowered",
         hint=hint,
-    )
+    ).only_in(direction)
 
 
 def full_uplink_finding(full: FullUplink, total_bps: int) -> Finding:
@@ -97,7 +97,7 @@ def _shortfall_finding(unit: Unit, view: PathView, shortfall: Shortfall, place: 
         f"{throughput} {format_bandwidth(rounded(shortfall.plateau_bps))} ({percent:.0f}%) with no backlog on this "
         f"node, and {evidence}; the bottleneck is {side}, so guarantees do not hold",
         hint=_shortfall_hint(view, shortfall, place),
-    )
+    ).only_in(unit.direction)
 
 
 def _shortfall_hint(view: PathView, shortfall: Shortfall, place: TotalSetting) -> str:

@@ -15,9 +15,10 @@ def merge_subjects(messages: Iterable[tuple[str, K]]) -> dict[K, str]:
     subjects: dict[K, dict[str, None]] = {}
     for subject, message in messages:
         subjects.setdefault(message, {})[subject] = None
-    return {message: _listed(list(names)) for message, names in subjects.items()}
+    return {message: listed(list(names)) for message, names in subjects.items()}
 
 
-def _listed(names: list[str]) -> str:
+def listed(names: list[str]) -> str:
+    """Join the first few names, and count the rest."""
     more = len(names) - MAX_SUBJECTS
     return ", ".join(names[:MAX_SUBJECTS]) + (f" and {more} more" if more > 0 else "")

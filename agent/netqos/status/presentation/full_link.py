@@ -7,8 +7,7 @@ from typing import Final
 
 from netqos.engine.usage.full_time import HOST, FullTime, User, main_users
 from netqos.model.composed import PodView
-from netqos.model.levels import Direction, Level
-from netqos.model.mode import MODE_LABEL, Mode
+from netqos.model.levels import Direction
 from netqos.status import schema
 from netqos.status.presentation import convert
 from netqos.status.view import AgentView
@@ -23,10 +22,10 @@ _STEADY_PART: Final = 0.6
 
 def recently_full(view: AgentView, direction: Direction) -> schema.RecentlyFullWire | None:
     """Sum up the last minutes, in either mode. Return None if none of that time had a total."""
-    steady, bursts = _last_minutes(view, direction)
+    steady, bursts = last_minutes(view, direction)
     if not steady.seconds:
         return None
-    in_bursts = bursts.full_s >= _MIN_FULL_S and steady.share < _STEADY_PART * bursts.share
+    in_bursts = _is_in_bursts(steady, bursts)
     full = bursts if in_bursts else steady
     # With many pods, the users of bursts are read in only some samples, which stand for the rest.
     are_users_known = in_bursts or 2 * full.explained_s >= full.full_s
@@ -38,6 +37,16 @@ def recently_full(view: AgentView, direction: Direction) -> schema.RecentlyFullW
     )
 
 
+def counted_time(view: AgentView, direction: Direction) -> FullTime:
+    """Return the time that `recently_full` sums up."""
+    steady, bursts = last_minutes(view, direction)
+    return bursts if steady.seconds and _is_in_bursts(steady, bursts) else steady
+
+
+def _is_in_bursts(steady: FullTime, bursts: FullTime) -> bool:
+    return bursts.full_s >= _MIN_FULL_S and steady.share < _STEADY_PART * bursts.share
+
+
 def link_users(user_bytes: Mapping[User, int]) -> list[schema.LinkUserWire]:
     """Convert the few busiest users of a full link."""
     return [
@@ -46,32 +55,17 @@ def link_users(user_bytes: Mapping[User, int]) -> list[schema.LinkUserWire]:
     ]
 
 
-def describe(view: AgentView, pod: PodView) -> str:
-    """Return a sentence for each direction that others have filled lately, and the next step; or nothing."""
-    sentences = [sentence for direction in Direction if (sentence := _sentence(view, pod, direction))]
-    if not sentences:
-        return ""
-    step = "set `node.mode: enforce` in the configuration file and run `systemctl reload netqosd`"
-    if pod.namespace or view.mode_source == "label":
-        step = f"run `kubectl label node {view.node} {MODE_LABEL}={Mode.ENFORCE.value} --overwrite`"
-    if view.composition and not view.composition.desired.enabled:
-        step = f"switch network QoS on (policy.enable, or the NodeSLO), then {step}"
-    sentences.append(f"This pod's packets can wait or get lost meanwhile. To enforce the levels, {step}.")
-    if pod.level is Level.L2:
-        sentences.append("This pod is in L2, so it would then yield to the other levels.")
-    return " ".join(sentences)
-
-
-def doubts(view: AgentView) -> list[str]:
-    """Return a sentence for each sampled direction whose bursts are unknown, so that silence is no all-clear."""
+def other_users(view: AgentView, pod: PodView) -> list[str]:
+    """Return a sentence for each observed direction that this pod has filled at some times, and others at others."""
     return [
-        f"Bursts on the node's {direction.pod_word} are not measured, because {estimate.doubt}."
-        for direction, estimate in view.short_intervals.items()
-        if estimate.doubt and (estimate.punctual or estimate.late_share)
+        sentence
+        for direction in Direction
+        if pod.uid in counted_time(view, direction).bytes_by_filler
+        and (sentence := _sentence(view, pod, direction))
     ]
 
 
-def _last_minutes(view: AgentView, direction: Direction) -> tuple[FullTime, FullTime]:
+def last_minutes(view: AgentView, direction: Direction) -> tuple[FullTime, FullTime]:
     """Return the full time by whole seconds, and by short intervals."""
     if view.observation is None:
         return sum(view.enforced_minutes.get(direction, ()), FullTime()), FullTime()
@@ -83,7 +77,7 @@ def _last_minutes(view: AgentView, direction: Direction) -> tuple[FullTime, Full
 def _sentence(view: AgentView, pod: PodView, direction: Direction) -> str:
     if view.observation is None:
         return ""
-    steady, bursts = (full.filled_by_others(pod.uid) for full in _last_minutes(view, direction))
+    steady, bursts = (full.filled_by_others(pod.uid) for full in last_minutes(view, direction))
     is_bursty = _share(steady) < _STEADY_PART * _share(bursts)
     full = bursts if is_bursty else steady
     share = _share(full)
@@ -97,9 +91,6 @@ def _sentence(view: AgentView, pod: PodView, direction: Direction) -> str:
     users = main_users(user_bytes, without=pod.uid)
     named = " and ".join(f"{_name(user, pod)} had {part:.0%}" for user, part in users.items())
     who = f"{named} of the traffic then" if named else "no other namespace had 5% of the traffic then"
-    # The traffic of a pod without a device counts as the host's, so it may have filled the link itself.
-    if pod.uid not in view.observation.measured:
-        return f"The node's {direction.pod_word} was full {how_often}: {who}."
     return f"Others filled the node's {direction.pod_word} {how_often}: {who}."
 
 

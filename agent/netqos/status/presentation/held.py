@@ -7,7 +7,7 @@ from typing import Final, NamedTuple, assert_never
 
 from netqos.engine.pods.level import KUBERNETES_CLASS
 from netqos.engine.usage.crowding import CROWDED, busiest
-from netqos.engine.usage.full_time import HOST
+from netqos.engine.usage.full_time import HOST, TEST_LOAD
 from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
 from netqos.engine.usage.record import REACHED, Cause, Use
 from netqos.model.composed import PodView
@@ -15,8 +15,10 @@ from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
+from netqos.model.protection import Reason
 from netqos.model.quantities import format_bandwidth, rounded
-from netqos.status.presentation import full_link
+from netqos.status.enforcement import Enforcement
+from netqos.status.presentation import full_link, protection
 from netqos.status.view import AgentView
 
 _MAX_USERS, _MIN_USER = 3, 0.02
@@ -49,21 +51,47 @@ def possible_causes(view: AgentView, pod: PodView, direction: Direction) -> set[
     return {cause for cause, setting in settings.items() if setting}
 
 
-def describe(view: AgentView, pod: PodView) -> str:
-    """Return the summary of `explain`. On an observing node, a link that others fill comes first."""
-    neighbours = full_link.describe(view, pod)
-    causes = _causes(view, pod)
-    if view.observation is None:
-        return causes or "No limit or level holds it back now."
-    if causes:
-        return f"{neighbours} {causes}".lstrip()
-    sentences = [neighbours or "netqos only observes, and no limit would hold it back now."]
+def describe(enforcement: Enforcement, pod: PodView) -> str:
+    """Return the summary of `explain`: whether the node's services were protected, and then what holds this pod."""
+    view = enforcement.view
+    answers = {direction: protection.assess(enforcement, direction) for direction in Direction}
+    reasons = {answer.reason for answer in answers.values()}
+    has_concern = any(reason.is_concern for reason in reasons)
+    sentences = [*_link_sentences(answers), *full_link.other_users(view, pod)]
+    if causes := _causes(view, pod):
+        sentences.append(causes)
+    elif has_concern or Reason.NO_TOTAL in reasons:
+        sentences.append(
+            "netqos does not hold this pod back now, but its packets can wait or get lost on a full link."
+        )
+    elif view.observation is None:
+        sentences.append("No limit or level holds this pod back now.")
+    else:
+        sentences.append("netqos only observes, and no limit would hold this pod back now.")
+    if pod.level is Level.L2 and Reason.OBSERVING in reasons:
+        sentences.append("This pod is in L2, so it would yield to the other levels.")
+    elif pod.level is Level.L2 and Reason.LOWER_LEVEL in reasons and not causes:
+        sentences.append("This pod is in L2, so it does not have that priority.")
     crowded = [finding for finding in view.findings if finding.code == CROWDED and pod.level is Level.L1]
-    if crowded:
+    if crowded and not has_concern and not causes:
         sentences.append(f"But {crowded[0].message}. To cure that: {crowded[0].hint}.")
-    if not neighbours:
-        sentences += full_link.doubts(view)
     return " ".join(sentences)
+
+
+def _link_sentences(answers: Mapping[Direction, protection.Answer]) -> Iterator[str]:
+    """Yield each distinct answer and its next step, a concern first. Skip a direction that is not measured yet."""
+    ranked = sorted(
+        dict.fromkeys(answers.values()),
+        key=lambda answer: (not answer.reason.is_concern, answer.reason is Reason.BELOW_TOTAL),
+    )
+    for answer in ranked:
+        if answer.reason is not Reason.NOT_MEASURED:
+            names = " and ".join(
+                direction.pod_word for direction in Direction if answers[direction] == answer
+            )
+            yield f"The node's {names}: {answer.message}."
+            if answer.hint:
+                yield f"{answer.hint[0].upper()}{answer.hint[1:]}."
 
 
 def _causes(view: AgentView, pod: PodView) -> str:
@@ -139,7 +167,9 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
         decision.headroom_bps for unit, decision in view.loop.decisions.items() if unit.direction is direction
     )
     if rivals := [
-        user.name for user in users if user.level is pod.level is not Level.L2 and user.name != HOST
+        user.name
+        for user in users
+        if user.level is pod.level is not Level.L2 and user.name not in {HOST, TEST_LOAD}
     ]:
         setting = "defaultLevel in policy.namespaces" if pod.namespace else "level under workloads"
         if rivals[0] == pod.namespace:

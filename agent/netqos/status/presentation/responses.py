@@ -15,7 +15,16 @@ from netqos.model.levels import Direction, Level
 from netqos.status import evidence, host_ingress, schema
 from netqos.status.enforcement import Enforcement, Verdict
 from netqos.status.findings.collect import Findings
-from netqos.status.presentation import convert, decisions, full_link, held, observation, summaries, windows
+from netqos.status.presentation import (
+    convert,
+    decisions,
+    full_link,
+    held,
+    observation,
+    protection,
+    summaries,
+    windows,
+)
 from netqos.status.rates.counter_deltas import CounterReading
 from netqos.status.rates.reading import Leaves
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
@@ -84,10 +93,7 @@ def node(view: AgentView) -> schema.NodeWire:
 def directions(view: AgentView) -> dict[schema.NodeDirection, schema.DirectionWire]:
     """Describe both directions, with empty values where the desired state is not known yet."""
     enforcement = Enforcement(view)
-    return {
-        convert.node_direction(direction): _direction(view, direction, enforcement.levels(direction))
-        for direction in Direction
-    }
+    return {convert.node_direction(direction): _direction(enforcement, direction) for direction in Direction}
 
 
 def _host_downloads(view: AgentView) -> schema.HostDownloadsWire:
@@ -101,7 +107,9 @@ def _host_downloads(view: AgentView) -> schema.HostDownloadsWire:
     )
 
 
-def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schema.DirectionWire:
+def _direction(enforcement: Enforcement, direction: Direction) -> schema.DirectionWire:
+    view = enforcement.view
+    verdict = enforcement.levels(direction)
     composition = view.composition
     latest = [
         explained for explained in view.loop.reasoned() if explained.decision.unit.direction is direction
@@ -116,6 +124,7 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
         sustained_bps=view.sustained[direction].highest_bps,
         sustained_s=round(view.sustained[direction].seconds, 1),
         recently_full=full_link.recently_full(view, direction),
+        protection=protection.describe(enforcement, direction),
         host_bps=view.rates.host.mean_bps(view.now_s) if direction is Direction.RX else None,
         contention=any(explained.decision.contention for explained in latest),
         why=_per_device(latest, _contention_text),
@@ -247,7 +256,7 @@ def explain(
     override = next((candidate for candidate in view.overrides if candidate.uid == pod.uid), None)
     return schema.ExplainWire(
         pod=convert.pod(pod, enforcement, counters),
-        summary=held.describe(view, pod),
+        summary=held.describe(enforcement, pod),
         mode=view.mode.value,
         choices={
             "level": convert.choices(pod.level_choices),

@@ -68,6 +68,7 @@ from netqos.status.schema.observation import (
     FullLinkWire,
     LinkUserWire,
     ObservationWire,
+    ProtectionWire,
     RecentlyFullWire,
 )
 from netqos.status.schema.pods import (
@@ -139,6 +140,7 @@ __all__ = [
     "PodWire",
     "PodsWire",
     "ProblemWire",
+    "ProtectionWire",
     "RatePointWire",
     "RatesWire",
     "RecentlyFullWire",

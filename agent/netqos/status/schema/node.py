@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from netqos.status.schema.base import FindingWire, LevelName, NodeDirection
 from netqos.status.schema.loop import LoopWire, UplinkPathWire
-from netqos.status.schema.observation import ObservationWire, RecentlyFullWire
+from netqos.status.schema.observation import ObservationWire, ProtectionWire, RecentlyFullWire
 from netqos.status.schema.windows import NodeWindowsWire
 
 
@@ -46,6 +46,7 @@ class DirectionWire:
     that is not lent, so that the queue outside the node drains; 0 for egress. `sustained_bps` is the uplinks' highest
     mean over 5 s since the agent started in this mode, or null before there is one. `sustained_s` is the time at
     95% of it or more. `recently_full` starts afresh with the mode, and is null until a second with a total has passed.
+    `protection` says whether the services were protected in that time.
     """
 
     total_bps: int | None
@@ -64,6 +65,7 @@ class DirectionWire:
     sustained_bps: int | None = None
     sustained_s: float = 0.0
     recently_full: RecentlyFullWire | None = None
+    protection: ProtectionWire | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

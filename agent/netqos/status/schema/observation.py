@@ -31,6 +31,20 @@ class RecentlyFullWire:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ProtectionWire:
+    """Whether the node's services were protected from a full link in one direction, in about the last five minutes.
+
+    `state` is not-full, priority, no-priority or unknown. `reason` is a code for the cause, and later releases may add
+    codes. `message` says both in words, and `hint` gives the next step or is empty.
+    """
+
+    state: str
+    reason: str
+    message: str
+    hint: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class BurstsWire:
     """The fraction of the time in which one direction was full in intervals of 20 ms, estimated from random samples.
 

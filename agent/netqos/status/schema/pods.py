@@ -182,7 +182,8 @@ class ExplainWire:
     """How a pod got its level, limits and rules, from the candidate inputs to the kernel's counters.
 
     `now` gives its level's current allocation, for the directions in which the level is enforced for this pod.
-    `summary` says what holds the pod back now, and what to change. `receive_windows` is null unless the pod is in L2.
+    `summary` begins with the node's `protection`, and then says what holds the pod back now, and what to change.
+    `receive_windows` is null unless the pod is in L2.
     """
 
     pod: PodWire

@@ -1,6 +1,7 @@
-"""The lines after the health: the fullest links, from the agents' snapshots through their Leases to the text."""
+"""The lines before the health: the links, from the agents' snapshots through their Leases to the text."""
 
 import json
+import re
 import time
 from dataclasses import replace
 
@@ -11,16 +12,18 @@ from netqos.cli.kubectl.main import main
 from netqos.engine.usage.full_time import FullTime, User, full_interval
 from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.engine.usage.short_intervals import Estimate, Sample, with_sample
-from netqos.koordinator.load import LOAD_KEY, encode_load
+from netqos.engine.usage.steady_rate import SteadyRate
+from netqos.koordinator.load import LOAD_KEY, decode_load, encode_load
 from netqos.model.evidence import Evidence, TrafficVerdict
+from netqos.model.health import warning
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
+from netqos.status.schema import base
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.load_publisher import is_due
 from testbed.cluster.leases import lease
 from tests.unit.status import sample
 
-ALL_CLEAR = "not full lately, in 1 s means, on"
 USERS = {User("jobs", Level.L2): 90, User("shop", Level.L1): 10}
 
 
@@ -57,16 +60,75 @@ def after_health(capsys, monkeypatch):
 
     def run(*words):
         assert main(["status", *words]) == 0
-        return " ".join(capsys.readouterr().out.partition("\n\n")[0].partition("\nlinks")[2].split())
+        return " ".join(capsys.readouterr().out.partition("\nhealth")[0].removeprefix("links").split())
 
     return run
 
 
-def test_a_full_link_follows_the_health_with_its_filler(served, after_health):
+def test_a_full_link_comes_first_with_its_filler_and_the_next_step(served, after_health):
     served.views["worker-1"] = observing(92)
-    assert (
-        after_health() == "worker-1 ingress: full 92% of the last 5 min, filled by jobs (L2); only observed"
+    assert after_health() == (
+        "worker-1 ingress: full 92% of the last 5 min, filled by jobs (L2); services had no priority, because the "
+        "node only observes -> to enforce the levels, run "
+        "`kubectl label node worker-1 netqos.koordinator.sh/mode=enforce --overwrite`"
     )
+
+
+def steady(view):
+    return replace(
+        view, steady_rates={Direction.RX: SteadyRate(bps=360 * sample.M)}, findings=(), backends={}
+    )
+
+
+@pytest.mark.parametrize("has_lease", [False, True])
+@pytest.mark.parametrize("view", [observing(0), enforcing(0)], ids=["observing", "enforcing"])
+def test_a_steady_rate_below_the_total_gets_no_all_clear(served, capsys, view, has_lease):
+    pods = tuple(replace(pod, findings=()) for pod in view.composition.pods)
+    view = replace(view, composition=replace(view.composition, pods=pods))
+    served.views.update(a=replace(steady(view), steady_rates={}), b=steady(view))
+    if has_lease:
+        publish(served)
+    assert main(["status", "--wait"]) == 0
+    text = " ".join(capsys.readouterr().out.split())
+    assert text.startswith(
+        "links b ingress: steady at 360M, below the total of 600M, so the link may be full"
+    )
+    assert ("ingress of 1 node (a): had room" in text, "health ok" in text) == (True, False)
+    assert ("see links" in text) == (view.mode is Mode.ENFORCE)
+
+
+def test_a_lease_alone_has_the_doubt_and_is_written_early_for_it(served, after_health):
+    served.views["a"] = steady(enforcing(0))
+    assert is_due(load_of(served.views["a"]), load_of(enforcing(0)), 15)
+    publish(served)
+    served.failures.append(Forbidden("no exec"))
+    assert after_health() == "a ingress: netqos cannot tell whether services had priority (steady-rate)"
+
+
+@pytest.mark.parametrize(
+    ("percent", "findings", "expected"),
+    [
+        (50, (), "filled by jobs (L2); levels enforced by tc"),
+        (0, (), "an older agent does not check whether the total is too high"),
+        (0, (warning("total-not-reached", "rx", "it stays at 360M"),), "total-not-reached suggests"),
+        (50, (warning("total-not-reached", "rx", "it stays at 560M"),), "total-not-reached suggests"),
+    ],
+)
+def test_an_older_agent_gets_no_all_clear_that_it_cannot_back(
+    served, after_health, monkeypatch, *, percent, findings, expected
+):
+    def released_fields(model):
+        return {key: getattr(model, key) for key in model.__slots__ if key != "protection"}
+
+    monkeypatch.setattr(base._ENCODER, "default", released_fields)
+    served.views["a"] = replace(enforcing(percent), findings=findings)
+    assert expected in after_health()
+
+
+def test_a_lease_with_a_later_releases_reason_is_still_read():
+    text = encode_load(load_of(enforcing(50))).replace("lower-level", "something-new")
+    ingress = decode_load(text).directions.rx
+    assert (ingress.full_percent, ingress.protection) == (50, None)
 
 
 def test_bursts_count_although_no_second_is_full(served, after_health):
@@ -81,39 +143,44 @@ def test_bursts_count_although_no_second_is_full(served, after_health):
 
 def test_an_enforcing_node_says_whether_a_backend_enforces(served, after_health, capsys):
     served.views.update(a=enforcing(50), b=replace(enforcing(40), backends={}))
-    first, second = after_health().split(" b ingress: ")
-    assert (first.endswith("; levels enforced by tc"), "; levels not enforced: " in second) == (True, True)
+    first, second = after_health().split(" a ingress: ")
+    assert ("levels are not enforced: " in first, second.endswith("priority over L2")) == (True, True)
     main(["status", "-o", "json"])
     answer = json.loads(capsys.readouterr().out)
     assert ([link["full_share"] for link in answer["links"]], answer["observations"]) == ([0.5, 0.4], {})
 
 
-def test_leases_choose_the_fullest_nodes_and_the_rest_is_counted(served, after_health):
+def test_leases_choose_the_unprotected_and_the_fullest_nodes_and_the_rest_is_counted(served, after_health):
     served.views.update({f"n{percent}": enforcing(percent) for percent in range(0, 60, 10)}, o=observing(5))
     publish(served)
     text = after_health()
-    assert sorted(node for node, _ in served.queries) == ["n30", "n40", "n50", "o"]
-    assert (text.startswith("n50 ingress"), text.count("filled by jobs")) == (True, 3)
-    assert text.endswith("3 full links, 1 of them not enforced")
-    assert after_health("-o", "wide").count("ingress") == 6
+    assert sorted(node for node, _ in served.queries) == ["n40", "n50", "o"]
+    assert re.findall(r"(\w+) ingress: full [^;]*filled by jobs", text) == ["o", "n50", "n40"]
+    assert "-o wide adds 3 links ingress of 1 node (n0): had room" in text
+    assert after_health("-o", "wide").count("ingress: full") == 6
 
 
-def test_a_lease_alone_gives_the_share_and_promises_no_enforcement(served, after_health):
+def test_a_lease_alone_gives_the_share_and_the_agents_answer(served, after_health):
     served.views["a"] = enforcing(50)
     publish(served)
     served.failures.append(Forbidden("no exec"))
-    assert after_health() == "a ingress: full 50% of the last minutes; set to enforce"
+    assert after_health() == "a ingress: full 50% of the last minutes; netqos gave services priority over L2"
 
 
 def test_only_measured_nodes_get_an_all_clear_and_none_is_asked(served, after_health):
     served.views.update(a=enforcing(0), unmeasured=sample.view())
     publish(served)
-    assert (after_health(), served.queries) == (f"ingress {ALL_CLEAR} 1 node (a)", [])
+    assert (after_health(), served.queries) == (
+        "ingress of 1 node (a): had room lately, judged by 1 s averages",
+        [],
+    )
 
 
 def test_the_all_clear_names_the_measured_directions(served, after_health):
     served.views.update(a=sample.view(enforced_minutes=dict.fromkeys(Direction, minutes(0))), b=enforcing(0))
-    assert after_health() == f"both directions {ALL_CLEAR} 1 node (a) ingress {ALL_CLEAR} 1 node (b)"
+    assert re.fullmatch(
+        r"both directions of 1 node \(a\): had room .* ingress of 1 node \(b\): had room .*", after_health()
+    )
 
 
 def test_a_link_with_bypassed_pods_is_unprotected(served, after_health):
@@ -121,8 +188,8 @@ def test_a_link_with_bypassed_pods_is_unprotected(served, after_health):
     served.views.update(dict.fromkeys("abcd", replace(enforcing(50), evidence=evidence)))
     publish(served)
     text = after_health()
-    assert text.count("; levels enforced by tc, but bypassed by 1 pod") == 3
-    assert text.endswith("1 full link, 1 of them not enforced")
+    assert text.count("no priority, because the traffic of batch/crunch bypasses") == 3
+    assert text.endswith("1 link, 1 of them without known priority for services")
 
 
 @pytest.mark.parametrize(("explained_s", "is_named"), [(2, False), (279, False), (280, True)])

@@ -43,7 +43,42 @@ def totals(result):
 )
 def test_only_the_first_match_applies_and_omitted_values_use_the_next_source(labels, expected, baseline):
     result = composed(settings=read(), node=replace(NODE, labels=labels))
-    assert (totals(result), result.baseline_bps, result.findings) == (expected, baseline, ())
+    findings = ["pool-not-matched"] if labels == (("type", "metal"),) else []
+    assert (totals(result), result.baseline_bps, codes(result.findings)) == (expected, baseline, findings)
+
+
+MISSPELT = """
+  {nodeSelector: {matchLabels: {type: c7.metal}}, bandwidth: {tx: 9G}},
+  {nodeSelector: {matchLabels: {type: m5.lrage}}, bandwidth: {tx: 2G}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("last_entry", "labels", "parts"),
+    [
+        ("", {"type": "m5.large"}, ["no entry matches", "node.pools[1]", "'m5.lrage'", "has 'm5.large'"]),
+        ("", {"kind": "m5.large"}, ["no entry matches", "no such label"]),
+        (", {nodeSelector: {}}", {"type": "m5.large"}, ["node.pools[2] applies", "'m5.lrage'"]),
+        (", {nodeSelector: {}}", {"type": "t3.nano"}, []),
+        (", {nodeSelector: {matchLabels: {type: m5.large}}}", {"type": "m5.large"}, []),
+    ],
+)
+def test_a_node_that_misses_its_pool_names_the_closest_entry(last_entry, labels, parts):
+    node = replace(NODE, labels=tuple(labels.items()))
+    findings = composed(settings=read(MISSPELT + last_entry), node=node).findings
+    assert codes(findings) == (["pool-not-matched"] if parts else [])
+    assert [part for part in parts if part not in findings[0].message] == []
+
+
+def test_an_annotation_or_a_nodeslo_that_overrides_the_pool_is_reported():
+    (finding,) = composed(settings=read(), node=replace(SMALL, bandwidth_annotation="7G")).findings
+    assert (finding.code, finding.subject) == ("pool-overridden", "node.pools[1]")
+    assert all(part in finding.message for part in ("annotation", "7G instead of 3G", "7G instead of 4G"))
+    assert "network-bandwidth-" in finding.hint
+    (finding,) = composed(
+        settings=read(), node=SMALL, slo=slo(total=PerDirection(tx=6 * G, rx=None))
+    ).findings
+    assert ("NodeSLO" in finding.message, "ingress" in finding.message) == (True, False)
 
 
 def test_the_annotation_and_a_nodeslos_stated_total_win_and_keep_the_baseline():

@@ -9,6 +9,7 @@ from netqos.engine.usage.record import Cause, Interval, Link, PodCounters, uses
 from netqos.model.desired import NOTHING, Band, DesiredDirection, SharedLimit
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.settings.loader import parse_documents
+from netqos.status.enforcement import Enforcement
 from netqos.status.presentation.held import describe
 from netqos.status.view import LoopView
 from netqos.testing import states
@@ -129,7 +130,9 @@ def sentence(*seconds, loop=None):
     snapshot = view(
         usage=usage, composition=replace(view().composition, desired=desired), loop=loop or LoopView()
     )
-    return describe(snapshot, replace(PODS[0], uid=first.uid, level=first.level, namespace="team0"))
+    return describe(
+        Enforcement(snapshot), replace(PODS[0], uid=first.uid, level=first.level, namespace="team0")
+    )
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,7 @@ from netqos.cluster.model.documents import dig, parse_time, text
 from netqos.cluster.model.keys import NAME
 from netqos.cluster.model.resources import DEPLOYMENTS, LEASES
 from netqos.koordinator.load import SEVERITIES
+from netqos.model.finding_codes import effect_of
 
 MAX_NAMED = 3
 MAX_NAME_COLUMNS = 63
@@ -135,7 +136,8 @@ def listed_counts(answer: Json) -> dict[str, Counter[str]]:
 
 
 def show_headline(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
-    """Print the problems, and count what fails no `--wait`. That includes a bypass, which a tenant can cause."""
+    """Print the links and the problems, and count what fails no `--wait`, such as a bypass that a tenant can cause."""
+    _show_links(screen, answer, is_detailed=is_detailed)
     parts = list(answer["problems"])
     if without_agent := sorted(node for group in answer["without_agent"] for node in group["nodes"]):
         parts.append(f"no agent on {_nodes(without_agent)}")
@@ -147,31 +149,39 @@ def show_headline(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
         parts.append(f"{count(sum(bypassed.values()), 'pod')} bypassed on {_nodes(list(bypassed))}")
     suggestions = sum(finding["severity"] == "info" for finding in filter(_needs_action, answer["findings"]))
     below = f"; {count(suggestions, 'suggestion')} below" if suggestions else ""
-    screen.prose(Span(f"{'health':<12}", "head"), "; ".join(parts) or "ok", below, hang=12)
-    _show_links(screen, answer, is_detailed=is_detailed)
+    fine = "the agents work, but see the links above" if links.nodes_of_concern(answer["links"]) else "ok"
+    screen.prose(Span(f"{'health':<12}", "head"), "; ".join(parts) or fine, below, hang=12)
     screen.line()
 
 
 def _show_links(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
-    lines = links.lines(answer["links"], is_detailed=is_detailed) or _all_clear(answer["links"])
+    doubts = {
+        node: finding["code"]
+        for finding in answer["findings"]
+        if effect_of(finding["code"]).doubts_protection
+        for node in finding["nodes"]
+    }
+    lines = [*links.lines(answer["links"], doubts, is_detailed=is_detailed), *_not_full(answer, doubts)]
     for index, line in enumerate(lines):
-        screen.prose(Span(f"{'' if index else 'links':<12}", "head"), line, hang=12)
-    if nodes := _without_total(answer):
-        advice = f"{_nodes(nodes)}: set one, or run `kubectl netqos measure NODE`"
+        indent = 15 if line.text.startswith("->") else 12
+        screen.prose(Span(f"{'' if index else 'links':<12}", "head"), line, hang=indent)
+    if nodes := sorted({*_without_total(answer), *links.nodes_without_total(answer["nodes"])}):
+        advice = f"{_nodes(nodes)}: services get no priority; set one, or run `kubectl netqos measure NODE`"
         screen.prose(Span(f"{'no total':<12}", "head"), advice, hang=12)
 
 
-def _all_clear(measured: Sequence[Json]) -> list[Span]:
-    """Group the nodes by their measured directions. Claim nothing about bursts, which not every node samples."""
-    directions: dict[str, list[str]] = defaultdict(list)
-    for link in measured:
-        directions[link["node"]].append(link["direction"])
-    groups: dict[str, list[str]] = defaultdict(list)
-    for node, names in sorted(directions.items()):
-        groups[names[0] if len(names) == 1 else "both directions"].append(node)
+def _not_full(answer: Json, doubts: Mapping[str, str]) -> list[Span]:
+    """Group the links that were not full by what is known of them, and by their directions."""
+    directions: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for link in answer["links"]:
+        if not links.is_listed(link):
+            text = links.not_full_text(link, doubts.get(link["node"], ""))
+            directions[link["node"], text].append(link["direction"])
+    groups: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for (node, text), names in sorted(directions.items()):
+        groups[names[0] if len(names) == 1 else "both directions", text].append(node)
     return [
-        Span(f"{subject} not full lately, in 1 s means, on {_nodes(nodes)}", "")
-        for subject, nodes in sorted(groups.items())
+        Span(f"{subject} of {_nodes(nodes)}: {text}", "") for (subject, text), nodes in sorted(groups.items())
     ]
 
 

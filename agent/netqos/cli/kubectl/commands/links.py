@@ -1,6 +1,7 @@
-"""The fullest links for `kubectl netqos status`: how often each was full, who filled it, and whether levels apply.
+"""The links for `kubectl netqos status`: whether each node's services were protected, as its agent has decided.
 
-A Lease has only the share of the time, which is enough to choose the agents that are asked for the rest.
+A Lease has only the share of the time and the reason's code, which is enough to choose the agents that are asked for
+the rest. An older agent decides nothing, so its lines only say how often the link was full.
 """
 
 from __future__ import annotations
@@ -10,9 +11,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from netqos.cli.client import Json
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Span
-from netqos.cli.output.summary import DIRECTION_NAMES, enforcers, full_time, was_full
+from netqos.cli.output.summary import DIRECTION_NAMES, enforcers, full_time, is_concern, was_full
+from netqos.model.protection import Protection, Reason
 
 MAX_SHOWN = 3
+
+_LEASE_TEXTS = {
+    Protection.PRIORITY.value: "netqos gave services priority over L2",
+    Protection.NO_PRIORITY.value: "services had no priority",
+    Protection.UNKNOWN.value: "netqos cannot tell whether services had priority",
+}
 
 
 def from_agent(status: Json, findings: Sequence[Json]) -> dict[str, Json]:
@@ -23,6 +31,7 @@ def from_agent(status: Json, findings: Sequence[Json]) -> dict[str, Json]:
             "mode": status["mode"],
             "enforced_by": enforcers(direction["enforced_by"], findings),
             "not_enforced": direction["not_enforced"],
+            "protection": direction.get("protection"),
         }
         for key, direction in status["directions"].items()
         if direction.get("recently_full")
@@ -40,42 +49,110 @@ def ranked(rows: Mapping[str, Json], details: Mapping[str, Json]) -> list[Json]:
     return sorted(links, key=lambda link: (-link["full_share"], link["node"]))
 
 
-def fullest_nodes(rows: Mapping[str, Json]) -> set[str]:
-    """Return the nodes whose links would be shown, going by their Leases."""
-    return {link["node"] for link in ranked(rows, {})[:MAX_SHOWN] if was_full(link)}
+def shown_nodes(rows: Mapping[str, Json]) -> set[str]:
+    """Return the nodes whose links would get a line of their own, going by their Leases."""
+    return {link["node"] for link in _listed(ranked(rows, {}))[:MAX_SHOWN]}
 
 
-def lines(links: Iterable[Json], *, is_detailed: bool) -> list[Span]:
-    """Describe the links that were full. Unless `is_detailed`, only count those after the first few."""
-    full = [link for link in links if was_full(link)]
-    # Asked agents come first: a Lease, which has no window, says less, and its rounded share can outrank theirs.
-    full.sort(key=lambda link: link["window_s"] is None)
-    shown = full if is_detailed else full[:MAX_SHOWN]
-    spans = [
-        Span(
-            f"{link['node']} {link['direction']}: {full_time(link)}; {_enforcement(link)}",
-            "warn" if _is_unprotected(link) else "",
+def nodes_of_concern(links: Iterable[Json]) -> set[str]:
+    """Return the nodes whose services may have suffered."""
+    return {link["node"] for link in links if is_concern(link["protection"])}
+
+
+def nodes_without_total(rows: Iterable[Json]) -> set[str]:
+    """Return the nodes that lack a total in either direction, and so have no measured link there."""
+    return {
+        row["node"]
+        for row in rows
+        if row["source"]
+        and any(row[word]["protection_reason"] == Reason.NO_TOTAL.value for word in DIRECTION_NAMES.values())
+    }
+
+
+def is_listed(link: Json) -> bool:
+    """Check whether a link gets a line of its own."""
+    return was_full(link) or is_concern(link["protection"])
+
+
+def lines(links: Iterable[Json], doubts: Mapping[str, str], *, is_detailed: bool) -> list[Span]:
+    """Describe the listed links, each with its next step. Unless `is_detailed`, only count those after the first few.
+
+    `doubts` has a code for each node with a finding that speaks against an all-clear, which an older agent ignores.
+    """
+    listed = _listed(links)
+    shown = listed if is_detailed else listed[:MAX_SHOWN]
+    spans = []
+    for link in shown:
+        style = "warn" if _is_unprotected(link) else ""
+        spans.append(
+            Span(f"{link['node']} {link['direction']}: {_text(link, doubts.get(link['node'], ''))}", style)
         )
-        for link in shown
-    ]
-    if rest := full[len(shown) :]:
+        if link["protection"] and link["protection"]["hint"]:
+            spans.append(Span(f"-> {link['protection']['hint']}", "dim"))
+    if rest := listed[len(shown) :]:
         unprotected = sum(map(_is_unprotected, rest))
-        note = f", {unprotected} of them not enforced" if unprotected else ""
-        spans.append(Span(f"-o wide adds {count(len(rest), 'full link')}{note}", "dim"))
+        note = f", {unprotected} of them without known priority for services" if unprotected else ""
+        spans.append(Span(f"-o wide adds {count(len(rest), 'link')}{note}", "dim"))
     return spans
+
+
+def not_full_text(link: Json, doubting_code: str) -> str:
+    """Describe a link that is not listed. `doubting_code` is the node's entry in the `doubts` of `lines`."""
+    protection = link["protection"]
+    if protection:
+        return str(protection["message"]) or "had room lately, judged by 1 s averages"
+    if doubting_code:
+        return f"below the total lately, but {doubting_code} suggests that a link was full"
+    return (
+        "below the total lately, in 1 s averages; an older agent does not check whether the total is too high"
+    )
+
+
+def _listed(links: Iterable[Json]) -> list[Json]:
+    """Put the unprotected links first. Among equals an asked agent comes before a Lease, which says less."""
+    return sorted(
+        filter(is_listed, links), key=lambda link: (not _is_unprotected(link), link["window_s"] is None)
+    )
 
 
 def _from_lease(row: Json) -> dict[str, Json]:
     unknown = dict.fromkeys(("window_s", "in_bursts", "enforced_by", "not_enforced"))
     return {
-        word: {"full_share": row[word]["full_share"], "mode": row["mode"], "users": [], **unknown}
+        word: {
+            "full_share": row[word]["full_share"],
+            "mode": row["mode"],
+            "users": [],
+            **unknown,
+            "protection": _protection_of(row[word]["protection_reason"]),
+        }
         for word in DIRECTION_NAMES.values()
         if row[word]["full_share"] is not None
     }
 
 
+def _protection_of(code: str | None) -> Json | None:
+    """Expand a Lease's code. A row that comes from an agent is never expanded, so the code is a known one."""
+    return (
+        {"state": Reason(code).protection.value, "reason": code, "message": "", "hint": ""} if code else None
+    )
+
+
 def _is_unprotected(link: Json) -> bool:
+    if link["protection"]:
+        return is_concern(link["protection"])
     return link["mode"] == "observe" or bool(link["not_enforced"] or link["bypassed_pods"])
+
+
+def _text(link: Json, doubting_code: str) -> str:
+    protection = link["protection"]
+    if protection is None:
+        doubt = f", but {doubting_code} suggests that they had no effect" if doubting_code else ""
+        return f"{full_time(link)}; {_enforcement(link)}{'' if _is_unprotected(link) else doubt}"
+    if protection["message"]:
+        return str(protection["message"])
+    text = _LEASE_TEXTS.get(protection["state"], "")
+    text += f" ({protection['reason']})" if is_concern(protection) else ""
+    return "; ".join(filter(None, (full_time(link) if was_full(link) else "", text)))
 
 
 def _enforcement(link: Json) -> str:

@@ -98,11 +98,11 @@ def collect(
         raise kubectl.no_agent("on any node", daemon_set)
     rows = {node: row for node in nodes if (row := from_lease(leases.get(node, {}), time.time()))}
     wanted = _in_need_of_details(rows, asks_all=asks_all or bool(names))
-    fullest = links.fullest_nodes(rows)
-    postponed = set() if asks_all or names else set(wanted[MAX_DETAILS:]) - fullest
+    shown = links.shown_nodes(rows)
+    postponed = set() if asks_all or names else set(wanted[MAX_DETAILS:]) - shown
     missing = {"not asked; name them, or give --ask-all": sorted(postponed)} if postponed else {}
     details: dict[str, Json] = {}
-    asked = (nodes - set(rows)) | (set(wanted) - postponed) | fullest
+    asked = (nodes - set(rows)) | (set(wanted) - postponed) | shown
     results = kubectl.on_each(asked, partial(_ask, kubectl, agents), retries=True)
     for node, result in results.items():
         if not isinstance(result, Problem):
@@ -245,6 +245,7 @@ def from_lease(lease: Json, now_s: float) -> Json | None:
             "headroom_bps": direction_load.headroom_bps,
             "contention": direction_load.is_contended,
             "full_share": None if full_percent is None else full_percent / 100,
+            "protection_reason": direction_load.protection and direction_load.protection.value,
         }
     return {
         **row,
@@ -278,6 +279,7 @@ def from_agent(status: Json) -> Json:
             "headroom_bps": direction_status["headroom_bps"],
             "contention": bool(direction_status["contention"]),
             "full_share": (direction_status.get("recently_full") or {}).get("full_share"),
+            "protection_reason": (direction_status.get("protection") or {}).get("reason"),
         }
     counts = Counter(finding["severity"] for finding in health.findings_of(status))
     return {
@@ -300,7 +302,13 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
     if is_wide:
         legend += "; a level shows its rate/guarantee; HOST IN is the host's unshaped ingress"
     counts = health.listed_counts(answer)
-    rows = [_cells(row, counts[row["node"]], is_wide=is_wide)[: len(columns)] for row in answer["nodes"]]
+    concerned = links.nodes_of_concern(answer["links"])
+    rows = [
+        _cells(row, counts[row["node"]], is_wide=is_wide, has_concern=row["node"] in concerned)[
+            : len(columns)
+        ]
+        for row in answer["nodes"]
+    ]
     if not session.arguments.no_headers:
         health.show_headline(screen, answer, is_detailed=is_detailed)
     session.table(columns, rows, legend if means else "")
@@ -308,7 +316,7 @@ def _show(screen: Screen, answer: Json, *, session: Session) -> None:
         health.show(screen, answer, is_detailed=is_detailed)
 
 
-def _cells(row: Json, findings: Counter[str], *, is_wide: bool) -> list[Span | str]:
+def _cells(row: Json, findings: Counter[str], *, is_wide: bool, has_concern: bool) -> list[Span | str]:
     if not row["source"]:
         note = "no agent" if row["error"] == _NO_AGENT else "no reply"
         return [row["node"], *["-"] * 8, Span(note, "bad"), *["-"] * len(_WIDE_COLUMNS)]
@@ -326,7 +334,7 @@ def _cells(row: Json, findings: Counter[str], *, is_wide: bool) -> list[Span | s
     counts += ["observing"] if row["mode"] == "observe" else []
     return [
         *cells,
-        Span(" ".join(counts), "warn") if counts else "ok",
+        Span(" ".join(counts) or "see links", "warn") if counts or has_concern else "ok",
         row["source"],
         span(row["age_s"]),
         short(row["ingress"]["host_bps"]),
