@@ -136,6 +136,15 @@ def test_under_a_true_total_the_level_of_the_download_decides(datapath, pod, rea
         assert (answer["reason"], f"filled by {pod} " in answer["message"]) == (reason, True), answer
 
 
+@pytest.mark.kernel("bpf", "tool:iperf3")
+@pytest.mark.parametrize("datapath", datapaths("tc"))
+def test_a_download_over_udp_is_named_because_receive_windows_miss_it(datapath):
+    with behind_line() as rig, agent(rig, datapath, bandwidth=both("30M")) as daemon, Traffic(rig) as traffic:
+        traffic.udp("batch", Datagrams(rate_bps=35 * M), towards_pod=True).start()
+        wait_until(lambda: "a large download of batch (it is not TCP" in status_text(daemon), timeout_s=60)
+        assert protection(daemon, Direction.RX)["state"] == "priority"
+
+
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
 def test_a_pod_that_is_steady_at_its_limit_leaves_the_link_room(datapath):
     with (

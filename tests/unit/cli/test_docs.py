@@ -23,6 +23,7 @@ from netqos.cli.interrupts import INTERRUPTED
 from netqos.cli.parser import build_parser
 from netqos.engine.usage.full_time import FullTime, User, full_interval
 from netqos.model.levels import Direction, Level
+from netqos.model.windows import State, WindowReport
 from netqos.server.routes import ROUTES
 from tests.unit.cli.daemon import running
 from tests.unit.cli.examples import Shell, rewritten
@@ -35,6 +36,7 @@ MINUTES = {
     Direction.TX: (full_interval(60, {User("batch", Level.L2): 1}), FullTime(seconds=240)),
     Direction.RX: (FullTime(seconds=300),),
 }
+WINDOWS = WindowReport(state=State.ACTIVE, reason="")
 
 OTHER = "policy: {enable: true, levels: {l1: {txMin: 300M, txMax: 800M}, l2: {txMin: 400M}}}\n"
 
@@ -47,7 +49,7 @@ def shell() -> Iterator[Shell]:
         if name not in {"NETQOS_SOCKET", "NO_COLOR", "SUDO_USER"}
     }
     with (
-        running(SampleAgent(view(enforced_minutes=MINUTES))) as path,
+        running(SampleAgent(view(enforced_minutes=MINUTES, windows=WINDOWS))) as path,
         mock.patch.dict(os.environ, {**environment, "COLUMNS": "80"}, clear=True),
         tempfile.TemporaryDirectory() as folder,
         contextlib.chdir(folder),

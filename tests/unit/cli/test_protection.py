@@ -15,11 +15,13 @@ from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.engine.usage.record import Interval, Link, Use
 from netqos.engine.usage.short_intervals import Estimate, Sample, with_sample
 from netqos.engine.usage.steady_rate import SteadyRate
+from netqos.engine.windows import MEMORY_S
 from netqos.koordinator.load import decode_load, encode_load
 from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import info, warning
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
+from netqos.model.windows import State, Treatment, WindowReport
 from netqos.runtime.monitors import allowances, guarantees
 from netqos.status.findings.capacity import plateau_finding
 from netqos.telemetry.load_meter import LoadMeter
@@ -207,6 +209,31 @@ def test_every_output_gives_the_same_answer(capsys, *, view, state, reason, part
     assert [(check.verdict.value, check.text) for check in checks] == warned
     load = decode_load(encode_load(LoadMeter(60).measure(view, view.composition)))
     assert load.directions.rx.protection.value == reason
+
+
+def downloading(**rates):
+    """Return the windows' report on a job with these rates, in Mbit/s by treatment."""
+    amounts = {Treatment[name.upper()]: rate * M * MEMORY_S / 8 for name, rate in rates.items()}
+    return WindowReport(state=State.ACTIVE, reason="", pods={COPY: amounts})
+
+
+@pytest.mark.parametrize(
+    ("report", "parts"),
+    [
+        (downloading(bounded=900), []),
+        (downloading(bounded=850, not_tcp=50), []),
+        (downloading(no_service=900), []),
+        (downloading(bounded=600, not_tcp=200, distant=100), ["a large download of jobs/copy", "not TCP"]),
+        (WindowReport(state=State.UNAVAILABLE, reason="no BPF"), ["bound no download", "no BPF"]),
+    ],
+    ids=["bounded", "a small rest", "no service", "QUIC", "unavailable"],
+)
+def test_priority_names_a_large_download_that_receive_windows_miss(capsys, report, parts):
+    with running(sample.SampleAgent(replace(filled(quiet()), windows=report))) as socket:
+        answer = StatusClient(str(socket)).get("/v1/status")["directions"]["rx"]["protection"]
+        assert answer["message"] in netqosctl(socket, capsys, "explain shop/web")[1]
+    assert (answer["state"], "receive windows" in answer["message"]) == ("priority", bool(parts))
+    assert [part for part in parts if part not in answer["message"]] == []
 
 
 def test_a_pod_in_l2_is_not_promised_the_services_priority(capsys):

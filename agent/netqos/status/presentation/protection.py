@@ -32,7 +32,7 @@ from netqos.status import schema
 from netqos.status.enforcement import Enforcement
 from netqos.status.evidence import evidence_of
 from netqos.status.findings.repeats import listed
-from netqos.status.presentation import full_link
+from netqos.status.presentation import full_link, windows
 from netqos.status.presentation.full_text import FILLER, full_time, period
 from netqos.status.view import AgentView
 
@@ -222,9 +222,20 @@ def _shaped(view: AgentView, direction: Direction, user_bytes: Counter[User]) ->
     for finding in (finding for backend in backends for finding in backend.findings):
         if effect_of(finding.code).doubts_priority:
             return Answer(Reason.FINDING, f"{_CANNOT_TELL}: {finding.message} ({finding.code})", finding.hint)
+    message = "netqos gave services priority over L2"
     if moved := _busiest_pods(view, _moved_to_l2(view, user_bytes)):
-        return Answer(Reason.LOWER_LEVEL, f"services have had priority since {_names(moved)} moved to L2")
-    return Answer(Reason.LOWER_LEVEL, "netqos gave services priority over L2")
+        message = f"services have had priority since {_names(moved)} moved to L2"
+    if direction is Direction.RX and (missed := _missed_downloads(view)):
+        hint = "if a service is slow, run `explain` on the pod that downloads, and see docs/windows.md"
+        return Answer(Reason.LOWER_LEVEL, f"{message}, but {missed}", hint)
+    return Answer(Reason.LOWER_LEVEL, message)
+
+
+def _missed_downloads(view: AgentView) -> str:
+    """Name the downloads that are shaped, but whose bursts can still queue before they reach the node."""
+    assert view.composition is not None
+    total_bps = view.composition.desired.directions.rx.total_bps or 0
+    return windows.missed_downloads(view.windows, view.composition.pods, total_bps)
 
 
 def _rivals(view: AgentView, direction: Direction, user_bytes: Counter[User]) -> Answer | None:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
+from netqos.engine.windows import MEMORY_S
 from netqos.model.composed import PodView
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Level
-from netqos.model.windows import Treatment, WindowReport
+from netqos.model.windows import State, Treatment, WindowReport
 from netqos.status import schema
+from netqos.status.findings.repeats import listed
 
 _MIN_SHARE: Final = 0.005
 """A smaller part, such as a download's handshakes, is not listed."""
+
+_LARGE_SHARE: Final = 0.1
+"""A download is large from this part of the total."""
 
 _CAUSES: Final[Mapping[Treatment, str]] = {
     Treatment.NO_SERVICE: "no service was active that would gain from lower windows",
@@ -56,6 +61,28 @@ def of_pod(report: WindowReport, pod: PodView) -> schema.PodWindowsWire | None:
         ],
         node=of_node(report),
     )
+
+
+def missed_downloads(report: WindowReport, pods: Sequence[PodView], total_bps: int) -> str:
+    """Name the large downloads that windows miss now, with the cause for the largest. Return nothing without any."""
+    if report.state in {State.OFF, State.UNAVAILABLE}:
+        return f"receive windows bound no download ({report.reason})"
+    missed = {
+        pod.full_name: {
+            treatment: amount
+            for treatment, amount in report.pods.get(pod.uid, {}).items()
+            if treatment not in {Treatment.BOUNDED, Treatment.NO_SERVICE}
+        }
+        for pod in pods
+    }
+    rates_bps = {name: 8 * sum(amounts.values()) / MEMORY_S for name, amounts in missed.items()}
+    large = [name for name, bps in rates_bps.items() if bps >= _LARGE_SHARE * total_bps]
+    if not large:
+        return ""
+    largest, *others = sorted(large, key=lambda name: -rates_bps[name])
+    cause = _cause(report, max(missed[largest], key=missed[largest].__getitem__))
+    more = f", and also of {listed(others)}" if others else ""
+    return f"receive windows miss a large download of {largest} ({cause}){more}"
 
 
 def _cause(report: WindowReport, treatment: Treatment) -> str:

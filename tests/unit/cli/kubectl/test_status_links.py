@@ -18,6 +18,7 @@ from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import warning
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
+from netqos.model.windows import State, WindowReport
 from netqos.status.schema import base
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.load_publisher import is_due
@@ -37,7 +38,9 @@ def observing(percent):
 
 
 def enforcing(percent):
-    return sample.view(enforced_minutes={Direction.RX: minutes(percent)})
+    return sample.view(
+        enforced_minutes={Direction.RX: minutes(percent)}, windows=WindowReport(state=State.ACTIVE)
+    )
 
 
 def load_of(view):
