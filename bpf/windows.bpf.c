@@ -72,8 +72,9 @@ static __always_inline void follow_ack(struct __sk_buff *skb, struct segment *se
 		connection->exclusion = IGNORED;
 		return;
 	}
-	time_ack(segment, connection);
-	await_sender(segment, connection);
+	time_ack(skb, segment, connection);
+	note_ack(segment, download->pod, connection);
+	await_flight(segment, connection);
 	write_window(skb, segment, bpf_htons(offer(download, segment)));
 }
 
@@ -151,8 +152,8 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 	connection->segment_bytes =
 		max(connection->segment_bytes, min(skb->gso_size ?: segment->payload_bytes, connection->max_segment_bytes));
 	if (segment->payload_bytes)
-		time_data(segment, connection, allowed_window(download));
-	hear_sender(segment, connection);
+		time_data(skb, segment, connection);
+	follow_flight(segment, connection);
 	treatment = treatment_of(download, segment->now);
 	if (treatment == BOUNDED && (segment->tcp.syn || skb->len >= MIN_DATA_BYTES)) {
 		count_active(&download->pod->connections, &connection->counted_in);
@@ -199,20 +200,19 @@ static __always_inline void from_node(struct segment *segment)
  * The tc backend's packets normally pass it before and after the IFB. Beside an `ingress` qdisc, nftables takes them
  * before this hook, so they pass it only afterwards, and their wait on the node is a part of the turnaround.
  */
-static __always_inline bool is_arrival(struct __sk_buff *skb, struct segment *segment, bool is_tcp)
+static __always_inline bool is_arrival(struct __sk_buff *skb, struct segment *segment)
 {
-	struct pod *pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
+	const struct pod *pod;
 	const __u32 *origin;
 
 	segment->entry_device = skb->ingress_ifindex;
 	origin = bpf_map_lookup_elem(&nq_origins, &segment->entry_device);
-	if (!pod || !origin)
+	if (!origin)
 		return false;
-	if (*origin == IFB)
-		return !pod->is_before_ifb;
-	if (is_tcp && *origin != POD && !pod->is_before_ifb)
-		pod->is_before_ifb = true;
-	return *origin == UPLINK;
+	if (*origin != IFB)
+		return *origin == UPLINK;
+	pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
+	return pod && pod->has_ingress_qdisc;
 }
 
 static __always_inline void to_pod(struct __sk_buff *skb, struct segment *segment)
@@ -220,7 +220,7 @@ static __always_inline void to_pod(struct __sk_buff *skb, struct segment *segmen
 	bool is_tcp = parse(skb, segment, TO_POD);
 
 	take_over(skb, &segment->wire_bytes, &segment->wait);
-	if (is_arrival(skb, segment, is_tcp))
+	if (is_arrival(skb, segment))
 		from_uplink(skb, segment, is_tcp);
 	else if (is_tcp)
 		from_node(segment);
@@ -237,8 +237,6 @@ static __always_inline void in_pod(struct __sk_buff *skb, struct segment *segmen
 	segment->key.device = *device;
 	if (take_over(skb, &segment->wire_bytes, &segment->wait))
 		from_uplink(skb, segment, is_tcp);
-	else if (is_tcp)
-		from_node(segment);
 }
 
 /* Ingress of a pod's host-side device, before any program that redirects. */

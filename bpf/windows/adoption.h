@@ -18,6 +18,8 @@ static __always_inline void adopt(struct __sk_buff *skb, struct segment *segment
 #else
 #include <bpf/bpf_core_read.h>
 
+#define MAX_FIELD 0xffff
+
 /* The fields of include/linux/tcp.h that are read. libbpf finds their places in the running kernel. */
 #pragma clang attribute push(__attribute__((preserve_access_index)), apply_to = record)
 struct tcp_options_received {
@@ -54,7 +56,7 @@ static __always_inline void adopt(struct __sk_buff *skb, struct segment *segment
 		return;
 	scale = BPF_CORE_READ_BITFIELD(socket, rx_opt.rcv_wscale);
 	/* Only the right scale turns the socket's window into the packet's. So this also rejects a read that went wrong. */
-	if (!field || scale > MAX_SCALE || socket->rcv_wnd >> scale != field || socket->rcv_wup != ack)
+	if (!field || scale > MAX_SCALE || min(socket->rcv_wnd >> scale, MAX_FIELD) != field || socket->rcv_wup != ack)
 		return;
 	read_options(skb, segment);
 	if (segment->options.forbids_rewriting || !BPF_CORE_READ_BITFIELD(socket, rx_opt.sack_ok))

@@ -17,6 +17,7 @@
 
 /* The least window. With one segment, the sender would wait for a delayed ACK each time. */
 #define MIN_SEGMENTS 2
+#define MAX_WINDOW (1 << 30)
 
 #define ONCE(value) (*(volatile typeof(value) *)&(value))
 
@@ -28,11 +29,6 @@ static __always_inline __s64 min(__s64 first, __s64 second)
 static __always_inline __s64 max(__s64 first, __s64 second)
 {
 	return first > second ? first : second;
-}
-
-static __always_inline __u64 percent(__u64 part, __u64 whole)
-{
-	return 100 * part / (whole ?: 1);
 }
 
 /* Written by the agent. Rates are bytes a millisecond. */
@@ -65,15 +61,17 @@ struct level {
 struct round {
 	__u64 began, level_bytes_before;
 	__u64 bytes, bounded_bytes;
-	__u64 byte_waits; /* the sum of each byte's wait on the node */
+	__u64 byte_waits;     /* the sum of each byte's wait on the node */
+	__u64 byte_ack_waits; /* and of its wait for the pod's ACK */
 };
 
 /* Whether a download is bounded, or why it is left alone. `Treatment` in agent/netqos/model/windows.py explains each. */
 enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, DISTANT, OPTIONS, IGNORED, STALLED, TREATMENTS };
 
-/* A pod, by the ifindex of its host-side device. The agent reads `held_rounds` and `treated_bytes`. */
+/* A pod, by the ifindex of its host-side device. The agent writes `has_ingress_qdisc`, and reads the next two. */
 struct pod {
 	struct bpf_spin_lock lock; /* for ending a round */
+	__u32 has_ingress_qdisc;
 	__u64 held_rounds; /* in which the pod took all that was due to it */
 	__u64 treated_bytes[TREATMENTS];
 	__s64 entries; /* added to nq_connections, less those that the programs have deleted */
@@ -81,9 +79,8 @@ struct pod {
 	struct census connections;
 	__u32 counted_in;
 	__u32 extra_time;
-	__u32 starved_time, steps; /* bound.h */
+	__u32 starved_time, steps, trusted_turnaround, trusted_flight_time; /* bound.h */
 	struct tally in_epoch;
-	bool is_before_ifb; /* the hook has seen a TCP packet that came straight from a NIC */
 };
 
 struct path_key {
@@ -111,12 +108,6 @@ enum stage {
 	ESTABLISHED,
 };
 
-/* One of the pod's ACKs, and what the sender knew before it. */
-struct timed_ack {
-	__u32 sent; /* 0: no ACK is being timed */
-	__u32 timestamp, ack_before, edge_before;
-};
-
 /* The agent reads `stage` and `seen`. */
 struct connection {
 	/* For `ack`, `edge` and `window`. Without CAP_PERFMON, the verifier accepts it only as the first field. */
@@ -134,20 +125,20 @@ struct connection {
 	__u8 scale;
 	__u8 exclusion; /* the treatment that leaves it alone for good, or BOUNDED */
 	bool is_accepted, is_adopted;
+	bool is_lowered; /* the pod's latest packet has offered less than its socket */
 
 	/* waits.h */
-	__u32 probe_sequence, probe_began, unprobed_bytes;
+	__u32 timed_sequence, timed_since, untimed_bytes, last_arrival;
 
 	/* turnaround.h */
-	struct timed_ack timed;
-	__u32 last_timestamp, turnaround, last_turnaround;
-	__u8 fullest_percent, widened_at_percent, widenings;
-	bool knows_scale;
+	__u32 ack_sent, edge_before_ack;
+	__u32 turnaround, shortest_in_round, shortest_in_last_round;
+	__be32 ack_timestamp;
+	bool has_awaited_ack; /* the latest turnaround is known to be a round trip */
 
 	/* stalls.h */
-	__u32 silent_since, flight_bytes;
-	__u8 silences;
-	bool has_asked, is_lowered;
+	__u32 silent_since, flight_bytes, last_flight_bytes;
+	bool has_request, has_repeated_flight, is_on_trial;
 };
 
 /* What a packet's options say. */
@@ -200,14 +191,6 @@ MAP(nq_max_entries, BPF_MAP_TYPE_HASH, __u32, __s64, PODS); /* the limit of each
 MAP(nq_paths, BPF_MAP_TYPE_LRU_HASH, struct path_key, struct path, PATHS);
 /* This is no LRU map, in which one pod could evict the others' entries. */
 MAP(nq_connections, BPF_MAP_TYPE_HASH, struct connection_key, struct connection, CONNECTIONS);
-
-/* The state that a connection's window follows from. */
-struct download {
-	const struct settings *settings;
-	struct level *level;
-	struct pod *pod;
-	struct connection *connection;
-};
 
 static __always_inline void *only_entry(void *map)
 {

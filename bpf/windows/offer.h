@@ -8,7 +8,6 @@
 #include "stalls.h"
 
 #define START_WINDOW (64 << 10)
-#define MAX_WINDOW (1 << 30)
 
 /* A sender that is further away needs more in flight than a line's queue holds, so a bound would only slow its start. */
 #define MAX_ROUND_TRIP (5 * MILLISECOND)
@@ -31,8 +30,8 @@ static __always_inline enum treatment treatment_of(const struct download *downlo
 static __always_inline __u16 offer(const struct download *download, const struct segment *segment)
 {
 	struct connection *connection = download->connection;
-	__s64 allowed = min(allowed_window(download) << connection->widenings, MAX_WINDOW);
-	bool may_lower = treatment_of(download, segment->now) == BOUNDED && !may_be_stalled(connection);
+	__s64 allowed = min(allowed_window(download), MAX_WINDOW);
+	bool may_lower = treatment_of(download, segment->now) == BOUNDED && !connection->is_on_trial;
 	__u32 ack = bpf_ntohl(segment->tcp.ack_seq);
 	__u32 field = bpf_ntohs(segment->tcp.window);
 	__u32 scale = connection->scale;

@@ -35,16 +35,17 @@ static __always_inline bool parse(struct __sk_buff *skb, struct segment *segment
 	segment->tcp_offset = offset;
 	segment->payload_offset = offset + segment->tcp.doff * 4;
 	segment->payload_bytes = max((__s64)skb->len - segment->payload_offset, 0);
-	offset += sizeof(segment->tcp);
-	if (offset + sizeof(segment->timestamps) > segment->payload_offset ||
-	    bpf_skb_load_bytes(skb, offset, &segment->timestamps, sizeof(segment->timestamps)))
-		segment->timestamps.header = 0;
 	return true;
 }
 
-static __always_inline bool has_timestamps(const struct segment *segment)
+/* Fill in the segment's timestamps, and return whether it has any. */
+static __always_inline bool read_timestamps(struct __sk_buff *skb, struct segment *segment)
 {
-	return segment->timestamps.header == bpf_htonl(TIMESTAMPS_HEADER);
+	__u32 offset = segment->tcp_offset + sizeof(struct tcphdr);
+
+	return offset + sizeof(segment->timestamps) <= segment->payload_offset &&
+	       !bpf_skb_load_bytes(skb, offset, &segment->timestamps, sizeof(segment->timestamps)) &&
+	       segment->timestamps.header == bpf_htonl(TIMESTAMPS_HEADER);
 }
 
 /* Read the option at `offset`, and move past it. One that cannot be read leaves `offset` as it is. */

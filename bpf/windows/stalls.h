@@ -1,62 +1,66 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /* Give a connection that stalls under a lowered window its socket's window back, whatever the cause.
  *
- * A sender that finds its window too small waits for a timer, sends a probe or what fits, and waits again. So a stall
- * shows as several silences in a row, with at most one window between them. A heartbeat looks the same. To tell them
- * apart, the socket's window passes once. A stalled sender then goes on at once, and is left alone for good. After a
- * heartbeat, the next silence follows, and the window is lowered again.
+ * A sender that finds its window too small waits for a timer, sends a window probe or what fits, and waits again. So a
+ * stall shows as flights of about the same size, none larger than the window, with a silence before each. A heartbeat
+ * looks the same. To tell them apart, the ACK of the third such flight offers the socket's window. A stalled sender then
+ * goes on at once, and is left alone for good. After a heartbeat the next silence follows, and the bound applies again.
  *
- * A silence begins when the sender could go on: at the pod's ACK, or at its request. So a wait on the node, a reader
- * that pauses and a prompt answer are none.
+ * A silence begins when the sender could go on: after the pod's ACK of a whole segment, or after its request. So a wait
+ * on the node, a reader that pauses and a prompt answer are none.
  */
 #pragma once
 
 #include "segment.h"
 
-/* RFC 9293 lets a sender hold back a small segment for 0.1 to 1 s; FreeBSD takes 5 s. Keep-alives are rarer. */
-#define MIN_SILENCE (100 * MILLISECOND)
+/* The shortest timer is that of a delayed ACK, at 40 ms. FreeBSD's persist timer takes 5 s. Keep-alives are rarer. */
+#define MIN_SILENCE (35 * MILLISECOND)
 #define MAX_SILENCE (10 * SECOND)
 
-#define STALL_SILENCES 3
-
-static __always_inline bool may_be_stalled(const struct connection *connection)
+/* Check whether the current flight has the size of the last, within a quarter. */
+static __always_inline bool repeats_flight(const struct connection *connection)
 {
-	return connection->silences >= STALL_SILENCES;
+	__u32 last_bytes = connection->last_flight_bytes;
+
+	return connection->flight_bytes >= last_bytes - last_bytes / 4 && connection->flight_bytes <= last_bytes + last_bytes / 4;
 }
 
-/* Follow a packet of the pod. Call it before the entry's ACK is updated. */
-static __always_inline void await_sender(const struct segment *segment, struct connection *connection)
+/* Follow a packet of the pod, and decide whether it offers the socket's window. Call it before the ACK is updated. */
+static __always_inline void await_flight(const struct segment *segment, struct connection *connection)
 {
 	/* Only the first data counts as a request, or an upload would hide a stalled download on the same connection. */
-	bool is_request = segment->payload_bytes && !connection->has_asked;
+	bool is_request = segment->payload_bytes && !connection->has_request;
+	bool is_new_ack = ahead(bpf_ntohl(segment->tcp.ack_seq), connection->ack) > 0;
+	bool is_suspect = connection->has_repeated_flight && repeats_flight(connection);
 
-	if (is_request || ahead(bpf_ntohl(segment->tcp.ack_seq), connection->ack) > 0)
+	/* The ebpf backend's mode `hold` delays the ACK instead of the data, so the silence may not even have begun. */
+	if (ahead(segment->now, connection->silent_since) > 0 &&
+	    (is_request || is_suspect || (is_new_ack && connection->flight_bytes >= connection->segment_bytes)))
 		connection->silent_since = segment->now;
-	connection->has_asked |= is_request;
+	connection->has_request |= is_request;
+	connection->is_on_trial |= is_suspect;
+	connection->has_repeated_flight &= !is_suspect;
 }
 
-/* Follow a packet of the peer. One without data counts only as a probe, which repeats an old sequence number. */
-static __always_inline void hear_sender(const struct segment *segment, struct connection *connection)
+/* Follow a packet of the peer. One without data counts only as a window probe, which repeats an old sequence number. */
+static __always_inline void follow_flight(const struct segment *segment, struct connection *connection)
 {
-	__s32 silence = (__u32)segment->now - connection->silent_since;
+	__s32 silence = ahead(segment->now, connection->silent_since);
 	__u32 offered_bytes = connection->window + (1 << connection->scale);
 
 	if (!segment->payload_bytes && ahead(bpf_ntohl(segment->tcp.seq), connection->ack) >= 0)
 		return;
-	connection->silent_since = segment->now;
-	connection->has_asked = false;
+	connection->silent_since = segment->now + segment->wait;
+	connection->has_request = false;
 	if (silence >= (__s32)MIN_SILENCE) {
-		bool is_suspect = silence <= MAX_SILENCE && connection->is_lowered && !may_be_stalled(connection);
+		bool may_be_stall = silence <= MAX_SILENCE && connection->is_lowered && connection->flight_bytes <= offered_bytes;
 
-		connection->silences = is_suspect ? connection->silences + 1 : 0;
+		connection->has_repeated_flight = may_be_stall && repeats_flight(connection);
+		connection->last_flight_bytes = connection->flight_bytes;
 		connection->flight_bytes = 0;
+		connection->is_on_trial = false;
 	}
-	if (!connection->silences)
-		return;
-	connection->flight_bytes += segment->payload_bytes;
-	if (connection->flight_bytes <= offered_bytes)
-		return;
-	if (may_be_stalled(connection))
+	connection->flight_bytes = min((__u64)connection->flight_bytes + segment->payload_bytes, MAX_WINDOW);
+	if (connection->is_on_trial && connection->flight_bytes > 2 * offered_bytes)
 		connection->exclusion = STALLED;
-	connection->silences = 0;
 }

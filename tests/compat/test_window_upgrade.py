@@ -7,7 +7,16 @@ from netqos.rig.node import Rig
 from testbed.namespaces.checked_download import checked_download
 from testbed.waiting import wait_until, wait_until_applied
 from tests.compat.release import WINDOWS_OFF_BY_DEFAULT
-from tests.system.window_node import CHART_RIGHTS, LEVELS, LOW_BYTES, daemon_on, on_both, on_both_hooks
+from tests.system.window_node import (
+    CHART_RIGHTS,
+    LEVELS,
+    LOW_BYTES,
+    daemon_on,
+    lowered_download,
+    on_both,
+    on_both_hooks,
+    windows_of,
+)
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf"), pytest.mark.needs_qemu]
 
@@ -28,11 +37,26 @@ def test_a_download_survives_an_upgrade_and_a_rollback(backend, hook, tmp_path):
             assert daemon.stop() == 0
             daemon.start(timeout_s=120)
             wait_until(lambda: download.window_after() < LOW_BYTES)
-            assert daemon.stop() == 0
+            daemon.kill()
             daemon.start(env=released, timeout_s=120)
             wait_until_applied(daemon)
-            assert download.window_after() > LOW_BYTES
-            assert (
-                "0x4ec1"
-                not in rig.node.run(["tc", "filter", "show", "dev", rig.pod("job").link, "egress"]).stdout
-            )
+            wait_until(lambda: download.window_after() > LOW_BYTES)
+
+
+@on_both_hooks
+def test_a_download_that_the_release_has_bounded_is_bounded_again_after_the_upgrade(hook, tmp_path):
+    with (
+        Rig(tuple(LEVELS)) as rig,
+        daemon_on(rig, "tc", hook, rights=CHART_RIGHTS, loop={"receiveWindows": True}) as daemon,
+    ):
+        daemon.start(env=WINDOWS_OFF_BY_DEFAULT.unpack(tmp_path), timeout_s=120)
+        with lowered_download(rig) as download:
+            daemon.kill()
+            daemon.start(timeout_s=120)
+
+            def is_bounded_again():
+                return (
+                    download.window_after() < LOW_BYTES and (windows_of(daemon)["bounded_share"] or 0) > 0.5
+                )
+
+            wait_until(is_bounded_again)

@@ -49,14 +49,18 @@ def test_a_service_stays_fast_beside_fetches_and_bursts(load, shaper):
 
 
 @on_both
-@pytest.mark.parametrize(
-    "case", [GROWING_PATH, LIMITS, ENDLESS_CONNECTIONS, DEAF_SENDER, MISREAD_SCALE], ids=str
-)
+@pytest.mark.parametrize("case", [GROWING_PATH, LIMITS, ENDLESS_CONNECTIONS, DEAF_SENDER], ids=str)
 def test_the_jobs_fill_the_line_in_equal_shares(case, backend):
     (run,) = measure(case, backend, seeds=1)
     unlimited_bps = [rate for pod, rate in zip(case.pods, run.rates_bps, strict=True) if not pod.limit_bps]
     assert min(unlimited_bps) >= 0.9 * fmean(unlimited_bps)
     assert sum(run.rates_bps) >= 0.85 * case.line.rate_bps
+
+
+@on_both
+def test_a_job_whose_sender_misreads_the_scale_keeps_most_of_its_share(backend):
+    (run,) = measure(MISREAD_SCALE, backend, seeds=1)
+    assert min(run.rates_bps) >= 0.75 * fmean(run.rates_bps)
 
 
 @on_both

@@ -1,5 +1,6 @@
 """Real connections under the daemon's receive windows: which ones get lower windows, and when that ends."""
 
+import contextlib
 import ctypes
 import fcntl
 import json
@@ -10,8 +11,11 @@ import pytest
 
 from netqos.host.windows.programs import MAX_POD_CONNECTIONS
 from netqos.model.levels import Level
+from netqos.rig.bpffs import private_bpffs
 from netqos.rig.daemon import netqosctl, workload
 from netqos.rig.networks import NETWORKS, OUTSIDE, SERVICES, WIRE
+from testbed.bpf.programs import compiled
+from testbed.bpf.stand_ins import StandIns
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.checked_download import checked_download
 from testbed.namespaces.hop_line import set_path_mtu
@@ -212,3 +216,14 @@ def test_status_explain_and_the_metric_say_how_much_is_bounded():
         explained = rig.node.run(netqosctl(daemon, ["explain", "job"])).stdout
         assert "receive windows bound" in explained
         assert "SACK" in explained
+
+
+@on_both_hooks
+def test_the_programs_go_first_again_after_a_cni_has_overtaken_them(hook):
+    with node(hook=hook) as (rig, _), private_bpffs() as bpffs:
+        ends = (rig.pod("job"), rig.wire, rig.wire.address)
+        expect_low_window(*ends)
+        with contextlib.closing(StandIns(compiled("stand_ins.bpf.c", rig.folder), bpffs)) as cni:
+            cni.attach(rig.node, "cni_accept", (rig.pod("job").link, "ingress"), hook, first=True)
+            expect_low_window(*ends)
+            assert cni.packets > 0

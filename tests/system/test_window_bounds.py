@@ -40,17 +40,29 @@ def node(backend):
             yield rig, ask
 
 
+def received_bps(rig):
+    bits_before = pod_bits(rig, Direction.RX)
+    pause(2)
+    return (pod_bits(rig, Direction.RX) - bits_before) / 2
+
+
+@pytest.mark.parametrize("has_timestamps", [True, False], ids=["timestamps", "no timestamps"])
 @pytest.mark.parametrize(
-    "chunk_bytes", [None, 8000, 128_000], ids=["packets", "small writes", "large writes"]
+    ("percent", "chunk_bytes"),
+    [(20, None), (20, 8000), (20, 128_000), (0.9, 100_000)],
+    ids=["packets", "small writes", "large writes", "rare objects"],
 )
-def test_a_stream_that_its_sender_paces_does_not_raise_its_pods_bound(backend, chunk_bytes):
+def test_a_stream_that_its_sender_paces_does_not_raise_its_pods_bound(
+    backend, percent, chunk_bytes, has_timestamps
+):
     with node(backend) as (rig, ask):
+        rig.wire.set_sysctls({"net/ipv4/tcp_timestamps": int(has_timestamps)})
         ask(60)
         pause(3)
         with checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download:
             window_alone = download.window_after(200_000)
             assert window_alone < 50_000
-            with jobs.paced_stream(TOTAL_BPS // 5, chunk_bytes=chunk_bytes)(rig, "job"):
+            with jobs.paced_stream(round(TOTAL_BPS * percent / 100), chunk_bytes=chunk_bytes)(rig, "job"):
                 pause(5)
             pause(0.1)  # the stream no longer counts as one of the pod's connections
             assert download.window_after(200_000) <= 2 * window_alone
@@ -65,6 +77,22 @@ def test_downloads_whose_sender_misreads_the_scale_keep_their_rate(backend, flow
             pause(1)
             ask(60)
             pause(8)
-            bits_before = pod_bits(rig, Direction.RX)
-            pause(2)
-            assert (pod_bits(rig, Direction.RX) - bits_before) / 2 >= 0.75 * TOTAL_BPS
+            assert received_bps(rig) >= 0.75 * TOTAL_BPS
+
+
+@pytest.mark.parametrize("has_timestamps", [True, False], ids=["timestamps", "no timestamps"])
+def test_a_download_whose_round_trip_keeps_growing_keeps_its_rate_beside_a_slow_stream(
+    backend, has_timestamps
+):
+    with node(backend) as (rig, ask):
+        rig.wire.set_sysctls({"net/ipv4/tcp_timestamps": int(has_timestamps)})
+        ask(60)
+        pause(3)
+        with (
+            jobs.paced_stream(TOTAL_BPS // 5, chunk_bytes=128_000)(rig, "job"),
+            batch_job(Job(1), [rig.pod("job")], rig.wire),
+        ):
+            for delay_ms in (1, 8, 20):
+                rig.wire.run(f"tc qdisc change dev wire0 root netem delay {delay_ms}ms limit 100000".split())
+                pause(4)
+                assert received_bps(rig) >= 0.75 * TOTAL_BPS, delay_ms

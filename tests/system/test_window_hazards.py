@@ -7,9 +7,10 @@ import pytest
 from netqos.linux.bpf import kernel_version
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
+from testbed.features import find
 from testbed.namespaces.checked_download import checked_download
 from testbed.waiting import wait_until
-from tests.system.window_node import CHART_RIGHTS, LEVELS, LOW_BYTES, daemon_on
+from tests.system.window_node import CHART_RIGHTS, LEVELS, LOW_BYTES, daemon_on, window_of
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf")
 
@@ -24,6 +25,10 @@ def test_an_old_conntrack_must_be_liberal_before_a_window_is_lowered():
         checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download,
     ):
         daemon.start(timeout_s=120)
+        if find("netem").is_present:
+            rig.wire.run(
+                ["tc", "qdisc", "add", "dev", "wire0", "root", "netem", "delay", "20ms", "reorder", "99%"]
+            )
         for is_liberal in (False, True, False):
             rig.node.set_sysctls({LIBERAL: int(is_liberal)})
             is_safe = is_liberal or not needs_liberal
@@ -34,6 +39,10 @@ def test_an_old_conntrack_must_be_liberal_before_a_window_is_lowered():
                 return is_lowered == is_safe and ("be_liberal" in windows["reason"]) != is_safe
 
             wait_until(has_followed)
+            window_of(
+                rig.pod("job"), rig.wire, rig.wire.address
+            )  # conntrack has seen only this one's low windows
             assert rig.node.run(["cat", f"/proc/sys/{LIBERAL}"]).stdout.strip() == str(int(is_liberal))
+        # With netem, 1% of the packets have arrived 20 ms late.
         counters = json.loads(rig.node.run(["nstat", "-asjz", "TcpOutRsts"]).stdout)
         assert counters["kernel"] == {"TcpOutRsts": 0}

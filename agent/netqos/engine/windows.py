@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Final
 
-from netqos.engine.usage.record import Use
+from netqos.engine.usage.record import Interval, Use
 from netqos.model.desired import Band, DesiredPod, DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level
@@ -59,22 +59,16 @@ class Coverage:
     downloads: Mapping[PodUid, Downloads] = field(default_factory=dict)
 
 
-def step(
-    before: Coverage,
-    now_s: float,
-    pods: Sequence[DesiredPod],
-    *,
-    uses: Mapping[PodUid, Use],
-    counters: Counters,
-) -> Coverage:
-    """Add the time since the last step, in which each pod had the rate in `uses`."""
-    seconds = now_s - before.at_s if math.isfinite(before.at_s) else 0
-    weight = math.exp(-seconds / MEMORY_S)
-    shaped_bytes = {
-        pod.uid: weight * before.shaped_bytes.get(pod.uid, 0)
-        + (uses[pod.uid].rate_bps * seconds / 8 if pod.uid in uses else 0)
-        for pod in pods
-    }
+def step(before: Coverage, interval: Interval, pods: Sequence[DesiredPod], counters: Counters) -> Coverage:
+    """Add the backend's next interval, and the counters that were read just after it.
+
+    A pod's first interval is left out, because the programs were not yet on its device.
+    """
+    weight = math.exp((before.at_s - interval.end_s) / MEMORY_S)
+    new_bytes = {uid: use.rate_bps * interval.seconds / 8 for uid, use in interval.uses.rx.items()}
+    shaped_bytes = dict.fromkeys((pod.uid for pod in pods), 0.0)
+    for uid in shaped_bytes.keys() & before.shaped_bytes.keys():
+        shaped_bytes[uid] = weight * before.shaped_bytes[uid] + new_bytes.get(uid, 0)
     seen_bytes = {
         pod.uid: {
             treatment: weight * amount
@@ -87,11 +81,11 @@ def step(
         earlier = before.counters.get((uid, index), {})
         seen = seen_bytes.get(uid, {})
         for treatment, total in totals.items():
-            if new_bytes := counter_increase(earlier.get(treatment, 0), total):
-                seen[treatment] = seen.get(treatment, 0) + new_bytes
+            if added_bytes := counter_increase(earlier.get(treatment, 0), total):
+                seen[treatment] = seen.get(treatment, 0) + added_bytes
     downloads = {pod.uid: _combine(pod, shaped_bytes[pod.uid], seen_bytes[pod.uid]) for pod in pods}
     return Coverage(
-        at_s=now_s,
+        at_s=interval.end_s,
         counters=counters,
         shaped_bytes=shaped_bytes,
         seen_bytes=seen_bytes,

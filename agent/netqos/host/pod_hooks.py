@@ -4,18 +4,18 @@ The program must run before a CNI's, which may redirect the packet or end the ho
 
 - By a tcx link (Linux 6.6). The link is not pinned, so it ends with the process.
 - As a filter on a clsact qdisc that exists anyway: a new qdisc would keep a CNI from adding its `ingress` qdisc.
-  A filter outlives a killed daemon, so the next start or `netqosctl cleanup` removes it. One inside a pod is replaced
-  by the next start, or goes with the backend's qdisc.
+  A filter outlives a killed daemon, so the next start or `netqosctl cleanup` removes it. One inside a pod
+  changes no packet, and stays until it is replaced, or goes with the backend's qdisc or with the pod.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from pyroute2.netlink import rtnl
 
@@ -26,6 +26,8 @@ from netqos.linux.netlink import NetlinkSocket, Request
 from netqos.linux.reader import READ_ERRORS
 from netqos.linux.traffic_control import tc, tc_requests
 from netqos.linux.traffic_control.clsact import Clsact, direct_action
+
+_T = TypeVar("_T")
 
 _LATE_PREFERENCE: Final = 65105
 """Just before the tc backend's redirect."""
@@ -56,60 +58,104 @@ class Place(NamedTuple):
     preference: int
 
 
+class Position(NamedTuple):
+    """The ids of the foreign programs that run before a program, and whether it wrongly runs before the backend's."""
+
+    after_foreign: tuple[int, ...]
+    is_before_backend: bool
+
+
 @dataclass(slots=True, kw_only=True)
 class Attachment:
-    """One program on one device. `attach` fills in either `link` or `place` as soon as there is something to undo."""
+    """One program on one device.
 
+    `attach` fills in `link` or `place` as soon as there is something to undo, and then the `position` that it got.
+    """
+
+    program: Program
+    loaded: Descriptor
     device: Device
     filter_handle: int
     link: Descriptor | None = None
     place: Place | None = None
-
-    @property
-    def is_host_filter(self) -> bool:
-        """Whether it is a filter on a device of the node."""
-        return self.place is not None and self.device.netns is None
+    position: Position | None = None
 
 
-async def attach(
-    route: NetlinkSocket, attachment: Attachment, program: Program, loaded: Descriptor, *, has_tcx: bool
-) -> None:
-    """Attach the program `loaded`. Raises OSError, after which the caller calls `detach`."""
+async def attach(route: NetlinkSocket, attachment: Attachment, *, has_tcx: bool) -> None:
+    """Attach the program. Raises OSError, after which the caller calls `detach`."""
     ifindex = attachment.device.ifindex
+    program = attachment.program
 
     async def add(socket: NetlinkSocket) -> None:
-        clsact = Clsact(socket)
         backends = open_programs() if program.follows_backend else {}
-        filters = await clsact.filters(ifindex, program.hook) if program.follows_backend else []
-        backends_filter = next((entry for entry in filters if entry.program_id in backends), None)
-        if has_tcx and backends_filter is None:  # every tcx program runs before every filter
-            linked = bpf.attached(ifindex, program.hook)
-            after_id = next((identity for identity in linked if identity in backends), 0)
-            attachment.link = await asyncio.to_thread(
-                tcx.attach, loaded, ifindex, program.hook, after_id=after_id
+        filters = await Clsact(socket).filters(ifindex, program.hook) if program.follows_backend else []
+        # Every tcx program runs before every filter.
+        if has_tcx and not any(entry.program_id in backends for entry in filters):
+            after_id = next(
+                (linked for linked in bpf.attached(ifindex, program.hook) if linked in backends), 0
             )
-            return
-
-        # Among the filters of one preference, the newest runs first. So the only way between the backend's filter and
-        # a CNI's is to go before both, and to add the backend's again.
-        has_cni_program = any(
-            entry.program_id and not entry.program.startswith("netqos_") for entry in filters
-        )
-        if program.follows_backend and not has_cni_program:
-            attachment.place = Place(program.hook, _LATE_PREFERENCE)
+            attachment.link = await asyncio.to_thread(
+                tcx.attach, attachment.loaded, ifindex, program.hook, after_id=after_id
+            )
         else:
-            attachment.place = Place(program.hook, backends_filter.preference if backends_filter else 1)
-        options = direct_action(loaded.fd, tc.COUNTING_NAME)
-        (failure,) = await socket.write(
-            [_request(ifindex, attachment.filter_handle, attachment.place, options)]
-        )
-        if failure is not None:
-            raise OSError(failure.code, failure.message)
-        if backends_filter and has_cni_program:
-            fd = backends[backends_filter.program_id].fd
-            await clsact.move_first(ifindex, program.hook, backends_filter, fd=fd)
+            await _add_filter(socket, attachment, filters, backends)
+        attachment.position = await _read_position(socket, attachment)
 
     await _run(route, attachment.device, add)
+
+
+async def _add_filter(
+    route: NetlinkSocket, attachment: Attachment, filters: list[tc.Filter], backends: Mapping[int, Descriptor]
+) -> None:
+    """Add the program as a filter. `filters` are those of its hook, and `backends` the programs that it may follow.
+
+    Among the filters of one preference, the newest runs first. So the only way between the backend's filter and a CNI's
+    is to go before both, and to add the backend's again.
+    """
+    ifindex = attachment.device.ifindex
+    hook = attachment.program.hook
+    backends_filter = next((entry for entry in filters if entry.program_id in backends), None)
+    has_cni_program = any(entry.program_id and not entry.program.startswith("netqos_") for entry in filters)
+    if attachment.program.follows_backend and not has_cni_program:
+        attachment.place = Place(hook, _LATE_PREFERENCE)
+    else:
+        attachment.place = Place(hook, backends_filter.preference if backends_filter else 1)
+    options = direct_action(attachment.loaded.fd, tc.COUNTING_NAME)
+    (failure,) = await route.write([_request(ifindex, attachment.filter_handle, attachment.place, options)])
+    if failure is not None:
+        raise OSError(failure.code, failure.message)
+    if backends_filter and has_cni_program:
+        await Clsact(route).move_first(
+            ifindex, hook, backends_filter, fd=backends[backends_filter.program_id].fd
+        )
+
+
+async def has_moved(route: NetlinkSocket, attachment: Attachment) -> bool:
+    """Check whether the program has left its hook, or has another position than it got."""
+    try:
+        position = await _run(route, attachment.device, lambda socket: _read_position(socket, attachment))
+    except READ_ERRORS:  # the device or its namespace has gone
+        return True
+    return position is None or position != attachment.position
+
+
+async def _read_position(route: NetlinkSocket, attachment: Attachment) -> Position | None:
+    ifindex = attachment.device.ifindex
+    program = attachment.program
+    own_ids = open_programs().keys()
+    filters = await _dump_filters(route, ifindex, program.hook)
+    order = [
+        *bpf.attached(ifindex, program.hook, with_unlisted=True),
+        *(entry.program_id for entry in filters if entry.program_id and not entry.chain),
+    ]
+    if attachment.loaded.id not in order:
+        return None
+    index = order.index(attachment.loaded.id)
+    backend_ids = own_ids - bpf.UNLISTED if program.follows_backend else set()
+    return Position(
+        after_foreign=tuple(earlier for earlier in order[:index] if earlier not in own_ids),
+        is_before_backend=not backend_ids.isdisjoint(order[index:]),
+    )
 
 
 async def detach(route: NetlinkSocket, attachment: Attachment) -> None:
@@ -124,13 +170,12 @@ async def detach(route: NetlinkSocket, attachment: Attachment) -> None:
 
 async def find_filters(route: NetlinkSocket, ifindex: int, handle: int) -> list[Place]:
     """Return the places of a device's filters with this handle, also if another release has added them."""
-    places = []
-    for hook, parent in tc.HOOKS.items():
-        for message in await route.dump(tc_requests.dump_filters(ifindex, parent)):
-            entry = tc.decode_filter(message.body)
-            if entry.program == tc.COUNTING_NAME and entry.handle == handle:
-                places.append(Place(hook, entry.preference))
-    return places
+    return [
+        Place(hook, entry.preference)
+        for hook in tc.HOOKS
+        for entry in await _dump_filters(route, ifindex, hook)
+        if entry.program == tc.COUNTING_NAME and entry.handle == handle
+    ]
 
 
 async def remove_filters(route: NetlinkSocket, ifindex: int, handle: int) -> None:
@@ -140,14 +185,17 @@ async def remove_filters(route: NetlinkSocket, ifindex: int, handle: int) -> Non
         await route.write([_request(ifindex, handle, place) for place in places])
 
 
-async def _run(
-    route: NetlinkSocket, device: Device, action: Callable[[NetlinkSocket], Awaitable[object]]
-) -> None:
+async def _dump_filters(route: NetlinkSocket, ifindex: int, hook: str) -> list[tc.Filter]:
+    """Return all of a hook's filters in the order in which they run, also those that `Clsact` leaves out."""
+    messages = await route.dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook]))
+    return [tc.decode_filter(message.body) for message in messages]
+
+
+async def _run(route: NetlinkSocket, device: Device, action: Callable[[NetlinkSocket], Awaitable[_T]]) -> _T:
     """Run an action with a socket in the device's namespace. `route` is the node's."""
     if device.netns is None:
-        await action(route)
-    else:
-        await asyncio.to_thread(namespaces.run_in, device.netns, action)
+        return await action(route)
+    return await asyncio.to_thread(namespaces.run_in, device.netns, action)
 
 
 def _request(ifindex: int, handle: int, place: Place, options: bytes = b"") -> Request:

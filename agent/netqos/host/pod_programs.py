@@ -59,6 +59,8 @@ class PodPrograms(ABC):
         """The contents of the map `nq_origins`."""
         self._attachments: dict[int, list[Attachment]] = {}
         """What is attached for each device on which attaching has begun. `detach` must clean up these devices."""
+        self._beside_ingress_qdisc: set[int] = set()
+        """The devices that had an `ingress` qdisc when attaching began."""
         self._next_retry_s = 0.0
 
     async def remove_leftovers(self) -> None:
@@ -91,20 +93,24 @@ class PodPrograms(ABC):
             return
         # The programs ignore a device without entries. So this takes effect at once, whereas each link takes its time.
         self.attached -= leaving
+        self._beside_ingress_qdisc -= leaving
         self._delete_entries(leaving)
         for index in leaving:
             for attachment in self._attachments.pop(index):
                 await pod_hooks.detach(self._route, attachment)
 
-    async def detach_lost(self) -> None:
-        """Give up the devices whose filters have gone with their qdisc, so that `watch` attaches them again."""
-        with_filters = {
-            index
-            for index in self.attached
-            if any(attachment.is_host_filter for attachment in self._attachments[index])
-        }
-        if with_filters:
-            await self.detach(with_filters.difference(await self.devices_with_filters(self._route)))
+    async def detach_misplaced(self) -> None:
+        """Give up the devices whose programs have gone or been overtaken, so that `watch` attaches them again."""
+        if not self.attached:
+            return
+        qdiscs = await Clsact(self._route).qdiscs()
+        for index in sorted(self.attached):
+            has_other_qdisc = (qdiscs.get(index) == "ingress") != (index in self._beside_ingress_qdisc)
+            moved = [
+                await pod_hooks.has_moved(self._route, attachment) for attachment in self._attachments[index]
+            ]
+            if has_other_qdisc or any(moved):
+                await self.detach([index])
 
     async def unload(self) -> None:
         """Remove the programs and their maps from the kernel."""
@@ -178,13 +184,15 @@ class PodPrograms(ABC):
 
     async def _attach_all(self, devices: list[int]) -> None:
         """Attach until `BUDGET_S` is spent. The next `watch` takes the remaining devices, unless they await a retry."""
-        qdiscs = await Clsact(self._route).qdiscs() if devices and not self._has_tcx else {}
+        qdiscs = await Clsact(self._route).qdiscs() if devices else {}
         deadline_s = self._monotonic() + BUDGET_S
         for index in devices:
             has_hooks = self._has_tcx or qdiscs.get(index) == "clsact"
             if not has_hooks:
                 self.problems[index] = "its device has no clsact qdisc, and the kernel no tcx (Linux 6.6)"
             elif self._monotonic() < deadline_s:
+                if qdiscs.get(index) == "ingress":
+                    self._beside_ingress_qdisc.add(index)
                 try:
                     await self._attach(index)
                 except (OSError, NetqosError) as problem:
@@ -195,9 +203,13 @@ class PodPrograms(ABC):
         attachments = self._attachments.setdefault(index, [])
         self._add_entries(index)
         for program, device in self._hooks(index):
-            attachment = Attachment(device=device, filter_handle=self.FILTER_HANDLE)
+            attachment = Attachment(
+                program=program,
+                loaded=self._objects[program.name],
+                device=device,
+                filter_handle=self.FILTER_HANDLE,
+            )
             attachments.append(attachment)
-            loaded = self._objects[program.name]
-            await pod_hooks.attach(self._route, attachment, program, loaded, has_tcx=self._has_tcx)
+            await pod_hooks.attach(self._route, attachment, has_tcx=self._has_tcx)
         self.attached.add(index)
         self.problems.pop(index, None)

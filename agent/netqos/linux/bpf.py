@@ -93,7 +93,7 @@ class Program:
     maps: tuple[str, ...] = ()
 
 
-def attached(device: int, hook: str) -> tuple[int, ...]:
+def attached(device: int, hook: str, *, with_unlisted: bool = False) -> tuple[int, ...]:
     """Return the ids of the tcx programs on a device's `ingress` or `egress`, in the caller's namespace."""
     ids = (ctypes.c_uint32 * _MAX_IDS)()
     query = bytearray(
@@ -106,7 +106,9 @@ def attached(device: int, hook: str) -> tuple[int, ...]:
     except OSError:
         return ()
     (count,) = struct.unpack_from("=I", query, 24)
-    return tuple(identity for identity in ids[: min(count, _MAX_IDS)] if identity not in UNLISTED)
+    return tuple(
+        identity for identity in ids[: min(count, _MAX_IDS)] if with_unlisted or identity not in UNLISTED
+    )
 
 
 def program(identity: int) -> Program:

@@ -61,7 +61,7 @@ class WindowReport:
     the sockets of running connections.
     """
 
-    state: State = State.OFF
+    state: State = State.STANDBY
     reason: str = "the agent is starting"
     problems: tuple[str, ...] = ()
     can_adopt: bool = False

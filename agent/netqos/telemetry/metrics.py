@@ -94,7 +94,7 @@ METRICS: tuple[Metric, ...] = (
     ),
     _gauge(
         "receive_windows_bounded_ratio",
-        "The part of L2's downloads in about the last ten seconds that receive windows bound; 0 without any.",
+        "The part of L2's recent downloads that receive windows bound; 0 without any.",
     ),
     _gauge(
         "path_bits_per_second",

@@ -215,7 +215,41 @@ def test_a_heartbeat_keeps_its_connection_bounded(programs):
     low_field = settled_field(connection)
     assert trickle(connection, 100, count=2) == low_field
     trickle(connection, 100, count=2)
+    assert settled_field(connection) == low_field  # once the one large offer is used up
+
+
+@pytest.mark.kernel("virtual-time")
+@pytest.mark.parametrize(
+    "sizes", [(300, 2000, 300), (100, 100)], ids=["different answers", "two equal answers"]
+)
+def test_slow_small_answers_before_a_large_one_are_no_stall(programs, sizes):
+    connection = Connection(programs).connect(syn_options(0))
+    low_field = settled_field(connection)
+    for size in (*sizes, SEGMENT_BYTES):
+        assert trickle(connection, size, count=1) == low_field
     assert settled_field(connection) == low_field
+
+
+@pytest.mark.kernel("virtual-time")
+def test_a_long_wait_on_the_node_is_no_stall(programs):
+    connection = Connection(programs).connect(syn_options(0))
+    low_field = settled_field(connection)
+    for _ in range(6):
+        connection.receive(2 * SEGMENT_BYTES, wire_bytes=3100, wait_ns=100 * MS)
+        assert connection.send() == low_field
+        pause(0.101)
+
+
+@pytest.mark.kernel("virtual-time")
+def test_a_sender_that_waits_for_each_delayed_ack_is_stalled(programs):
+    connection = Connection(programs).connect(syn_options(0))
+    settled_field(connection)
+    pause(0.1)
+    for _ in range(3):
+        connection.receive(384)
+        pause(0.04)
+        field = connection.send()
+    assert field == SOCKETS_FIELD
 
 
 @pytest.mark.kernel("virtual-time")

@@ -31,7 +31,7 @@ def assert_bounded(rig, daemon):
             return download.window_after() < LOW_BYTES and (windows_of(daemon)["bounded_share"] or 0) > 0.8
 
         wait_until(is_bounded)
-        # A program that did not see the backend's waits would raise the bound of a pod that is held at its limit.
+        # The bound must stay while the pod waits at its limit, also where the backend delays the ACKs instead.
         for workload in daemon.settings["workloads"]:
             workload["limits"] = {"ingress": "10M"}
         daemon.configure(daemon.settings)

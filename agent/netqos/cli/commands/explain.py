@@ -76,7 +76,7 @@ def show(screen: Screen, answer: Json, *, shows_all: bool) -> None:
         _show_whole_state(screen, answer)
     else:
         _show_brief_state(screen, answer)
-    show_pod_windows(screen, answer["receive_windows"])
+    show_pod_windows(screen, answer["receive_windows"], shows_all=shows_all)
     show_findings(screen, answer["findings"])
     if not shows_all:
         screen.line()

@@ -21,16 +21,18 @@ def show_node_windows(screen: Screen, windows: Json | None) -> None:
         screen.prose("  receive windows ", node_windows_text(windows), hang=4)
 
 
-def show_pod_windows(screen: Screen, windows: Json | None) -> None:
+def show_pod_windows(screen: Screen, windows: Json | None, *, shows_all: bool) -> None:
     """Print how much of an L2 pod's download is bounded, and why the rest is left alone."""
     if not windows:
         return
-    screen.line()
     if windows["bounded_share"] is not None:
+        screen.line()
         screen.prose(f"receive windows bound {windows['bounded_share']:.0%} of its recent download", hang=2)
         for part in windows["left_alone"]:
             screen.prose(f"  {part['share']:.0%} is left alone: {part['text']}", hang=4)
-    elif windows["node"]["reason"]:
+    elif windows["node"]["state"] in {"off", "unavailable"}:
+        screen.line()
         screen.prose("receive windows ", node_windows_text(windows["node"]), hang=2)
-    else:
-        screen.prose("receive windows active; the pod is not downloading", hang=2)
+    elif shows_all:
+        screen.line()
+        screen.prose("receive windows have no recent download of this pod to bound", hang=2)

@@ -44,6 +44,7 @@ _SETTINGS: Final = struct.Struct("=QIII")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
 _POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
+_NEW_POD: Final = struct.Struct("=4xI")
 _ADDRESS_BYTES: Final = 16
 _U64: Final = struct.Struct("=Q")
 _US_PER_S: Final = 1_000_000
@@ -57,7 +58,7 @@ class PodState(NamedTuple):
     treated_bytes: Mapping[Treatment, int]
 
 
-class Inside(NamedTuple):
+class InnerHook(NamedTuple):
     """A pod's own device, on which the backend shapes its ingress, and the addresses that it receives on."""
 
     device: InnerDevice
@@ -82,17 +83,17 @@ class WindowPrograms(PodPrograms):
         super().__init__(monotonic)
         self.can_adopt = False
         """Whether the loaded programs can read the sockets of running connections."""
-        self._insides: Mapping[int, Inside] = {}
+        self._inner_hooks: Mapping[int, InnerHook] = {}
         self._quota = MAX_POD_CONNECTIONS
         self._expired = Counter[int]()
         """The entries of each device that `expire` has deleted. The programs still count them."""
 
-    async def enter(self, insides: Mapping[int, Inside]) -> None:
+    async def set_inner_hooks(self, inner_hooks: Mapping[int, InnerHook]) -> None:
         """Let the next `watch` also attach a program inside the pods behind these host-side devices."""
         await self.detach(
-            [index for index in self.attached if insides.get(index) != self._insides.get(index)]
+            [index for index in self.attached if inner_hooks.get(index) != self._inner_hooks.get(index)]
         )
-        self._insides = insides
+        self._inner_hooks = inner_hooks
 
     async def watch(self, devices: AbstractSet[int], origins: Mapping[int, Origin]) -> None:
         """Attach the programs to exactly these devices, and divide the table among them."""
@@ -148,16 +149,16 @@ class WindowPrograms(PodPrograms):
 
     def _hooks(self, index: int) -> list[tuple[Program, Device]]:
         hooks = super()._hooks(index)
-        if inside := self._insides.get(index):
-            hooks.append((self.INNER_PROGRAM, Device(inside.device.ifindex, Path(inside.device.netns))))
+        if inner := self._inner_hooks.get(index):
+            hooks.append((self.INNER_PROGRAM, Device(inner.device.ifindex, Path(inner.device.netns))))
         return hooks
 
     def _add_entries(self, index: int) -> None:
-        for address in self._insides[index].addresses if index in self._insides else ():
+        for address in self._inner_hooks[index].addresses if index in self._inner_hooks else ():
             key = ipaddress.ip_address(address).packed.rjust(_ADDRESS_BYTES, b"\0")
             self._map("nq_devices").set(key, U32.pack(index))
         self._write_quota(index)
-        self._map("nq_pods").set(U32.pack(index), b"")
+        self._map("nq_pods").set(U32.pack(index), _NEW_POD.pack(index in self._beside_ingress_qdisc))
 
     def _delete_entries(self, devices: AbstractSet[int]) -> None:
         for index in devices:

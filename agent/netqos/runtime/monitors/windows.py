@@ -12,7 +12,7 @@ from netqos.engine import windows
 from netqos.engine.windows import Coverage
 from netqos.host.evidence.origins import origins
 from netqos.host.windows.hazards import find_hazard
-from netqos.host.windows.programs import Inside, PodState, WindowPrograms
+from netqos.host.windows.programs import InnerHook, PodState, WindowPrograms
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
@@ -30,9 +30,6 @@ SETTLING_S: Final = 5.0
 
 UPKEEP_S: Final = 30.0
 """How often old entries expire, and the devices are looked up in any case."""
-
-COVERAGE_S: Final = 1.9
-"""The least time between two updates of what the windows bound."""
 
 _UNSEEN: Final = "its ingress passes no host-side device, or another program takes it first"
 
@@ -76,9 +73,8 @@ class WindowMonitor(Monitor):
                 pods = windows.batch_pods(desired)
                 is_leased = self._lease(desired, pods)  # first, because attaching can take long, or fail
                 await self._follow(sources, desired, pods)
-                now_s = sources.clock.monotonic()
-                self._read_pods(desired, now_s)
-                self.report = self._report(is_leased=is_leased, now_s=now_s)
+                self._read_pods(desired)
+                self.report = self._report(is_leased=is_leased, now_s=sources.clock.monotonic())
         return INTERVAL_S
 
     async def close(self) -> None:
@@ -98,10 +94,12 @@ class WindowMonitor(Monitor):
         loop = sources.reconciler.inputs.settings.value.loop
         if not loop.lowers_windows:
             key = "ingressHeadroom is 0" if loop.receive_windows else "receiveWindows is false"
-            return WindowReport(reason=f"loop.{key}")
+            return WindowReport(state=State.OFF, reason=f"loop.{key}")
         if composition is None or composition.desired.directions.rx.levels is None:
             is_observing = sources.reconciler.mode.is_observing
-            return WindowReport(reason="the agent only observes" if is_observing else "ingress has no levels")
+            return WindowReport(
+                state=State.OFF, reason="the agent only observes" if is_observing else "ingress has no levels"
+            )
         obstacle = find_hazard()
         if not (obstacle or self._is_ingress_queued):
             obstacle = "the backend does not queue ingress" + (
@@ -148,29 +146,23 @@ class WindowMonitor(Monitor):
         if now_s >= self._upkeep_s:
             self._upkeep_s = now_s + UPKEEP_S
             programs.expire(now_s)
-            await programs.detach_lost()
-            await programs.detach(self._overtaken_devices())
+            await programs.detach_misplaced()
         elif now_s >= self._settled_s and has_tried_all:
             return
         reading = await sources.counters.devices()
         if reading is None:
             return
         self._devices = {index: uid for uid in pods for index in reading.devices.get(uid, ())}
-        await programs.enter(
+        await programs.set_inner_hooks(
             {
-                index: Inside(inner_devices[index], addresses[uid])
+                index: InnerHook(inner_devices[index], addresses[uid])
                 for index, uid in self._devices.items()
                 if index in inner_devices
             }
         )
         await programs.watch(self._devices.keys(), origins(reading))
 
-    def _overtaken_devices(self) -> list[int]:
-        """Return the devices whose downloads miss the programs, as after a CNI has put its own before them."""
-        pods = self._coverage.downloads
-        return [index for index, uid in self._devices.items() if Treatment.UNSEEN in pods.get(uid, ())]
-
-    def _read_pods(self, desired: DesiredState, now_s: float) -> None:
+    def _read_pods(self, desired: DesiredState) -> None:
         """Read the programs' counters, and pass on which pods are held back."""
         before = self._states
         self._states = {
@@ -179,12 +171,12 @@ class WindowMonitor(Monitor):
         for index, state in self._states.items():
             if counter_increase(before[index].held_rounds if index in before else 0, state.held_rounds):
                 self._usage.held_by_windows.add(self._devices[index])
-        if now_s >= self._coverage.at_s + COVERAGE_S:
+        interval = self._usage.history.latest
+        if interval.end_s > self._coverage.at_s:
             self._coverage = windows.step(
                 self._coverage,
-                now_s,
+                interval,
                 [pod for pod in desired.pods if pod.level is Level.L2],
-                uses=self._usage.history.latest.uses.rx,
                 counters={
                     (self._devices[index], index): state.treated_bytes
                     for index, state in self._states.items()

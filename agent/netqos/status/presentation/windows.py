@@ -22,7 +22,7 @@ _LARGE_SHARE: Final = 0.1
 _CAUSES: Final[Mapping[Treatment, str]] = {
     Treatment.NO_SERVICE: "no service was active that would gain from lower windows",
     Treatment.NOT_TCP: "it is not TCP, but for example QUIC",
-    Treatment.UNKNOWN_SCALE: "its connections began before netqos watched the pod, and their sockets could not be read",
+    Treatment.UNKNOWN_SCALE: "netqos has not seen its connections' handshakes, and could not read their sockets",
     Treatment.TABLE_FULL: "the pod has more connections than netqos follows for one pod",
     Treatment.DISTANT: "its senders are more than 5 ms away",
     Treatment.OPTIONS: "its connections use TCP-MD5, TCP-AO or MPTCP, or lack SACK",

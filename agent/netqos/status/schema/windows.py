@@ -10,7 +10,7 @@ class NodeWindowsWire:
     """Whether the node lowers the receive windows of L2's pods.
 
     `state` is `active`, `standby`, `off` or `unavailable`, and `reason` says why it is not `active`.
-    `bounded_share` is the part of L2's downloads in about the last ten seconds that windows bound, or null without any.
+    `bounded_share` is the part of L2's recent downloads that windows bound, or null without any.
     """
 
     state: str
