@@ -54,6 +54,7 @@ from bench.packet_cost.edge_cost import edge_cost
 from bench.packet_cost.fast_nic import fast_nic
 from bench.packet_cost.shaping_cost import shaping_cost
 from bench.packet_cost.tc import packet_cost
+from bench.programs.report import programs
 from bench.rack.cases import rack
 from bench.reaction.kube_latency import kube_latency
 from bench.reaction.kube_namespaces import kube_namespaces
@@ -76,6 +77,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "service": service,
     "rack": rack,
     "windows": windows,
+    "programs": programs,
     "scenarios": scenarios,
     "onset": onset,
     "predictions": predictions,
@@ -132,6 +134,7 @@ LONG = frozenset(
         "loop-cost",
         "measure",
         "node-pods",
+        "programs",
         "rack",
         "scenarios",
         "windows",
@@ -152,6 +155,7 @@ WITH_CASES = (
     "measure",
     "node-pods",
     "onset",
+    "programs",
     "rack",
     "scenarios",
     "service",
@@ -254,7 +258,7 @@ def _parser() -> argparse.ArgumentParser:
         type=_commit,
         help="a commit to run beside the working tree: its ebpf in service, "
         "and its daemon in rack, edge-cost, status-cost (default there: the last release), "
-        "windows (default there: 0.7.0) and loop-cost (default there: 0.4.0)",
+        "windows (default there: 0.7.0), programs (default there: 0.8.0) and loop-cost (default there: 0.4.0)",
     )
     parser.add_argument(
         "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"

@@ -50,6 +50,13 @@ def ngtcp2() -> Path:
     return _cached("ngtcp2", packages)
 
 
+def with_libraries(packages: Sequence[str]) -> list[str]:
+    """Return the packages, and the libraries that they need and this machine lacks."""
+    plan = run("apt-get", "install", "--simulate", "--no-install-recommends", *packages)
+    # The line of an upgrade has the installed version in brackets after the name.
+    return [*packages, *re.findall(r"^Inst (lib\S+) \(", plan, re.MULTILINE)]
+
+
 def _cached(name: str, packages: Callable[[], Sequence[str]]) -> Path:
     return cached_folder(name, lambda scratch: extract(packages(), scratch))
 

@@ -50,14 +50,14 @@ def write(size: int) -> bytes:
 
 def time_once(rig: Rig, request: bytes) -> float:
     """Return the seconds until the last byte of the response. redis-benchmark stops its clock at the first."""
-    with closing(_round_trips(rig, request)) as trips:
+    with closing(round_trips(rig, request)) as trips:
         return next(trips)
 
 
 def time_requests(rig: Rig, request: bytes, *, pause_s: float, until_s: float) -> Delays:
     """Repeat a request on one connection until a monotonic time, and time each as `time_once` does."""
     answered = {}
-    with closing(_round_trips(rig, request)) as trips:
+    with closing(round_trips(rig, request)) as trips:
         while (sent_s := time.monotonic()) < until_s:
             answered[sent_s] = next(trips)
             time.sleep(pause_s)
@@ -79,7 +79,8 @@ def _command(*words: bytes) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
 
 
-def _round_trips(rig: Rig, request: bytes) -> Generator[float, None, None]:
+def round_trips(rig: Rig, request: bytes) -> Generator[float, None, None]:
+    """Send the request on one connection for each item that is taken, and yield its seconds."""
     with rig.wire.entered():
         client = socket.create_connection((rig.pod(POD).address, _PORT), timeout=30)
     client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -1,0 +1,1 @@
+"""How do real services fare beside real jobs, and what does netqos cost those jobs?"""

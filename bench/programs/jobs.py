@@ -1,0 +1,137 @@
+"""The jobs, each with its server on the far side of the link, its service, and the check of its bytes."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.programs import servers
+from bench.programs.commands import command
+from bench.programs.data import JOB_BYTES, Data, WrongBytes, require_same_files
+from bench.programs.services import POSTGRES, REDIS, Service
+from netqos.rig.namespaces import Namespace
+from netqos.rig.processes import run_tool
+
+
+class Transfer(NamedTuple):
+    """The command for the job's pod. `check` gets its output, and raises an error unless all bytes are right."""
+
+    command: Sequence[str]
+    check: Callable[[str], object]
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A job and the service beside it.
+
+    `serving` runs the job's server in a namespace, and gets an empty folder for the files that the job writes.
+    `max_added_ms` is the target for how much the job may raise the service's median.
+    """
+
+    name: str
+    serving: Callable[[Namespace, Data, Path], AbstractContextManager[Transfer]]
+    service: Service = REDIS
+    round_trip_ms: int = 1
+    max_added_ms: float | None = None
+
+    def __str__(self) -> str:
+        return f"{self.name} beside {self.service.name}"
+
+
+@contextmanager
+def _base_backup(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
+    with servers.postgres(host, data.second_database) as url:
+        backup = command("pg_basebackup", "--checkpoint=fast", "--no-sync", "-d", url, "-D", target)
+        yield Transfer(backup, lambda _: run_tool(command("pg_verifybackup", target)))
+
+
+@contextmanager
+def _restic_backup(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
+    repository = shutil.copytree(data.empty_repository, target / "repository")
+
+    def check(_output: str) -> None:
+        run_tool(data.restic(repository, "restore", "latest", f"--target={target}"))
+        _require_restored(data, target)
+
+    with servers.restic(host, repository) as url:
+        yield Transfer(data.restic(url, "backup", data.small_files), check)
+
+
+@contextmanager
+def _restic_restore(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
+    with servers.restic(host, data.repository) as url:
+        restore = data.restic(url, "restore", "latest", f"--target={target}")
+        yield Transfer(restore, lambda _: _require_restored(data, target))
+
+
+def _require_restored(data: Data, target: Path) -> None:
+    require_same_files(data.small_files, target / data.small_files.relative_to("/"))
+
+
+@contextmanager
+def _rsync(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
+    with servers.rsync(host, data.small_files) as url:
+        copy = command("rsync", "--recursive", url, target)
+        yield Transfer(copy, lambda _: require_same_files(data.small_files, target))
+
+
+@contextmanager
+def _http2(host: Namespace, data: Data, _target: Path) -> Iterator[Transfer]:
+    with servers.nginx(host, data.small_files, certificate=data.certificate) as url:
+        requests = JOB_BYTES // (data.small_files / "0").stat().st_size
+        load = command(
+            "h2load", f"--requests={requests}", "--clients=8", "--max-concurrent-streams=16", f"{url}/0"
+        )
+        yield Transfer(load, require_all_responses)
+
+
+def require_all_responses(output: str) -> None:
+    """Check h2load's report, because it keeps no response and exits with 0 after errors. TLS detects a wrong byte."""
+    expected = ("Application protocol: h2", " 0 failed, 0 errored", f"({JOB_BYTES}) data")
+    if not all(text in output for text in expected):
+        raise WrongBytes(f"did not receive {JOB_BYTES} bytes over HTTP/2:\n{output}", subject="h2load")
+
+
+@contextmanager
+def _aria2(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
+    connections = ["--split=16", "--max-connection-per-server=16", "--min-split-size=1M"]
+    options = ["--no-conf", "--file-allocation=none", "--max-overall-download-limit=25M", *connections]
+    with servers.nginx(host, data.archive) as url:
+        download = command("aria2c", *options, f"--dir={target}", f"{url}/0")
+        yield Transfer(download, lambda _: require_same_files(data.archive, target))
+
+
+@contextmanager
+def _curl(host: Namespace, data: Data, target: Path, *, connections: int = 1) -> Iterator[Transfer]:
+    """Divide the objects among one process for each connection. `curl --parallel` nearly stops virtual time."""
+    options = ["--disable", "--no-progress-meter", "--fail", "--fail-early", "--remote-name-all"]
+    with servers.nginx(host, data.objects) as url:
+        urls = [f"{url}/{path.name}\n" for path in data.objects.iterdir()]
+        url_file = data.folder / "urls"
+        url_file.write_text("".join(urls), encoding="ascii")
+        xargs = ["xargs", f"--arg-file={url_file}", "--max-procs=0", f"--max-args={len(urls) // connections}"]
+        download = [*xargs, *command("curl", *options, "--output-dir", target)]
+        yield Transfer(download, lambda _: require_same_files(data.objects, target))
+
+
+VIRTUAL_TIME_JOBS = (
+    Job("rsync", _rsync),
+    Job("serial curl over 1 ms", _curl, max_added_ms=3),
+    Job("serial curl over 4 ms", _curl, round_trip_ms=4, max_added_ms=3),
+    Job("parallel curl", partial(_curl, connections=30)),
+)
+"""The jobs that also run in virtual time. A program that waits busily, as Go programs do, would stop that clock."""
+
+JOBS = (
+    Job("pg_basebackup", _base_backup, POSTGRES),
+    Job("restic backup", _restic_backup, POSTGRES),
+    Job("restic restore", _restic_restore, POSTGRES),
+    Job("HTTP/2", _http2),
+    Job("aria2", _aria2),
+    *VIRTUAL_TIME_JOBS,
+)

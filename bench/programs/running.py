@@ -1,0 +1,101 @@
+"""Run one job beside its service, under one shaper."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+
+from bench.programs import services
+from bench.programs.data import Data
+from bench.programs.jobs import Job
+from bench.service.latency import total_for
+from bench.service.shapers import CAKE, Setup, shaped
+from netqos.model.levels import Level
+from netqos.rig import devices
+from netqos.rig.namespaces import Namespace, scratch_folder
+from netqos.rig.node import Rig
+from netqos.testing.states import M
+from testbed.namespaces.hop_line import add_line, network_for
+
+LINE_BPS = 400 * M
+UNSPLIT_CAKE = "CAKE with no-split-gso"
+
+_JOB_POD = "job"
+_SETUP = Setup(
+    total_bps=total_for(LINE_BPS), levels={services.POD: Level.L1, _JOB_POD: Level.L2}, cake_options="rtt 5ms"
+)
+_ALONE_S = 3
+"""The service runs for this long before the job. The agent would take a download that began earlier for a burst."""
+_WARM_UP_S = 1
+"""The service's first requests do not count, because they open connections and fill caches."""
+_JOB_TIMEOUT_S = 120
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Run:
+    """The service's median before the job, its percentiles from the job's start to its end, and the job's duration."""
+
+    alone_p50_ms: float
+    p50_ms: float
+    p99_ms: float
+    job_s: float
+
+
+def measure(job: Job, shaper: str, data: Data) -> Run:
+    """Run the job as the first one of a node. Raises an error if a program fails, or if a byte is wrong.
+
+    A used node would not do: its agent keeps headroom for a minute after a burst, and TCP caches what it has learnt.
+    """
+    setup = _SETUP
+    if shaper == UNSPLIT_CAKE:
+        shaper = CAKE
+        setup = replace(setup, cake_options=f"{setup.cake_options} no-split-gso")
+    with (
+        _node(job, data) as rig,
+        scratch_folder("job") as target,
+        job.serving(rig.wire, data, target) as transfer,
+        job.service.serving(rig, data) as start_clients,
+    ):
+        with shaped(rig, shaper, setup):
+            stop_clients = start_clients()
+            time.sleep(_ALONE_S)
+            start_s = time.monotonic()
+            output = rig.pod(_JOB_POD).run(transfer.command, timeout_s=_JOB_TIMEOUT_S).stdout
+            end_s = time.monotonic()
+            delays = stop_clients()
+        transfer.check(output)
+    alone = delays.between(start_s - _ALONE_S + _WARM_UP_S, start_s)
+    beside = delays.between(start_s, end_s)
+    return Run(
+        alone_p50_ms=1000 * alone.percentile_s(50),
+        p50_ms=1000 * beside.percentile_s(50),
+        p99_ms=1000 * beside.percentile_s(99),
+        job_s=end_s - start_s,
+    )
+
+
+def measure_in_guest(job: Job, shaper: str, runs: int) -> list[Run]:
+    """Repeat `measure` with data of its own, as a guest needs, which cannot write to the host's folders."""
+    with scratch_folder("data") as folder:
+        data = Data(folder)
+        return [measure(job, shaper, data) for _ in range(runs)]
+
+
+@contextmanager
+def _node(job: Job, data: Data) -> Iterator[Rig]:
+    with Rig(pods=tuple(_SETUP.levels), network=network_for(LINE_BPS)) as rig:
+        add_line(rig, LINE_BPS, delay_ms=job.round_trip_ms)
+        for namespace in (rig.wire, *rig.pods.values()):
+            _use_cubic(namespace)
+        # `shaped` unpacks another commit's daemon into `base`. In a shared folder, it is compiled only once.
+        (data.folder / "base").mkdir(exist_ok=True)
+        (rig.folder / "base").symlink_to(data.folder / "base")
+        yield rig
+
+
+def _use_cubic(namespace: Namespace) -> None:
+    """Set CUBIC on every route. The machine's default may be BBR, and a namespace may not be allowed to change it."""
+    routes = namespace.run(["ip", "route"]).stdout.splitlines()
+    devices.batch(namespace, [f"route change {route} congctl cubic" for route in routes])
