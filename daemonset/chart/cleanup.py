@@ -9,6 +9,7 @@ maxUnavailable. If this script is killed, both containers expire, and a later ru
 annotation.
 """
 
+import http.client
 import json
 import os
 import signal
@@ -21,6 +22,7 @@ import urllib.request
 import uuid
 from collections.abc import Callable, Collection, Iterator
 from datetime import datetime
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -116,8 +118,11 @@ def main(*, only_check: bool) -> int:
         return 0
     is_done = False
     try:
-        call("PATCH", body=cleanup_patch(daemonset))
+        with_retries(lambda: call("PATCH", body=cleanup_patch(daemonset)))
         is_done = wait_until_clean(nodes, end_s)
+    except OSError as error:
+        warn(f"the DaemonSet could not be patched ({error}); netqos stays installed.")
+        warn("run helm uninstall again")
     finally:
         if not is_done:
             revert()
@@ -149,10 +154,10 @@ def wait_until_clean(nodes: Nodes, end_s: float) -> bool:
         time.sleep(INTERVAL_S)
         is_late = time.monotonic() > end_s
         try:
-            daemonset = call("GET")
+            daemonset = with_retries(lambda: call("GET"))
             # The lists are large in a large cluster, so read them only for a verdict.
             if is_late or has_new_pods(daemonset, skipped=len(nodes.skippable)):
-                nodes = read_nodes(nodes.to_clean)
+                nodes = with_retries(partial(read_nodes, nodes.to_clean))
         except OSError as error:
             warn(f"request failed: {error}")
             continue
@@ -425,7 +430,7 @@ def items(path: str, **selectors: str) -> Iterator[Document]:
 
 
 def call(method: str, path: str = DAEMONSET, *, body: Document | None = None) -> Document:
-    """Send a request, authenticated as this pod's service account."""
+    """Send a request, authenticated as this pod's service account. Raise `OSError` unless the reply is complete."""
     token = (ACCOUNT / "token").read_text(encoding="ascii").strip()
     host = f"[{HOST}]" if ":" in HOST else HOST
     request = urllib.request.Request(
@@ -444,9 +449,12 @@ def call(method: str, path: str = DAEMONSET, *, body: Document | None = None) ->
     # Ignore HTTPS_PROXY, as the agent does: a proxy outside the cluster cannot reach a service address.
     no_proxy = urllib.request.ProxyHandler({})
     opener = urllib.request.build_opener(no_proxy, urllib.request.HTTPSHandler(context=context))
-    with opener.open(request, timeout=10) as response:
-        document: Document = json.load(response)
-        return document
+    try:
+        with opener.open(request, timeout=10) as response:
+            document: Document = json.load(response)
+    except (http.client.HTTPException, json.JSONDecodeError, UnicodeDecodeError) as error:
+        raise ConnectionError(f"the reply is incomplete or malformed: {error}") from error
+    return document
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from netqos.cli.commands.cleanup import IGNORE_INVALID
+from netqos.rig.faults.replies import CutBody, HalfBody
 from testbed.apiserver.client import Document
 from testbed.apiserver.kube import NODES, Kube, pods_path
 from testbed.apiserver.server import ApiServer
@@ -129,6 +130,40 @@ def test_waits_until_every_node_is_clean(installed: Installed) -> None:
     out, err = hook.communicate(timeout=DEADLINE_S)
     assert (hook.returncode, err) == (0, "")
     assert "3 of 3 nodes are clean" in out
+
+
+@pytest.fixture
+def proxy(installed: Installed, make_proxy, apiserver: ApiServer):
+    """A proxy through which the hook reaches the API server."""
+    proxy = make_proxy(apiserver)
+    shutil.copy(proxy.ca_file, Path(installed.env["ACCOUNT_FOLDER"], "ca.crt"))
+    installed.env["KUBERNETES_SERVICE_PORT"] = proxy.url.rpartition(":")[2]
+    return proxy
+
+
+@pytest.mark.parametrize("reply", [CutBody(reset=False), CutBody(), HalfBody()], ids=repr)
+@pytest.mark.parametrize("step", ["first read", "patch", "wait"])
+def test_a_reply_that_is_cut_short_is_retried(installed: Installed, proxy, step, reply) -> None:
+    if step != "wait":
+        proxy.answer(reply, method="PATCH" if step == "patch" else "GET", times=1)
+    hook = installed.start(timeout_s=DEADLINE_S)
+    patched = installed.wait_for_patch(1)["metadata"]["generation"]
+    installed.run_cleanup(*installed.nodes)
+    if step == "wait":
+        proxy.answer(reply, path=NODES, times=1)
+    installed.report(generation=patched, updated=3)
+    out, err = hook.communicate(timeout=DEADLINE_S)
+    assert (hook.returncode, err) == (0, "")
+    assert "3 of 3 nodes are clean" in out
+
+
+def test_a_patch_whose_replies_stay_cut_is_reverted_with_a_hint(installed: Installed, proxy) -> None:
+    proxy.answer(CutBody(reset=False), method="PATCH", times=6)
+    hook = installed.start(timeout_s=DEADLINE_S)
+    _, err = hook.communicate(timeout=DEADLINE_S)
+    assert (hook.returncode, "Traceback" in err) == (1, False)
+    assert "run helm uninstall again" in err
+    assert "initContainers" not in installed.daemonset()["spec"]["template"]["spec"]
 
 
 @pytest.mark.parametrize(("node_status", "pod_status"), [("Unknown", "True"), ("False", "False")])

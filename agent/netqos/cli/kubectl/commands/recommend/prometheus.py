@@ -10,6 +10,7 @@ import re
 import ssl
 import urllib.request
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from http.client import HTTPException
@@ -129,7 +130,8 @@ def _get_url(base: str, path: str, *, credentials: Credentials, timeout_s: float
         with urllib.request.urlopen(request, timeout=timeout, context=credentials.tls) as reply:  # noqa: S310 as above
             return str(reply.read().decode(errors="replace"))
     except HTTPError as error:
-        with error:
+        detail = error.reason
+        with error, suppress(OSError, HTTPException):  # the body may be cut short
             detail = error.read(300).decode(errors="replace").strip()
         hint = "check the URL; if a query was too large, give -n or a shorter --window"
         if error.code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
