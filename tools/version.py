@@ -18,7 +18,7 @@ _COPIES = {
     "daemonset/base/daemonset.yaml": _IMAGE_TAG,
     "daemonset/chart/Chart.yaml": r"^version: |^appVersion: ",
     "daemonset/components/controller/generated.yaml": _IMAGE_TAG,
-    "docs/chart-values.md": _IMAGE_TAG,
+    "docs/chart-values.md": r"\bnetqos[-:]",
     "docs/cli.md": r"  netqos |\bnetqosd ",
     "docs/install/helm.md": r"--version |\bnetqos-",
     "docs/install/upgrade.md": r"--version ",

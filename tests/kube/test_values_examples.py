@@ -40,8 +40,9 @@ def test_the_quickstart_opens_l0_only_to_the_system_namespaces():
     assert (with_l0, entries[-1]["match"]) == ([["kube-system", "netqos-system"]], ["*"])
 
 
-def test_only_the_readme_tells_the_first_install():
-    assert [path.name for path, text in PAGES.items() if "--create-namespace" in text] == ["README.md"]
+def test_only_the_readme_and_the_steps_for_docker_tell_the_first_install():
+    pages = [path.name for path, text in PAGES.items() if "--create-namespace" in text]
+    assert pages == ["README.md", "chart-values.md"]
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: str(path.relative_to(ROOT)))

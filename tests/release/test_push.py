@@ -76,6 +76,28 @@ def readme_install(address):
 
 
 @pytest.mark.extended
+def test_the_steps_for_docker_install_the_image_that_they_push(renderer, tmp_path):
+    """Run all steps but Docker's, whose base image needs the internet. `helm template` stands for the install."""
+    section = (ROOT / "docs/chart-values.md").read_text(encoding="utf-8").partition("## The image")[2]
+    (tmp_path / "daemonset").symlink_to(ROOT / "daemonset")
+    with registry(tmp_path) as port:
+        script = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL))
+        build, push, *steps, install = script.replace(
+            "registry.example.com", f"127.0.0.1:{port}"
+        ).splitlines()
+        steps = [f"{step} --plain-http" if step.startswith("helm push") else step for step in steps]
+        done = run("sh", "-ec", "\n".join([f"PATH={renderer}:$PATH", *steps]), cwd=tmp_path)
+        assert done.returncode == 0, done.stderr
+        address = f"oci://127.0.0.1:{port}/charts/netqos"
+        assert install.split() == readme_install(address)
+        values = f"--values={tmp_path}/netqos-values.yaml"
+        specs = pod_specs(renderer, address, "--plain-http", values, architecture="amd64")
+    (image,) = {spec["containers"][0]["image"] for spec in specs}
+    assert f"--platform linux/amd64 -f daemonset/Containerfile -t {image} ." in build
+    assert push == f"docker push {image}"
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("chart", [None, "team/netqos-chart"])
 def test_published_chart_names_the_published_image(renderer, tmp_path, chart):
     with registry(tmp_path) as port:
