@@ -27,6 +27,7 @@ node:
   # `auto` adjusts the total to the measured path capacity: `bandwidth: auto`, or `{tx: auto, rx: 10G}` for one
   # direction. `auto 10G` gives a start value for when no other source has one. `auto` has no effect on a total that
   # several uplinks share; give each its own total, and make them add up to the node's.
+  # Here and in uplinks and pools, one value sets both directions: `bandwidth: 10G`.
   #bandwidth: {tx: 10G, rx: 10G}
 
   # The bandwidth that a burstable cloud machine sustains, or `auto` for the Node's label

@@ -21,7 +21,7 @@ config: {}
 #    # Totals by node labels; the first match applies.
 #    pools:
 #      - nodeSelector: {matchLabels: {node.kubernetes.io/instance-type: m5.large}}
-#        bandwidth: {tx: 10G, rx: 10G}
+#        bandwidth: 10G   # both directions; or {tx: 10G, rx: 30G}
 #        baseline: 750M
 #  kubernetes:
 #    publishStatus: true   # grants patch on nodes; from Kubernetes 1.30, only of one annotation on its own

@@ -67,6 +67,8 @@ BEFORE_FAST_UPLINKS = RELEASES[5]
 """0.5.0, the last release that gives tc to a new node with a fast uplink."""
 WINDOWS_OFF_BY_DEFAULT = RELEASES[8]
 """0.8.0, the last release that lowers no receive window unless it is configured to."""
+BEFORE_SINGLE_TOTALS = RELEASES[8]
+"""0.8.0, the last release that needs `tx` and `rx` in a total."""
 
 
 def each_of(releases):

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from netqos.cli.ctl import main as netqosctl_main
-from netqos.rig.daemon import DEADLINE_S, Daemon, netqosctl
+from netqos.rig.daemon import DEADLINE_S, Daemon, DaemonFailed, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 from testbed.features import find
@@ -189,6 +189,36 @@ def test_cleanup_restores_the_root_qdisc_that_the_release_saved(rig, left_by_rel
     rig.node.run(cleanup, timeout_s=DEADLINE_S)
     assert rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout.startswith("qdisc tbf 7: root")
     assert "netqos" not in rig.node.run(["nft", "list", "tables"]).stdout
+
+
+@shapes
+def test_0_8_0_starts_with_the_state_of_single_totals_once_they_are_maps(tmp_path):
+    def with_total(total):
+        pools = [{"nodeSelector": {}, "bandwidth": total}]
+        uplinks = [{"name": rig.uplink, "bandwidth": total}]
+        return {"node": {"bandwidth": total, "uplinks": uplinks, "pools": pools}, "policy": {"enable": True}}
+
+    def totals_bps():
+        wait_until_applied(daemon)
+        directions = daemon.client.get("/v1/status")["directions"]
+        return [directions[direction]["total_bps"] for direction in ("tx", "rx")]
+
+    environment = release.BEFORE_SINGLE_TOTALS.unpack(tmp_path)
+    with Rig() as rig:
+        daemon = Daemon(rig, with_total("200M"))
+        daemon.start()
+        assert totals_bps() == [200 * M, 200 * M]
+        assert daemon.stop() == 0
+        assert "200M" in (daemon.paths.state / "configuration.json").read_text()
+
+        with pytest.raises(DaemonFailed, match="is not a map"):
+            daemon.start(env=environment)
+
+        daemon.configure(with_total({"tx": "200M", "rx": "200M"}))
+        daemon.start(env=environment)
+        assert totals_bps() == [200 * M, 200 * M]
+        assert daemon.stop() == 0
+        assert list(daemon.paths.state.rglob("*.set-aside")) == []
 
 
 @each_of(RELEASES)

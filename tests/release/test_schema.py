@@ -252,7 +252,7 @@ def levels(**values):
     ("config", "error"),
     [
         ({"policy": {"enabled": True}}, "/config/policy': additional properties 'enabled'"),
-        ({"node": {"bandwidth": "10G"}}, "node/bandwidth': value must be 'a map such as {tx: 10G"),
+        ({"node": {"bandwidth": "10g"}}, "node/bandwidth': value must be 'bits per second"),
         ({"node": {"bandwidth": {"tx": 1000}}}, "bandwidth/tx': value must be '10M or more"),
         (
             levels(l1={"txMin": "10m"}),
@@ -281,6 +281,8 @@ def test_helm_says_why_a_config_is_invalid(config, error, renderer):
 @pytest.mark.parametrize(
     "config",
     [
+        {"node": {"bandwidth": "10G", "uplinks": [{"name": "eth0", "bandwidth": 10**9}]}},
+        {"node": {"pools": [{"nodeSelector": {}, "bandwidth": "10G"}]}},
         levels(l0={"txMin": "1%"}, l1={"txMin": "50%", "txMax": "50%"}, l2={"txMin": "49%", "rxMin": "60%"}),
         levels(l0={"txMin": "50%", "rxMin": "90%"}, l1={"txMax": "20%", "rxMin": "10M"}),
         levels(l0={"txMin": "1%", "rxMin": "40%"}, l1={"txMin": "75%"}),

@@ -98,7 +98,6 @@ SHARED = {
 """Definitions that several schemas refer to."""
 
 IS_TRUE = {"anyOf": [{"const": True}, text(f"(?i:{_ON})")]}
-STARTS_WITH_AUTO = text(rf"{_AUTO}(\s.*)?")
 
 
 def _count(low: int, high: int) -> dict:

@@ -20,7 +20,7 @@ from pydantic import AfterValidator, BeforeValidator, PlainValidator
 from netqos.model.texts import join_alternatives
 from netqos.parsing import scalars
 from netqos.settings import validation
-from netqos.settings.schema import BandwidthSection, Config, NodeSection, UplinkSection
+from netqos.settings.schema import BandwidthSection, Config, NodeSection, PoolBandwidthSection, UplinkSection
 from netqos.settings.sections import (
     LevelsSection,
     MatchSection,
@@ -32,7 +32,7 @@ from netqos.settings.sections import (
 from netqos.settings.selectors import VALUES_RULE, Expression
 from testbed.environment import ROOT
 from tools.chart_schema import backends
-from tools.chart_schema.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of, or_null, text
+from tools.chart_schema.forms import IS_TRUE, SHARED, explained, form_of, or_null, text
 
 FILE = ROOT / "daemonset" / "chart" / "values.schema.json"
 _GENERATED = ',\n  "definitions": '
@@ -130,9 +130,9 @@ class _Generator:
             return schema | {"minItems": 1, "maxItems": maximum}
         if BeforeValidator in validator and kind is UplinkSection:
             return {"if": {"type": ["object", "integer"]}, "then": schema, "else": self._form(scalars.uplink)}
-        if BeforeValidator in validator and kind is BandwidthSection:
-            section = explained({"type": "object"}, f"a map such as {kind.example}") | {"then": schema}
-            return {"if": STARTS_WITH_AUTO, "then": self._form(scalars.total), "else": section}
+        if BeforeValidator in validator and kind in {BandwidthSection, PoolBandwidthSection}:
+            single = self.schema_of(kind.model_fields["tx"].rebuild_annotation())
+            return {"if": {"type": "object"}, "then": schema, "else": single}
         return or_null(schema) if BeforeValidator in validator else schema
 
     def _form(self, parse: Any) -> dict:

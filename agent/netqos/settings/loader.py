@@ -65,6 +65,7 @@ def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, li
     """Return a tree's settings, with defaults in place of invalid values, and all issues."""
     valid, issues = _validate(root)
     issues += [*check_tree(root), *check_values(valid), *_check_trees(root)]
+    issues = list(dict.fromkeys(_at_written_total(issue, root) for issue in issues))
     settings = assemble(valid)
     settings = replace(
         settings,
@@ -81,6 +82,13 @@ def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, li
         reported = {issue.path for issue in issues}
         issues += [issue for issue in check(settings) if issue.path not in reported]
     return settings, issues
+
+
+def _at_written_total(issue: Issue, root: Node) -> Issue:
+    """Move an issue about `tx` or `rx` to their `bandwidth` if that is one value, so that both issues become equal."""
+    total = root.get(*issue.path[:-1]) if issue.path[-2:-1] == ("bandwidth",) else None
+    is_single = total is not None and not isinstance(total.value, dict)
+    return replace(issue, path=issue.path[:-1]) if is_single else issue
 
 
 def _read(documents: Sequence[tuple[str, str]]) -> tuple[Node, list[Problem]]:

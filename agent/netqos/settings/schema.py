@@ -12,7 +12,7 @@ from pydantic import Field
 from pydantic.functional_validators import BeforeValidator
 
 from netqos.model.mode import Mode
-from netqos.parsing.scalars import AUTO, baseline, duration, fixed_total, parse_mode
+from netqos.parsing.scalars import baseline, duration, fixed_total, parse_mode
 from netqos.settings.controller import ControllerSection
 from netqos.settings.sections import (
     BITS_PER_S,
@@ -55,19 +55,21 @@ _LOG = LogSettings()
 class BandwidthSection(Section):
     """A total for each direction: a quantity, `auto`, or `auto` with the quantity to start from."""
 
-    example: ClassVar[str] = "{tx: 10G, rx: 10G} or {tx: auto 10G, rx: 10G}; or auto alone"
+    example: ClassVar[str] = (
+        "{tx: 10G, rx: 10G} or {tx: auto 10G, rx: 10G}; or one value for both, such as 10G"
+    )
 
     tx: Total | None = Field(default=None, description="Egress capacity in bits/s: `10G`, or `auto`.")
     rx: Total | None = Field(default=None, description="Ingress capacity in bits/s: `10G`, or `auto`.")
 
 
-def _expand_auto(value: Any) -> Any:
-    """Expand a bare `auto` to both directions. A bare quantity is rejected, because the directions often differ."""
-    is_auto = isinstance(value, str) and value.lower().split()[:1] == [AUTO]
-    return {"tx": value, "rx": value} if is_auto else value
+def _expand_total(value: Any) -> Any:
+    """Expand one value, such as `10G` or `auto`, to both directions."""
+    is_single = isinstance(value, str | int | float) and not isinstance(value, bool)
+    return {"tx": value, "rx": value} if is_single else value
 
 
-Bandwidths = Annotated[BandwidthSection, BeforeValidator(_expand_auto), BITS_PER_S]
+Bandwidths = Annotated[BandwidthSection, BeforeValidator(_expand_total), BITS_PER_S]
 FixedTotal = Annotated[int, parsed_by(fixed_total), BITS_PER_S]
 Baseline = Annotated[int | Literal["auto"], parsed_by(baseline), BITS_PER_S]
 
@@ -84,7 +86,7 @@ class UplinkSection(Section):
 class PoolBandwidthSection(Section):
     """A total for each direction. An omitted direction uses the next source."""
 
-    example: ClassVar[str] = "{tx: 10G, rx: 10G}"
+    example: ClassVar[str] = "{tx: 10G, rx: 10G}; or one value for both, such as 10G"
 
     tx: FixedTotal | None = Field(default=None, description="Egress capacity in bits/s: `10G`.")
     rx: FixedTotal | None = Field(default=None, description="Ingress capacity in bits/s: `10G`.")
@@ -94,7 +96,9 @@ class PoolSection(Section):
     """The totals and the baseline of the nodes with certain labels."""
 
     node_selector: Selector = Field(description="A label selector for Nodes; `{}` matches all.")
-    bandwidth: PoolBandwidthSection = Field(default=PoolBandwidthSection(), description="Each node's total.")
+    bandwidth: Annotated[PoolBandwidthSection, BeforeValidator(_expand_total), BITS_PER_S] = Field(
+        default=PoolBandwidthSection(), description="Each node's total."
+    )
     baseline: Baseline | None = Field(default=None, description="Replaces `node.baseline` on these nodes.")
 
 

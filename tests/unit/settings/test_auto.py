@@ -22,6 +22,9 @@ def read(*texts: str) -> Settings:
 @pytest.mark.parametrize(
     ("text", "follows", "bandwidth"),
     [
+        ("10G", NO, PerDirection(tx=10 * G, rx=10 * G)),
+        ("10 Gbit/s", NO, PerDirection(tx=10 * G, rx=10 * G)),
+        ("1000000000", NO, PerDirection(tx=G, rx=G)),
         ("auto", YES, PerDirection(tx=None, rx=None)),
         ("AUTO 10G", YES, PerDirection(tx=10 * G, rx=10 * G)),
         ("{tx: auto, rx: 10G}", TX, PerDirection(tx=None, rx=10 * G)),
@@ -49,6 +52,22 @@ def test_auto_can_be_set_per_uplink() -> None:
     assert settings.follows == NO
 
 
+@pytest.mark.parametrize(
+    "node",
+    [
+        "{bandwidth: X}",
+        "{uplinks: [{name: eth0, bandwidth: X}]}",
+        "{pools: [{nodeSelector: {}, bandwidth: X}]}",
+    ],
+)
+def test_one_value_sets_both_directions_of_every_total(node: str) -> None:
+    def read_with(total: str) -> Settings:
+        return read(f"node: {node.replace('X', total)}")
+
+    assert read_with("10G") == read_with("{tx: 10G, rx: 10G}")
+    assert len(read_with("20.000M").notices) == len(read_with("{tx: 20.000M}").notices) == 1
+
+
 def test_a_later_file_can_turn_auto_off() -> None:
     settings = read("node: {bandwidth: auto}", "node: {bandwidth: {tx: 10G, rx: 20G}}")
     assert (settings.follows, settings.bandwidth) == (NO, PerDirection(tx=10 * G, rx=20 * G))
@@ -57,25 +76,24 @@ def test_a_later_file_can_turn_auto_off() -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("auto 1G 2G", 'node.bandwidth.tx: "auto 1G 2G"; allowed: a quantity, auto, or auto and a quantity'),
+        ("auto 1G 2G", 'node.bandwidth: "auto 1G 2G"; allowed: a quantity, auto, or auto and a quantity'),
         ("{tx: auto 1M}", "node.bandwidth.tx: 1M is too small for a total; allowed: 10M or more"),
         (
             "{tx: automatic}",
             'node.bandwidth.tx: "automatic"; allowed: a quantity, auto, or auto and a quantity',
         ),
         ("{tx: auto10G}", 'node.bandwidth.tx: "auto10G"; allowed: a quantity, auto, or auto and a quantity'),
-        ("auto Auto", 'node.bandwidth.tx: "auto Auto"; allowed: a quantity, auto, or auto and a quantity'),
+        ("auto Auto", 'node.bandwidth: "auto Auto"; allowed: a quantity, auto, or auto and a quantity'),
         ("{rx: auto x}", 'node.bandwidth.rx: "x" is not a quantity'),
-        (
-            "10G",
-            'node.bandwidth: "10G" is not a map; allowed: a map of tx, rx, such as {tx: 10G, rx: 10G} or',
-        ),
-        ("10", "{tx: 10G, rx: 10G} or {tx: auto 10G, rx: 10G}; or auto alone"),
+        ("5M", "node.bandwidth: 5M is too small for a total"),
+        ("fast", 'node.bandwidth: "fast" is not a quantity'),
+        ("[10G]", "or one value for both, such as 10G"),
         ("true", "node.bandwidth: true is not a map; allowed: a map of tx, rx, such as {tx: 10G, rx: 10G}"),
     ],
 )
 def test_an_invalid_total_is_reported_with_its_line(text: str, words: str) -> None:
     with pytest.raises(InvalidConfiguration) as reported:
         read(f"node:\n  bandwidth: {text}")
-    assert reported.value.problems[0].startswith("0.yaml:2:")
-    assert words in reported.value.problems[0]
+    (problem,) = reported.value.problems
+    assert problem.startswith("0.yaml:2:")
+    assert words in problem

@@ -410,7 +410,7 @@ def test_a_file_that_cannot_be_read_hides_no_problem_of_another_one() -> None:
         ("node: {uplinks: [{name: netqos-ifb, bandwidth: {tx: 1G}}]}", "node.uplinks[0].name"),
         ("node: {uplinks: [averylonginterface]}", "node.uplinks[0].name"),
         ("node: {uplinks: [eth0, {name: eth0}]}", "node.uplinks[1].name"),
-        ("node: {bandwidth: 10G}", "node.bandwidth"),
+        ("node: {bandwidth: 10m}", "node.bandwidth"),
         ("node: {bandwidth: {tx: 0}}", "node.bandwidth.tx"),
         ("node: {bandwidth: {tx: 50%}}", "node.bandwidth.tx"),
         ("node: {bandwidth: {tx: 10m}}", "node.bandwidth.tx"),
