@@ -92,6 +92,13 @@ policy:
   systemNamespaces: [kube-system]
   systemPods: true
 
+  # Label selectors for the Kubernetes pods that are in L2 unless they choose a level. Each must require a label.
+  #batchPods:
+  #  - matchLabels: {spark-role: executor}
+  #  - matchExpressions:
+  #      - {key: job-name, operator: Exists}
+  #      - {key: app, operator: NotIn, values: [migration]}
+
   # Permissions by namespace (or workload name); the first match wins. Default: every level everywhere; minimums and
   # DSCP values of 40 and above only in systemNamespaces.
   #namespaces:

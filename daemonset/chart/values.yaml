@@ -14,6 +14,9 @@ image:
 config: {}
 #  policy:
 #    enable: true
+#    # Label selectors for the pods that are in L2, here those of Jobs and CronJobs.
+#    batchPods:
+#      - matchExpressions: [{key: job-name, operator: Exists}]
 #  node:
 #    # Recommended: shape the host's downloads from the ports 80, 443 and 5000, such as image pulls, in L1. l1 or l2
 #    # shapes those from any port, such as network storage. The default is off.

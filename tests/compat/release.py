@@ -69,6 +69,8 @@ WINDOWS_OFF_BY_DEFAULT = RELEASES[8]
 """0.8.0, the last release that lowers no receive window unless it is configured to."""
 BEFORE_SINGLE_TOTALS = RELEASES[8]
 """0.8.0, the last release that needs `tx` and `rx` in a total."""
+BEFORE_BATCH_PODS = RELEASES[8]
+"""0.8.0, the last release that rejects `policy.batchPods`."""
 
 
 def each_of(releases):

@@ -29,6 +29,7 @@ workloads: {name: a, match: {cgroup: /a}}
 uplinks: {name: eth0}
 namespaces: {match: [a]}
 pools: {nodeSelector: {}}
+batchPods: {matchLabels: {a: b}}
 matchExpressions: {key: a, operator: In, values: [a]}
 customKinds: {resource: jobs.v1.a.b, parts: [{template: spec.t}]}
 parts: {template: spec.t}
@@ -42,6 +43,9 @@ RELATED_PLACES = """
 {policy: {levels: {}, networkQOSStrategy: X}}; {policy: {namespaces: [{match: [a], levels: [X], defaultLevel: l1}]}}
 {policy: {namespaces: [{match: [a], levels: [l0, L1], defaultLevel: X}]}}
 {node: {pools: [{nodeSelector: {matchExpressions: [{key: a, operator: X}]}}]}}
+{policy: {batchPods: [X]}}; {policy: {batchPods: [{matchLabels: X}]}}
+{policy: {batchPods: [{matchExpressions: [{key: a, operator: X}]}]}}
+{policy: {batchPods: [{matchExpressions: [{key: a, operator: X, values: [a]}]}]}}
 {node: {allowSmallTotal: true, pools: [{nodeSelector: {}, bandwidth: {tx: X}}]}}
 """
 WORDS = """

@@ -20,16 +20,22 @@ from pydantic import AfterValidator, BeforeValidator, PlainValidator
 from netqos.model.texts import join_alternatives
 from netqos.parsing import scalars
 from netqos.settings import validation
-from netqos.settings.schema import BandwidthSection, Config, NodeSection, PoolBandwidthSection, UplinkSection
+from netqos.settings.schema import (
+    BandwidthSection,
+    Config,
+    NodeSection,
+    PolicySection,
+    PoolBandwidthSection,
+    UplinkSection,
+)
 from netqos.settings.sections import (
     LevelsSection,
     MatchSection,
     NamespaceSection,
-    PolicySection,
     Section,
     SharedLimitsSection,
 )
-from netqos.settings.selectors import VALUES_RULE, Expression
+from netqos.settings.selectors import BATCH_RULE, VALUES_RULE, BatchSelector, Expression
 from testbed.environment import ROOT
 from tools.chart_schema import backends
 from tools.chart_schema.forms import IS_TRUE, SHARED, explained, form_of, or_null, text
@@ -62,7 +68,18 @@ def _default_level_is_allowed(level: str) -> dict:
 
 _LARGE_TOTALS = {"allOf": [_ref("notSmall")], "properties": {"tx": _ref("notSmall"), "rx": _ref("notSmall")}}
 _HAS_VALUES = {"required": ["values"], "properties": {"values": {"type": "array", "minItems": 1}}}
+_REQUIRED_LABELS = {
+    "matchLabels": {"type": "object", "minProperties": 1},
+    "matchExpressions": {
+        "type": "array",
+        "contains": {"properties": {"operator": {"enum": ["In", "Exists"]}}},
+    },
+}
 _RELATIONS = {
+    BatchSelector: explained(
+        {"anyOf": [{"required": [key], "properties": {key: form}} for key, form in _REQUIRED_LABELS.items()]},
+        BATCH_RULE,
+    ),
     Expression: explained(
         {
             "if": {"properties": {"operator": {"enum": ["In", "NotIn"]}}},

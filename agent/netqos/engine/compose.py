@@ -193,8 +193,10 @@ def _next_last_good(
     limits = dict(last.limits) if not complete else {}
     rules = dict(last.rules) if not complete else {}
     extras = dict(last.extras) if not complete else {}
+    selectors = dict(last.batch_selectors) if not complete else {}
     for pod in finished:
         uid = pod.desired.uid
+        selectors[uid] = pod.resolved.batch_selector
         accepted_rules = pod.resolved.accepted_rules
         limits.pop(uid, None)
         rules.pop(uid, None)
@@ -208,6 +210,7 @@ def _next_last_good(
         limits=limits,
         rules=rules,
         extras={uid: values for uid, values in extras.items() if values},
+        batch_selectors={uid: selector for uid, selector in selectors.items() if selector},
         policy=slo,
         claims={**last.claims, **claims},
         totals=node_state.totals.last_good,

@@ -57,6 +57,7 @@ class Informer(Generic[T]):
         self._changed = changed
         self._crashed = crashed
         self._stop = threading.Event()
+        self._needs_list = threading.Event()
         self._response: Response | None = None
         self._failed_generation = 0
         self._items: tuple[T, ...] | None = None
@@ -84,6 +85,14 @@ class Informer(Generic[T]):
     def stop(self) -> None:
         """Ask the thread to end, interrupting an open watch."""
         self._stop.set()
+        self._interrupt_watch()
+
+    def list_again(self) -> None:
+        """Ask for a new list, because the parser's results have changed. The items stay until it is complete."""
+        self._needs_list.set()
+        self._interrupt_watch()
+
+    def _interrupt_watch(self) -> None:
         response = self._response
         if response is not None:
             response.interrupt()
@@ -103,6 +112,9 @@ class Informer(Generic[T]):
                 self._failed(malformed_response(f"{type(problem).__name__}: {problem}"))
 
     def _step(self) -> None:
+        if self._needs_list.is_set():
+            self._needs_list.clear()
+            self._reflector.request_list()
         action = self._reflector.next(self._clock.monotonic())
         match action:
             case Wait():
@@ -177,6 +189,9 @@ class Informer(Generic[T]):
             self._reflector.opened(self._clock.monotonic())
             self._changed()
             self._read_watch(response, watch, silence_timeout_s)
+        except RequestFailed:
+            if not self._needs_list.is_set():  # otherwise `list_again` broke the watch, which is no failure
+                raise
         finally:
             self._response = None
             response.close()
@@ -184,8 +199,10 @@ class Informer(Generic[T]):
     def _read_watch(self, response: Response, watch: OpenWatch, silence_timeout_s: float) -> None:
         incomplete = b""
         response.set_read_timeout(silence_timeout_s)
-        while not self._stop.is_set():
+        while not self._stop.is_set() and not self._needs_list.is_set():
             data = response.read_some()
+            if self._needs_list.is_set():
+                return
             if not data:
                 self._reflector.ended(self._clock.monotonic())
                 return

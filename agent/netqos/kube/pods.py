@@ -109,10 +109,13 @@ class KubePod:
     cgroup_uid: PodUid
 
 
-def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
+def parse_pod(
+    document: object, label_keys: frozenset[str] = frozenset()
+) -> tuple[str, KubePod | None] | None:
     """Return (uid, pod), or None for an object without a UID, name or namespace.
 
-    The pod is None once it has finished, because its address may already have been reassigned.
+    The pod is None once it has finished, because its address may already have been reassigned. The labels with
+    `label_keys` are kept besides netqos's own.
     """
     metadata, spec, status = (_map(document, key) for key in ("metadata", "spec", "status"))
     uid, name = (_text(metadata.get(key), _MAX_NAME_LENGTH) for key in ("uid", "name"))
@@ -125,14 +128,23 @@ def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
     labels = _map(metadata, "labels")
     annotations = _map(metadata, "annotations")
     subject = f"pod {namespace}/{name}"
-    missed = near_misses(labels, annotations)
+    missed = [
+        near_miss
+        for near_miss in near_misses(labels, annotations)
+        if near_miss.kind != LABEL or near_miss.key not in label_keys
+    ]
     facts = PodFacts(
         uid=PodUid(uid),
         namespace=sys.intern(namespace),
         name=name,
         addresses=tuple(_addresses(status)),
         host_network=spec.get("hostNetwork") is True,
-        labels=_select(labels, LABELS, [near_miss.key for near_miss in missed if near_miss.kind == LABEL]),
+        label_keys=label_keys,
+        labels=_select(
+            labels,
+            (*LABELS, *sorted(label_keys)),
+            [near_miss.key for near_miss in missed if near_miss.kind == LABEL],
+        ),
         annotations=_select(
             annotations, ANNOTATIONS, [near_miss.key for near_miss in missed if near_miss.kind == ANNOTATION]
         ),

@@ -103,6 +103,7 @@ class LastGood:
     `limits` and `totals` hold pairs of bits per second and source. `claims` holds each level's last valid policy, and
     `speeds` each uplink's speed when its link was last up. `extras` holds packet rates and bursts by annotation.
     `node_labels` select the pool and the baseline until the Node has been read; None if it never was.
+    `batch_selectors` hold each pod's match in `policy.batchPods`, for as long as new labels are unknown.
     """
 
     limits: Mapping[PodUid, PerDirection[tuple[int, str] | None]] = field(default_factory=dict)
@@ -113,6 +114,7 @@ class LastGood:
     totals: PerDirection[tuple[int, str] | None] = field(default=PerDirection(tx=None, rx=None))
     speeds: Mapping[IfName, int] = field(default_factory=dict)
     node_labels: Labels | None = None
+    batch_selectors: Mapping[PodUid, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -130,6 +130,7 @@ class PodFacts:
     cgroups on hosts where only those can be matched (`netqos.host.cgroups.hierarchy`). `kubernetes_qos` is None if
     neither status nor spec determines it. The `direct_*` fields hold a workload's configured level, limits and rules.
     A pod `is_starting` while its addresses come from the CNI's result, because the kubelet has not reported them.
+    `label_keys` are the keys that were read for `policy.batchPods`: if `labels` lacks one, so does the pod.
     """
 
     uid: PodUid
@@ -152,6 +153,7 @@ class PodFacts:
     direct_rules: PerDirection[tuple[Rule, ...]] = field(default=PerDirection(tx=(), rx=()))
     findings: tuple[Finding, ...] = ()
     is_starting: bool = False
+    label_keys: frozenset[str] = frozenset()
 
     @property
     def full_name(self) -> str:

@@ -1,4 +1,4 @@
-"""A Node's labels, and requirements on them, evaluated as Kubernetes does."""
+"""Labels, and requirements on them, evaluated as Kubernetes does."""
 
 from __future__ import annotations
 
@@ -33,3 +33,21 @@ class LabelRequirement:
     def is_met(self, labels: Mapping[str, str]) -> bool:
         """Evaluate the condition on an object's labels."""
         return holds(self.operator, labels.get(self.key), self.values)
+
+    def __str__(self) -> str:
+        """Format as in `kubectl get --selector`."""
+        values = ",".join(sorted(self.values))
+        if not self.values:
+            return self.key if self.operator == "Exists" else f"!{self.key}"
+        if self.operator == "In" and len(self.values) == 1:
+            return f"{self.key}={values}"
+        return f"{self.key} {self.operator.lower()} ({values})"
+
+
+LabelSelector = frozenset[LabelRequirement]
+"""Conditions that must all hold."""
+
+
+def format_selector(selector: LabelSelector) -> str:
+    """Format a selector as in `kubectl get --selector`, such as `job-name,team=etl`."""
+    return ",".join(sorted(map(str, selector)))

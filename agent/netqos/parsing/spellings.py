@@ -51,7 +51,7 @@ def class_case_warnings(root: Node) -> Iterator[Finding]:
 
 
 def _standardize(node: Node, key: str, problems: list[Problem]) -> Node:
-    if key in {"backendOptions", "nodeSelector"}:  # each backend parses its own, and labels are text
+    if key in {"backendOptions", "nodeSelector", "batchPods"}:  # backends parse their own; labels are text
         return node
     if isinstance(node.value, str):
         return replace(node, value=_bandwidth(node.value)) if key in _BANDWIDTH_KEYS else node

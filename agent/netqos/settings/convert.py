@@ -13,12 +13,11 @@ from netqos.model.levels import DEFAULT_CLASSES, Level, PerDirection, PerLevel
 from netqos.parsing.issues import Issues
 from netqos.parsing.trees import ParsedPolicy, Tree, ceiling
 from netqos.settings.controller import custom_kinds
-from netqos.settings.schema import BandwidthSection, Config, NodeSection
+from netqos.settings.schema import BandwidthSection, Config, NodeSection, PolicySection
 from netqos.settings.sections import (
     LevelSection,
     LevelsSection,
     NamespaceSection,
-    PolicySection,
     WorkloadSection,
 )
 from netqos.settings.values import (
@@ -58,6 +57,7 @@ def assemble(config: Config) -> Settings:
         system_namespaces=policy.system_namespaces,
         system_pods=policy.system_pods,
         namespaces=None if policy.namespaces is None else tuple(map(_namespace, policy.namespaces)),
+        batch_pods=tuple(selector.requirements() for selector in policy.batch_pods),
         classes={**DEFAULT_CLASSES, **config.classes},
         workloads=tuple(map(_workload, config.workloads)),
         limits_within_node=config.limits.within_node,

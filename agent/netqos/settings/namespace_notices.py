@@ -62,6 +62,25 @@ def hidden_entries(entries: Sequence[NamespaceRule], root: Node) -> Iterator[Fin
                 )
 
 
+def bypassed_shared_limits(settings: Settings, root: Node) -> Iterator[Finding]:
+    """Report each entry whose pods `policy.batchPods` moves from a shared limit in L1 to none in L2."""
+    for index, entry in enumerate(settings.namespaces or () if settings.batch_pods else ()):
+        limits = entry.shared_limits
+        bypassed = [
+            direction.pod_word
+            for direction in Direction
+            if limits[Level.L1][direction] and not limits[Level.L2][direction]
+        ]
+        if bypassed and Level.L2 in entry.levels and not all(map(settings.is_reserved, entry.match)):
+            yield warning(
+                Code.POLICY.value,
+                _place(root, index, 0),
+                f"policy.namespaces[{index}] has a shared limit for l1, but policy.batchPods puts some of its pods "
+                f"in l2, where they have no shared {join_alternatives(bypassed)} limit",
+                hint="add sharedLimits.l2, or remove l2 from the entry's levels",
+            )
+
+
 def unlimited_levels(entries: Sequence[NamespaceRule]) -> Iterator[Finding]:
     """Report the levels in which a namespace's pods escape its shared limits. That can be intended."""
     for index, entry in enumerate(entries):

@@ -51,7 +51,7 @@ def _numbers(node: Node, path: Path) -> Iterator[tuple[Path, int | str]]:
     if isinstance(value, int) or (isinstance(value, str) and value[:1].isdigit()):
         yield path, value
     for step, child in node.value.items() if isinstance(node.value, Mapping) else enumerate(node.items()):
-        if step != "nodeSelector":
+        if step not in {"nodeSelector", "batchPods"}:
             yield from _numbers(child, (*path, step))
 
 

@@ -27,10 +27,11 @@ from netqos.settings.sections import (
     HostIngress,
     Interval,
     LevelName,
+    LevelsSection,
     ListenAddress,
     LogFormat,
     LogLevel,
-    PolicySection,
+    NamespaceSection,
     Section,
     Share,
     SocketPath,
@@ -42,7 +43,7 @@ from netqos.settings.sections import (
     entries,
     parsed_by,
 )
-from netqos.settings.selectors import Selector
+from netqos.settings.selectors import BatchSelector, Selector
 from netqos.settings.values import KubernetesSettings, LogSettings, LoopSettings, PathSettings, Settings
 
 _SETTINGS = Settings()
@@ -163,6 +164,47 @@ class NodeSection(Section):
             "5000, such as image pulls, in L1; `l1` or `l2` for those from any port, such as network storage. "
             "Connections under 32 kB/s and the critical services are never shaped."
         ),
+    )
+
+
+class PolicySection(Section):
+    """The node's policy. A NodeSLO overrides it value by value."""
+
+    enable: Flag | None = Field(
+        default=None, description="Shape by level. Pod limits apply regardless. Default: false."
+    )
+    levels: LevelsSection | None = Field(default=None, description="The levels' guarantees and ceilings.")
+    network_qos_strategy: Any = Field(
+        default=None,
+        alias="networkQOSStrategy",
+        description="Instead of `levels`: the NodeSLO format of Koordinator's early proposal.",
+    )
+    resource_qos_strategy: Any = Field(
+        default=None,
+        alias="resourceQOSStrategy",
+        description="Instead of `levels`: Koordinator's NodeSLO format.",
+    )
+    system_strategy: Any = Field(
+        default=None, description="With resourceQOSStrategy: `totalNetworkBandwidth`, as in a NodeSLO."
+    )
+    system_namespaces: tuple[DnsName, ...] = Field(
+        default=_SETTINGS.system_namespaces,
+        description="Namespaces whose critical and static pods are L0, and that may use minimums and any DSCP.",
+    )
+    system_pods: Flag = Field(
+        default=_SETTINGS.system_pods,
+        description="Whether critical and static pods of these namespaces are L0.",
+    )
+    namespaces: tuple[NamespaceSection, ...] | None = Field(
+        default=None,
+        description=(
+            "Settings by namespace; the first match wins. Default: every level everywhere; minimums and "
+            "DSCP of 40 and more in systemNamespaces only."
+        ),
+    )
+    batch_pods: tuple[BatchSelector, ...] = Field(
+        default=(),
+        description="Label selectors. A pod that matches one is in L2, unless it chooses a level itself.",
     )
 
 

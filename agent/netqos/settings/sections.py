@@ -1,4 +1,4 @@
-"""The schema's value types, its base model, and the `policy` and `workloads` sections.
+"""The schema's value types, its base model, the sections under `policy`, and `workloads`.
 
 The value types wrap the parsers in `netqos.parsing`, so a file and an annotation produce the same messages.
 """
@@ -20,13 +20,10 @@ from netqos.model.quantities import parse_amount, parse_bandwidth, parse_burst, 
 from netqos.model.texts import format_value
 from netqos.parsing import scalars
 from netqos.parsing.network import parse_address, parse_level
-from netqos.settings.values import Settings
 
 T = TypeVar("T")
 
 ERROR_TYPE = "netqos"
-
-_SETTINGS = Settings()
 
 
 def parsed_by(parse: Callable[[object], T]) -> PlainValidator:
@@ -246,43 +243,6 @@ class NamespaceSection(Section):
     shared_limits: SharedLimitsSection = Field(
         default=SharedLimitsSection(),
         description="Limits for all of a namespace's pods in a level together, on each node.",
-    )
-
-
-class PolicySection(Section):
-    """The node's policy. A NodeSLO overrides it value by value."""
-
-    enable: Flag | None = Field(
-        default=None, description="Shape by level. Pod limits apply regardless. Default: false."
-    )
-    levels: LevelsSection | None = Field(default=None, description="The levels' guarantees and ceilings.")
-    network_qos_strategy: Any = Field(
-        default=None,
-        alias="networkQOSStrategy",
-        description="Instead of `levels`: the NodeSLO format of Koordinator's early proposal.",
-    )
-    resource_qos_strategy: Any = Field(
-        default=None,
-        alias="resourceQOSStrategy",
-        description="Instead of `levels`: Koordinator's NodeSLO format.",
-    )
-    system_strategy: Any = Field(
-        default=None, description="With resourceQOSStrategy: `totalNetworkBandwidth`, as in a NodeSLO."
-    )
-    system_namespaces: tuple[DnsName, ...] = Field(
-        default=_SETTINGS.system_namespaces,
-        description="Namespaces whose critical and static pods are L0, and that may use minimums and any DSCP.",
-    )
-    system_pods: Flag = Field(
-        default=_SETTINGS.system_pods,
-        description="Whether critical and static pods of these namespaces are L0.",
-    )
-    namespaces: tuple[NamespaceSection, ...] | None = Field(
-        default=None,
-        description=(
-            "Settings by namespace; the first match wins. Default: every level everywhere; minimums and "
-            "DSCP of 40 and more in systemNamespaces only."
-        ),
     )
 
 

@@ -1,4 +1,4 @@
-"""The schema of `nodeSelector`, which `node.pools` and the controller's custom resources share."""
+"""The schema of label selectors, for `node.pools`, `policy.batchPods` and the controller's custom resources."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Annotated, ClassVar, Self
 
 from pydantic import Field, model_validator
 
-from netqos.model.labels import LabelRequirement, holds
+from netqos.model.labels import LabelRequirement, LabelSelector, holds
 from netqos.parsing.scalars import CLASS, matching
 from netqos.settings.sections import Section, parsed_by
 
@@ -19,6 +19,7 @@ _OPERATOR = re.compile("In|NotIn|Exists|DoesNotExist")
 
 LABEL_VALUE_FORM = f"a label's value: {_NAME}"
 VALUES_RULE = "In and NotIn need values; Exists and DoesNotExist take none"
+BATCH_RULE = "a selector with matchLabels, or with an expression whose operator is In or Exists"
 
 
 def label_value(value: object) -> str:
@@ -64,7 +65,7 @@ class Selector(Section):
             for expression in self.match_expressions
         )
 
-    def requirements(self) -> frozenset[LabelRequirement]:
+    def requirements(self) -> LabelSelector:
         """Return the selector as plain values, for code that must not load pydantic."""
         conditions = [
             *((key, "In", (value,)) for key, value in self.match_labels.items()),
@@ -74,3 +75,15 @@ class Selector(Section):
             LabelRequirement(key=key, operator=operator, values=frozenset(values))
             for key, operator, values in conditions
         )
+
+
+class BatchSelector(Selector):
+    """An entry of `policy.batchPods`. It must require a label, so that a slip cannot put every service in L2."""
+
+    example: ClassVar[str] = "{matchLabels: {spark-role: executor}}"
+
+    @model_validator(mode="after")
+    def _check_required_label(self) -> Self:
+        if not any(requirement.operator in {"In", "Exists"} for requirement in self.requirements()):
+            raise ValueError(f"it selects even the pods without any label; allowed: {BATCH_RULE}")
+        return self

@@ -14,7 +14,7 @@ from typing import Literal
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
 from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Percent, Toggle
-from netqos.model.labels import LabelRequirement
+from netqos.model.labels import LabelSelector
 from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.rules import Rule
@@ -41,7 +41,7 @@ class NodePool:
     """An entry of `node.pools`. `key` names it in messages, as in `node.pools[0]`."""
 
     key: str
-    selector: frozenset[LabelRequirement]
+    selector: LabelSelector
     bandwidth: PerDirection[int | None] = NO_LIMITS
     baseline: int | Literal["auto"] | None = None
 
@@ -221,6 +221,7 @@ class Settings:
     system_pods: bool = True
     own_namespace: str = DEFAULT_NAMESPACE
     namespaces: tuple[NamespaceRule, ...] | None = None
+    batch_pods: tuple[LabelSelector, ...] = ()
     classes: Mapping[str, Level] = field(default_factory=lambda: dict(DEFAULT_CLASSES))
     workloads: tuple[WorkloadSettings, ...] = ()
     limits_within_node: bool = False
@@ -235,6 +236,15 @@ class Settings:
     on_exit: OnExit = OnExit.KEEP
     places: Mapping[AmountKey, FileLocation] = field(default_factory=dict)
     notices: tuple[Finding, ...] = ()
+
+    @property
+    def batch_label_keys(self) -> frozenset[str]:
+        """The keys of the labels that `policy.batchPods` names."""
+        return frozenset(requirement.key for selector in self.batch_pods for requirement in selector)
+
+    def is_reserved(self, namespace: str) -> bool:
+        """Check whether a namespace is a system namespace or netqos's own."""
+        return namespace in self.system_namespaces or namespace == self.own_namespace
 
     @property
     def host_level(self) -> Level | None:

@@ -3,6 +3,9 @@
 Each pod is saved as a minimal Pod object and read back by the normal parser, so the state folder is trusted no more
 than a server. Cgroups are not saved, because their IDs change on reboot. The NodeSLO and the Node's bandwidth and
 labels are saved elsewhere, with the last good values.
+
+A saved pod also lists the label keys that were read, because the selectors of `policy.batchPods` can name other keys
+after the restart.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ MAX_POD_BYTES = 256 << 10
 PODS = "pods"
 FRESH_TIMES = "heard"
 VERSIONS = "resource-versions"
+_LABEL_KEYS = "labelKeys"
 
 SAVE_S = 5.0
 """Minimum interval between writes of the pods."""
@@ -75,7 +79,10 @@ def _trim(pod: KubePod, max_bytes: int) -> KubePod:
         {key: text for key, text in entries.items() if key in left}
         for entries in (pod.facts.labels, pod.facts.annotations)
     )
-    return replace(pod, facts=replace(pod.facts, labels=labels, annotations=annotations))
+    label_keys = pod.facts.label_keys - (pod.facts.labels.keys() - left)
+    return replace(
+        pod, facts=replace(pod.facts, labels=labels, label_keys=label_keys, annotations=annotations)
+    )
 
 
 def encode_pod(pod: KubePod) -> dict[str, object]:
@@ -93,15 +100,21 @@ def encode_pod(pod: KubePod) -> dict[str, object]:
         **({"deletionTimestamp": pod.created} if pod.is_terminating else {}),
         **({"ownerReferences": [{**asdict(facts.owner), "controller": True}]} if facts.owner else {}),
     }
-    return {"metadata": metadata, "spec": _spec(pod), "status": _status(pod)}
+    label_keys = {_LABEL_KEYS: sorted(facts.label_keys)} if facts.label_keys else {}
+    return {"metadata": metadata, "spec": _spec(pod), "status": _status(pod), **label_keys}
 
 
 def decode_pods(document: object) -> Iterator[KubePod]:
     """Decode a saved list of pods, skipping invalid entries."""
     for pod_document in document if isinstance(document, list) else ():
-        parsed = parse_pod(pod_document)
+        parsed = parse_pod(pod_document, _saved_label_keys(pod_document))
         if parsed is not None and parsed[1] is not None:
             yield parsed[1]
+
+
+def _saved_label_keys(document: object) -> frozenset[str]:
+    keys = document.get(_LABEL_KEYS) if isinstance(document, dict) else None
+    return frozenset(key for key in keys if isinstance(key, str)) if isinstance(keys, list) else frozenset()
 
 
 def _spec(pod: KubePod) -> Mapping[str, object]:

@@ -175,6 +175,7 @@ class NodeInformers:
         self._locator = CgroupLocator(Cgroups(Path(settings.paths.cgroup)))
         self.cni_results = CniResults(Path(settings.paths.cni_results), changed)
         self._pace = pace
+        self._label_keys = settings.batch_label_keys
         self._versions = (
             checkpoints.versions(WATCHED) if checkpoints is not None else dict.fromkeys(WATCHED, ANY_VERSION)
         )
@@ -189,7 +190,7 @@ class NodeInformers:
                 path="/api/v1/pods",
                 selectors={"fieldSelector": f"spec.nodeName={node}"},
             ),
-            parse_pod,
+            self._parse_pod,
             saved={pod.facts.uid: pod for pod in saved},
         )
         self._slo: Informer[NodeSlo] = self._make_informer(
@@ -207,6 +208,12 @@ class NodeInformers:
         yield from (self._pods, self._slo, self._node)
         if self._kubelet is not None:
             yield self._kubelet
+
+    def set_label_keys(self, keys: frozenset[str]) -> None:
+        """Keep these labels of each pod. No other labels were kept, so a change lists the pods again."""
+        if keys != self._label_keys:
+            self._label_keys = keys
+            self._pods.list_again()
 
     def states(self) -> dict[str, SourceState]:
         """Return each source's state by name."""
@@ -244,6 +251,9 @@ class NodeInformers:
             responded=frozenset(name for name, items in lists.items() if items is not None),
         )
 
+    def _parse_pod(self, document: object) -> tuple[str, KubePod | None] | None:
+        return parse_pod(document, self._label_keys)
+
     def _make_informer(
         self,
         target: Target,
@@ -270,7 +280,9 @@ class NodeInformers:
         def is_needed() -> bool:
             return toggle is Toggle.ON or self._pods.state.freshness is not Freshness.FRESH
 
-        return Kubelet(self.connection, self._clock, is_needed=is_needed, changed=self._changed)
+        return Kubelet(
+            self.connection, self._clock, is_needed=is_needed, changed=self._changed, parse=self._parse_pod
+        )
 
 
 def _log_crash(name: str) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from netqos.host.clock import Clock
 from netqos.kube.client import Connection, Response, loopback_get
 from netqos.kube.pods import KubePod, parse_pod
+from netqos.kube.reflector import Parse
 from netqos.kube.responses import RequestFailed, read_page
 from netqos.model.inputs import Freshness, SourceState
 
@@ -33,6 +34,7 @@ class Kubelet:
         *,
         is_needed: Callable[[], bool],
         changed: Callable[[], None],
+        parse: Parse[KubePod] = parse_pod,
         url: str = URL,
         poll_s: float = POLL_S,
     ) -> None:
@@ -41,6 +43,7 @@ class Kubelet:
         self._clock = clock
         self._is_needed = is_needed
         self._changed = changed
+        self._parse = parse
         self._url = url
         self._poll_s = poll_s
         self._stop = threading.Event()
@@ -122,7 +125,7 @@ class Kubelet:
         pods_by_uid: dict[str, KubePod] = {}
 
         def each(document: object) -> None:
-            parsed = parse_pod(document)
+            parsed = self._parse(document)
             if parsed is not None and parsed[1] is not None:
                 before = previous.get(parsed[1].facts.uid)
                 pods_by_uid[parsed[0]] = before if before == parsed[1] and before is not None else parsed[1]

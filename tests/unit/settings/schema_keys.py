@@ -14,6 +14,7 @@ from netqos.settings.schema import Config
 REQUIRED = {
     "uplinks": {"name": "eth0"},
     "pools": {"nodeSelector": {}},
+    "batchPods": {"matchLabels": {"a": "b"}},
     "namespaces": {"match": ["ci"]},
     "workloads": {"name": "web", "match": {"unit": "web.service"}},
 }

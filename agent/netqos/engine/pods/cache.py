@@ -77,7 +77,7 @@ class PodCache:
         inputs = (
             *(context.total_bps, context.has_levels, context.overrides.get(uid)),
             *(limiters, context.held.bursts_s.get(limiters.tx), context.held.bursts_s.get(limiters.rx)),
-            *(last.limits.get(uid), last.rules.get(uid), last.extras.get(uid)),
+            *(last.limits.get(uid), last.rules.get(uid), last.extras.get(uid), last.batch_selectors.get(uid)),
         )
         cached = self._entries.get(uid)
         is_same = cached is not None and cached.facts is facts and cached.settings is context.settings

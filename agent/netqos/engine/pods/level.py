@@ -6,11 +6,12 @@ The first valid input wins:
 2. the annotation `koordinator.sh/net-qos-class`
 3. the label `koordinator.sh/qosClass`, mapped by `classes` in the configuration
 4. L0 for a static or system-critical pod in a system namespace
-5. the namespace's `defaultLevel` in `policy.namespaces`
-6. the Kubernetes QoS class: L2 for BestEffort, otherwise L1
-7. L1
+5. L2 for a pod that matches `policy.batchPods`
+6. the namespace's `defaultLevel` in `policy.namespaces`
+7. the Kubernetes QoS class: L2 for BestEffort, otherwise L1
+8. L1
 
-A workload of the configuration file has its `level` key in place of 2 to 6. An invalid value, or a level that
+A workload of the configuration file has its `level` key in place of 2 to 7. An invalid value, or a level that
 `policy.namespaces` forbids, is reported and skipped.
 """
 
@@ -32,6 +33,7 @@ WORKLOAD = "workload"
 ANNOTATION = f"annotation {NET_QOS_CLASS}"
 LABEL = f"label {QOS_CLASS}"
 SYSTEM_POD = "system pod"
+BATCH_PODS = "policy.batchPods"
 KUBERNETES_CLASS = "kubernetes class"
 DEFAULT = "default"
 NAMESPACE_DEFAULT = "namespace default"
@@ -72,15 +74,16 @@ def choose_level(
     *,
     override: Override | None,
     is_system: bool,
+    batch: LevelInput | None = None,
 ) -> ChosenLevel:
     """Return the level from the first valid input, in the order listed in the module docstring.
 
     `candidates` are the parsed annotation and label. `is_system` is set for a static or system-critical pod in a
-    system namespace.
+    system namespace. `batch` comes from `batch_input`.
     """
     requested = {candidate.source: _candidate_input(candidate, access) for candidate in candidates}
     own = (
-        _pod_inputs(facts, requested, access.rule.default_level, is_system=is_system)
+        _pod_inputs(facts, requested, batch, access.rule.default_level, is_system=is_system)
         if facts.namespace
         else _workload_inputs(facts, access)
     )
@@ -98,6 +101,19 @@ def choose_level(
     )
 
 
+def batch_input(selector: str, access: Permissions, *, is_reserved: bool) -> LevelInput:
+    """Return the input for the text of the selector that a pod matches, which is empty if there is none.
+
+    A match that does not apply raises no finding, because the pod asked for nothing.
+    """
+    if not selector:
+        return absent(BATCH_PODS)
+    reason = f"no selector applies in {access.place}" if is_reserved else access.refuse_level(Level.L2)
+    if reason:
+        return Choice(source=BATCH_PODS, value=selector, verdict="rejected", reason=reason)
+    return RankedInput(source=BATCH_PODS, value=selector, result=Level.L2)
+
+
 def _override_input(override: Override | None) -> LevelInput:
     if override is None or override.level is None:
         return absent(OVERRIDE)
@@ -107,11 +123,18 @@ def _override_input(override: Override | None) -> LevelInput:
 
 
 def _pod_inputs(
-    facts: PodFacts, requested: Mapping[str, LevelInput], default: Level | None, *, is_system: bool
+    facts: PodFacts,
+    requested: Mapping[str, LevelInput],
+    batch: LevelInput | None,
+    default: Level | None,
+    *,
+    is_system: bool,
 ) -> Iterator[LevelInput]:
     yield requested.get(ANNOTATION, absent(ANNOTATION))
     yield requested.get(LABEL, absent(LABEL))
     yield _SYSTEM_INPUT if is_system else absent(SYSTEM_POD)
+    if batch is not None:
+        yield batch
     if default is not None:
         yield RankedInput(source=NAMESPACE_DEFAULT, value=default.name.lower(), result=default)
     yield _DEFAULT_INPUT if facts.kubernetes_qos is None else _CLASS_INPUTS[facts.kubernetes_qos]

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from netqos.engine.pods.batch import matching_selector
 from netqos.engine.pods.cni import is_trusted
 from netqos.engine.pods.extras import ExtrasResolver
-from netqos.engine.pods.level import ChosenLevel, choose_level
+from netqos.engine.pods.level import ChosenLevel, batch_input, choose_level
 from netqos.engine.pods.limits import ChosenLimit, Delegation, choose_limit
 from netqos.engine.pods.namespace_policy import Permissions, allowed_rules, permissions_in
 from netqos.engine.pods.shared_limits import kept_in_level, shared_limit
@@ -78,7 +79,10 @@ class PodContext:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResolvedPod:
-    """One resolved pod. `accepted_rules` are its valid rules, and `rules` the part that its namespace allows."""
+    """One resolved pod. `accepted_rules` are its valid rules, and `rules` the part that its namespace allows.
+
+    `batch_selector` is the text of the selector in `policy.batchPods` that it matches, even if another input wins.
+    """
 
     facts: PodFacts
     level: ChosenLevel
@@ -90,6 +94,7 @@ class ResolvedPod:
     accepted_extras: Mapping[str, int]
     findings: tuple[Finding, ...]
     shared_limit: SharedLimit | None = None
+    batch_selector: str = ""
 
 
 def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
@@ -98,8 +103,17 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     override = context.overrides.get(facts.uid)
     parsed = _parse(facts, settings)
     access = permissions_in(settings, facts.namespace or facts.name)
+    selector = matching_selector(
+        facts, settings.batch_pods, previous=context.last_good.batch_selectors.get(facts.uid, "")
+    )
+    batch = batch_input(selector, access, is_reserved=settings.is_reserved(facts.namespace))
     level = choose_level(
-        facts, parsed.levels, access, override=override, is_system=_is_system(facts, settings)
+        facts,
+        parsed.levels,
+        access,
+        override=override,
+        is_system=_is_system(facts, settings),
+        batch=batch if settings.batch_pods else None,
     )
     limits = _limits(facts, parsed, context, override, may_burst=access.rule.burst)
     accepted = _accepted_rules(facts, parsed, context.last_good.rules.get(facts.uid, NO_RULES))
@@ -147,6 +161,7 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
             *rule_findings,
         ),
         shared_limit=shared,
+        batch_selector=selector,
     )
 
 

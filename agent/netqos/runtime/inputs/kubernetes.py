@@ -172,6 +172,10 @@ class KubeSources:
             return False
         return True
 
+    def follow(self, settings: Settings) -> None:
+        """Read the labels that a changed `policy.batchPods` names. Does not block."""
+        self._feeds.set_label_keys(settings.batch_label_keys)
+
     def _threads(self) -> Iterator[Thread]:
         yield from self._feeds.threads()
         yield self._reporter

@@ -270,6 +270,8 @@ class Supervisor:
         self._logs.apply(settings.log)
         for runner in self._parts.reconciler.all_runners().values():
             runner.set_loop_settings(settings.loop)
+        if self._kube is not None:
+            self._kube.follow(settings)
         self._parts.inputs.settings.set(settings)
         self._refresh_host.set()
 
