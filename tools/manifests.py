@@ -29,10 +29,12 @@ _PLACEHOLDERS = Installation(
     namespace="NAMESPACE_",
     exempt_namespaces=("EXEMPT_",),
     custom_resources=(CustomResource(group="GROUP_", plural="PLURAL_"),),
+    batch_label_keys=("LABEL_",),
 )
 _HEAD = """{{- if (.Values.controller).enabled }}
 {{- $exempt := prepend (.Values.controller.exemptNamespaces | default list) .Release.Namespace | uniq }}
 {{- $kinds := dig "controller" "customKinds" list .Values.config }}
+{{- $labels := include "netqos.batchLabels" . | fromJsonArray }}
 {{- $warns := eq (toString .Values.controller.mode) "warn" }}
 {{- $failsOpen := or $warns (eq (toString .Values.controller.failurePolicy) "Ignore") }}
 """
@@ -42,6 +44,7 @@ _SUBSTITUTIONS = (
     (r":NAMESPACE_:", ":{{ .Release.Namespace }}:"),
     (r"NAMESPACE_", "{{ quote .Release.Namespace }}"),
     (r"^( *)- apiGroups: \[GROUP_\]\n(\1  .*\n)+", _EACH_KIND),
+    (r'"LABEL_",', "{{ range $labels }}{{ quote . }},{{ end }}"),
     (r"GROUP_", "{{ quote $name._2 }}"),
     (r"PLURAL_(/scale)?", r'"{{ $name._0 }}\1"'),
 )

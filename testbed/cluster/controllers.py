@@ -116,6 +116,7 @@ class Controllers:
         *flags: str,
         replicas: int = 2,
         custom_resources: Sequence[CustomResource] = (),
+        batch_label_keys: Sequence[str] = (),
         direct: bool = False,
     ) -> Controllers:
         """Replace any running replicas, and wait until the API server reaches the new ones.
@@ -127,11 +128,15 @@ class Controllers:
         self.replicas = [Replica(self.plane, flags, url)]
         self.replicas += [Replica(self.plane, flags, self.url) for _ in range(replicas - 1)]
         self.flags = flags
-        installation = Installation(webhook_url=self.url, custom_resources=tuple(custom_resources))
+        installation = Installation(
+            webhook_url=self.url,
+            custom_resources=tuple(custom_resources),
+            batch_label_keys=tuple(batch_label_keys),
+        )
         self.plane.apply([*controller_rbac(installation), *webhooks(installation)])
         self.revive()
         wait_until(self._is_reachable)
-        self._is_default = not (flags or custom_resources or direct) and replicas == 2
+        self._is_default = not (flags or custom_resources or batch_label_keys or direct) and replicas == 2
         return self
 
     def revive(self) -> None:

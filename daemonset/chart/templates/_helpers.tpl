@@ -20,6 +20,16 @@ app.kubernetes.io/part-of: netqos
 "{{ .Values.image.repository }}:{{ $tag }}"
 {{- end -}}
 
+{{- /* The sorted label keys that policy.batchPods names, as a JSON list. */ -}}
+{{- define "netqos.batchLabels" -}}
+{{- $keys := list -}}
+{{- range ((.Values.config).policy).batchPods -}}
+  {{- $keys = concat $keys (keys (.matchLabels | default dict)) -}}
+  {{- range .matchExpressions }}{{ $keys = append $keys .key }}{{ end -}}
+{{- end -}}
+{{- uniq $keys | sortAlpha | toJson -}}
+{{- end -}}
+
 {{- /* A map with its values as strings: `--set nodeSelector.gpu=true` gives a boolean, which the API server rejects. */ -}}
 {{- define "netqos.strings" -}}
 {{- $strings := dict -}}

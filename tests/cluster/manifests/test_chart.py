@@ -14,8 +14,16 @@ from tests.cluster.manifests.printed import manifests
 from tools.manifests import COMPONENTS, HOOKS, UNINSTALL, generated_files
 
 MPI_JOB = {"resource": "mpijobs.v2beta1.kubeflow.org", "parts": [{"template": "spec.template"}]}
+BATCH_PODS = [
+    {"matchLabels": {"spark-role": "executor", "a.example/team": "etl"}},
+    {"matchExpressions": [{"key": key, "operator": "Exists"} for key in ("job-name", "spark-role")]},
+]
 EVERYTHING = {
-    "config": {"kubernetes": {"publishLoad": True}, "controller": {"customKinds": [MPI_JOB]}},
+    "config": {
+        "kubernetes": {"publishLoad": True},
+        "controller": {"customKinds": [MPI_JOB]},
+        "policy": {"batchPods": BATCH_PODS},
+    },
     "controller": {
         "enabled": True,
         "mode": "warn",
@@ -72,6 +80,7 @@ def test_the_command_follows_its_flags_as_the_chart_follows_its_values(renderer,
     done = manifests(*flags)
     assert (done.returncode, done.stderr) == (0, "")
     assert "mpijobs/scale" in done.stdout
+    assert '"a.example/team","job-name","spark-role",' in done.stdout
     assert (
         by_name(yaml.load_all(done.stdout, yaml.CSafeLoader)).items()
         <= by_name(helm(renderer, "qos", EVERYTHING)).items()

@@ -74,6 +74,10 @@ def defaults_for_update(stored: Claim, defaults: Defaults) -> Defaults:
 
     A pod that never had one gets none, or an unrelated edit would change how it is shaped.
     """
+    if stored.unmatched_level is not None:
+        defaults = defaults.granting(
+            l2=True
+        )  # It is in L2 already, and stays there like any pod that lacks a grant.
     never_set = {field: None for field, value in stored.lacking(defaults) if value is not None}
     return defaults.model_copy(update={**never_set, "tolerations": ()})
 

@@ -17,7 +17,7 @@ from netqos.cluster.model.kinds import ProjectSpec
 from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields
 from netqos.cluster.model.review import Temporary
 from netqos.cluster.model.selectors import Taint, Toleration, tolerations_of
-from netqos.engine.pods.level import ANNOTATION, LABEL, NAMESPACE_DEFAULT, SYSTEM_POD
+from netqos.engine.pods.level import ANNOTATION, BATCH_PODS, LABEL, NAMESPACE_DEFAULT, SYSTEM_POD
 from netqos.engine.pods.resolve import ResolvedPod
 from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CONFIG
 from netqos.model.health import Severity
@@ -167,6 +167,8 @@ def _levels_used(pod: ResolvedPod) -> Iterator[tuple[Level, str, str, object]]:
         yield pod.level.level, f"{source} selects", annotate, None
     elif source == SYSTEM_POD:
         yield pod.level.level, "a static or system-critical pod has", annotate, None
+    elif source == BATCH_PODS:
+        yield pod.level.level, f"{source} ({pod.batch_selector}) selects", annotate, None
     elif source == NAMESPACE_DEFAULT:
         yield pod.level.level, "the namespace's defaultLevel in policy.namespaces selects", annotate, None
     else:

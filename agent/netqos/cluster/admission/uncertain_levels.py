@@ -28,10 +28,10 @@ def level_warnings(review: Review, kind: WorkloadKind | None, scope: Scope, view
     """Return the warnings that the write of a workload adds. An owned one repeats its owner's templates."""
     if kind is None or review.subresource or owner_of(review.new):
         return []
-    before = dict(kind.templates(review.old))
+    before = dict(kind.pod_templates(review.old))
     return [
         warning
-        for path, template in kind.templates(review.new)
+        for path, template in kind.pod_templates(review.new)
         if template != before.get(path)
         for warning in _in_template(template, path_text(path), scope, view)
         if path not in before or warning not in _in_template(before[path], path_text(path), scope, view)
@@ -42,6 +42,8 @@ def _in_template(template: Json, where: str, scope: Scope, view: View) -> Iterat
     claim = _pod_claim(template, scope)
     spec = dict(mapping(template, "spec"))
     pod_resources = spec.pop("resources", None)
+    if claim.unmatched_level is not None:
+        return  # `policy.batchPods` puts its pods in L2, whatever they request.
     if not claim.has_class_level or claim.level is not Level.L2 or any(mapping(pod_resources).values()):
         return
     if pod_resources is not None and _pod_claim({**template, "spec": spec}, scope).level is not Level.L2:

@@ -137,7 +137,7 @@ class Webhooks:
             return early
         if (review.plural, review.subresource) not in {("pods", "binding"), ("bindings", "")}:
             return _unknown_kind(review)
-        refusals = await refuse_changes(review, self._context.home)
+        refusals = await refuse_changes(review, self._context.home, self._context.settings)
         refusals += await self._refuse_target(review)
         return await self._reserve(Verdict(refusals=refusals), self._guard.bind, review)
 
@@ -181,7 +181,8 @@ class Webhooks:
             )  # the static pod runs whatever happens to its mirror
         ):
             return ALLOWED
-        return malformed(review) or (ALLOWED if review.changes_nothing else None)
+        label_keys = self._context.settings.batch_label_keys
+        return malformed(review) or (ALLOWED if review.changes_nothing(label_keys) else None)
 
     def _for_placement(self, pod: Json, review: Review) -> Json:
         if self._context.view.placement.mode is Mode.OFF:
@@ -242,10 +243,10 @@ def _judge_contents(review: Review, kind: WorkloadKind | None, scope: Scope) -> 
         return judge_pod(review.new, review.old or None, scope)
     if kind is None or review.subresource == "scale":
         return ALLOWED
-    before = dict(kind.templates(review.old)) if review.old else {}
+    before = dict(kind.pod_templates(review.old)) if review.old else {}
     verdicts = [
         judge_template(template, before.get(path), scope, path=path_text(path))
-        for path, template in kind.templates(review.new)
+        for path, template in kind.pod_templates(review.new)
         # An unchanged template adds no problem, even if it moves in its list.
         if template not in before.values()
     ]

@@ -50,13 +50,15 @@ def _objects(arguments: argparse.Namespace) -> list[Json]:
         return hub_objects()
     if arguments.member_of:
         return [member_role(arguments.member_of)]
-    kinds = load_settings(arguments.config).custom_kinds
+    settings = load_settings(arguments.config)
+    kinds = settings.custom_kinds
     installation = Installation(
         namespace=arguments.namespace,
         webhook_url=arguments.webhook_url,
         exempt_namespaces=arguments.exempt_namespaces,
         custom_resources=tuple(CustomResource(group=kind.group, plural=kind.plural) for kind in kinds),
         fails_open=arguments.mode == "warn" or arguments.failure_policy == "Ignore",
+        batch_label_keys=tuple(sorted(settings.batch_label_keys)),
     )
     namespace = [_DEFAULT_NAMESPACE] if installation.namespace == DEFAULT_NAMESPACE else []
     return [*namespace, *cluster_objects(installation)]
@@ -99,7 +101,12 @@ def _parser() -> argparse.ArgumentParser:
         metavar="URL",
         help="https://HOST:PORT of a controller outside the cluster",
     )
-    add("--config", type=Path, metavar="FILE", help="the agent's configuration, for controller.customKinds")
+    add(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="the agent's configuration, for controller.customKinds and policy.batchPods",
+    )
     add("--mode", choices=("enforce", "warn"), default="enforce", help="with warn, all webhooks fail open")
     add(
         "--failure-policy",

@@ -38,6 +38,7 @@ class Installation:
 
     Without `webhook_url`, the API server calls the Service. `namespace` is exempt even if it is not listed, so that the
     webhook never blocks its own pods. With `fails_open`, a request passes if the controller does not answer.
+    `batch_label_keys` are the labels that `policy.batchPods` names, whose change needs a review.
     """
 
     namespace: str = DEFAULT_NAMESPACE
@@ -45,6 +46,7 @@ class Installation:
     exempt_namespaces: tuple[str, ...] = EXEMPT_NAMESPACES
     custom_resources: tuple[CustomResource, ...] = ()
     fails_open: bool = False
+    batch_label_keys: tuple[str, ...] = ()
 
     def exempt_requirement(self, operator: str) -> Json:
         """Build the requirement of a namespace selector that is `In` or `NotIn` the exempt namespaces."""

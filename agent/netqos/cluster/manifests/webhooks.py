@@ -33,13 +33,10 @@ _CREATION_OR_APPLY = (
     f"['requests', 'limits'].exists(kind, ['{MBPS.tx}', '{MBPS.rx}'].exists(key, "
     "object.spec.?containers[?0].?resources[?kind][?key] != "
     "oldObject.spec.?containers[?0].?resources[?kind][?key])) || "
-    + " || ".join(
-        f"{json.dumps(keys)}.exists(key, "
-        f"oldObject.metadata.?{field}[?key].hasValue() && !object.metadata.?{field}[?key].hasValue())"
-        for field, keys in (("annotations", POD_ANNOTATIONS), ("labels", POD_LABELS))
-    )
+    f"{json.dumps(POD_ANNOTATIONS)}.exists(key, "
+    "oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue())"
 )
-"""Selects new pods, and updates that may drop an addition of the webhook or need a default."""
+"""Selects new pods, and updates that may drop an addition of the webhook or need a default. So may a changed label."""
 _ORPHAN_RELABELLED = (
     "(object.metadata.?labels != oldObject.metadata.?labels && "
     f"(request.kind.kind == 'ReplicaSet' || oldObject.metadata.?labels[?'{TEMPLATE_HASH_LABEL}'].hasValue()) && "
@@ -56,11 +53,13 @@ _SCALABLE = ("deployments", "replicasets", "statefulsets")
 
 def webhooks(installation: Installation) -> list[Json]:
     """Build the mutating and the validating configuration."""
+    labels = (*installation.batch_label_keys, *POD_LABELS)
+    may_need_additions = f"{_CREATION_OR_APPLY} || {_any_changed('labels', labels)}"
     mutating = _by_membership(
         installation,
         "mutate",
         rules=[_rule("", ["pods", "pods/resize"], _WRITES)],
-        matchConditions=[{"name": "creation-or-apply", "expression": _CREATION_OR_APPLY}],
+        matchConditions=[{"name": "creation-or-apply", "expression": may_need_additions}],
         reinvocationPolicy="IfNeeded",
     )
     for webhook in mutating:
@@ -71,7 +70,7 @@ def webhooks(installation: Installation) -> list[Json]:
     mutating.append(
         _webhook(installation, "kinds.mutate", "mutate", rules=[quantities], timeoutSeconds=_SHORT_TIMEOUT_S)
     )
-    changed = [{"name": "relevant-change", "expression": _relevant_change()}]
+    changed = [{"name": "relevant-change", "expression": _relevant_change(labels)}]
     own_kinds = [
         _rule(GROUP, PLURALS, _WRITES, version="*", scope="Cluster"),
         _rule(GROUP, ["networkprojects", "networkquotas"], ["DELETE"], version="*", scope="Cluster"),
@@ -148,12 +147,15 @@ def _workloads(installation: Installation) -> list[Json]:
     ]
 
 
-def _relevant_change() -> str:
+def _any_changed(field: str, keys: Sequence[str]) -> str:
+    """Build the CEL expression for a change of any of these labels or annotations."""
+    # Without spaces YAML cannot fold a list of labels, into which the chart inserts its own keys.
+    listed = json.dumps(keys, separators=("," if field == "labels" else ", ", ":"))
+    return f"{listed}.exists(key, object.metadata.?{field}[?key] != oldObject.metadata.?{field}[?key])"
+
+
+def _relevant_change(labels: Sequence[str]) -> str:
     """Build the CEL expression that skips updates of finalizers, status and foreign annotations, such as a CNI's."""
-    keys = {
-        "labels": [*POD_LABELS, HEAVY_LABEL],
-        "annotations": list(JUDGED_ANNOTATIONS),
-    }
     return " || ".join(
         [
             "request.operation != 'UPDATE'",
@@ -163,11 +165,8 @@ def _relevant_change() -> str:
             "object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences",
             _ORPHAN_RELABELLED,
             _OWN_STATUS_CHANGED,
-            *(
-                f"{json.dumps(names)}.exists(key, "
-                f"object.metadata.?{field}[?key] != oldObject.metadata.?{field}[?key])"
-                for field, names in keys.items()
-            ),
+            _any_changed("labels", [*labels, HEAVY_LABEL]),
+            _any_changed("annotations", JUDGED_ANNOTATIONS),
         ]
     )
 

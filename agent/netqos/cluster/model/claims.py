@@ -9,7 +9,7 @@ from functools import lru_cache
 from netqos.cluster.model.documents import dig, mapping, text
 from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults
-from netqos.engine.pods.level import KUBERNETES_CLASS
+from netqos.engine.pods.level import BATCH_PODS, KUBERNETES_CLASS
 from netqos.engine.pods.namespace_policy import permissions_in
 from netqos.engine.pods.resolve import PodContext, ResolvedPod, resolve_pod
 from netqos.koordinator.annotations import (
@@ -42,6 +42,9 @@ class Claim:
     `is_cni_limit` marks a limit that a node may leave to its CNI. `has_class_level` is set if the Kubernetes QoS
     class chose the level. No quota counts `burst_bytes`. A pod gets its project's default level only if that is
     among the namespace's `allowed_levels`.
+
+    `unmatched_level` is set if `policy.batchPods` chose L2, and is the level that the pod would have without the match.
+    `has_class_level` then refers to that level.
     """
 
     level: Level = Level.L1
@@ -57,6 +60,7 @@ class Claim:
     sets_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
     host_network: bool = False
     allowed_levels: frozenset[Level] = frozenset(Level)
+    unmatched_level: Level | None = None
 
     def levels(self, direction: Direction) -> set[Level]:
         """Return every level that the pod's traffic can reach. That of a hostNetwork pod can count as the node's."""
@@ -89,12 +93,34 @@ class Claim:
     def lacking(self, defaults: Defaults) -> Defaults:
         """Return those of a project's defaults on which the pod says nothing, and which its namespace allows."""
         is_skipped = {
-            "level": self.sets_level or defaults.level not in self.allowed_levels,
             "egress": self.sets_limit.tx,
             "ingress": self.sets_limit.rx,
             "group": self.group,
         }
-        return defaults.model_copy(update={name: None for name, value in is_skipped.items() if value})
+        skipped = {name: None for name, value in is_skipped.items() if value}
+        return defaults.model_copy(update={**skipped, "level": self._lacking_level(defaults)})
+
+    def _lacking_level(self, defaults: Defaults) -> Level | None:
+        """Return the level that the webhook writes into the pod, if any.
+
+        A match in `policy.batchPods` wins over a higher default. But the agent knows no projects, so where L2 is not
+        granted, only an annotation can keep a matching pod in the level that it would have had.
+        """
+        level = defaults.level if defaults.level in self.allowed_levels else None
+        if self.unmatched_level is not None and level is not Level.L2:
+            if defaults.grants_l2:
+                return None
+            if level is None and self.unmatched_level in self.allowed_levels - {Level.L2}:
+                level = self.unmatched_level
+        return None if self.sets_level else level
+
+    def with_class_level(self, level: Level) -> Claim:
+        """Return the claim of a pod that `has_class_level`, after a change of its Kubernetes QoS class."""
+        return (
+            replace(self, level=level)
+            if self.unmatched_level is None
+            else replace(self, unmatched_level=level)
+        )
 
     def with_defaults(self, defaults: Defaults | None) -> Claim:
         """Return the claim that a pod created from this template has once the webhook has added the defaults."""
@@ -118,12 +144,12 @@ def to_mbps(bps: int) -> int:
 
 def resolve(document: object, namespace: str, settings: Settings) -> ResolvedPod:
     """Return the agent's verdict on a pod or pod template, for a node whose total is unknown."""
-    return _resolve(_facts(document, namespace), settings)
+    return _resolve(_facts(document, namespace, settings), settings)
 
 
 def claim_of(document: object, namespace: str, settings: Settings) -> Claim:
     """Return the claim of a pod or pod template, before its project's defaults. Equal inputs share one value."""
-    facts = _facts(document, namespace)
+    facts = _facts(document, namespace, settings)
     inputs = _Inputs(facts, text(document, "metadata", "annotations", GROUP_ANNOTATION)[:254], settings)
     is_small = sum(map(len, facts.annotations.values())) <= _MAX_CACHED_LENGTH
     return _claim(inputs) if is_small else _claim.__wrapped__(inputs)
@@ -151,6 +177,8 @@ def _claim(inputs: _Inputs) -> Claim:
     facts = inputs.facts
     settings = inputs.settings
     pod = _resolve(facts, settings)
+    is_batch = pod.level.source == BATCH_PODS
+    unmatched = _resolve(facts, replace(settings, batch_pods=())).level if is_batch else pod.level
     parsed = parse_annotations(
         facts.annotations, {}, subject="", kubernetes_limits=settings.kubernetes.annotations
     )
@@ -179,7 +207,8 @@ def _claim(inputs: _Inputs) -> Claim:
         is_cni_limit=pod.limits.map(
             lambda limit: limit.applied.source.removeprefix("annotation ") in CNI_ANNOTATIONS
         ),
-        has_class_level=pod.level.source == KUBERNETES_CLASS,
+        unmatched_level=unmatched.level if is_batch else None,
+        has_class_level=unmatched.source == KUBERNETES_CLASS,
         burst_bytes=pod.bursts.map(lambda burst: burst.value or 0),
         group=inputs.group,
         sets_level=NET_QOS_CLASS in facts.annotations or QOS_CLASS in facts.labels,
@@ -206,7 +235,7 @@ def _resolve(facts: PodFacts, settings: Settings) -> ResolvedPod:
     return resolve_pod(facts, context)
 
 
-def _facts(document: object, namespace: str) -> PodFacts:
+def _facts(document: object, namespace: str, settings: Settings) -> PodFacts:
     """Parse with the agent's parser, which needs the identity that a template or a new pod lacks."""
     metadata = mapping(document, "metadata")
     name = text(metadata, "name") or text(metadata, "generateName") or "template"
@@ -215,7 +244,7 @@ def _facts(document: object, namespace: str) -> PodFacts:
         "spec": dig(document, "spec"),
         "status": {"qosClass": dig(document, "status", "qosClass")},
     }
-    parsed = parse_pod(complete)
+    parsed = parse_pod(complete, settings.batch_label_keys)
     assert parsed is not None
     assert parsed[1] is not None
     return parsed[1].facts

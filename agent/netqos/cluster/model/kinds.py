@@ -4,9 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Annotated, Any, Generic, Literal, Self, TypeVar
+from typing import Annotated, Any, ClassVar, Generic, Literal, Self, TypeVar
 
-from pydantic import ConfigDict, Field, StrictBool, StrictInt, ValidationError, model_validator
+from pydantic import (
+    ConfigDict,
+    Field,
+    StrictBool,
+    StrictInt,
+    ValidationError,
+    ValidationInfo,
+    field_validator,
+    model_validator,
+)
 
 from netqos.cluster.model.documents import Json, count, dig, mapping, text
 from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS, Ref, Resource
@@ -62,18 +71,37 @@ class Grants(Section):
 class Defaults(Section):
     """The values for pods that set none. Limits are bits per second; None means no default."""
 
+    grants_l2: ClassVar[bool] = True
+    """Whether the project grants L2. If not, a pod that matches `policy.batchPods` needs a level from the webhook."""
+
     level: LevelName | None = None
     egress: Bandwidth | None = None
     ingress: Bandwidth | None = None
     group: str | None = None
     tolerations: tuple[str, ...] = ()
 
+    def granting(self, *, l2: bool) -> Defaults:
+        """Return the same values for a project that grants L2, or does not."""
+        kind = Defaults if l2 else _DefaultsWithoutL2
+        return kind.model_construct(self.model_fields_set, **dict(self))
+
+
+class _DefaultsWithoutL2(Defaults):
+    """This is a class instead of a field, because a field would be a key that a project can set."""
+
+    grants_l2: ClassVar[bool] = False
+
 
 class ProjectSpec(Section):
     """A NetworkProject's spec."""
 
     grants: Grants
-    defaults: Defaults = Defaults()
+    defaults: Defaults = Field(default=Defaults(), validate_default=True)
+
+    @field_validator("defaults")
+    @classmethod
+    def _follow_grants(cls, defaults: Defaults, info: ValidationInfo) -> Defaults:
+        return defaults.granting(l2=Level.L2 in info.data.get("grants", Grants()).levels)
 
 
 class QuotaSpec(Section):

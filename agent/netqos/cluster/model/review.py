@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
@@ -70,10 +71,12 @@ class Review:
         groups = sequence(self.request, "userInfo", "groups")
         return self.user.startswith("system:node:") and "system:nodes" in groups
 
-    @property
-    def changes_nothing(self) -> bool:
-        """Whether this is an update of nothing that netqos reads, such as the removal of a finalizer."""
-        if self.operation != UPDATE or _relevant(self.new) != _relevant(self.old):
+    def changes_nothing(self, label_keys: Collection[str]) -> bool:
+        """Check whether this is an update of nothing that netqos reads, such as the removal of a finalizer.
+
+        `label_keys` are those of `policy.batchPods`.
+        """
+        if self.operation != UPDATE or _relevant(self.new, label_keys) != _relevant(self.old, label_keys):
             return False
         # Without a status subresource, a tenant can take back the status that ended a declared kind's charge.
         return bool(self.subresource) or all(
@@ -81,7 +84,7 @@ class Review:
         )
 
 
-def _relevant(document: Json) -> tuple[object, ...]:
+def _relevant(document: Json, label_keys: Collection[str]) -> tuple[object, ...]:
     labels, annotations = (mapping(document, "metadata", key) for key in ("labels", "annotations"))
     # The labels of an orphan decide whether it counts within a Deployment's charge.
     is_adoptable = text(document, "kind") == "ReplicaSet" or TEMPLATE_HASH_LABEL in labels
@@ -90,6 +93,6 @@ def _relevant(document: Json) -> tuple[object, ...]:
         {key: value for key, value in document.items() if key not in {"metadata", "status"}},
         dig(document, "metadata", "ownerReferences"),
         dig(document, "status", "qosClass"),
-        [labels.get(key) for key in POD_LABELS],
+        [labels.get(key) for key in (*POD_LABELS, *label_keys)],
         [annotations.get(key) for key in JUDGED_ANNOTATIONS],
     )

@@ -10,6 +10,7 @@ from netqos.cluster.model import resources
 from netqos.cluster.model.claims import Claim, claim_of
 from netqos.cluster.model.disruption import replaces_evicted_pods
 from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, shared_text, text
+from netqos.cluster.model.generated_labels import with_generated_labels
 from netqos.cluster.model.kinds import Defaults
 from netqos.cluster.model.limit_ranges import NO_FIELDS, ResourceFields, unset_fields
 from netqos.cluster.model.pod_counts import is_stopped, number_at, replicas_of
@@ -60,6 +61,13 @@ class WorkloadKind:
         """Yield the path and the content of each template that the object has."""
         return ((part.template, dig(document, *part.template)) for part in self.parts_in(document))
 
+    def pod_templates(self, document: object) -> Iterator[tuple[Path, Json]]:
+        """Yield the same, with the labels that Kubernetes adds to the pods."""
+        return (
+            (path, with_generated_labels(template, self.resource))
+            for path, template in self.templates(document)
+        )
+
 
 def _matches(value: object, path: Path) -> Iterator[tuple[int, ...]]:
     """Yield the list indexes with which a path leads to an object."""
@@ -94,7 +102,7 @@ class Part:
         """Return the claim of a pod after the defaults of its namespace's LimitRanges and of its project."""
         claim = self.claim
         if self.unset_fields & defaulted:
-            claim = replace(claim, level=KUBERNETES_CLASS_LEVELS[KubernetesQos.BURSTABLE])
+            claim = claim.with_class_level(KUBERNETES_CLASS_LEVELS[KubernetesQos.BURSTABLE])
         return claim.with_defaults(defaults)
 
 
@@ -233,7 +241,7 @@ def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> 
     namespace = shared_text(metadata, "namespace")
     parts = tuple(
         _part(
-            mapping(document, *paths.template),
+            with_generated_labels(mapping(document, *paths.template), kind.resource),
             namespace,
             settings,
             replicas=replicas_of(document, kind.resource, paths),
@@ -271,6 +279,7 @@ def parse_revision(document: object, settings: Settings) -> Revision | None:
     if not template or (owner is not None and owner.kind != resources.STATEFUL_SETS.kind):
         return None
     namespace = shared_text(document, "metadata", "namespace")
+    template = with_generated_labels(template, resources.STATEFUL_SETS)
     return Revision(namespace=namespace, part=_part(template, namespace, settings, replicas=0, path=()))
 
 

@@ -6,7 +6,7 @@ from functools import partial
 
 from aiohttp import web
 
-from netqos.cluster.admission import default_levels, forged, self_test
+from netqos.cluster.admission import batch_pods, default_levels, forged, self_test
 from netqos.cluster.admission.routes import add_routes
 from netqos.cluster.congestion import loop as congestion
 from netqos.cluster.expander import capacity_quotas, scale_ups
@@ -24,6 +24,7 @@ def wire(context: Context, app: web.Application) -> dict[str, Task]:
         "policies": partial(policies.run, context),
         "quotas": partial(resync.run, context),
         "default-levels": partial(default_levels.run, context),
+        "batch-pods": partial(batch_pods.run, context),
         "lifetimes": partial(expiry_loop.run, context),
         "placement-events": partial(modes.announce, context),
         "offers": partial(offers.run, context),

@@ -1,0 +1,70 @@
+"""The leader's loop that reports where admission cannot keep `policy.batchPods` within the projects' grants.
+
+The webhook keeps a matching pod out of an ungranted L2 with an annotation. It never sees a running pod that a new
+selector matches, and the controller's account may not edit pods. Nor does it see a changed label that the webhook
+configuration does not name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+from netqos.cluster.api.client import ApiError
+from netqos.cluster.model.documents import sequence, text
+from netqos.cluster.model.keys import NAME
+from netqos.cluster.model.resources import VALIDATING_WEBHOOKS
+from netqos.cluster.quota.project_quotas import members
+from netqos.cluster.state.context import Context
+from netqos.koordinator.annotations import NET_QOS_CLASS
+
+_PERIOD_S = 10.0
+
+
+async def run(context: Context) -> None:
+    """Write Events, until cancelled."""
+    while True:
+        if context.settings.batch_pods:
+            _report_ungranted_pods(context)
+            await _report_unreviewed_labels(context)
+        await asyncio.sleep(_PERIOD_S)
+
+
+def _report_ungranted_pods(context: Context) -> None:
+    view = context.view
+    for name, namespaces in members(context).items():
+        project = view.projects.get(name)
+        if project is None or project.spec is None or project.spec.defaults.grants_l2:
+            continue
+        for namespace in filter(None, map(view.namespaces.get, namespaces)):
+            pods = view.pods_by_namespace.get(namespace.name)
+            if any(pod.claim.unmatched_level is not None for pod in pods):
+                message = (
+                    f"policy.batchPods puts running pods in l2, which NetworkProject {name} does not grant "
+                    f"(recreate those pods, or set their annotation {NET_QOS_CLASS} to a granted level)"
+                )
+                context.events.emit(namespace.ref, "BatchLevelNotGranted", message, is_warning=True)
+
+
+async def _report_unreviewed_labels(context: Context) -> None:
+    try:
+        configuration = await context.home.find(VALIDATING_WEBHOOKS.path(NAME))
+    except ApiError:
+        return  # The watches report an unreachable API server.
+    conditions = [
+        text(condition, "expression")
+        for webhook in sequence(configuration, "webhooks")
+        for condition in sequence(webhook, "matchConditions")
+    ]
+    # An API server that is too old for match conditions drops them, and sends every update.
+    missing = [
+        key
+        for key in sorted(context.settings.batch_label_keys)
+        if any(json.dumps(key) not in condition for condition in conditions)
+    ]
+    if missing:
+        context.report(
+            "WebhookOutdated",
+            f"the webhooks do not see changes of {', '.join(missing)}, so such a label can move a running pod past "
+            f"its project's grants and quotas (apply the output of {NAME} manifests --config FILE)",
+        )

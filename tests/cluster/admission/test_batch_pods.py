@@ -1,0 +1,176 @@
+"""`policy.batchPods` beside a project's grants, defaults and quotas, on the real API server."""
+
+import json
+
+import pytest
+
+from netqos.engine.pods.resolve import PodContext, resolve_pod
+from netqos.kube.pods import parse_pod
+from netqos.model.composed import LastGood
+from netqos.model.inputs import NO_LIMITS
+from netqos.settings.loader import parse_documents
+from testbed.apiserver.kube import pods_path
+from testbed.cluster import quotas
+from testbed.cluster.objects import pod, template
+from testbed.cluster.plane import NAMESPACE, PROJECTS
+from testbed.waiting import wait_until
+from tests.cluster.admission.calls import LEVEL, annotated, refusal_if_any
+
+pytestmark = pytest.mark.timeout(300)
+
+JOB = {"job-name": "backup"}
+JOBS = {"matchExpressions": [{"key": "job-name", "operator": "Exists"}]}
+CONFIG = json.dumps({"policy": {"batchPods": [JOBS]}})
+REQUESTS = [{"name": "main", "image": "none", "resources": {"requests": {"cpu": "1m"}}}]
+
+
+@pytest.fixture
+def api(own_controllers, objects, tmp_path):
+    config = tmp_path / "netqos.yaml"
+    config.write_text(CONFIG)
+    own_controllers.start(f"--config={config}", replicas=1, batch_label_keys=["job-name"])
+    return objects.api
+
+
+def on_node(stored):
+    """Return the level that an agent gives a stored pod."""
+    settings = parse_documents([("netqos.yaml", CONFIG)])
+    context = PodContext(settings=settings, total_bps=NO_LIMITS, last_good=LastGood(), overrides={})
+    return resolve_pod(parse_pod(stored, settings.batch_label_keys)[1].facts, context).level.level.name
+
+
+def labelled(labels):
+    return {"metadata": {"labels": labels}}
+
+
+def team_with(objects, hard, levels):
+    team = quotas.tenant(objects, hard)
+    objects.api.patch(f"{PROJECTS}/{team.project}", {"spec": {"grants": {"levels": levels}}})
+    probe = pod("probe", egress="1M", annotations={LEVEL: "l2"})
+    wait_until(
+        lambda: bool(refusal_if_any(objects.api.create, team.pods, probe, dryRun="All")) != ("l2" in levels)
+    )
+    return team
+
+
+def wait_charged(team, *, l1, l2):
+    def charged():
+        return [quotas.settled(team.api, team.ledger, f"{level}.egress") or "0" for level in ("l1", "l2")]
+
+    quotas.becomes(
+        lambda: (charged(), bool(team.api.get(team.ledger)["status"].get("reserved"))), ([l1, l2], False)
+    )
+
+
+def test_a_match_wins_over_the_projects_default_only_if_l2_is_granted(api, join):
+    for project, level in (
+        ({"levels": ["l1", "l2"]}, "L2"),
+        ({"levels": ["l1", "l2"], "defaults": {"level": "l1"}}, "L2"),
+        ({"levels": ["l1"]}, "L1"),
+        ({"levels": ["l0", "l1"], "defaults": {"level": "l0"}}, "L0"),
+    ):
+        created = api.create(pods_path(join(**project)), pod("job", labels=JOB, containers=REQUESTS))
+        assert on_node(created) == level, project
+    # Without requests it would have been in L2 anyway.
+    refusal = refusal_if_any(api.create, pods_path(join(levels=["l1"])), pod("job", labels=JOB))
+    assert "policy.batchPods (job-name) selects level l2" in refusal
+
+
+def test_a_pod_that_stops_matching_gets_the_projects_default(api, join):
+    namespace = join(levels=["l0", "l2"], defaults={"level": "l0"})
+    api.create(pods_path(namespace), pod("job", labels=JOB, containers=REQUESTS))
+    assert on_node(api.patch(pods_path(namespace, "job"), labelled({"job-name": None}))) == "L0"
+
+
+def test_no_way_of_labelling_a_running_pod_leaves_a_grant(api, objects):
+    team = team_with(objects, {"l1.egress": "100M"}, ["l1"])
+    api.create(team.pods, pod("web", egress="100M", containers=REQUESTS))
+    path = f"{team.pods}/web"
+    assert "does not grant" in refusal_if_any(api.patch, f"{path}/status", labelled(JOB))
+    binding = {"metadata": {"name": "web", "labels": JOB}, "target": {"name": "node"}}
+    assert "may not change the label job-name" in refusal_if_any(api.create, f"{path}/binding", binding)
+
+    assert on_node(api.patch(path, labelled(JOB))) == "L1"
+    assert on_node(api.patch(path, annotated({LEVEL: None}))) == "L1"
+    api.create(f"{path}/binding", binding)
+    wait_charged(team, l1="100M", l2="0")
+    second = pod("second", egress="1M", labels=JOB, containers=REQUESTS)
+    assert "has no room" in refusal_if_any(api.create, team.pods, second)
+
+
+def test_a_label_moves_a_running_pods_charge_only_if_the_other_level_has_room(api, objects):
+    team = team_with(objects, {"l1.egress": "100M", "l2.egress": "60M"}, ["l1", "l2"])
+    for name in ("first", "second"):
+        api.create(team.pods, pod(name, egress="50M", containers=REQUESTS))
+    assert on_node(api.patch(f"{team.pods}/first", labelled(JOB))) == "L2"
+    wait_charged(team, l1="50M", l2="50M")
+    for path in ("second", "second/status"):
+        assert "has no room" in refusal_if_any(api.patch, f"{team.pods}/{path}", labelled(JOB))
+    api.create(team.pods, pod("third", egress="50M", containers=REQUESTS))
+    assert "has no room" in refusal_if_any(api.patch, f"{team.pods}/first", labelled({"job-name": None}))
+
+
+@pytest.mark.parametrize(
+    ("levels", "charged", "level"),
+    [
+        (["l1", "l2"], {"l1": "0", "l2": "50M"}, "L2"),
+        (["l2"], {"l1": "0", "l2": "50M"}, "L2"),
+        (["l1"], {"l1": "50M", "l2": "0"}, "L1"),
+    ],
+)
+def test_a_cronjob_is_charged_in_the_level_of_its_jobs_pods(api, objects, plane, *, levels, charged, level):
+    team = team_with(objects, {"l1.egress": "50M", "l2.egress": "50M"}, levels)
+    batch = f"/apis/batch/v1/namespaces/{team.namespace}"
+    job = {"spec": {"template": template(egress="50M", containers=REQUESTS, restartPolicy="Never")}}
+    spec = {"schedule": "0 0 29 2 *", "concurrencyPolicy": "Forbid", "jobTemplate": job}
+    cron_job = api.create(f"{batch}/cronjobs", {"metadata": {"name": "backup"}, "spec": spec})
+    wait_charged(team, **charged)
+    assert "has no room" in refusal_if_any(
+        api.create, f"{batch}/jobs", {"metadata": {"name": "other"}, **job}
+    )
+
+    # This is the Job that its controller, or `kubectl create job --from`, would create.
+    owner = {"apiVersion": "batch/v1", "kind": "CronJob", "name": "backup", "controller": True}
+    owners = [{**owner, "uid": cron_job["metadata"]["uid"]}]
+    api.create(f"{batch}/jobs", {"metadata": {"name": "backup-1", "ownerReferences": owners}, **job})
+    plane.start_manager("job")
+    wait_until(lambda: api.get(team.pods)["items"])
+    assert [on_node(created) for created in api.get(team.pods)["items"]] == [level]
+    wait_charged(team, **charged)
+
+
+def test_a_withdrawn_grant_of_l2_moves_a_template_back_even_into_a_full_quota(api, objects):
+    team = team_with(objects, {"l1.egress": "10M", "l2.egress": "50M"}, ["l1", "l2"])
+    job = {"spec": {"template": template(egress="50M", containers=REQUESTS, restartPolicy="Never")}}
+    api.create(f"/apis/batch/v1/namespaces/{team.namespace}/jobs", {"metadata": {"name": "backup"}, **job})
+    wait_charged(team, l1="0", l2="50M")
+    api.patch(f"{PROJECTS}/{team.project}", {"spec": {"grants": {"levels": ["l1"]}}})
+    wait_charged(team, l1="50M", l2="0")
+
+
+def test_a_new_selector_is_counted_as_on_the_nodes_and_its_gaps_are_reported(
+    own_controllers, objects, tmp_path
+):
+    api = objects.api
+    config = tmp_path / "netqos.yaml"
+    config.write_text("{}")
+    own_controllers.start(f"--config={config}", replicas=1)
+    team = team_with(objects, {"l1.egress": "50M", "l2.egress": "50M"}, ["l1"])
+    created = api.create(team.pods, pod("job", egress="50M", labels=JOB, containers=REQUESTS))
+    wait_charged(team, l1="50M", l2="0")
+
+    config.write_text(CONFIG)
+    wait_charged(team, l1="0", l2="50M")
+    unrelated = {
+        "spec": {"tolerations": [*created["spec"].get("tolerations", []), {"key": "a", "operator": "Exists"}]}
+    }
+    assert on_node(api.patch(f"{team.pods}/job", unrelated)) == "L2"
+
+    def reported(namespace, reason):
+        events = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector=f"reason={reason}")["items"]
+        return [event["involvedObject"]["name"] for event in events]
+
+    wait_until(lambda: team.namespace in reported("default", "BatchLevelNotGranted"))
+    wait_until(lambda: reported(NAMESPACE, "WebhookOutdated"))
+    api.patch(f"{team.pods}/job", annotated({LEVEL: "l1"}))
+    wait_charged(team, l1="50M", l2="0")
