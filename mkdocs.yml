@@ -56,6 +56,7 @@ nav:
       - CHANGELOG.md
   - Tasks:
       - tasks/find-the-total.md
+      - tasks/batch-pods.md
       - tasks/limit-a-pod.md
       - tasks/guarantees.md
       - tasks/cloud.md

@@ -1,5 +1,5 @@
-# Chart values for a first install. Copy this file to netqos-values.yaml, name your batch namespaces, and keep the copy:
-# later changes are edits of it (docs/install/helm.md). L0 is the highest level, L1 is for services and L2 for batch jobs.
+# Chart values for a first install. They need no edit. Copy this file to netqos-values.yaml, and keep the copy: later
+# changes are edits of it (docs/install/helm.md). L0 is the highest level, L1 is for services and L2 for batch jobs.
 config:
   node:
     # Shape nothing, except on nodes with the label netqos.koordinator.sh/mode=enforce.
@@ -9,23 +9,28 @@ config:
   policy:
     # Guarantee L0, L1 and L2 40, 30 and 30 percent of each link. A level borrows what the others leave unused.
     enable: true
+    # A pod that matches one of these label selectors is in L2. docs/tasks/batch-pods.md has selectors for other tools.
+    batchPods:
+      # The pods of Jobs and CronJobs. That includes Helm hooks and database migrations that run as Jobs.
+      # To keep such a pod in L1, give its template the label koordinator.sh/qosClass: LS.
+      - matchExpressions: [{key: job-name, operator: Exists}]
     # The first entry that matches a pod's namespace applies. Add new entries above "*".
     namespaces:
-      # EDIT THIS LIST: the namespaces of your batch jobs, such as [ci, "spark-*"].
-      - match: [jobs]
-        defaultLevel: l2
-        levels: [l2]
+      # To put whole namespaces in L2, name them in an entry like this one:
+      # - match: [ci, "spark-*"]
+      #   defaultLevel: l2
+      #   levels: [l2]
       # Only these namespaces may use L0. The last two keys keep the rights that kube-system has by default.
       - match: [kube-system, netqos-system]
         defaultLevel: l1
         minimum: true
         dscp: [0-63]
-      # All other pods are services, unless they have the label koordinator.sh/qosClass=BE. Without defaultLevel, a pod
-      # without CPU or memory requests would be in L2. So this also raises jobs without requests in these namespaces.
+      # All other pods are services, unless they match batchPods or have the label koordinator.sh/qosClass=BE.
+      # Without defaultLevel, a service without CPU or memory requests would be in L2.
       # Under the cluster controller, their projects must grant L1.
       - match: ["*"]
         defaultLevel: l1
         levels: [l1, l2]
 
 # DO NOT PASTE A SECOND `config:` HERE. YAML keeps only the last one, so every node would enforce, without the
-# namespaces above. Merge an example's keys into the block above; the same goes for `node:` and `policy:`.
+# settings above. Merge an example's keys into the block above; the same goes for `node:` and `policy:`.

@@ -41,6 +41,17 @@ class Pod:
         return f"{self.namespace}/{self.name}"
 
 
+def _spec(command: Sequence[str], resources: Mapping[str, object] | None) -> Document:
+    container = {
+        "name": "main",
+        "image": NAME,
+        "imagePullPolicy": "Never",
+        "command": list(command),
+        "resources": dict(resources or {}),
+    }
+    return {"containers": [container], "terminationGracePeriodSeconds": 1}
+
+
 class Pods:
     """The pods of one test on a node."""
 
@@ -79,20 +90,27 @@ class Pods:
         **spec: Any,
     ) -> None:
         """Create a pod without waiting. `spec` is merged into the pod's spec."""
-        container = {
-            "name": "main",
-            "image": NAME,
-            "imagePullPolicy": "Never",
-            "command": list(command),
-            "resources": dict(resources or {}),
-        }
-        pod_spec = {"containers": [container], "terminationGracePeriodSeconds": 1, **spec}
+        pod_spec = _spec(command, resources) | spec
         self._kube.create_pod(name, phase=None, labels=labels, annotations=annotations, spec=pod_spec)
 
     def start(self, name: str, **options: Any) -> Pod:
         """Create a pod and wait until it runs."""
         self.create(name, **options)
         return self.wait_running(name)
+
+    def start_job(self, name: str, count: int, *, resources: Mapping[str, object] | None = None) -> None:
+        """Create a Job with `count` pods on this node, and wait until they run. It needs the Job controller."""
+        api, namespace = self._kube.api, self._kube.namespace
+        pod_spec = _spec(IDLE, resources) | {"nodeName": self._kube.node, "restartPolicy": "Never"}
+        job = {"metadata": {"name": name}, "spec": {"parallelism": count, "template": {"spec": pod_spec}}}
+        api.create(f"/apis/batch/v1/namespaces/{namespace}/jobs", job)
+
+        def created() -> list[Document]:
+            return list(api.get(pods_path(namespace), labelSelector=f"job-name={name}")["items"])
+
+        wait_until(lambda: len(created()) == count, f"Job {name} has its pods", RUNNING_S)
+        for pod in created():
+            self.wait_running(pod["metadata"]["name"])
 
     def wait_running(self, name: str) -> Pod:
         """Wait until a pod is running and has an address."""

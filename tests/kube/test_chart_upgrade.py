@@ -74,7 +74,7 @@ def test_notes_say_that_labelled_nodes_enforce_in_observe_mode(renderer, apiserv
 @pytest.mark.parametrize(
     ("appended", "mode", "in_l2"),
     [
-        ("", "observe", "jobs"),
+        ("", "observe", "none"),
         ("config: {policy: {enable: true}}", "enforce", "none"),
         ("  policy: {namespaces: [{match: [ci, spark-*], defaultLevel: L2}]}", "observe", "ci, spark-*"),
         ("  policy: {namespaces: [{match: ['*']}, {match: [ci], defaultLevel: l2}]}", "observe", "none"),
@@ -88,6 +88,7 @@ def test_notes_state_the_mode_and_the_namespaces_in_l2(
     values.write_text((ROOT / "daemonset/quickstart.yaml").read_text() + appended)
     notes_text = notes(renderer, apiserver, values, flag="--values")
     assert re.findall(r"Mode: (\w+).*\n.* L2 .*: (.*)\.", notes_text) == [(mode, in_l2)]
+    assert f"select pods for L2: {'none' if appended else 'job-name'}." in notes_text
 
 
 @pytest.mark.parametrize("enabled", [True, False])

@@ -5,6 +5,8 @@ import re
 import pytest
 import yaml
 
+from netqos.cluster.model.claims import claim_of
+from netqos.settings.loader import parse_documents
 from testbed.environment import ROOT
 from testbed.manifests import by_name, helm
 
@@ -38,6 +40,26 @@ def test_the_quickstart_opens_l0_only_to_the_system_namespaces():
     entries = QUICKSTART["config"]["policy"]["namespaces"]
     with_l0 = [entry["match"] for entry in entries if "l0" in entry.get("levels", ["l0"])]
     assert (with_l0, entries[-1]["match"]) == ([["kube-system", "netqos-system"]], ["*"])
+
+
+def levels_under(values, labels):
+    """Return the level of a pod with requests and these labels, in two namespaces."""
+    settings = parse_documents([("values.yaml", yaml.safe_dump(values["config"]))])
+    pod = {"metadata": {"labels": labels}, "status": {"qosClass": "Burstable"}}
+    return [claim_of(pod, namespace, settings).level.name for namespace in ("shop", "netqos-system")]
+
+
+def test_the_unedited_quickstart_tells_a_job_from_a_service_in_the_same_namespace():
+    assert levels_under(QUICKSTART, {"app": "web"}) == ["L1", "L1"]
+    assert levels_under(QUICKSTART, {"job-name": "backup"}) == ["L2", "L1"]
+    assert levels_under(QUICKSTART, {"job-name": "migrate", "koordinator.sh/qosClass": "LS"}) == ["L1", "L1"]
+
+
+def test_the_selectors_for_other_tools_keep_that_of_the_quickstart():
+    (block,) = VALUES_BLOCK.findall(PAGES[ROOT / "docs/tasks/batch-pods.md"])
+    values = merged(QUICKSTART, yaml.safe_load(block))
+    pods = ({"job-name": "backup"}, {"spark-role": "executor"}, {"spark-role": "driver"}, {})
+    assert [levels_under(values, labels)[0] for labels in pods] == ["L2", "L2", "L1", "L1"]
 
 
 def test_only_the_readme_and_the_steps_for_docker_tell_the_first_install():

@@ -37,7 +37,7 @@ from tests.tutorials import Shell
 M = 10**6
 LINE_BPS = 60 * M
 IMAGE_BYTES = 70 * M
-FILLED_BY_JOBS = r"worker-1 ingress: full \d+% of the last [^;]*jobs \(L2\)[^;]*"
+FILLED_BY_JOBS = r"worker-1 ingress: full \d+% of the last [^;]*shop \(L2\)[^;]*"
 ONLY_OBSERVES = "services had no priority, because the node only observes"
 HAS_PRIORITY = "netqos gave services priority over L2"
 MAY_BE_FULL = r"ingress: steady at (5[7-9]|6[0-3])[.\d]*M, below the total of 100M, so the link may be full"
@@ -111,7 +111,7 @@ def kernel_objects(node):
 
 def pods_of(site, namespace):
     kube = Kube(site.node.api, namespace, node=site.node.name)
-    kube.namespace = kube.create_namespace(namespace)  # by this very name, which the values file matches
+    kube.namespace = kube.create_namespace(namespace)  # by this very name, which the outputs show
     site.cluster.wait_for_account(namespace)
     return Pods(site.node, kube)
 
@@ -211,9 +211,8 @@ def test_with_a_total_that_is_too_high_status_sends_the_user_on_to_measure(site,
     for command in (readme.release, readme.copy_values, readme.plugin, readme.install):
         run(command)
     start_shop(site)
-    jobs = pods_of(site, "jobs")
-    for name in ("first", "second"):
-        jobs.start(name, resources=BURSTABLE)
+    jobs = pods_of(site, "shop")
+    jobs.start_job("backup", 2, resources=BURSTABLE)
     run(readme.set_rate.replace("RATE", "100M"))
     run(f"{status} --wait")
     with downloading(jobs):
@@ -252,9 +251,10 @@ def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label
         return cluster.client.get("/v1/status")["directions"]["rx"]
 
     shop = start_shop(site)
-    jobs = pods_of(site, "jobs")
-    for name in ("first", "second"):
-        jobs.start(name, resources=BURSTABLE)
+    assert (tmp_path / "netqos-values.yaml").read_text() == (ROOT / "daemonset/quickstart.yaml").read_text()
+    jobs = pods_of(site, "shop")
+    jobs.start_job("backup", 2, resources=BURSTABLE)
+    backup = min(jobs.names)
     with Traffic(shop) as traffic:
         flow = traffic.download("bulk")
         flow.start(rate_bps=10 * M)
@@ -296,7 +296,8 @@ def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label
         for result in after["directions"].values():
             assert (result["limited_by"], result["request_loaded_s"]["p50"] < 0.005) == ("total", True), after
         levels = dict(re.findall(r"^(\S+) +(L\d) ", run("kubectl netqos top -A"), re.MULTILINE))
-        assert [levels[name] for name in ("shop/web", "shop/bulk", "jobs/first")] == ["L1", "L2", "L2"]
+        assert [levels[name] for name in ("shop/web", "shop/bulk", f"shop/{backup}")] == ["L1", "L2", "L2"]
+        assert "level L2 from policy.batchPods (job-name)" in run(f"kubectl netqos explain {backup} -n shop")
         with downloading(jobs):
             assert write_s(shop["web"], jobs.wire) < unshaped_s / 3
             wait_until(lambda: re.search(f"{FILLED_BY_JOBS}; {HAS_PRIORITY}", one_line(run(status))), 60)
