@@ -78,7 +78,7 @@ def test_a_match_wins_over_the_projects_default_only_if_l2_is_granted(api, join)
 
 def test_a_pod_that_stops_matching_gets_the_projects_default(api, join):
     namespace = join(levels=["l0", "l2"], defaults={"level": "l0"})
-    api.create(pods_path(namespace), pod("job", labels=JOB, containers=REQUESTS))
+    assert on_node(api.create(pods_path(namespace), pod("job", labels=JOB, containers=REQUESTS))) == "L2"
     assert on_node(api.patch(pods_path(namespace, "job"), labelled({"job-name": None}))) == "L0"
 
 
