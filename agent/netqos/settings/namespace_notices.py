@@ -71,7 +71,8 @@ def bypassed_shared_limits(settings: Settings, root: Node) -> Iterator[Finding]:
             for direction in Direction
             if limits[Level.L1][direction] and not limits[Level.L2][direction]
         ]
-        if bypassed and Level.L2 in entry.levels and not all(map(settings.is_reserved, entry.match)):
+        moves_pods = Level.L2 in entry.levels and entry.default_level is not Level.L2
+        if bypassed and moves_pods and not all(map(settings.is_reserved, entry.match)):
             yield warning(
                 Code.POLICY.value,
                 _place(root, index, 0),

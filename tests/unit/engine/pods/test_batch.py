@@ -165,6 +165,7 @@ def test_a_pod_keeps_its_level_until_the_labels_of_a_new_selector_are_read(befor
         (JOBS, "match: [a], sharedLimits: {l1: {egress: 1G, ingress: 1G}, l2: {egress: 1G}}", ["ingress"]),
         (JOBS, "match: [a], sharedLimits: {l1: {egress: 1G}, l2: {egress: 1G}}", []),
         (JOBS, "match: [a], levels: [l1], sharedLimits: {l1: {egress: 1G}}", []),
+        (JOBS, "match: [a], defaultLevel: l2, sharedLimits: {l1: {egress: 1G}}", []),
         (JOBS, "match: [kube-system], sharedLimits: {l1: {egress: 1G}}", []),
         ("", "match: [a], sharedLimits: {l1: {egress: 1G}}", []),
     ],
