@@ -2,6 +2,7 @@
 
 import pytest
 
+from netqos.koordinator.annotations import L2_NOT_GRANTED
 from testbed.waiting import wait_until
 from tests.compat.release import BEFORE_BATCH_PODS
 from tests.kube.kubenode import EGRESS, following, fresh
@@ -23,6 +24,7 @@ def test_0_8_0_reads_the_state_folder_once_the_key_is_removed(kube, apiserver, m
     kube.create_pod(
         "backup", ips=["10.99.0.1"], labels={"job-name": "a"}, annotations={EGRESS: "40M"}, spec=REQUESTS
     )
+    kube.create_pod("exempt", ips=["10.99.0.2"], annotations={L2_NOT_GRANTED: "true"}, spec=REQUESTS)
     with following(kube, make_proxy(apiserver)) as node:
         daemon = node.daemon
         with_key = {**node.document, "policy": {"enable": True, "batchPods": [JOBS]}}
@@ -43,10 +45,12 @@ def test_0_8_0_reads_the_state_folder_once_the_key_is_removed(kube, apiserver, m
         daemon.configure(node.document)
         assert daemon.start(env=released)["version"] == "0.8.0"
         assert level_and_limit(node) == ("L1", 40_000_000)
+        node.proxy.restore()
+        wait_until(lambda: fresh(node))
+        assert node.pods()["exempt"]["findings"] == []
         assert daemon.stop() == 0
         assert list(daemon.paths.state.rglob("*.set-aside")) == []
 
         daemon.configure(with_key)
         daemon.start()
-        node.proxy.restore()
         wait_until(lambda: level_and_limit(node) == ("L2", 40_000_000))

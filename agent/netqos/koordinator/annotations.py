@@ -64,6 +64,12 @@ BURSTS = PerDirection(tx="netqos.koordinator.sh/egress-burst", rx="netqos.koordi
 EXTRA_ANNOTATIONS = (PACKET_RATES.tx, PACKET_RATES.rx, BURSTS.tx, BURSTS.rx)
 """The annotations that `netqos.engine.pods.extras` reads."""
 
+L2_NOT_GRANTED = "controller.netqos.koordinator.sh/l2-not-granted"
+"""With the value `true`, `policy.batchPods` skips the pod. The controller sets it, because agents know no projects.
+
+The prefix is a subdomain, because the agents of 0.8.0 warn of every unknown key under netqos.koordinator.sh.
+"""
+
 NO_RULES = ParsedRules(rules=PerDirection(tx=(), rx=()), limits=PerDirection(tx=None, rx=None))
 
 

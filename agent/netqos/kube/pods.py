@@ -16,6 +16,7 @@ from netqos.koordinator.annotations import (
     CALICO_BURSTS,
     CNI_ANNOTATIONS,
     EXTRA_ANNOTATIONS,
+    L2_NOT_GRANTED,
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CLASS,
@@ -44,6 +45,7 @@ ANNOTATIONS = (
     *EXTRA_ANNOTATIONS,
     CALICO_BURSTS.tx,
     CALICO_BURSTS.rx,
+    L2_NOT_GRANTED,
 )
 CRITICAL_CLASSES = ("system-node-critical", "system-cluster-critical")
 FINISHED = ("Succeeded", "Failed")

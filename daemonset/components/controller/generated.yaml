@@ -793,9 +793,9 @@ webhooks:
       "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
       "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
       "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
-      "qos.projectcalico.org/ingressBurst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key,
-      oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue()) || ["koordinator.sh/qosClass"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires"].exists(key, oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue())
+      || ["koordinator.sh/qosClass"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
   reinvocationPolicy: IfNeeded
 - name: others.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -824,9 +824,9 @@ webhooks:
       "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
       "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
       "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
-      "qos.projectcalico.org/ingressBurst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key,
-      oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue()) || ["koordinator.sh/qosClass"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires"].exists(key, oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue())
+      || ["koordinator.sh/qosClass"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
   reinvocationPolicy: IfNeeded
 - name: kinds.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -894,8 +894,9 @@ webhooks:
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
       "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
       "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
+      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: others.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -941,8 +942,9 @@ webhooks:
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
       "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
       "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
+      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: kinds.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -972,8 +974,9 @@ webhooks:
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
       "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
       "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
+      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: bind.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:

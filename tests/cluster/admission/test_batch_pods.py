@@ -20,7 +20,10 @@ pytestmark = pytest.mark.timeout(300)
 
 JOB = {"job-name": "backup"}
 JOBS = {"matchExpressions": [{"key": "job-name", "operator": "Exists"}]}
-CONFIG = json.dumps({"policy": {"batchPods": [JOBS]}})
+NAMESPACES = [{"match": ["no-l0-*"], "levels": ["l1", "l2"]}, {"match": ["only-l2-*"], "levels": ["l2"]}]
+CONFIG = json.dumps({"policy": {"batchPods": [JOBS], "namespaces": NAMESPACES}})
+MARK = "controller.netqos.koordinator.sh/l2-not-granted"
+BOTH = ["l1", "l2"]
 REQUESTS = [{"name": "main", "image": "none", "resources": {"requests": {"cpu": "1m"}}}]
 
 
@@ -45,12 +48,16 @@ def labelled(labels):
 
 def team_with(objects, hard, levels):
     team = quotas.tenant(objects, hard)
-    objects.api.patch(f"{PROJECTS}/{team.project}", {"spec": {"grants": {"levels": levels}}})
+    grant(team, levels)
+    return team
+
+
+def grant(team, levels):
+    team.api.patch(f"{PROJECTS}/{team.project}", {"spec": {"grants": {"levels": levels}}})
     probe = pod("probe", egress="1M", annotations={LEVEL: "l2"})
     wait_until(
-        lambda: bool(refusal_if_any(objects.api.create, team.pods, probe, dryRun="All")) != ("l2" in levels)
+        lambda: bool(refusal_if_any(team.api.create, team.pods, probe, dryRun="All")) != ("l2" in levels)
     )
-    return team
 
 
 def wait_charged(team, *, l1, l2):
@@ -73,7 +80,48 @@ def test_a_match_wins_over_the_projects_default_only_if_l2_is_granted(api, join)
         assert on_node(created) == level, project
     # Without requests it would have been in L2 anyway.
     refusal = refusal_if_any(api.create, pods_path(join(levels=["l1"])), pod("job", labels=JOB))
-    assert "policy.batchPods (job-name) selects level l2" in refusal
+    assert "a BestEffort pod that sets no level has level l2" in refusal
+
+
+@pytest.mark.parametrize(
+    ("prefix", "asked"),
+    [
+        ("no-l0", {"annotations": {LEVEL: "l0"}}),
+        ("no-l0", {"labels": {"koordinator.sh/qosClass": "SYSTEM"}}),
+        ("only-l2", {}),
+    ],
+)
+def test_without_l2_a_match_changes_nothing_beside_a_forbidden_level(api, objects, prefix, asked):
+    name = objects.unique(prefix)
+    objects.project(name, levels=["l1"])
+    path = pods_path(objects.namespace(name))
+    for pod_name, labels in (("web", {}), ("job", JOB)):
+        metadata = {**asked, "labels": asked.get("labels", {}) | labels}
+        created = api.create(path, pod(pod_name, containers=REQUESTS, **metadata))
+        assert on_node(created) == "L1", pod_name
+
+
+def test_a_tenant_cannot_use_the_annotation_to_leave_l2(api, join):
+    path = pods_path(join(levels=["l2"]))
+    job = pod("job", labels=JOB, containers=REQUESTS)
+    assert on_node(api.create(path, job)) == "L2"
+    for target in ("job", "job/status"):
+        assert "does not grant" in refusal_if_any(api.patch, f"{path}/{target}", annotated({MARK: "true"}))
+    binding = {"metadata": {"name": "job", "annotations": {MARK: "true"}}, "target": {"name": "node"}}
+    assert "may not change the annotation" in refusal_if_any(api.create, f"{path}/job/binding", binding)
+
+
+def test_an_older_pod_gets_the_annotation_only_when_it_begins_to_match(api, objects):
+    team = team_with(objects, {"l1.egress": "50M"}, BOTH)
+    created = api.create(team.pods, pod("web", egress="50M", containers=REQUESTS))
+    grant(team, ["l1"])
+    path = f"{team.pods}/web"
+    tolerations = [*created["spec"].get("tolerations", []), {"key": "a", "operator": "Exists"}]
+    assert MARK not in api.patch(path, {"spec": {"tolerations": tolerations}})["metadata"]["annotations"]
+    assert "does not grant" in refusal_if_any(api.patch, f"{path}/status", labelled(JOB))
+    assert on_node(api.patch(path, labelled(JOB))) == "L1"
+    grant(team, BOTH)
+    assert on_node(api.patch(path, annotated({MARK: None}))) == "L2"
 
 
 def test_a_pod_that_stops_matching_gets_the_projects_default(api, join):
@@ -86,12 +134,14 @@ def test_no_way_of_labelling_a_running_pod_leaves_a_grant(api, objects):
     team = team_with(objects, {"l1.egress": "100M"}, ["l1"])
     api.create(team.pods, pod("web", egress="100M", containers=REQUESTS))
     path = f"{team.pods}/web"
-    assert "does not grant" in refusal_if_any(api.patch, f"{path}/status", labelled(JOB))
     binding = {"metadata": {"name": "web", "labels": JOB}, "target": {"name": "node"}}
     assert "may not change the label job-name" in refusal_if_any(api.create, f"{path}/binding", binding)
 
-    assert on_node(api.patch(path, labelled(JOB))) == "L1"
-    assert on_node(api.patch(path, annotated({LEVEL: None}))) == "L1"
+    assert on_node(api.patch(f"{path}/status", labelled(JOB))) == "L1"
+    for value in (None, "false"):
+        assert "does not grant" in refusal_if_any(api.patch, f"{path}/status", annotated({MARK: value}))
+    assert "does not grant" in refusal_if_any(api.patch, path, annotated({MARK: "false"}))
+    assert on_node(api.patch(path, annotated({MARK: None}))) == "L1"
     api.create(f"{path}/binding", binding)
     wait_charged(team, l1="100M", l2="0")
     second = pod("second", egress="1M", labels=JOB, containers=REQUESTS)
@@ -148,29 +198,34 @@ def test_a_withdrawn_grant_of_l2_moves_a_template_back_even_into_a_full_quota(ap
     wait_charged(team, l1="50M", l2="0")
 
 
-def test_a_new_selector_is_counted_as_on_the_nodes_and_its_gaps_are_reported(
-    own_controllers, objects, tmp_path
-):
+def test_a_new_selector_moves_only_the_running_pods_that_may_be_in_l2(own_controllers, objects, tmp_path):
     api = objects.api
     config = tmp_path / "netqos.yaml"
     config.write_text("{}")
     own_controllers.start(f"--config={config}", replicas=1)
-    team = team_with(objects, {"l1.egress": "50M", "l2.egress": "50M"}, ["l1"])
-    created = api.create(team.pods, pod("job", egress="50M", labels=JOB, containers=REQUESTS))
-    wait_charged(team, l1="50M", l2="0")
+    hard = {"l1.egress": "50M", "l2.egress": "50M"}
+    without_l2, with_l2, older = (team_with(objects, hard, levels) for levels in (["l1"], BOTH, BOTH))
+    job = pod("job", egress="50M", labels=JOB, containers=REQUESTS)
+    created = [api.create(team.pods, job) for team in (without_l2, with_l2, older)]
+    # This pod now lacks both the grant and the annotation, like one that 0.8.0 admitted.
+    grant(older, ["l1"])
 
     config.write_text(CONFIG)
-    wait_charged(team, l1="0", l2="50M")
-    unrelated = {
-        "spec": {"tolerations": [*created["spec"].get("tolerations", []), {"key": "a", "operator": "Exists"}]}
-    }
-    assert on_node(api.patch(f"{team.pods}/job", unrelated)) == "L2"
+    wait_charged(with_l2, l1="0", l2="50M")
+    wait_charged(older, l1="0", l2="50M")
+    assert [on_node(stored) for stored in created] == ["L1", "L2", "L2"]
+    wait_charged(without_l2, l1="50M", l2="0")
+    tolerations = [*created[-1]["spec"].get("tolerations", []), {"key": "a", "operator": "Exists"}]
+    assert on_node(api.patch(f"{older.pods}/job", {"spec": {"tolerations": tolerations}})) == "L2"
 
     def reported(namespace, reason):
         events = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector=f"reason={reason}")["items"]
-        return [event["involvedObject"]["name"] for event in events]
+        return {event["involvedObject"]["name"]: event["message"] for event in events}
 
-    wait_until(lambda: team.namespace in reported("default", "BatchLevelNotGranted"))
+    wait_until(lambda: older.namespace in reported("default", "BatchLevelNotGranted"))
+    messages = reported("default", "BatchLevelNotGranted")
+    assert not {without_l2.namespace, with_l2.namespace} & messages.keys()
+    assert f"-n {older.namespace} {MARK}=true" in messages[older.namespace]
     wait_until(lambda: reported(NAMESPACE, "WebhookOutdated"))
-    api.patch(f"{team.pods}/job", annotated({LEVEL: "l1"}))
-    wait_charged(team, l1="50M", l2="0")
+    assert on_node(api.patch(f"{older.pods}/job", annotated({MARK: "true"}))) == "L1"
+    wait_charged(older, l1="50M", l2="0")

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from netqos.engine.pods import resolve
 from netqos.engine.pods.resolve import PodContext, resolve_pod
-from netqos.koordinator.annotations import CALICO_BURSTS, EXTRA_ANNOTATIONS, parse_annotations
+from netqos.koordinator.annotations import CALICO_BURSTS, EXTRA_ANNOTATIONS, L2_NOT_GRANTED, parse_annotations
 from netqos.kube.nodes import ParsedNode, parse_node, parse_slo
 from netqos.kube.pods import ANNOTATIONS, NETWORK_STATUS, KubePod, parse_pod
 from netqos.model.composed import EMPTY_LAST_GOOD
@@ -54,6 +54,7 @@ def test_every_key_that_the_engine_reads_is_kept() -> None:
         *EXTRA_ANNOTATIONS,
         CALICO_BURSTS.tx,
         CALICO_BURSTS.rx,
+        L2_NOT_GRANTED,
     }
 
 

@@ -1,8 +1,8 @@
 """The leader's loop that reports where admission cannot keep `policy.batchPods` within the projects' grants.
 
-The webhook keeps a matching pod out of an ungranted L2 with an annotation. It never sees a running pod that a new
-selector matches, and the controller's account may not edit pods. Nor does it see a changed label that the webhook
-configuration does not name.
+The webhook exempts each new pod of a project without L2 from the selectors, with an annotation. A pod lacks it if it
+is older than that rule or was admitted while L2 was granted, and the controller's account may not edit pods. Nor does
+the webhook see a changed label that its configuration does not name.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from netqos.cluster.model.keys import NAME
 from netqos.cluster.model.resources import VALIDATING_WEBHOOKS
 from netqos.cluster.quota.project_quotas import members
 from netqos.cluster.state.context import Context
-from netqos.koordinator.annotations import NET_QOS_CLASS
+from netqos.koordinator.annotations import L2_NOT_GRANTED
 
 _PERIOD_S = 10.0
 
@@ -41,7 +41,8 @@ def _report_ungranted_pods(context: Context) -> None:
             if any(pod.claim.unmatched_level is not None for pod in pods):
                 message = (
                     f"policy.batchPods puts running pods in l2, which NetworkProject {name} does not grant "
-                    f"(recreate those pods, or set their annotation {NET_QOS_CLASS} to a granted level)"
+                    "(recreate those pods, or run "
+                    f"kubectl annotate pods --all --overwrite -n {namespace.name} {L2_NOT_GRANTED}=true)"
                 )
                 context.events.emit(namespace.ref, "BatchLevelNotGranted", message, is_warning=True)
 

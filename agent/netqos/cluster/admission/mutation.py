@@ -14,7 +14,7 @@ from netqos.cluster.model.keys import GROUP_ANNOTATION, HEAVY_LABEL, MBPS, PROTE
 from netqos.cluster.model.kinds import Defaults
 from netqos.cluster.model.limit_ranges import ResourceFields, unset_fields
 from netqos.cluster.model.selectors import tolerations_of
-from netqos.koordinator.annotations import BANDWIDTHS, NET_QOS_CLASS
+from netqos.koordinator.annotations import BANDWIDTHS, L2_NOT_GRANTED, NET_QOS_CLASS
 from netqos.model.inputs import KubernetesQos
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth, parse_limit
@@ -46,9 +46,15 @@ _PATCHED = (
 
 
 def with_defaults(pod: Json, defaults: Defaults, namespace: str, settings: Settings) -> Json:
-    """Add each default to a pod or template that says nothing on the matter, except a forbidden level."""
+    """Add each default to a pod or template that says nothing on the matter, except a forbidden level.
+
+    Without a grant of L2, every pod is exempted from `policy.batchPods`. Even one that matches no selector today may
+    match a later one, and the controller may not edit a running pod.
+    """
     if defaults == NO_DEFAULTS:
         return pod
+    if not defaults.grants_l2:
+        pod = _set(pod, ("metadata", "annotations", L2_NOT_GRANTED), "true")
     lacking = claim_of(pod, namespace, settings).lacking(defaults)
     added: dict[str, str] = {}
     if lacking.level is not None:
@@ -69,15 +75,15 @@ def with_defaults(pod: Json, defaults: Defaults, namespace: str, settings: Setti
     return pod
 
 
-def defaults_for_update(stored: Claim, defaults: Defaults) -> Defaults:
+def defaults_for_update(defaults: Defaults, *, stored: Claim, updated: Claim) -> Defaults:
     """Return the defaults that replace a level, limit or group which an update drops.
 
-    A pod that never had one gets none, or an unrelated edit would change how it is shaped.
+    A pod that never had one gets none, or an unrelated edit would change how it is shaped. For the same reason,
+    a pod is newly exempted from `policy.batchPods` only by the update that would move it to L2.
     """
-    if stored.unmatched_level is not None:
-        defaults = defaults.granting(
-            l2=True
-        )  # It is in L2 already, and stays there like any pod that lacks a grant.
+    begins_to_match = stored.unmatched_level is None and updated.unmatched_level is not None
+    if not stored.is_batch_exempt and not begins_to_match:
+        defaults = defaults.granting(l2=True)
     never_set = {field: None for field, value in stored.lacking(defaults) if value is not None}
     return defaults.model_copy(update={**never_set, "tolerations": ()})
 

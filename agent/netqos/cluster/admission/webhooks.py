@@ -91,7 +91,8 @@ class Webhooks:
         defaults = project.spec.defaults if project and project.spec else NO_DEFAULTS
         if review.operation != CREATE:
             pod = with_earlier_additions(review.new, review.old)
-            defaults = defaults_for_update(claim_of(review.old, review.namespace, settings), defaults)
+            stored, updated = (claim_of(version, review.namespace, settings) for version in (review.old, pod))
+            defaults = defaults_for_update(defaults, stored=stored, updated=updated)
             pod = with_defaults(pod, defaults, review.namespace, settings)
         else:
             pod = with_defaults(review.new, defaults, review.namespace, settings)

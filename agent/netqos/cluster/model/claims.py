@@ -9,6 +9,7 @@ from functools import lru_cache
 from netqos.cluster.model.documents import dig, mapping, text
 from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults
+from netqos.engine.pods.batch import is_exempt
 from netqos.engine.pods.level import BATCH_PODS, KUBERNETES_CLASS
 from netqos.engine.pods.namespace_policy import permissions_in
 from netqos.engine.pods.resolve import PodContext, ResolvedPod, resolve_pod
@@ -44,7 +45,7 @@ class Claim:
     among the namespace's `allowed_levels`.
 
     `unmatched_level` is set if `policy.batchPods` chose L2, and is the level that the pod would have without the match.
-    `has_class_level` then refers to that level.
+    `has_class_level` then refers to that level. `is_batch_exempt` is set if an annotation keeps the selectors away.
     """
 
     level: Level = Level.L1
@@ -61,6 +62,7 @@ class Claim:
     host_network: bool = False
     allowed_levels: frozenset[Level] = frozenset(Level)
     unmatched_level: Level | None = None
+    is_batch_exempt: bool = False
 
     def levels(self, direction: Direction) -> set[Level]:
         """Return every level that the pod's traffic can reach. That of a hostNetwork pod can count as the node's."""
@@ -91,28 +93,18 @@ class Claim:
         return not self.limit_bps[direction] or self.is_cni_limit[direction]
 
     def lacking(self, defaults: Defaults) -> Defaults:
-        """Return those of a project's defaults on which the pod says nothing, and which its namespace allows."""
+        """Return those of a project's defaults on which the pod says nothing, and which its namespace allows.
+
+        A match in `policy.batchPods` wins over a higher default level.
+        """
+        is_outranked = self.unmatched_level is not None and defaults.level is not Level.L2
         is_skipped = {
+            "level": self.sets_level or is_outranked or defaults.level not in self.allowed_levels,
             "egress": self.sets_limit.tx,
             "ingress": self.sets_limit.rx,
             "group": self.group,
         }
-        skipped = {name: None for name, value in is_skipped.items() if value}
-        return defaults.model_copy(update={**skipped, "level": self._lacking_level(defaults)})
-
-    def _lacking_level(self, defaults: Defaults) -> Level | None:
-        """Return the level that the webhook writes into the pod, if any.
-
-        A match in `policy.batchPods` wins over a higher default. But the agent knows no projects, so where L2 is not
-        granted, only an annotation can keep a matching pod in the level that it would have had.
-        """
-        level = defaults.level if defaults.level in self.allowed_levels else None
-        if self.unmatched_level is not None and level is not Level.L2:
-            if defaults.grants_l2:
-                return None
-            if level is None and self.unmatched_level in self.allowed_levels - {Level.L2}:
-                level = self.unmatched_level
-        return None if self.sets_level else level
+        return defaults.model_copy(update={name: None for name, value in is_skipped.items() if value})
 
     def with_class_level(self, level: Level) -> Claim:
         """Return the claim of a pod that `has_class_level`, after a change of its Kubernetes QoS class."""
@@ -126,6 +118,9 @@ class Claim:
         """Return the claim that a pod created from this template has once the webhook has added the defaults."""
         if defaults is None:
             return self
+        if self.unmatched_level is not None and not defaults.grants_l2:
+            exempt = replace(self, level=self.unmatched_level, unmatched_level=None, is_batch_exempt=True)
+            return exempt.with_defaults(defaults)
         added = self.lacking(defaults)
         limits = PerDirection(tx=added.egress or self.limit_bps.tx, rx=added.ingress or self.limit_bps.rx)
         return replace(
@@ -208,6 +203,7 @@ def _claim(inputs: _Inputs) -> Claim:
             lambda limit: limit.applied.source.removeprefix("annotation ") in CNI_ANNOTATIONS
         ),
         unmatched_level=unmatched.level if is_batch else None,
+        is_batch_exempt=is_exempt(facts),
         has_class_level=unmatched.source == KUBERNETES_CLASS,
         burst_bytes=pod.bursts.map(lambda burst: burst.value or 0),
         group=inputs.group,

@@ -72,7 +72,7 @@ class Defaults(Section):
     """The values for pods that set none. Limits are bits per second; None means no default."""
 
     grants_l2: ClassVar[bool] = True
-    """Whether the project grants L2. If not, a pod that matches `policy.batchPods` needs a level from the webhook."""
+    """Whether the project grants L2. If not, the webhook exempts its pods from `policy.batchPods`."""
 
     level: LevelName | None = None
     egress: Bandwidth | None = None

@@ -10,8 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from netqos.koordinator.annotations import L2_NOT_GRANTED
 from netqos.model.inputs import PodFacts
 from netqos.model.labels import LabelSelector, format_selector
+
+
+def is_exempt(facts: PodFacts) -> bool:
+    """Check whether the controller has exempted a pod from the selectors, because its project does not grant L2."""
+    return facts.annotations.get(L2_NOT_GRANTED) == "true"
 
 
 def matching_selector(facts: PodFacts, selectors: Iterable[LabelSelector], *, previous: str) -> str:

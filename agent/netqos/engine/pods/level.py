@@ -20,9 +20,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from netqos.engine.pods.batch import is_exempt
 from netqos.engine.pods.namespace_policy import NOT_ALLOWED, Permissions
 from netqos.engine.pods.precedence import RankedInput, absent, choose
-from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CLASS, LevelCandidate
+from netqos.koordinator.annotations import L2_NOT_GRANTED, NET_QOS_CLASS, QOS_CLASS, LevelCandidate
 from netqos.model.composed import Choice
 from netqos.model.health import Finding, warning
 from netqos.model.inputs import KubernetesQos, Override, PodFacts
@@ -101,14 +102,19 @@ def choose_level(
     )
 
 
-def batch_input(selector: str, access: Permissions, *, is_reserved: bool) -> LevelInput:
+def batch_input(facts: PodFacts, selector: str, access: Permissions, *, is_reserved: bool) -> LevelInput:
     """Return the input for the text of the selector that a pod matches, which is empty if there is none.
 
     A match that does not apply raises no finding, because the pod asked for nothing.
     """
     if not selector:
         return absent(BATCH_PODS)
-    reason = f"no selector applies in {access.place}" if is_reserved else access.refuse_level(Level.L2)
+    if is_reserved:
+        reason = f"no selector applies in {access.place}"
+    elif is_exempt(facts):
+        reason = f"the pod has the annotation {L2_NOT_GRANTED}"
+    else:
+        reason = access.refuse_level(Level.L2)
     if reason:
         return Choice(source=BATCH_PODS, value=selector, verdict="rejected", reason=reason)
     return RankedInput(source=BATCH_PODS, value=selector, result=Level.L2)

@@ -106,7 +106,7 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     selector = matching_selector(
         facts, settings.batch_pods, previous=context.last_good.batch_selectors.get(facts.uid, "")
     )
-    batch = batch_input(selector, access, is_reserved=settings.is_reserved(facts.namespace))
+    batch = batch_input(facts, selector, access, is_reserved=settings.is_reserved(facts.namespace))
     level = choose_level(
         facts,
         parsed.levels,

@@ -987,9 +987,9 @@ webhooks:
       "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
       "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
       "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
-      "qos.projectcalico.org/ingressBurst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key,
-      oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue()) || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires"].exists(key, oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue())
+      || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
   reinvocationPolicy: IfNeeded
 - name: others.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -1018,9 +1018,9 @@ webhooks:
       "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
       "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
       "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
-      "qos.projectcalico.org/ingressBurst", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key,
-      oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue()) || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires"].exists(key, oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue())
+      || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
   reinvocationPolicy: IfNeeded
 - name: kinds.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -1096,8 +1096,9 @@ webhooks:
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
       "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
       "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
+      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: others.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -1151,8 +1152,9 @@ webhooks:
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
       "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
       "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
+      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: kinds.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -1182,8 +1184,9 @@ webhooks:
       "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
       "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
       "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source",
-      "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
+      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: bind.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:

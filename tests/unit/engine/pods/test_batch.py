@@ -15,6 +15,7 @@ from tests.unit.engine.given import composed, only, override, workload
 LEVEL = "koordinator.sh/net-qos-class"
 CLASS = "koordinator.sh/qosClass"
 BATCH = "policy.batchPods"
+MARK = "controller.netqos.koordinator.sh/l2-not-granted"
 JOB = {"job-name": "backup"}
 JOBS = "{matchExpressions: [{key: job-name, operator: Exists}]}"
 NOT_MIGRATIONS = (
@@ -55,6 +56,7 @@ def choice_of(view):
         (JOB | {CLASS: "LS"}, {}, Level.L1, f"label {CLASS}"),
         (JOB, {"annotations": {LEVEL: "l1"}}, Level.L1, f"annotation {LEVEL}"),
         (JOB, {"annotations": {LEVEL: "l9"}}, Level.L2, BATCH),
+        (JOB, {"annotations": {MARK: "false"}}, Level.L2, BATCH),
         (
             JOB,
             {"namespace": "kube-system", "priorityClassName": "system-node-critical"},
@@ -83,6 +85,14 @@ def test_a_match_does_not_apply_in_reserved_namespaces_or_without_l2(namespace):
     view = view_of(given, read(given, JOB, namespace=namespace))
     assert (view.level, view.findings, choice_of(view).verdict) == (Level.L1, (), "rejected")
     assert namespace in choice_of(view).reason
+
+
+def test_a_match_does_not_apply_to_a_pod_whose_project_lacks_l2_even_after_a_restart():
+    given = settings()
+    (pod,) = decode_pods([encode_pod(read(given, JOB, annotations={MARK: "true"}))])
+    view = view_of(given, pod)
+    assert (view.level, view.findings, choice_of(view).verdict) == (Level.L1, (), "rejected")
+    assert MARK in choice_of(view).reason
 
 
 @pytest.mark.parametrize(
