@@ -27,10 +27,10 @@ class ContainedDaemon(Daemon):
 
 
 @contextlib.contextmanager
-def running_agent(rig, datapath, workloads, *, tx_bps, rx_bps, host_ingress="auto"):
+def running_agent(rig, datapath, workloads, *, tx_bps, rx_bps, host_ingress="auto", **more):
     """Run netqosd as in the default DaemonSet, with the README's settings.
 
-    `datapath` is a backend, or `ebpf-police`.
+    `datapath` is a backend, or `ebpf-police`. `more` has further sections of the configuration.
     """
     backend, _, mode = datapath.partition("-")
     node = {"bandwidth": {"tx": tx_bps, "rx": rx_bps}, "hostIngress": host_ingress}
@@ -39,7 +39,7 @@ def running_agent(rig, datapath, workloads, *, tx_bps, rx_bps, host_ingress="aut
             sections["backendOptions"][backend] |= {"egress": mode, "ingress": mode}
         container = HostPod("netqosd", rig.node)
         stack.callback(container.remove)
-        document = {"node": node, "policy": {"enable": True}, "workloads": workloads, **sections}
+        document = {"node": node, "policy": {"enable": True}, "workloads": workloads, **sections, **more}
         daemon = ContainedDaemon(rig, document, container)
         status = daemon.start(timeout_s=120)
         stack.callback(daemon.kill)

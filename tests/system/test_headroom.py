@@ -1,4 +1,7 @@
-"""Ingress headroom with the default policy, behind a line that has its own queue of 20 ms."""
+"""Ingress headroom with the default policy, behind a line that has its own queue of 20 ms.
+
+Receive windows are off, because they would drain that queue before any headroom is needed.
+"""
 
 import contextlib
 import json
@@ -42,7 +45,13 @@ def node(datapath, *, line_bps=LINE_BPS, has_service=True, host_ingress="auto"):
         with (
             thin_flow(rig.wire, rig.pod("service"), rig.pod("service").address, HEARTBEAT) as ask,
             running_agent(
-                rig, datapath, workloads, tx_bps=TOTAL_BPS, rx_bps=TOTAL_BPS, host_ingress=host_ingress
+                rig,
+                datapath,
+                workloads,
+                tx_bps=TOTAL_BPS,
+                rx_bps=TOTAL_BPS,
+                host_ingress=host_ingress,
+                loop={"receiveWindows": False},
             ) as daemon,
         ):
             if has_service:

@@ -1,7 +1,6 @@
 """The text of `explain`: what it shows by default and with --all, and its advice to a pod without requests."""
 
 import json
-from dataclasses import replace
 from unittest import mock
 
 import pytest
@@ -9,40 +8,18 @@ import pytest
 from netqos.cli import ctl
 from netqos.cli.kubectl import main as plugin
 from netqos.cli.kubectl.access.client import Kubectl
-from netqos.engine.usage import history
-from netqos.engine.usage.record import Cause, Interval, Use
 from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.inputs import KubernetesQos
-from netqos.model.levels import Direction, Level, PerDirection
-from netqos.settings.loader import parse_documents
+from netqos.model.levels import Direction, Level
+from tests.unit.cli.busy_node import LABEL, node_with
 from tests.unit.cli.daemon import running
-from tests.unit.engine.given import M, composed, override, pod
+from tests.unit.engine.given import M, override, pod
 from tests.unit.status import sample
 
-LABEL = "koordinator.sh/qosClass"
 EGRESS = "koordinator.sh/egress-bandwidth"
 NO_REQUESTS = KubernetesQos.BEST_EFFORT
 REASON = "because it has no CPU or memory requests"
 REMEDIES = ("add requests", f"{LABEL}=LS", "defaultLevel: l1")
-
-
-def node_with(web, *, namespaces="[]", job_label="BE", overrides=(), web_bps=490 * M):
-    """Return a node on which `web` and a job wait for their levels in both directions."""
-    text = f"node: {{bandwidth: {{tx: 1G, rx: 1G}}}}\npolicy: {{enable: true, namespaces: {namespaces}}}\n"
-    pods = [
-        replace(web, addresses=("10.88.0.5",)),
-        pod("jobs/copy", labels={LABEL: job_label}, addresses=("10.88.0.6",)),
-    ]
-    composition = composed(pods, settings=parse_documents([("netqos.yaml", text)]), overrides=overrides)
-    uses = {
-        view.uid: Use(
-            view.level, web_bps if view.uid == web.uid else 490 * M, cause=Cause.LEVEL, held=1.0, is_bulk=True
-        )
-        for view in composition.pods
-    }
-    interval = Interval(end_s=1, uses=PerDirection(tx=uses, rx=uses))
-    usage = history.step(history.History(), interval, uses.keys())
-    return sample.view(composition=composition, usage=usage, overrides=tuple(overrides))
 
 
 @pytest.fixture

@@ -26,8 +26,8 @@ from netqos.runtime.monitors import allowances, guarantees
 from netqos.status.findings.capacity import plateau_finding
 from netqos.telemetry.load_meter import LoadMeter
 from tests.compat.clients import netqosctl
+from tests.unit.cli.busy_node import LABEL, node_with
 from tests.unit.cli.daemon import running
-from tests.unit.cli.test_explain import LABEL, node_with
 from tests.unit.engine.given import M, pod
 from tests.unit.status import sample
 
