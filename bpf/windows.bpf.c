@@ -5,7 +5,7 @@
  * can fill the queue before the line. The backend still decides every rate; windows/bound.h makes sure of that.
  *
  * The programs run on a pod's host-side device, where NAT, Services and tunnels make no difference, and inside the pod
- * where a CNI skips that device. They run beside either backend, and need no CAP_PERFMON.
+ * where a CNI skips that device. They run beside either backend, and need CAP_PERFMON only to adopt connections.
  */
 
 #include <linux/pkt_cls.h>
@@ -74,7 +74,7 @@ static __always_inline void follow_ack(struct __sk_buff *skb, struct segment *se
 	}
 	time_ack(skb, segment, connection);
 	note_ack(segment, download->pod, connection);
-	await_flight(segment, connection);
+	note_own_packet(segment, connection);
 	write_window(skb, segment, bpf_htons(offer(download, segment)));
 }
 
@@ -153,7 +153,7 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 		max(connection->segment_bytes, min(skb->gso_size ?: segment->payload_bytes, connection->max_segment_bytes));
 	if (segment->payload_bytes)
 		time_data(skb, segment, connection);
-	follow_flight(segment, connection);
+	note_peers_packet(segment, connection);
 	treatment = treatment_of(download, segment->now);
 	if (treatment == BOUNDED && (segment->tcp.syn || skb->len >= MIN_DATA_BYTES)) {
 		count_active(&download->pod->connections, &connection->counted_in);
@@ -189,10 +189,12 @@ static __always_inline void from_node(struct segment *segment)
 
 	if (!pod)
 		return;
-	if (connection->stage == ESTABLISHED)
+	if (connection->stage == ESTABLISHED) {
 		note_return_from_ifb(segment, pod, connection);
-	else if (connection->stage == POD_OPENED)
+		note_delivery(segment, connection);
+	} else if (connection->stage == POD_OPENED) {
 		forget(segment, pod, connection);
+	}
 }
 
 /* Check whether this hook sees a packet from an uplink for the first time.

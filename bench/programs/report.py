@@ -36,12 +36,13 @@ class Case(NamedTuple):
 
     @property
     def netqos(self) -> str:
-        """The shaper that is the working tree. Only the kernel for virtual time is sure to have ebpf's fq."""
+        """The backend under test. Only the kernel for virtual time is sure to have ebpf's fq."""
         return EBPF if self.is_virtual else TC
 
     def shapers(self, base: str) -> list[str]:
         """Return all shapers that the job runs under."""
-        cakes = [CAKE, UNSPLIT_CAKE, ONE_TIN] if self.is_virtual else []  # none is best for every job
+        # No single setting of CAKE is best for every job.
+        cakes = [CAKE, UNSPLIT_CAKE, ONE_TIN] if self.is_virtual else []
         return [UNSHAPED, *cakes, at_commit(self.netqos, base), self.netqos]
 
 

@@ -27,7 +27,11 @@ _SETUP = Setup(
     total_bps=total_for(LINE_BPS), levels={services.POD: Level.L1, _JOB_POD: Level.L2}, cake_options="rtt 5ms"
 )
 _ALONE_S = 3
-"""The service runs for this long before the job. The agent would take a download that began earlier for a burst."""
+"""The service runs for this long before the job.
+
+The agent needs up to 3 s before it watches the arrivals. It would see only the end of a download that began earlier,
+take that for a burst, and keep the whole headroom.
+"""
 _WARM_UP_S = 1
 """The service's first requests do not count, because they open connections and fill caches."""
 _JOB_TIMEOUT_S = 120

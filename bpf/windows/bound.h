@@ -5,16 +5,16 @@
  *     bound       = the total / the active pods * flight time
  *     window      = bound / the pod's active connections, and at least two segments
  *
- * The extra time is normally 0. It is adjusted after each round, so that the backend decides the rates and the windows do
- * not. With the due of due.h, the turnaround of turnaround.h and the wait of waits.h:
+ * The extra time is normally 0. It is adjusted after each *round* of a few windows, so that the backend decides the rates
+ * and the windows do not. due.h defines a pod's due and the margin of 175%, turnaround.h a turnaround, and waits.h a wait.
  *
  *     got      = the pod's rate / its due
  *     possible = got * (window / (the shortest turnaround + wait)) / the connection's rate
  *     grown    = the latest turnaround / the turnaround before the bound grew / margin
  *
- * If one of these reaches 100%, the windows are large enough, and the extra time shrinks. The pod then has its due, or
+ * If one of these reaches 97%, the windows are large enough, and the extra time shrinks. The pod then has its due, or
  * would have it if its senders never paused, or takes longer for a larger window instead of getting faster. Otherwise the
- * flight time is divided by the highest of the three.
+ * flight time is divided by the highest of the three, but grows at most by the margin.
  *
  * Example: four pods download at a total of 10 Gbit/s, with a round trip of 0.1 ms and a queue time of 0.5 ms. Each has
  * a bound of 0.6 ms at 2.5 Gbit/s, which is 188 kB. So all of them can put at most 625 kB into the line's queue. Now three
@@ -37,8 +37,10 @@
 #define ROUND_QUEUE_TIMES 4
 #define ROUND_WINDOWS 3
 
-/* A round also ends after the first time unless the windows starve the pod, and after the second in any case. */
+/* After this time, a round also ends if the windows were large enough. */
 #define SERVED_ROUND_TIME (50 * MILLISECOND)
+
+/* A longer round means that the pod was idle. It halves the extra time. */
 #define MAX_ROUND_TIME SECOND
 
 /* A bound grows once its pod has been starved for this time and this many rounds. A single slow round may span the pause

@@ -138,7 +138,9 @@ struct connection {
 
 	/* stalls.h */
 	__u32 silent_since, flight_bytes, last_flight_bytes;
-	bool has_request, has_repeated_flight, is_on_trial;
+	__u32 trial_began;        /* 0 unless the socket's window passes, to see whether the sender goes on */
+	bool has_request;         /* the pod has sent data since the peer's last packet */
+	bool has_repeated_flight; /* the last two flights had about the same size */
 };
 
 /* What a packet's options say. */

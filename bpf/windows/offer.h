@@ -31,7 +31,7 @@ static __always_inline __u16 offer(const struct download *download, const struct
 {
 	struct connection *connection = download->connection;
 	__s64 allowed = min(allowed_window(download), MAX_WINDOW);
-	bool may_lower = treatment_of(download, segment->now) == BOUNDED && !connection->is_on_trial;
+	bool may_lower = treatment_of(download, segment->now) == BOUNDED && !connection->trial_began;
 	__u32 ack = bpf_ntohl(segment->tcp.ack_seq);
 	__u32 field = bpf_ntohs(segment->tcp.window);
 	__u32 scale = connection->scale;

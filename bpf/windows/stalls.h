@@ -3,10 +3,11 @@
  *
  * A sender that finds its window too small waits for a timer, sends a window probe or what fits, and waits again. So a
  * stall shows as flights of about the same size, none larger than the window, with a silence before each. A heartbeat
- * looks the same. To tell them apart, the ACK of the third such flight offers the socket's window. A stalled sender then
- * goes on at once, and is left alone for good. After a heartbeat the next silence follows, and the bound applies again.
+ * looks the same. To tell them apart, the ACK of the third such flight offers the socket's window: the *trial*. A stalled
+ * sender then goes on at once, and is left alone for good. After a heartbeat the next silence follows, and the bound
+ * applies again.
  *
- * A silence begins when the sender could go on: after the pod's ACK of a whole segment, or after its request. So a wait
+ * A silence begins when the sender could go on: after the pod's ACK of several segments, or after its request. So a wait
  * on the node, a reader that pauses and a prompt answer are none.
  */
 #pragma once
@@ -26,24 +27,29 @@ static __always_inline bool repeats_flight(const struct connection *connection)
 }
 
 /* Follow a packet of the pod, and decide whether it offers the socket's window. Call it before the ACK is updated. */
-static __always_inline void await_flight(const struct segment *segment, struct connection *connection)
+static __always_inline void note_own_packet(const struct segment *segment, struct connection *connection)
 {
+	__s32 silence = ahead(segment->now, connection->silent_since);
 	/* Only the first data counts as a request, or an upload would hide a stalled download on the same connection. */
 	bool is_request = segment->payload_bytes && !connection->has_request;
-	bool is_new_ack = ahead(bpf_ntohl(segment->tcp.ack_seq), connection->ack) > 0;
+	/* The ACK of a single segment may have been delayed, and waiting for that each time is a stall too. */
+	bool is_prompt_ack = ahead(bpf_ntohl(segment->tcp.ack_seq), connection->ack) > connection->segment_bytes;
 	bool is_suspect = connection->has_repeated_flight && repeats_flight(connection);
 
+	if (is_request && silence >= (__s32)MIN_SILENCE)
+		connection->trial_began = 0;
 	/* The ebpf backend's mode `hold` delays the ACK instead of the data, so the silence may not even have begun. */
-	if (ahead(segment->now, connection->silent_since) > 0 &&
-	    (is_request || is_suspect || (is_new_ack && connection->flight_bytes >= connection->segment_bytes)))
+	if (silence > 0 && (is_request || is_prompt_ack || is_suspect))
 		connection->silent_since = segment->now;
 	connection->has_request |= is_request;
-	connection->is_on_trial |= is_suspect;
-	connection->has_repeated_flight &= !is_suspect;
+	if (is_suspect) {
+		connection->trial_began = segment->now;
+		connection->has_repeated_flight = false;
+	}
 }
 
 /* Follow a packet of the peer. One without data counts only as a window probe, which repeats an old sequence number. */
-static __always_inline void follow_flight(const struct segment *segment, struct connection *connection)
+static __always_inline void note_peers_packet(const struct segment *segment, struct connection *connection)
 {
 	__s32 silence = ahead(segment->now, connection->silent_since);
 	__u32 offered_bytes = connection->window + (1 << connection->scale);
@@ -58,9 +64,19 @@ static __always_inline void follow_flight(const struct segment *segment, struct 
 		connection->has_repeated_flight = may_be_stall && repeats_flight(connection);
 		connection->last_flight_bytes = connection->flight_bytes;
 		connection->flight_bytes = 0;
-		connection->is_on_trial = false;
+		connection->trial_began = 0;
 	}
+	/* Data that follows this soon was sent before the larger window had reached the sender, which was not waiting. */
+	if ((__u32)(segment->now - connection->trial_began) < connection->round_trip / 2)
+		connection->trial_began = 0;
 	connection->flight_bytes = min((__u64)connection->flight_bytes + segment->payload_bytes, MAX_WINDOW);
-	if (connection->is_on_trial && connection->flight_bytes > 2 * offered_bytes)
+	if (connection->trial_began && connection->flight_bytes > 2 * offered_bytes)
 		connection->exclusion = STALLED;
+}
+
+/* A packet's wait in the tc backend's IFB is no silence of its sender. */
+static __always_inline void note_delivery(const struct segment *segment, struct connection *connection)
+{
+	if (segment->payload_bytes)
+		connection->silent_since = segment->now;
 }

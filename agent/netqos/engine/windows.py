@@ -1,4 +1,4 @@
-"""Choose the pods whose receive windows are lowered, estimate their due, and sum up how much of it is bounded."""
+"""Choose the pods whose receive windows are lowered, estimate their due, and sum up how their downloads are treated."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ class PodPrograms(ABC):
 
         `origins` gives the origin of the packets that enter the node through each of its devices.
         """
-        await self.detach(self._attachments.keys() - devices)
+        await self.detach(self._attachments.keys() - (devices & self.attached))
         self.problems = {index: text for index, text in self.problems.items() if index in devices}
 
         to_attach = self._due_for_attaching(devices)
@@ -96,8 +96,10 @@ class PodPrograms(ABC):
         self._beside_ingress_qdisc -= leaving
         self._delete_entries(leaving)
         for index in leaving:
-            for attachment in self._attachments.pop(index):
+            # If this fails or is cancelled, the device stays listed. Detaching a program twice does no harm.
+            for attachment in self._attachments[index]:
                 await pod_hooks.detach(self._route, attachment)
+            del self._attachments[index]
 
     async def detach_misplaced(self) -> None:
         """Give up the devices whose programs have gone or been overtaken, so that `watch` attaches them again."""

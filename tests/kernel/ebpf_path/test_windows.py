@@ -202,6 +202,7 @@ def test_a_stalled_connection_gets_its_sockets_window_back_for_good(programs, pa
     def is_released():
         if trickle(connection, payload_bytes, count=1) < SOCKETS_FIELD:
             return False
+        pause(0.005)  # a round trip
         connection.receive(6 * SEGMENT_BYTES)
         return settled_field(connection) == SOCKETS_FIELD
 
@@ -210,11 +211,14 @@ def test_a_stalled_connection_gets_its_sockets_window_back_for_good(programs, pa
 
 
 @pytest.mark.kernel("virtual-time")
-def test_a_heartbeat_keeps_its_connection_bounded(programs):
+@pytest.mark.parametrize("heartbeats", [3, 4])
+def test_a_heartbeat_keeps_its_connection_bounded(programs, heartbeats):
     connection = Connection(programs).connect(syn_options(0))
     low_field = settled_field(connection)
     assert trickle(connection, 100, count=2) == low_field
-    trickle(connection, 100, count=2)
+    trickle(connection, 100, count=heartbeats - 2)
+    pause(1)
+    connection.send(payload_bytes=100)
     assert settled_field(connection) == low_field  # once the one large offer is used up
 
 
@@ -241,12 +245,13 @@ def test_a_long_wait_on_the_node_is_no_stall(programs):
 
 
 @pytest.mark.kernel("virtual-time")
-def test_a_sender_that_waits_for_each_delayed_ack_is_stalled(programs):
+@pytest.mark.parametrize("payload_bytes", [384, SEGMENT_BYTES])
+def test_a_sender_that_waits_for_each_delayed_ack_is_stalled(programs, payload_bytes):
     connection = Connection(programs).connect(syn_options(0))
     settled_field(connection)
     pause(0.1)
     for _ in range(3):
-        connection.receive(384)
+        connection.receive(payload_bytes)
         pause(0.04)
         field = connection.send()
     assert field == SOCKETS_FIELD
