@@ -196,6 +196,7 @@ def measure(argv: Sequence[str]) -> int:
         minutes=arguments.minutes,
         cases=tuple(arguments.case),
         base=arguments.base,
+        first_seed=arguments.first_seed,
     )
     try:
         require_writable((arguments.json, arguments.markdown))
@@ -258,7 +259,14 @@ def _parser() -> argparse.ArgumentParser:
         type=_commit,
         help="a commit to run beside the working tree: its ebpf in service, "
         "and its daemon in rack, edge-cost, status-cost (default there: the last release), "
-        "windows (default there: 0.7.0), programs (default there: 0.8.0) and loop-cost (default there: 0.4.0)",
+        "windows (default there: windows off), programs (default there: 0.8.0) and loop-cost (default there: 0.4.0)",
+    )
+    parser.add_argument(
+        "--first-seed",
+        type=_positive,
+        default=0,
+        metavar="N",
+        help="repeat windows with new seeds, from N on",
     )
     parser.add_argument(
         "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"

@@ -22,7 +22,8 @@ class Options:
     """Repetition counts. A figure is the median of `runs` measurements.
 
     `minutes` sets the length of `kube-outage`; None selects its default. `cases` holds the
-    patterns of `--case`, and `base` is the commit to compare with, if one was named.
+    patterns of `--case`, and `base` is the commit to compare with, if one was named. `windows` draws its seeds
+    from `first_seed` on.
     """
 
     runs: int = 3
@@ -30,6 +31,7 @@ class Options:
     minutes: int | None = None
     cases: tuple[str, ...] = ()
     base: str | None = None
+    first_seed: int = 0
 
     def chosen(self, cases: Iterable[T]) -> list[T]:
         """Return the cases whose text contains one of the patterns, or all of them without a pattern.

@@ -1,1 +1,1 @@
-"""What lowered receive windows must not cost: each case beside a release without them."""
+"""What lowered receive windows must not cost: each case with them and without them."""

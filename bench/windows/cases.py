@@ -33,7 +33,8 @@ _PLAIN = Pod()
 class Case:
     """Jobs beside a service. With `restarts`, the agent restarts after the jobs have connected.
 
-    A case that `is_quiet` runs no job, and times single fetches of each pod instead.
+    A case that `is_quiet` runs no job, and times single fetches of each pod instead. With windows, a job may take
+    `slower_percent` longer.
     """
 
     name: str
@@ -44,6 +45,7 @@ class Case:
     is_quiet: bool = False
     is_real_time: bool = False
     has_busy_cpus: bool = False
+    slower_percent: int = 10
 
     def __str__(self) -> str:
         return self.name
@@ -96,6 +98,13 @@ CASES = (
     DEAF_SENDER,
     MISREAD_SCALE,
     *SERIAL_FETCHES,
+    Case(
+        "job: two workers whose server pauses",
+        (Pod(jobs.workers_with_a_slow_server),),
+        _LINE_400M,
+        slower_percent=20,
+    ),
+    Case("job: a reader that pauses for 30 ms", (Pod(jobs.pausing_reader),), _LINE_400M, slower_percent=43),
     *(
         Case(f"quiet: {line}", tuple(Pod(delay_ms=ms) for ms in (0, 2, 30)), line, is_quiet=True)
         for line in (RACK_1G, RACK)

@@ -18,7 +18,6 @@ Work = Callable[[Rig, str], AbstractContextManager[object]]
 
 _MAX_S = 300
 _READ_BYTES = 128_000
-_READ_PAUSE_S = 0.01
 _OBJECT_BYTES = 1_000_000
 _SO_MAX_PACING_RATE = 47
 _POOL = 500
@@ -92,11 +91,12 @@ def _paced_stream(
     return _one_connection(rig, pod, send, _discard)
 
 
-def serial_fetches(rig: Rig, pod: str) -> AbstractContextManager[object]:
+def serial_fetches(rig: Rig, pod: str, *, server_pause_s: float = 0) -> AbstractContextManager[object]:
     """Fetch 1 MB after 1 MB over one connection."""
 
     def answer(connection: socket.socket) -> None:
         while connection.recv(1):
+            time.sleep(server_pause_s)
             connection.sendall(bytes(_OBJECT_BYTES))
 
     def fetch(connection: socket.socket) -> None:
@@ -106,6 +106,13 @@ def serial_fetches(rig: Rig, pod: str) -> AbstractContextManager[object]:
             connection.recv(_OBJECT_BYTES, socket.MSG_WAITALL)
 
     return _one_connection(rig, pod, answer, fetch)
+
+
+@contextmanager
+def workers_with_a_slow_server(rig: Rig, pod: str) -> Iterator[None]:
+    """Fetch objects over two connections, from a server that answers after 20 ms."""
+    with serial_fetches(rig, pod, server_pause_s=0.02), serial_fetches(rig, pod, server_pause_s=0.02):
+        yield
 
 
 @contextmanager
@@ -126,15 +133,25 @@ def misreading_sender(rig: Rig, pod: str) -> Iterator[None]:
 
 def slow_reader(rig: Rig, pod: str) -> AbstractContextManager[object]:
     """Download with a pause after each read, at about 100 Mbit/s."""
+    return _reader(rig, pod, read_bytes=_READ_BYTES, pause_s=0.01)
 
+
+def pausing_reader(rig: Rig, pod: str) -> AbstractContextManager[object]:
+    """Download, and stop reading for 30 ms after every 2 MB."""
+    return _reader(rig, pod, read_bytes=2 * _OBJECT_BYTES, pause_s=0.03)
+
+
+def _reader(rig: Rig, pod: str, *, read_bytes: int, pause_s: float) -> AbstractContextManager[object]:
     def send(connection: socket.socket) -> None:
         while True:
             connection.sendall(bytes(_READ_BYTES))
 
     def read(connection: socket.socket) -> None:
-        for _ in range(round(_MAX_S / _READ_PAUSE_S)):
-            connection.recv(_READ_BYTES)
-            time.sleep(_READ_PAUSE_S)
+        for _ in range(round(_MAX_S / pause_s)):
+            left_bytes = read_bytes
+            while left_bytes:
+                left_bytes -= len(connection.recv(min(left_bytes, _READ_BYTES)))
+            time.sleep(pause_s)
 
     return _one_connection(rig, pod, send, read)
 

@@ -1,11 +1,11 @@
-"""Compare each case with a release that has no receive windows. All figures are means over the seeds."""
+"""Compare each case with receive windows switched off. All figures are medians over the seeds."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import product
-from statistics import fmean
+from statistics import fmean, median
 from typing import NamedTuple
 
 from bench.harness.figures import Figure, Target, at_least, at_most, number
@@ -17,10 +17,7 @@ from netqos.testing.states import M
 from testbed import debian
 from testbed.vm.calls import in_virtual_time
 
-WITHOUT_WINDOWS = "9cf26383"
-"""The release 0.7.0."""
-
-_KEPT_RATE = 0.9
+_WITHOUT_WINDOWS = "windows off"
 
 
 class Comparison(NamedTuple):
@@ -41,13 +38,14 @@ def windows(options: Options) -> list[Figure]:
         if not (case.is_real_time and shaper in missing())
     )
     debian.ngtcp2()  # a guest cannot fetch it
-    base = options.base or WITHOUT_WINDOWS
+    with_windows = partial(measure, seeds=options.runs, first_seed=options.first_seed)
+    baseline = partial(with_windows, commit=options.base, has_windows=bool(options.base))
+    base = options.base or _WITHOUT_WINDOWS
     all_figures: list[Figure] = []
     for is_real_time in (False, True):
         comparisons = [comparison for comparison in chosen if comparison.case.is_real_time == is_real_time]
         calls = [
-            partial(measure, *comparison, commit=commit, seeds=options.runs)
-            for comparison, commit in product(comparisons, (base, None))
+            partial(side, *comparison) for comparison, side in product(comparisons, (baseline, with_windows))
         ]
         results = (call() for call in calls) if is_real_time else in_virtual_time(calls)
         for comparison in comparisons:
@@ -58,12 +56,13 @@ def windows(options: Options) -> list[Figure]:
 
 
 def figures(
-    comparison: Comparison, *, before: Sequence[Run], after: Sequence[Run], base: str = WITHOUT_WINDOWS
+    comparison: Comparison, *, before: Sequence[Run], after: Sequence[Run], base: str
 ) -> Iterator[Figure]:
     """Yield the figures with windows, whose targets follow from those without."""
     case = comparison.case
-    old = _mean(before)
-    new = _mean(after)
+    kept_part = 100 / (100 + case.slower_percent)
+    old = _median(before)
+    new = _median(after)
 
     def figure(what: str, unit: str, value: float, baseline: float, *, target: Target | None) -> Figure:
         return Figure(
@@ -89,13 +88,13 @@ def figures(
     old_rates = [rate_bps / M for rate_bps in old.rates_bps]
     new_rates = [rate_bps / M for rate_bps in new.rates_bps]
     yield figure(
-        "all jobs", "Mbit/s", sum(new_rates), sum(old_rates), target=at_least(_KEPT_RATE * sum(old_rates))
+        "all jobs", "Mbit/s", sum(new_rates), sum(old_rates), target=at_least(kept_part * sum(old_rates))
     )
     for index, pod in enumerate(case.pods):
         equal_share = fmean(
             rate for other, rate in zip(case.pods, old_rates, strict=True) if other.level is pod.level
         )
-        least = _KEPT_RATE * min(old_rates[index], equal_share)
+        least = kept_part * min(old_rates[index], equal_share)
         yield figure(f"job {index}", "Mbit/s", new_rates[index], old_rates[index], target=at_least(least))
     if case.is_real_time:
         yield figure(
@@ -111,10 +110,10 @@ def summary(case_figures: Sequence[Figure]) -> str:
     )
 
 
-def _mean(runs: Sequence[Run]) -> Run:
+def _median(runs: Sequence[Run]) -> Run:
     return Run(
-        p99_ms=fmean(run.p99_ms for run in runs),
-        rates_bps=[fmean(rates) for rates in zip(*(run.rates_bps for run in runs), strict=True)],
-        cpu_ns_per_byte=fmean(run.cpu_ns_per_byte for run in runs),
-        fetches_ms={fetch: fmean(run.fetches_ms[fetch] for run in runs) for fetch in runs[0].fetches_ms},
+        p99_ms=median(run.p99_ms for run in runs),
+        rates_bps=[median(rates) for rates in zip(*(run.rates_bps for run in runs), strict=True)],
+        cpu_ns_per_byte=median(run.cpu_ns_per_byte for run in runs),
+        fetches_ms={fetch: median(run.fetches_ms[fetch] for run in runs) for fetch in runs[0].fetches_ms},
     )

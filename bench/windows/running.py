@@ -47,7 +47,15 @@ class Run:
     fetches_ms: dict[tuple[int, int], float] = field(default_factory=dict)
 
 
-def measure(case: Case, backend: str, *, commit: str | None = None, seeds: int = 3) -> list[Run]:
+def measure(
+    case: Case,
+    backend: str,
+    *,
+    commit: str | None = None,
+    has_windows: bool = True,
+    seeds: int = 3,
+    first_seed: int = 0,
+) -> list[Run]:
     """Run the daemon of a commit, or else the working tree's. Each seed has new connections."""
     scenario = _scenario(case)
     with Rig(pods=(_SERVICE, *_names(case)), network=network_for(case.line.rate_bps)) as rig:
@@ -56,11 +64,12 @@ def measure(case: Case, backend: str, *, commit: str | None = None, seeds: int =
         else:
             add_rack_line(rig, case.line)
         env = releases.unpack(commit, rig.folder / "base") if commit else None
-        with shaping(rig, scenario, backend, env=env) as daemon, _busy_cpus(rig, case):
-            with _serving(rig, case, seed=seeds, seconds=_ALONE_S) as service:
+        loop = {} if has_windows else {"receiveWindows": False}
+        with shaping(rig, scenario, backend, env=env, loop=loop) as daemon, _busy_cpus(rig, case):
+            with _serving(rig, case, seed=first_seed + seeds, seconds=_ALONE_S) as service:
                 service.result()
             runs = []
-            for seed in range(seeds):
+            for seed in range(first_seed, first_seed + seeds):
                 _place_senders(rig, case, has_grown=False)
                 if case.is_quiet:
                     runs.append(_time_fetches(rig, case, seed))
