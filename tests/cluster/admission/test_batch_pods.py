@@ -46,6 +46,11 @@ def labelled(labels):
     return {"metadata": {"labels": labels}}
 
 
+def reported(api, namespace, reason):
+    events = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector=f"reason={reason}")["items"]
+    return {event["involvedObject"]["name"]: event["message"] for event in events}
+
+
 def team_with(objects, hard, levels):
     team = quotas.tenant(objects, hard)
     grant(team, levels)
@@ -138,14 +143,32 @@ def test_no_way_of_labelling_a_running_pod_leaves_a_grant(api, objects):
     assert "may not change the label job-name" in refusal_if_any(api.create, f"{path}/binding", binding)
 
     assert on_node(api.patch(f"{path}/status", labelled(JOB))) == "L1"
-    for value in (None, "false"):
-        assert "does not grant" in refusal_if_any(api.patch, f"{path}/status", annotated({MARK: value}))
-    assert "does not grant" in refusal_if_any(api.patch, path, annotated({MARK: "false"}))
+    assert "does not grant" in refusal_if_any(api.patch, f"{path}/status", annotated({MARK: None}))
+    assert on_node(api.patch(f"{path}/status", annotated({MARK: "false"}))) == "L1"
     assert on_node(api.patch(path, annotated({MARK: None}))) == "L1"
     api.create(f"{path}/binding", binding)
     wait_charged(team, l1="100M", l2="0")
     second = pod("second", egress="1M", labels=JOB, containers=REQUESTS)
     assert "has no room" in refusal_if_any(api.create, team.pods, second)
+
+
+def test_a_pod_that_matches_nothing_yet_cannot_lose_its_exemption(api, join):
+    path = pods_path(join(levels=["l1"]))
+    api.create(path, pod("web", containers=REQUESTS))
+    assert "does not grant" in refusal_if_any(api.patch, f"{path}/web/status", annotated({MARK: None}))
+    stored = api.patch(f"{path}/web", annotated({MARK: "false"}))
+    stored["metadata"]["labels"] = JOB  # as if a later selector matched it
+    assert on_node(stored) == "L1"
+
+
+def test_a_removed_selector_is_reported_where_it_leaves_pods_without_a_grant(api, join, tmp_path):
+    only_l2, both = join(levels=["l2"]), join(levels=BOTH)
+    for namespace in (only_l2, both):
+        api.create(pods_path(namespace), pod("job", labels=JOB, containers=REQUESTS))
+    (tmp_path / "netqos.yaml").write_text("{}")
+    wait_until(lambda: only_l2 in reported(api, "default", "PodLevelNotGranted"))
+    messages = reported(api, "default", "PodLevelNotGranted")
+    assert ("in l1" in messages[only_l2], both in messages) == (True, False)
 
 
 def test_a_label_moves_a_running_pods_charge_only_if_the_other_level_has_room(api, objects):
@@ -218,14 +241,10 @@ def test_a_new_selector_moves_only_the_running_pods_that_may_be_in_l2(own_contro
     tolerations = [*created[-1]["spec"].get("tolerations", []), {"key": "a", "operator": "Exists"}]
     assert on_node(api.patch(f"{older.pods}/job", {"spec": {"tolerations": tolerations}})) == "L2"
 
-    def reported(namespace, reason):
-        events = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector=f"reason={reason}")["items"]
-        return {event["involvedObject"]["name"]: event["message"] for event in events}
-
-    wait_until(lambda: older.namespace in reported("default", "BatchLevelNotGranted"))
-    messages = reported("default", "BatchLevelNotGranted")
+    wait_until(lambda: older.namespace in reported(api, "default", "BatchLevelNotGranted"))
+    messages = reported(api, "default", "BatchLevelNotGranted")
     assert not {without_l2.namespace, with_l2.namespace} & messages.keys()
     assert f"-n {older.namespace} {MARK}=true" in messages[older.namespace]
-    wait_until(lambda: reported(NAMESPACE, "WebhookOutdated"))
+    wait_until(lambda: reported(api, NAMESPACE, "WebhookOutdated"))
     assert on_node(api.patch(f"{older.pods}/job", annotated({MARK: "true"}))) == "L1"
     wait_charged(older, l1="50M", l2="0")

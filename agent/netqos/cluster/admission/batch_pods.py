@@ -2,7 +2,8 @@
 
 The webhook exempts each new pod of a project without L2 from the selectors, with an annotation. A pod lacks it if it
 is older than that rule or was admitted while L2 was granted, and the controller's account may not edit pods. Nor does
-the webhook see a changed label that its configuration does not name.
+the webhook see a changed label that its configuration does not name. And when a selector is removed, its running pods
+return to a level on which they were never judged.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from netqos.cluster.model.keys import NAME
 from netqos.cluster.model.resources import VALIDATING_WEBHOOKS
 from netqos.cluster.quota.project_quotas import members
 from netqos.cluster.state.context import Context
-from netqos.koordinator.annotations import L2_NOT_GRANTED
+from netqos.koordinator.annotations import L2_NOT_GRANTED, NET_QOS_CLASS
 
 _PERIOD_S = 10.0
 
@@ -24,8 +25,8 @@ _PERIOD_S = 10.0
 async def run(context: Context) -> None:
     """Write Events, until cancelled."""
     while True:
+        _report_ungranted_pods(context)
         if context.settings.batch_pods:
-            _report_ungranted_pods(context)
             await _report_unreviewed_labels(context)
         await asyncio.sleep(_PERIOD_S)
 
@@ -34,11 +35,22 @@ def _report_ungranted_pods(context: Context) -> None:
     view = context.view
     for name, namespaces in members(context).items():
         project = view.projects.get(name)
-        if project is None or project.spec is None or project.spec.defaults.grants_l2:
+        if project is None or project.spec is None:
             continue
         for namespace in filter(None, map(view.namespaces.get, namespaces)):
-            pods = view.pods_by_namespace.get(namespace.name)
-            if any(pod.claim.unmatched_level is not None for pod in pods):
+            claims = [
+                pod.claim
+                for pod in view.pods_by_namespace.get(namespace.name)
+                if not pod.claim.sets_level and pod.claim.level not in project.spec.grants.levels
+            ]
+            if levels := {claim.level.name.lower() for claim in claims if claim.unmatched_level is None}:
+                message = (
+                    f"running pods that choose no level are in {' and '.join(sorted(levels))}, which NetworkProject "
+                    f"{name} does not grant, for example because a selector of policy.batchPods was removed "
+                    f"(restore the selector, grant the level, or set their annotation {NET_QOS_CLASS})"
+                )
+                context.events.emit(namespace.ref, "PodLevelNotGranted", message, is_warning=True)
+            if any(claim.unmatched_level is not None for claim in claims):
                 message = (
                     f"policy.batchPods puts running pods in l2, which NetworkProject {name} does not grant "
                     "(recreate those pods, or run "

@@ -19,7 +19,7 @@ from netqos.cluster.model.review import Temporary
 from netqos.cluster.model.selectors import Taint, Toleration, tolerations_of
 from netqos.engine.pods.level import ANNOTATION, BATCH_PODS, LABEL, NAMESPACE_DEFAULT, SYSTEM_POD
 from netqos.engine.pods.resolve import ResolvedPod
-from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CONFIG
+from netqos.koordinator.annotations import L2_NOT_GRANTED, NET_QOS_CLASS, QOS_CONFIG
 from netqos.model.health import Severity
 from netqos.model.levels import Direction, Level
 from netqos.model.texts import format_value, join_alternatives
@@ -85,6 +85,14 @@ def judge_pod(new: Json, old: Json | None, scope: Scope) -> Verdict:
     project = scope.project
     if project is not None and project.spec is None and (old is None or _grows(new, old, scope)):
         refusals.append(project.problem)
+    if project is not None and old is not None and _loses_exemption(new, old, project):
+        refusals.append(
+            explain(
+                f"without the annotation {L2_NOT_GRANTED}, policy.batchPods can select level l2, "
+                f"which NetworkProject {project.name} does not grant",
+                "keep the annotation",
+            )
+        )
     return Verdict(
         refusals=refusals, warnings=[problem.message for problem in added if not problem.is_refusal]
     )
@@ -214,6 +222,12 @@ def _not_granted(what: str, allowed: list[str], hint: str, project: Membership) 
         f"{what}, which NetworkProject {project.name} does not grant; granted: {join_alternatives(allowed) or 'none'}",
         f"{hint}, or ask for the grant",
     )
+
+
+def _loses_exemption(new: Json, old: Json, project: Membership) -> bool:
+    """Check for an update of `pods/status`, after which the mutating webhook does not put the annotation back."""
+    is_exempt, was_exempt = (L2_NOT_GRANTED in mapping(pod, "metadata", "annotations") for pod in (new, old))
+    return was_exempt and not is_exempt and project.spec is not None and not project.spec.defaults.grants_l2
 
 
 def _grows(new: Json, old: Json, scope: Scope) -> bool:

@@ -16,8 +16,11 @@ from netqos.model.labels import LabelSelector, format_selector
 
 
 def is_exempt(facts: PodFacts) -> bool:
-    """Check whether the controller has exempted a pod from the selectors, because its project does not grant L2."""
-    return facts.annotations.get(L2_NOT_GRANTED) == "true"
+    """Check whether the controller has exempted a pod from the selectors, because its project does not grant L2.
+
+    The value does not matter, because the mutating webhook notices only that the annotation is removed.
+    """
+    return L2_NOT_GRANTED in facts.annotations
 
 
 def matching_selector(facts: PodFacts, selectors: Iterable[LabelSelector], *, previous: str) -> str:
