@@ -64,15 +64,8 @@ def hidden_entries(entries: Sequence[NamespaceRule], root: Node) -> Iterator[Fin
 
 def bypassed_shared_limits(settings: Settings, root: Node) -> Iterator[Finding]:
     """Report each entry whose pods `policy.batchPods` moves from a shared limit in L1 to none in L2."""
-    for index, entry in enumerate(settings.namespaces or () if settings.batch_pods else ()):
-        limits = entry.shared_limits
-        bypassed = [
-            direction.pod_word
-            for direction in Direction
-            if limits[Level.L1][direction] and not limits[Level.L2][direction]
-        ]
-        moves_pods = Level.L2 in entry.levels and entry.default_level is not Level.L2
-        if bypassed and moves_pods and not all(map(settings.is_reserved, entry.match)):
+    for index, entry in enumerate(settings.namespaces or ()):
+        if bypassed := [direction.pod_word for direction in _bypassed(settings, entry)]:
             yield warning(
                 Code.POLICY.value,
                 _place(root, index, 0),
@@ -82,14 +75,32 @@ def bypassed_shared_limits(settings: Settings, root: Node) -> Iterator[Finding]:
             )
 
 
-def unlimited_levels(entries: Sequence[NamespaceRule]) -> Iterator[Finding]:
-    """Report the levels in which a namespace's pods escape its shared limits. That can be intended."""
-    for index, entry in enumerate(entries):
+def _bypassed(settings: Settings, entry: NamespaceRule) -> list[Direction]:
+    moves_pods = settings.batch_pods and Level.L2 in entry.levels and entry.default_level is not Level.L2
+    if not moves_pods or all(map(settings.is_reserved, entry.match)):
+        return []
+    limits = entry.shared_limits
+    return [
+        direction
+        for direction in Direction
+        if limits[Level.L1][direction] and not limits[Level.L2][direction]
+    ]
+
+
+def unlimited_levels(settings: Settings) -> Iterator[Finding]:
+    """Report the levels in which a namespace's pods escape its shared limits. That can be intended.
+
+    Leave out what `bypassed_shared_limits` reports.
+    """
+    for index, entry in enumerate(settings.namespaces or ()):
         defaults = {Level.L1, Level.L2} if entry.default_level is None else {entry.default_level}
         directions = [direction for direction in Direction if entry.has_shared_limit(direction)]
         for level in Level:
+            reported = _bypassed(settings, entry) if level is Level.L2 else []
             unlimited = [
-                direction.pod_word for direction in directions if not entry.shared_limits[level][direction]
+                direction.pod_word
+                for direction in directions
+                if not entry.shared_limits[level][direction] and direction not in reported
             ]
             if unlimited and level in entry.levels | defaults:
                 yield warning(

@@ -46,7 +46,7 @@ def validate_environment(settings: Settings) -> Iterator[Issue]:
 def config_warnings(settings: Settings) -> Iterator[Finding]:
     """Yield the warnings about files that the daemon accepts."""
     yield from settings.notices
-    yield from unlimited_levels(settings.namespaces or ())
+    yield from unlimited_levels(settings)
     yield from inactive_levels(settings, None, merge_policies(settings, None))
     yield from _fallback_capacity_warnings(settings)
 

@@ -8,6 +8,7 @@ from netqos.errors import Rejected
 from netqos.kube.pods import parse_pod
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.levels import Level
+from netqos.runtime.startup.validation import config_warnings
 from netqos.settings.loader import parse_documents
 from netqos.sources.checkpoint import decode_pods, encode_pod
 from tests.unit.engine.given import composed, only, override, workload
@@ -56,7 +57,8 @@ def choice_of(view):
         (JOB | {CLASS: "LS"}, {}, Level.L1, f"label {CLASS}"),
         (JOB, {"annotations": {LEVEL: "l1"}}, Level.L1, f"annotation {LEVEL}"),
         (JOB, {"annotations": {LEVEL: "l9"}}, Level.L2, BATCH),
-        (JOB, {"annotations": {MARK: "false"}}, Level.L2, BATCH),
+        (JOB, {"annotations": {MARK: "false"}}, Level.L1, "namespace default"),
+        (JOB, {"annotations": {MARK: ""}}, Level.L1, "namespace default"),
         (
             JOB,
             {"namespace": "kube-system", "priorityClassName": "system-node-critical"},
@@ -186,3 +188,10 @@ def test_a_shared_limit_that_the_selectors_bypass_gets_a_warning(selectors, entr
     assert all(
         f"shared {words} limit" in notice.message for notice, words in zip(notices, directions, strict=True)
     )
+
+
+@pytest.mark.parametrize("selectors", [JOBS, ""])
+def test_check_config_warns_once_of_a_level_without_the_shared_limit(selectors):
+    given = settings(selectors, "{match: [a], levels: [l1, l2], sharedLimits: {l1: {egress: 1G}}}")
+    (finding,) = config_warnings(given)
+    assert ("batchPods" in finding.message) == bool(selectors)
