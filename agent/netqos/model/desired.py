@@ -93,6 +93,7 @@ class DesiredPod:
     limit after a pause, and are set only where there is a limit. A pod that `is_starting` has its network, but its
     runtime may still be building a sandbox around it. No burst, minimum or rule may lift the `shared_limit`.
     A pod `asks_cni_for_ingress_limit` with the ingress annotation of Kubernetes or Calico.
+    `is_test_load` marks the pods of `kubectl netqos measure` and `check` for reports, and must not affect shaping.
     """
 
     uid: PodUid
@@ -110,6 +111,7 @@ class DesiredPod:
     is_starting: bool = False
     shared_limit: SharedLimit | None = None
     asks_cni_for_ingress_limit: bool = False
+    is_test_load: bool = False
 
     def shared_bps(self, direction: Direction) -> int | None:
         """Return the shared limit in one direction."""

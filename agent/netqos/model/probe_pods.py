@@ -9,9 +9,9 @@ NAME: Final = "netqos-check"
 SUFFIX_BYTES: Final = 4
 """A pod's name ends with this many random bytes in hexadecimal."""
 
-_FULL_NAME: Final = re.compile(rf"[^/]+/{NAME}-[0-9a-f]{{{2 * SUFFIX_BYTES}}}")
+_POD_NAME: Final = re.compile(rf"{NAME}-[0-9a-f]{{{2 * SUFFIX_BYTES}}}")
 
 
-def is_probe_pod(full_name: str) -> bool:
-    """Check a `namespace/name`. Any tenant can choose such a name, so it must never affect shaping."""
-    return _FULL_NAME.fullmatch(full_name) is not None
+def is_probe_name(name: str) -> bool:
+    """Check a pod's name. Any tenant can choose such a name, so it counts only in netqos's own namespace."""
+    return _POD_NAME.fullmatch(name) is not None

@@ -26,8 +26,10 @@ class Reason(enum.Enum):
     BYPASSED = "bypassed"
     SAME_LEVEL = "same-level"
     HOST_TRAFFIC = "host-traffic"
+    SHARED_WITH_HOST = "shared-with-host"
 
     NOT_MEASURED = "not-measured"
+    TOO_EARLY = "too-early"
     STEADY_RATE = "steady-rate"
     FINDING = "finding"
     FEW_SAMPLES = "few-samples"
@@ -48,6 +50,7 @@ class Reason(enum.Enum):
                 | Reason.BYPASSED
                 | Reason.SAME_LEVEL
                 | Reason.HOST_TRAFFIC
+                | Reason.SHARED_WITH_HOST
             ):
                 return Protection.NO_PRIORITY
             case _:
@@ -55,5 +58,15 @@ class Reason(enum.Enum):
 
     @property
     def is_concern(self) -> bool:
-        """Whether a measurement or a finding suggests that services suffered. Without a measurement, none does."""
-        return self not in {Reason.BELOW_TOTAL, Reason.LOWER_LEVEL, Reason.NO_TOTAL, Reason.NOT_MEASURED}
+        """Whether a measurement or a finding suggests that services suffered. Without a measurement, none does.
+
+        That the host's downloads share L1 is no concern, because `node.hostIngress` asks for it.
+        """
+        return self not in {
+            Reason.BELOW_TOTAL,
+            Reason.LOWER_LEVEL,
+            Reason.NO_TOTAL,
+            Reason.SHARED_WITH_HOST,
+            Reason.NOT_MEASURED,
+            Reason.TOO_EARLY,
+        }

@@ -29,3 +29,10 @@ def node_with(web, *, namespaces="[]", job_label="BE", overrides=(), web_bps=490
     interval = Interval(end_s=1, uses=PerDirection(tx=uses, rx=uses))
     usage = history.step(history.History(), interval, uses.keys())
     return sample.view(composition=composition, usage=usage, overrides=tuple(overrides))
+
+
+def without_total(view):
+    desired = view.composition.desired
+    directions = replace(desired.directions, rx=replace(desired.directions.rx, total_bps=None, levels=None))
+    composition = replace(view.composition, desired=replace(desired, directions=directions))
+    return replace(view, composition=composition)

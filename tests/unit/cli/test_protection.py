@@ -7,8 +7,9 @@ import pytest
 
 from netqos.cli.client import StatusClient
 from netqos.cli.doctor import daemon, network
+from netqos.engine import sustained
 from netqos.engine.capacity.plateau import Plateau
-from netqos.engine.usage import crowding, enforced_link
+from netqos.engine.usage import crowding, enforced_link, steady_rate
 from netqos.engine.usage.enforced_link import Carried
 from netqos.engine.usage.full_time import FullTime
 from netqos.engine.usage.observation import LinkUse, Observation
@@ -19,6 +20,7 @@ from netqos.engine.windows import MEMORY_S
 from netqos.koordinator.load import decode_load, encode_load
 from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import info, warning
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.windows import State, Treatment, WindowReport
@@ -26,7 +28,7 @@ from netqos.runtime.monitors import allowances, guarantees
 from netqos.status.findings.capacity import plateau_finding
 from netqos.telemetry.load_meter import LoadMeter
 from tests.compat.clients import netqosctl
-from tests.unit.cli.busy_node import LABEL, node_with
+from tests.unit.cli.busy_node import LABEL, node_with, without_total
 from tests.unit.cli.daemon import running
 from tests.unit.engine.given import M, pod
 from tests.unit.status import sample
@@ -38,6 +40,7 @@ COPY = pod("jobs/copy").uid
 NOT_REACHED = plateau_finding(
     RX, Plateau(rate_bps=600 * M, is_at_baseline=False, seen_s=0), total_bps=1000 * M
 )
+CROWDED = crowding._finding(RX, ["jobs"], is_kubernetes=True, is_doubtful=False)
 BYPASS = warning("shaping-bypassed", "pod jobs/copy", "it bypasses shaping", hint="set podNamespaces")
 
 
@@ -74,18 +77,37 @@ def observing(view, samples=()):
 
 
 def steady(view, rate=600):
-    return replace(view, steady_rates={RX: SteadyRate(bps=rate * M)})
+    return replace(view, steady_rates=sample.NOT_STEADY | {RX: SteadyRate(bps=rate * M)})
+
+
+def just_started(view, seconds):
+    """Return a node whose ingress has carried 600M ever since it got its total."""
+    state = SteadyRate()
+    for _ in range(seconds):
+        interval = sustained.Interval(1, 600 * M)
+        state = steady_rate.step(state, interval, is_explained=False, reached_bps=0, baseline_bps=None)
+    minutes = {Direction.TX: QUIET, RX: (FullTime(seconds=seconds),)}
+    return replace(view, enforced_minutes=minutes, steady_rates=sample.NOT_STEADY | {RX: state})
+
+
+def with_host_ingress(view, level, *, is_auto=False):
+    desired = replace(view.composition.desired, host_ingress=level, has_only_pulls=is_auto)
+    return replace(view, composition=replace(view.composition, desired=desired))
+
+
+def pulled(view, seconds, level=Level.L1):
+    """Add a download of the host, in its class, that fills the ingress beside a service and goes on."""
+    view = with_host_ingress(view, level, is_auto=level is Level.L1)
+    desired = view.composition.desired
+    uses = {DOWNLOADS_UID: Use(level, 900 * M), WEB.uid: Use(Level.L1, 100 * M)}
+    carried = Carried(seconds, {desired.uplinks[0].index: seconds * 125 * M}, uses)
+    minutes = (*view.enforced_minutes[RX], enforced_link.judge(desired, RX, carried))
+    usage = replace(view.usage, latest=Interval(end_s=1, uses=PerDirection(tx={}, rx=uses)))
+    return replace(view, enforced_minutes={Direction.TX: QUIET, RX: minutes}, usage=usage)
 
 
 def with_findings(view, *findings):
     return replace(view, findings=findings)
-
-
-def without_total(view):
-    desired = view.composition.desired
-    directions = replace(desired.directions, rx=replace(desired.directions.rx, total_bps=None, levels=None))
-    composition = replace(view.composition, desired=replace(desired, directions=directions))
-    return replace(view, composition=composition)
 
 
 def with_backend_finding(view, finding):
@@ -148,6 +170,41 @@ CASES = {
         ["because jobs/copy filled it in their own level", "policy.batchPods", f"{LABEL}=BE"],
     ),
     "the host": (filled(quiet(), {}, host=1000), "no-priority", "host-traffic", ["node.hostIngress"]),
+    "the host, beyond its pulls": (
+        filled(with_host_ingress(quiet(), Level.L1, is_auto=True), {}, host=1000),
+        "no-priority",
+        "host-traffic",
+        ["only image pulls", "l1 or l2"],
+    ),
+    "an image pull": (pulled(quiet(), 2), "no-priority", "shared-with-host", ["image pulls", "shared L1"]),
+    "a pull and a job in L2": (pulled(filled(quiet()), 2), "priority", "lower-level", ["over L2"]),
+    "a long pull and a job in L1": (
+        pulled(filled(quiet("LS")), 120),
+        "no-priority",
+        "same-level",
+        ["because jobs/copy filled it"],
+    ),
+    "a pull and a doubt": (
+        with_findings(pulled(quiet(), 2), allowances._finding("eth0", "bw_in")),
+        "unknown",
+        "finding",
+        ["allowance-exceeded"],
+    ),
+    "the host in L2": (
+        replace(pulled(quiet(), 60, Level.L2), windows=WindowReport(state=State.STANDBY)),
+        "priority",
+        "lower-level",
+        ["receive windows miss a large download of the host"],
+    ),
+    "crowded earlier": (
+        with_findings(quiet(), CROWDED),
+        "no-priority",
+        "same-level",
+        ["L1 alone", "policy.batchPods"],
+    ),
+    "the first seconds": (just_started(quiet(), 3), "unknown", "too-early", ["ask again in ten seconds"]),
+    "the first seconds, observing": (observing(just_started(quiet(), 5)), "unknown", "too-early", []),
+    "some seconds later": (just_started(quiet(), 6), "unknown", "steady-rate", ["steady at 600M"]),
     "unknown users": (filled(quiet(), {}), "unknown", "users-unknown", ["netqosctl doctor"]),
     "steady, observing": (
         steady(observing(quiet())),
@@ -202,7 +259,7 @@ def test_every_output_gives_the_same_answer(capsys, *, view, state, reason, part
     assert f"ingress {answer['message']}" in status.partition(" total 1 Gbit/s")[0]
     assert f"ingress: {answer['message']}." in explanation.partition("this pod")[0]
     assert explanation.startswith("The node's" if state == "not-full" else "The node's ingress:")
-    is_fine = state in {"not-full", "priority"}
+    is_fine = state in {"not-full", "priority"} or reason in {"too-early", "shared-with-host"}
     assert ("can wait or get lost" in explanation) != is_fine
     assert is_fine or "No limit or level" not in explanation
     warned = [] if is_fine or reason == "no-total" else [("warn", f"ingress: {answer['message']}")]
@@ -244,18 +301,32 @@ def test_a_pod_in_l2_is_not_promised_the_services_priority(capsys):
 
 @pytest.mark.parametrize("label", ["BE", "LS"])
 def test_the_load_of_measure_is_not_blamed_on_its_namespace(capsys, label):
-    probe = pod("team/netqos-check-0a1b2c3d", labels={LABEL: label})
-    with running(
-        sample.SampleAgent(filled(quiet(web=probe), {"team/netqos-check-0a1b2c3d": 1000}))
-    ) as socket:
-        status = netqosctl(socket, capsys, "status")[1]
+    status = status_when_filled_by("netqos-system/netqos-check-0a1b2c3d", label, capsys)
     assert "filled by netqos's test load" in status
-    assert [word for word in ("team", "batchPods") if word in status] == []
+    assert [word for word in ("netqos-system", "batchPods") if word in status] == []
 
 
-@pytest.mark.parametrize(("name", "is_crowded"), [("netqos-check-0a1b2c3d", False), ("netqos-checker", True)])
+def status_when_filled_by(name, label, capsys):
+    view = filled(quiet(web=pod(name, labels={LABEL: label})), {name: 1000})
+    with running(sample.SampleAgent(view)) as socket:
+        return netqosctl(socket, capsys, "status")[1]
+
+
+def test_a_tenant_cannot_hide_behind_the_name_of_a_test_pod(capsys):
+    status = status_when_filled_by("team/netqos-check-deadbeef", "LS", capsys)
+    assert ("team/netqos-check-deadbeef filled it" in status, "test load" in status) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("name", "is_crowded"),
+    [
+        ("netqos-system/netqos-check-0a1b2c3d", False),
+        ("netqos-system/netqos-checker", True),
+        ("team/netqos-check-0a1b2c3d", True),
+    ],
+)
 def test_the_load_of_check_crowds_no_level(name, is_crowded):
-    desired = quiet("LS", pod(f"team/{name}", labels={LABEL: "LS"})).composition.desired
+    desired = quiet("LS", pod(name, labels={LABEL: "LS"})).composition.desired
     uses = {pod.uid: Use(Level.L1, M if pod.uid == COPY else 990 * M) for pod in desired.pods}
     link, crowd = Link(is_full=True, level_bps=PerLevel(0, 991 * M, 0)), None
     for second in range(20):

@@ -14,6 +14,7 @@ from netqos.engine.control.host_traffic import RoomState
 from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, derive_reasons
 from netqos.engine.control.state import LoopPolicy, Onset, UnitState
 from netqos.engine.node.pulls import with_pulls
+from netqos.engine.usage.steady_rate import SteadyRate
 from netqos.model.composed import EMPTY_LAST_GOOD, AppliedLimit, Choice, Composition, PodView
 from netqos.model.desired import Band, DesiredPod, DesiredState
 from netqos.model.evidence import Evidence, TrafficVerdict
@@ -307,6 +308,9 @@ def rate_log() -> RateLog:
     return log
 
 
+NOT_STEADY = dict.fromkeys(Direction, SteadyRate(recent_bps=(0,) * 8))
+
+
 def view(**changes: object) -> AgentView:
     """Return the snapshot of the busy node, with the given fields replaced."""
     whole = AgentView(
@@ -335,6 +339,7 @@ def view(**changes: object) -> AgentView:
         findings=NOTES,
         rates=rate_log(),
         evidence=EVIDENCE,
+        steady_rates=NOT_STEADY,
     )
     return replace(whole, **changes)  # type: ignore[arg-type]
 

@@ -36,6 +36,7 @@ from netqos.model.inputs import (
     PodFacts,
 )
 from netqos.model.levels import Direction, PerDirection
+from netqos.model.probe_pods import is_probe_name
 from netqos.model.rules import Rule
 from netqos.parsing.issues import Code
 from netqos.settings.values import Settings
@@ -95,6 +96,7 @@ class ResolvedPod:
     findings: tuple[Finding, ...]
     shared_limit: SharedLimit | None = None
     batch_selector: str = ""
+    is_test_load: bool = False
 
 
 def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
@@ -162,6 +164,7 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
         ),
         shared_limit=shared,
         batch_selector=selector,
+        is_test_load=facts.namespace == settings.own_namespace and is_probe_name(facts.name),
     )
 
 

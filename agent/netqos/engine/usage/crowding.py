@@ -13,15 +13,17 @@ from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
-from netqos.model.probe_pods import is_probe_pod
 
 CROWDED: Final = "level-crowded"
 
 ALONE: Final = 0.75
 """L1's pods fill a link alone from this fraction of its traffic. Beside a busy L2 they get 70% by default."""
 
-RAISE_S, GAP_S, KEEP_S = 10.0, 3.0, 600.0
-"""The link must be crowded for the first time, with no gap as long as the second. The finding outlasts the jobs."""
+RAISE_S, GAP_S, KEEP_S = 10.0, 3.0, 300.0
+"""The link must be crowded for the first time, with no gap as long as the second.
+
+The finding outlasts the jobs by the third, the five minutes that the node's protection covers.
+"""
 
 _MAX_LINK_RATIO: Final = 1.25
 """While observing, rates include traffic within the node. That must be the reason for this multiple of the link's."""
@@ -63,7 +65,7 @@ def step(
     pods = [
         pod for pod in desired.pods if pod.level is Level.L1 and pod.uid in uses and uses[pod.uid].rate_bps
     ]
-    pods = [pod for pod in pods if not is_probe_pod(pod.name)]
+    pods = [pod for pod in pods if not pod.is_test_load]
     active_count = len(pods)
     max_bps = _MAX_LINK_RATIO * (link.observed_bps or math.inf)
     is_doubtful = sum(uses[pod.uid].rate_bps for pod in pods) > max_bps
@@ -86,7 +88,7 @@ def step(
 
 def namespace_of(pod: DesiredPod) -> str:
     """Return a pod's namespace, or the name of a workload outside Kubernetes. A test load belongs to none."""
-    return TEST_LOAD if is_probe_pod(pod.name) else pod.name.partition("/")[0]
+    return TEST_LOAD if pod.is_test_load else pod.name.partition("/")[0]
 
 
 def _finding(direction: Direction, names: list[str], *, is_kubernetes: bool, is_doubtful: bool) -> Finding:
@@ -96,8 +98,9 @@ def _finding(direction: Direction, names: list[str], *, is_kubernetes: bool, is_
         "L1 alone keeps filling the link, so a busy service gets no more than each job; "
         f"the busiest {'namespaces' if is_kubernetes else 'workloads'}, in order: {', '.join(names)}"
         + (" (their traffic within the node counts too)" if is_doubtful else ""),
-        hint=f"if {names[0]} runs only batch jobs, put this at the top of policy.namespaces: "
-        f'{{match: ["{names[0]}"], defaultLevel: l2, levels: [l2]}}; or label single pods koordinator.sh/qosClass=BE'
+        hint="move the batch jobs to L2, with policy.batchPods or the label koordinator.sh/qosClass=BE; "
+        f"if {names[0]} runs only batch jobs, put this at the top of policy.namespaces: "
+        f'{{match: ["{names[0]}"], defaultLevel: l2, levels: [l2]}}'
         if is_kubernetes
         else f"if {names[0]} is a batch job, give it `level: l2` under `workloads`",
     ).only_in(direction)

@@ -34,6 +34,11 @@ class SteadyRate:
     age_s: float = 0.0
     recent_bps: tuple[float, ...] = ()
 
+    @property
+    def is_undecided(self) -> bool:
+        """Whether there are too few intervals to rule out a steady rate."""
+        return self.bps is None and len(self.recent_bps) < _INTERVALS
+
 
 def step(
     state: SteadyRate, interval: Interval, *, is_explained: bool, reached_bps: int, baseline_bps: int | None

@@ -8,6 +8,9 @@ from typing import Final
 FILLER: Final = 1 / 3
 """A user with less of the busiest one's traffic, such as the service that suffers, is not said to fill the link."""
 
+SHARED_WITH_HOST: Final = "the host's downloads, such as image pulls, shared L1 with the services"
+TOO_EARLY: Final = "too early to tell whether it has room; ask again in ten seconds"
+
 
 def period(seconds: float) -> str:
     """Format a time as `12 s` or `5 min`."""

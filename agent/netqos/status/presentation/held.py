@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, assert_never
 
 from netqos.engine.pods.level import KUBERNETES_CLASS
-from netqos.engine.usage.crowding import CROWDED, busiest
+from netqos.engine.usage.crowding import busiest
 from netqos.engine.usage.full_time import HOST, TEST_LOAD
 from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
 from netqos.engine.usage.record import REACHED, Cause, Use
@@ -72,9 +72,6 @@ def describe(enforcement: Enforcement, pod: PodView) -> str:
         sentences.append("This pod is in L2, so it would yield to the other levels.")
     elif pod.level is Level.L2 and Reason.LOWER_LEVEL in reasons and not causes:
         sentences.append("This pod is in L2, so it does not have that priority.")
-    crowded = [finding for finding in view.findings if finding.code == CROWDED and pod.level is Level.L1]
-    if crowded and not has_concern and not causes:
-        sentences.append(f"But {crowded[0].message}. To cure that: {crowded[0].hint}.")
     return " ".join(sentences)
 
 

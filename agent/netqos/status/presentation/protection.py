@@ -9,7 +9,7 @@ The first rule that applies decides:
 2. The link was full, and something kept the services from having priority.
 3. A steady rate below the total, or a finding, suggests a queue that netqos does not control.
 4. The link was full, and lower levels filled it.
-5. The link had room.
+5. The link had room, once it has been measured for long enough to show a steady rate.
 """
 
 from __future__ import annotations
@@ -20,20 +20,22 @@ from typing import Final, NamedTuple
 
 from netqos.engine.usage.crowding import CROWDED
 from netqos.engine.usage.full_time import FULL_FRACTION, HOST, TEST_LOAD, FullTime, User
+from netqos.engine.usage.steady_rate import SteadyRate
 from netqos.model.composed import PodView
 from netqos.model.evidence import TrafficVerdict
 from netqos.model.finding_codes import SHAPING_BYPASSED, effect_of
 from netqos.model.health import Finding
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level
 from netqos.model.mode import MODE_LABEL, Mode
 from netqos.model.protection import Protection, Reason
 from netqos.model.quantities import format_bandwidth
-from netqos.status import schema
+from netqos.status import host_ingress, schema
 from netqos.status.enforcement import Enforcement
 from netqos.status.evidence import evidence_of
 from netqos.status.findings.repeats import listed
 from netqos.status.presentation import full_link, windows
-from netqos.status.presentation.full_text import FILLER, full_time, period
+from netqos.status.presentation.full_text import FILLER, SHARED_WITH_HOST, TOO_EARLY, full_time, period
 from netqos.status.view import AgentView
 
 _NO_PRIORITY: Final = "services had no priority"
@@ -42,6 +44,8 @@ _CANNOT_TELL: Final = "netqos cannot tell whether services had priority"
 _OFTEN: Final = 0.05
 """A link that is full for this share of the time carries its total, so a steady mean below that proves nothing."""
 
+_DOWNLOADS_IN_L1: Final = User(HOST, Level.L1, DOWNLOADS_UID)
+
 
 class Answer(NamedTuple):
     """`message` continues a direction's name, as in `ingress: had room ...`. `hint` is the next step, if any."""
@@ -49,6 +53,13 @@ class Answer(NamedTuple):
     reason: Reason
     message: str
     hint: str = ""
+
+
+_USERS_UNKNOWN: Final = Answer(
+    Reason.USERS_UNKNOWN,
+    f"{_CANNOT_TELL}, because its classes counted too little of that traffic",
+    "run `netqosctl doctor` on the node to find traffic that bypasses shaping",
+)
 
 
 def describe(enforcement: Enforcement, direction: Direction) -> schema.ProtectionWire:
@@ -77,13 +88,13 @@ def assess(enforcement: Enforcement, direction: Direction) -> Answer:
             step if _is_kubernetes(view) else "set node.bandwidth to a little less than the link carries",
         )
     full = full_link.counted_time(view, direction)
-    if_full = _full_link(enforcement, direction, full) if _was_full(full) else None
+    if_full = _full_link(enforcement, direction, full) if _was_full(full) else _crowded(view, direction)
     doubt = _doubting_finding(view, direction)
     # `total-not-reached` reports the same rate, on more evidence. Any other finding knows more about the cause.
     tells_most = doubt.code == "total-not-reached" if doubt else full.share < _OFTEN
     if tells_most and (steady := _steady_rate(view, direction, total_bps)):
         return steady
-    if if_full and if_full.reason.protection is Protection.NO_PRIORITY:
+    if if_full and if_full.reason.is_concern and if_full.reason.protection is Protection.NO_PRIORITY:
         return if_full
     if doubt:
         return Answer(Reason.FINDING, f"{_CANNOT_TELL}: {doubt.message} ({doubt.code})", doubt.hint)
@@ -132,11 +143,13 @@ def _room(view: AgentView, direction: Direction, total_bps: int) -> Answer:
             "bursts have filled it, but netqos has too few samples to tell how often",
             "ask again in a minute",
         )
+    steady = view.steady_rates.get(direction, SteadyRate())
+    if steady.is_undecided:
+        return Answer(Reason.TOO_EARLY, TOO_EARLY)
     when = (
         f"{'for over 99% of' if seconds.full_s or bursts.full_s else 'in'} the last {period(seconds.seconds)}"
     )
-    steady = view.steady_rates.get(direction)
-    if steady and steady.bps and steady.bps >= FULL_FRACTION * total_bps:
+    if steady.bps and steady.bps >= FULL_FRACTION * total_bps:
         when = "since its total was lowered"
     if view.observation is None:
         basis = "judged by 1 s averages, because an enforcing node does not sample bursts"
@@ -156,7 +169,9 @@ def _full_link(enforcement: Enforcement, direction: Direction, full: FullTime) -
     if view.mode is Mode.OBSERVE:
         answer = _observing(view, direction, user_bytes)
     else:
-        answer = _not_shaped(enforcement, direction, user_bytes) or _shaped(view, direction, user_bytes)
+        answer = _not_shaped(enforcement, direction, user_bytes) or (
+            _shaped(view, direction, full) if user_bytes else _USERS_UNKNOWN
+        )
     start = full_time(
         recently_full.full_share,
         recently_full.window_s,
@@ -206,36 +221,51 @@ def _not_shaped(enforcement: Enforcement, direction: Direction, user_bytes: Coun
     return None
 
 
-def _shaped(view: AgentView, direction: Direction, user_bytes: Counter[User]) -> Answer:
-    if not user_bytes:
-        return Answer(
-            Reason.USERS_UNKNOWN,
-            f"{_CANNOT_TELL}, because its classes counted too little of that traffic",
-            "run `netqosctl doctor` on the node to find traffic that bypasses shaping",
-        )
-    if rivals := _rivals(view, direction, user_bytes):
+def _shaped(view: AgentView, direction: Direction, full: FullTime) -> Answer:
+    user_bytes = full.user_bytes
+    # The host's downloads in L1 raise no alarm, so the rest is judged without them, or a long pull would hide a job.
+    rest = full.filled_by_others(DOWNLOADS_UID) if _DOWNLOADS_IN_L1 in user_bytes else full
+    rest_bytes = rest.user_bytes
+    del rest_bytes[_DOWNLOADS_IN_L1]
+    if _was_full(rest) and (rivals := _rivals(view, direction, rest_bytes)):
         return rivals
-    for finding in view.findings:
-        if finding.code == CROWDED and finding.direction is direction:
-            return Answer(Reason.SAME_LEVEL, f"{_NO_PRIORITY} at times: {finding.message}", finding.hint)
+    if crowded := _crowded(view, direction):
+        return crowded
     backends = view.backends.values()
     for finding in (finding for backend in backends for finding in backend.findings):
         if effect_of(finding.code).doubts_priority:
             return Answer(Reason.FINDING, f"{_CANNOT_TELL}: {finding.message} ({finding.code})", finding.hint)
+    reason = Reason.LOWER_LEVEL
     message = "netqos gave services priority over L2"
-    if moved := _busiest_pods(view, _moved_to_l2(view, user_bytes)):
+    if _rivals(view, direction, user_bytes):
+        reason = Reason.SHARED_WITH_HOST
+        message = SHARED_WITH_HOST
+    elif moved := _busiest_pods(view, _moved_to_l2(view, user_bytes)):
         message = f"services have had priority since {_names(moved)} moved to L2"
-    if direction is Direction.RX and (missed := _missed_downloads(view)):
+    has_l2 = reason is Reason.LOWER_LEVEL or any(user.level is Level.L2 for user in user_bytes)
+    if direction is Direction.RX and has_l2 and (missed := _missed_downloads(view)):
         hint = "if a service is slow, run `explain` on the pod that downloads, and see docs/windows.md"
-        return Answer(Reason.LOWER_LEVEL, f"{message}, but {missed}", hint)
-    return Answer(Reason.LOWER_LEVEL, message)
+        return Answer(reason, f"{message}, but {missed}", hint)
+    return Answer(reason, message)
+
+
+def _crowded(view: AgentView, direction: Direction) -> Answer | None:
+    """Repeat `level-crowded`. It can outlast the full time, which is forgotten a whole minute at once."""
+    for finding in view.findings:
+        if finding.code == CROWDED and finding.direction is direction:
+            return Answer(Reason.SAME_LEVEL, f"{_NO_PRIORITY} at times: {finding.message}", finding.hint)
+    return None
 
 
 def _missed_downloads(view: AgentView) -> str:
     """Name the downloads that are shaped, but whose bursts can still queue before they reach the node."""
     assert view.composition is not None
     total_bps = view.composition.desired.directions.rx.total_bps or 0
-    return windows.missed_downloads(view.windows, view.composition.pods, total_bps)
+    host = view.usage.latest.uses.rx.get(DOWNLOADS_UID)
+    host_bps = host.rate_bps if host and host.level is Level.L2 else 0
+    return windows.missed_downloads(
+        view.windows, view.composition.pods, total_bps=total_bps, host_bps=host_bps
+    )
 
 
 def _rivals(view: AgentView, direction: Direction, user_bytes: Counter[User]) -> Answer | None:
@@ -250,15 +280,10 @@ def _rivals(view: AgentView, direction: Direction, user_bytes: Counter[User]) ->
     ((name, level), _count) = by_name.most_common(1)[0]
     place = "their own level" if level is Level.L1 else "the level above theirs"
     if name == HOST:
-        step = (
-            "move its downloads to L2, with node.hostIngress or with `level: l2` under `workloads`"
-            if direction is Direction.RX
-            else "give the host service that sends it `level: l2` under `workloads`"
-        )
         return Answer(
             Reason.HOST_TRAFFIC,
             f"{_NO_PRIORITY} over the host's traffic, which is in {place}",
-            f"{step} (docs/tasks/host-traffic.md)",
+            f"{_host_step(view, direction)} (docs/tasks/host-traffic.md)",
         )
     of_level = {user: count for user, count in rivals.items() if user.level is level}
     # Pods that have ended are known only by their namespace.
@@ -272,6 +297,17 @@ def _rivals(view: AgentView, direction: Direction, user_bytes: Counter[User]) ->
     else:
         step = f"{move} to L2, with `level: l2` under `workloads`"
     return Answer(Reason.SAME_LEVEL, f"{_NO_PRIORITY}, because {names} filled it in {place}", step)
+
+
+def _host_step(view: AgentView, direction: Direction) -> str:
+    """Say how to shape the host's traffic, without suggesting a setting that the node already has."""
+    if direction is Direction.TX:
+        return "give the host service that sends it `level: l2` under `workloads`"
+    if host_ingress.ports(view):
+        return "node.hostIngress: auto shapes only image pulls, so set it to l1 or l2 if this is another download"
+    if host_ingress.configured_level(view):
+        return "give the host service that receives it `level: l2` under `workloads`"
+    return "shape its downloads, with node.hostIngress or with `level: l2` under `workloads`"
 
 
 def _moved_to_l2(view: AgentView, user_bytes: Counter[User]) -> Counter[User]:

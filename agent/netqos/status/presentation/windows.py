@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from netqos.engine.usage.full_time import HOST
 from netqos.engine.windows import MEMORY_S
 from netqos.model.composed import PodView
 from netqos.model.host_ingress import DOWNLOADS_UID
@@ -63,8 +64,13 @@ def of_pod(report: WindowReport, pod: PodView) -> schema.PodWindowsWire | None:
     )
 
 
-def missed_downloads(report: WindowReport, pods: Sequence[PodView], total_bps: int) -> str:
-    """Name the large downloads that windows miss now, with the cause for the largest. Return nothing without any."""
+def missed_downloads(
+    report: WindowReport, pods: Sequence[PodView], *, total_bps: int, host_bps: float
+) -> str:
+    """Name the large downloads that windows miss now, with the cause for the largest. Return nothing without any.
+
+    `host_bps` is the rate of the host's downloads in L2, which the report lacks because they belong to no pod.
+    """
     if report.state in {State.OFF, State.UNAVAILABLE}:
         return f"receive windows bound no download ({report.reason})"
     missed = {
@@ -76,11 +82,15 @@ def missed_downloads(report: WindowReport, pods: Sequence[PodView], total_bps: i
         for pod in pods
     }
     rates_bps = {name: 8 * sum(amounts.values()) / MEMORY_S for name, amounts in missed.items()}
+    rates_bps[HOST] = host_bps
     large = [name for name, bps in rates_bps.items() if bps >= _LARGE_SHARE * total_bps]
     if not large:
         return ""
     largest, *others = sorted(large, key=lambda name: -rates_bps[name])
-    cause = _cause(report, max(missed[largest], key=missed[largest].__getitem__))
+    if largest == HOST:
+        cause = "they act only on the connections of pods"
+    else:
+        cause = _cause(report, max(missed[largest], key=missed[largest].__getitem__))
     more = f", and also of {listed(others)}" if others else ""
     return f"receive windows miss a large download of {largest} ({cause}){more}"
 

@@ -9,13 +9,14 @@ import pytest
 
 from netqos.cli.kubectl.access.client import Forbidden
 from netqos.cli.kubectl.main import main
-from netqos.engine.usage.full_time import FullTime, User, full_interval
+from netqos.engine.usage.full_time import HOST, FullTime, User, full_interval
 from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.engine.usage.short_intervals import Estimate, Sample, with_sample
 from netqos.engine.usage.steady_rate import SteadyRate
 from netqos.koordinator.load import LOAD_KEY, decode_load, encode_load
 from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import warning
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.windows import State, WindowReport
@@ -23,6 +24,7 @@ from netqos.status.schema import base
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.load_publisher import is_due
 from testbed.cluster.leases import lease
+from tests.unit.cli.busy_node import without_total
 from tests.unit.status import sample
 
 USERS = {User("jobs", Level.L2): 90, User("shop", Level.L1): 10}
@@ -88,7 +90,7 @@ def steady(view):
 def test_a_steady_rate_below_the_total_gets_no_all_clear(served, capsys, view, has_lease):
     pods = tuple(replace(pod, findings=()) for pod in view.composition.pods)
     view = replace(view, composition=replace(view.composition, pods=pods))
-    served.views.update(a=replace(steady(view), steady_rates={}), b=steady(view))
+    served.views.update(a=replace(steady(view), steady_rates=sample.NOT_STEADY), b=steady(view))
     if has_lease:
         publish(served)
     assert main(["status", "--wait"]) == 0
@@ -126,6 +128,43 @@ def test_an_older_agent_gets_no_all_clear_that_it_cannot_back(
     monkeypatch.setattr(base._ENCODER, "default", released_fields)
     served.views["a"] = replace(enforcing(percent), findings=findings)
     assert expected in after_health()
+
+
+def test_the_first_seconds_get_no_all_clear_and_a_lease_from_them_is_not_the_last_word(served, after_health):
+    served.views["a"] = replace(enforcing(0), steady_rates={Direction.RX: SteadyRate(recent_bps=(0,) * 3)})
+    publish(served)
+    assert re.fullmatch(r"ingress of 1 node \(a\): too early .*; ask again in ten seconds", after_health())
+    served.views["a"] = enforcing(0)
+    assert "had room" in after_health()
+    served.failures.append(Forbidden("no exec"))
+    assert "too early" in after_health()
+
+
+def test_a_lease_alone_raises_no_alarm_for_an_image_pull(served, after_health):
+    pull = full_interval(6, {User(HOST, Level.L1, DOWNLOADS_UID): 100})
+    served.views["a"] = sample.view(enforced_minutes={Direction.RX: (pull, FullTime(seconds=294))})
+    publish(served)
+    served.failures.append(Forbidden("no exec"))
+    assert after_health().endswith(
+        "minutes; the host's downloads, such as image pulls, shared L1 with the services"
+    )
+
+
+def test_an_asked_agent_wins_over_a_lease_from_before_its_total(served, capsys):
+    served.views["a"] = without_total(observing(0))
+    publish(served)
+    served.views["a"] = observing(92)
+    main(["status"])
+    text = capsys.readouterr().out
+    assert ("full 92%" in text, "no total" in text) == (True, False)
+    main(["status", "-o", "json"])
+    answer = json.loads(capsys.readouterr().out)
+    ingress, (link,) = answer["nodes"][0]["ingress"], answer["links"]
+    assert (ingress["protection_reason"], ingress["full_share"], ingress["total_bps"]) == (
+        link["protection"]["reason"],
+        link["full_share"],
+        600 * sample.M,
+    )
 
 
 def test_a_lease_with_a_later_releases_reason_is_still_read():

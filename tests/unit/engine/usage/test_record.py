@@ -186,7 +186,7 @@ CROWD, CALM = [(L1, 14), (L1, 85), (L1, 1)], [(L1, 1)]
 
 
 def test_a_crowded_l1_names_the_busiest_namespaces_and_a_valid_setting():
-    finding = crowded_after((10, CROWD), (590, CALM))
+    finding = crowded_after((10, CROWD), (290, CALM))
     assert (finding.severity.value, finding.message.rpartition(": ")[2]) == ("info", "team1, team0")
     entry = finding.hint[finding.hint.index("{") : finding.hint.index("}") + 1]
     assert "team1" in str(parse_documents([("netqos.yaml", f"policy: {{namespaces: [{entry}]}}")]))
@@ -199,7 +199,7 @@ def test_a_crowded_l1_names_the_busiest_namespaces_and_a_valid_setting():
         pytest.param([(60, [(L1, 100), (L1, 0)])], id="a job alone"),
         pytest.param([(60, [(L1, 35), (L1, 35), (L2, 30)])], id="the jobs are in L2"),
         pytest.param([(60, CROWD), (1, [(L1, 14), (L2, 85)])], id="a job has moved"),
-        pytest.param([(60, CROWD), (610, CALM)], id="long ago"),
+        pytest.param([(60, CROWD), (310, CALM)], id="long ago"),
     ],
 )
 def test_no_other_node_is_crowded(periods):

@@ -13,6 +13,7 @@ from netqos.cli.output.format import count
 from netqos.cli.output.screen import Span
 from netqos.cli.output.summary import DIRECTION_NAMES, enforcers, full_time, is_concern, was_full
 from netqos.model.protection import Protection, Reason
+from netqos.status.presentation.full_text import SHARED_WITH_HOST, TOO_EARLY
 
 MAX_SHOWN = 3
 
@@ -99,6 +100,8 @@ def lines(links: Iterable[Json], doubts: Mapping[str, str], *, is_detailed: bool
 def not_full_text(link: Json, doubting_code: str) -> str:
     """Describe a link that is not listed. `doubting_code` is the node's entry in the `doubts` of `lines`."""
     protection = link["protection"]
+    if protection and protection["reason"] == Reason.TOO_EARLY.value:
+        return TOO_EARLY
     if protection:
         return str(protection["message"]) or "had room lately, judged by 1 s averages"
     if doubting_code:
@@ -150,7 +153,8 @@ def _text(link: Json, doubting_code: str) -> str:
         return f"{full_time(link)}; {_enforcement(link)}{'' if _is_unprotected(link) else doubt}"
     if protection["message"]:
         return str(protection["message"])
-    text = _LEASE_TEXTS.get(protection["state"], "")
+    is_shared = protection["reason"] == Reason.SHARED_WITH_HOST.value
+    text = SHARED_WITH_HOST if is_shared else _LEASE_TEXTS.get(protection["state"], "")
     text += f" ({protection['reason']})" if is_concern(protection) else ""
     return "; ".join(filter(None, (full_time(link) if was_full(link) else "", text)))
 

@@ -26,6 +26,7 @@ from netqos.cluster.model.resources import LEASES, NODES
 from netqos.koordinator.load import LOAD_KEY, SEVERITIES, decode_load
 from netqos.model.finding_codes import effect_of
 from netqos.model.levels import Direction, Level, PerLevel
+from netqos.model.protection import Reason
 
 DIRECTIONS = {"egress": "tx", "ingress": "rx"}
 CURRENT_PERIODS = 2
@@ -107,9 +108,7 @@ def collect(
     for node, result in results.items():
         if not isinstance(result, Problem):
             details[node] = result
-            rows.setdefault(node, result["row"])
-            # A Lease can be minutes old, and the counts must match the findings that are listed.
-            rows[node] |= {key: result["row"][key] for key in ("findings", "bypassed_pods")}
+            rows[node] = _refreshed(rows[node], result["row"]) if node in rows else result["row"]
         elif node in rows:
             missing.setdefault(_without_names(result, agents.get(node)), []).append(node)
         else:
@@ -148,6 +147,15 @@ def collect(
     return {**answer, "healthy": not problems, "problems": problems}
 
 
+def _refreshed(lease_row: Json, agent_row: Json) -> Json:
+    """Keep a Lease's means, and take from the agent what the links and findings repeat. A Lease can be minutes old."""
+    row = lease_row | {key: agent_row[key] for key in ("findings", "bypassed_pods", "mode")}
+    for word in DIRECTIONS:
+        keys = ("total_bps", "guarantees_bps", "full_share", "protection_reason")
+        row[word] = row[word] | {key: agent_row[word][key] for key in keys}
+    return row
+
+
 def _without_names(problem: Problem, agent: Json | None) -> str:
     """Word an error so that nodes with the same cause share it."""
     return problem.message.replace(name_of(agent), "AGENT") if agent else "no agent pod is visible"
@@ -157,7 +165,8 @@ def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
     """Choose among the nodes with a current Lease those whose agent is asked, the worst first.
 
     A Lease has no text, so one node is asked for each code. An error may have ended since the Lease was written, and a
-    Lease without rates can mean that QoS is off. An older agent's Lease has no codes. One observing node is asked too.
+    Lease without rates can mean that QoS is off. An older agent's Lease has no codes. One observing node is asked too,
+    and so is a node whose Lease was written too early to tell whether its link has room.
     """
     chosen = []
     seen = set[tuple[str, str]]()
@@ -167,6 +176,7 @@ def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
         row = rows[node]
         codes = {(finding["severity"], finding["code"]) for finding in _findings_in_lease(row)}
         is_unmeasured = all(bps is None for word in DIRECTIONS for bps in row[word]["rates_bps"].values())
+        is_unmeasured |= any(row[word]["protection_reason"] == Reason.TOO_EARLY.value for word in DIRECTIONS)
         lacks_codes = row["findings"]["warning"] and not codes
         codes |= {("mode", "observe")} if row["mode"] == "observe" else set()
         if asks_all or codes - seen or row["findings"]["error"] or is_unmeasured or lacks_codes:
