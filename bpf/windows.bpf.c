@@ -54,6 +54,9 @@ static __always_inline bool ends_entry(const struct tcphdr *tcp, const struct co
 	/* The entry may have been added after the peer's FIN. If more data arrives, the connection is adopted again. */
 	if (tcp->rst || (tcp->fin && connection->is_adopted))
 		return true;
+	/* A CNI lets the handshake pass the host-side device, but not the data. No round would ever raise this bound. */
+	if (connection->stage == ESTABLISHED && !connection->exclusion)
+		return tcp->ack && ahead(bpf_ntohl(tcp->ack_seq), connection->received_end) > 0;
 	/* With Fast Open, the pod offers a scaled window before the handshake has ended. */
 	return connection->stage == PEER_OPENED || connection->stage == POD_OPENED;
 }
@@ -140,6 +143,8 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 	if (!connection)
 		return follow_unknown(segment, download->pod);
 	download->connection = connection;
+	if (connection->stage != ESTABLISHED || ahead(end_of(segment), connection->received_end) > 0)
+		connection->received_end = end_of(segment);
 	if (!follow_peer(segment, connection)) {
 		treatment = treatment_of(download, segment->now);
 		forget(segment, download->pod, connection);

@@ -7,6 +7,7 @@
 #pragma once
 
 #include "census.h"
+#include "segment.h"
 
 static __always_inline bool has_free_entries(const struct segment *segment, const struct pod *pod)
 {
@@ -29,6 +30,7 @@ static __always_inline struct connection *remember(struct segment *segment, stru
 	if (connection) {
 		connection->stage = stage;
 		connection->seen = segment->now;
+		connection->received_end = end_of(segment);
 	}
 	return connection;
 }

@@ -116,6 +116,7 @@ struct connection {
 	__u64 seen;
 	__u32 first_sequence; /* the pod's, after its SYN */
 	__u32 ack, edge;      /* the highest ACK and the highest right edge that the pod's packets have carried */
+	__u32 received_end;   /* of the highest data that the programs have seen arrive */
 	__u32 window;         /* in bytes */
 	__u32 round_trip;     /* the shortest */
 	__u32 counted_in;

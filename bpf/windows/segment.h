@@ -38,6 +38,12 @@ static __always_inline bool parse(struct __sk_buff *skb, struct segment *segment
 	return true;
 }
 
+/* Return the sequence number that follows the segment. */
+static __always_inline __u32 end_of(const struct segment *segment)
+{
+	return bpf_ntohl(segment->tcp.seq) + segment->payload_bytes + segment->tcp.syn;
+}
+
 /* Fill in the segment's timestamps, and return whether it has any. */
 static __always_inline bool read_timestamps(struct __sk_buff *skb, struct segment *segment)
 {

@@ -26,10 +26,9 @@ static __always_inline void time_ack(struct __sk_buff *skb, struct segment *segm
 static __always_inline void time_data(struct __sk_buff *skb, struct segment *segment, struct connection *connection)
 {
 	__u32 ack_sent = ONCE(connection->ack_sent);
-	__u32 end = bpf_ntohl(segment->tcp.seq) + segment->payload_bytes;
 	__s32 elapsed = (__u32)segment->now - ack_sent;
 
-	if (!ack_sent || ahead(end, ONCE(connection->edge_before_ack)) <= 1)
+	if (!ack_sent || ahead(end_of(segment), ONCE(connection->edge_before_ack)) <= 1)
 		return;
 	connection->has_awaited_ack = read_timestamps(skb, segment) && segment->timestamps.echo == connection->ack_timestamp;
 	if (elapsed > 0) {

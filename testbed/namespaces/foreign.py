@@ -125,7 +125,9 @@ def seen(rig: Rig) -> frozenset[str]:
     with rig.node.entered():
         for index, device in socket.if_nameindex():
             object_lines |= {
-                f"{device} tcx {hook} {bpf.attached(index, hook)}" for hook in ("ingress", "egress")
+                f"{device} tcx {hook} {program}"
+                for hook in ("ingress", "egress")
+                for program in bpf.attached(index, hook)
             }
     ruleset = without_flows(rig.node.run(["nft", "-s", "list", "ruleset"]).stdout)
     return frozenset(object_lines | {table for table in re.split(r"(?m)^(?=table )", ruleset) if table})

@@ -60,7 +60,8 @@ def test_foreign_objects_survive_start_change_kill_stop_and_cleanup(rig: Rig) ->
     daemon.configure(document(rig, workloads=[batch], node={"bandwidth": {"tx": "100M", "rx": "90M"}}))
     daemon.kill()
     daemon.start()
-    running = foreign.seen(rig)
+    # The links of the window programs come a moment later, and end with the daemon.
+    running = {line for line in foreign.seen(rig) if " tcx " not in line or line in before}
     assert before - running == {f"qdisc noqueue 0: dev {rig.uplink} root"}
     daemon.stop()
     assert foreign.seen(rig) == running

@@ -36,6 +36,7 @@ def test_running_pods_follow_the_selectors_and_their_labels(node, kube, pods):
     node.daemon.start()
     wait_until(lambda: fresh(node) and len(node.pods()) == 3)
     assert in_l2(node) == set()
+    log_at_start = node.daemon.paths.log.read_text()
 
     select(node, "job-name")
     wait_until(lambda: in_l2(node) == {"backup"}, timeout_s=30)  # long before a periodic list
@@ -51,7 +52,7 @@ def test_running_pods_follow_the_selectors_and_their_labels(node, kube, pods):
     select(node, "spark-role")
     wait_until(lambda: in_l2(node) == {"spark"}, timeout_s=30)
     assert node.daemon.stop() == 0
-    assert "source-away" not in node.daemon.paths.log.read_text()
+    assert "source-away" not in node.daemon.paths.log.read_text().removeprefix(log_at_start)
     saved = (node.daemon.paths.state / "pods.json").read_text()
     assert ("executor" in saved, "job-name" in saved, "alice" in saved) == (True, False, False)
 

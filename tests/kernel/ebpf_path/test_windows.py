@@ -340,6 +340,13 @@ def test_a_sender_that_ignores_its_window_is_left_alone(programs):
     assert settled_field(connection) == SOCKETS_FIELD
 
 
+def test_a_connection_whose_data_misses_the_programs_is_left_alone(programs):
+    connection = Connection(programs).connect()
+    assert settled_field(connection) < SOCKETS_FIELD
+    connection.received += SEGMENT_BYTES
+    assert connection.send() == SOCKETS_FIELD
+
+
 def test_ended_connections_free_their_entries(programs):
     for port in range(3 * QUOTA):
         connection = Connection(programs, port=port).connect()
