@@ -46,11 +46,9 @@ static __always_inline bool find_pod(const struct segment *segment, struct downl
 	return download->pod;
 }
 
-/* Check whether a packet of the pod ends its connection's entry. */
+/* Check whether a packet of the pod, other than a SYN, ends its connection's entry. */
 static __always_inline bool ends_entry(const struct tcphdr *tcp, const struct connection *connection)
 {
-	if (tcp->syn)
-		return connection->stage != PEER_OPENED;
 	/* The entry may have been added after the peer's FIN. If more data arrives, the connection is adopted again. */
 	if (tcp->rst || (tcp->fin && connection->is_adopted))
 		return true;
@@ -90,20 +88,22 @@ static __always_inline void from_pod(struct __sk_buff *skb, struct segment *segm
 	if (!parse(skb, segment, FROM_POD) || !find_pod(segment, &download))
 		return;
 	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
-	if (connection && ends_entry(tcp, connection)) {
-		forget(segment, download.pod, connection);
-		connection = NULL;
-	}
 	if (tcp->syn) {
+		if (connection && connection->stage != PEER_OPENED)
+			forget(segment, download.pod, connection);
 		read_options(skb, segment);
-		follow_own_syn(segment, download.pod, connection);
-	} else if (connection && tcp->ack) {
-		download.connection = connection;
-		if (connection->stage == ESTABLISHED)
-			follow_ack(skb, segment, &download);
-		else if (!tcp->fin)
-			adopt(skb, segment, connection);
+		follow_own_syn(segment, download.pod);
+		return;
 	}
+	if (!connection)
+		return;
+	download.connection = connection;
+	if (ends_entry(tcp, connection))
+		forget(segment, download.pod, connection);
+	else if (tcp->ack && connection->stage == ESTABLISHED)
+		follow_ack(skb, segment, &download);
+	else if (tcp->ack && !tcp->fin)
+		adopt(skb, segment, connection);
 }
 
 /* Update a connection's entry with a packet from its peer, and return whether the entry stays. */
@@ -190,8 +190,11 @@ static __always_inline void from_uplink(struct __sk_buff *skb, struct segment *s
 static __always_inline void from_node(struct segment *segment)
 {
 	struct connection *connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
-	struct pod *pod = connection ? bpf_map_lookup_elem(&nq_pods, &segment->key.device) : NULL;
+	struct pod *pod;
 
+	if (!connection)
+		return;
+	pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
 	if (!pod)
 		return;
 	if (connection->stage == ESTABLISHED) {

@@ -16,23 +16,25 @@ static __always_inline bool has_free_entries(const struct segment *segment, cons
 	return max_entries && pod->entries < *max_entries;
 }
 
-/* Add an entry for the segment's connection and return it, or NULL if the pod's part of the table is full. */
-static __always_inline struct connection *remember(struct segment *segment, struct pod *pod, enum stage stage)
+/* Add an entry for the segment's connection, unless it has one or the pod's part of the table is full.
+ *
+ * A caller looks the entry up again. Without CAP_PERFMON, the verifier refuses a pointer that is NULL on only some paths.
+ */
+static __always_inline void remember(struct segment *segment, struct pod *pod, enum stage stage)
 {
 	struct connection *connection;
 
 	if (!has_free_entries(segment, pod))
-		return NULL;
+		return;
 	if (bpf_map_update_elem(&nq_connections, &segment->key, segment->empty_connection, BPF_NOEXIST))
-		return NULL;
+		return;
 	__sync_fetch_and_add(&pod->entries, 1);
 	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
-	if (connection) {
-		connection->stage = stage;
-		connection->seen = segment->now;
-		connection->received_end = end_of(segment);
-	}
-	return connection;
+	if (!connection)
+		return;
+	connection->stage = stage;
+	connection->seen = segment->now;
+	connection->received_end = end_of(segment);
 }
 
 static __always_inline void forget(struct segment *segment, struct pod *pod, const struct connection *connection)

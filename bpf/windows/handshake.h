@@ -23,10 +23,13 @@ static __always_inline void agree_on(const struct options *options, struct conne
 		connection->exclusion = OPTIONS;
 }
 
-/* Follow the pod's SYN or SYN-ACK, whose options have been read. `connection` is NULL or has only the peer's SYN. */
-static __always_inline void follow_own_syn(struct segment *segment, struct pod *pod, struct connection *connection)
+/* Follow the pod's SYN or SYN-ACK, whose options have been read. An entry that exists has only the peer's SYN. */
+static __always_inline void follow_own_syn(struct segment *segment, struct pod *pod)
 {
-	connection = connection ?: remember(segment, pod, POD_OPENED);
+	struct connection *connection;
+
+	remember(segment, pod, POD_OPENED);
+	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
 	if (!connection)
 		return;
 	connection->stage = POD_OPENED;
@@ -43,8 +46,10 @@ static __always_inline void follow_own_syn(struct segment *segment, struct pod *
 /* Follow the SYN with which a peer opens a connection. Its options have been read. */
 static __always_inline void follow_peers_syn(struct segment *segment, struct pod *pod)
 {
-	struct connection *connection = remember(segment, pod, PEER_OPENED);
+	struct connection *connection;
 
+	remember(segment, pod, PEER_OPENED);
+	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
 	if (connection)
 		agree_on(&segment->options, connection);
 }
