@@ -9,8 +9,8 @@ from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from testbed.features import find
 from testbed.namespaces.checked_download import checked_download
-from testbed.waiting import wait_until
-from tests.system.window_node import CHART_RIGHTS, LEVELS, LOW_BYTES, daemon_on, window_of
+from testbed.waiting import eventually
+from tests.system.window_node import CHART_RIGHTS, LEVELS, LOW_BYTES, daemon_on, window_of, windows_of
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf")
 
@@ -18,10 +18,11 @@ LIBERAL = "net/netfilter/nf_conntrack_tcp_be_liberal"
 
 
 def test_an_old_conntrack_must_be_liberal_before_a_window_is_lowered():
+    """Before Linux 5.11, the maps also need the right that the chart grants with `memlock=true`."""
     needs_liberal = kernel_version() < (6, 1)
     with (
         Rig(tuple(LEVELS), network=Network(families=(4,), masquerade=True)) as rig,
-        daemon_on(rig, "tc", rights=CHART_RIGHTS) as daemon,
+        daemon_on(rig, "tc", rights=f"{CHART_RIGHTS},+sys_resource") as daemon,
         checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download,
     ):
         daemon.start(timeout_s=120)
@@ -38,7 +39,7 @@ def test_an_old_conntrack_must_be_liberal_before_a_window_is_lowered():
                 windows = daemon.client.get("/v1/status")["receive_windows"]
                 return is_lowered == is_safe and ("be_liberal" in windows["reason"]) != is_safe
 
-            wait_until(has_followed)
+            assert eventually(has_followed, 60), (is_liberal, windows_of(daemon))
             window_of(
                 rig.pod("job"), rig.wire, rig.wire.address
             )  # conntrack has seen only this one's low windows
