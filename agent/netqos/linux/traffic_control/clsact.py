@@ -7,7 +7,7 @@ kernel alone what to remove. Attribute numbers are from include/uapi/linux/pkt_c
 from __future__ import annotations
 
 import itertools
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 from pyroute2.netlink import nla, rtnl
@@ -18,6 +18,7 @@ from netqos.linux.traffic_control import tc, tc_requests
 from netqos.linux.traffic_control.qdiscs import dump_qdiscs
 
 _DIRECT_ACTION: Final = 1
+_NEW: Final = netlink.CREATE | netlink.EXCLUSIVE
 _FIRST_HANDLE: Final = 0x4E51  # other agents assume that handle 1 is theirs
 
 
@@ -39,8 +40,25 @@ def program_name(entry: tc.Filter) -> str:
     return "" if entry.chain else entry.program.removesuffix(tc.MANAGED_CLSACT_SUFFIX)
 
 
-def _free_handle(taken: Collection[int]) -> int:
+def _free_handle(filters: Iterable[tc.Filter]) -> int:
+    taken = {tc_filter.handle for tc_filter in filters}
     return next(candidate for candidate in itertools.count(_FIRST_HANDLE) if candidate not in taken)
+
+
+def _filter_request(
+    ifindex: int, hook: str, options: bytes, *, flags: int, handle: int, preference: int
+) -> Request:
+    """Add or replace a BPF filter for all protocols."""
+    return tc_requests.request(
+        rtnl.RTM_NEWTFILTER,
+        flags,
+        ifindex,
+        handle=handle,
+        parent=tc.HOOKS[hook],
+        info=tc_requests.filter_info(preference, tc.ALL_PROTOCOLS),
+        kind="bpf",
+        options=options,
+    )
 
 
 class Clsact:
@@ -91,38 +109,21 @@ class Clsact:
             flags = netlink.REPLACE
             handle = leader.handle
         else:
-            flags = netlink.CREATE | netlink.EXCLUSIVE
-            handle = _free_handle({tc_filter.handle for tc_filter in filters})
+            flags = _NEW
+            handle = _free_handle(filters)
         if leader is None or leader.program_id != program_id:
             options = direct_action(fd, name + (tc.MANAGED_CLSACT_SUFFIX if added_qdisc else ""))
             await self._write(
-                tc_requests.request(
-                    rtnl.RTM_NEWTFILTER,
-                    flags,
-                    ifindex,
-                    handle=handle,
-                    parent=tc.HOOKS[hook],
-                    info=tc_requests.filter_info(preference, tc.ALL_PROTOCOLS),
-                    kind="bpf",
-                    options=options,
-                )
+                _filter_request(ifindex, hook, options, flags=flags, handle=handle, preference=preference)
             )
         await self._delete(ifindex, hook, own)
 
     async def move_first(self, ifindex: int, hook: str, moved: tc.Filter, *, fd: int) -> None:
         """Make a filter the first of its preference, by adding its program `fd` again and then deleting the filter."""
-        handles = {tc_filter.handle for tc_filter in await self.filters(ifindex, hook)}
+        handle = _free_handle(await self.filters(ifindex, hook))
+        options = direct_action(fd, moved.program)
         await self._write(
-            tc_requests.request(
-                rtnl.RTM_NEWTFILTER,
-                netlink.CREATE | netlink.EXCLUSIVE,
-                ifindex,
-                handle=_free_handle(handles),
-                parent=tc.HOOKS[hook],
-                info=tc_requests.filter_info(moved.preference, moved.protocol),
-                kind="bpf",
-                options=direct_action(fd, moved.program),
-            )
+            _filter_request(ifindex, hook, options, flags=_NEW, handle=handle, preference=moved.preference)
         )
         await self._delete(ifindex, hook, [moved])
 
