@@ -17,15 +17,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
-from pyroute2.netlink import rtnl
-
 from netqos.linux import bpf, namespaces, netlink
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Descriptor, open_programs
 from netqos.linux.netlink import NetlinkSocket, Request
 from netqos.linux.reader import READ_ERRORS
-from netqos.linux.traffic_control import tc, tc_requests
-from netqos.linux.traffic_control.clsact import Clsact, direct_action
+from netqos.linux.traffic_control import tc
+from netqos.linux.traffic_control.clsact import Clsact, deletion_request, direct_action, filter_request
 
 _T = TypeVar("_T")
 
@@ -121,7 +119,15 @@ async def _add_filter(
     else:
         attachment.place = Place(hook, backends_filter.preference if backends_filter else 1)
     options = direct_action(attachment.loaded.fd, tc.COUNTING_NAME)
-    (failure,) = await route.write([_request(ifindex, attachment.filter_handle, attachment.place, options)])
+    request = filter_request(
+        ifindex,
+        hook,
+        options,
+        flags=netlink.CREATE,
+        handle=attachment.filter_handle,
+        preference=attachment.place.preference,
+    )
+    (failure,) = await route.write([request])
     if failure is not None:
         raise OSError(failure.code, failure.message)
     if backends_filter and has_cni_program:
@@ -143,7 +149,7 @@ async def _read_position(route: NetlinkSocket, attachment: Attachment) -> Positi
     ifindex = attachment.device.ifindex
     program = attachment.program
     own_ids = open_programs().keys()
-    filters = await _dump_filters(route, ifindex, program.hook)
+    filters = await Clsact(route).dump_filters(ifindex, program.hook)
     order = [
         *bpf.attached(ifindex, program.hook, with_unlisted=True),
         *(entry.program_id for entry in filters if entry.program_id and not entry.chain),
@@ -163,7 +169,7 @@ async def detach(route: NetlinkSocket, attachment: Attachment) -> None:
     if attachment.link is not None:
         await asyncio.to_thread(attachment.link.close)
     if attachment.place is not None:
-        request = _request(attachment.device.ifindex, attachment.filter_handle, attachment.place)
+        request = _deletion(attachment.device.ifindex, attachment.filter_handle, attachment.place)
         with contextlib.suppress(namespaces.CannotEnter):
             await _run(route, attachment.device, lambda socket: socket.write([request]))
 
@@ -173,7 +179,7 @@ async def find_filters(route: NetlinkSocket, ifindex: int, handle: int) -> list[
     return [
         Place(hook, entry.preference)
         for hook in tc.HOOKS
-        for entry in await _dump_filters(route, ifindex, hook)
+        for entry in await Clsact(route).dump_filters(ifindex, hook)
         if entry.program == tc.COUNTING_NAME and entry.handle == handle
     ]
 
@@ -182,13 +188,7 @@ async def remove_filters(route: NetlinkSocket, ifindex: int, handle: int) -> Non
     """Delete a device's filters with this handle. Failures are ignored, because the device may have gone."""
     with contextlib.suppress(*READ_ERRORS):
         places = await find_filters(route, ifindex, handle)
-        await route.write([_request(ifindex, handle, place) for place in places])
-
-
-async def _dump_filters(route: NetlinkSocket, ifindex: int, hook: str) -> list[tc.Filter]:
-    """Return all of a hook's filters in the order in which they run, also those that `Clsact` leaves out."""
-    messages = await route.dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook]))
-    return [tc.decode_filter(message.body) for message in messages]
+        await route.write([_deletion(ifindex, handle, place) for place in places])
 
 
 async def _run(route: NetlinkSocket, device: Device, action: Callable[[NetlinkSocket], Awaitable[_T]]) -> _T:
@@ -198,15 +198,5 @@ async def _run(route: NetlinkSocket, device: Device, action: Callable[[NetlinkSo
     return await asyncio.to_thread(namespaces.run_in, device.netns, action)
 
 
-def _request(ifindex: int, handle: int, place: Place, options: bytes = b"") -> Request:
-    """Add a filter, or without `options` delete it."""
-    return tc_requests.request(
-        rtnl.RTM_NEWTFILTER if options else rtnl.RTM_DELTFILTER,
-        netlink.CREATE if options else 0,
-        ifindex,
-        handle=handle,
-        parent=tc.HOOKS[place.hook],
-        info=tc_requests.filter_info(place.preference, tc.ALL_PROTOCOLS),
-        kind="bpf",
-        options=options,
-    )
+def _deletion(ifindex: int, handle: int, place: Place) -> Request:
+    return deletion_request(ifindex, place.hook, handle=handle, preference=place.preference)

@@ -45,7 +45,7 @@ def _free_handle(filters: Iterable[tc.Filter]) -> int:
     return next(candidate for candidate in itertools.count(_FIRST_HANDLE) if candidate not in taken)
 
 
-def _filter_request(
+def filter_request(
     ifindex: int, hook: str, options: bytes, *, flags: int, handle: int, preference: int
 ) -> Request:
     """Add or replace a BPF filter for all protocols."""
@@ -58,6 +58,21 @@ def _filter_request(
         info=tc_requests.filter_info(preference, tc.ALL_PROTOCOLS),
         kind="bpf",
         options=options,
+    )
+
+
+def deletion_request(
+    ifindex: int, hook: str, *, handle: int, preference: int, protocol: int = tc.ALL_PROTOCOLS
+) -> Request:
+    """Delete a BPF filter."""
+    return tc_requests.request(
+        rtnl.RTM_DELTFILTER,
+        0,
+        ifindex,
+        handle=handle,
+        parent=tc.HOOKS[hook],
+        info=tc_requests.filter_info(preference, protocol),
+        kind="bpf",
     )
 
 
@@ -77,13 +92,13 @@ class Clsact:
 
     async def filters(self, ifindex: int, hook: str) -> list[tc.Filter]:
         """Return a hook's filters in the order in which they run. An `ingress` qdisc lists its own for both hooks."""
-        dumped_filters = map(
-            tc.decode_filter, await self._dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook]))
-        )
-        return sorted(
-            (entry for entry in tc.without_counting(dumped_filters) if entry.handle),
-            key=lambda entry: entry.chain,
-        )
+        listed = tc.without_counting(await self.dump_filters(ifindex, hook))
+        return sorted((entry for entry in listed if entry.handle), key=lambda entry: entry.chain)
+
+    async def dump_filters(self, ifindex: int, hook: str) -> list[tc.Filter]:
+        """Return all that the kernel lists for a hook, with the counting and window programs that `filters` omits."""
+        bodies = await self._dump(tc_requests.dump_filters(ifindex, tc.HOOKS[hook]))
+        return [tc.decode_filter(body) for body in bodies]
 
     async def attach(
         self, ifindex: int, hook: str, name: str, *, fd: int, program_id: int = 0, owns_qdisc: bool = False
@@ -114,7 +129,7 @@ class Clsact:
         if leader is None or leader.program_id != program_id:
             options = direct_action(fd, name + (tc.MANAGED_CLSACT_SUFFIX if added_qdisc else ""))
             await self._write(
-                _filter_request(ifindex, hook, options, flags=flags, handle=handle, preference=preference)
+                filter_request(ifindex, hook, options, flags=flags, handle=handle, preference=preference)
             )
         await self._delete(ifindex, hook, own)
 
@@ -123,7 +138,7 @@ class Clsact:
         handle = _free_handle(await self.filters(ifindex, hook))
         options = direct_action(fd, moved.program)
         await self._write(
-            _filter_request(ifindex, hook, options, flags=_NEW, handle=handle, preference=moved.preference)
+            filter_request(ifindex, hook, options, flags=_NEW, handle=handle, preference=moved.preference)
         )
         await self._delete(ifindex, hook, [moved])
 
@@ -142,16 +157,13 @@ class Clsact:
 
     async def _delete(self, ifindex: int, hook: str, filters: Iterable[tc.Filter]) -> None:
         for tc_filter in filters:
-            info = tc_requests.filter_info(tc_filter.preference, tc_filter.protocol)
             await self._write(
-                tc_requests.request(
-                    rtnl.RTM_DELTFILTER,
-                    0,
+                deletion_request(
                     ifindex,
+                    hook,
                     handle=tc_filter.handle,
-                    parent=tc.HOOKS[hook],
-                    info=info,
-                    kind=tc_filter.kind,
+                    preference=tc_filter.preference,
+                    protocol=tc_filter.protocol,
                 )
             )
 
