@@ -103,7 +103,7 @@ class Result(NamedTuple):
 
 
 def run(datapath, program, data, *, repeat=1, wire_bytes=0, tstamp=0, **context):
-    """Run a frame through a program.
+    """Run a frame through a program. Linux 6.18 and older refuse one that does not fit a page.
 
     `context` may hold `segments`, `gso_size`, `mark`, `ingress_ifindex` and the words of `control_buffer`.
     """

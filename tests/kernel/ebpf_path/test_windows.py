@@ -203,7 +203,8 @@ def test_a_stalled_connection_gets_its_sockets_window_back_for_good(programs, pa
         if trickle(connection, payload_bytes, count=1) < SOCKETS_FIELD:
             return False
         pause(0.005)  # a round trip
-        connection.receive(6 * SEGMENT_BYTES)
+        for _ in range(6):
+            connection.receive()
         return settled_field(connection) == SOCKETS_FIELD
 
     wait_until(is_released, timeout_s=10)
