@@ -50,6 +50,7 @@ def test_a_wrong_node_name_removes_nothing_and_a_similar_name_is_suggested(node:
     node.proxy.answer(status(503), path="/api/v1/nodes")
     node.daemon.start()
     wait_until(lambda: node.sources()["pods"] == node.sources()["nodeslo"] == "fresh")
+    wait_until(node.pods)  # the first pass may run before the sources' thread has handed over the saved pods
     assert set(node.pods()) == {"web"}, (
         "no pod is listed under this name, and it is not known yet that it is wrong"
     )
