@@ -142,6 +142,7 @@ struct connection {
 	__u32 trial_began;        /* 0 unless the socket's window passes, to see whether the sender goes on */
 	bool has_request;         /* the pod has sent data since the peer's last packet */
 	bool has_repeated_flight; /* the last two flights had about the same size */
+	bool had_early_data;      /* a trial has ended because data came too soon to be its answer */
 };
 
 /* What a packet's options say. */

@@ -66,9 +66,14 @@ static __always_inline void note_peers_packet(const struct segment *segment, str
 		connection->flight_bytes = 0;
 		connection->trial_began = 0;
 	}
-	/* Data that follows this soon was sent before the larger window had reached the sender, which was not waiting. */
-	if ((__u32)(segment->now - connection->trial_began) < connection->round_trip / 2)
+	/* Data that follows this soon was sent before the larger window had reached the sender, which was not waiting.
+	 * If that happens twice, the round trip is wrong instead: the handshake may have waited in the link's queue.
+	 */
+	if (connection->trial_began && !connection->had_early_data &&
+	    (__u32)(segment->now - connection->trial_began) < connection->round_trip / 2) {
+		connection->had_early_data = true;
 		connection->trial_began = 0;
+	}
 	connection->flight_bytes = min((__u64)connection->flight_bytes + segment->payload_bytes, MAX_WINDOW);
 	if (connection->trial_began && connection->flight_bytes > 2 * offered_bytes)
 		connection->exclusion = STALLED;

@@ -181,9 +181,19 @@ def test_without_cap_bpf_the_node_works_and_doctor_says_why_it_has_no_windows():
         (check,) = (check for check in checks if check["name"] == "receive windows")
         assert check["verdict"] == "ok"
         assert "CAP_BPF" in check["text"]
+        with checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download:
+            wait_until(lambda: download.window_after(1_000_000) and windows_of(daemon)["left_alone"])
+        explained = " ".join(rig.node.run(netqosctl(daemon, ["explain", "job"])).stdout.split())
+        assert "receive windows unavailable: cannot use BPF programs without CAP_BPF" in explained
         status = daemon.client.get("/v1/status")
         assert status["receive_windows"]["state"] == "unavailable"
         assert not [finding for finding in status["findings"] if "window" in finding["message"]]
+
+
+def test_the_status_says_that_network_qos_is_off():
+    with node() as (_, daemon):
+        daemon.configure({**daemon.settings, "policy": {"enable": False}})
+        wait_until(lambda: "QoS" in daemon.client.get("/v1/status")["receive_windows"]["reason"])
 
 
 def test_a_backend_that_only_polices_reports_that_it_has_no_windows():
@@ -214,7 +224,7 @@ def test_status_explain_and_the_metric_say_how_much_is_bounded():
         assert windows_of(daemon, "service") is None
         assert "receive windows active" in rig.node.run(netqosctl(daemon, ["status"])).stdout
         explained = rig.node.run(netqosctl(daemon, ["explain", "job"])).stdout
-        assert "receive windows bound" in explained
+        assert "receive windows cover" in explained
         assert "SACK" in explained
 
 

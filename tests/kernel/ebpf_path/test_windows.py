@@ -212,6 +212,22 @@ def test_a_stalled_connection_gets_its_sockets_window_back_for_good(programs, pa
 
 
 @pytest.mark.kernel("virtual-time")
+def test_a_stall_ends_although_the_sender_answers_sooner_than_in_its_handshake(programs):
+    """The handshake waited in the link's queue."""
+    connection = Connection(programs)
+    connection.send(SYN, options=syn_options(0))
+    pause(0.003)
+    connection.receive(0, SYN | ACK, options=syn_options())
+    assert connection.send() < SOCKETS_FIELD
+    for _ in range(20):
+        if trickle(connection, 700, count=1) == SOCKETS_FIELD:
+            for _ in range(6):
+                connection.receive()
+            connection.send()
+    assert programs.read(LOOPBACK).treated_bytes[Treatment.STALLED] > 0
+
+
+@pytest.mark.kernel("virtual-time")
 @pytest.mark.parametrize("heartbeats", [3, 4])
 def test_a_heartbeat_keeps_its_connection_bounded(programs, heartbeats):
     connection = Connection(programs).connect(syn_options(0))

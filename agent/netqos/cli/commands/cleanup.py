@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -159,7 +160,9 @@ async def _remove_filters(name: str, programs: type[PodPrograms], *, dry_run: bo
         with closing(NetlinkSocket.route()) as route:
             devices = await programs.devices_with_filters(route)
             result.operations = [
-                Operation(verb=Verb.DELETE, subject=f"{programs.PURPOSE} filters on ifindex {index}")
+                Operation(
+                    verb=Verb.DELETE, subject=f"{programs.PURPOSE} filters on {socket.if_indextoname(index)}"
+                )
                 for index in devices
             ]
             if devices and not dry_run:

@@ -178,9 +178,10 @@ def _in_full_levels(pod_uses: Mapping[PodUid, Use], bands: PerLevel[Band], link:
 
     def busy(level: Level) -> list[PodUid]:
         own = members[level]
-        host_bps = rates_bps[level] - sum(own.values()) if level is Level.L0 else 0
+        # This is the host's traffic, or that of a pod without counters, as when it has just changed its level.
+        other_bps = rates_bps[level] - sum(own.values())
         pods_bps = [bps for uid, bps in own.items() if uid != DOWNLOADS_UID]
-        share_bps = busy_rate(pods_bps, host_rates=(host_bps, own.get(DOWNLOADS_UID, 0)))
+        share_bps = busy_rate(pods_bps, host_rates=(other_bps, own.get(DOWNLOADS_UID, 0)))
         return [uid for uid in own if _is_busy(pod_uses[uid], share_bps)]
 
     return [uid for level in filter(is_full, Level) for uid in busy(level)]

@@ -33,6 +33,13 @@ UPKEEP_S: Final = 30.0
 
 _UNSEEN: Final = "its ingress passes no host-side device, or another program takes it first"
 
+_QUEUE_OBSTACLES: Final = {
+    None: "the backend does not queue ingress yet",
+    False: "the backend does not queue ingress, as in the ebpf backend's mode `police`",
+    True: "",
+}
+"""The obstacle to windows, by whether the backend queues ingress."""
+
 
 class WindowMonitor(Monitor):
     """Runs `WindowPrograms`. Unless the agent enforces levels on ingress, nothing of them stays in the kernel."""
@@ -96,15 +103,8 @@ class WindowMonitor(Monitor):
             key = "ingressHeadroom is 0" if loop.receive_windows else "receiveWindows is false"
             return WindowReport(state=State.OFF, reason=f"loop.{key}")
         if composition is None or composition.desired.directions.rx.levels is None:
-            is_observing = sources.reconciler.mode.is_observing
-            return WindowReport(
-                state=State.OFF, reason="the agent only observes" if is_observing else "ingress has no levels"
-            )
-        obstacle = find_hazard()
-        if not (obstacle or self._is_ingress_queued):
-            obstacle = "the backend does not queue ingress" + (
-                " yet" if self._is_ingress_queued is None else ""
-            )
+            return WindowReport(state=State.OFF, reason=_why_no_levels(sources))
+        obstacle = find_hazard() or _QUEUE_OBSTACLES[self._is_ingress_queued]
         has_batch_pods = any(pod.level is Level.L2 for pod in composition.desired.pods)
         if obstacle:
             return WindowReport(
@@ -201,3 +201,12 @@ class WindowMonitor(Monitor):
             can_adopt=programs.can_adopt,
             pods=pods,
         )
+
+
+def _why_no_levels(sources: Sources) -> str:
+    if sources.reconciler.mode.is_observing:
+        return "the agent only observes"
+    composition = sources.reconciler.enforced_composition
+    if composition is None:
+        return "the agent is starting"
+    return "ingress has no total" if composition.desired.enabled else "network QoS is switched off"

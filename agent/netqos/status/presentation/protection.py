@@ -244,7 +244,7 @@ def _shaped(view: AgentView, direction: Direction, full: FullTime) -> Answer:
         message = f"services have had priority since {_names(moved)} moved to L2"
     has_l2 = reason is Reason.LOWER_LEVEL or any(user.level is Level.L2 for user in user_bytes)
     if direction is Direction.RX and has_l2 and (missed := _missed_downloads(view)):
-        hint = "if a service is slow, run `explain` on the pod that downloads, and see docs/windows.md"
+        hint = "if a service is slow, see docs/windows.md for the downloads that windows leave alone"
         return Answer(reason, f"{message}, but {missed}", hint)
     return Answer(reason, message)
 

@@ -14,15 +14,15 @@ from netqos.model.windows import State, Treatment, WindowReport
 from netqos.status import schema
 from netqos.status.findings.repeats import listed
 
-_MIN_SHARE: Final = 0.005
-"""A smaller part, such as a download's handshakes, is not listed."""
+_MIN_SHARE: Final = 0.02
+"""A smaller part is not listed. Handshakes and late retransmissions make up 1% of many short downloads."""
 
 _LARGE_SHARE: Final = 0.1
 """A download is large from this part of the total."""
 
 _CAUSES: Final[Mapping[Treatment, str]] = {
-    Treatment.NO_SERVICE: "no service was active that would gain from lower windows",
-    Treatment.NOT_TCP: "it is not TCP, but for example QUIC",
+    Treatment.NO_SERVICE: "no service was receiving, so lower windows would have helped nobody",
+    Treatment.NOT_TCP: "it uses another protocol than TCP, such as QUIC",
     Treatment.UNKNOWN_SCALE: "netqos has not seen its connections' handshakes, and could not read their sockets",
     Treatment.TABLE_FULL: "the pod has more connections than netqos follows for one pod",
     Treatment.DISTANT: "its senders are more than 5 ms away",
@@ -72,7 +72,7 @@ def missed_downloads(
     `host_bps` is the rate of the host's downloads in L2, which the report lacks because they belong to no pod.
     """
     if report.state in {State.OFF, State.UNAVAILABLE}:
-        return f"receive windows bound no download ({report.reason})"
+        return f"receive windows are not in use ({report.reason})"
     missed = {
         pod.full_name: {
             treatment: amount

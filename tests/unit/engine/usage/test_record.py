@@ -80,6 +80,13 @@ def test_the_host_counts_as_a_member_of_its_level(rate, cause):
     assert causes([(L0, rate), (L2, 50)], Link(is_full=True, level_bps=PerLevel(400, 0, 400)))[0] is cause
 
 
+@pytest.mark.parametrize("level", Level)
+def test_a_service_is_not_busy_because_its_levels_job_has_no_counters(level):
+    """A job has none in the interval in which it changes its level or is deleted."""
+    level_bps = PerLevel(*(800 * (own is level) for own in Level))
+    assert causes([(level, 1)], Link(is_full=True, level_bps=level_bps)) == [None]
+
+
 @pytest.mark.parametrize(("greedy", "cause"), [(17, Cause.SHARED_LIMIT), (10, None)])
 def test_only_busy_pods_under_a_reached_limit_count_as_held(greedy, cause):
     assert causes([(L1, greedy), (L1, 0.1), (L1, 2, 2)], Link(), shared=20) == [cause, None, Cause.LIMIT]
