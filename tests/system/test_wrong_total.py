@@ -123,6 +123,22 @@ def test_no_output_gives_an_all_clear_behind_a_line_of_60m_with_a_total_of_100m(
         assert states == dict.fromkeys(Direction, "not-full") | {direction: "unknown"}
 
 
+@pytest.mark.parametrize("datapath", datapaths("tc"))
+@pytest.mark.parametrize("mode", ["observe", "enforce"])
+def test_the_time_at_a_true_total_does_not_vouch_for_a_raised_one(datapath, mode):
+    with (
+        behind_line() as rig,
+        agent(rig, datapath, mode=mode, bandwidth=both("58M")) as daemon,
+        batch_job(Job(4, is_upload=True), [rig.pod("batch")], rig.wire),
+    ):
+        wait_until(lambda: status(daemon)["directions"]["tx"]["sustained_s"] > 8)
+        assert protection(daemon, Direction.TX)["message"].startswith("full")
+        config = daemon.paths.config
+        config.write_text(config.read_text().replace("58M", "100M"))
+        wait_until(lambda: protection(daemon, Direction.TX)["reason"] == "steady-rate", timeout_s=30)
+        assert status(daemon)["directions"]["tx"]["recently_full"]["full_share"] == 0
+
+
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
 @pytest.mark.parametrize(("pod", "reason"), [("batch", "lower-level"), ("service", "same-level")])
 def test_under_a_true_total_the_level_of_the_download_decides(datapath, pod, reason):
@@ -141,7 +157,7 @@ def test_under_a_true_total_the_level_of_the_download_decides(datapath, pod, rea
 def test_a_download_over_udp_is_named_because_receive_windows_miss_it(datapath):
     with behind_line() as rig, agent(rig, datapath, bandwidth=both("30M")) as daemon, Traffic(rig) as traffic:
         traffic.udp("batch", Datagrams(rate_bps=35 * M), towards_pod=True).start()
-        wait_until(lambda: "a large download of batch (it is not TCP" in status_text(daemon), timeout_s=60)
+        wait_until(lambda: "a large download of batch (it uses another" in status_text(daemon), timeout_s=60)
         assert protection(daemon, Direction.RX)["state"] == "priority"
 
 

@@ -65,7 +65,7 @@ EXTRA_ANNOTATIONS = (PACKET_RATES.tx, PACKET_RATES.rx, BURSTS.tx, BURSTS.rx)
 """The annotations that `netqos.engine.pods.extras` reads."""
 
 L2_NOT_GRANTED = "controller.netqos.koordinator.sh/l2-not-granted"
-"""With the value `true`, `policy.batchPods` skips the pod. The controller sets it, because agents know no projects.
+"""With any value, `policy.batchPods` skips the pod. The controller sets it, because agents know no projects.
 
 The prefix is a subdomain, because the agents of 0.8.0 warn of every unknown key under netqos.koordinator.sh.
 """

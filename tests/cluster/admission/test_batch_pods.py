@@ -171,6 +171,24 @@ def test_a_removed_selector_is_reported_where_it_leaves_pods_without_a_grant(api
     assert ("in l1" in messages[only_l2], both in messages) == (True, False)
 
 
+def test_a_pod_whose_own_level_is_refused_is_reported_like_one_that_chooses_none(
+    own_controllers, objects, tmp_path
+):
+    api = objects.api
+    config = tmp_path / "netqos.yaml"
+    config.write_text(json.dumps({"policy": {"namespaces": NAMESPACES}}))
+    own_controllers.start(f"--config={config}", replicas=1)
+    project = objects.unique("no-l0")
+    objects.project(project, levels=BOTH)
+    namespace = objects.namespace(project)
+    labels = JOB | {"koordinator.sh/qosClass": "SYSTEM"}
+    created = api.create(pods_path(namespace), pod("job", containers=REQUESTS, labels=labels))
+    api.patch(f"{PROJECTS}/{project}", {"spec": {"grants": {"levels": ["l1"]}}})
+    config.write_text(CONFIG)
+    assert on_node(created) == "L2"
+    wait_until(lambda: namespace in reported(api, "default", "BatchLevelNotGranted"), 60)
+
+
 def test_a_label_moves_a_running_pods_charge_only_if_the_other_level_has_room(api, objects):
     team = team_with(objects, {"l1.egress": "100M", "l2.egress": "60M"}, ["l1", "l2"])
     for name in ("first", "second"):

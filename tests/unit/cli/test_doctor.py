@@ -119,7 +119,7 @@ def test_kernel_options_from_the_running_kernel_or_from_boot(make_host: Callable
     (missing,) = host.kernel_options(fake_host)
     assert (missing.verdict, missing.text) == (
         Verdict.WARN,
-        "ifb is missing, which shapes ingress",
+        "ifb is missing; it is the module that shapes ingress",
     )
     (fake_host.root / "proc/config.gz").write_bytes(gzip.compress(everything.encode()))
     assert verdicts(host.kernel_options(fake_host)) == ["ok"]

@@ -63,6 +63,14 @@ def filled(view, rates=None, host=0):
     return replace(view, enforced_minutes={Direction.TX: QUIET, RX: minutes})
 
 
+def left_l2():
+    """Return a node whose job has filled the ingress in L2 for two minutes, and then in L1 for one."""
+    in_l2, _quiet = filled(quiet()).enforced_minutes[RX]
+    view = filled(quiet("LS"))
+    in_l1, _quiet = view.enforced_minutes[RX]
+    return replace(view, enforced_minutes={Direction.TX: QUIET, RX: (in_l2, in_l2, in_l1)})
+
+
 def observing(view, samples=()):
     estimate = Estimate(seconds=1)
     for taken in samples:
@@ -80,11 +88,11 @@ def steady(view, rate=600):
     return replace(view, steady_rates=sample.NOT_STEADY | {RX: SteadyRate(bps=rate * M)})
 
 
-def just_started(view, seconds):
-    """Return a node whose ingress has carried 600M ever since it got its total."""
+def just_started(view, seconds, idle_s=0):
+    """Return a node whose ingress has carried 600M since it got its total, or since an idle time after that."""
     state = SteadyRate()
-    for _ in range(seconds):
-        interval = sustained.Interval(1, 600 * M)
+    for rate in [0] * idle_s + [600] * seconds:
+        interval = sustained.Interval(1, rate * M)
         state = steady_rate.step(state, interval, is_explained=False, reached_bps=0, baseline_bps=None)
     minutes = {Direction.TX: QUIET, RX: (FullTime(seconds=seconds),)}
     return replace(view, enforced_minutes=minutes, steady_rates=sample.NOT_STEADY | {RX: state})
@@ -169,6 +177,7 @@ CASES = {
         "same-level",
         ["because jobs/copy filled it in their own level", "policy.batchPods", f"{LABEL}=BE"],
     ),
+    "a job that has left L2": (left_l2(), "no-priority", "same-level", ["at times, because jobs/copy"]),
     "the host": (filled(quiet(), {}, host=1000), "no-priority", "host-traffic", ["node.hostIngress"]),
     "the host, beyond its pulls": (
         filled(with_host_ingress(quiet(), Level.L1, is_auto=True), {}, host=1000),
@@ -204,6 +213,9 @@ CASES = {
     ),
     "the first seconds": (just_started(quiet(), 3), "unknown", "too-early", ["ask again in ten seconds"]),
     "the first seconds, observing": (observing(just_started(quiet(), 5)), "unknown", "too-early", []),
+    "a job's first seconds": (just_started(quiet(), 2, idle_s=20), "unknown", "too-early", []),
+    "a job's fifth second": (just_started(quiet(), 5, idle_s=20), "unknown", "too-early", []),
+    "one busy second": (just_started(quiet(), 1, idle_s=20), "not-full", "below-total", []),
     "some seconds later": (just_started(quiet(), 6), "unknown", "steady-rate", ["steady at 600M"]),
     "unknown users": (filled(quiet(), {}), "unknown", "users-unknown", ["netqosctl doctor"]),
     "steady, observing": (

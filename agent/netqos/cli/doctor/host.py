@@ -120,7 +120,9 @@ def kernel_options(host: Host, *, uses_ebpf: bool = False) -> list[Check]:
         return [ok("kernel options", ", ".join(entry[0] for entry in needed)), *doubts]
     return [
         warn(
-            "kernel options", f"{module} is missing, which {purpose}", f"needs a kernel with CONFIG_{option}"
+            "kernel options",
+            f"{module} is missing; it is the module that {purpose}",
+            f"needs a kernel with CONFIG_{option}",
         )
         for module, option, purpose in missing
     ] + doubts

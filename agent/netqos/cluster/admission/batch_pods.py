@@ -41,7 +41,7 @@ def _report_ungranted_pods(context: Context) -> None:
             claims = [
                 pod.claim
                 for pod in view.pods_by_namespace.get(namespace.name)
-                if not pod.claim.sets_level and pod.claim.level not in project.spec.grants.levels
+                if not pod.claim.has_own_level and pod.claim.level not in project.spec.grants.levels
             ]
             if levels := {claim.level.name.lower() for claim in claims if claim.unmatched_level is None}:
                 message = (

@@ -46,6 +46,7 @@ class Claim:
 
     `unmatched_level` is set if `policy.batchPods` chose L2, and is the level that the pod would have without the match.
     `has_class_level` then refers to that level. `is_batch_exempt` is set if an annotation keeps the selectors away.
+    With `has_own_level`, the pod got the level that it names, whereas `sets_level` also holds for a refused one.
     """
 
     level: Level = Level.L1
@@ -63,6 +64,7 @@ class Claim:
     allowed_levels: frozenset[Level] = frozenset(Level)
     unmatched_level: Level | None = None
     is_batch_exempt: bool = False
+    has_own_level: bool = field(default=False, compare=False)
 
     def levels(self, direction: Direction) -> set[Level]:
         """Return every level that the pod's traffic can reach. That of a hostNetwork pod can count as the node's."""
@@ -204,6 +206,7 @@ def _claim(inputs: _Inputs) -> Claim:
         ),
         unmatched_level=unmatched.level if is_batch else None,
         is_batch_exempt=is_exempt(facts),
+        has_own_level=pod.level.source.endswith((NET_QOS_CLASS, QOS_CLASS)),
         has_class_level=unmatched.source == KUBERNETES_CLASS,
         burst_bytes=pod.bursts.map(lambda burst: burst.value or 0),
         group=inputs.group,

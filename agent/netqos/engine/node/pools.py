@@ -69,6 +69,8 @@ def _closeness(pool: NodePool, labels: Mapping[str, str]) -> float:
 def _difference(condition: LabelRequirement, labels: Mapping[str, str]) -> str:
     values = ", ".join(map(repr, sorted(condition.values)))
     needed = " ".join(filter(None, (condition.key, condition.operator, values and f"[{values}]")))
+    if condition.operator == "In" and len(condition.values) == 1:
+        needed = f"{condition.key} = {values}"
     actual = repr(labels[condition.key]) if condition.key in labels else "no such label"
     return f"{needed} while the Node has {actual}"
 

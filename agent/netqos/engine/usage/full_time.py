@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
+from netqos.model.desired import DesiredDirection
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level
 
@@ -32,23 +33,32 @@ class User(NamedTuple):
     pod: PodUid | None = None
 
 
+class Filler(NamedTuple):
+    """The pod that had more than half of an interval's traffic, if any, and whether L2 had at least half."""
+
+    pod: PodUid | None
+    is_l2: bool
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FullTime:
     """Of `seconds`, the link was full for `full_s`. The bytes cover the `explained_s` of it with known users.
 
-    `bytes_by_filler` groups those intervals by the pod that had more than half of the traffic, or None if no pod had.
+    `bytes_by_filler` groups those intervals by who filled them. `total_bps` is the total by which they were judged.
     """
 
     seconds: float = 0.0
     full_s: float = 0.0
     explained_s: float = 0.0
-    bytes_by_filler: Mapping[PodUid | None, Counter[User]] = field(default_factory=dict)
+    bytes_by_filler: Mapping[Filler, Counter[User]] = field(default_factory=dict)
+    total_bps: int | None = None
 
     def __add__(self, other: FullTime) -> FullTime:
         merged = dict(self.bytes_by_filler)
         for filler, user_bytes in other.bytes_by_filler.items():
             merged[filler] = merged.get(filler, Counter()) + user_bytes
-        return FullTime(
+        return replace(
+            self,
             seconds=self.seconds + other.seconds,
             full_s=self.full_s + other.full_s,
             explained_s=self.explained_s + other.explained_s,
@@ -65,17 +75,17 @@ class FullTime:
         """The bytes of all those intervals."""
         return sum(self.bytes_by_filler.values(), Counter())
 
-    def filled_by_others(self, pod: PodUid) -> FullTime:
-        """Leave out the intervals in which this pod had most of the traffic."""
-        if pod not in self.bytes_by_filler:
+    def without(self, is_left_out: Callable[[Filler], bool]) -> FullTime:
+        """Leave out the intervals that have certain fillers. The time is divided like the bytes."""
+        kept = {filler: users for filler, users in self.bytes_by_filler.items() if not is_left_out(filler)}
+        if len(kept) == len(self.bytes_by_filler):
             return self
-        others = dict(self.bytes_by_filler)
-        own_fraction = others.pop(pod).total() / self.user_bytes.total()
-        return FullTime(
-            seconds=self.seconds,
-            full_s=self.full_s * (1 - own_fraction),
-            explained_s=self.explained_s * (1 - own_fraction),
-            bytes_by_filler=others,
+        kept_fraction = sum(users.total() for users in kept.values()) / self.user_bytes.total()
+        return replace(
+            self,
+            full_s=self.full_s * kept_fraction,
+            explained_s=self.explained_s * kept_fraction,
+            bytes_by_filler=kept,
         )
 
 
@@ -86,7 +96,9 @@ Minutes = tuple[FullTime, ...]
 def full_interval(seconds: float, user_bytes: Mapping[User, int]) -> FullTime:
     """Describe an interval in which the link was full. `user_bytes` is empty if its users are unknown."""
     link_bytes = sum(user_bytes.values())
-    filler = next((user.pod for user, count in user_bytes.items() if 2 * count > link_bytes), None)
+    main_pod = next((user.pod for user, count in user_bytes.items() if 2 * count > link_bytes), None)
+    l2_bytes = sum(count for user, count in user_bytes.items() if user.level is Level.L2)
+    filler = Filler(main_pod, is_l2=2 * l2_bytes >= link_bytes)
     kept = Counter(
         {user: count for user, count in user_bytes.items() if count > _MIN_KEPT_SHARE * link_bytes}
     )
@@ -99,7 +111,17 @@ def extended(minutes: Minutes, interval: FullTime) -> Minutes:
     """Add an interval, and drop the oldest minute when a new one begins."""
     if minutes and minutes[-1].seconds < 60:
         return (*minutes[:-1], minutes[-1] + interval)
-    return (*minutes, interval)[-_MINUTES:]
+    total_bps = minutes[-1].total_bps if minutes else None
+    return (*minutes, replace(interval, total_bps=total_bps))[-_MINUTES:]
+
+
+def under_total(minutes: Minutes, direction: DesiredDirection) -> Minutes:
+    """Begin again if the total has been changed, because the time at a full link holds only for one total.
+
+    Otherwise the time at a true total would vouch for one that is too high. The estimator's steps do not count.
+    """
+    total_bps = direction.total_bps and direction.total_bps + direction.cut_bps
+    return minutes if minutes and minutes[-1].total_bps == total_bps else (FullTime(total_bps=total_bps),)
 
 
 def by_namespace(user_bytes: Mapping[User, int]) -> Counter[User]:

@@ -188,6 +188,7 @@ def _link_use(
         interval = full_time.full_interval(elapsed_s, user_bytes(desired, direction, moved))
     rate_bps = 8 * sum(moved.uplinks.values()) / elapsed_s
     is_at_baseline = is_near(rate_bps, baseline_bps)
+    minutes = full_time.under_total(use.minutes, desired.directions[direction])
     return LinkUse(
         has_levels=moved.pods is not None,
         baseline_s=use.baseline_s + elapsed_s if is_at_baseline else use.baseline_s,
@@ -197,7 +198,7 @@ def _link_use(
         full_s=use.full_s + elapsed_s if is_full else use.full_s,
         full_bytes=_add(use.full_bytes, level_bytes) if is_full else use.full_bytes,
         idle_s=0 if could_hold_a_burst else use.idle_s + elapsed_s,
-        minutes=full_time.extended(use.minutes, interval) if has_total else (),
+        minutes=full_time.extended(minutes, interval) if has_total else (),
     )
 
 

@@ -28,16 +28,20 @@ KEEP_S: Final = 300.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SteadyRate:
-    """`bps` is the steady rate, last seen `age_s` ago, or None. `recent_bps` has the latest intervals' rates."""
+    """`bps` is the steady rate, last seen `age_s` ago, or None. `recent_bps` has the latest intervals' rates.
+
+    With `has_risen`, the link has just begun to carry a rate that would count if it stayed.
+    """
 
     bps: int | None = None
     age_s: float = 0.0
     recent_bps: tuple[float, ...] = ()
+    has_risen: bool = False
 
     @property
     def is_undecided(self) -> bool:
         """Whether there are too few intervals to rule out a steady rate."""
-        return self.bps is None and len(self.recent_bps) < _INTERVALS
+        return self.bps is None and (self.has_risen or len(self.recent_bps) < _INTERVALS)
 
 
 def step(
@@ -61,4 +65,6 @@ def step(
     age_s = state.age_s + interval.seconds
     if state.bps and age_s < KEEP_S and could_be_link(state.bps):
         return SteadyRate(bps=state.bps, age_s=age_s, recent_bps=recent_bps)
-    return SteadyRate(recent_bps=recent_bps)
+    latest_bps = min(recent_bps[-2:])
+    has_risen = latest_bps > 2 * max(recent_bps[:2]) and could_be_link(latest_bps)
+    return SteadyRate(recent_bps=recent_bps, has_risen=has_risen)

@@ -63,7 +63,10 @@ class EnforcedLinkMonitor(Monitor):
         interval = Interval(carried.seconds, 8 * sum(carried.uplink_bytes.values()))
         held_bps = 0.0
         if not self._is_observing:
-            self.minutes[direction] = full_time.extended(self.minutes.get(direction, ()), judged)
+            minutes = full_time.under_total(
+                self.minutes.get(direction, ()), composition.desired.directions[direction]
+            )
+            self.minutes[direction] = full_time.extended(minutes, judged)
             history = self._usage.history
             held_bps = sum(
                 use.rate_bps for uid, use in carried.uses.items() if history.cause((uid, direction))

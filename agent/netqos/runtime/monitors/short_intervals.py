@@ -6,9 +6,10 @@ import asyncio
 import math
 import random
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 
-from netqos.engine.usage import observation, short_intervals
+from netqos.engine.usage import full_time, observation, short_intervals
 from netqos.engine.usage.full_time import User
 from netqos.engine.usage.observation import SHORT_INTERVAL_S
 from netqos.engine.usage.short_intervals import HALF_FULL_FRACTION, Estimate, Sample
@@ -69,6 +70,10 @@ class ShortIntervalMonitor(Monitor):
         desired = composition.desired
         links = self._usage.observation.links
         with_total = [direction for direction in Direction if desired.directions[direction].total_bps]
+        for direction in with_total:
+            estimate = self.estimates[direction]
+            minutes = full_time.under_total(estimate.minutes, desired.directions[direction])
+            self.estimates[direction] = replace(estimate, minutes=minutes)
         busy = [direction for direction in with_total if links[direction].idle_s < _IDLE_AFTER_S]
         if busy and self._sample_due_s is not None:
             await self._sample(sources, desired, busy, self._sample_due_s)

@@ -60,7 +60,7 @@ def other_users(view: AgentView, pod: PodView) -> list[str]:
     return [
         sentence
         for direction in Direction
-        if pod.uid in counted_time(view, direction).bytes_by_filler
+        if any(filler.pod == pod.uid for filler in counted_time(view, direction).bytes_by_filler)
         and (sentence := _sentence(view, pod, direction))
     ]
 
@@ -77,7 +77,9 @@ def last_minutes(view: AgentView, direction: Direction) -> tuple[FullTime, FullT
 def _sentence(view: AgentView, pod: PodView, direction: Direction) -> str:
     if view.observation is None:
         return ""
-    steady, bursts = (full.filled_by_others(pod.uid) for full in last_minutes(view, direction))
+    steady, bursts = (
+        full.without(lambda filler: filler.pod == pod.uid) for full in last_minutes(view, direction)
+    )
     is_bursty = _share(steady) < _STEADY_PART * _share(bursts)
     full = bursts if is_bursty else steady
     share = _share(full)

@@ -223,11 +223,11 @@ def _not_shaped(enforcement: Enforcement, direction: Direction, user_bytes: Coun
 
 def _shaped(view: AgentView, direction: Direction, full: FullTime) -> Answer:
     user_bytes = full.user_bytes
-    # The host's downloads in L1 raise no alarm, so the rest is judged without them, or a long pull would hide a job.
-    rest = full.filled_by_others(DOWNLOADS_UID) if _DOWNLOADS_IN_L1 in user_bytes else full
+    # The time that raises no alarm is left out, or a long job in L2 or a long pull would hide a job in L1.
+    rest = full.without(lambda filler: filler.is_l2 or filler.pod == DOWNLOADS_UID)
     rest_bytes = rest.user_bytes
     del rest_bytes[_DOWNLOADS_IN_L1]
-    if _was_full(rest) and (rivals := _rivals(view, direction, rest_bytes)):
+    if _was_full(rest) and (rivals := _rivals(view, direction, rest_bytes, is_always=rest is full)):
         return rivals
     if crowded := _crowded(view, direction):
         return crowded
@@ -268,8 +268,14 @@ def _missed_downloads(view: AgentView) -> str:
     )
 
 
-def _rivals(view: AgentView, direction: Direction, user_bytes: Counter[User]) -> Answer | None:
-    """Report that most of the traffic was in the services' own level or above, unless its pods have left since."""
+def _rivals(
+    view: AgentView, direction: Direction, user_bytes: Counter[User], *, is_always: bool = True
+) -> Answer | None:
+    """Report that most of the traffic was in the services' own level or above, unless its pods have left since.
+
+    Without `is_always`, `user_bytes` covers only a part of the time at a full link.
+    """
+    no_priority = _NO_PRIORITY if is_always else f"{_NO_PRIORITY} at times"
     rivals = Counter({user: count for user, count in user_bytes.items() if user.level is not Level.L2})
     rivals -= _moved_to_l2(view, user_bytes)
     if 2 * rivals.total() <= user_bytes.total():
@@ -282,7 +288,7 @@ def _rivals(view: AgentView, direction: Direction, user_bytes: Counter[User]) ->
     if name == HOST:
         return Answer(
             Reason.HOST_TRAFFIC,
-            f"{_NO_PRIORITY} over the host's traffic, which is in {place}",
+            f"{no_priority} over the host's traffic, which is in {place}",
             f"{_host_step(view, direction)} (docs/tasks/host-traffic.md)",
         )
     of_level = {user: count for user, count in rivals.items() if user.level is level}
@@ -296,7 +302,7 @@ def _rivals(view: AgentView, direction: Direction, user_bytes: Counter[User]) ->
         step = f"{move} to L2, with policy.batchPods or the label koordinator.sh/qosClass=BE"
     else:
         step = f"{move} to L2, with `level: l2` under `workloads`"
-    return Answer(Reason.SAME_LEVEL, f"{_NO_PRIORITY}, because {names} filled it in {place}", step)
+    return Answer(Reason.SAME_LEVEL, f"{no_priority}, because {names} filled it in {place}", step)
 
 
 def _host_step(view: AgentView, direction: Direction) -> str:
