@@ -50,6 +50,11 @@ class DesiredDirection:
     cut_bps: int = 0
     has_l1_overload: bool = False
 
+    @property
+    def uncut_total_bps(self) -> int | None:
+        """The total before the capacity estimator lowered it."""
+        return self.total_bps and self.total_bps + self.cut_bps
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredUplink:

@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from netqos.model.desired import DesiredDirection
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level
 
@@ -115,12 +114,11 @@ def extended(minutes: Minutes, interval: FullTime) -> Minutes:
     return (*minutes, replace(interval, total_bps=total_bps))[-_MINUTES:]
 
 
-def under_total(minutes: Minutes, direction: DesiredDirection) -> Minutes:
+def under_total(minutes: Minutes, total_bps: int | None) -> Minutes:
     """Begin again if the total has been changed, because the time at a full link holds only for one total.
 
-    Otherwise the time at a true total would vouch for one that is too high. The estimator's steps do not count.
+    Otherwise the time at a true total would vouch for one that is too high.
     """
-    total_bps = direction.total_bps and direction.total_bps + direction.cut_bps
     return minutes if minutes and minutes[-1].total_bps == total_bps else (FullTime(total_bps=total_bps),)
 
 

@@ -188,7 +188,7 @@ def _link_use(
         interval = full_time.full_interval(elapsed_s, user_bytes(desired, direction, moved))
     rate_bps = 8 * sum(moved.uplinks.values()) / elapsed_s
     is_at_baseline = is_near(rate_bps, baseline_bps)
-    minutes = full_time.under_total(use.minutes, desired.directions[direction])
+    minutes = full_time.under_total(use.minutes, desired.directions[direction].uncut_total_bps)
     return LinkUse(
         has_levels=moved.pods is not None,
         baseline_s=use.baseline_s + elapsed_s if is_at_baseline else use.baseline_s,

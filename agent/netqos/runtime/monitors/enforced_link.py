@@ -64,7 +64,7 @@ class EnforcedLinkMonitor(Monitor):
         held_bps = 0.0
         if not self._is_observing:
             minutes = full_time.under_total(
-                self.minutes.get(direction, ()), composition.desired.directions[direction]
+                self.minutes.get(direction, ()), composition.desired.directions[direction].uncut_total_bps
             )
             self.minutes[direction] = full_time.extended(minutes, judged)
             history = self._usage.history

@@ -72,7 +72,7 @@ class ShortIntervalMonitor(Monitor):
         with_total = [direction for direction in Direction if desired.directions[direction].total_bps]
         for direction in with_total:
             estimate = self.estimates[direction]
-            minutes = full_time.under_total(estimate.minutes, desired.directions[direction])
+            minutes = full_time.under_total(estimate.minutes, desired.directions[direction].uncut_total_bps)
             self.estimates[direction] = replace(estimate, minutes=minutes)
         busy = [direction for direction in with_total if links[direction].idle_s < _IDLE_AFTER_S]
         if busy and self._sample_due_s is not None:
