@@ -30,6 +30,13 @@ static __always_inline __u64 period_length(const struct fair_queue *queue, __u64
 	return horizon / (PERIODS_PER_HORIZON + more_periods) + 1;
 }
 
+static __always_inline __s64 period_of(__u32 queue_id, __s64 horizon)
+{
+	const struct fair_queue *queue = element(&nq_fair_queues, queue_id);
+
+	return queue ? period_length(queue, horizon) : 0;
+}
+
 /* Return a - b, or 0 if that is negative. With branches in the loop below, verifiers would follow every path through it. */
 static __always_inline __s64 excess(__s64 a, __s64 b)
 {

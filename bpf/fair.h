@@ -6,6 +6,20 @@
  * queue is a set of clocks, from which each packet gets a wait when it arrives. Amounts of data are therefore times, in
  * nanoseconds at the queue's rate.
  *
+ * With n greedy pods, the rules come down to this:
+ *
+ *   turn      = the pod's own backlog x n                  its backlog drains at 1/n of the rate
+ *   departure = the first free time from now + turn on     so that no two packets leave together
+ *   drop if     turn + the pod's own backlog > horizon     so each pod waits for n / (n + 1) of the horizon
+ *
+ * A pod that asks for less than its share has no turn to wait for, but the greedy pods have taken the departure times of
+ * the next 20 ms. Two more rules give it its rate:
+ *
+ *   departure = now                                        while all such pods together use under a third of the rate
+ *   the greedy pods' rate = rate - 2 x the pod's rate      while the pod waits for a free time; so they leave it more
+ *
+ * The terms of this file:
+ *
  *   backlog   the data that the queue has accepted and not yet served. fluid.h divides it among the pods.
  *   member    a pod's state in one queue. A slot is the number of a pod, or of one of its traffic rules.
  *   horizon   the longest turn, beyond which packets are dropped. A pod that overloads the ingress gets two horizons.
@@ -101,7 +115,8 @@ struct arrival {
 	__s64 now;
 	__s64 fifo_wait; /* the whole backlog, which would be its wait in a FIFO */
 	__s64 duration;  /* its length at the queue's rate */
-	__s64 min_wait;  /* what it waits anyway: for its pod's own rate limit or another limit, and to keep its order */
+	__u32 limit_wait; /* for its pod's own rate limit, or another limit */
+	__u32 min_wait;  /* what it waits anyway: for those limits, and to keep its order */
 	__s64 horizon;
 };
 
@@ -164,8 +179,8 @@ static __always_inline bool may_skip_despite_wait(const struct arrival *arrival,
 	if (!conforms(&queue->delayed_light, now, arrival->duration * part, burst))
 		return false;
 
-	/* Skipping gains nothing if the calendar has free time when the packet can leave. */
-	if (now + arrival->min_wait >= ONCE(queue->full_until))
+	/* Skipping gains nothing if the backlog has ended when the packet can leave. */
+	if (arrival->min_wait >= arrival->fifo_wait)
 		return false;
 
 	/* Half of the budget of all light pods is kept for the packets that can leave at once. */
@@ -189,11 +204,7 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 	return conforms(&queue->light, now, arrival->duration * part, burst);
 }
 
-/* Return the turn of a burst's packet, which takes the calendar's first free time and so adds no queue outside the node.
- *
- * The turn is positive, so that fluid.h keeps a share for the pod while it waits. A pod with a small window would
- * otherwise never get beyond bursting.
- */
+/* Return the turn of a burst's packet, which takes the calendar's first free time and so adds little queue outside the node. */
 static __always_inline __s64 burst_turn(const struct arrival *arrival, struct fair_queue *queue)
 {
 	/* Should the pod turn greedy, its packets wait for this backlog. Behind a whole burst they would be dropped. */
@@ -252,8 +263,7 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 		return DROP;
 
 	/* 6. A light pod's packet or a bare ACK that could not skip waits only for the calendar.
-	 * Any other packet's turn is positive, so that take_turn() can tell the two kinds apart. Its `share_wait`
-	 * counts from `updated`, the time at which `served` was computed.
+	 * Any other packet's `share_wait` counts from `updated`, the time at which `served` was computed.
 	 *
 	 * `last_turn` is when the last packet with such a turn will have left. Until then, a level lends none of its
 	 * rate to the other levels (lending.h).
@@ -286,6 +296,7 @@ static __always_inline void add_to_member(const struct arrival *arrival, __s64 t
 			book(burst, ONCE(queue->served), with_unused_part(arrival->duration));
 	}
 	book(&member->finish, ONCE(queue->served), charge);
+	note_recent_time(member, arrival->now, arrival->duration, arrival->horizon);
 
 	/* Update `promised_end`, which join() reads. Each packet moves it on by the time that the packet takes at the
 	 * pod's present share. If that share has grown, the whole backlog ends sooner, which min() picks up.
@@ -302,20 +313,36 @@ static __always_inline void add_to_member(const struct arrival *arrival, __s64 t
 		ONCE(*waiting_word) |= bit;
 }
 
-/* Check whether this queue is what delays a packet, rather than the pod's own rate limit or another limit. */
-static __always_inline bool is_delayed_by_queue(const struct arrival *arrival, __s64 turn, bool waits_behind_own_packet)
+/* Check whether this queue is what delays a packet, rather than the pod's own rate limit or another limit.
+ *
+ * The wait behind the pod's earlier packets does not matter, because this queue or a limit has delayed those too.
+ */
+static __always_inline bool is_delayed_by_queue(const struct arrival *arrival, __s64 turn, __s64 calendar_wait)
 {
-	/* The queue delayed the earlier packet, and so delays this one too, unless it skips. */
-	if (waits_behind_own_packet)
-		return turn >= TURN_FIRST_FREE;
-	/* Otherwise it needs a turn that is a real wait, and at least as long as its wait for the limits. */
-	return turn > TURN_FIRST_FREE && turn >= arrival->min_wait;
+	if (turn < TURN_FIRST_FREE)
+		return false;
+	return turn >= arrival->limit_wait || calendar_wait > 2LL * arrival->limit_wait;
+}
+
+/* Return the wait of a packet that has no turn to wait for. If it has found a gap between the greedy pods' packets, it
+ * may leave a period before its time in the calendar.
+ *
+ * A period fills from its start, so the gaps are at the periods' ends. A pod that sends one message after another would
+ * otherwise send only there. Packets at the end of the backlog must keep their times, or a crowd would exceed the rate.
+ */
+static __always_inline __s64 wait_without_turn(const struct arrival *arrival, __s64 calendar_wait, __s64 alone_wait)
+{
+	__s64 period = period_of(arrival->queue_id, arrival->horizon);
+
+	if (calendar_wait + (period >> 2) >= arrival->fifo_wait)
+		return calendar_wait;
+	return clamp(alone_wait, calendar_wait - period, calendar_wait);
 }
 
 /* Charge a packet, and return its wait. `turn` is any turn but DROP, and TURN_FIRST_FREE if there was no backlog.
  * A policed packet is dropped or passed but never delayed, so it needs no time in the calendar.
  */
-static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn, bool is_policed)
+static __always_inline __s64 take_turn(const struct arrival *arrival, const struct packet *packet, __s64 turn)
 {
 	__s64 now = arrival->now, alone_wait = wait_alone(arrival), calendar_wait = 0;
 	/* `min_wait` has two causes: the pod's limits, and staying behind the pod's earlier packets. `departure` is when
@@ -331,7 +358,7 @@ static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn
 		/* 1. Reserve a departure time. A packet that skips the queue (turn < 0) does not wait for that time.
 		 * It still takes the first free one, so that no other packet does and the link can catch up.
 		 */
-		if (!is_policed)
+		if (!packet->is_policed)
 			calendar_wait = reserve(arrival->queue_id, now, turn < 0 ? now : now + max(turn, arrival->min_wait),
 						arrival->duration, arrival->horizon) - now;
 
@@ -339,11 +366,14 @@ static __always_inline __s64 take_turn(const struct arrival *arrival, __s64 turn
 		if (turn != TURN_FREE)
 			add_to_member(arrival, turn);
 
-		/* 3. Record the departure, because fluid.h keeps a share for the pod until about then. That share would
-		 * go unused if the packet waited for the pod's own rate limit instead.
+		/* 3. Record the departure, because fluid.h keeps some of the rate for the pod until about then. That rate
+		 * would go unused if the packet waited for the pod's own rate limit instead. Bare ACKs are not worth it,
+		 * because they are cumulative, so their wait does not limit how many follow.
 		 */
-		if (is_delayed_by_queue(arrival, turn, waits_behind_own_packet))
+		if (!packet->is_ack && is_delayed_by_queue(arrival, turn, calendar_wait))
 			ONCE(arrival->member->departure) = now + max(calendar_wait, arrival->min_wait);
+		if (turn <= SHORTEST_TURN)
+			calendar_wait = wait_without_turn(arrival, calendar_wait, alone_wait);
 	}
 
 	/* 4. Charge the queue for every packet, even one that skips, because the queue's clock enforces the rate. */

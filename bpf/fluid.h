@@ -4,8 +4,10 @@
  * This is the fluid model of weighted fair queueing. `served` is its virtual time: the service that a pod has had if it
  * was always waiting. A member's backlog is its `finish` minus that.
  *
- * A member is late if that backlog has ended while its packets still wait for the calendar. It keeps its share
- * meanwhile. The others would otherwise keep the calendar full, and a pod with a small window would wait as in a FIFO.
+ * A member is late if that backlog has ended while its packets still wait for the calendar. The other pods would keep
+ * the calendar full, so a pod with a small window would send one window in each 20 ms for ever. Therefore the queue keeps
+ * the pod's recent rate unused while it is late, on top of what the pod sends. That leaves gaps in the calendar, and the
+ * pod's rate can double with each wait. Keeping a whole share would waste it beside a pod that wants much less.
  *
  * Example: three pods have backlogs of 1, 5 and 6 ms, and the queue has since sent 6 of these 12 ms. serve() first gives
  * each 2 ms. The first pod needed only one, so 3 + 4 = 7 ms remain instead of 6. A second step gives the other two
@@ -49,7 +51,7 @@ static __always_inline __u64 weight_of(__u32 slot)
 
 /* Return how many times faster the queue is than a waiting member of weight 1, in fixed point: WHOLE stands for 1.
  *
- * That is about the number of waiting pods, as a recent average. It is at least the weight of `slot`.
+ * If all pods are greedy, that is their number, as a recent average. It is at least the weight of `slot`.
  */
 static __always_inline __u64 slowdown(const struct fair_queue *queue, __u32 slot)
 {
@@ -104,14 +106,30 @@ static __always_inline void catch_up(struct fair_queue *queue, const struct back
 		max(ONCE(queue->full_until), min(ONCE(backlog->clock), began + MAX_HORIZONS * horizon));
 }
 
-/* Return a member's union sums, or 0 if it has finished. */
+/* Return the time over which a member's recent rate is measured. That rate is its `recent_time` divided by this span. */
+static __always_inline __u64 recent_span(__u64 horizon)
+{
+	return horizon / 2 + 1;
+}
+
+/* Add a packet to its member's `recent_time`, which fades as time passes. Call this before `alone` is updated. */
+static __always_inline void note_recent_time(struct member *member, __s64 now, __s64 duration, __u64 horizon)
+{
+	__u64 span = recent_span(horizon);
+	__u64 elapsed = min(max(now - ONCE(member->alone), 0) + duration, span);
+
+	ONCE(member->recent_time) = ONCE(member->recent_time) * (span - elapsed) / span + min(duration, span);
+}
+
+/* Return a member's union sums, or 0 if it has finished. Add a member without a backlog to the queue's own sums. */
 VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 late_after)
 {
+	struct fair_queue *queue = element(&nq_fair_queues, queue_id);
 	const struct member *member = member_of(queue_id, slot);
 	union sums sums = {};
 	__s64 left;
 
-	if (!member || member->queue_id != queue_id)
+	if (!queue || !member || member->queue_id != queue_id)
 		return 0;
 	left = min(ONCE(member->finish) - served, MAX_WEIGHED_BACKLOG);
 	if (left > 0) {
@@ -119,6 +137,10 @@ VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 late_a
 		sums.backlog = left * weight_of(slot);
 	} else if (ONCE(member->departure) > late_after) {
 		sums.late_weight = weight_of(slot);
+		ONCE(queue->late_time) += ONCE(member->recent_time);
+	} else {
+		ONCE(queue->finished_time) += ONCE(member->recent_time);
+		ONCE(queue->finished_weight) += weight_of(slot);
 	}
 	return sums.word;
 }
@@ -144,28 +166,49 @@ VERIFIED_ONCE __u64 weigh_word(__u32 queue_id, __u32 word, __s64 served, __s64 l
 	return sum;
 }
 
-/* Advance `served` until the members' backlogs add up to `backlog`, and return the weight of those that still wait. */
-static __always_inline __u64 serve(__u32 queue_id, struct fair_queue *queue, __s64 backlog, __s64 late_after)
+/* Advance `served` until the members' backlogs add up to `backlog`, and return the sums of the last step. */
+static __always_inline union sums serve(__u32 queue_id, struct fair_queue *queue, __s64 backlog, __s64 late_after)
 {
 	__s64 served = ONCE(queue->served);
-	__u64 weight = 0, late = 0;
+	union sums sums = {};
 
+	ONCE(queue->finished_time) = 0;
+	ONCE(queue->finished_weight) = 0;
 	for (int step = 0; step < SEARCH_STEPS; step++) {
-		union sums sums = {};
-		__u64 before = weight;
+		__u64 weight_before = sums.weight;
 
+		/* A finished member is removed, and so is seen once. The others are seen in every step. */
+		sums.word = 0;
+		ONCE(queue->late_time) = 0;
 		for (int word = 0; word < SLOTS / 32; word++)
 			if (ONCE(queue->waiting[word]))
 				sums.word += weigh_word(queue_id, word, served, late_after);
-		weight = sums.weight;
-		late = sums.late_weight;
-		if (!weight || weight == before)
+		if (!sums.weight || sums.weight == weight_before)
 			break;
-		served += (__u64)max((__s64)sums.backlog - backlog, 0) / weight;
+		served += (__u64)max((__s64)sums.backlog - backlog, 0) / sums.weight;
 	}
 	ONCE(queue->served) = served;
-	ONCE(queue->late_part) = late ? fraction(late, weight + late) : 0;
-	return weight + late;
+	return sums;
+}
+
+/* Set the part of the rate that is kept for the late members, and return the speed of a member that has a backlog.
+ *
+ * The members without a backlog take their recent rates, and the late ones as much again, but none more than an equal
+ * share. For example, a light pod that takes a fifth leaves each of two greedy pods a speed of 0.4.
+ */
+static __always_inline __u64 divide_rate(struct fair_queue *queue, union sums sums, __u64 horizon)
+{
+	__u64 waiting_weight = sums.weight + sums.late_weight;
+	__u64 span = recent_span(horizon);
+	__s64 late_part, left_part;
+
+	late_part = min(fraction(ONCE(queue->late_time), span), fraction(sums.late_weight, waiting_weight ?: 1));
+	ONCE(queue->late_part) = late_part;
+	if (!sums.weight)
+		return FULL_SPEED;
+	left_part = WHOLE - late_part - fraction(ONCE(queue->late_time) + ONCE(queue->finished_time), span);
+	return max((__u64)max(left_part, 0) * (FULL_SPEED / WHOLE) / sums.weight,
+		   FULL_SPEED / (waiting_weight + ONCE(queue->finished_weight)));
 }
 
 /* Bring a queue's model up to date, and return 0. This is due once an epoch while the queue has a backlog.
@@ -177,7 +220,7 @@ VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon, __u32 is_fas
 	struct fair_queue *queue = element(&nq_fair_queues, queue_id);
 	struct backlog *backlog = queue ? backlog_of(queue_id, queue) : NULL;
 	__s64 elapsed, unused;
-	__u64 weight;
+	union sums sums;
 
 	if (!queue || !backlog || ONCE(backlog->clock) <= now)
 		return 0;
@@ -185,16 +228,17 @@ VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon, __u32 is_fas
 	catch_up(queue, backlog, horizon);
 	elapsed = clamp(now - ONCE(queue->updated), 0, horizon);
 
-	/* The others must not get a late member's share, so it counts as backlog. With one of four members late, each
-	 * millisecond adds 0.25 ms. serve() then divides only 0.75 ms among the other three.
+	/* The others must not get the rate that is kept for late members, so it counts as backlog. If a quarter is kept,
+	 * each millisecond adds 0.25 ms. serve() then divides only 0.75 ms among the others.
 	 */
 	unused = elapsed * ONCE(queue->late_part) >> FRACTION_SHIFT;
 	__sync_fetch_and_add(&backlog->clock, unused);
 	__sync_fetch_and_add(&backlog->booked, unused);
 	ONCE(queue->updated) = now;
 
+	sums = serve(queue_id, queue, ONCE(backlog->clock) - now, now + LATE_PERIODS * period_length(queue, horizon));
+
 	/* An average, because a sudden change would leave a gap between the departures of every pod. */
-	weight = serve(queue_id, queue, ONCE(backlog->clock) - now, now + LATE_PERIODS * period_length(queue, horizon));
-	ONCE(queue->speed) = average(ONCE(queue->speed), FULL_SPEED / (weight ?: 1), fraction(elapsed, horizon));
+	ONCE(queue->speed) = average(ONCE(queue->speed), divide_rate(queue, sums, horizon), fraction(elapsed, horizon));
 	return 0;
 }

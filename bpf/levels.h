@@ -61,6 +61,7 @@ VERIFIED_ONCE __s64 enter_level(__u64 queue_and_sharer, PACKET_WORDS)
 	arrival.now = packet->now;
 	arrival.fifo_wait = max(ONCE(arrival.backlog->clock) - packet->now, 0);
 	arrival.duration = time_of(packet->bytes + packet->added_bytes, cost);
+	arrival.limit_wait = packet->limit_wait;
 	arrival.min_wait = packet->min_wait;
 	arrival.horizon = packet->horizon = policy->horizon;
 	keep_in_memory(&arrival);
@@ -74,5 +75,5 @@ VERIFIED_ONCE __s64 enter_level(__u64 queue_and_sharer, PACKET_WORDS)
 		if (turn == DROP)
 			return DROP;
 	}
-	return take_turn(&arrival, turn, packet->is_policed);
+	return take_turn(&arrival, packet, turn);
 }

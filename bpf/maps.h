@@ -223,7 +223,7 @@ struct fair_queue {
 	__s64 served;
 	__s64 updated;             /* the time of `served` */
 	__s64 speed;               /* how fast `served` advances on average, where FULL_SPEED is real time */
-	__s64 late_part;           /* the fraction of the members' weight that is late */
+	__s64 late_part;           /* the fraction of the rate that is kept for the late members */
 	__u32 waiting[SLOTS / 32]; /* a bit for each member that may have a backlog */
 	__s64 overloaded_until;    /* an overloading pod may have packets waiting */
 	__s64 delayed_light;       /* clock of the light pods that wait anyway */
@@ -234,7 +234,12 @@ struct fair_queue {
 	__s64 light;            /* clock of all light pods */
 
 	__s64 full_until; /* its calendar has no free time before this */
-	__s64 reserved[64];
+
+	/* Private to serve(): sums over the members that are late, and over those that have just finished. */
+	__s64 late_time; /* of their `recent_time` */
+	__s64 finished_time;
+	__s64 finished_weight;
+	__s64 reserved[61];
 };
 
 /* The departure times that a fair queue has given out: for each period, the end of its taken part. */
@@ -249,7 +254,8 @@ struct member {
 	__s64 alone;        /* what the queue's clock would be without the other pods */
 	__s64 departure;    /* departure time of the pod's last packet that this queue delayed */
 	__s64 promised_end; /* when its backlog would end, had its share not shrunk since */
-	__u64 queue_id;
+	__u32 queue_id;
+	__u32 recent_time; /* the time of its packets in about the last half horizon. Older programs zero it */
 };
 
 /* The flows with one hash, while their slot has packets waiting. */

@@ -15,14 +15,15 @@ struct packet {
 	__u16 pod;         /* the slot, or that of a rule's pod */
 	__u32 bytes;       /* on the wire, with the headers of every segment */
 	__u32 added_bytes; /* the headers that a tunnel will add, which count towards the level only */
-	__u32 min_wait;    /* to keep its order, and for the limits that it has passed */
+	__u32 limit_wait;  /* for the limits that it has passed */
+	__u32 min_wait;    /* for those limits, and to keep its order */
 	__u16 segments;
-	bool has_level;
 	bool is_ack;
-	bool is_within_minimum;
-	bool is_thin;        /* it may pass the other flows of its slot */
-	bool is_overloading; /* its slot may queue for two horizons */
-	bool is_policed;
+	bool has_level : 1;
+	bool is_within_minimum : 1;
+	bool is_thin : 1;        /* it may pass the other flows of its slot */
+	bool is_overloading : 1; /* its slot may queue for two horizons */
+	bool is_policed : 1;
 	__s64 now;
 
 	/* These are not in the four scalar arguments of PACKET_WORDS. */

@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Decide when a packet leaves, or that it is dropped: by its slot's limit, its pod's limits, its shared limit and
- * its level.
+/* Decide when a packet leaves, or that it is dropped.
+ *
+ * shape() is the entry point, at the end of this file. It takes a classified packet through these steps:
+ *
+ *   1. Once an epoch, recompute the levels' rates and the pods' shares (lending.h, fluid.h).
+ *   2. Find the earlier packet that this one must not overtake (follow(), thin.h).
+ *   3. Drop the packet if its slot already fills too much of fq (crowding.h).
+ *   4. Find its wait, and charge its clocks (admit()). It passes these in order, and leaves at the latest of them:
+ *        its rule's maximum, and its pod's limit and packet rate (limits.h)
+ *        the limit that its namespace shares (shared_limits.h)
+ *        its level (levels.h)
+ *   5. Apply the wait: stamp the packet for fq (departure.h), or delay the pod's replies instead (hold.h).
+ *   6. Count the packet.
  */
 #pragma once
 
@@ -19,15 +30,17 @@
 /* Equal to TCX_NEXT: the other programs and filters on the hook still run. */
 #define PASS TC_ACT_UNSPEC
 
-/* Note that the packet cannot leave before a wait, and return false if that is DROP. */
+/* Note a limit's wait for the packet, and return false if that wait is DROP. */
 static __always_inline bool waits_for(struct packet *packet, __s64 wait)
 {
-	packet->min_wait = clamp(wait, packet->min_wait, MAX_MIN_WAIT);
+	packet->limit_wait = clamp(wait, packet->limit_wait, MAX_MIN_WAIT);
+	packet->min_wait = max(packet->min_wait, packet->limit_wait);
 	return wait != DROP;
 }
 
 /* Charge the packet to all its clocks and return its delay, or return DROP and charge none.
  *
+ * So the limits are only asked at first, and are charged at the end, when nothing can drop the packet any more.
  * Each step is a function that is called from here, because the frames of nested calls may take only 512 bytes together.
  */
 VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
@@ -41,30 +54,43 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 	pod = packet->pod == packet->slot ? slot : element(&nq_slots, index_of(packet->pod, point_index & 1));
 	if (!slot || !pod)
 		return 0;
+
+	/* 1. Ask the maximum of the packet's rule. A packet within the rule's minimum skips the queues below. */
 	if (slot->parent && !waits_for(packet, wait = rule_wait(point_index, WORDS_OF(packet))))
 		return DROP;
 	if (slot->minimum_cost)
 		packet->is_within_minimum = spend_minimum(point_index, packet->slot, packet->now, packet->bytes);
+
+	/* 2. Ask the pod's limit and packet rate. */
 	if (pod->limit_cost || pod->has_extras)
 		own_wait = pod_wait(point_index, WORDS_OF(packet));
 	if (waits_for(packet, own_wait) && packet->has_level) {
 		__u32 sharer = sharer_of(packet->slot, slot, pod);
 
+		/* 3. A greedy pod loses a packet now and then, if a service needs a short queue (early_drops.h). */
 		if (may_drop_early(packet) &&
 		    drops_early(level_queue(point_index, slot->level), sharer, packet->now, packet->bytes))
 			return DROP;
+
+		/* 4. Ask the shared limit for the packet's turn. */
 		if (slot->is_sharing) {
 			advance_shared(point_index, packet->slot, packet->now);
 			turn = find_shared_turn(point_index, WORDS_OF(packet));
 			if (!waits_for(packet, turn))
 				return DROP;
 		}
+
+		/* 5. The level is the last that can drop the packet, so it is asked and charged in one step. */
 		level_wait = enter_level(level_queue(point_index, slot->level) * SLOTS + sharer, WORDS_OF(packet));
 		if (level_wait == DROP)
 			return DROP;
+
+		/* 6. Charge the shared limit, which gives the packet a departure time from its turn on. */
 		if (slot->is_sharing)
 			wait = max(wait, take_shared_turn(turn * (1 << POINT_BITS) + point_index, WORDS_OF(packet)));
 	}
+
+	/* 7. Count whether the pod's limit held the packet back, for `explain`. Then charge the rule and the pod. */
 	if (own_wait)
 		count_limit_hit(index_of(packet->pod, point_index & 1), packet->segments, own_wait, level_wait,
 				packet->is_policed);
@@ -181,10 +207,13 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		return PASS;
 	keep_in_memory(packet);
 	level = ONCE(slot->level);
+
+	/* The uplink has counted all ingress as the host's. This packet has reached a slot, so it is not (lending.h). */
 	if (direction == RX && !packet->skips_level) {
 		totals->host_bytes -= packet->bytes;
 		report_host_bytes(totals, point_index);
 	}
+
 	mode = policy->mode;
 	if (mode != MODE_OFF) {
 		packet->now = bpf_ktime_get_ns();
@@ -192,11 +221,14 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		packet->segments = segments;
 		packet->is_policed = mode == MODE_POLICE;
 		packet->is_overloading = slot->is_overloading && mode == MODE_HOLD;
+		/* The host's slow flows, such as DNS, pass its uploads. */
 		if (direction == TX && (packet->slot == SLOT_HOST || packet->slot == SLOT_CRITICAL) && !packet->is_ack)
 			packet->is_within_minimum = packet->may_overtake = is_slow_flow(
 				point_index, packet->slot, bpf_get_hash_recalc(skb), skb->wire_len, packet->now);
 		packet->pod = slot->parent ?: packet->slot;
 		packet->has_level = policy->total && !packet->skips_level;
+
+		/* Steps 1 to 4 of the list at the top. */
 		if (packet->has_level && is_lending_due(point_index, packet->now))
 			lend(point_index, packet->now);
 		order_wait = follow(skb, packet, queue, domain, direction);
@@ -205,6 +237,8 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		else
 			wait = admit(point_index, WORDS_OF(packet));
 	}
+
+	/* Step 5. A policer has only its drops, so a packet that it admits does not wait. */
 	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
 		__s64 leave = departure(skb, packet, direction, max(wait, order_wait));
 
@@ -220,6 +254,8 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 	} else if (wait != DROP) {
 		wait = 0;
 	}
+
+	/* Step 6. */
 	count(counters, packet->bytes, segments, wait);
 	if (!packet->skips_level)
 		count(&totals->levels[level_index(level)], packet->bytes + packet->added_bytes, segments, wait);

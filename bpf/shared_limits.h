@@ -25,6 +25,7 @@ static __always_inline const struct shared_limit *arrive_shared(struct arrival *
 	arrival->now = packet->now;
 	arrival->fifo_wait = max(ONCE(queue->backlog.clock) - packet->now, 0);
 	arrival->duration = time_of(packet->bytes, limit->cost);
+	arrival->limit_wait = packet->limit_wait;
 	arrival->min_wait = packet->min_wait;
 	arrival->horizon = max(limit->horizon, policy->horizon);
 	return limit;
@@ -68,5 +69,5 @@ VERIFIED_ONCE __s64 take_shared_turn(__s64 point_and_turn, PACKET_WORDS)
 
 	if (!arrive_shared(&arrival, &packet, point_index))
 		return 0;
-	return take_turn(&arrival, point_and_turn >> POINT_BITS, packet.is_policed);
+	return take_turn(&arrival, &packet, point_and_turn >> POINT_BITS);
 }

@@ -14,7 +14,7 @@ FRAME = 1514
 _ACK_BYTES = 66
 _ACK_MARK = 1 << 16
 _START_NS = 1000 * SECOND
-_ROUND_TRIP_NS = 200_000
+ROUND_TRIP_NS = 200_000
 _RETRY_NS = 20 * MS
 
 
@@ -101,12 +101,13 @@ class Simulation:
         """Send bare ACKs at a fixed rate."""
         return self.messages(slot | _ACK_MARK, [_ACK_BYTES], every_s, start_s=start_s)
 
-    def responses(self, slot, sizes, pause_s, *, start_s=0):
+    def responses(self, slot, sizes, pause_s, *, start_s=0, end_s=1000):
         """Send packets of some sizes at once, and again a pause after the last of them has arrived."""
         flow = self._flow(slot)
 
         def send_later():
-            self._at(self._now_ns + pause_s * SECOND, send)
+            if self._now_ns < _START_NS + end_s * SECOND:
+                self._at(self._now_ns + pause_s * SECOND, send)
 
         def send():
             for size in sizes[:-1]:
@@ -137,7 +138,7 @@ class Simulation:
             self._line_ns = max(self._line_ns, self._now_ns - self._line_burst_ns) + size * self._ns_per_byte
             through_ns = max(self._line_ns, self._now_ns)
             flow.sent.append((arrived_ns, self._now_ns, through_ns, size))
-            self._at(through_ns + _ROUND_TRIP_NS, on_ack)
+            self._at(through_ns + ROUND_TRIP_NS, on_ack)
 
         self._at(max(result.tstamp, arrived_ns), leave)
         return True
