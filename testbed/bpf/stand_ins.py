@@ -24,14 +24,17 @@ class Programs:
             descriptor.close()
 
     def attach(self, namespace, program, place, kind, *, first=False, preference=1):
-        """Attach a program to `place`, a device's name and a hook. With `preference` 0 the kernel chooses one."""
+        """Attach a program to `place`, a device's name and a hook, and return its link unless it is a filter.
+
+        With `preference` 0 the kernel chooses one.
+        """
         device, hook = place
         if kind != "clsact":
             attach_type = _ATTACH_TYPES[kind, hook]
             fields = (self.descriptors[program].fd, ifindex(namespace, device), attach_type, first * _BEFORE)
             with namespace.entered():
                 self._links.append(syscall.Descriptor(syscall.call(_LINK_CREATE, "IIII", *fields)))
-            return
+            return self._links[-1]
         pin = self._bpffs / program
         if not pin.exists():
             self.descriptors[program].pin(pin)
@@ -39,6 +42,7 @@ class Programs:
         namespace.run(
             f"tc filter replace dev {device} {hook} prio {preference} handle 1 bpf da object-pinned {pin}".split()
         )
+        return None
 
 
 class StandIns(Programs):

@@ -8,7 +8,7 @@ from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import DEADLINE_S, netqosctl, workload
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
-from testbed.pod_networks import calico
+from testbed.namespaces import foreign
 from testbed.rates import about, assert_rates
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import M, installed, limited
@@ -87,8 +87,9 @@ def test_a_vlan_reports_its_one_lock_and_the_hinted_uplink_shapes_with_an_fq_for
 
 
 def test_beside_a_foreign_ingress_program_a_node_gets_tc_and_reports_its_lock(rig):
-    with installed(rig, **document(rig, "10G")) as daemon, calico.installed(rig, kind="clsact"):
-        rig.node.run(["ip", "link", "del", "bpfin.cali"])  # leaves programs of no known pod network
+    # Without Cilium's devices, this is a program of no known pod network.
+    program = foreign.cilium(rig, "clsact", "ingress", rig.uplink)
+    with installed(rig, **document(rig, "10G")) as daemon, program:
         status = daemon.start()
         assert daemon.runs("tc")
         assert "foreign program" in status["backend_reason"]
