@@ -16,6 +16,7 @@ from netqos.linux.network.link_kinds import (
     TUNNELS,
 )
 from netqos.linux.network.links import IFF_LOOPBACK, IFF_UP, Link
+from netqos.model.pod_networks import CALICO_EBPF, CILIUM, OPEN_VSWITCH
 
 _CNI_NAME = re.compile(
     r"cilium_.*|lxc.*|cali.*|bpf(in|out)\.cali|antrea-.*|ovn-k8s-.*|ovn0|kube-.*|cni\d+|docker\d+|weave"
@@ -75,12 +76,12 @@ def pod_network(link: Link) -> str:
     Open vSwitch counts only with a pod's veth or a CNI's gateway, because a host may use it for other purposes.
     """
     if link.name == "cilium_host":
-        return "Cilium"
+        return CILIUM
     if link.name == "bpfin.cali":  # Felix deletes it when it leaves that mode
-        return "Calico's eBPF mode"
+        return CALICO_EBPF
     is_pod_port = link.slave_kind == OVS and link.kind == "veth" and link.peer_namespace is not None
     is_gateway = link.kind == OVS and not is_external(link)
-    return "Open vSwitch" if is_pod_port or is_gateway else ""
+    return OPEN_VSWITCH if is_pod_port or is_gateway else ""
 
 
 def is_pattern(name: str) -> bool:

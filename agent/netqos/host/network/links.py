@@ -18,7 +18,7 @@ import psutil
 from pyroute2.netlink import NLMSG_OVERRUN, rtnl
 
 from netqos.host.blocking import run_blocking
-from netqos.host.network import device_kinds, tunnels
+from netqos.host.network import device_kinds, felix, tunnels
 from netqos.host.network.device_kinds import is_external
 from netqos.host.network.policy_routing import PolicyRoutes
 from netqos.host.network.stacking import carriers, lower_device, shaping_points, switch_nics
@@ -30,11 +30,12 @@ from netqos.linux.network.links import Link, decode_link, link_index
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.model.health import Finding, error
 from netqos.model.inputs import Tunnel, UplinkFacts
+from netqos.model.pod_networks import CALICO_EBPF
 from netqos.model.routing import RoutedRule
 from netqos.settings.values import ConfiguredUplink
 
 RECHECK_S = 30.0
-"""The interval of full reads. A driver may change the link speed without a notification."""
+"""The interval of full reads. No notification reports a tcx program, nor every change of a link's speed."""
 
 Configured = tuple[ConfiguredUplink, ...] | None
 
@@ -194,14 +195,23 @@ class LinkTracker:
             selection, known = self._select_configured(named, links)
             self._is_uplink_missing = not known or not all(uplink.present for uplink in selection.uplinks)
         self._watched = frozenset((*known, *on_routes))
-        networks = (device_kinds.pod_network(link) for link in links.values() if link.index not in known)
         return LinkReport(
-            pod_network=self._report.pod_network or next(filter(None, networks), ""),
+            pod_network=self._report.pod_network or await self._find_pod_network(links, known),
             uplinks=selection.uplinks,
             findings=(*selection.findings, *unshaped_nics(links.values(), known)),
             routing=routes.routed_rules({**on_routes, **known}, selection.uplinks),
             tunnels=tunnels.find(links.values(), selection.uplinks),
         )
+
+    async def _find_pod_network(self, links: Mapping[int, Link], uplinks: Mapping[int, Link]) -> str:
+        """Name the pod network by its devices, or else by its programs. `uplinks` include their related links."""
+        networks = (device_kinds.pod_network(link) for link in links.values() if link.index not in uplinks)
+        if network := next(filter(None, networks), ""):
+            return network
+        for link in uplinks.values():
+            if await felix.is_attached(link, self._reader):
+                return CALICO_EBPF
+        return ""
 
     def _select_configured(
         self, named: list[tuple[ConfiguredUplink, Link | None]], links: Mapping[int, Link]

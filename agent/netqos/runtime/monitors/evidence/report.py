@@ -104,7 +104,7 @@ def _hints(causes: set[Cause], choice: Choice, other_nics: str, shared_nics: str
         if choice.setting:
             yield f"`{choice.setting}` selects {', '.join(choice.names)}: remove that setting, or choose ebpf"
         else:
-            yield f"try the ebpf backend (auto chose {choice.reason})"
+            yield f"try the ebpf backend with `backends: [ebpf]` (auto chose {choice.reason})"
     if Cause.SKIPPED in causes:
         yield "set backendOptions.ebpf.podNamespaces to the folder of the pods' namespaces, usually /run/netns"
     if Cause.UPLINK in causes:
