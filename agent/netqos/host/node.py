@@ -44,7 +44,7 @@ class NodeSurvey:
         if self._inputs == previous:
             return self._facts
         indexes = [uplink.index for uplink in links.uplinks if uplink.present]
-        held = cni_limits.detect_cni_limits(seen, indexes)
+        held = cni_limits.detect_cni_limits(seen, indexes, pod_network=links.pod_network)
         self._facts = NodeFacts(
             name=self._facts.name,
             uplinks=tuple(

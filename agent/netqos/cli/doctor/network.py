@@ -105,7 +105,7 @@ def neighbours(links: LinkReport, *, sees_redirects: bool = False) -> list[Check
     except OSError as problem:
         return [unknown(name, f"cannot query the kernel: {problem.strerror}")]
     indexes = [uplink.index for uplink in links.uplinks if uplink.present]
-    limits = cni_limits.detect_cni_limits(seen, indexes)
+    limits = cni_limits.detect_cni_limits(seen, indexes, pod_network=links.pod_network)
     bypasses = [
         finding
         for finding in bypass.findings(seen, indexes)

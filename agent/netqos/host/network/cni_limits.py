@@ -4,6 +4,9 @@ The CNI bandwidth plugin limits a pod's ingress with a tbf (since its version 1.
 end of the veth pair. For egress it redirects to an IFB that has another such qdisc. Calico creates the same objects,
 also for running pods. Cilium's bandwidth manager sets departure times from its `cilium_throttle` map, and fq on the
 uplink enforces them.
+
+An ingress limiter does not count beside a pod network that can hand packets to a pod past it. Calico's eBPF mode does so
+for the connections that are older than the limit.
 """
 
 from __future__ import annotations
@@ -18,19 +21,20 @@ from netqos.linux.traffic_control.tc import Qdisc
 from netqos.model.health import Finding, info
 from netqos.model.inputs import CniLimiter, CniLimiters
 from netqos.model.levels import PerDirection
+from netqos.model.pod_networks import MAY_SKIP_POD_DEVICES
 from netqos.model.quantities import format_bandwidth
 
 THROTTLE_MAP = "cilium_throttle"
 _LONGEST_DEVICE_NAME = 15
 
 
-def detect_cni_limits(seen: ScanResult, uplinks: Collection[int]) -> CniLimiters:
+def detect_cni_limits(seen: ScanResult, uplinks: Collection[int], *, pod_network: str = "") -> CniLimiters:
     """Describe the CNI's limiter for each address and direction. `uplinks` are ifindexes."""
     limiters_by_address: dict[str, PerDirection[CniLimiter]] = {}
     qdiscs: dict[CniLimiter, Qdisc] = {}
     for device in _pod_devices(seen, uplinks):
         tx = _egress_limiter(device, seen)
-        rx = _ingress_limiter(device)
+        rx = {} if pod_network in MAY_SKIP_POD_DEVICES else _ingress_limiter(device)
         qdiscs |= tx | rx
         if tx or rx:
             held = PerDirection(tx=next(iter(tx), ""), rx=next(iter(rx), ""))
@@ -47,7 +51,7 @@ def detect_cni_limits(seen: ScanResult, uplinks: Collection[int]) -> CniLimiters
 
 def findings(seen: ScanResult, held: CniLimiters, uplinks: Collection[int]) -> tuple[Finding, ...]:
     """Report each detected mechanism once."""
-    return (*_plugin_findings(seen, uplinks), *_cilium_findings(held))
+    return (*_plugin_findings(seen, held, uplinks), *_cilium_findings(held))
 
 
 def _pod_devices(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Device]:
@@ -88,11 +92,13 @@ def _cilium_managers(seen: ScanResult, uplinks: frozenset[int]) -> Iterator[CniL
                 yield f"{program.name or 'a program'} with {THROTTLE_MAP} and fq on {device.name}"
 
 
-def _plugin_findings(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Finding]:
+def _plugin_findings(seen: ScanResult, held: CniLimiters, uplinks: Collection[int]) -> Iterator[Finding]:
     names = [
         device.name
         for device in _pod_devices(seen, uplinks)
-        if _ingress_limiter(device) or _egress_limiter(device, seen)
+        if any(
+            limiter in held.rates_bps for limiter in _ingress_limiter(device) | _egress_limiter(device, seen)
+        )
     ]
     if names:
         yield info(

@@ -93,6 +93,10 @@ class Track:
             # A CNI's egress limiter drops packets between the device and the classes.
             is_thinned = is_egress and 0 < _MIN_PASSED * min(remote_bytes, cni_limit_bytes) <= offered_bytes
             remote = Window(offered_bytes if is_thinned else remote_bytes, offered_bytes)
+            if counts is None and not is_egress:
+                # Only the skipped bytes are counted so far. The shaped ones are other packets, and cannot explain them.
+                remote = Window(skipped_bytes + moved.class_bytes, moved.class_bytes)
+                self.cause = Cause.SKIPPED
         # A device counts egress before the classes queue or drop it, and ingress afterwards.
         device = Window(moved.device_bytes, offered_bytes if is_egress else moved.class_bytes)
         self.check = step(self.check, device, remote, now_s, can_count=can_count)
