@@ -10,6 +10,7 @@ from typing import Final
 from netqos.model.levels import Direction
 
 SHAPING_BYPASSED: Final = "shaping-bypassed"
+WITHIN_NODE_NOT_LIMITED: Final = "within-node-not-limited"
 _FEATURES: Final = frozenset({"level", "limit", "rules"})
 
 

@@ -10,7 +10,7 @@ from itertools import chain
 
 from netqos.model.composed import PodView
 from netqos.model.evidence import TrafficVerdict
-from netqos.model.finding_codes import SHAPING_BYPASSED, effect_of
+from netqos.model.finding_codes import SHAPING_BYPASSED, WITHIN_NODE_NOT_LIMITED, effect_of
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID
 from netqos.parsing.issues import REJECTIONS
@@ -76,9 +76,12 @@ class Findings:
 
     def about(self, pod: PodView, notes: Iterable[Finding] = ()) -> tuple[Finding, ...]:
         """Return everything that affects a pod, for `explain`. `notes` follow the pod's own findings."""
-        is_bypassed = leading_verdict(self._view, pod.uid) is TrafficVerdict.BYPASSED
+        concerns_pod = {
+            SHAPING_BYPASSED: leading_verdict(self._view, pod.uid) is TrafficVerdict.BYPASSED,
+            WITHIN_NODE_NOT_LIMITED: bool(pod.limits.tx.bps or pod.limits.rx.bps),
+        }
         pod_findings = (
-            *(finding for finding in self._view.findings if is_bypassed and finding.code == SHAPING_BYPASSED),
+            *(finding for finding in self._view.findings if concerns_pod.get(finding.code)),
             *pod.findings,
             *notes,
             *(finding for _name, finding in self.naming(pod)),

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
-from netqos.engine.evidence import WINDOW_BYTES
+from netqos.engine.evidence import RECURRENCE_S, WINDOW_BYTES
 from netqos.host.evidence.counting import CountingPrograms
 from netqos.host.evidence.origins import Origin, origins
 from netqos.host.evidence.skipped import SkippedIngress
@@ -37,7 +37,7 @@ _DIRECTIONS: Final = tuple(Direction)
 
 
 class EvidenceMonitor(Monitor):
-    """Keeps the verdicts, the warning for the bypassed pods (`findings`) and `escapes` up to date."""
+    """Keeps the verdicts, the warnings about bypasses (`findings`) and `escapes` up to date."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         """Open the netlink sockets in the current network namespace."""
@@ -59,6 +59,8 @@ class EvidenceMonitor(Monitor):
         self._last: DeviceReading | None = None
         self._inputs: object = None
         self._used_nics: set[int] = set()
+        self._skipped_at_s: dict[PodUid, float] = {}
+        """When packets last skipped a pod's host-side device, if no program shapes them inside the pod."""
 
     async def check(self, sources: Sources) -> float:
         """Take a reading if one is due. Unless the agent enforces, nothing of the check stays in the kernel."""
@@ -94,7 +96,8 @@ class EvidenceMonitor(Monitor):
             self.reset()
         reading = classes.devices
         inputs = (reading.traffic, reading.devices, classes.leaves, composition)
-        if inputs != self._inputs or self._is_pending or self.escapes.findings:  # or else the node is idle
+        may_expire = self.escapes.findings or self._skipped_at_s
+        if inputs != self._inputs or self._is_pending or may_expire:  # or else the node is idle
             await self._update(reconciler, composition, reading, classes)
             self._inputs = inputs
         return self._interval_s(len(reading.devices))
@@ -113,6 +116,7 @@ class EvidenceMonitor(Monitor):
         }
 
         skipped = await self._skipped_bytes(reconciler, reading, classes.leaves)
+        self._note_skipped(skipped, reading, classes.leaves)
         await self._judge(reconciler, desired, skipped, reading.at_s)
         self._publish(composition, reading, reconciler.choice)
         self.escapes.update(composition, reading, classes, self._tracks)
@@ -170,13 +174,22 @@ class EvidenceMonitor(Monitor):
             uid for uid, tracks in self._tracks.items() if _is_unanswered(uid, tracks, last, reading)
         }
         for uid, skipped_bytes in (await self._skipped.take(reading, unanswered)).items():
-            if uid in last.devices and not any(leaf.is_inside_pod for leaf in leaves.get(uid, ())):
+            if uid in last.devices and not _is_shaped_inside(uid, leaves):
                 sent_bytes = max(0, reading.of_pod(uid, Direction.TX)[0] - last.of_pod(uid, Direction.TX)[0])
                 lost = {Direction.TX: 0 if keeps_egress else sent_bytes, Direction.RX: skipped_bytes}
                 lost_by_pod[uid] = {
                     direction: min(lost[direction], carried[direction]) for direction in _DIRECTIONS
                 }
         return lost_by_pod
+
+    def _note_skipped(self, skipped: Iterable[PodUid], reading: DeviceReading, leaves: Leaves) -> None:
+        """Remember these pods for `RECURRENCE_S`, so that a pause in their traffic does not end the warning."""
+        skipped_at_s = self._skipped_at_s | dict.fromkeys(skipped, reading.at_s)
+        self._skipped_at_s = {
+            uid: at_s
+            for uid, at_s in skipped_at_s.items()
+            if reading.at_s - at_s < RECURRENCE_S and not _is_shaped_inside(uid, leaves)
+        }
 
     async def _judge(
         self,
@@ -234,6 +247,7 @@ class EvidenceMonitor(Monitor):
         self.findings = report.findings(
             self._tracks, composition.pods, choice, nics, shared_nics=self._shared_nics(reading)
         )
+        self.findings += report.within_node_findings(composition.desired, self._skipped_at_s, choice)
 
     def _note_used_nics(self, reading: DeviceReading) -> None:
         """Keep the NICs and subinterfaces that are no uplinks, and have ever carried more than a trickle."""
@@ -265,6 +279,10 @@ class EvidenceMonitor(Monitor):
         proposed = {lowers[index] if lowers.get(index) in shared else index for index in reading.uplinks}
         names = sorted(links[index].name for index in proposed & links.keys())
         return "" if proposed == reading.uplinks else ", ".join(names)
+
+
+def _is_shaped_inside(uid: PodUid, leaves: Leaves) -> bool:
+    return any(leaf.is_inside_pod for leaf in leaves.get(uid, ()))
 
 
 def _is_unanswered(uid: PodUid, tracks: list[Track], last: DeviceReading, now: DeviceReading) -> bool:

@@ -1,20 +1,22 @@
-"""Describe the verdicts, and make one warning for all bypassed pods. No I/O."""
+"""Describe the verdicts, and make the warnings for bypassed pods and for unlimited local traffic. No I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 from netqos.engine.evidence import RECURRENCE_S
 from netqos.model.composed import PodView
-from netqos.model.desired import DesiredPod
+from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.evidence import Evidence, TrafficVerdict
+from netqos.model.finding_codes import WITHIN_NODE_NOT_LIMITED
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
+from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction
 from netqos.runtime.backends.choice import EBPF, Choice
 from netqos.runtime.monitors.evidence.tracks import Cause, Track
-from netqos.status.findings.repeats import merge_subjects
+from netqos.status.findings.repeats import listed, merge_subjects
 
 _NO_TRAFFIC: Final = Evidence(TrafficVerdict.NO_TRAFFIC)
 
@@ -91,6 +93,30 @@ def findings(
         subjects.pop() if len(subjects) == 1 else f"{len(subjects)} pods",
         f"traffic with other machines bypasses shaping, so levels and limits miss some or all of the {traffic}",
         hint="; ".join(_hints({track.cause for _pod, track in bypassed}, choice, other_nics, shared_nics)),
+    )
+    return (finding,)
+
+
+def within_node_findings(
+    desired: DesiredState, skipped: Collection[PodUid], choice: Choice
+) -> tuple[Finding, ...]:
+    """Warn that `limits.withinNode` misses the packets that reach the `skipped` pods past their host-side devices.
+
+    Both pods' limits are applied on the receiver's device, so a receiver without a limit counts too.
+    """
+    names = [pod.name for pod in desired.pods if pod.uid in skipped]
+    if (
+        not names
+        or not desired.limits_within_node
+        or all(pod.limits_bps == NO_LIMITS for pod in desired.pods)
+    ):
+        return ()
+    finding = warning(
+        WITHIN_NODE_NOT_LIMITED,
+        "pods",
+        f"the CNI hands packets to {listed(names)} past the host-side device, so limits.withinNode applies neither "
+        "the sender's nor the receiver's limit to such traffic between pods",
+        hint="; ".join(_hints({Cause.SKIPPED}, choice, other_nics="", shared_nics="")),
     )
     return (finding,)
 
