@@ -81,6 +81,11 @@ class NetworkReader:
             replies = [reply for reply in optional_replies if reply is not None]
         return {links.link_index(reply.body): links.decode_traffic(reply.body) for reply in replies}
 
+    async def peer_received_bytes(self, link: Link) -> int:
+        """Return the bytes that a link's peer in another namespace has received."""
+        reply = await self._route.get(links.get_peer(link))
+        return links.decode_received_bytes(reply.body)
+
     async def addresses(self) -> frozenset[str]:
         """Return all local IP addresses, in canonical form."""
         return frozenset(await self._dump(_request(rtnl.RTM_GETADDR, ifaddrmsg), links.decode_address))

@@ -86,6 +86,7 @@ class Counters:
         if self._reconciler.mode.is_observing:
             devices = await self.devices()
             at_s = self._monotonic()
+            devices = await self._with_checked_ingress(devices) if devices else None
             leaves = self._of_devices(devices) if devices else None
         else:
             self._baseline = None
@@ -96,6 +97,12 @@ class Counters:
         if leaves is None or epoch != self._current_epoch():
             return None
         return Reading(at_s=at_s, took_s=at_s - started_s, epoch=epoch, leaves=leaves, devices=devices)
+
+    async def _with_checked_ingress(self, reading: DeviceReading) -> DeviceReading:
+        try:
+            return await self._traffic.check_ingress(reading)
+        except READ_ERRORS:
+            return reading
 
     async def _of_backends(self) -> Leaves | None:
         """Merge the backends' counters. A backend that fails does not hide those of another."""

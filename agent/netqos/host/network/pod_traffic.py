@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from pydantic import TypeAdapter
 
 from netqos.host.checkpoints import PersistedValue, Store
 from netqos.host.network.even_counters import PROOF_S, EvenCounters
+from netqos.host.network.hidden_ingress import HiddenIngress
 from netqos.linux import bpf
 from netqos.linux.network.links import Link, LinkTraffic, as_device
 from netqos.linux.network.peer_addresses import PeerAddresses
@@ -33,9 +34,6 @@ LOOKUP_INTERVAL_S = 60.0
 LINKS_PER_S = 100
 """Two lookups are a second apart for this many links, which bounds their cost on a node whose pods keep changing."""
 
-MIN_ANSWERS = 100
-"""The packets that the pods must have sent before it counts that they received few."""
-
 _PROOF_PAUSE_S = 0.005
 _MAX_PROOF_READINGS = round(PROOF_S / _PROOF_PAUSE_S) + 1
 
@@ -48,7 +46,7 @@ class DeviceReading:
     """The counters of all links at the monotonic time `at_s`. `devices` has the pods that have their own.
 
     Counters start again from zero when a device is replaced. Those of the uplinks are `EvenCounters`, and `slow_rates`
-    has their `slow_rate`.
+    has their `slow_rate`. `hides_ingress` is the last result of `PodTraffic.check_ingress`.
     """
 
     at_s: float
@@ -57,20 +55,8 @@ class DeviceReading:
     uplinks: frozenset[int]
     devices: Mapping[PodUid, tuple[int, ...]]
     routes: Routes = field(default_factory=Routes)
-    has_ingress_program: bool = False
+    hides_ingress: bool = False
     slow_rates: Mapping[Direction, Rate | None] = field(default_factory=dict)
-
-    @property
-    def hides_ingress(self) -> bool:
-        """Whether a program on an uplink seems to hand packets to the pods past their devices.
-
-        The pods then answer what they never appear to receive. Before Linux 6.7, no counter shows those packets.
-        """
-        if not self.has_ingress_program:
-            return False
-        devices = [index for own in self.devices.values() for index in own]
-        (_, to_pods), (_, from_pods) = (self._sum(devices, is_sent=is_sent) for is_sent in (True, False))
-        return from_pods >= max(MIN_ANSWERS, 2 * to_pods)
 
     def of_pod(self, uid: PodUid, direction: Direction) -> tuple[int, int]:
         """Return the bytes and packets that a pod in `devices` has sent (TX) or received (RX)."""
@@ -117,6 +103,8 @@ class PodTraffic:
         self._devices: Mapping[PodUid, tuple[int, ...]] = {}
         self._routes = Routes()
         self._has_ingress_program = False
+        self._hidden_ingress = HiddenIngress(self._reader)
+        self._hides_ingress = False
         self._even = EvenCounters()
         self._inputs: object = None
         self._looked_up_s = self._due_s = -math.inf
@@ -130,6 +118,18 @@ class PodTraffic:
         """Take a reading. Raises one of `READ_ERRORS`."""
         async with self._lock:
             return await self._read(desired)
+
+    async def check_ingress(self, reading: DeviceReading) -> DeviceReading:
+        """Return a reading with `hides_ingress` up to date. Raises one of `READ_ERRORS`.
+
+        Only a CNI with a program on an uplink hands packets to pods past their devices, so other nodes pay nothing.
+        """
+        devices = [reading.links[index] for own in reading.devices.values() for index in own]
+        async with self._lock:
+            self._hides_ingress = self._has_ingress_program and await self._hidden_ingress.exists(
+                devices, reading.traffic
+            )
+        return replace(reading, hides_ingress=self._hides_ingress)
 
     async def follow_uplinks(self, desired: DesiredState) -> bool:
         """Read the uplinks unless they are live, and return whether they need frequent readings.
@@ -221,7 +221,7 @@ class PodTraffic:
             uplinks=uplinks,
             devices=devices,
             routes=self._routes,
-            has_ingress_program=self._has_ingress_program,
+            hides_ingress=self._hides_ingress,
             slow_rates={direction: self._even.slow_rate(uplinks, direction) for direction in Direction},
         )
 
