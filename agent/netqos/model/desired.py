@@ -163,6 +163,8 @@ class DesiredState:
 
     `is_leaving` is set just before a backend is emptied, if its successor needs the uplinks' root qdiscs. A backend
     that can keep the limits without them should then restore the original ones.
+
+    `pod_network` is one of the names in `netqos.model.pod_networks`, or empty.
     """
 
     enabled: bool
@@ -181,6 +183,7 @@ class DesiredState:
     is_leaving: bool = False
     overloading: frozenset[PodUid] = frozenset()
     has_only_pulls: bool = False
+    pod_network: str = ""
 
     @property
     def is_idle(self) -> bool:

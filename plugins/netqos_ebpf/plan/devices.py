@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from netqos.backend.coverage import INGRESS_PARTLY_COVERED
 from netqos.backend.identity import subject_of
 from netqos.backend.new_devices import NewDevices
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, info, warning
 from netqos.model.levels import Direction
+from netqos.model.pod_networks import CALICO_EBPF
 from netqos_ebpf.kernel.values import Mode, Program
 from netqos_ebpf.plan.locations import Locations
 from netqos_ebpf.plan.objects import (
@@ -50,6 +52,8 @@ def add_devices(desired: DesiredState, locations: Locations, options: Options, q
     layout.findings += _unseen_redirects(queues.observed, layout)
     if any(network.devices[ifindex].kind == "netkit" for ifindex in locations.slots):
         layout.findings += _netkit_gaps(desired)
+    if desired.pod_network == CALICO_EBPF:
+        layout.findings += _rules_before_calicos_nat(layout)
     layout.findings += [
         info(
             "source-not-verified",
@@ -170,6 +174,21 @@ def _netkit_gaps(desired: DesiredState) -> Iterator[Finding]:
     if desired.limits_within_node:
         message = "limits.withinNode has no effect on pods with netkit devices"
         yield warning("within-node-ignored", subject, message, hint=hint)
+
+
+def _rules_before_calicos_nat(layout: Layout) -> list[Finding]:
+    """Note the pods with ingress rules. Calico's program runs after netqos's on the pod's device."""
+    return [
+        info(
+            INGRESS_PARTLY_COVERED,
+            subject_of(pod),
+            "its ingress rules do not match a Service's address or port, because Calico restores these in a reply "
+            "only after the rules have been applied",
+            hint="match the addresses or the port of the Service's backends",
+        )
+        for pod in layout.pods.values()
+        if pod.addresses and any(rule.matches for rule in pod.rules.rx)
+    ]
 
 
 def _add_fq(ifindex: int, subjects: Collection[str], queues: QueuePlanner) -> None:

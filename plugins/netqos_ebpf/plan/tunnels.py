@@ -24,6 +24,11 @@ from netqos_ebpf.plan.queues import QueuePlanner
 _CILIUM_IPSEC_DEVICE: Final = "cilium_net"
 """Cilium 1.18 redirects here from the uplink to encrypt. A program notes which packets the uplink has charged."""
 
+_CALICO_SERVICE_DEVICE: Final = "bpfin.cali"
+"""Calico routes the host's packets for a Service through this veth, after which they look forwarded. So they are tagged
+here, as on an overlay. What the device receives has passed an uplink's program, or comes from this node.
+"""
+
 
 def add_tunnels(desired: DesiredState, options: Options, queues: QueuePlanner) -> None:
     """Add the tunnels' objects to a layout that has its uplinks and pods."""
@@ -46,14 +51,22 @@ def add_tunnels(desired: DesiredState, options: Options, queues: QueuePlanner) -
             _add_programs(ifindex, Tunnel.OVERLAY, observed, layout)
         elif device.name == _CILIUM_IPSEC_DEVICE:
             layout.add(HookKey(ifindex, Program.FROM_WIRE), PRESENT)
+        elif device.name == _CALICO_SERVICE_DEVICE and ifindex not in excluded:
+            _add_egress_program(ifindex, Tunnel.OVERLAY, observed, layout)
 
 
 def _add_programs(ifindex: int, kind: Tunnel, observed: Observed, layout: Layout, *subjects: str) -> None:
+    _add_egress_program(ifindex, kind, observed, layout, *subjects)
+    layout.add(HookKey(ifindex, Program.FROM_WIRE), PRESENT, *subjects)
+
+
+def _add_egress_program(
+    ifindex: int, kind: Tunnel, observed: Observed, layout: Layout, *subjects: str
+) -> None:
     first = cast("Uplink", layout.specs[UplinkKey(next(iter(layout.uplinks)))])
     spec = replace(first, is_ethernet=ifindex not in observed.network.headerless, tunnel=kind)
     layout.add(UplinkKey(ifindex), spec, *subjects)
     layout.add(HookKey(ifindex, Program.TO_WIRE), PRESENT, *subjects)
-    layout.add(HookKey(ifindex, Program.FROM_WIRE), PRESENT, *subjects)
 
 
 def _add_fq(ifindex: int, desired: DesiredState, queues: QueuePlanner) -> None:
