@@ -10,6 +10,7 @@ from typing import Any
 from netqos.rig.daemon import Daemon
 from netqos.rig.faults.proxy import FaultProxy
 from netqos.rig.faults.relay import Relay
+from netqos.rig.networks import ROUTED, Network
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
@@ -64,10 +65,10 @@ class Node:
 
 
 @contextlib.contextmanager
-def following(kube: Kube, proxy: FaultProxy) -> Iterator[Node]:
+def following(kube: Kube, proxy: FaultProxy, network: Network = ROUTED) -> Iterator[Node]:
     """Create a node with the pod `web`, a service account, and a daemon that is not started yet."""
     kube.create_service_account("netqos", rules=RULES)
-    with Rig(pods=("web",)) as rig, Relay(rig, int(proxy.url.rpartition(":")[2])):
+    with Rig(pods=("web",), network=network) as rig, Relay(rig, int(proxy.url.rpartition(":")[2])):
         yield Node(rig, kube, proxy, kube.request_token("netqos"))
 
 

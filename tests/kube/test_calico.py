@@ -5,12 +5,17 @@ from __future__ import annotations
 import pytest
 
 from netqos.model.levels import Direction
+from netqos.rig.networks import Network
 from testbed.apiserver.kube import Kube
 from testbed.namespaces.foreign import limit_as_calico
-from testbed.rates import about
+from testbed.pod_networks import calico
+from testbed.pod_networks.catalog import outside
+from testbed.rates import about, assert_rates, at_least
 from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood
-from tests.kube.kubenode import Node, fresh
+from tests.kube.kubenode import Node, following, fresh
+from tests.system.podnetworks.installation import installed
+from tests.system.podnetworks.streams import Streams
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "tbf", "ifb", "u32", "clsact"), pytest.mark.serial]
 
@@ -62,8 +67,8 @@ def test_limits_that_calico_installed_first_are_left_to_it(node: Node, kube: Kub
 
     assert limits(node) == (None, None)
     choices = node.daemon.client.get(f"/v1/explain?pod={kube.namespace}/web")["choices"]["egress"]
-    (calico,) = (choice for choice in choices if "projectcalico" in choice["source"])
-    assert (calico["verdict"], "tbf 2M on bwcali" in calico["reason"]) == ("shadowed", True)
+    (chosen,) = (choice for choice in choices if "projectcalico" in choice["source"])
+    assert (chosen["verdict"], "tbf 2M on bwcali" in chosen["reason"]) == ("shadowed", True)
     assert pod_codes(node) == ["limited-by-cni", "limited-by-cni"]
     assert "calico-limiter-blocked" not in node.codes()
     assert_limited(node)
@@ -85,3 +90,34 @@ def test_a_long_burst_is_left_to_calico_only_if_the_pod_asked_for_it(node: Node,
     )
     wait_until(lambda: limits(node) == (None, 3_000_000))
     node.daemon.stop()
+
+
+@pytest.mark.kernel("bpf", "tcx")
+@pytest.mark.parametrize("enters_pods", [True, False])
+def test_a_limit_that_is_added_during_a_download_holds_or_is_reported(
+    kube, apiserver, make_proxy, enters_pods
+):
+    """In its eBPF mode, Calico keeps handing the packets of an older connection past its own limiter."""
+    with following(kube, make_proxy(apiserver), Network(families=(4,))) as node:
+        rig = node.rig
+        options = {"ebpf": {"podNamespaces": str(rig.folder / "netns")}} if enters_pods else {}
+        kube.create_pod("web", ips=[rig.pod("web").address])
+        with (
+            calico.installed(rig, kind="tcx") as felix,
+            installed(rig, backendOptions=options, **node.document) as daemon,
+            Streams(rig, {"web": outside(rig)[0]}) as streams,
+        ):
+            node.daemon = daemon
+            daemon.capabilities |= {"SYS_ADMIN"} if enters_pods else set()
+            felix.limit_ingress("web", "1mbit")
+            kube.annotate_pod("web", {"qos.projectcalico.org/ingressBandwidth": "1M"})
+            daemon.start()
+            wait_until(lambda: fresh(node) and "web" in node.pods())
+            assert limits(node) == (None, 1_000_000)
+            assert pod_codes(node) == ["calico-limit-adopted"]
+            assert "limited-by-cni" not in node.codes()
+
+            enforcers = ["ebpf"] if enters_pods else []
+            wait_until(lambda: node.pods()["web"]["limits"]["ingress"]["enforced_by"] == enforcers)
+            rate = about(1e6) if enters_pods else at_least(2e6)
+            assert_rates(streams.counters, {"web ingress": rate}, within_s=15, windows=1, window_s=3)

@@ -11,6 +11,9 @@ from testbed.rates import about, assert_rates
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import LIMIT_BPS
 
+HOST = "host"
+"""In place of a pod's name."""
+
 _PAYLOAD = bytes(1000)
 _TICK_S = 0.01
 _PER_TICK = 4
@@ -27,7 +30,7 @@ class Streams(contextlib.ExitStack):
         super().__init__()
         self._receivers, self._received = {}, Counter()
         for name, peer in peers.items():
-            near, far = self._connect(rig.pod(name), peer)
+            near, far = self._connect(rig.node if name == HOST else rig.pod(name), peer)
             frame = udp_framing(len(_PAYLOAD), family=peer.family).frame
             self._receivers[f"{name} egress"] = far, frame + peer.tunnel_bytes
             self._receivers[f"{name} ingress"] = near, frame

@@ -13,6 +13,7 @@ from netqos.linux.traffic_control import tc
 from netqos.linux.traffic_control.tc import Filter, Qdisc
 from netqos.model.inputs import CniLimiters
 from netqos.model.levels import PerDirection
+from netqos.model.pod_networks import CALICO_EBPF, CILIUM, OPEN_VSWITCH
 
 WEB, DB, BWP, UP = 7, 8, 9, 2
 TO_WEB = Qdisc(device=WEB, kind="tbf", handle=0x10000, parent=tc.ROOT, rate_bps=20_000_000)
@@ -48,6 +49,17 @@ def test_ingress_and_egress_limiters_are_detected() -> None:
     )
     (finding,) = findings(SEEN, held, [UP])
     assert (finding.code, "veth7, veth8" in finding.message) == ("limited-by-cni", True)
+
+
+@pytest.mark.parametrize(
+    ("pod_network", "counts"), [(CALICO_EBPF, False), (CILIUM, False), (OPEN_VSWITCH, True)]
+)
+def test_an_ingress_limiter_counts_only_where_no_packet_can_skip_it(pod_network, counts) -> None:
+    held = detect_cni_limits(SEEN, [UP], pod_network=pod_network)
+    assert bool(held.of(("10.88.0.10",)).rx) is counts
+    assert held.of(("10.88.0.11",)).tx
+    (finding,) = findings(SEEN, held, [UP])
+    assert ("veth7" in finding.message) is counts
 
 
 @pytest.mark.parametrize(

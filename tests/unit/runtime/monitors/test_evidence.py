@@ -111,6 +111,14 @@ def test_two_hundred_bypassed_pods_are_one_short_warning_that_names_the_setting(
     assert not any(pod.findings for pod in Findings(snapshot).pods)
 
 
+def test_a_bypass_of_the_backend_that_auto_chose_names_the_one_to_set():
+    tracks = {PODS[0].uid: [after(*[LEAKING] * 3)]}
+    (finding,) = report.findings(
+        tracks, PODS, Choice(names=("tc",), reason="tc, because nothing needs ebpf"), ""
+    )
+    assert "`backends: [ebpf]`" in finding.hint
+
+
 @pytest.mark.parametrize("verdict", TrafficVerdict)
 def test_only_a_bypass_clears_a_limit_unless_the_kernel_could_hide_one(verdict):
     pod = PODS[2]
