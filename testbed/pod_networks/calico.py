@@ -57,7 +57,7 @@ class Felix:
 
 @contextlib.contextmanager
 def installed(rig, *, kind, has_service_pair=True):
-    """Install the mode for the block, and yield its `Felix`. The folder `rig.folder / "netns"` has the pods' namespaces.
+    """Install the mode for the block, and yield its `Felix`. `rig.folder / "netns"` has the pods' namespaces.
 
     `kind` is bpfAttachType, and `has_service_pair` is bpfHostNetworkedNATWithoutCTLB.
     """
@@ -87,7 +87,7 @@ def installed(rig, *, kind, has_service_pair=True):
 
 
 def _add_service_pair(rig, wires):
-    """Route the host's packets for the Service through a veth pair, so that a program on its far end translates them."""
+    """Route the host's packets for the Service through a veth pair, whose far end has a program for NAT."""
     near, far = _SERVICE_PAIR
     batch(
         rig.node,

@@ -5,8 +5,8 @@ end of the veth pair. For egress it redirects to an IFB that has another such qd
 also for running pods. Cilium's bandwidth manager sets departure times from its `cilium_throttle` map, and fq on the
 uplink enforces them.
 
-An ingress limiter does not count beside a pod network that can hand packets to a pod past it. Calico's eBPF mode does so
-for the connections that are older than the limit.
+An ingress limiter does not count beside a pod network that can hand packets to a pod past it. Calico's eBPF mode does
+so for the connections that are older than the limit.
 """
 
 from __future__ import annotations

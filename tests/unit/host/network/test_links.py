@@ -47,6 +47,9 @@ class Kernel:
     async def rules(self):
         return (main_lookup(2),)
 
+    async def filters(self, _device, _hook):
+        return []
+
     async def default_routes(self):
         self._note("routes")
         return self.routes
