@@ -5,6 +5,9 @@
 
 A process stands for the driver's timer, and copies a device's counters to a file. In a program that starts with `env`,
 `site/sitecustomize.py` puts them into the kernel's replies. So this works with a released netqos too.
+
+`refresh` stands for `ethtool -S` on iavf. There, `iavf_get_ethtool_stats` runs the watchdog at once, which fetches the
+counters and schedules its next run a whole period later (drivers/net/ethernet/intel/iavf).
 """
 
 from __future__ import annotations
@@ -13,9 +16,10 @@ import contextlib
 import json
 import math
 import os
+import select
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -31,11 +35,16 @@ HOOK = Path(__file__).parent / "site" / "sitecustomize.py"
 
 
 class Driver(NamedTuple):
-    """The period of a driver's timer, or 0 for live counters, and the bytes that it omits of a received packet."""
+    """The period of a driver's timer, or 0 for live counters, and the bytes that it omits of a received packet.
+
+    For simulated traffic, `refreshes_s` has the times of `ethtool -S`, which restart the timer if `restarts`.
+    """
 
     name: str
     period_s: float = 0.0
     missing_bytes: int = 0
+    refreshes_s: Sequence[float] = ()
+    restarts: bool = True
 
     def __str__(self) -> str:
         """Name a test's case."""
@@ -43,7 +52,11 @@ class Driver(NamedTuple):
 
     def updated_s(self, at_s: float) -> float:
         """Return the time whose counters a reading at `at_s` shows, for simulated traffic."""
-        return math.floor(at_s / self.period_s) * self.period_s if self.period_s else at_s
+        if not self.period_s:
+            return at_s
+        refreshed_s = max((time_s for time_s in self.refreshes_s if time_s <= at_s), default=-math.inf)
+        started_s = max(0, refreshed_s) if self.restarts else 0
+        return max(refreshed_s, started_s + math.floor((at_s - started_s) / self.period_s) * self.period_s)
 
 
 VETH = Driver("veth")
@@ -62,6 +75,7 @@ def counting_like(driver: Driver, rig: Rig, devices: Sequence[str] = ()) -> Iter
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         copies = {name: Path(folder, name) for name in names if driver.period_s}
         for name, path in copies.items():
+            os.mkfifo(_requests_of(path))
             timer = rig.node.fork(partial(_copy_periodically, name, path, driver.period_s))
             stack.callback(timer.kill)
             wait_until(path.exists)
@@ -74,9 +88,23 @@ def counting_like(driver: Driver, rig: Rig, devices: Sequence[str] = ()) -> Iter
         yield {"PYTHONPATH": os.pathsep.join(search_path), "TESTBED_NIC_COUNTERS": json.dumps(model)}
 
 
+def refresh(env: Mapping[str, str]) -> None:
+    """Update the slow counters of `counting_like` at once, and restart their timers."""
+    model = json.loads(env["TESTBED_NIC_COUNTERS"])
+    for name in model["devices"] if model["folder"] else ():
+        _requests_of(Path(model["folder"], name)).write_bytes(b"1")
+
+
+def _requests_of(path: Path) -> Path:
+    return path.with_name(f"{path.name} refresh")
+
+
 def _copy_periodically(device: str, path: Path, period_s: float) -> None:
+    requests = os.open(_requests_of(path), os.O_RDWR)  # as a writer too, it never reads the end of the file
     while True:
         due_s = time.monotonic() + period_s
         now = psutil.net_io_counters(pernic=True, nowrap=False)[device]
         replace_text(path, f"{now.packets_recv} {now.packets_sent} {now.bytes_recv} {now.bytes_sent}")
-        time.sleep(max(0, due_s - time.monotonic()))
+        is_requested, _, _ = select.select([requests], [], [], max(0, due_s - time.monotonic()))
+        if is_requested:
+            os.read(requests, 1)

@@ -1,54 +1,74 @@
 """Turn the readings of a device's counter into a rate, however rarely its driver updates it.
 
 Many drivers copy their counters from the NIC on a timer. With a timer of 2 s, a steady 600 Mbit/s reads as 0 in one
-second and as 1200 in the next. So the rate of such a *slow* counter is measured between the moments at which it moved:
+second and as 1200 in the next. So the rate of such a *slow* counter is measured between the moments at which it moved.
+On iavf, each `ethtool -S` causes a further move, a *refresh*:
 
-    read at   1.95   2.00   ...   3.95   4.00   (seconds)
-    counter   0      150    ...   150    300    (MB)
+    moved by   2.00   4.00   4.20      6.20   (seconds; read every 0.05 s)
+    counter    150    300    315       465    (MB)
+    cause      timer  timer  refresh   timer
 
-The moves are at most 2.05 s apart, which gives at least 585 Mbit/s. Further moves narrow the period down to 2 s.
+At 4.00, the moves are at most 2.05 s apart, which gives at least 585 Mbit/s. The refresh is too close to give a rate,
+so it is measured from 2.00 too: 165 MB in at most 2.25 s. It continues the rate of the jump before it, and so is no
+sign of a live counter. The next move is still awaited for a whole period, and only then does the rate fall to 0.
 
-A counter that moves several times in quick succession has no such timer. It is *live* from then on, whatever pauses
-its traffic makes, and any two readings give its rate. Until then, a caller with a live count of the same traffic can
-add a `Comparison` to a reading. Only this module decides whether a counter is slow.
+Only this module decides which `State` a counter has. `netqos.model.counter_gaps` has the arithmetic.
+
+    from            to        when the counter
+    IDLE            UNKNOWN   makes a large move; to SLOW if it has had a miss before
+    UNKNOWN, SLOW   IDLE      has made no large move for `MAX_PERIOD_S`
+    any             LIVE      moves in quick succession, and refreshes do not explain that
+    any             SLOW      jumps like a timer for six to eight gaps
+    IDLE, UNKNOWN   SLOW      has a miss; from IDLE only at the first of a series
+    LIVE            UNKNOWN   has a large miss right after it kept up with the traffic
+
+In a *miss*, the counter stands still although a `Comparison` shows traffic. A pause alone never ends LIVE.
 """
 
 from __future__ import annotations
 
+import enum
 import math
 from collections import deque
-from itertools import pairwise
-from statistics import median_low
 from typing import Final, NamedTuple
 
+from netqos.model import counter_gaps
+from netqos.model.counter_gaps import MIN_BUSY_BYTES, QUICK_S, Gap, Moment, Period
+
 POLL_S: Final = 0.05
-"""How often to read a counter while it `may_be_slow`."""
+"""How often to read a counter while it `needs_polling`."""
 
 MAX_PERIOD_S: Final = 12.0
 """A counter that stands still for longer has no traffic. The slowest known timer is 10 s."""
 
-_QUICK_S: Final = 0.4
-_QUICK_GAPS: Final = 3
-"""A live counter shows this many gaps below `_QUICK_S` in twice as many. `ethtool -S` can cause one on a slow one."""
-
-PROOF_READINGS: Final = _QUICK_GAPS + 1
+PROOF_READINGS: Final = counter_gaps.PROOF_GAPS + 1
 """This many further readings in quick succession prove a busy counter live."""
+
+_PROOF_LASTS_S: Final = 60.0
+"""Rare readings never see a slow counter stand still, so a live one has to repeat its proof this often."""
 
 _BEHIND_FRACTION: Final = 0.5
 """Below this fraction of the own count, missing headers do not explain a counter."""
 
-_MAX_IN_STEP_RATIO: Final = 1.25
-"""A timer's jump is about ten times an interval's own count, or more."""
+_KEPT_GAPS: Final = 16
 
-_MAX_INTERVAL_RATIO: Final = 3
-"""After an interval that was this much longer, as in a stall, a timer can fire in the next one too."""
 
-_MAX_UNCERTAINTY_S: Final = 0.3
-_MIN_BUSY_BYTES: Final = 20_000
-"""Smaller moves distort no rate that matters, and are not worth frequent readings."""
+class State(enum.Enum):
+    """What the readings have shown about a counter."""
 
-_OVERDUE_PERIODS: Final = 1.1
-_KEPT_MOVES: Final = 16
+    IDLE = enum.auto()
+    """It has too little traffic to tell, or for a timer to matter."""
+    UNKNOWN = enum.auto()
+    """It has traffic, and is treated as slow until it proves live."""
+    SLOW = enum.auto()
+    """It has traffic, and has shown signs of a timer."""
+    LIVE = enum.auto()
+    """Any two readings give its rate."""
+
+    @property
+    def may_lag(self) -> bool:
+        """Whether the difference of two readings could mislead."""
+        return self in {State.UNKNOWN, State.SLOW}
 
 
 class Count(NamedTuple):
@@ -82,99 +102,80 @@ class Comparison(NamedTuple):
 _NO_COMPARISON: Final = Comparison(0, 0)
 
 
-class _Move(NamedTuple):
-    """An increase at some moment between two readings."""
-
-    earliest_s: float
-    latest_s: float
-    increase: Count
-
-
 class CounterRate:
-    """Follows one direction of one device. Follow a bond's members singly, because each has its own timer."""
+    """Follows one direction of one device. Follow a bond's members singly, because each has its own timer.
+
+    `increase` is the counter's rise at the last reading.
+    """
 
     def __init__(self) -> None:
         """Start without a reading."""
-        self.is_live = False
+        self.state = State.IDLE
+        self.increase = Count(0, 0)
         self._count: Count | None = None
+        self._gaps: deque[Gap] = deque(maxlen=_KEPT_GAPS)
+        self._period: Period | None = None
+        self._overdue_s = math.inf
         self._read_s = 0.0
         self._busy_s = -math.inf
-        self._first_miss_s = -math.inf
-        self._last_miss_s = -math.inf
-        self._comparison = _NO_COMPARISON
-        self._was_behind = False
-        self._moves: deque[_Move] = deque(maxlen=_KEPT_MOVES)
+        self._missed_s = -math.inf
+        self._proved_s = -math.inf
+        self._kept_up = False
 
-    def add(self, at_s: float, count: Count, comparison: Comparison = _NO_COMPARISON) -> None:
-        """Add a reading, taken at a monotonic time."""
+    def add(
+        self, at_s: float, count: Count, comparison: Comparison = _NO_COMPARISON, *, opposite_bytes: int = 0
+    ) -> None:
+        """Add a reading, taken at a monotonic time.
+
+        `opposite_bytes` is the increase in the other direction. A timer updates both, so that is a move too.
+        """
         last = self._count or count
-        increase = Count(count.bytes - last.bytes, count.packets - last.packets)
-        if increase.bytes < 0:  # the driver has reset the counter
-            self._moves.clear()
-        elif increase.bytes and not self.is_live:
-            self._moves.append(_Move(self._read_s, at_s, increase))
-            recent_gaps_s = self._longest_gaps_s()[-2 * _QUICK_GAPS :]
-            self.is_live = sum(gap_s < _QUICK_S for gap_s in recent_gaps_s) >= _QUICK_GAPS
-        if abs(increase.bytes) >= _MIN_BUSY_BYTES:
+        self.increase = Count(count.bytes - last.bytes, count.packets - last.packets)
+        is_busy = abs(self.increase.bytes) >= MIN_BUSY_BYTES
+        if is_busy:
             self._busy_s = at_s
+        if self.increase.bytes < 0:  # the driver has reset the counter
+            self.increase = Count(0, 0)
+            self._gaps.clear()
+        elif self.increase.bytes or opposite_bytes:
+            self._note_move(Moment(self._read_s, at_s), opposite_bytes)
+        elif self._gaps and at_s - self._gaps[-1].end.latest_s >= QUICK_S:
+            self._proved_s = -math.inf  # only frequent readings can tell whether this is a pause
         if comparison.is_behind:
-            self._note_miss(at_s, has_moved=bool(increase.bytes))
-        self._was_behind = self._comparison.is_behind
-        self._comparison = comparison
+            self._note_lag(at_s, comparison)
+        self._note_traffic(at_s)
+        self._kept_up = is_busy and not comparison.is_behind
         self._count = count
         self._read_s = at_s
 
     @property
-    def may_be_slow(self) -> bool:
-        """Whether the difference of two readings could mislead: the counter has traffic and has not proved live."""
-        return not self.is_live and self._read_s - self._busy_s <= MAX_PERIOD_S
-
-    @property
-    def seems_slow(self) -> bool:
-        """Whether the counter has stood still during traffic, and has proved neither live nor idle."""
-        if self.is_live or math.isinf(self._first_miss_s):
-            return False
-        return self.may_be_slow or self._read_s - self._first_miss_s <= MAX_PERIOD_S
-
-    @property
-    def awaits_proof(self) -> bool:
-        """Whether the counter moved at the last reading, and has not proved live."""
-        return not self.is_live and bool(self._moves) and self._moves[-1].latest_s == self._read_s
-
-    @property
-    def is_current(self) -> bool:
-        """Whether the last increase is the traffic between the last two readings, if those are frequent."""
-        if not self.may_be_slow:
-            return self.is_live or not self._comparison.is_behind
-        return self.awaits_proof and (self._moved_twice() or self._rose_with_own_count())
+    def needs_polling(self) -> bool:
+        """Whether to read the counter every `POLL_S`: it has traffic, and no recent proof of being live."""
+        is_proved = self.state is State.LIVE and self._read_s - self._proved_s <= _PROOF_LASTS_S
+        return not is_proved and self._read_s - self._busy_s <= MAX_PERIOD_S
 
     def between_moves(self) -> Rate | None:
-        """Return the rate between the last two moves, or a rate of 0 once the next is overdue.
+        """Return the rate of the last period, or a rate of 0 once the next move is overdue.
 
-        The result is None for a live counter, and unless frequent readings have timed both moves.
+        The result is None for a live counter, and unless frequent readings have timed the period.
         """
-        if self.is_live or len(self._moves) < 2:
+        if self.state is State.LIVE or len(self._gaps) < 2:
             return None
-        previous = self._moves[-2]
-        last = self._moves[-1]
-        gaps_s = self._longest_gaps_s()
-        # Pauses in the traffic can lengthen the last gap, or most of the earlier ones.
-        if self._read_s - last.latest_s > _OVERDUE_PERIODS * min(gaps_s[-1], median_low(gaps_s)):
-            return Rate(last.latest_s, self._read_s, bps=0, packets_per_s=0)
-        if any(move.latest_s - move.earliest_s > _MAX_UNCERTAINTY_S for move in (previous, last)):
+        if self._read_s > self._overdue_s:
+            return Rate(self._gaps[-1].end.latest_s, self._read_s, bps=0, packets_per_s=0)
+        period = self._period
+        if period is None:
             return None
-        # A late timer or a pause in the traffic makes a gap longer than the period.
-        seconds = max(self._longest_period_s(), last.earliest_s - previous.latest_s)
         return Rate(
-            previous.earliest_s,
-            last.latest_s,
-            bps=8 * last.increase.bytes / seconds,
-            packets_per_s=last.increase.packets / seconds,
+            period.gap.start.earliest_s,
+            period.gap.end.latest_s,
+            bps=8 * period.gap.bytes / period.seconds,
+            packets_per_s=period.gap.packets / period.seconds,
         )
 
     def carried(self, counted: Count, seconds: float) -> Count | None:
         """Return the traffic of the last `seconds`, in which the counter rose by `counted`; None if it is unknown."""
-        if not self.may_be_slow:
+        if not self.state.may_lag:
             return counted
         rate = self.between_moves()
         if rate is None:
@@ -183,38 +184,43 @@ class CounterRate:
 
     def least_carried(self, seconds: float) -> Count:
         """Return the traffic of `seconds` at the lowest rate that explains the last move."""
-        if not self._moves:
+        if not self._gaps:
             return Count(0, 0)
-        last = self._moves[-1]
-        part = seconds / (MAX_PERIOD_S + last.latest_s - last.earliest_s)
-        return Count(round(part * last.increase.bytes), round(part * last.increase.packets))
+        last = self._gaps[-1]
+        part = seconds / (MAX_PERIOD_S + last.end.latest_s - last.end.earliest_s)
+        return Count(round(part * last.bytes), round(part * last.packets))
 
-    def _note_miss(self, at_s: float, *, has_moved: bool) -> None:
-        """A series of misses begins with a counter that stands still, and ends after a period without a miss."""
-        if at_s - self._last_miss_s <= MAX_PERIOD_S:
-            self._last_miss_s = at_s
-        elif not has_moved:
-            self._first_miss_s = self._last_miss_s = at_s
+    def _note_move(self, move: Moment, opposite_bytes: int) -> None:
+        previous = self._gaps[-1].end if self._gaps else Moment(-math.inf, move.earliest_s)
+        size, packets = self.increase
+        self._gaps.append(Gap(previous, move, size, packets, link_bytes=size + opposite_bytes))
+        gaps = list(self._gaps)
+        if counter_gaps.prove_live(gaps):
+            self.state = State.LIVE
+            self._proved_s = move.latest_s
+            self._missed_s = -math.inf
+        elif gaps[-1].shortest_s <= MAX_PERIOD_S and counter_gaps.show_timer(gaps):
+            self.state = State.SLOW
+        if self.state is not State.LIVE:
+            self._period = counter_gaps.last_period(gaps)
+            self._overdue_s = counter_gaps.overdue_s(gaps)
 
-    def _moved_twice(self) -> bool:
-        if len(self._moves) < 2:
-            return False
-        previous = self._moves[-2]
-        last = self._moves[-1]
-        longest_s = _MAX_INTERVAL_RATIO * (last.latest_s - last.earliest_s)
-        return previous.latest_s == last.earliest_s and previous.latest_s - previous.earliest_s < longest_s
+    def _note_lag(self, at_s: float, comparison: Comparison) -> None:
+        """Note that the devices are behind. Traffic that bypasses a silent uplink causes an endless series of that."""
+        is_miss = not self.increase.bytes
+        if self.state is State.LIVE:
+            if is_miss and self._kept_up and comparison.own_bytes >= MIN_BUSY_BYTES:
+                self.state = State.UNKNOWN
+                self._gaps.clear()
+        elif at_s - self._missed_s <= MAX_PERIOD_S:
+            self._missed_s = at_s
+        elif is_miss:
+            self.state = State.SLOW
+            self._missed_s = at_s
+            self._busy_s = at_s  # the counter gets one period to show this traffic
 
-    def _rose_with_own_count(self) -> bool:
-        own_bytes, counted_bytes = self._comparison
-        # Another device's traffic could hide a jump.
-        if self._was_behind or self._moves[-1].increase.bytes < counted_bytes:
-            return False
-        return own_bytes < counted_bytes <= _MAX_IN_STEP_RATIO * own_bytes
-
-    def _longest_gaps_s(self) -> list[float]:
-        return [later.latest_s - earlier.earliest_s for earlier, later in pairwise(self._moves)]
-
-    def _longest_period_s(self) -> float:
-        """Return the longest period that fits the moves, so that an uncertain time lowers the rate."""
-        last, *earlier = reversed(self._moves)
-        return min((last.latest_s - move.earliest_s) / gaps for gaps, move in enumerate(earlier, start=1))
+    def _note_traffic(self, at_s: float) -> None:
+        if self.state.may_lag and at_s - self._busy_s > MAX_PERIOD_S:
+            self.state = State.IDLE
+        elif self.state is State.IDLE and self._busy_s == at_s:
+            self.state = State.UNKNOWN if math.isinf(self._missed_s) else State.SLOW

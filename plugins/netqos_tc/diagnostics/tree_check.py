@@ -11,7 +11,7 @@ from netqos.engine.counter_check import CounterCheck, Gap, Reading
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
 from netqos.linux.network import links
 from netqos.model import counter_rate
-from netqos.model.counter_rate import Comparison, Count, CounterRate
+from netqos.model.counter_rate import Comparison, Count, CounterRate, State
 from netqos_tc.htb.params import ETHERNET_BYTES
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model import handles
@@ -52,10 +52,9 @@ class TreeCheck:
         rates = self._rates_by_device.values()
         is_whole = not self._is_ifb
         reading = await self._read(now_s)
-        is_live = all(rate.is_live for rate in rates)
-        if not is_live and counter_check.is_mismatched(account, reading, is_whole=is_whole):
+        if counter_check.is_mismatched(account, reading, is_whole=is_whole):
             await self._probe()
-        is_slow = any(rate.seems_slow for rate in rates)
+        is_slow = any(rate.state is State.SLOW for rate in rates)
         if is_slow and not account.is_slow:
             return replace(account, began=account.began or reading, suspects=0, is_slow=True)
         return counter_check.step(replace(account, is_slow=is_slow), reading, is_whole=is_whole)
@@ -65,7 +64,8 @@ class TreeCheck:
         for _ in range(counter_rate.PROOF_READINGS):
             await asyncio.sleep(counter_rate.POLL_S)
             await self._read(self._monotonic())
-            if not any(rate.awaits_proof for rate in self._rates_by_device.values()):
+            unproved = (rate for rate in self._rates_by_device.values() if rate.state is not State.LIVE)
+            if not any(rate.increase.bytes for rate in unproved):
                 break
 
     async def _read(self, now_s: float) -> Reading:

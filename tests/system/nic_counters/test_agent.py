@@ -12,7 +12,7 @@ from netqos.rig.networks import ROUTED, Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing.states import M
-from testbed.nic_counters.drivers import BNXT, ENA, IAVF, IDPF, VETH, counting_like
+from testbed.nic_counters.drivers import BNXT, ENA, IAVF, IDPF, VETH, counting_like, refresh
 from testbed.rates import about, assert_rates, assert_unless_stalled, shares
 from testbed.waiting import eventually, wait_until, wait_until_applied
 
@@ -31,11 +31,17 @@ WITHOUT_EDGE = "off"
 
 @contextlib.contextmanager
 def node(driver, total_bps=TOTAL_BPS, network=ROUTED, **settings):
+    with refreshable_node(driver, total_bps, network, **settings) as (rig, daemon, traffic, _env):
+        yield rig, daemon, traffic
+
+
+@contextlib.contextmanager
+def refreshable_node(driver, total_bps, network=ROUTED, **settings):
     with Rig(tuple(LEVELS), host_pods=["host"], network=network) as rig, counting_like(driver, rig) as env:
         config = document(rig, LEVELS, node={"bandwidth": {"tx": total_bps, "rx": total_bps}, **settings})
         with running(rig, config, env=env) as daemon, Traffic(rig) as traffic:
             wait_until_applied(daemon)
-            yield rig, daemon, traffic
+            yield rig, daemon, traffic, env
 
 
 def downloads(rig):
@@ -78,13 +84,19 @@ def test_an_observed_link_is_full_only_when_a_job_fills_it(driver):
 
 
 def observe_a_growing_job(driver):
-    with node(driver, 50 * M, mode="observe") as (_rig, daemon, traffic):
+    with refreshable_node(driver, 50 * M, mode="observe") as (_rig, daemon, traffic, env):
 
         def link():
             return daemon.client.get("/v1/status")["observation"]["links"]["rx"]
 
         traffic.udp("job", Datagrams(rate_bps=30 * M), towards_pod=True).start()
         time.sleep(3 + 2 * driver.period_s)
+        assert link()["full_s"] == 0
+
+        for _ in range(5):
+            refresh(env)
+            time.sleep(0.1)
+        time.sleep(3 * driver.period_s)
         assert link()["full_s"] == 0
 
         traffic.udp("job", Datagrams(rate_bps=40 * M), towards_pod=True).start()

@@ -1,5 +1,7 @@
 """Rates from the counters of the modelled drivers."""
 
+import random
+
 import pytest
 
 from netqos.model.counter_rate import POLL_S, Count, CounterRate
@@ -81,3 +83,63 @@ def test_earlier_pauses_do_not_prolong_a_jobs_rate():
         return at_s // 30 * 1e-6 + min(max(0, at_s - 305), 5)
 
     assert max(after(310 + 2 * BNXT.period_s, rates(BNXT, polls(325), busy_s))) < 0.02
+
+
+timers = pytest.mark.parametrize("restarts", [True, False], ids=["restarted timer", "fixed timer"])
+
+
+@timers
+@pytest.mark.parametrize(
+    "refreshes_s", [[10.2], [11.0], [11.9], [10.1, 10.2, 10.3], [11.2, 11.5, 11.8]], ids=str
+)
+def test_refreshes_do_not_disturb_a_steady_rate(refreshes_s, restarts):
+    measured = after(8, rates(IAVF._replace(refreshes_s=refreshes_s, restarts=restarts), polls(30)))
+    assert measured == pytest.approx([1] * len(measured), abs=0.03)
+
+
+@timers
+@pytest.mark.parametrize("refreshed_s", [2.2, 2.6, 3.0, 4.2])
+def test_a_refresh_before_the_period_is_known_gives_no_rate_of_zero(refreshed_s, restarts):
+    measured = after(2, rates(IAVF._replace(refreshes_s=[refreshed_s], restarts=restarts), polls(12)))
+    assert min(rate for rate in measured if rate is not None) > 0.8
+
+
+@timers
+def test_quick_refreshes_before_the_first_period_mislead_only_for_six_periods(restarts):
+    driver = IAVF._replace(refreshes_s=[2.1, 2.2, 2.3], restarts=restarts)
+    measured = after(15, rates(driver, polls(30)))
+    assert measured == pytest.approx([1] * len(measured), abs=0.03)
+
+
+@pytest.mark.parametrize("agent_s", [1, 5, 15])
+def test_a_counter_is_slow_again_after_a_flood_of_refreshes_although_its_load_varies(agent_s):
+    refreshes_s = [*polls(5), *range(5, 60, agent_s)]
+
+    def busy_s(at_s):
+        return at_s // 6 * 4.2 + min(at_s % 6, 3) + 0.4 * max(0, at_s % 6 - 3)
+
+    measured = after(30, rates(IAVF._replace(refreshes_s=refreshes_s), polls(60), busy_s))
+    assert 0.35 < min(measured) < max(measured) < 1.05
+
+
+@pytest.mark.parametrize("burst_s", [0.001, 0.03, 0.3])
+def test_irregular_bursts_leave_a_live_counter_live(burst_s):
+    generator = random.Random(0)
+    starts_s = [3 * number + generator.uniform(1, 3) for number in range(60)]
+
+    def busy_s(at_s):
+        return min(at_s, 0.5) + sum(min(max(0, at_s - start_s), burst_s) for start_s in starts_s)
+
+    times = polls(180)
+    expected = [(busy_s(at_s) - busy_s(at_s - POLL_S)) / POLL_S for at_s in times if at_s > 1]
+    assert after(1, rates(VETH, times, busy_s)) == pytest.approx(expected, abs=1e-4)
+
+
+def test_a_live_counter_whose_bursts_looked_like_a_timer_is_live_again_with_its_next_job():
+    def busy_s(at_s):
+        return 0.02 * min(at_s // 1, 20) + min(max(0, at_s - 20.5), 1)
+
+    measured = rates(VETH, polls(23), busy_s)
+    assert max(rate for at_s, rate in measured.items() if 10 < at_s < 20) < 0.03
+    assert [rate for at_s, rate in measured.items() if 20.8 < at_s < 21.5] == pytest.approx([1] * 14)
+    assert max(after(21.6, measured)) == 0

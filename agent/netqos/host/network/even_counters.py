@@ -1,6 +1,6 @@
 """Make the uplinks' counters rise evenly, so that any two readings give a rate. No I/O.
 
-A live counter stays as it is. A slow one (`netqos.model.counter_rate`) rises at the rate between its last two moves,
+A live counter stays as it is. A slow one (`netqos.model.counter_rate`) rises at the rate of its last period,
 and so shows the traffic of one period ago. While that rate is unknown, it rises at the lowest possible one.
 A bond rises with its members. A VLAN gets back the Ethernet headers that its received bytes lack.
 """
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from netqos.linux.network.links import LinkTraffic
 from netqos.linux.network.topology import Device, members_by_bond
-from netqos.model.counter_rate import Count, CounterRate, Rate
+from netqos.model.counter_rate import Count, CounterRate, Rate, State
 from netqos.model.levels import Direction
 from netqos.model.traffic import ETHERNET_BYTES, counter_increase
 
@@ -45,9 +45,12 @@ class _Counter:
         self._count = count
         self._read_s = at_s
 
-    def add(self, at_s: float, count: Count) -> None:
-        counted = Count(*map(counter_increase, self._count, count))
-        self.rate.add(at_s, count)
+    def increase_to(self, count: Count) -> Count:
+        return Count(*map(counter_increase, self._count, count))
+
+    def add(self, at_s: float, count: Count, *, opposite_bytes: int) -> None:
+        counted = self.increase_to(count)
+        self.rate.add(at_s, count, opposite_bytes=opposite_bytes)
         seconds = at_s - self._read_s
         self.rise = self.rate.carried(counted, seconds)
         self._count = count
@@ -55,7 +58,7 @@ class _Counter:
         if not self.withheld.bytes or at_s - self._withheld_s > PROOF_S:
             self.withheld = _NOTHING
             self._withheld_s = at_s
-        if self.rate.is_live:
+        if self.rate.state is State.LIVE:
             self.rise = _sum((counted, self.withheld))
             self.withheld = _NOTHING
         elif self.rise is None or self.withheld.bytes:
@@ -88,14 +91,14 @@ class EvenCounters:
         earlier = self._counters
         self._counters = {}
         for index in self.indexes.intersection(traffic):
-            keys = [_Key(index, direction) for direction in Direction]
-            # A driver's timer updates both directions, so either one proves that there is none.
-            is_live = any(earlier[key].rate.is_live for key in keys if key in earlier)
-            for key in keys:
-                count = Count(*traffic[index][key.direction is Direction.TX])
-                counter = self._counters[key] = earlier.get(key) or _Counter(at_s, count)
-                counter.rate.is_live = is_live
-                counter.add(at_s, count)
+            received, sent = (Count(*count) for count in traffic[index])
+            counts = {_Key(index, Direction.RX): received, _Key(index, Direction.TX): sent}
+            self._counters |= {
+                key: earlier.get(key) or _Counter(at_s, count) for key, count in counts.items()
+            }
+            increases = {key: self._counters[key].increase_to(count).bytes for key, count in counts.items()}
+            for key, count in counts.items():
+                self._counters[key].add(at_s, count, opposite_bytes=sum(increases.values()) - increases[key])
         for key, counter in self._counters.items():
             rise = _sum(source.rise or source.least_rise for source in self._sources(key))
             if key.ifindex in self._vlans and key.direction is Direction.RX:
@@ -116,13 +119,13 @@ class EvenCounters:
     def are_live(self) -> bool:
         """Whether all followed links have proved live."""
         return self.indexes <= {
-            key.ifindex for key, counter in self._counters.items() if counter.rate.is_live
+            key.ifindex for key, counter in self._counters.items() if counter.rate.state is State.LIVE
         }
 
     @property
-    def may_be_slow(self) -> bool:
+    def needs_polling(self) -> bool:
         """Whether a counter needs frequent readings."""
-        return any(counter.rate.may_be_slow for counter in self._counters.values())
+        return any(counter.rate.needs_polling for counter in self._counters.values())
 
     @property
     def awaits_proof(self) -> bool:
@@ -137,14 +140,14 @@ class EvenCounters:
     def slow_rate(self, indexes: Iterable[int], direction: Direction) -> Rate | None:
         """Return the highest rate of these links' slow counters, or None if all show the present traffic."""
         sources = (source for index in indexes for source in self._sources(_Key(index, direction)))
-        rates = (source.rate.between_moves() for source in sources if source.rate.may_be_slow)
+        rates = (source.rate.between_moves() for source in sources if source.rate.state.may_lag)
         return max((rate for rate in rates if rate and rate.bps), key=lambda rate: rate.bps, default=None)
 
     def _sources(self, key: _Key) -> list[_Counter]:
         """Return the counters that give a link's rate: its own, unless it is a bond with a slow member."""
         keys = (_Key(index, key.direction) for index in self._bonds.get(key.ifindex, ()))
         members = [self._counters[member] for member in keys if member in self._counters]
-        if any(member.rate.may_be_slow for member in members):
+        if any(member.rate.state.may_lag for member in members):
             return members
         return [self._counters[key]] if key in self._counters else []
 

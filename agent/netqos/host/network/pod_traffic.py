@@ -132,7 +132,7 @@ class PodTraffic:
         return replace(reading, hides_ingress=self._hides_ingress)
 
     async def follow_uplinks(self, desired: DesiredState) -> bool:
-        """Read the uplinks unless they are live, and return whether they need frequent readings.
+        """Read the uplinks unless they have recently proved live, and return whether they need frequent readings.
 
         Raises one of `READ_ERRORS`.
         """
@@ -141,10 +141,10 @@ class PodTraffic:
             if self._monotonic() >= self._due_s and self._may_have_unknown_devices():
                 await self._read(desired)
                 self._follow(desired)
-            if self._even.are_live:
+            if self._even.are_live and not self._even.needs_polling:
                 return False
             await self._read_evenly(self._even.indexes)
-            return self._even.may_be_slow
+            return self._even.needs_polling
 
     async def read_links(self, indexes: Iterable[int]) -> Mapping[int, LinkTraffic]:
         """Read only these links, of which uplinks and bond members rise evenly. Raises one of `READ_ERRORS`."""

@@ -11,12 +11,12 @@ _IDLE_PAUSE_S: Final = 1.0
 
 
 class SlowCounterMonitor(Monitor):
-    """Reads only until the counters have proved live, and often only while they have traffic."""
+    """Reads only while the counters lack a recent proof of being live, and often only while they have traffic."""
 
     def reset(self) -> None:
         """Keep the readings, which belong to `Sources.counters`."""
 
     async def check(self, sources: Sources) -> float:
         """Read the uplinks."""
-        may_be_slow = await sources.counters.follow_uplinks()
-        return POLL_S if may_be_slow else _IDLE_PAUSE_S
+        needs_polling = await sources.counters.follow_uplinks()
+        return POLL_S if needs_polling else _IDLE_PAUSE_S

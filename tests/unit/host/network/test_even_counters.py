@@ -56,7 +56,7 @@ def test_the_first_traffic_counts_only_if_quick_readings_prove_the_counter_live(
         assert even.awaits_proof
         even.add(1 + step * 0.005, {UPLINK: received(MB + is_live * step * 5000)})
     assert even.is_known(UPLINK, Direction.RX) == is_live
-    assert even.may_be_slow != is_live
+    assert even.needs_polling != is_live
     assert received_bytes(even) == (MB + 20_000 if is_live else 0)
 
 
@@ -85,3 +85,28 @@ def test_rare_bursts_on_a_silent_link_are_counted():
     for at_s in range(150):
         even.add(at_s, {UPLINK: received(10 * MB * (at_s // 15))})
     assert 80 * MB <= received_bytes(even) <= 90 * MB
+
+
+def follow_like_the_daemon(even, driver, *, every_s, end_s):
+    """Read every `every_s`, or every `POLL_S` on request. Return the evened bytes by the time of each reading."""
+    sizes = {}
+    for step in range(round(end_s / POLL_S)):
+        at_s = step * POLL_S
+        if even.needs_polling or step % round(every_s / POLL_S) == 0:
+            even.add(at_s, {UPLINK: received(MB * driver.updated_s(at_s))})
+            sizes[at_s] = received_bytes(even)
+    return sizes
+
+
+@pytest.mark.parametrize(("every_s", "settled_s"), [(1, 25), (5, 85)])
+def test_rare_readings_find_the_timer_of_a_counter_that_refreshes_made_look_live(every_s, settled_s):
+    driver = IAVF._replace(refreshes_s=[step * POLL_S for step in range(120)])
+    sizes = follow_like_the_daemon(following(), driver, every_s=every_s, end_s=100)
+    settled = [at_s for at_s in sizes if at_s >= settled_s]
+    rates = [(sizes[end_s] - sizes[start_s]) / (end_s - start_s) for start_s, end_s in pairwise(settled)]
+    assert rates == pytest.approx([MB] * len(rates), rel=0.03)
+
+
+def test_a_busy_live_counter_needs_few_further_readings():
+    sizes = follow_like_the_daemon(following(), VETH, every_s=1, end_s=300)
+    assert len(sizes) <= 300 + 5 * 5

@@ -9,7 +9,7 @@ from netqos.linux.traffic_control.tc import Counters
 from netqos_tc.diagnostics import checks, tree_check
 from netqos_tc.kernel.tc import htb
 from netqos_tc.model.handles import IFB_INDEX
-from testbed.nic_counters.drivers import BNXT, IDPF
+from testbed.nic_counters.drivers import BNXT, IAVF, IDPF
 
 FRAME_BYTES = 1514
 PACKETS_PER_S = 10_000
@@ -92,3 +92,8 @@ def test_short_bursts_on_a_slow_uplink_are_not_reported(reports, busy_s):
         return 2000 * (minutes * busy_s + min(second, busy_s))
 
     assert not any(reports(lambda at_s: bursts(IDPF.updated_s(at_s)), seconds=300, classes=bursts))
+
+
+def test_a_slow_uplink_that_refreshes_made_look_live_is_not_reported(reports):
+    driver = IAVF._replace(refreshes_s=[step * 0.04 for step in range(53, 250)])
+    assert not any(reports(lambda at_s: steady(driver.updated_s(at_s)), seconds=300))

@@ -105,3 +105,20 @@ def test_bursts_on_another_nic_do_not_hide_a_live_nics_traffic(window_s):
             start_s, start_s + window_s, own_bytes=0, counted_bytes=host_bytes + burst_bytes, nics=nics
         )
         assert size >= host_bytes
+
+
+REFRESHES_S = {
+    "one": [50.1],
+    "three quick ones": [50.1, 50.2, 50.3],
+    "every second": [second + 0.1 for second in range(110)],
+    "a flood": [step * 0.05 for step in range(400)],
+}
+
+
+@pytest.mark.parametrize("restarts", [True, False])
+@pytest.mark.parametrize("refreshes", REFRESHES_S)
+@pytest.mark.parametrize(("host", "host_rate"), [(idle, 0), (steady, RATE)], ids=["idle", "steady"])
+def test_refreshes_do_not_change_the_hosts_traffic(host, host_rate, refreshes, restarts):
+    driver = IAVF._replace(refreshes_s=REFRESHES_S[refreshes], restarts=restarts)
+    rates = host_rates([driver], pods=steady, host=host, has_edge=False, from_s=45)
+    assert rates == pytest.approx(dict.fromkeys(rates, host_rate), abs=0.1 * RATE)

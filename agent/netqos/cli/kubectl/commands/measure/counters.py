@@ -15,7 +15,7 @@ from typing import NamedTuple
 from netqos.cli.client import Json
 from netqos.cli.kubectl.commands.measure.schedule import PAUSE_S, WARM_UP_S, Step
 from netqos.cli.kubectl.commands.measure.traffic import Phase
-from netqos.model.counter_rate import Count, CounterRate, Rate
+from netqos.model.counter_rate import Count, CounterRate, Rate, State
 from netqos.model.levels import Direction
 from netqos.model.traffic import counter_increase, wire_bytes
 
@@ -73,14 +73,14 @@ def _nic_rates(
     was_in_doubt = False
     for sample in samples:
         counter.add(sample.at_s, sample.counted)
-        was_in_doubt |= counter.may_be_slow
+        was_in_doubt |= counter.state.may_lag
         if rate := counter.between_moves():
             between_moves.add(rate)
 
     def rate_in(step: Step) -> Counted:
         if not (within := _samples_of(samples, step.phase(0))):
             return Counted(problem=LATE_READING)
-        if was_in_doubt and not counter.is_live and not is_negligible:
+        if was_in_doubt and counter.state is not State.LIVE and not is_negligible:
             return _slow_rate(between_moves, step, mtu=mtu)
         return _live_rate(within, mtu=mtu)
 
