@@ -305,6 +305,15 @@ def test_priority_names_a_large_download_that_receive_windows_miss(capsys, repor
     assert [part for part in parts if part not in answer["message"]] == []
 
 
+@pytest.mark.parametrize(("label", "shares_level"), [("BE", True), ("LS", False)])
+def test_a_pod_below_its_share_is_told_that_it_can_wait_in_a_full_level(capsys, label, shares_level):
+    view = node_with(pod("shop/web", labels={LABEL: label}), web_bps=10 * M)
+    waits = {key: wait for key, wait in view.usage.waits.items() if key[0] == COPY}
+    with running(sample.SampleAgent(replace(view, usage=replace(view.usage, waits=waits)))) as socket:
+        summary = StatusClient(str(socket)).get("/v1/explain?pod=shop/web")["summary"]
+    assert ("Other pods fill its level L2, so its egress and ingress can wait" in summary) == shares_level
+
+
 def test_a_pod_in_l2_is_not_promised_the_services_priority(capsys):
     with running(sample.SampleAgent(filled(quiet()))) as socket:
         texts = [netqosctl(socket, capsys, f"explain {name}")[1] for name in ("jobs/copy", "shop/web")]

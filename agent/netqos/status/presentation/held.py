@@ -60,6 +60,11 @@ def describe(enforcement: Enforcement, pod: PodView) -> str:
     sentences = [*_link_sentences(answers), *full_link.other_users(view, pod)]
     if causes := _causes(view, pod):
         sentences.append(causes)
+    elif full_directions := _directions_of_full_level(view, pod):
+        sentences.append(
+            f"No limit holds this pod back now. Other pods fill its level {pod.level.name}, "
+            f"so its {' and '.join(full_directions)} can wait there."
+        )
     elif has_concern or Reason.NO_TOTAL in reasons:
         sentences.append(
             "netqos does not hold this pod back now, but its packets can wait or get lost on a full link."
@@ -107,6 +112,21 @@ def _causes(view: AgentView, pod: PodView) -> str:
     if Cause.LEVEL in held.values() and _is_in_l2_without_requests(pod):
         sentences.append(f"{_NO_REQUESTS}{_ASK_FOR_L1 if Level.L1 in pod.allowed_levels else ''}.")
     return " ".join(sentences)
+
+
+def _directions_of_full_level(view: AgentView, pod: PodView) -> list[str]:
+    """Return the directions in which the pod has traffic, while its level holds other pods back.
+
+    The counters cannot tell a pod that wants little from one whose small window waits behind those pods.
+    """
+    usage = view.usage
+    names = []
+    for direction in Direction:
+        uses = usage.latest.uses[direction]
+        active = {uid for uid, use in uses.items() if use.level is pod.level and use.rate_bps}
+        if pod.uid in active and any(usage.cause((uid, direction)) is Cause.LEVEL for uid in active):
+            names.append(direction.pod_word)
+    return names
 
 
 def _is_in_l2_without_requests(pod: PodView) -> bool:
